@@ -166,6 +166,20 @@ def test_nothing_sleeps_outside_the_tests_of_real_processes() -> None:
     ] == []
 
 
+def test_the_api_has_no_timer_and_no_socket() -> None:
+    # They belong to kvstore/serving. A sleep of no time only ends a turn of the event loop.
+    foreign = re.compile(
+        r"asyncio\.(timeout|wait_for|sleep\((?!0\)))|\.call_(later|at)\(|\b(import|from) socket\b"
+    )
+    assert [
+        _where(path, number)
+        for path in _python_files()
+        if path.is_relative_to(ROOT / "kvstore" / "api")
+        for number, line in enumerate(_text(path).splitlines(), start=1)
+        if foreign.search(line)
+    ] == []
+
+
 def test_no_banned_words_and_no_paths_of_a_machine() -> None:
     assert [
         f"{_where(path, number)}: {match.group()}"

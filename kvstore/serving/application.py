@@ -43,7 +43,7 @@ from kvstore.serving.console import UI, Console
 from kvstore.serving.counters import Counters, timed
 from kvstore.serving.refusals import Closing, message_too_large, too_large, too_slow
 from kvstore.serving.responses import ResponseExchange, Responses
-from kvstore.serving.running import Running
+from kvstore.serving.running import Running, idle_timeout
 from kvstore.serving.slow_requests import SlowRequests
 from kvstore.serving.websocket import Websockets, wants_websocket
 from kvstore.types.calls import PREFIXES
@@ -107,7 +107,7 @@ class Application:
         )
         self.running = Running(counters)
         self._rest_calls = RestRouter(
-            service, self.running.stream, new_budget, limits.watch_bytes_max
+            service, self.running.stream, idle_timeout, new_budget, limits.watch_bytes_max
         )
         stream_limits = StreamLimits(
             request_bytes_max=limits.json_body_bytes_max, watch_bytes_max=limits.watch_bytes_max

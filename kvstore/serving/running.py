@@ -3,7 +3,7 @@
 import asyncio
 import logging
 from collections.abc import Coroutine
-from typing import Any, TypeVar
+from typing import Any, Final, TypeVar
 
 from kvstore.api.answer import Answer
 from kvstore.api.v3_json.unary import UnaryCall
@@ -15,6 +15,14 @@ from kvstore.serving.counters import Counters
 log = logging.getLogger("kvstore.api")
 
 T = TypeVar("T")
+
+IDLE_SECONDS: Final = 15.0
+"""A stream of events sends a comment after so long a silence: proxies end idle connections."""
+
+
+def idle_timeout() -> asyncio.Timeout:
+    """The timer around one wait of a stream for its next event."""
+    return asyncio.timeout(IDLE_SECONDS)
 
 
 class Running:

@@ -24,7 +24,14 @@ from kvstore.api.rest.request import (
 )
 from kvstore.api.rest.services import PATH as SERVICES_PATH
 from kvstore.api.rest.services import RestServices
-from kvstore.api.rest.watching import WAIT_SECONDS_MAX, Run, Streaming, Watching, unchanged
+from kvstore.api.rest.watching import (
+    WAIT_SECONDS_MAX,
+    IdleTimeout,
+    Run,
+    Streaming,
+    Watching,
+    unchanged,
+)
 from kvstore.api.wait import answer_to
 from kvstore.budget import Budget
 from kvstore.errors import Code, ErrorKind, KvError
@@ -65,6 +72,7 @@ class RestRouter:
     Args:
         service: what is asked.
         run: runs what takes long.
+        idle_timeout: says when an idle stream of events needs a comment.
         new_budget: makes the budget of a slice of work.
         watch_bytes_max: bytes of events taken at a time for one watch.
     """
@@ -73,13 +81,14 @@ class RestRouter:
         self,
         service: Service,
         run: Run,
+        idle_timeout: IdleTimeout,
         new_budget: Callable[[], Budget],
         watch_bytes_max: int,
     ) -> None:
         self._service = service
         self._logins = Logins(service)
         self._keys = Rest(service)
-        self._watching = Watching(service, run, new_budget, watch_bytes_max)
+        self._watching = Watching(service, run, idle_timeout, new_budget, watch_bytes_max)
         keys = {"GET": self._get, "HEAD": self._get, "PUT": self._put, "DELETE": self._one}
         # A path that ends in a slash goes on.
         services = RestServices(service, self._keys, self._watching)

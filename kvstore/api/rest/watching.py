@@ -7,6 +7,7 @@ position in the history and no queue.
 import asyncio
 from collections import deque
 from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Iterator
+from contextlib import AbstractAsyncContextManager
 from typing import Any, Final, NamedTuple, TypeAlias
 
 import msgspec
@@ -33,8 +34,6 @@ from kvstore.types import (
 
 WAIT_SECONDS_MAX: Final = 600.0
 """The longest wait that may be asked for."""
-PULSE_SECONDS: Final = 15.0
-"""After how long a silence a comment is sent: proxies end connections that are silent for long."""
 
 EVENTS_HEAD: Final = (
     b"Content-Type: text/event-stream\r\nCache-Control: no-store\r\n"
@@ -44,6 +43,9 @@ EVENTS_HEAD: Final = (
 
 Run: TypeAlias = Callable[[Coroutine[Any, Any, None], float | None], Awaitable[None]]
 """Runs a coroutine until it ends; raises KvError when its seconds are over or the server stops."""
+
+IdleTimeout: TypeAlias = Callable[[], AbstractAsyncContextManager[object]]
+"""Guards one wait for a change; raises TimeoutError once the stream has been idle for too long."""
 
 
 class Streaming(NamedTuple):
@@ -67,11 +69,13 @@ class Watching:
         self,
         service: Service,
         run: Run,
+        idle_timeout: IdleTimeout,
         new_budget: Callable[[], Budget],
         bytes_max: int,
     ) -> None:
         self._service = service
         self._run = run
+        self._idle_timeout = idle_timeout
         self._new_budget = new_budget
         self._bytes_max = bytes_max
         self._shared = SharedEvents(_encode)
@@ -158,7 +162,7 @@ class Watching:
             yield b": changes follow\nid: %d\n\n" % (changes.revision if after is None else after)
             while True:
                 try:
-                    async with asyncio.timeout(PULSE_SECONDS):
+                    async with self._idle_timeout():
                         response = await changes.next()
                 except TimeoutError:
                     changes.ask(WatchRequest(progress_request=WatchProgressRequest()))

@@ -16,7 +16,7 @@ from kvstore.budget import CountedBudget
 from kvstore.errors import KvError
 from kvstore.service.caller import ANONYMOUS_CALLER, Caller
 from kvstore.serving.counters import Counters
-from kvstore.serving.running import Running
+from kvstore.serving.running import Running, idle_timeout
 
 if TYPE_CHECKING:
     from tests.support.host import Host
@@ -52,7 +52,7 @@ class RestClient:
         self._caller = caller
         service: Any = host.service
         running = Running(Counters()).stream
-        self._router = RestRouter(service, running, lambda: CountedBudget(1000), 100_000)
+        self._router = RestRouter(service, running, idle_timeout, lambda: CountedBudget(1000), 100_000)
 
     async def __call__(
         self, method: str, target: str, body: bytes = b"", **headers: str

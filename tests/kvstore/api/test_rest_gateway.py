@@ -22,7 +22,7 @@ from kvstore.gateway.credentials.passwords import hash_of_password
 from kvstore.service import service as services
 from kvstore.service.caller import ANONYMOUS_CALLER
 from kvstore.serving.counters import Counters
-from kvstore.serving.running import Running
+from kvstore.serving.running import Running, idle_timeout
 from kvstore.testing import MemoryServer
 from tests.kvstore.api.json_schema import faults
 
@@ -55,7 +55,8 @@ def ask(server: MemoryServer, db: Store) -> Ask:
     service = services.of_node(server.node)
 
     async def make() -> RestRouter:
-        return RestRouter(service, Running(Counters()).stream, lambda: CountedBudget(1000), 100_000)
+        running = Running(Counters()).stream
+        return RestRouter(service, running, idle_timeout, lambda: CountedBudget(1000), 100_000)
 
     router = server.run(make())
 

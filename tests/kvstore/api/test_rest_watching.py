@@ -15,7 +15,7 @@ from kvstore.budget import CountedBudget
 from kvstore.errors import ErrorKind, KvError
 from kvstore.service.caller import ANONYMOUS_CALLER
 from kvstore.serving.counters import Counters
-from kvstore.serving.running import Running
+from kvstore.serving.running import Running, idle_timeout
 from kvstore.types import Event, EventType, KeyValue, ResponseHeader, WatchResponse
 from tests.kvstore.api.fake_service import FakeService
 
@@ -27,7 +27,9 @@ class Client:
         self.service = FakeService()
         self.service.revision = 9
         self.running = Running(Counters()).stream
-        self.router = RestRouter(self.service, self.running, lambda: CountedBudget(100), 1000)
+        self.router = RestRouter(
+            self.service, self.running, idle_timeout, lambda: CountedBudget(100), 1000
+        )
 
     async def ask(self, method, path, query="", body=b"", caller=ANONYMOUS_CALLER, **headers):
         names = CIMultiDict({name.replace("_", "-"): text for name, text in headers.items()})
@@ -162,7 +164,7 @@ async def test_a_right_that_ends_is_the_error_that_ends_the_stream():
 
 
 def test_silence_is_filled_with_comments_and_progress(monkeypatch):
-    monkeypatch.setattr(watching, "PULSE_SECONDS", 0)
+    monkeypatch.setattr("kvstore.serving.running.IDLE_SECONDS", 0)
 
     async def listen():
         client = Client()
