@@ -38,6 +38,7 @@ from kvstore.serving.grpc.server import GrpcServer
 from kvstore.serving.http1 import Http1Server
 from kvstore.serving.refusals import refusal
 from kvstore.serving.slow_requests import SlowRequests
+from kvstore.types.calls import CALLS
 
 log = logging.getLogger("kvstore.api")
 
@@ -46,7 +47,7 @@ CONSOLE: Final = ConsoleSettings()
 """The web console as it is without any setting."""
 IDLE_GRACE_SECONDS: Final = 0.2
 """How long idle connections of HTTP/1 stay when the server stops."""
-_RANGE: Final = "/etcdserverpb.KV/Range"
+_RANGE: Final = next(row.rpc for row in CALLS if row.method == "range")
 _NO_HTTP2: Final = refusal(
     505,
     Code.UNIMPLEMENTED,

@@ -85,9 +85,15 @@ class Streams:
 
     def by_path(self) -> dict[str, Stream]:
         """All streaming paths."""
-        streams: dict[str, Stream] = {"/watch": self.watch, "/lease/keepalive": self.keep_alive}
+        both_ways: dict[str, Stream] = {
+            "open_watch": self.watch,
+            "lease_keep_alive": self.keep_alive,
+        }
+        streams: dict[str, Stream] = {}
         for row in CALLS:
-            if row.path and row.shape is Shape.SERVER_STREAM:
+            if row.path and row.shape is Shape.BOTH_WAYS:
+                streams[row.path] = both_ways[row.method]
+            elif row.path and row.shape is Shape.SERVER_STREAM:
                 streams[row.path] = partial(self._answers, row)
         return {prefix + path: stream for prefix in PREFIXES for path, stream in streams.items()}
 
