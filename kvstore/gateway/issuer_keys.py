@@ -9,14 +9,10 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Iterable
-from importlib import import_module
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import Final, TypeAlias
 
 from kvstore.gateway.credentials.issuers import Issuer
-from kvstore.gateway.credentials.key_sets import KEY_SET_BYTES_MAX, KeySet, read_key_set
-
-if TYPE_CHECKING:
-    import ssl
+from kvstore.gateway.credentials.key_sets import KeySet, read_key_set
 
 PAUSE_SECONDS: Final = 10.0
 """Between two fetches from one issuer, at least."""
@@ -143,41 +139,3 @@ class IssuerKeys:
         finally:
             if self._running.get(name) is asyncio.current_task():
                 del self._running[name]
-
-
-async def fetch_keys(url: str, context: ssl.SSLContext | None = None) -> bytes:
-    """Get an issuer's keys over HTTP.
-
-    Redirects are not followed: the operator chose this address, and no other.
-
-    Args:
-        url: From the issuer's document.
-        context: What to trust; None: the authorities that the system trusts.
-
-    Raises:
-        OSError: There is no usable answer.
-    """
-    # Many gateways fetch no keys. And while this is loaded, requests go on.
-    await asyncio.to_thread(import_module, "aiohttp")
-    import aiohttp
-
-    try:
-        async with (
-            aiohttp.ClientSession() as session,
-            session.get(
-                url,
-                allow_redirects=False,
-                headers={"Accept": "application/jwk-set+json, application/json"},
-                ssl=context or True,
-            ) as answer,
-        ):
-            if answer.status != 200:
-                raise OSError(f"the answer was {answer.status} {answer.reason}, not 200")
-            data = bytearray()
-            async for part in answer.content.iter_any():
-                data += part
-                if len(data) > KEY_SET_BYTES_MAX:
-                    raise OSError(f"the answer is longer than {KEY_SET_BYTES_MAX} bytes")
-            return bytes(data)
-    except aiohttp.ClientError as error:
-        raise OSError(str(error) or type(error).__name__) from error

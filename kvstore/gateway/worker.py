@@ -29,7 +29,7 @@ from kvstore.gateway.documents import ROUTES, changed_routes
 from kvstore.gateway.forwarded import Networks
 from kvstore.gateway.health import HealthChecks, follow_health
 from kvstore.gateway.instances import SERVICES, ServiceInstance, Unreadable, names_of, read_instance
-from kvstore.gateway.issuer_keys import fetch_keys
+from kvstore.gateway.key_fetch import fetch_keys
 from kvstore.gateway.last_right import last_right
 from kvstore.gateway.metrics import HTTP2, Counts
 from kvstore.gateway.monitoring import Monitoring, counts_before, refusal

@@ -10,7 +10,7 @@ from aiohttp import web
 
 from kvstore.gateway.credentials.certificates import names_of_certificate
 from kvstore.gateway.credentials.key_sets import KEY_SET_BYTES_MAX
-from kvstore.gateway.issuer_keys import fetch_keys
+from kvstore.gateway.key_fetch import fetch_keys
 from tests.support.certificates import Authority
 
 

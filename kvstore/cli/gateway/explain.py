@@ -32,7 +32,7 @@ from kvstore.gateway.credentials.passwords import PasswordCheck
 from kvstore.gateway.explain import as_text
 from kvstore.gateway.identity import KeysWanted
 from kvstore.gateway.instances import SERVICES
-from kvstore.gateway.issuer_keys import fetch_keys
+from kvstore.gateway.key_fetch import fetch_keys
 from kvstore.gateway.kinds import READERS
 from kvstore.http.head import RequestHead
 from kvstore.http.tls.incoming import wall_clock
