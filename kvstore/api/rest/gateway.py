@@ -59,13 +59,13 @@ class GatewayQuestions:
 
     def __init__(self, service: Service) -> None:
         self._service = service
-        self._turn = asyncio.Lock()
+        self._lock = asyncio.Lock()
         self._waiting = 0
 
     async def routes(self, request: RestRequest, caller: Caller) -> Answer:
         """The routes in the order of their names, and what is wrong with those that are wrong."""
         Parameters(request.query, {})
-        return await self._in_turn(self._routes(caller))
+        return await self._one_at_a_time(self._routes(caller))
 
     async def explain(self, request: RestRequest, caller: Caller) -> Answer:
         """What gateways do with a request."""
@@ -75,9 +75,9 @@ class GatewayQuestions:
         except (msgspec.DecodeError, RecursionError) as error:
             names = ", ".join(Question.__struct_fields__)
             raise bad_request(f"not a question: {error}; it may have: {names}") from None
-        return await self._in_turn(self._explain(question, caller))
+        return await self._one_at_a_time(self._explain(question, caller))
 
-    async def _in_turn(self, answer: Coroutine[Any, Any, dict[str, Any]]) -> Answer:
+    async def _one_at_a_time(self, answer: Coroutine[Any, Any, dict[str, Any]]) -> Answer:
         """Answer one question after the other: all of them need the same thread."""
         if self._waiting >= WAITING_MAX:
             answer.close()
@@ -86,7 +86,7 @@ class GatewayQuestions:
             )
         self._waiting += 1
         try:
-            async with self._turn:
+            async with self._lock:
                 # Only gateways need this otherwise. It takes longer than the loop may be busy.
                 await asyncio.to_thread(import_module, "kvstore.gateway.asked")
                 said = await answer
