@@ -32,7 +32,6 @@ from kvstore.gateway.credentials.passwords import PasswordCheck
 from kvstore.gateway.explain import as_text
 from kvstore.gateway.identity import KeysWanted
 from kvstore.gateway.instances import SERVICES
-from kvstore.gateway.key_fetch import fetch_keys
 from kvstore.gateway.kinds import READERS
 from kvstore.http.head import RequestHead
 from kvstore.http.tls.incoming import wall_clock
@@ -88,6 +87,9 @@ def explain(
 
 async def _caller(stored: Stored, head: RequestHead, *, is_open: bool) -> Caller:
     """The consumer that a gateway would take the caller for."""
+    # Not at the top: each command of ``kvstore gateway`` would wait for the import of aiohttp.
+    from kvstore.gateway.key_fetch import fetch_keys
+
     callers = Callers(fetch_keys, time.monotonic, wall_clock)
     try:
         callers.take(stored)

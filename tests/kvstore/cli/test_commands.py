@@ -373,6 +373,12 @@ def test_asking_imports_no_server():
     assert answer.stderr.strip() == ""
 
 
+def test_asking_gateways_imports_no_aiohttp():
+    script = "import sys, kvstore.cli.gateway.commands; print('aiohttp' in sys.modules)"
+    answer = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True)
+    assert answer.stdout == "False\n"
+
+
 def test_a_node_starts_without_what_few_nodes_need():
     """Only nodes with TLS need the library that signs."""
     script = "import sys, kvstore.run; print({'cryptography'} & set(sys.modules))"
