@@ -52,7 +52,9 @@ class RestClient:
         self._caller = caller
         service: Any = host.service
         running = Running(Counters()).stream
-        self._router = RestRouter(service, running, idle_timeout, lambda: CountedBudget(1000), 100_000)
+        self._router = RestRouter(
+            service, running, idle_timeout, lambda: CountedBudget(1000), 100_000
+        )
 
     async def __call__(
         self, method: str, target: str, body: bytes = b"", **headers: str
