@@ -19,7 +19,7 @@ from math import inf
 from typing import TYPE_CHECKING, Any, TypeAlias
 
 import msgspec
-from msgspec.structs import astuple
+from msgspec.structs import astuple, replace
 
 from kvstore.errors import ErrorKind
 from kvstore.mvcc.keyrange import upper_bound
@@ -86,7 +86,8 @@ def check(history: History) -> None:
         return
     for operation in history.operations:
         if operation.outcome is Outcome.OK:
-            _check_allowed(operation, rights, history.calm_until)
+            for moment in _moments_of(operation, history.calm_until):
+                _check_allowed(operation, rights, moment)
         elif operation.outcome is Outcome.REFUSED:
             _check_refused(operation, rights, history)
     for watch in history.watches:
@@ -113,15 +114,19 @@ class Moment(msgspec.Struct):
     revision_max: float = inf
 
 
-def _moment_of(operation: Operation, calm_until: float) -> Moment:
-    """When a call that was answered happened."""
-    local = is_serializable(operation.request) and operation.returned_at > calm_until
-    # A member that answers from its own state, however old, is judged by that revision alone.
-    moment = Moment(-inf if local else operation.called_at, operation.returned_at)
+def _moments_of(operation: Operation, calm_until: float) -> list[Moment]:
+    """When a call that was answered needed its rights."""
+    moment = Moment(operation.called_at, operation.returned_at)
     place = revision_of(operation)
     if operation.method in KEY_CALLS and place:
         moment.revision, moment.revision_max = place, place - has_written(operation.response)
-    return moment
+    if not is_serializable(operation.request):
+        return [moment]
+    # A member answers from its own state, however old. So the revision and the time of its answer
+    # are two moments: between them a right may have been taken away and given again.
+    then = replace(moment, since=-inf)
+    now = replace(moment, revision_max=inf)
+    return [then, now] if operation.returned_at <= calm_until else [then]
 
 
 def _sets(operation: Operation) -> list[Fact]:
@@ -293,9 +298,8 @@ def _covers(ranges: list[tuple[bytes, bytes]], key: bytes, range_end: bytes) -> 
 # --- what was allowed, and what was refused -------------------------------------------------------
 
 
-def _check_allowed(operation: Operation, rights: _Rights, calm_until: float) -> None:
+def _check_allowed(operation: Operation, rights: _Rights, moment: Moment) -> None:
     method, request, user = operation.method, operation.request, operation.user
-    moment = _moment_of(operation, calm_until)
     why = ""
     if method in KEY_CALLS:
         why = rights.why_not(user, list(_needs(request)), moment)

@@ -242,6 +242,24 @@ def test_a_serializable_read_is_judged_by_earlier_rights() -> None:
     accepted(forbid(3.0), stale)
 
 
+def test_a_member_that_lags_serves_without_a_user_once_authentication_is_off_again() -> None:
+    """Seed 1072 of the profile default: a new member answers from its empty state."""
+    off = at_revision(call(2.0, "auth_disable", AuthDisableRequest()), 9)
+    on = at_revision(call(2.5, "auth_enable", AuthEnableRequest()), 9)
+
+    def judge(revision: int, *changes: Operation) -> None:
+        stale = call(3.0, "range", RangeRequest(b"a", serializable=True), "")
+        history = History([*set_up(), *changes, at_revision(stale, revision)])
+        history.calm_until = inf
+        permissions.check(history)
+
+    judge(1, off)
+    # It is on now, or it was on in the state that the member served.
+    for revision, changes in ((1, []), (1, [off, on]), (5, [off])):
+        with pytest.raises(ViolationError, match="named no user"):
+            judge(revision, *changes)
+
+
 def test_while_nothing_goes_wrong_no_member_serves_by_a_right_that_is_gone() -> None:
     event = Event(EventType.PUT, KeyValue(b"b", 5, 5, 1, b"v"))
     told = [(4.05, WatchResponse(ResponseHeader(revision=5), events=[event]))]
