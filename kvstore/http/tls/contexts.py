@@ -224,7 +224,7 @@ def _load_pair(
 
     def refuse() -> NoReturn:
         raise ConfigError(
-            f"{key_flag} {key}: is encrypted, and a server cannot ask for its password; "
+            f"{key_flag} {key}: is encrypted, and nobody is there to type its password; "
             "'openssl pkey -in FILE -out NEW' takes it off"
         )
 
