@@ -17,7 +17,6 @@ def settle_collector() -> None:
     own loop it finds the transport of every connection that lived a while: that is in a cycle with
     itself, a kilobyte each, which would stay for good.
     """
-    gc.unfreeze()
     gc.collect()
     gc.freeze()
     leaves_cycles = isinstance(asyncio.get_running_loop(), asyncio.BaseEventLoop)

@@ -2,6 +2,7 @@
 
 import asyncio
 import ctypes
+import gc
 import logging
 import os
 import random
@@ -251,6 +252,8 @@ async def _run(
         failure = node.failed.result() if node.failed.done() else None
         if failure is None or stop.is_set() or not opening.ends_in_replacement(failure):
             return code
+        # The parts of the member that ended refer to each other: the collector has to see them.
+        gc.unfreeze()
 
 
 async def _open(

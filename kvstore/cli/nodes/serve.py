@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import logging
 import os
 import sys
@@ -90,9 +91,13 @@ def _read_file(path: str) -> bytes:
 
 
 def _run(config: ServerConfig) -> int:
+    # Modules are no garbage: looking through them would take an eighth of the start.
+    gc.disable()
     # Not above: `kvstore serve --help` need not wait for the server's libraries.
     from kvstore.run import run
 
+    gc.freeze()
+    gc.enable()
     with asyncio.Runner(loop_factory=loop_factory()) as runner:
         return runner.run(run(config))
 
