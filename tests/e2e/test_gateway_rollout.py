@@ -5,7 +5,8 @@ from __future__ import annotations
 import asyncio
 import signal
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from itertools import pairwise
 from pathlib import Path
 
 import pytest
@@ -70,6 +71,9 @@ class Load:
         self.answers = 0
         self.restarts = 0
         self.streams = 0
+        self.opened = 0
+        """WebSockets and streams of events that an instance has answered."""
+        self.of_each_kind = len(ports) * CLIENTS
         self.is_over = False
         self._ports = ports
 
@@ -109,6 +113,7 @@ class Load:
             writer.write(b"GET / HTTP/1.1\r\nHost: %b\r\n%b\r\n" % (SERVICE.encode(), upgrade))
             assert (await reader.readuntil(b"\r\n\r\n")).startswith(b"HTTP/1.1 101")
             assert await reader.readexactly(7) == b"\x81\x05hello"
+            self.opened += 1
             while not self.is_over:
                 try:
                     async with asyncio.timeout(0.1):
@@ -129,6 +134,7 @@ class Load:
         while not self.is_over:
             writer.write(b"GET /events HTTP/1.1\r\nHost: %b\r\n\r\n" % SERVICE.encode())
             assert (await reader.readuntil(b"\r\n\r\n")).startswith(b"HTTP/1.1 200")
+            self.opened += 1
             while not self.is_over:
                 size = int(await reader.readline(), 16)
                 assert await reader.readexactly(size + 2) == b"data: a\n\n" * (size // 9) + b"\r\n"
@@ -136,6 +142,10 @@ class Load:
                     self.streams += 1
                     break
         writer.close()
+
+
+async def wait_until(what: str, look: Callable[[], bool]) -> None:
+    await asyncio.to_thread(wait_for, what, look, WAIT_SECONDS)
 
 
 @pytest.fixture
@@ -171,20 +181,23 @@ async def test_instances_are_replaced_without_a_failed_request(
             found = {each.address for each in db.instances(SERVICE)}
             return found >= {f"127.0.0.1:{port}" for port in ports}
 
-        await asyncio.to_thread(wait_for, "instances are listed", look, WAIT_SECONDS)
+        await wait_until("instances are listed", look)
 
     for port in ports[:2]:
         start(f"gateway{port}", "gateway", "--workers=1", f"--listen=127.0.0.1:{port}")
-    running = [start_instance(port) for port in ports[2:4]]
+    # Gateways choose instances at random. So the first instance is alone until it has every stream.
+    running = [start_instance(ports[2])]
     with connect(calm_cluster.urls) as db:
-        await wait_listed(*ports[2:4])
+        await wait_listed(ports[2])
         load = Load(ports[:2])
-        await asyncio.to_thread(wait_for, "gateways", load.can_begin, WAIT_SECONDS)
+        await wait_until("gateways listen", load.can_begin)
         asking = asyncio.create_task(load.run())
-        for port in ports[4:]:
+        await wait_until("all streams are open", lambda: load.opened == 2 * load.of_each_kind)
+        running.append(start_instance(ports[3]))
+        for kept, port in pairwise(ports[3:]):
             former = running.pop(0)
             running.append(start_instance(port))
-            await wait_listed(port)
+            await wait_listed(kept, port)
             if asking.done():
                 await asking  # It raises what went wrong.
             before = load.answers
@@ -193,7 +206,7 @@ async def test_instances_are_replaced_without_a_failed_request(
             assert load.answers > before
     load.is_over = True
     await asking
-    assert load.restarts
-    assert load.streams
+    assert load.restarts >= load.of_each_kind
+    assert load.streams >= load.of_each_kind
     streams = f"{load.restarts} WebSockets and {load.streams} streams of events"
     record_property("rollout", f"{load.answers} answers, {streams}, no failure")
