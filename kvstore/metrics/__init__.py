@@ -2,11 +2,11 @@
 
 Each module has the metrics of one section of ``docs/metrics.md``. The parts of a node keep plain
 numbers, which are read for each request to /metrics. So counting costs the hot path an addition at
-most. Nearly every part has some: so the tables read the whole node, and change nothing of it.
+most. Each module names the parts that it reads, and ``of_node`` hands them over.
 """
 
 from collections.abc import Callable, Iterable
-from typing import Final, TypeVar
+from typing import TypeVar
 
 from kvstore.metric_text import Family, render
 from kvstore.metrics import (
@@ -25,16 +25,6 @@ from kvstore.server.node import Node
 __all__ = ["Metrics", "of_node"]
 
 S = TypeVar("S")
-
-OF_A_NODE: Final = (
-    consensus.METRICS,
-    storage.METRICS,
-    disk.METRICS,
-    checks.METRICS,
-    watches.METRICS,
-    members.METRICS,
-    snapshots.METRICS,
-)
 
 
 class Metrics:
@@ -60,7 +50,36 @@ class Metrics:
 def of_node(node: Node) -> Metrics:
     """The metrics of a member and of its process."""
     metrics = Metrics()
-    for table in OF_A_NODE:
-        metrics.add(table, lambda: node)
+    metrics.add(
+        consensus.METRICS,
+        lambda: consensus.Parts(
+            node.view,
+            node.driver,
+            node.proposals,
+            node.reads,
+            node.applier,
+            node.membership_changes,
+            node.lost_members,
+            node.replacements,
+        ),
+    )
+    metrics.add(
+        storage.METRICS,
+        lambda: storage.Parts(
+            node.view.machine, node.config.quota_bytes, node.alarms, node.auto_compaction
+        ),
+    )
+    metrics.add(
+        disk.METRICS, lambda: disk.Parts(node.wal, node.disk_monitor, node.scrub, node.rebuild)
+    )
+    metrics.add(
+        checks.METRICS, lambda: checks.Parts(node.view.machine, node.alarms, node.corruption)
+    )
+    metrics.add(
+        watches.METRICS,
+        lambda: watches.Parts(node.view.machine, node.hub, node.leases, node.secret_work),
+    )
+    metrics.add(members.METRICS, lambda: members.Parts(node.view, node.driver, node.peers))
+    metrics.add(snapshots.METRICS, lambda: snapshots.Parts(node.view, node.snapshots, node.exports))
     metrics.add(process.METRICS, process.finder())
     return metrics

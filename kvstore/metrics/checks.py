@@ -1,20 +1,30 @@
 """Alarms, and comparisons of the members' states."""
 
-from typing import Final
+from typing import Final, NamedTuple
 
+from kvstore.apply import StateMachine
 from kvstore.metric_text import labels
 from kvstore.metrics.definition import Metric, Samples
-from kvstore.server.node import Node
+from kvstore.server.upkeep.alarms import Alarms
+from kvstore.server.upkeep.corruption import CorruptionCheck
 from kvstore.types import AlarmType
 
 
-def _alarms(node: Node) -> Samples:
-    raised = [each.alarm for each in node.view.machine.alarms]
+class Parts(NamedTuple):
+    """What these metrics are read from."""
+
+    machine: StateMachine
+    alarms: Alarms
+    corruption: CorruptionCheck
+
+
+def _alarms(parts: Parts) -> Samples:
+    raised = [each.alarm for each in parts.machine.alarms]
     kinds = [kind for kind in AlarmType if kind != AlarmType.NONE]
     return [(labels(alarm=kind.name), raised.count(kind)) for kind in kinds]
 
 
-METRICS: Final[tuple[Metric[Node], ...]] = (
+METRICS: Final[tuple[Metric[Parts], ...]] = (
     Metric(
         "kvstore_alarms",
         "gauge",
@@ -26,34 +36,34 @@ METRICS: Final[tuple[Metric[Node], ...]] = (
         "etcd_debugging_server_alarms",
         "gauge",
         "1 for each of them, by the member in `server_id` and by `alarm_type`",
-        lambda node: [
+        lambda parts: [
             (labels(server_id=f"{each.memberID:x}", alarm_type=AlarmType(each.alarm).name), 1)
-            for each in node.view.machine.alarms
+            for each in parts.machine.alarms
         ],
     ),
     Metric(
         "kvstore_alarms_raised_total",
         "counter",
         "Alarms that this member asked for",
-        lambda node: node.alarms.raised_total,
+        lambda parts: parts.alarms.raised_total,
     ),
     Metric(
         "kvstore_alarms_cleared_total",
         "counter",
         "Alarms that this member took back by itself",
-        lambda node: node.alarms.cleared_total,
+        lambda parts: parts.alarms.cleared_total,
     ),
     Metric(
         "kvstore_corruption_checks_total",
         "counter",
         "Times that this member, leading, compared the members' states",
-        lambda node: node.corruption.compared_total,
+        lambda parts: parts.corruption.compared_total,
     ),
     Metric(
         "kvstore_corruption_differences_total",
         "counter",
         "Differences between members' states that this member found",
-        lambda node: node.corruption.differences_total,
+        lambda parts: parts.corruption.differences_total,
         alert="any",
     ),
 )

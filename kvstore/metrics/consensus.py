@@ -1,83 +1,103 @@
 """Leader, members and consensus."""
 
 from collections import Counter
-from typing import Final
+from typing import Final, NamedTuple
 
 from kvstore.metric_text import labels
 from kvstore.metrics.definition import Metric, Samples
-from kvstore.server.node import Node
+from kvstore.server.local_view import LocalView
+from kvstore.server.members.changes import MembershipChanges
+from kvstore.server.members.lost import LostMembers
+from kvstore.server.members.replacements import Replacements
+from kvstore.server.replication.applier import Applier
+from kvstore.server.replication.driver import Driver
+from kvstore.server.replication.proposals import Proposals
+from kvstore.server.replication.reads import Reads
 from kvstore.version import CLUSTER_VERSION, KVSTORE_VERSION, VERSION
 
 
-def _cluster_version(node: Node) -> Samples:
-    agreed = node.view.machine.cluster_version or CLUSTER_VERSION
+class Parts(NamedTuple):
+    """What these metrics are read from."""
+
+    view: LocalView
+    driver: Driver
+    proposals: Proposals
+    reads: Reads
+    applier: Applier
+    membership_changes: MembershipChanges
+    lost_members: LostMembers
+    replacements: Replacements
+
+
+def _cluster_version(parts: Parts) -> Samples:
+    agreed = parts.view.machine.cluster_version or CLUSTER_VERSION
     return [(labels(cluster_version=agreed.rpartition(".")[0]), 1)]
 
 
-def _members(node: Node) -> Samples:
-    roles = Counter(member.isLearner for member in node.view.roster.members.values())
+def _members(parts: Parts) -> Samples:
+    roles = Counter(member.isLearner for member in parts.view.roster.members.values())
     return [(labels(role="voter"), roles[False]), (labels(role="learner"), roles[True])]
 
 
-METRICS: Final[tuple[Metric[Node], ...]] = (
+METRICS: Final[tuple[Metric[Parts], ...]] = (
     Metric(
         "etcd_server_has_leader",
         "gauge",
         "1 if this member knows a leader, else 0",
-        lambda node: not node.driver.is_leaderless,
+        lambda parts: not parts.driver.is_leaderless,
         alert="0 for a minute: nothing can be written",
     ),
     Metric(
         "etcd_server_is_leader",
         "gauge",
         "1 if this member leads",
-        lambda node: node.view.leads,
+        lambda parts: parts.view.leads,
     ),
     Metric(
         "etcd_server_is_learner",
         "gauge",
         "1 if this member has no vote yet",
-        lambda node: node.view.is_learner,
+        lambda parts: parts.view.is_learner,
     ),
     Metric(
         "etcd_server_leader_changes_seen_total",
         "counter",
         "Changes of the leader",
-        lambda node: node.driver.leader_changes_total,
+        lambda parts: parts.driver.leader_changes_total,
         alert="4 in 15 minutes: disks, networks or machines are too slow",
     ),
     Metric(
         "etcd_server_proposals_committed_total",
         "gauge",
         "Index of the last committed entry of the log; one entry may hold up to 64 writes",
-        lambda node: node.view.raft.commit_index,
+        lambda parts: parts.view.raft.commit_index,
     ),
     Metric(
         "etcd_server_proposals_applied_total",
         "gauge",
         "Index of the last applied entry",
-        lambda node: node.view.machine.applied_index,
+        lambda parts: parts.view.machine.applied_index,
         alert="more than 5000 behind the committed one",
     ),
     Metric(
         "etcd_server_proposals_pending",
         "gauge",
         "Writes of this member's clients that wait for their outcome",
-        lambda node: len(node.proposals),
+        lambda parts: len(parts.proposals),
         alert="more than 1000 for minutes",
     ),
     Metric(
         "etcd_server_proposals_failed_total",
         "counter",
         "Writes that failed, or whose outcome is unknown",
-        lambda node: node.proposals.failed_total,
+        lambda parts: parts.proposals.failed_total,
         alert="5 a second for 15 minutes",
     ),
     Metric(
         "etcd_server_read_indexes_failed_total",
         "counter",
         "Linearizable reads that found no leader in time",
-        lambda node: node.reads.failed_total,
+        lambda parts: parts.reads.failed_total,
         alert="any for minutes",
     ),
     Metric(
@@ -85,7 +105,7 @@ METRICS: Final[tuple[Metric[Node], ...]] = (
         "counter",
         "Rounds with the other members, for linearizable reads, that had no answer within an "
         "election timeout, or no leader, and were begun again",
-        lambda node: node.reads.slow_rounds_total,
+        lambda parts: parts.reads.slow_rounds_total,
         alert="any for minutes: the leader or the network is slow",
     ),
     Metric(
@@ -93,27 +113,27 @@ METRICS: Final[tuple[Metric[Node], ...]] = (
         "counter",
         "Ticks that came more than two intervals late, and heartbeats with them: the process or "
         "its machine stood still. On all members, not on the leader alone",
-        lambda node: node.driver.slow_ticks_total,
+        lambda parts: parts.driver.slow_ticks_total,
         alert="any for minutes: the machine is overloaded",
     ),
     Metric(
         "kvstore_loop_stalls_total",
         "counter",
         "`etcd_server_heartbeat_send_failures_total` by another name",
-        lambda node: node.driver.slow_ticks_total,
+        lambda parts: parts.driver.slow_ticks_total,
     ),
     Metric(
         "kvstore_loop_turns_total",
         "counter",
         "Batches of events that the node handled",
-        lambda node: node.driver.turns_total,
+        lambda parts: parts.driver.turns_total,
     ),
     Metric(
         "etcd_server_slow_apply_total",
         "counter",
         "Commands that took more than 100 ms to apply: deletes and transactions of very many keys. "
         "Others are served meanwhile",
-        lambda node: node.applier.slow_total,
+        lambda parts: parts.applier.slow_total,
     ),
     Metric(
         "etcd_server_version",
@@ -131,7 +151,7 @@ METRICS: Final[tuple[Metric[Node], ...]] = (
         "etcd_server_id",
         "gauge",
         "1, with this member's id in the label `server_id`",
-        lambda node: [(labels(server_id=f"{node.member_id:x}"), 1)],
+        lambda parts: [(labels(server_id=f"{parts.view.member_id:x}"), 1)],
     ),
     Metric(
         "kvstore_version",
@@ -144,39 +164,39 @@ METRICS: Final[tuple[Metric[Node], ...]] = (
         "kvstore_state_format",
         "gauge",
         "The format of the state that all members read. It rises when the last one is upgraded",
-        lambda node: node.view.machine.state_format,
+        lambda parts: parts.view.machine.state_format,
     ),
     Metric(
         "kvstore_raft_term",
         "gauge",
         "The term, which grows with each election",
-        lambda node: node.view.raft.term,
+        lambda parts: parts.view.raft.term,
     ),
     Metric(
         "kvstore_proposals_refused_total",
         "counter",
         "Writes refused because too many waited",
-        lambda node: node.proposals.refused_total,
+        lambda parts: parts.proposals.refused_total,
         alert="any for minutes",
     ),
     Metric(
         "kvstore_proposals_resent_total",
         "counter",
         "Writes proposed again, because the leader changed or an answer was late",
-        lambda node: node.proposals.resent_total,
+        lambda parts: parts.proposals.resent_total,
     ),
     Metric(
         "kvstore_reads_refused_total",
         "counter",
         "Linearizable reads refused because too many waited",
-        lambda node: node.reads.refused_total,
+        lambda parts: parts.reads.refused_total,
         alert="any for minutes",
     ),
     Metric(
         "kvstore_apply_sliced_total",
         "counter",
         "Commands so large that they were applied in slices",
-        lambda node: node.applier.huge_total,
+        lambda parts: parts.applier.huge_total,
     ),
     Metric(
         "kvstore_members",
@@ -188,15 +208,15 @@ METRICS: Final[tuple[Metric[Node], ...]] = (
         "etcd_server_learner_promote_successes",
         "counter",
         "Members without a vote that this member, leading, let vote",
-        lambda node: node.membership_changes.promotions_total,
+        lambda parts: parts.membership_changes.promotions_total,
     ),
     Metric(
         "etcd_server_learner_promote_failures",
         "counter",
         "Those that it did not let vote, by `Reason`: most often they had not caught up yet",
-        lambda node: [
+        lambda parts: [
             (labels(Reason=reason), count)
-            for reason, count in sorted(node.membership_changes.refused_promotions.items())
+            for reason, count in sorted(parts.membership_changes.refused_promotions.items())
         ],
     ),
     Metric(
@@ -204,14 +224,14 @@ METRICS: Final[tuple[Metric[Node], ...]] = (
         "gauge",
         "Members whose data is lost and whose place is being given to new ones. On the leader "
         "from their request on, on others once the new member is there, until it votes",
-        lambda node: len({*node.view.roster.successors, *node.lost_members.asking()}),
+        lambda parts: len({*parts.view.roster.successors, *parts.lost_members.asking()}),
         alert="not 0 for 15 minutes",
     ),
     Metric(
         "kvstore_members_replaced_total",
         "counter",
         "Lost members whose place this member, leading, gave to another",
-        lambda node: node.replacements.replaced_total,
+        lambda parts: parts.replacements.replaced_total,
         alert="any: find out what happened to the disk",
     ),
 )

@@ -1,20 +1,31 @@
 """The log, and damage on the disk."""
 
 from itertools import accumulate
-from typing import Final
+from typing import Final, NamedTuple
 
 from kvstore.metric_text import buckets
 from kvstore.metrics.definition import Metric, Samples
-from kvstore.server.node import Node
-from wal.wal import SYNC_SECONDS_BOUNDS
+from kvstore.server.storage.rebuild import Rebuild
+from kvstore.server.storage.scrub import Scrub
+from kvstore.server.upkeep.disk_monitor import DiskMonitor
+from wal.wal import SYNC_SECONDS_BOUNDS, Wal
 
 
-def _sync_seconds(node: Node) -> Samples:
-    counts = list(accumulate(node.wal.sync_counts))
-    return buckets("", SYNC_SECONDS_BOUNDS, counts, node.wal.sync_seconds)
+class Parts(NamedTuple):
+    """What these metrics are read from."""
+
+    wal: Wal
+    disk_monitor: DiskMonitor
+    scrub: Scrub
+    rebuild: Rebuild
 
 
-METRICS: Final[tuple[Metric[Node], ...]] = (
+def _sync_seconds(parts: Parts) -> Samples:
+    counts = list(accumulate(parts.wal.sync_counts))
+    return buckets("", SYNC_SECONDS_BOUNDS, counts, parts.wal.sync_seconds)
+
+
+METRICS: Final[tuple[Metric[Parts], ...]] = (
     Metric(
         "etcd_disk_wal_fsync_duration_seconds",
         "histogram",
@@ -34,72 +45,72 @@ METRICS: Final[tuple[Metric[Node], ...]] = (
         "etcd_disk_wal_write_bytes_total",
         "gauge",
         "Bytes written to the log",
-        lambda node: node.wal.bytes_written,
+        lambda parts: parts.wal.bytes_written,
     ),
     Metric(
         "kvstore_wal_bytes_total",
         "counter",
         "`etcd_disk_wal_write_bytes_total` by another name",
-        lambda node: node.wal.bytes_written,
+        lambda parts: parts.wal.bytes_written,
     ),
     Metric(
         "kvstore_wal_queued_bytes",
         "gauge",
         "Bytes that wait for the disk",
-        lambda node: node.wal.queued_bytes,
+        lambda parts: parts.wal.queued_bytes,
         alert="grows for a minute",
     ),
     Metric(
         "kvstore_wal_slow_disk_total",
         "counter",
         "Times that this member handed leadership on because its disk hung",
-        lambda node: node.disk_monitor.slow_disks_total,
+        lambda parts: parts.disk_monitor.slow_disks_total,
         alert="any",
     ),
     Metric(
         "kvstore_scrub_bytes_total",
         "counter",
         "Bytes of the log and of snapshots that were read again to find damage",
-        lambda node: node.scrub.bytes_total,
+        lambda parts: parts.scrub.bytes_total,
     ),
     Metric(
         "kvstore_scrub_passes_total",
         "counter",
         "Times that the log and all snapshots were read again",
-        lambda node: node.scrub.passes_total,
+        lambda parts: parts.scrub.passes_total,
     ),
     Metric(
         "kvstore_scrub_damaged_total",
         "counter",
         "Damaged files found by reading again",
-        lambda node: node.scrub.damaged_total,
+        lambda parts: parts.scrub.damaged_total,
         alert="any: the disk fails",
     ),
     Metric(
         "kvstore_scrub_mended_total",
         "counter",
         "Damaged files whose content was written anew",
-        lambda node: node.scrub.mended_total,
+        lambda parts: parts.scrub.mended_total,
     ),
     Metric(
         "kvstore_damaged_files",
         "gauge",
         "Damaged files whose content is not written anew yet",
-        lambda node: node.scrub.damaged_total - node.scrub.mended_total,
+        lambda parts: parts.scrub.damaged_total - parts.scrub.mended_total,
         alert="not 0 for an hour: a restart may need a snapshot from another member",
     ),
     Metric(
         "kvstore_rebuilding",
         "gauge",
         "1 while this member has no vote because its disk was damaged and it waits for a snapshot",
-        lambda node: node.rebuild.active,
+        lambda parts: parts.rebuild.active,
         alert="1 for 10 minutes",
     ),
     Metric(
         "kvstore_rebuilt_total",
         "counter",
         "Times that this member got a snapshot because its disk was damaged",
-        lambda node: node.rebuild.rebuilt_total,
+        lambda parts: parts.rebuild.rebuilt_total,
         alert="any: the disk fails",
     ),
 )

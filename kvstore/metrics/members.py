@@ -1,60 +1,72 @@
 """Connections of members."""
 
 from collections.abc import Callable
-from typing import Final
+from typing import Final, NamedTuple
 
 from kvstore.metric_text import labels
 from kvstore.metrics.definition import Metric, Samples, histogram
-from kvstore.server.node import Node
+from kvstore.server.local_view import LocalView
+from kvstore.server.network.peers import Peers
+from kvstore.server.replication.driver import Driver
 
 
-def _round_trips(node: Node) -> Samples:
+class Parts(NamedTuple):
+    """What these metrics are read from."""
+
+    view: LocalView
+    driver: Driver
+    peers: Peers
+
+
+def _round_trips(parts: Parts) -> Samples:
     return [
         sample
-        for member, trips in sorted(node.driver.round_trips.by_member.items())
+        for member, trips in sorted(parts.driver.round_trips.by_member.items())
         for sample in histogram(trips, To=f"{member:x}")
     ]
 
 
-def _link(node: Node, member: int) -> str:
-    return labels(Local=f"{node.member_id:x}", Remote=f"{member:x}")
+def _link(parts: Parts, member: int) -> str:
+    return labels(Local=f"{parts.view.member_id:x}", Remote=f"{member:x}")
 
 
-def _links(read: Callable[[Node, int], int]) -> Callable[[Node], Samples]:
+def _links(read: Callable[[Parts, int], int]) -> Callable[[Parts], Samples]:
     """Reads a number for each other member."""
-    return lambda node: [(_link(node, member), read(node, member)) for member in node.view.others]
+    return lambda parts: [
+        (_link(parts, member), read(parts, member)) for member in parts.view.others
+    ]
 
 
-def _by_peer(label: str, read: Callable[[Node], dict[int, int]]) -> Callable[[Node], Samples]:
+def _by_peer(label: str, read: Callable[[Parts], dict[int, int]]) -> Callable[[Parts], Samples]:
     """Reads a number for each member with which anything was exchanged."""
 
-    def samples(node: Node) -> Samples:
-        peers, counts = node.peers, read(node)
+    def samples(parts: Parts) -> Samples:
+        peers, counts = parts.peers, read(parts)
         known = sorted({*peers.sent_bytes_total, *peers.received_bytes_total})
         return [(labels(**{label: f"{peer:x}"}), counts.get(peer, 0)) for peer in known]
 
     return samples
 
 
-METRICS: Final[tuple[Metric[Node], ...]] = (
+METRICS: Final[tuple[Metric[Parts], ...]] = (
     Metric(
         "etcd_network_known_peers",
         "gauge",
         "1 for each member of the cluster, this one among them, by `Remote`; `Local` is this one",
-        lambda node: [(_link(node, member), 1) for member in sorted(node.view.roster.members)],
+        lambda parts: [(_link(parts, member), 1) for member in sorted(parts.view.roster.members)],
     ),
     Metric(
         "etcd_network_active_peers",
         "gauge",
         "1 while this member is connected with another one, else 0, by `Remote`",
-        _links(lambda node, member: node.network.is_up(member)),
+        _links(lambda parts, member: parts.view.is_linked(member)),
         alert="0 for minutes: the member is down, or the network between them",
     ),
     Metric(
         "etcd_network_disconnected_peers_total",
         "counter",
         "Connections with another member that broke, by `Remote`",
-        _links(lambda node, member: node.peers.broken_links_total[member]),
+        _links(lambda parts, member: parts.peers.broken_links_total[member]),
         alert="any every few minutes: the network is bad",
     ),
     Metric(
@@ -68,34 +80,34 @@ METRICS: Final[tuple[Metric[Node], ...]] = (
         "etcd_network_peer_sent_bytes_total",
         "counter",
         "Bytes sent to a member, by `To`",
-        _by_peer("To", lambda node: node.peers.sent_bytes_total),
+        _by_peer("To", lambda parts: parts.peers.sent_bytes_total),
     ),
     Metric(
         "etcd_network_peer_received_bytes_total",
         "counter",
         "Bytes received from a member, by `From`",
-        _by_peer("From", lambda node: node.peers.received_bytes_total),
+        _by_peer("From", lambda parts: parts.peers.received_bytes_total),
     ),
     Metric(
         "etcd_network_peer_sent_failures_total",
         "counter",
         "Messages to a member that were dropped, by `To`, because there was no connection or it "
         "took nothing",
-        _by_peer("To", lambda node: node.peers.send_failures_total),
+        _by_peer("To", lambda parts: parts.peers.send_failures_total),
         alert="any for minutes: the member is down",
     ),
     Metric(
         "etcd_network_peer_received_failures_total",
         "counter",
         "Messages of a member that could not be read, by `From`",
-        _by_peer("From", lambda node: node.peers.faults_total),
+        _by_peer("From", lambda parts: parts.peers.faults_total),
         alert="any",
     ),
     Metric(
         "kvstore_peer_errors_total",
         "counter",
         "Messages of members that could be read, and broke the rules of consensus",
-        lambda node: node.driver.peer_errors_total,
+        lambda parts: parts.driver.peer_errors_total,
         alert="any",
     ),
 )

@@ -1,46 +1,56 @@
 """Snapshots that members take and send, and backups."""
 
 from collections.abc import Callable
-from typing import Final
+from typing import Final, NamedTuple
 
 from kvstore.metric_text import labels
 from kvstore.metrics.definition import Metric, Samples, histogram
-from kvstore.server.node import Node
+from kvstore.server.backup.snapshot_export import SnapshotExports
+from kvstore.server.local_view import LocalView
+from kvstore.server.storage.snapshots import SnapshotKeeper
 from kvstore.server.storage.transfers import MemberTransfers
 
 
-def _transfers(node: Node, label: str) -> list[tuple[str, MemberTransfers]]:
+class Parts(NamedTuple):
+    """What these metrics are read from."""
+
+    view: LocalView
+    snapshots: SnapshotKeeper
+    exports: SnapshotExports
+
+
+def _transfers(parts: Parts, label: str) -> list[tuple[str, MemberTransfers]]:
     """Those ``To`` each other member, or ``From`` it."""
-    transfers = node.snapshots.sent if label == "To" else node.snapshots.received
-    return [(f"{member:x}", transfers.by_member[member]) for member in node.view.others]
+    transfers = parts.snapshots.sent if label == "To" else parts.snapshots.received
+    return [(f"{member:x}", transfers.by_member[member]) for member in parts.view.others]
 
 
-def _counts(label: str, read: Callable[[MemberTransfers], int]) -> Callable[[Node], Samples]:
-    return lambda node: [
-        (labels(**{label: member}), read(transfer)) for member, transfer in _transfers(node, label)
+def _counts(label: str, read: Callable[[MemberTransfers], int]) -> Callable[[Parts], Samples]:
+    return lambda parts: [
+        (labels(**{label: member}), read(transfer)) for member, transfer in _transfers(parts, label)
     ]
 
 
-def _seconds(label: str) -> Callable[[Node], Samples]:
-    return lambda node: [
+def _seconds(label: str) -> Callable[[Parts], Samples]:
+    return lambda parts: [
         sample
-        for member, transfer in _transfers(node, label)
+        for member, transfer in _transfers(parts, label)
         for sample in histogram(transfer.succeeded, **{label: member})
     ]
 
 
-METRICS: Final[tuple[Metric[Node], ...]] = (
+METRICS: Final[tuple[Metric[Parts], ...]] = (
     Metric(
         "kvstore_snapshots_taken_total",
         "counter",
         "Snapshots that this member took",
-        lambda node: node.snapshots.taken_total,
+        lambda parts: parts.snapshots.taken_total,
     ),
     Metric(
         "kvstore_snapshots_sent_total",
         "counter",
         "Snapshots sent to members that were behind the log",
-        lambda node: node.snapshots.sent.succeeded_total,
+        lambda parts: parts.snapshots.sent.succeeded_total,
     ),
     Metric(
         "etcd_network_snapshot_send_success",
@@ -71,7 +81,7 @@ METRICS: Final[tuple[Metric[Node], ...]] = (
         "kvstore_snapshots_installed_total",
         "counter",
         "Snapshots that this member received and loaded",
-        lambda node: node.snapshots.installed_total,
+        lambda parts: parts.snapshots.installed_total,
     ),
     Metric(
         "etcd_network_snapshot_receive_success",
@@ -102,25 +112,25 @@ METRICS: Final[tuple[Metric[Node], ...]] = (
         "etcd_server_snapshot_apply_in_progress_total",
         "gauge",
         "1 while a snapshot that arrived is being loaded",
-        lambda node: node.snapshots.is_loading,
+        lambda parts: parts.snapshots.is_loading,
     ),
     Metric(
         "kvstore_snapshot_exports_open",
         "gauge",
         "Backups that clients are fetching",
-        lambda node: node.exports.open,
+        lambda parts: parts.exports.open,
     ),
     Metric(
         "kvstore_snapshot_exports_total",
         "counter",
         "Backups that clients got whole",
-        lambda node: node.exports.exported_total,
+        lambda parts: parts.exports.exported_total,
         alert="none for a day, if there should be one",
     ),
     Metric(
         "kvstore_snapshot_exports_refused_total",
         "counter",
         "Backups refused because too many were under way",
-        lambda node: node.exports.refused_total,
+        lambda parts: parts.exports.refused_total,
     ),
 )

@@ -6,8 +6,8 @@ from collections.abc import Callable
 
 import pytest
 
+from kvstore import metrics
 from kvstore.errors import DivergedError, ErrorKind, RemovedError
-from kvstore.metrics.consensus import METRICS
 from kvstore.server.members.admission import Admission
 from kvstore.types import Member, PutRequest
 from tests.support.cluster import Cluster
@@ -207,10 +207,10 @@ async def test_a_member_that_is_lost_again_before_it_votes_is_replaced_once_more
     await victim.start()
 
 
-def replacing(host: Host) -> object:
+def replacing(host: Host) -> float:
     """What the member shows to operators."""
-    (metric,) = [each for each in METRICS if each.name == "kvstore_members_replacing"]
-    return metric.read(host.node)
+    page = metrics.of_node(host.node).render()
+    return float(page.partition(b"\nkvstore_members_replacing ")[2].split()[0])
 
 
 def _never_in_sync(_admission: Admission, _member: Member) -> None:
