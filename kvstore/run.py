@@ -34,12 +34,12 @@ from kvstore.metrics import traces as trace_metrics
 from kvstore.notify import READY, STOPPING, notify
 from kvstore.open_files import Shares, raised_limit, shares
 from kvstore.server.identity import MemberIdentity
-from kvstore.server.members.asking import over_http
 from kvstore.server.network.base import Network, NetworkError
 from kvstore.server.network.http import INCOMING_MAX, HttpNetwork
 from kvstore.server.node import Environment, Node
 from kvstore.server.pacing import READING_SECONDS
 from kvstore.server.self_replacement import MemberOpening
+from kvstore.server.startup.asking import over_http
 from kvstore.server.storage.directory import refuse_foreign
 from kvstore.server.traces import Traces
 from kvstore.service import service as services

@@ -7,8 +7,8 @@ from kvstore.metric_text import labels
 from kvstore.metrics.definition import Metric, Samples, histogram
 from kvstore.server.backup.snapshot_export import SnapshotExports
 from kvstore.server.local_view import LocalView
-from kvstore.server.storage.snapshots import SnapshotKeeper
-from kvstore.server.storage.transfers import MemberTransfers
+from kvstore.server.snapshots.keeper import SnapshotKeeper
+from kvstore.server.snapshots.transfers import MemberTransfers
 
 
 class Parts(NamedTuple):

@@ -29,7 +29,6 @@ from kvstore.server.members.links import MemberLinks
 from kvstore.server.members.lost import LostMembers
 from kvstore.server.members.membership import MembershipReconciler
 from kvstore.server.members.peer_port import PeerPort
-from kvstore.server.members.publishing import publish_member
 from kvstore.server.members.replacements import Replacements
 from kvstore.server.members.transfer import LeadershipTransfer
 from kvstore.server.network.base import Network
@@ -43,11 +42,12 @@ from kvstore.server.replication.reads import Reads
 from kvstore.server.replication.round_trips import RoundTrips
 from kvstore.server.revocations import Revocations
 from kvstore.server.secrets import SecretWork, new_tokens
+from kvstore.server.snapshots.keeper import SnapshotKeeper
+from kvstore.server.startup.publishing import publish_member
 from kvstore.server.storage import bootstrap, quarantine
 from kvstore.server.storage.directory import begin_log
 from kvstore.server.storage.rebuild import Rebuild
 from kvstore.server.storage.scrub import Scrub
-from kvstore.server.storage.snapshots import SnapshotKeeper
 from kvstore.server.storage.states import StateFactory
 from kvstore.server.upkeep.alarms import Alarms
 from kvstore.server.upkeep.auto_compaction import AutoCompaction, new_rule

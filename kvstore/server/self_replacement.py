@@ -25,11 +25,11 @@ from typing import Final
 from kvstore.config.server import ServerConfig
 from kvstore.errors import ConfigError, DivergedError, LostStateError, RemovedError
 from kvstore.server.identity import MemberIdentity
-from kvstore.server.members import joining
 from kvstore.server.members.admission import REPLACING_VOTERS_MIN
-from kvstore.server.members.joining import AskMembers, ClusterView
-from kvstore.server.members.replacement_listener import ReplacementListener
 from kvstore.server.node import Environment, Node
+from kvstore.server.startup import joining
+from kvstore.server.startup.joining import AskMembers, ClusterView
+from kvstore.server.startup.replacement_listener import ReplacementListener
 from kvstore.server.storage import set_aside
 from kvstore.server.storage.directory import has_log
 from kvstore.types import Member

@@ -15,7 +15,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from kvstore.errors import ConfigError, KvstoreError, RemovedError
-from kvstore.server.members.joining import LostMemberError, NotThereYetError
+from kvstore.server.startup.joining import LostMemberError, NotThereYetError
 from kvstore.server.storage.bootstrap import layout
 from kvstore.types import Member
 from raft.errors import RaftError

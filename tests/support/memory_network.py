@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from kvstore.server.members.joining import ASK_SECONDS_MAX, ClusterView, decode_view
 from kvstore.server.network.base import SnapshotOffer
 from kvstore.server.network.http import HttpNetwork
+from kvstore.server.startup.joining import ASK_SECONDS_MAX, ClusterView, decode_view
 from tests.support.memory_tcp import ask
 
 if TYPE_CHECKING:
@@ -107,7 +107,7 @@ class MemoryNetwork(HttpNetwork):
 
 
 async def ask_members(urls: Sequence[str]) -> list[ClusterView]:
-    """Implements ``AskMembers``, as ``kvstore.server.members.asking`` does."""
+    """Implements ``AskMembers``, as ``kvstore.server.startup.asking`` does."""
 
     async def view_at(url: str) -> ClusterView | None:
         try:

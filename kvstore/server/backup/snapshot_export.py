@@ -17,7 +17,7 @@ import google_crc32c
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.server.backup.file import padded
 from kvstore.server.pacing import in_lane
-from kvstore.server.storage.snapshots import SnapshotKeeper
+from kvstore.server.snapshots.keeper import SnapshotKeeper
 from wal.errors import WalError
 from wal.files import Disk, Lane
 from wal.snapshot_file import FOOT_BYTES, SnapshotFile, SnapshotReader

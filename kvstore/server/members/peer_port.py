@@ -7,13 +7,13 @@ from typing import Protocol
 from kvstore.commands import Kind, PublishMember, decode, decode_body
 from kvstore.server.identity import Beginning
 from kvstore.server.local_view import LocalView
-from kvstore.server.members import joining
 from kvstore.server.members.lost import LostMembers
 from kvstore.server.members.membership import MembershipReconciler
 from kvstore.server.network.base import Introduction
 from kvstore.server.network.peers import Peers
 from kvstore.server.replication.driver import Driver
-from kvstore.server.storage.snapshots import SnapshotKeeper
+from kvstore.server.snapshots.keeper import SnapshotKeeper
+from kvstore.server.startup import joining
 from kvstore.types import MemberId
 from kvstore.version import VERSION
 from raft.types import EntryKind, Index, NodeId

@@ -14,9 +14,9 @@ from functools import partial
 
 from kvstore.errors import KvError
 from kvstore.server.pacing import in_lane
+from kvstore.server.snapshots.keeper import SnapshotKeeper
 from kvstore.server.storage.bootstrap import Layout
 from kvstore.server.storage.rebuild import Rebuild
-from kvstore.server.storage.snapshots import SnapshotKeeper
 from wal.errors import CorruptError, WalError
 from wal.files import Disk, Lane
 from wal.scrub import Written, scrub_segment, scrub_snapshot

@@ -13,10 +13,10 @@ from kvstore.commands import Kind, MembershipAction, MembershipChange
 from kvstore.config.server import ServerConfig
 from kvstore.errors import ConfigError, ErrorKind, KvError, StateError, UnknownOutcomeError
 from kvstore.server.identity import derive
-from kvstore.server.members import joining
-from kvstore.server.members.joining import ClusterView
 from kvstore.server.members.membership import MembershipReconciler
 from kvstore.server.network.base import Introduction, NetworkReceiver
+from kvstore.server.startup import joining
+from kvstore.server.startup.joining import ClusterView
 from kvstore.server.storage.bootstrap import log_options
 from tests.support.cluster import Cluster
 from tests.support.host import Host, ProcessLostError

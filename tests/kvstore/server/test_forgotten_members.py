@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from kvstore.commands import Kind, PublishMember, decode, decode_body
-from kvstore.server.members.joining import LostMemberError
+from kvstore.server.startup.joining import LostMemberError
 from raft.types import EntryKind, Index
 from tests.support.cluster import Cluster
 from tests.support.host import Host

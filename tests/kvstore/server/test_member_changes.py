@@ -9,9 +9,9 @@ import pytest
 from kvstore import types as t
 from kvstore.commands import Kind, MembershipAction, MembershipChange
 from kvstore.errors import ConfigError, ErrorKind, KvError
-from kvstore.server.members.joining import ClusterView
 from kvstore.server.members.membership import MembershipReconciler
-from kvstore.server.members.replacement_listener import ReplacementListener
+from kvstore.server.startup.joining import ClusterView
+from kvstore.server.startup.replacement_listener import ReplacementListener
 from kvstore.service.caller import ANONYMOUS_CALLER
 from raft.node import RaftNode
 from raft.types import Configuration, NodeId

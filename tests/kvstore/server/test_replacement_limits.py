@@ -12,12 +12,12 @@ from kvstore import types as t
 from kvstore.commands import MembershipAction
 from kvstore.errors import ConfigError, ErrorKind, KvError, RemovedError
 from kvstore.server.members.admission import Admission, Ask
-from kvstore.server.members.joining import ClusterView
 from kvstore.server.members.lost import ASKED_SECONDS_MAX
 from kvstore.server.members.replacements import Replacements
 from kvstore.server.network.base import Introduction
 from kvstore.server.node import Environment
 from kvstore.server.self_replacement import MemberOpening
+from kvstore.server.startup.joining import ClusterView
 from kvstore.server.wording import named
 from tests.support.cluster import Cluster
 from tests.support.losses import (

@@ -13,7 +13,7 @@ from kvstore.errors import KvError
 from kvstore.mvcc.txn import read_txn
 from kvstore.server.replication.driver import Driver
 from kvstore.server.replication.reads import Reads
-from kvstore.server.storage.snapshots import SnapshotKeeper
+from kvstore.server.snapshots.keeper import SnapshotKeeper
 from kvstore.service.kv import KvCalls
 from kvstore.types import TxnRequest, TxnResponse
 from raft.effects import Effects

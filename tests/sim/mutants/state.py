@@ -11,8 +11,8 @@ from kvstore.lease.lessor import Lessor
 from kvstore.mvcc.restoration import Restoration
 from kvstore.mvcc.store import Store
 from kvstore.mvcc.txn import _Execution
+from kvstore.server.snapshots.keeper import SnapshotKeeper
 from kvstore.server.storage import bootstrap
-from kvstore.server.storage.snapshots import SnapshotKeeper
 from kvstore.types import Compare, CompareTarget, KeyValue, LeaseId, Revision, TxnRequest
 from tests.sim.mutants.planting import AGED, Right, mutant
 

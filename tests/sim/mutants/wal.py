@@ -10,7 +10,7 @@ from typing import Any
 
 import msgspec
 
-from kvstore.server.storage.snapshot_sink import ReceivedSnapshot
+from kvstore.server.snapshots.sink import ReceivedSnapshot
 from raft import codec
 from raft.errors import CodecError
 from raft.types import NO_NODE, HardState

@@ -20,8 +20,8 @@ from kvstore.server.network.base import Network, NetworkError, SnapshotOffer, Sn
 from kvstore.server.pacing import PAUSE_SECONDS, in_lane, in_turns
 from kvstore.server.replication.applier import Applier
 from kvstore.server.replication.driver import Driver
-from kvstore.server.storage.snapshot_sink import ReceivedSnapshot
-from kvstore.server.storage.transfers import Transfers
+from kvstore.server.snapshots.sink import ReceivedSnapshot
+from kvstore.server.snapshots.transfers import Transfers
 from raft.events import LogCompacted, Receive, SnapshotSent
 from raft.messages import InstallSnapshot
 from raft.types import Index, NodeId, SnapshotMeta, Term

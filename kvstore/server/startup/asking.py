@@ -9,7 +9,7 @@ import aiohttp
 from kvstore.errors import ConfigError
 from kvstore.http.addresses import is_https, socket_path
 from kvstore.http.tls.ports import Port
-from kvstore.server.members.joining import ASK_SECONDS_MAX, AskMembers, ClusterView, decode_view
+from kvstore.server.startup.joining import ASK_SECONDS_MAX, AskMembers, ClusterView, decode_view
 
 log = logging.getLogger("kvstore.server")
 

@@ -7,8 +7,8 @@ listens at a member's URLs can have that member replaced.
 
 import json
 
-from kvstore.server.members.joining import ClusterView, encode_view
 from kvstore.server.network.base import Introduction, Network, SnapshotOffer, SnapshotSink
+from kvstore.server.startup.joining import ClusterView, encode_view
 from kvstore.version import VERSION
 
 _REFUSAL = "this member lost its data, and waits to be replaced"

@@ -1,0 +1,1 @@
+"""What does a member ask and tell its cluster before it serves clients?"""
