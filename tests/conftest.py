@@ -47,7 +47,7 @@ def _part(path: str | Path) -> str:
     """The directory below tests/ that a test lies in; what lies in none is about the repository."""
     parts = Path(path).parts
     parts = parts[parts.index("tests") + 1 :] if "tests" in parts else parts
-    return parts[0] if len(parts) > 1 else "house"
+    return parts[0] if len(parts) > 1 else "repository"
 
 
 # Before pytest's own hook, which deselects by marker and would not see ours otherwise.

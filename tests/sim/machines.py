@@ -337,7 +337,7 @@ class Machines:
 
     async def _disturb(self, host: Host) -> None:
         """Cut the power of some that wait to be replaced."""
-        rng = random.Random(f"lobby {self._world.seed} {len(self._tasks)} {host.number}")
+        rng = random.Random(f"replacement {self._world.seed} {len(self._tasks)} {host.number}")
         if rng.random() >= 0.4:
             return
         for _ in range(60):

@@ -100,10 +100,10 @@ def _project() -> dict[str, list[Requirement]]:
     }
 
 
-def test_the_house_is_found() -> None:
+def test_the_repository_is_found() -> None:
     # Without this, a wrong root would let every other test here pass over nothing.
     names = {str(path.relative_to(ROOT)) for path in _python_files()}
-    assert {"raft/types.py", "kvstore/__init__.py", "tests/test_house.py"} <= names
+    assert {"raft/types.py", "kvstore/__init__.py", "tests/test_repository.py"} <= names
     assert ROOT / ".ci" / "run" in _files()
 
 
