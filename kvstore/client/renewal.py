@@ -58,7 +58,7 @@ class LeaseCore:
         self._transport = transport
         self._on_lost = on_lost
         self._stop: Callable[[], None] | None = None
-        self._until = -math.inf
+        self._until = self._renew_at = -math.inf
         self._forks = transport.forks
         self.id = 0
         self.ttl = ttl
@@ -119,7 +119,13 @@ class LeaseCore:
             self._stop = None
 
     async def _establish(self) -> None:
-        """Get a lease. One whose grant is in doubt runs out without any keys."""
+        """Get a lease. One whose grant is in doubt, or came late, runs out without any keys."""
+        await self._grant()
+        if self._transport.clock() >= self._renew_at:
+            # The grant may have waited for an election. Little or none of its time is left.
+            await self._grant()
+
+    async def _grant(self) -> None:
         sent = self._transport.clock()
         request = json_codec.encode(t.LeaseGrantRequest(TTL=self.ttl))
         answer = await self._transport.ask("/v3/lease/grant", request, safe=True)
@@ -139,6 +145,7 @@ class LeaseCore:
     def _renewed(self, sent: float, ttl: int) -> None:
         self.ttl = ttl
         self._until = sent + ttl * (1 - RESERVE)
+        self._renew_at = sent + ttl / RENEWALS_PER_TTL
 
     async def _wait_event(self, request: t.WatchCreateRequest, deadline: float | None) -> None:
         """Wait for an event; not for longer than the lease holds without a look."""
@@ -161,19 +168,17 @@ class LeaseCore:
     async def _renew_until_lost(self, rest: Rest) -> bool:
         """Whether it was lost, and not ended by the program."""
         clock = self._transport.clock
-        pause = self.ttl / RENEWALS_PER_TTL
-        while await rest(max(min(pause, self._until - clock()), 0)):
+        while await rest(max(min(self._renew_at, self._until) - clock(), 0)):
             sent = clock()
             if sent >= self._until:
                 return True
             try:
                 self._renewed(sent, await self._renew(self._until - sent))
-                pause = self.ttl / RENEWALS_PER_TTL
             except KvError as error:
                 if error == ErrorKind.LEASE_NOT_FOUND.error():
                     # The end of the block may have revoked it while this renewal was on its way.
                     return await rest(0)
-                pause = min(PAUSE_SECONDS, self.ttl / 10)
+                self._renew_at = clock() + min(PAUSE_SECONDS, self.ttl / 10)
         return False
 
     async def _renew(self, seconds: float) -> int:

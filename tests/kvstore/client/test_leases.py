@@ -143,6 +143,39 @@ async def test_a_lock_is_lost_by_the_clients_clock_before_it_is_by_the_servers(
         await work()
 
 
+async def test_a_slow_grant_does_not_put_off_the_first_renewal(db, script, http_answer, now):
+    def grant():
+        now[0] += 15
+        return http_answer(GRANTED)
+
+    script.on(A, grant, http_answer("{}"))
+    pauses = []
+
+    async def rest(seconds):
+        pauses.append(seconds)
+        return False
+
+    async with db.lease(60) as lease:
+        await bare(lease)._renew_until_lost(rest)
+    assert pauses == [5]
+
+
+@pytest.mark.parametrize("seconds", [40, 70])
+async def test_a_grant_that_waited_for_an_election_costs_no_lock(
+    db, script, http_answer, now, seconds
+):
+    def late_grant():
+        now[0] += seconds
+        return http_answer(GRANTED.replace("77", "76"))
+
+    script.on(A, late_grant, *map(http_answer, [GRANTED, place(OWN), "{}"]))
+    async with db.lock("job") as lock:
+        now[0] += 53
+        assert not lock.lost
+        assert lock.id == 77
+    assert paths(script) == ["lease/grant", "lease/grant", "kv/txn", "lease/revoke"]
+
+
 async def test_the_error_of_a_body_is_not_hidden_by_the_loss(db, script, http_answer, now):
     script.on(A, http_answer(GRANTED), http_answer("{}"))
 
