@@ -35,6 +35,10 @@ for version in 1 2; do
 done
 curl -sf --retry 20 --retry-delay 1 --retry-all-errors -o "$folder/first" $url ||
     { echo "$url does not answer: does 'kvstore gateway' run?" && exit 1; }
+for _ in {1..20}; do # Version 2 may start later than version 1.
+    [[ $(kvstore service list demo) == *:9002* ]] && break
+    sleep 0.5
+done
 call &
 printf '  0 %%: '
 sleep "${1:-5}"

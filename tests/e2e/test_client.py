@@ -49,9 +49,11 @@ with (
 """
 
 
-async def inherit(db: Any, name: str, urls: list[str]) -> None:
+async def inherit(db: Any, name: str, urls: list[str], killed: asyncio.Event) -> None:
     """Get everything from a process that is killed while it holds it."""
     await db.push(f"{name}/queue", "a task")
+    # A lease of two seconds need not outlast an election. It may be asked for during one.
+    await killed.wait()
     holder = await asyncio.create_subprocess_exec(
         *(sys.executable, "-uc", HOLDER, name),
         stdin=subprocess.PIPE,
@@ -92,24 +94,27 @@ async def inherit(db: Any, name: str, urls: list[str]) -> None:
 
 
 async def run_suite(cluster: Cluster) -> None:
-    kill = asyncio.Event()
+    kill, killed = asyncio.Event(), asyncio.Event()
 
     async def kill_leader() -> None:
         await kill.wait()
         await asyncio.to_thread(lambda: cluster.leader().kill())
+        killed.set()
 
     async with asyncio.TaskGroup() as tasks:
         tasks.create_task(kill_leader())
         for number, make in enumerate(SHELLS):
             db = make(",".join(cluster.urls))
-            tasks.create_task(use(db, f"shell{number}", cluster.urls, kill))
+            tasks.create_task(use(db, f"shell{number}", cluster.urls, kill, killed))
 
 
-async def use(db: Any, name: str, urls: list[str], kill: asyncio.Event) -> None:
+async def use(
+    db: Any, name: str, urls: list[str], kill: asyncio.Event, killed: asyncio.Event
+) -> None:
     async with db, asyncio.TaskGroup() as tasks:
         tasks.create_task(count(db, f"{name}/count", kill))
         tasks.create_task(change_at_once(db, f"{name}/txn", stop))
-        tasks.create_task(inherit(db, name, urls))
+        tasks.create_task(inherit(db, name, urls, killed))
 
 
 def test_both_shells_on_a_cluster_whose_leader_is_killed(cluster: Cluster, tmp_path: Path) -> None:

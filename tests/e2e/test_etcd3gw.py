@@ -126,7 +126,8 @@ def test_watch(client, prefix: str) -> None:
 
     timer = threading.Timer(0.2, client.put, (prefix + "w/3", "three"))
     timer.start()
-    event = client.watch_once(prefix + "w/3", timeout=SECONDS)
+    following = int(seen[-1]["kv"]["mod_revision"]) + 1
+    event = client.watch_once(prefix + "w/3", timeout=SECONDS, start_revision=following)
     timer.join()
     assert event["kv"]["value"] == b"three"
 

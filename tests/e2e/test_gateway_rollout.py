@@ -183,12 +183,13 @@ async def test_instances_are_replaced_without_a_failed_request(
 
         await wait_until("instances are listed", look)
 
-    for port in ports[:2]:
-        start(f"gateway{port}", "gateway", "--workers=1", f"--listen=127.0.0.1:{port}")
     # Gateways choose instances at random. So the first instance is alone until it has every stream.
     running = [start_instance(ports[2])]
     with connect(calm_cluster.urls) as db:
         await wait_listed(ports[2])
+        # A gateway that starts now finds the instance with its first read.
+        for port in ports[:2]:
+            start(f"gateway{port}", "gateway", "--workers=1", f"--listen=127.0.0.1:{port}")
         load = Load(ports[:2])
         await wait_until("gateways listen", load.can_begin)
         asking = asyncio.create_task(load.run())

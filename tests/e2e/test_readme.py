@@ -110,7 +110,7 @@ unset CURL_HOME
 . .venv/bin/activate
 kvstore gateway --workers 1 2>/dev/null &
 trap 'kill $!; wait' EXIT
-examples/canary.sh 0.2
+examples/canary.sh 0.6
 """
 
 

@@ -136,9 +136,10 @@ def test_an_etcd_comes_over_with_every_change_in_order_and_goes_back(
         etcd.system.start()
         etcd.wait_ready()
         source.put(b"m/a", b"2")
-        source.delete(b"m/3", b"m/4")
         source.put(b"m/short", b"")
         source.delete(b"m/short")
+        # A stopped mirror may repeat its last change. A repeated delete makes no event.
+        source.delete(b"m/3", b"m/4")
         wait_equal(b"n/")
         option = ended(running)
         source.delete(b"m/5", b"m/6")
