@@ -49,7 +49,9 @@ One node with so many keys, of 32 bytes with values of 128, over HTTP/JSON, one 
 while another client creates {writes} keys a second. A page is {page} keys. A list of {pages} pages
 is read at the newest revision, then another at the revision at which it began; then the last ten
 keys, in descending order. Median milliseconds of a page in {rounds} rounds, in which systems and
-sizes take turns."""
+sizes take turns. Neighbouring keys were written 10,000 writes apart, so they lie far apart in
+kvstore's memory. That is why its pages get slower in large lists; keys that were written in order
+do not show it."""
 
 
 def measure(options: Options, base_dir: Path) -> Section:
