@@ -50,8 +50,8 @@ class KeptKeyCore(LeaseCore):
     async def _write(self, seconds: float | None = None) -> int:
         """Write the value, and return the revision of the write.
 
-        The loop that renews the lease writes too. So the one that finds the value changed since it
-        wrote does so again: the last write is that of the last value.
+        The loop that renews the lease writes too. So a write is repeated if the value or the lease
+        changed meanwhile: the last write has the last of both.
         """
         while True:
             value = self.value
@@ -59,7 +59,7 @@ class KeptKeyCore(LeaseCore):
             body = await self._transport.ask(
                 "/v3/kv/put", json_codec.encode(put), safe=True, seconds=seconds
             )
-            if value == self.value:
+            if value == self.value and put.lease == self.id:
                 header = json_codec.decode(PutResponse, body).header
                 return header.revision if header is not None else 0
 

@@ -120,18 +120,19 @@ class LeaseCore:
 
     async def _establish(self) -> None:
         """Get a lease. One whose grant is in doubt, or came late, runs out without any keys."""
-        await self._grant()
-        if self._transport.clock() >= self._renew_at:
+        sent, granted = await self._grant()
+        if self._transport.clock() - sent >= granted.TTL / 2:
             # The grant may have waited for an election. Little or none of its time is left.
-            await self._grant()
+            sent, granted = await self._grant()
+        self.id = granted.ID
+        self._renewed(sent, granted.TTL)
 
-    async def _grant(self) -> None:
+    async def _grant(self) -> tuple[float, t.LeaseGrantResponse]:
+        """When a lease was asked for, and the answer."""
         sent = self._transport.clock()
         request = json_codec.encode(t.LeaseGrantRequest(TTL=self.ttl))
         answer = await self._transport.ask("/v3/lease/grant", request, safe=True)
-        granted = json_codec.decode(t.LeaseGrantResponse, answer)
-        self.id = granted.ID
-        self._renewed(sent, granted.TTL)
+        return sent, json_codec.decode(t.LeaseGrantResponse, answer)
 
     async def _revoke(self) -> None:
         if not self.id or self._forks != self._transport.forks:

@@ -176,6 +176,19 @@ async def test_a_grant_that_waited_for_an_election_costs_no_lock(
     assert paths(script) == ["lease/grant", "lease/grant", "kv/txn", "lease/revoke"]
 
 
+async def test_a_key_is_written_again_if_its_lease_changed_meanwhile(db, script, http_answer):
+    registration = bare(db).register("web", "a:1")
+
+    def overtaken_put():
+        registration.id = 78
+        return http_answer("{}")
+
+    script.on(A, http_answer(GRANTED), overtaken_put, http_answer("{}"))
+    await registration._establish()
+    puts = [json.loads(body) for _, path, body in script.requests if path == "/v3/kv/put"]
+    assert [each["lease"] for each in puts] == [77, 78]
+
+
 async def test_the_error_of_a_body_is_not_hidden_by_the_loss(db, script, http_answer, now):
     script.on(A, http_answer(GRANTED), http_answer("{}"))
 
