@@ -387,7 +387,7 @@ def open_direct(descriptor: int) -> int:
     """Open a file once more, for direct writes; return -1 if that cannot be, or if they would wait
     for the disk.
     """
-    if not returns_at_once(descriptor):
+    if platform.machine() not in _NUMBERS or not returns_at_once(descriptor):
         return -1
     try:
         # By its number, for the log renames its files.

@@ -20,7 +20,7 @@ from typing import Final, TypeAlias
 import msgspec
 
 from wal.errors import CorruptError, ForeignError
-from wal.files import SECTOR_BYTES, Disk, File, write_and_sync
+from wal.files import SECTOR_BYTES, Disk, File, OsFile, write_and_sync
 from wal.foreign import is_etcd_segment
 from wal.format import FLAG_SEAL, Place, batch_size, encode_batch
 
@@ -125,6 +125,9 @@ def fill(file: File, start: int, end: int, keep_going: Callable[[int], bool] | N
             raised. Each piece is synced by itself, for the log is written on meanwhile. None: the
             log waits for these bytes, and one sync is the fastest.
     """
+    # Direct writes have no use for zeros in the page cache, and new pages cost more than reused
+    # ones. A write through the cache needs them: it would read its page from the disk first.
+    is_direct = isinstance(file, OsFile) and file.direct_descriptor >= 0
     while start < end:
         if keep_going is not None and not keep_going(start):
             raise AbandonedError
@@ -133,6 +136,8 @@ def fill(file: File, start: int, end: int, keep_going: Callable[[int], bool] | N
         start += length
         if keep_going is not None or start == end:
             file.sync()
+            if is_direct:
+                file.uncache()
 
 
 def segment_size(file: File, path: str) -> int:

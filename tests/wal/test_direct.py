@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import ctypes
 import errno
+import mmap
 import os
 from collections.abc import Iterator
 from pathlib import Path
@@ -18,6 +20,7 @@ from wal.aio import BLOCK_BYTES, SystemCalls, returns_at_once
 from wal.disk import OsDisk
 from wal.files import SECTOR_BYTES, File
 from wal.lane import OsLane
+from wal.segment import prepare, segment_path
 
 SIZE = 64 * BLOCK_BYTES
 
@@ -198,3 +201,27 @@ def test_only_file_systems_that_return_at_once_are_written_to_directly(
     descriptor = os.open(tmp_path, os.O_RDONLY)
     assert returns_at_once(descriptor) is expected
     os.close(descriptor)
+
+
+def _cached_share(path: str) -> float:
+    """Which share of a file is in the page cache, by ``mincore(2)``."""
+    with Path(path).open("r+b") as file, mmap.mmap(file.fileno(), 0) as memory:
+        address = ctypes.c_void_p(ctypes.addressof(ctypes.c_char.from_buffer(memory)))
+        pages = ctypes.create_string_buffer(len(memory) // mmap.PAGESIZE)
+        assert ctypes.CDLL(None).mincore(address, ctypes.c_size_t(len(memory)), pages) == 0
+    return sum(page & 1 for page in pages.raw) / len(pages)
+
+
+@pytest.mark.parametrize("is_direct", [True, False])
+def test_the_zeros_of_a_segment_stay_in_the_cache_only_where_writes_go_through_it(
+    bench: _Bench, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_direct: bool
+) -> None:
+    if not is_direct:
+        monkeypatch.setattr(aio, "_FILE_SYSTEMS", frozenset())
+    size = 4 << 20
+    file = prepare(bench.disk, str(tmp_path), 1, size, lambda _: True)
+    bench.files.append(file)
+    assert (_cached_share(segment_path(str(tmp_path), 1)) < 0.5) == is_direct
+    bench.write(file, b"a" * SECTOR_BYTES, SECTOR_BYTES)
+    assert bench.is_direct == is_direct
+    assert file.read(size, 0) == (bytes(SECTOR_BYTES) + b"a" * SECTOR_BYTES).ljust(size, b"\0")
