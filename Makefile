@@ -40,7 +40,7 @@ FIND_PYTHON = for wanted in profiled any; do for version in 3.14 3.13 3.12 3.11 
 PIP_INSTALL := $(BIN)/python -m pip install --quiet --disable-pip-version-check --no-input
 
 # Compiled where there is a C compiler; Python does the same without it.
-C_SOURCES := $(wildcard kvstore/*/*/_*.c)
+C_SOURCES := $(wildcard kvstore/*/_*.c kvstore/*/*/_*.c)
 C_MODULES = $(subst /,.,$(basename $(C_SOURCES)))
 define install_self
 	@$(1) -m pip install --quiet --disable-pip-version-check --no-input \

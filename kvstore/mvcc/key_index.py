@@ -14,7 +14,7 @@ keys one collected object a key costs pauses of more than 100 ms.
 """
 
 from array import array
-from bisect import bisect_right
+from bisect import bisect_left, bisect_right
 from collections.abc import Iterator
 from itertools import islice
 from typing import Any, Final, TypeAlias
@@ -23,6 +23,7 @@ import msgspec
 from sortedcontainers import SortedList
 
 from kvstore.budget import Budget, Sliced
+from kvstore.compiled import find
 from kvstore.mvcc.dismantling import empty_dicts, empty_list
 from kvstore.mvcc.log import RevisionLog
 from kvstore.types import KeyValue
@@ -65,6 +66,18 @@ class History(msgspec.Struct, gc=False):
 
 
 Versions: TypeAlias = KeyValue | History
+
+_module: Final = find("kvstore.mvcc._index")
+_compiled: Final = _module if _module and _module.use_types(KeyValue, History) else None
+"""``size_of`` and ``KeyIndex.all_at`` in C, or None: then the Python here does the same."""
+
+
+def size_of(records: list[KeyValue]) -> int:
+    """The bytes of the keys and values of these records."""
+    if _compiled:
+        size: int = _compiled.size_of(records)
+        return size
+    return sum([len(record.key) + len(record.value) for record in records])
 
 
 def next_version(
@@ -127,9 +140,12 @@ class KeyIndex:
 
     def all_at(self, keys: list[bytes], revision: int) -> list[KeyValue]:
         """The records of known keys as of a revision, without those that did not exist."""
-        # ``at`` for each, without a function a key.
         shards = self.shards
-        found = []
+        found: list[KeyValue] = []
+        if _compiled:
+            found = _compiled.all_at(shards, keys, revision, self.last_at)
+            return found
+        # ``at`` for each, without a function a key.
         for key in keys:
             versions = shards[hash(key) & SHARD_MASK][key]
             record: KeyValue | None
@@ -175,7 +191,19 @@ class KeyIndex:
 
     def keys_from(self, low: bytes, inclusive: bool, high: bytes | None, count: int) -> list[bytes]:
         """Up to ``count`` keys in order from ``low`` on, below ``high`` (None: no bound)."""
-        return list(islice(self.keys.irange(low, high, (inclusive, False)), count))
+        # Slices of the list's own pieces: its iterator would call a method for each key.
+        whole: Any = self.keys
+        pieces: list[list[bytes]] = whole._lists  # noqa: SLF001
+        find_low = bisect_left if inclusive else bisect_right
+        found: list[bytes] = []
+        for place in range(find_low(whole._maxes, low), len(pieces)):  # noqa: SLF001
+            piece = pieces[place]
+            start = 0 if found else find_low(piece, low)
+            end = len(piece) if high is None or piece[-1] < high else bisect_left(piece, high)
+            found += piece[start : min(end, start + count - len(found))]
+            if len(found) == count or end < len(piece):
+                break
+        return found
 
     def keys_before(self, high: bytes | None, low: bytes, count: int) -> list[bytes]:
         """Up to ``count`` keys in falling order from below ``high`` (None: the last) to ``low``."""

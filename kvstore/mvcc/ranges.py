@@ -6,6 +6,7 @@ the limit let through.
 """
 
 import heapq
+from bisect import bisect_left
 from collections.abc import Callable, Iterable
 from operator import attrgetter
 from typing import Any, Final
@@ -13,7 +14,7 @@ from typing import Any, Final
 from kvstore.budget import Budget, Sliced
 from kvstore.errors import ErrorKind
 from kvstore.mvcc.counting import KeyCounter
-from kvstore.mvcc.key_index import KeyIndex
+from kvstore.mvcc.key_index import KeyIndex, size_of
 from kvstore.mvcc.keyrange import upper_bound
 from kvstore.types import KeyValue, RangeRequest, RangeResponse, SortOrder, SortTarget
 
@@ -30,14 +31,13 @@ ANSWER_OVERHEAD_BYTES: Final = 64
 _SORT_RUN: Final = 512
 
 _KEY: Final = attrgetter("key")
-_VALUE: Final = attrgetter("value")
 
 _SORT_KEYS: Final[dict[int, Callable[[KeyValue], Any]]] = {
     SortTarget.KEY: _KEY,
     SortTarget.VERSION: attrgetter("version"),
     SortTarget.CREATE: attrgetter("create_revision"),
     SortTarget.MOD: attrgetter("mod_revision"),
-    SortTarget.VALUE: _VALUE,
+    SortTarget.VALUE: attrgetter("value"),
 }
 
 
@@ -168,8 +168,8 @@ def read_piece(
             sorts the records that are returned.
         revision: as of which it is read.
         budget: ends a slice.
-        records_max: most records.
-        bytes_max: no more records once their keys and values exceed it.
+        records_max: most records; at least 1.
+        bytes_max: no more records once their keys and values exceed it; at least 1.
 
     Returns:
         The records, and the last key that was looked at; None instead at the range's end.
@@ -193,22 +193,40 @@ def _first(
     """What ``read_piece`` returns, in key order and with values."""
     high = upper_bound(request.key, request.range_end)
     found: list[KeyValue] = []
-    size = 0
+    measure = _keys_only_bytes if request.keys_only else _answer_bytes
+    bytes_left = bytes_max
     keys = index.keys_from(request.key, True, high, BATCH_KEYS)
     while keys:
-        for record in index.all_at(keys, revision):
-            found.append(record)
-            size += len(record.key) + ANSWER_OVERHEAD_BYTES
-            if not request.keys_only:
-                size += len(record.value)
-            if len(found) >= records_max or size >= bytes_max:
-                return found, record.key
+        batch = index.all_at(keys, revision)[: records_max - len(found)]
+        size = measure(batch)
+        if size >= bytes_left:
+            found += _first_to_reach(bytes_left, batch, measure)
+            return found, found[-1].key
+        found += batch
+        if len(found) == records_max:
+            return found, found[-1].key
+        bytes_left -= size
         if len(keys) < BATCH_KEYS:
             break
         if budget.spent():
             yield
         keys = index.keys_from(keys[-1], False, high, BATCH_KEYS)
     return found, None
+
+
+def _first_to_reach(
+    size: int, records: list[KeyValue], measure: Callable[[list[KeyValue]], int]
+) -> list[KeyValue]:
+    """The fewest of the first records that have so many bytes together."""
+    return records[: bisect_left(range(len(records)), size, key=lambda n: measure(records[:n]))]
+
+
+def _answer_bytes(records: list[KeyValue]) -> int:
+    return size_of(records) + ANSWER_OVERHEAD_BYTES * len(records)
+
+
+def _keys_only_bytes(records: list[KeyValue]) -> int:
+    return sum(map(len, map(_KEY, records))) + ANSWER_OVERHEAD_BYTES * len(records)
 
 
 def _filter(request: RangeRequest) -> Callable[[KeyValue], bool] | None:
@@ -276,8 +294,7 @@ def _measure(records: list[KeyValue], budget: Budget, bytes_max: int) -> Sliced[
     size = 0
     for start in range(0, len(records), BATCH_KEYS):
         batch = records[start : start + BATCH_KEYS]
-        size += sum(map(len, map(_KEY, batch))) + sum(map(len, map(_VALUE, batch)))
-        size += ANSWER_OVERHEAD_BYTES * len(batch)
+        size += _answer_bytes(batch)
         if size > bytes_max:
             raise ErrorKind.RESPONSE_TOO_LARGE.error()
         if len(batch) == BATCH_KEYS and budget.spent():

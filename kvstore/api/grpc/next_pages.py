@@ -10,7 +10,6 @@ right, a revision that was compacted and a member without a leader are refused a
 
 from collections.abc import Callable
 from functools import partial
-from operator import attrgetter
 from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
@@ -19,6 +18,7 @@ from kvstore.api.answer import Reply
 from kvstore.api.grpc.encode import encode, encode_pieces, encode_sliced
 from kvstore.budget import Budget, Sliced
 from kvstore.errors import KvError
+from kvstore.mvcc.key_index import size_of
 from kvstore.service.caller import Caller
 from kvstore.types import RangeRequest, RangeResponse
 
@@ -29,8 +29,6 @@ PAGE_RECORDS_MIN: Final = 100
 PAGE_RECORDS_MAX: Final = 1_000
 PAGE_BYTES_MAX: Final = 2 * 1024 * 1024
 """Pages with more are not kept, and behind one none is made ahead."""
-
-_VALUE: Final = attrgetter("value")
 
 
 class Page(NamedTuple):
@@ -149,4 +147,4 @@ class NextPages:
 
 
 def _is_large(page: RangeResponse) -> bool:
-    return sum(map(len, map(_VALUE, page.kvs))) > PAGE_BYTES_MAX
+    return size_of(page.kvs) > PAGE_BYTES_MAX

@@ -19,6 +19,7 @@ from kvstore.api.grpc.decode import BadMessage, decode
 from kvstore.api.grpc.encode import encode, encode_short, encode_sliced
 from kvstore.budget import Budget
 from kvstore.errors import Code, KvError
+from kvstore.mvcc.key_index import size_of
 from kvstore.service.caller import Caller
 from kvstore.service.service import Service
 from kvstore.service.watch import ServiceWatch
@@ -267,7 +268,7 @@ def _size_of(answer: Record) -> int:
     """About how long an answer is going to be; bytes."""
     ranged = answer.range_response if isinstance(answer, RangeStreamResponse) else None
     records = [] if ranged is None else ranged.kvs
-    return ANSWER_BYTES + sum([len(record.key) + len(record.value) for record in records])
+    return ANSWER_BYTES + size_of(records)
 
 
 def _as_received(error: BadMessage) -> KvError:

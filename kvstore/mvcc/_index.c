@@ -1,0 +1,176 @@
+/* The records of many keys: `all_at` and `size_of` of key_index.py, in C.
+
+   Records lie in memory in the order in which they were written, and a list reads them in another
+   one. So each step from a key to its record waits for memory. Python takes all steps for one key
+   before it begins with the next. Here a group of keys takes each step together, and the processor
+   fetches for all of them at once. This module is there where a C compiler was at installation. */
+
+#define PY_SSIZE_T_CLEAN
+#include <Python.h>
+#include <structmember.h>
+
+#define GROUP_KEYS 64
+
+/* Begin to load memory into the cache. Any address may be given. */
+#ifdef __GNUC__
+#define PREFETCH(address) __builtin_prefetch(address)
+#else
+#define PREFETCH(address) ((void)(address))
+#endif
+
+/* A field of a record or of a history. Attribute access would wait for the field's object. */
+#define SLOT(object, name) ((PyObject **)((char *)(object) + offsets.name))
+
+static PyTypeObject *record_type, *history_type;
+static struct {
+    Py_ssize_t key, create_revision, mod_revision, version, value, newest;
+} offsets;
+
+static int check_record(PyObject *object) {
+    if (object != NULL && Py_IS_TYPE(object, record_type)) return 0;
+    PyErr_SetString(PyExc_TypeError, "a KeyValue is due");
+    return -1;
+}
+
+static PyObject *newest_of(PyObject *versions) {
+    return Py_IS_TYPE(versions, history_type) ? *SLOT(versions, newest) : versions;
+}
+
+/* The versions of each key, borrowed from the shards: to look up bytes runs no Python. */
+static int look_up(PyObject *shards, PyObject **keys, Py_ssize_t count, PyObject **group) {
+    for (Py_ssize_t at = 0; at < count; at++) PREFETCH(keys[at]);
+    for (Py_ssize_t at = 0; at < count; at++) {
+        Py_hash_t hash = PyObject_Hash(keys[at]);
+        if (hash == -1) return -1;
+        PyObject *shard = PyList_GetItem(shards, hash & (PyList_GET_SIZE(shards) - 1));
+        group[at] = shard ? PyDict_GetItemWithError(shard, keys[at]) : NULL;
+        if (group[at] == NULL) {
+            if (!PyErr_Occurred()) PyErr_SetObject(PyExc_KeyError, keys[at]);
+            return -1;
+        }
+        PREFETCH(group[at]);
+    }
+    return 0;
+}
+
+/* Prefetch the newest records, and then the fields that an answer is made of. */
+static int prefetch_records(PyObject **group, Py_ssize_t count) {
+    for (Py_ssize_t at = 0; at < count; at++) {
+        PyObject *record = newest_of(group[at]);
+        PREFETCH(record);
+        PREFETCH(SLOT(record, value));
+    }
+    for (Py_ssize_t at = 0; at < count; at++) {
+        PyObject *record = newest_of(group[at]);
+        if (check_record(record) < 0) return -1;
+        PREFETCH(*SLOT(record, create_revision));
+        PREFETCH(*SLOT(record, mod_revision));
+        PREFETCH(*SLOT(record, value));
+    }
+    return 0;
+}
+
+/* A key's last version as of a revision, which may be a tombstone; or None. */
+static PyObject *version_at(PyObject *versions, PyObject *revision, PyObject *last_at) {
+    PyObject *newest = newest_of(versions);
+    if (check_record(newest) < 0) return NULL;
+    int is_later = PyObject_RichCompareBool(*SLOT(newest, mod_revision), revision, Py_GT);
+    if (is_later < 0) return NULL;
+    if (!is_later) return Py_NewRef(newest);
+    return PyObject_CallFunctionObjArgs(last_at, versions, revision, NULL);
+}
+
+/* Append a version unless it is None or a tombstone. */
+static int append_existing(PyObject *found, PyObject *version) {
+    if (version == Py_None) return 0;
+    if (check_record(version) < 0) return -1;
+    int exists = PyObject_IsTrue(*SLOT(version, version));
+    return exists > 0 ? PyList_Append(found, version) : exists;
+}
+
+static int append_group(PyObject *found, PyObject **group, Py_ssize_t count, PyObject *revision,
+                        PyObject *last_at) {
+    int status = 0;
+    /* `last_at` is Python, so nothing may stay borrowed. */
+    for (Py_ssize_t at = 0; at < count; at++) Py_INCREF(group[at]);
+    for (Py_ssize_t at = 0; !status && at < count; at++) {
+        PyObject *version = version_at(group[at], revision, last_at);
+        status = version ? append_existing(found, version) : -1;
+        Py_XDECREF(version);
+    }
+    for (Py_ssize_t at = 0; at < count; at++) Py_DECREF(group[at]);
+    return status;
+}
+
+static PyObject *all_at(PyObject *Py_UNUSED(module), PyObject *args) {
+    PyObject *shards, *keys, *revision, *last_at;
+    if (!PyArg_ParseTuple(args, "O!O!O!O", &PyList_Type, &shards, &PyList_Type, &keys,
+                          &PyLong_Type, &revision, &last_at))
+        return NULL;
+    PyObject *found = PyList_New(0);
+    for (Py_ssize_t start = 0; found && start < PyList_GET_SIZE(keys); start += GROUP_KEYS) {
+        PyObject *group[GROUP_KEYS];
+        Py_ssize_t count = Py_MIN(PyList_GET_SIZE(keys) - start, GROUP_KEYS);
+        if (look_up(shards, PySequence_Fast_ITEMS(keys) + start, count, group) < 0 ||
+            prefetch_records(group, count) < 0 ||
+            append_group(found, group, count, revision, last_at) < 0)
+            Py_CLEAR(found);
+    }
+    return found;
+}
+
+static PyObject *size_of(PyObject *Py_UNUSED(module), PyObject *args) {
+    PyObject *records;
+    if (!PyArg_ParseTuple(args, "O!", &PyList_Type, &records)) return NULL;
+    Py_ssize_t size = 0;
+    for (Py_ssize_t at = 0; at < PyList_GET_SIZE(records); at++) {
+        PyObject *record = PyList_GET_ITEM(records, at);
+        if (check_record(record) < 0) return NULL;
+        Py_ssize_t key_bytes = PyBytes_Size(*SLOT(record, key));
+        Py_ssize_t value_bytes = PyBytes_Size(*SLOT(record, value));
+        if (key_bytes < 0 || value_bytes < 0) return NULL;
+        size += key_bytes + value_bytes;
+    }
+    return PyLong_FromSsize_t(size);
+}
+
+/* --- The module -------------------------------------------------------------------------------- */
+
+/* Whether the field is a slot of the class, as all fields of msgspec's structs are. */
+static int find_offset(PyTypeObject *type, const char *name, Py_ssize_t *offset) {
+    PyObject *slot = PyObject_GetAttrString((PyObject *)type, name);
+    int is_slot = slot != NULL && Py_IS_TYPE(slot, &PyMemberDescr_Type) &&
+                  ((PyMemberDescrObject *)slot)->d_member->type == T_OBJECT_EX;
+    if (is_slot) *offset = ((PyMemberDescrObject *)slot)->d_member->offset;
+    Py_XDECREF(slot);
+    PyErr_Clear();
+    return is_slot;
+}
+
+static PyObject *use_types(PyObject *Py_UNUSED(module), PyObject *args) {
+    PyTypeObject *record, *history;
+    if (!PyArg_ParseTuple(args, "O!O!", &PyType_Type, &record, &PyType_Type, &history)) return NULL;
+    if (!find_offset(record, "key", &offsets.key) ||
+        !find_offset(record, "create_revision", &offsets.create_revision) ||
+        !find_offset(record, "mod_revision", &offsets.mod_revision) ||
+        !find_offset(record, "version", &offsets.version) ||
+        !find_offset(record, "value", &offsets.value) ||
+        !find_offset(history, "newest", &offsets.newest))
+        Py_RETURN_FALSE;
+    Py_XSETREF(record_type, (PyTypeObject *)Py_NewRef(record));
+    Py_XSETREF(history_type, (PyTypeObject *)Py_NewRef(history));
+    Py_RETURN_TRUE;
+}
+
+static PyMethodDef methods[] = {
+    {"all_at", all_at, METH_VARARGS, "The records of known keys as of a revision."},
+    {"size_of", size_of, METH_VARARGS, "The bytes of the keys and values of records."},
+    {"use_types", use_types, METH_VARARGS, "Learn the two classes; whether they can be read."},
+    {NULL},
+};
+
+static struct PyModuleDef definition = {
+    PyModuleDef_HEAD_INIT, "_index", "The records of many keys.", 0, methods,
+};
+
+PyMODINIT_FUNC PyInit__index(void) { return PyModuleDef_Init(&definition); }

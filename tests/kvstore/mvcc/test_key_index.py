@@ -1,0 +1,107 @@
+"""Many keys at once: the same records as key by key, with the compiled module and without it."""
+
+import sys
+from random import Random
+from typing import Any
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from kvstore.budget import CountedBudget, finish
+from kvstore.compiled import find
+from kvstore.mvcc import key_index
+from kvstore.mvcc.key_index import KeyIndex, size_of
+from kvstore.mvcc.log import RevisionLog
+from kvstore.mvcc.ranges import ANSWER_OVERHEAD_BYTES
+from kvstore.mvcc.store import Store
+from kvstore.types import RangeRequest
+
+
+@pytest.fixture(params=["C", "Python"])
+def language(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+    if request.param == "Python":
+        monkeypatch.setattr(key_index, "_compiled", None)
+    elif find("kvstore.mvcc._index") is None:
+        pytest.skip("there was no C compiler at installation")
+    else:
+        assert key_index._compiled, "it cannot read the structs of this msgspec"
+
+
+def written(seed: int) -> Store:
+    """About 600 keys; many have several versions, and some are deleted."""
+    rng = Random(seed)
+    store = Store()
+    for _ in range(1500):
+        key = b"k%d" % rng.randrange(700)
+        if rng.random() < 0.8 or store.delete(key) is None:
+            store.put(key, bytes(rng.randrange(50)), 0)
+        store.publish()
+    return store
+
+
+@pytest.mark.usefixtures("language")
+@pytest.mark.parametrize("seed", range(3))
+def test_many_keys_have_the_records_that_each_has_at_any_revision(seed: int) -> None:
+    store = written(seed)
+    index = store._index
+    keys = list(index.keys)
+    for revision in (*range(1, store.revision, 97), store.revision):
+        for count in (0, 1, 63, 64, 65, 128, len(keys)):
+            each = [index.at(key, revision) for key in keys[:count]]
+            found = index.all_at(keys[:count], revision)
+            assert found == [record for record in each if record is not None]
+            assert size_of(found) == sum(len(record.key + record.value) for record in found)
+
+
+@pytest.mark.usefixtures("language")
+def test_reading_keeps_no_reference_even_where_it_fails(monkeypatch: pytest.MonkeyPatch) -> None:
+    store = written(0)
+    index = store._index
+    keys = list(index.keys)
+    held = [*keys, *map(index.versions, keys), *store.log_slice(0, 2000)[0]]
+    before = list(map(sys.getrefcount, held))
+    size_of(index.all_at(keys, store.revision // 2))
+    with pytest.raises(KeyError):
+        index.all_at([*keys, b"unknown"], store.revision)
+    monkeypatch.setattr(KeyIndex, "last_at", lambda *_: 1 / 0)
+    with pytest.raises(ZeroDivisionError):
+        index.all_at(keys, store.revision // 2)
+    assert list(map(sys.getrefcount, held)) == before
+
+
+KEYS = st.binary(min_size=1, max_size=2).map(lambda key: bytes(byte % 8 for byte in key))
+
+
+@given(st.sets(KEYS), KEYS, st.booleans(), st.none() | KEYS, st.integers(0, 80))
+def test_keys_come_in_order_between_their_bounds(
+    keys: set[bytes], low: bytes, inclusive: bool, high: bytes | None, count: int
+) -> None:
+    index = KeyIndex(RevisionLog())
+    whole: Any = index.keys
+    # Pieces of four keys, so that a range reaches over several.
+    whole._reset(4)
+    index.keys.update(keys)
+    between = list(index.keys.irange(low, high, (inclusive, False)))
+    assert index.keys_from(low, inclusive, high, count) == between[:count]
+
+
+@pytest.mark.usefixtures("language")
+@pytest.mark.parametrize("keys_only", [False, True])
+def test_a_piece_ends_with_the_record_that_reaches_a_limit(keys_only: bool) -> None:
+    store = written(0)
+    request = RangeRequest(b"k", b"l", keys_only=keys_only)
+    records = finish(store.range(request, CountedBudget(1), 1 << 30), CountedBudget(1)).kvs
+
+    def piece(records_max: int, bytes_max: int) -> object:
+        work = store.piece(request, CountedBudget(1), records_max, bytes_max)
+        return finish(work, CountedBudget(1))
+
+    size = 0
+    for count, record in enumerate(records, 1):
+        expected = (records[:count], record.key)
+        assert piece(10_000, size + 1) == expected
+        size += len(record.key) + len(record.value) + ANSWER_OVERHEAD_BYTES
+        assert piece(10_000, size) == expected
+        assert piece(count, 1 << 30) == expected
+    assert piece(10_000, size + 1) == (records, None)
