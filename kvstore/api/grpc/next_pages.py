@@ -23,7 +23,11 @@ from kvstore.service.caller import Caller
 from kvstore.types import RangeRequest, RangeResponse
 
 PAGES_MAX: Final = 8
-"""So many pages are kept; a new one takes the place of the oldest."""
+"""So many pages are kept; a new one takes the place of the oldest.
+
+They outlast their list. The C library would give their memory back, and the next list would have to
+get it from the kernel anew.
+"""
 PAGE_RECORDS_MIN: Final = 100
 """A range with a lower limit, and without a revision, is rarely the first page of a list."""
 PAGE_RECORDS_MAX: Final = 1_000
@@ -36,12 +40,12 @@ class Page(NamedTuple):
 
     Attributes:
         response: The answer; without records if these are in ``records``.
-        records: The field ``kvs``, encoded, in pieces.
+        records: The field ``kvs``, encoded.
         make_next: Makes the page behind it. To be called once this one has left.
     """
 
     response: RangeResponse
-    records: list[bytes] | None
+    records: bytes | None
     make_next: Callable[[], None] | None
 
     def encode(self, budget: Budget) -> Sliced[list[bytes]]:
@@ -50,11 +54,11 @@ class Page(NamedTuple):
         if records is None:
             return (yield from encode_sliced(response, budget))
         header = encode(RangeResponse(response.header))
-        return [header, *records, encode(RangeResponse(None, [], response.more, response.count))]
+        return [header, records, encode(RangeResponse(None, [], response.more, response.count))]
 
 
 class _Ready(NamedTuple):
-    records: list[bytes]
+    records: bytes
     last_key: bytes
     more: bool
 
@@ -112,12 +116,7 @@ class NextPages:
             reply(outcome)
             return
         outcome.more = ready.more
-        if ready.more:
-            make_next = self._expect(request, ready.last_key, caller)
-        else:
-            # The list ends, and with it the use of most that is kept.
-            make_next = None
-            self._ready.clear()
+        make_next = self._expect(request, ready.last_key, caller) if ready.more else None
         reply(Page(outcome, ready.records, make_next))
 
     def _expect(self, request: RangeRequest, last_key: bytes, caller: Caller) -> Callable[[], None]:
@@ -138,7 +137,8 @@ class NextPages:
 
     def _made(self, key: bytes, outcome: Any) -> None:
         if not (isinstance(outcome, KvError) or not outcome.kvs or _is_large(outcome)):
-            records = encode_pieces(RangeResponse(kvs=outcome.kvs))
+            # Joined once for all readers, and before any of them waits. ``encode`` copies twice.
+            records = b"".join(encode_pieces(RangeResponse(kvs=outcome.kvs)))
             if len(self._ready) >= PAGES_MAX:
                 del self._ready[next(iter(self._ready))]
             self._ready[key] = _Ready(records, outcome.kvs[-1].key, outcome.more)

@@ -128,7 +128,9 @@ async def test_no_page_is_made_ahead_before_a_reader_has_gone_on_by_itself(
 
 
 @scenario(1)
-async def test_few_pages_are_kept_and_none_behind_the_end_of_a_list(cluster: Cluster) -> None:
+async def test_few_pages_are_kept_and_none_is_made_behind_the_end_of_a_list(
+    cluster: Cluster,
+) -> None:
     revision = await filled(cluster)
     reader = Reader(cluster, cluster[0])
     keys = [b"k%02d" % number for number in range(PAGES_MAX + 2)]
@@ -141,8 +143,7 @@ async def test_few_pages_are_kept_and_none_behind_the_end_of_a_list(cluster: Clu
     await reader.ask(t.RangeRequest(b"k38", b"l", 1, revision))
     reader.asked.clear()
     await reader.ask(t.RangeRequest(b"k38\0", b"l", 1, revision))
-    await reader.ask(t.RangeRequest(keys[-1] + b"\0", b"l", 1, revision))
-    assert [asked.count_only for asked in reader.asked if not asked.serializable] == [True, False]
+    assert [asked.count_only for asked in reader.asked] == [True]
 
 
 @scenario(1)
@@ -188,7 +189,7 @@ def test_a_reader_that_asks_for_a_page_while_it_is_made_waits_for_it() -> None:
     assert [request.count_only for request, _ in asked] == [False, True, True]
     for _, reply in asked[1:]:
         reply(t.RangeResponse(t.ResponseHeader(revision=9), count=1))
-    assert [b"".join(answer.records) for answer in answers] == [b"\x12\x04\x0a\x02a2"] * 2
+    assert [answer.records for answer in answers] == [b"\x12\x04\x0a\x02a2"] * 2
 
 
 def test_a_page_that_cannot_be_made_is_read_for_those_that_wait() -> None:
