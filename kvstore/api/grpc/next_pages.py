@@ -25,7 +25,7 @@ from kvstore.types import RangeRequest, RangeResponse
 PAGES_MAX: Final = 8
 """So many pages are kept; a new one takes the place of the oldest.
 
-They outlast their list. The C library would give their memory back, and the next list would have to
+They outlast their list. ``malloc`` would give their memory back, and the next list would have to
 get it from the kernel anew.
 """
 PAGE_RECORDS_MIN: Final = 100
@@ -106,7 +106,9 @@ class NextPages:
         if isinstance(outcome, KvError) or not outcome.more or _is_large(outcome):
             reply(outcome)
         else:
-            request = replace(request, revision=request.revision or outcome.header.revision)
+            if request.revision <= 0:
+                # "Now" passes. A page may be kept only for the revision at which it was read.
+                request = replace(request, revision=outcome.header.revision)
             reply(Page(outcome, None, self._expect(request, outcome.kvs[-1].key, caller)))
 
     def _answer_ready(

@@ -205,3 +205,13 @@ def test_a_page_that_cannot_be_made_is_read_for_those_that_wait() -> None:
     _, reply = asked.pop()
     reply(ErrorKind.PERMISSION_DENIED.error())
     assert asked.pop()[0] == behind
+
+
+@scenario(1)
+async def test_a_negative_revision_means_now_for_every_page(cluster: Cluster) -> None:
+    await filled(cluster, PAGE_RECORDS_MIN + 1)
+    reader = Reader(cluster, cluster[0])
+    first = await reader.ask(t.RangeRequest(b"k", b"l", PAGE_RECORDS_MIN, -1))
+    await cluster[0].put(b"k99", b"new")
+    behind = await reader.ask(t.RangeRequest(first.kvs[-1].key + b"\0", b"l", PAGE_RECORDS_MIN, -1))
+    assert [record.value for record in behind.kvs] == [b"new"]
