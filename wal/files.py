@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from typing import Any, Protocol, TypeAlias, TypeVar
 
 from wal.aio import open_direct
@@ -188,7 +189,7 @@ class OsFile:
 
     def uncache(self) -> None:
         """Drop the file's clean pages from the page cache, where the system can do that."""
-        if hasattr(os, "posix_fadvise"):
+        with suppress(AttributeError, OSError):
             os.posix_fadvise(self._descriptor, 0, 0, os.POSIX_FADV_DONTNEED)
 
     def close(self) -> None:
