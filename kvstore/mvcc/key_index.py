@@ -14,7 +14,7 @@ keys one collected object a key costs pauses of more than 100 ms.
 """
 
 from array import array
-from bisect import bisect_left, bisect_right
+from bisect import bisect_right
 from collections.abc import Iterator
 from itertools import islice
 from typing import Any, Final, TypeAlias
@@ -191,19 +191,7 @@ class KeyIndex:
 
     def keys_from(self, low: bytes, inclusive: bool, high: bytes | None, count: int) -> list[bytes]:
         """Up to ``count`` keys in order from ``low`` on, below ``high`` (None: no bound)."""
-        # Slices of the list's own pieces: its iterator would call a method for each key.
-        whole: Any = self.keys
-        pieces: list[list[bytes]] = whole._lists  # noqa: SLF001
-        find_low = bisect_left if inclusive else bisect_right
-        found: list[bytes] = []
-        for place in range(find_low(whole._maxes, low), len(pieces)):  # noqa: SLF001
-            piece = pieces[place]
-            start = 0 if found else find_low(piece, low)
-            end = len(piece) if high is None or piece[-1] < high else bisect_left(piece, high)
-            found += piece[start : min(end, start + count - len(found))]
-            if len(found) == count or end < len(piece):
-                break
-        return found
+        return list(islice(self.keys.irange(low, high, (inclusive, False)), count))
 
     def keys_before(self, high: bytes | None, low: bytes, count: int) -> list[bytes]:
         """Up to ``count`` keys in falling order from below ``high`` (None: the last) to ``low``."""

@@ -2,7 +2,6 @@
 
 import sys
 from random import Random
-from typing import Any
 
 import pytest
 from hypothesis import given
@@ -78,11 +77,9 @@ def test_keys_come_in_order_between_their_bounds(
     keys: set[bytes], low: bytes, inclusive: bool, high: bytes | None, count: int
 ) -> None:
     index = KeyIndex(RevisionLog())
-    whole: Any = index.keys
-    # Pieces of four keys, so that a range reaches over several.
-    whole._reset(4)
     index.keys.update(keys)
-    between = list(index.keys.irange(low, high, (inclusive, False)))
+    behind_low = [key for key in sorted(keys) if key > low or (inclusive and key == low)]
+    between = [key for key in behind_low if high is None or key < high]
     assert index.keys_from(low, inclusive, high, count) == between[:count]
 
 
