@@ -85,6 +85,13 @@ _NUMBERS: Final = {
 """asm/unistd_64.h and asm-generic/unistd.h: the C library has no functions for them."""
 
 
+def _numbers_here() -> _Numbers | None:
+    """The numbers of this system's calls; None if the log cannot use AIO on it."""
+    if sys.platform != "linux" or sys.maxsize < 2**32 or not hasattr(os, "eventfd"):
+        return None
+    return _NUMBERS.get(platform.machine())
+
+
 class Readers(Protocol):
     """What is needed of an event loop: it watches descriptors."""
 
@@ -103,8 +110,8 @@ class SystemCalls:
     """
 
     def __init__(self) -> None:
-        numbers = _NUMBERS.get(platform.machine()) if sys.platform == "linux" else None
-        if numbers is None or sys.maxsize < 2**32 or not hasattr(os, "eventfd"):
+        numbers = _numbers_here()
+        if numbers is None:
             raise OSError(errno.ENOSYS, os.strerror(errno.ENOSYS))
         self._numbers = numbers
         # One that keeps the interpreter's lock: these calls rarely wait, and to get the lock back
@@ -387,7 +394,7 @@ def open_direct(descriptor: int) -> int:
     """Open a file once more, for direct writes; return -1 if that cannot be, or if they would wait
     for the disk.
     """
-    if platform.machine() not in _NUMBERS or not returns_at_once(descriptor):
+    if _numbers_here() is None or not returns_at_once(descriptor):
         return -1
     try:
         # By its number, for the log renames its files.
