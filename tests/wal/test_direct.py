@@ -57,7 +57,9 @@ class _Bench:
 
 
 @pytest.fixture
-def bench(tmp_path: Path) -> Iterator[_Bench]:
+def bench(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[_Bench]:
+    # The lane's clock stands still. On a busy machine it would take the disk for a slow one.
+    monkeypatch.setattr("wal.lane.monotonic", lambda: 0.0)
     file = tmp_path / "any"
     file.touch()
     with file.open() as opened:
@@ -165,6 +167,19 @@ def test_a_write_that_was_cut_short_has_failed(
     (error,) = bench.done
     assert isinstance(error, OSError)
     assert error.errno == errno.EIO
+
+
+@pytest.mark.parametrize(
+    ("name", "value"), [("platform.machine", lambda: "riscv64"), ("sys.maxsize", 2**31 - 1)]
+)
+def test_no_file_is_opened_for_direct_writes_on_a_system_without_aio(
+    bench: _Bench, name: str, value: object, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with monkeypatch.context() as patched:
+        patched.setattr(name, value)
+        without = bench.file().direct_descriptor
+    assert without == -1
+    assert bench.file().direct_descriptor >= 0
 
 
 def test_a_file_that_is_closed_is_not_held_open(bench: _Bench) -> None:
