@@ -18,7 +18,7 @@ from tests.wal.support import HandLoop
 from wal import aio
 from wal.aio import BLOCK_BYTES, SystemCalls, returns_at_once
 from wal.disk import OsDisk
-from wal.files import SECTOR_BYTES, File
+from wal.files import SECTOR_BYTES, File, OsFile
 from wal.lane import OsLane
 from wal.segment import prepare, segment_path
 
@@ -175,11 +175,14 @@ def test_a_write_that_was_cut_short_has_failed(
 def test_no_file_is_opened_for_direct_writes_on_a_system_without_aio(
     bench: _Bench, name: str, value: object, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    with monkeypatch.context() as patched:
-        patched.setattr(name, value)
-        without = bench.file().direct_descriptor
-    assert without == -1
-    assert bench.file().direct_descriptor >= 0
+    def is_opened() -> bool:
+        file = bench.file()
+        assert isinstance(file, OsFile)
+        return file.direct_descriptor >= 0
+
+    assert is_opened()
+    monkeypatch.setattr(name, value)
+    assert not is_opened()
 
 
 def test_a_file_that_is_closed_is_not_held_open(bench: _Bench) -> None:
