@@ -53,7 +53,9 @@ def git(tmp_path, monkeypatch):
 @pytest.fixture
 def log(caplog):
     caplog.set_level(logging.INFO, "kvstore.apply")
-    return caplog
+    # The node runs in this process. On a busy machine it warns that its loop stood still.
+    with caplog.filtering(logging.Filter("kvstore.apply")):
+        yield caplog
 
 
 def follower(db, place, branch="", *, uncommitted=False, prune=True) -> Follower:
