@@ -9,9 +9,16 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING, Final
 
+import msgspec
+
 from kvstore.gateway import grpc_status
 from kvstore.gateway.errors import GatewayError
-from kvstore.gateway.proxy.response_headers import MOVED, forwarded_response_head, rewrite_location
+from kvstore.gateway.proxy.response_headers import (
+    MOVED,
+    HeaderEdits,
+    forwarded_response_head,
+    rewrite_location,
+)
 from kvstore.gateway.proxy.retries import Attempts
 from kvstore.gateway.proxy.sse import Events, is_event_stream
 from kvstore.gateway.proxy.websocket import Frames
@@ -47,6 +54,7 @@ class Relay:
 
     Attributes:
         began_ns: When the request head arrived, in Unix nanoseconds.
+        edits: The changes to the response headers, which also apply to the gateway's errors.
         service: The requested service, or empty if it is unknown.
         last_activity: The time of the last activity, on the loop's clock.
         status: The response status, or 0 before the response starts.
@@ -73,6 +81,7 @@ class Relay:
         "client",
         "consumer",
         "context",
+        "edits",
         "last_activity",
         "request",
         "route",
@@ -91,6 +100,7 @@ class Relay:
         self._began = dispatcher.clock()
         self.consumer = self.service = self.route = ""
         self.status = 0
+        self.edits: HeaderEdits | None = None
         self.task: asyncio.Task[None] | None = None
         self._decision: Decision | None = None
         self._head = b""
@@ -227,6 +237,8 @@ class Relay:
         head = response.note
         if head is None:
             head = response.note = forwarded_response_head(response, self.request.head.method)
+        if self.edits is not None:
+            head = self.edits.apply(head)
         if status == SWITCHING:
             upgrade = b"Connection: Upgrade\r\nUpgrade: %b\r\n" % self.request.upgrade
             self.client.begin_tunnel(head + upgrade)
@@ -376,6 +388,9 @@ class Relay:
         """Send an error response, unless the request has already ended."""
         if not self._is_ended:
             self.status = rejection.status
+            if self.edits is not None:
+                lines = self.edits.apply(rejection.lines)
+                rejection = msgspec.structs.replace(rejection, lines=lines)
             self._sent_bytes = self._dispatcher.send_error(self.client, rejection, self.request)
             self._finish()
 

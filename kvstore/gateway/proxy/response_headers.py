@@ -5,6 +5,8 @@ from __future__ import annotations
 import re
 from typing import Final
 
+import msgspec
+
 from kvstore.http.head_parser import ResponseHead, host_name, named_by_connection
 from kvstore.http.status import status_line
 
@@ -28,6 +30,30 @@ MOVED: Final = frozenset({201, 301, 302, 303, 307, 308})
 """Statuses whose responses carry a ``Location``."""
 _LOCATION: Final = b"\r\nlocation: "
 _URL: Final = re.compile(rb"https?://([^/?#\r]+)(?=/)")
+
+
+class HeaderEdits(msgspec.Struct, frozen=True, gc=False):
+    """Changes to the headers of a response.
+
+    Attributes:
+        removed: The lowercase names of the headers to remove.
+        lines: The header lines to append afterward, each ending in CRLF.
+    """
+
+    removed: frozenset[bytes] = frozenset()
+    lines: bytes = b""
+
+    def apply(self, head: bytes) -> bytes:
+        """Edit CRLF-terminated header lines, which may follow a status line."""
+        if self.removed:
+            head = b"".join(
+                [
+                    line
+                    for line in head.splitlines(keepends=True)
+                    if line.partition(b":")[0].lower() not in self.removed
+                ]
+            )
+        return head + self.lines
 
 
 def forwarded_response_head(response: ResponseHead, method: bytes) -> bytes:

@@ -2,7 +2,7 @@ from __future__ import annotations
 
 import pytest
 
-from kvstore.gateway.proxy.response_headers import rewrite_location
+from kvstore.gateway.proxy.response_headers import HeaderEdits, rewrite_location
 
 
 @pytest.mark.parametrize(
@@ -31,3 +31,9 @@ def test_redirect_to_the_instance_address_is_rewritten(location, sent_host, seen
         rewrite_location(head % location, b"", b"shop:80", sent_host, b"10.0.0.7:9000")
         == head % plain
     )
+
+
+def test_edits_remove_every_line_of_a_header_and_then_append() -> None:
+    edits = HeaderEdits(frozenset({b"server", b"x-a"}), b"X-A: new\r\n")
+    head = b"HTTP/1.1 200 OK\r\nserver: a\r\nX-A: 1\r\nx-ab: server: b\r\nx-a: 2\r\n"
+    assert edits.apply(head) == b"HTTP/1.1 200 OK\r\nx-ab: server: b\r\nX-A: new\r\n"
