@@ -38,6 +38,7 @@ from kvstore.client.rpc.client import Client
 from kvstore.client.rpc.watch import Watch
 from kvstore.client.search import AsyncSearchResults, SearchResult, SearchResults
 from kvstore.client.store import Store
+from kvstore.client.transport.attribution import attributed
 from kvstore.client.transport.tls import Tls
 from kvstore.client.watch.changes import AsyncChanges, Changes
 from kvstore.client.watch.watcher import ClusterChangedError
@@ -109,6 +110,7 @@ __all__ = [
     "Watch",
     "WatchCanceledError",
     "aconnect",
+    "attributed",
     "connect",
     "op",
     "prefix_end",

@@ -23,6 +23,7 @@ from kvstore.client.recipes.mirror import AsyncMirror, OnChange
 from kvstore.client.recipes.queue import AsyncTask, once, push
 from kvstore.client.recipes.registry import AsyncRegistration, Details, Instance, instances
 from kvstore.client.search import AsyncSearchResults
+from kvstore.client.transport.attribution import attributed
 from kvstore.client.transport.json_codec import Data, as_bytes
 from kvstore.client.transport.sync_bridge import AsyncIteratorBase, AsyncScope
 from kvstore.client.watch.changes import AsyncChanges
@@ -80,25 +81,33 @@ class AsyncStore(AsyncScope):
         *,
         if_revision: int | None = None,
         lease: BaseLease | None = None,
+        message: str = "",
     ) -> int:
         """Write a key and return the revision of the write."""
-        return await self._keys.put(key, value, if_revision, lease)
+        with attributed(message):
+            return await self._keys.put(key, value, if_revision, lease)
 
-    async def delete(self, key: Data, *, if_revision: int | None = None) -> bool:
+    async def delete(self, key: Data, *, if_revision: int | None = None, message: str = "") -> bool:
         """Delete a key and return whether it existed."""
-        return await self._keys.delete(key, if_revision)
+        with attributed(message):
+            return await self._keys.delete(key, if_revision)
 
-    async def delete_prefix(self, prefix: Data) -> int:
+    async def delete_prefix(self, prefix: Data, *, message: str = "") -> int:
         """Delete all keys under a prefix and return how many were deleted."""
-        return await self._keys.delete_prefix(prefix)
+        with attributed(message):
+            return await self._keys.delete_prefix(prefix)
 
-    async def update(self, key: Data, change: Callable[[Item | None], Data]) -> Item:
+    async def update(
+        self, key: Data, change: Callable[[Item | None], Data], *, message: str = ""
+    ) -> Item:
         """Atomically update a value with a function, and return the new item."""
-        return await self._keys.update(key, change)
+        with attributed(message):
+            return await self._keys.update(key, change)
 
-    async def add(self, key: Data, amount: int = 1) -> int:
+    async def add(self, key: Data, amount: int = 1, *, message: str = "") -> int:
         """Atomically add to an integer value and return the result. A missing key counts as 0."""
-        return await self._keys.add(key, amount)
+        with attributed(message):
+            return await self._keys.add(key, amount)
 
     async def txn(
         self,
@@ -106,9 +115,11 @@ class AsyncStore(AsyncScope):
         when: Sequence[Compare] = (),
         then: Sequence[RequestOp] = (),
         otherwise: Sequence[RequestOp] = (),
+        message: str = "",
     ) -> TxnResult:
         """Run a transaction atomically. The result is truthy if all conditions held."""
-        return await self._keys.txn(when, then, otherwise)
+        with attributed(message):
+            return await self._keys.txn(when, then, otherwise)
 
     def children(
         self, prefix: Data = "", *, separator: Data = "/", revision: int = 0
@@ -295,9 +306,10 @@ class AsyncStore(AsyncScope):
         """Await ``work`` unless some client has completed it, and return whether it ran here."""
         return await once(self._transport, name, work, ttl)
 
-    async def push(self, queue: Data, value: Data) -> None:
+    async def push(self, queue: Data, value: Data, *, message: str = "") -> None:
         """Append a task to a queue."""
-        await push(self._transport, queue, value)
+        with attributed(message):
+            await push(self._transport, queue, value)
 
     def take(
         self,

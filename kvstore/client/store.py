@@ -24,6 +24,7 @@ from kvstore.client.recipes.mirror import Mirror, OnChange
 from kvstore.client.recipes.queue import Task, once, push
 from kvstore.client.recipes.registry import Details, Instance, Registration, instances
 from kvstore.client.search import SearchResults
+from kvstore.client.transport.attribution import attributed
 from kvstore.client.transport.json_codec import Data, as_bytes
 from kvstore.client.transport.sync import Transport
 from kvstore.client.transport.sync_bridge import BlockingIterator, BlockingScope, run
@@ -46,6 +47,8 @@ class Store(BlockingScope):
     Every method raises ``KvError`` if the server returns an error, and ``UnreachableError`` if no
     endpoint can be reached. Reads are retried automatically. A write is retried only if it cannot
     have been applied; if that is uncertain, it raises ``UnknownOutcomeError``.
+
+    Writes take a ``message`` that says why the change was made. ``history`` returns it.
     """
 
     def __init__(self, transport: Transport) -> None:
@@ -84,6 +87,7 @@ class Store(BlockingScope):
         *,
         if_revision: int | None = None,
         lease: BaseLease | None = None,
+        message: str = "",
     ) -> int:
         """Write a key and return the revision of the write.
 
@@ -93,46 +97,56 @@ class Store(BlockingScope):
             if_revision: Write only if the key was last modified at this revision. Use 0 to write
                 only if the key does not exist.
             lease: Attach the key to this lease, so that it is deleted when the lease ends.
+            message: The reason for the change.
 
         Raises:
             ConflictError: ``if_revision`` does not match. The error's ``item`` is the current item.
             LeaseLostError: The lease may have expired.
         """
-        return run(self._keys.put(key, value, if_revision, lease))
+        with attributed(message):
+            return run(self._keys.put(key, value, if_revision, lease))
 
-    def delete(self, key: Data, *, if_revision: int | None = None) -> bool:
+    def delete(self, key: Data, *, if_revision: int | None = None, message: str = "") -> bool:
         """Delete a key and return whether it existed.
 
         Args:
             key: The key to delete.
             if_revision: Delete only if the key was last modified at this revision.
+            message: The reason for the change.
 
         Raises:
             ConflictError: ``if_revision`` does not match.
         """
-        return run(self._keys.delete(key, if_revision))
+        with attributed(message):
+            return run(self._keys.delete(key, if_revision))
 
-    def delete_prefix(self, prefix: Data) -> int:
+    def delete_prefix(self, prefix: Data, *, message: str = "") -> int:
         """Delete all keys under a prefix and return how many were deleted.
 
         Raises:
             ValueError: The prefix is empty.
         """
-        return run(self._keys.delete_prefix(prefix))
+        with attributed(message):
+            return run(self._keys.delete_prefix(prefix))
 
-    def update(self, key: Data, change: Callable[[Item | None], Data]) -> Item:
+    def update(
+        self, key: Data, change: Callable[[Item | None], Data], *, message: str = ""
+    ) -> Item:
         """Atomically update a value with a function, and return the new item.
 
         Args:
             key: The key to update.
             change: Takes the current item (None if the key does not exist) and returns the new
                 value. It is called again after a concurrent write, so avoid side effects.
+            message: The reason for the change.
         """
-        return run(self._keys.update(key, change))
+        with attributed(message):
+            return run(self._keys.update(key, change))
 
-    def add(self, key: Data, amount: int = 1) -> int:
+    def add(self, key: Data, amount: int = 1, *, message: str = "") -> int:
         """Atomically add to an integer value and return the result. A missing key counts as 0."""
-        return run(self._keys.add(key, amount))
+        with attributed(message):
+            return run(self._keys.add(key, amount))
 
     def txn(
         self,
@@ -140,6 +154,7 @@ class Store(BlockingScope):
         when: Sequence[Compare] = (),
         then: Sequence[RequestOp] = (),
         otherwise: Sequence[RequestOp] = (),
+        message: str = "",
     ) -> TxnResult:
         """Run a transaction atomically. The result is truthy if all conditions held.
 
@@ -147,12 +162,14 @@ class Store(BlockingScope):
             when: The conditions, such as ``op.at_revision(key, revision)``.
             then: The operations to run if all conditions hold, such as ``op.put(key, value)``.
             otherwise: The operations to run if any condition fails.
+            message: The reason for the change.
 
         Examples:
             >>> db.txn(when=[op.missing("owner")], then=[op.put("owner", "alice")]).succeeded
             True
         """
-        return run(self._keys.txn(when, then, otherwise))
+        with attributed(message):
+            return run(self._keys.txn(when, then, otherwise))
 
     def children(self, prefix: Data = "", *, separator: Data = "/", revision: int = 0) -> Children:
         """Iterate over one level of keys under a prefix, like a directory listing.
@@ -453,9 +470,10 @@ class Store(BlockingScope):
 
         return run(once(self._transport, name, call, ttl))
 
-    def push(self, queue: Data, value: Data) -> None:
+    def push(self, queue: Data, value: Data, *, message: str = "") -> None:
         """Append a task to a queue."""
-        run(push(self._transport, queue, value))
+        with attributed(message):
+            run(push(self._transport, queue, value))
 
     def take(
         self,

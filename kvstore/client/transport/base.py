@@ -28,6 +28,7 @@ from typing import Any, ClassVar, Final, Generic, Protocol, TypeVar
 import msgspec
 
 from kvstore.client.transport.address import Address, OpenStream
+from kvstore.client.transport.attribution import attribution_headers
 from kvstore.client.transport.error_text import describe_error, is_certificate_alert, is_tls_error
 from kvstore.client.transport.retry import (
     UnreachableError,
@@ -392,7 +393,10 @@ class Failover(ABC, Generic[A]):
             async with self.borrow(endpoint, seconds) as connection:
                 if self.call_clock() >= until:
                     raise TimeoutError("timed out while connecting")
-                request = (path, body, headers(token))
+                fields = headers(token)
+                if not safe:
+                    fields.update(attribution_headers())
+                request = (path, body, fields)
                 status, response = await self._exchange(
                     endpoint, connection, request, until, safe=safe
                 )

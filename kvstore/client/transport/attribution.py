@@ -1,0 +1,39 @@
+"""The message and the Git commit that are recorded with a write."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator, Mapping
+from contextvars import ContextVar
+from typing import Final
+from urllib.parse import quote
+
+_HEADERS: Final[ContextVar[Mapping[str, str]]] = ContextVar("kvstore.attribution")
+
+
+@contextlib.contextmanager
+def attributed(message: str = "", commit: str = "") -> Iterator[None]:
+    """Record a message and a Git commit with every write in a ``with`` block.
+
+    This applies to all clients in the current thread or task, and to tasks that it starts. An empty
+    argument keeps the value of an enclosing block.
+
+    Examples:
+        >>> with attributed("raise the limit"):
+        ...     revision = db.put("config/shop/rps", "100")
+    """
+    fields = {"X-Kvstore-Message": message, "X-Kvstore-Commit": commit}
+    # Command-line arguments that are not valid UTF-8 contain surrogates.
+    encoded = {
+        name: quote(text, safe="", errors="replace") for name, text in fields.items() if text
+    }
+    token = _HEADERS.set({**attribution_headers(), **encoded})
+    try:
+        yield
+    finally:
+        _HEADERS.reset(token)
+
+
+def attribution_headers() -> Mapping[str, str]:
+    """Return the headers of the enclosing ``attributed`` blocks."""
+    return _HEADERS.get({})
