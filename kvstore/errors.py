@@ -228,6 +228,16 @@ class ErrorKind(enum.Enum):
         Code.UNAVAILABLE,
         "kvstore: rights may have changed, and this member has not caught up yet, ask another",
     )
+    POLICY_VIOLATION = (Code.INVALID_ARGUMENT, "kvstore: policy violation")
+    INVALID_POLICY = (Code.INVALID_ARGUMENT, "kvstore: invalid policy")
+    MESSAGE_REQUIRED = (Code.INVALID_ARGUMENT, "kvstore: a message is required")
+    POLICY_NOT_FOUND = (Code.NOT_FOUND, "kvstore: policy not found")
+    PREFIX_QUOTA_EXCEEDED = (Code.RESOURCE_EXHAUSTED, "kvstore: prefix quota exceeded")
+    POLICY_CHANGED = (Code.ABORTED, "kvstore: policies changed during the request; retry it")
+    UPGRADE_REQUIRED = (
+        Code.FAILED_PRECONDITION,
+        "kvstore: this feature is off until every member supports it; upgrade or start the others",
+    )
     UNHEALTHY = (Code.UNAVAILABLE, "etcdserver: unhealthy cluster")
     CORRUPT = (Code.DATA_LOSS, "etcdserver: corrupt cluster")
     WATCH_CANCELED = (Code.CANCELED, "etcdserver: watch canceled")
@@ -268,6 +278,14 @@ class ErrorKind(enum.Enum):
         """Create an exception of this kind. Instances carry tracebacks, so they are not shared."""
         return KvError(self.code, self.message, retryable=self in RETRYABLE)
 
+    def detailed(self, detail: str) -> KvError:
+        """Create an exception with details in its message, where etcd's clients show them."""
+        return KvError(self.code, f"{self.message}: {detail}")
+
+    def matches(self, error: KvError) -> bool:
+        """Return whether an error is of this kind, with or without details."""
+        return error.code == self.code and f"{error.message}: ".startswith(f"{self.message}: ")
+
     def unknown_outcome(self) -> UnknownOutcomeError:
         """Create an exception of this kind for a request that was already proposed."""
         return UnknownOutcomeError(self.code, self.message)
@@ -297,6 +315,7 @@ RETRYABLE: Final = frozenset(
         ErrorKind.REBUILDING,
         ErrorKind.DISK_FULL,
         ErrorKind.RIGHTS_UNKNOWN,
+        ErrorKind.POLICY_CHANGED,
         ErrorKind.TOO_MANY_REQUESTS,
         ErrorKind.TIMEOUT_WAIT_APPLIED,
     }

@@ -16,4 +16,5 @@ from kvstore.types.concurrency import *
 from kvstore.types.kv import *
 from kvstore.types.lease import *
 from kvstore.types.maintenance import *
+from kvstore.types.policy import *
 from kvstore.types.watch import *

@@ -29,6 +29,7 @@ class ChildrenRequest(Record):
         limit: The maximum number of children; 0 for the server's maximum.
         revision: The revision to read at; 0 for the current one.
         serializable: Read from the local member, which may be stale.
+        reveal: Whether to include secret values.
     """
 
     prefix: bytes = b""
@@ -37,6 +38,7 @@ class ChildrenRequest(Record):
     limit: Int64 = 0
     revision: Int64 = 0
     serializable: bool = False
+    reveal: bool = False
 
 
 class Child(Record):
@@ -47,6 +49,9 @@ class Child(Record):
         keys: The number of keys in the group, or 0 for a single key, which the other fields
             describe.
         value_bytes: The size of the key's value.
+        time: The time of the last write in Unix milliseconds, or 0 if unknown.
+        preview: The first 120 bytes of the value, without splitting a UTF-8 character.
+        masked: Whether the value is secret. ``preview`` is then ``MASK``, and ``value_bytes`` is 0.
     """
 
     name: bytes = b""
@@ -55,6 +60,9 @@ class Child(Record):
     mod_revision: Int64 = 0
     version: Int64 = 0
     value_bytes: Int64 = 0
+    time: Int64 = 0
+    preview: bytes = b""
+    masked: bool = False
 
 
 class ChildrenResponse(Record):
@@ -82,6 +90,7 @@ class SearchRequest(Record):
         limit: The maximum number of hits; 0 for the default of 1,000.
         revision: The revision to search at; 0 for the current one.
         serializable: Read from the local member, which may be stale.
+        reveal: Whether to search secret values too.
     """
 
     text: bytes = b""
@@ -91,15 +100,21 @@ class SearchRequest(Record):
     limit: Int64 = 0
     revision: Int64 = 0
     serializable: bool = False
+    reveal: bool = False
 
 
 class SearchHit(Record):
-    """A key whose name or value matches, with an excerpt for a match in the value."""
+    """A key whose name or value matches, with an excerpt for a match in the value.
+
+    Attributes:
+        masked: Whether the value is secret and was not searched.
+    """
 
     key: bytes = b""
     mod_revision: Int64 = 0
     in_value: bool = False
     excerpt: bytes = b""
+    masked: bool = False
 
 
 class SearchResponse(Record):
@@ -129,12 +144,14 @@ class HistoryRequest(Record):
         after: Return only versions written after this revision.
         limit: The maximum number of versions; 0 for the server's maximum.
         serializable: Read from the local member, which may be stale.
+        reveal: Whether to include secret values.
     """
 
     key: bytes = b""
     after: Int64 = 0
     limit: Int64 = 0
     serializable: bool = False
+    reveal: bool = False
 
 
 class KeyVersion(Record):
@@ -145,6 +162,10 @@ class KeyVersion(Record):
         time: The time of the write in Unix milliseconds, or 0 if unknown.
         deleted: Whether the write deleted the key.
         version: The number of writes since the key was created, or 0 for a deletion.
+        user: The authenticated user, if the revision was under a policy or had a message.
+        message: The reason that the user gave.
+        commit: The Git commit that the write came from.
+        masked: Whether the value is secret and was replaced with ``MASK``.
     """
 
     revision: Int64 = 0
@@ -154,10 +175,14 @@ class KeyVersion(Record):
     version: Int64 = 0
     create_revision: Int64 = 0
     lease: Int64 = 0
+    user: str = ""
+    message: str = ""
+    commit: str = ""
+    masked: bool = False
 
 
 class HistoryResponse(Record):
-    """The uncompacted versions of a key, oldest first.
+    """The versions of a key that are uncompacted or retained by a policy, oldest first.
 
     Attributes:
         more: Whether newer versions follow.
@@ -175,24 +200,61 @@ class RevisionsRequest(Record):
         time: Look up the revision that was current at this time, in Unix milliseconds.
         revision: Alternatively, look up the time of this revision.
         serializable: Read from the local member, which may be stale.
+        revisions: Also look up these revisions, at most 1,000.
+        changes: Also list the keys that the requested revision changed. This works for a
+            compacted revision too, if policies retain all of its changes.
+        reveal: Whether to include secret values.
     """
 
     time: Int64 = 0
     revision: Int64 = 0
     serializable: bool = False
+    revisions: list[Int64] = []
+    changes: bool = False
+    reveal: bool = False
 
 
 class RevisionTime(Record):
-    """A revision and its timestamp in Unix milliseconds, which is 0 if unknown."""
+    """A revision and its timestamp in Unix milliseconds, which is 0 if unknown.
+
+    ``user``, ``message`` and ``commit`` are as in ``KeyVersion``. They are empty unless the caller
+    may read a key that the revision changed.
+    """
 
     revision: Int64 = 0
     time: Int64 = 0
+    user: str = ""
+    message: str = ""
+    commit: str = ""
+
+
+class KeyChange(Record):
+    """The change of one key in one revision.
+
+    Attributes:
+        written: The version that the revision wrote, which may be a deletion.
+        previous: The version that it replaced, or None if it created the key.
+    """
+
+    key: bytes = b""
+    written: KeyVersion | None = None
+    previous: KeyVersion | None = None
 
 
 class RevisionsResponse(Record):
-    """The current revision, the oldest readable revision and the requested one."""
+    """The current revision, the oldest readable revision and the requested ones.
+
+    Attributes:
+        asked: The revision requested by ``time`` or ``revision``.
+        revisions: One item for each of the requested ``revisions``, in the same order.
+        changes: The changes of ``asked``, sorted by key.
+        more: Whether ``changes`` is incomplete, because the revision is too large.
+    """
 
     header: ResponseHeader | None = None
     current: RevisionTime | None = None
     oldest: RevisionTime | None = None
     asked: RevisionTime | None = None
+    revisions: list[RevisionTime] = []
+    changes: list[KeyChange] = []
+    more: bool = False

@@ -1,0 +1,152 @@
+"""Messages for prefix policies, and the namespace that kvstore reserves for its own keys."""
+
+from typing import Final
+
+from kvstore.types.base import FrozenRecord, Int64, Record, ResponseHeader
+from kvstore.types.kv import DeleteRangeRequest, PutRequest
+
+MASK: Final = b"********"
+"""Shown instead of a secret value."""
+
+SYSTEM_PREFIX: Final = b"__kvstore/"
+"""The namespace of instance reports and rollouts. No policy matches its keys."""
+
+CANDIDATES_PREFIX: Final = SYSTEM_PREFIX + b"candidates/"
+"""Followed by a key, this prefix holds the value that a rollout proposes for that key."""
+
+
+def real_key(key: bytes) -> bytes:
+    """Return the key that a rollout candidate stands for. Other keys are returned unchanged."""
+    return key.removeprefix(CANDIDATES_PREFIX)
+
+
+class Policy(FrozenRecord, frozen=True):
+    """The rules for the keys under a prefix. The longest matching prefix wins.
+
+    Attributes:
+        schema: A JSON Schema that describes the prefix as one object; empty for none.
+        keep_versions: How many past versions of each key to keep after compaction.
+        keep_seconds: How long to keep a version after it was replaced. If both limits are set,
+            both apply. If neither is, compaction discards history as usual.
+        require_message: Whether to reject writes without a message.
+        secret: Whether to mask values in listings, search results and history.
+        quota_bytes: The size limit for the prefix, including history; 0 for none.
+        format: ``gateway`` to validate the values as gateway documents; otherwise empty.
+    """
+
+    prefix: bytes = b""
+    schema: str = ""
+    keep_versions: Int64 = 0
+    keep_seconds: Int64 = 0
+    require_message: bool = False
+    secret: bool = False
+    quota_bytes: Int64 = 0
+    format: str = ""
+
+
+class Violation(Record):
+    """One way in which a value breaks a policy.
+
+    Attributes:
+        location: A JSON Pointer into the value; empty for the whole value.
+        rule: The rule that failed, such as the schema keyword ``type``.
+        message: A description, which never includes a secret value.
+    """
+
+    key: bytes = b""
+    location: str = ""
+    rule: str = ""
+    message: str = ""
+
+
+class PolicySetRequest(Record):
+    """Create or replace the policy of a prefix.
+
+    Attributes:
+        force: Set the policy even if existing values violate it.
+        dry_run: Only report the existing values that violate it.
+    """
+
+    policy: Policy | None = None
+    force: bool = False
+    dry_run: bool = False
+
+
+class PolicySetResponse(Record):
+    """The result of setting a policy.
+
+    Attributes:
+        policy_revision: The new policy revision, or 0 if the policy was not set.
+        violations: Violations by existing values.
+        more: Whether there are more violations than listed.
+    """
+
+    header: ResponseHeader | None = None
+    policy_revision: Int64 = 0
+    violations: list[Violation] = []
+    more: bool = False
+
+
+class PolicyDeleteRequest(Record):
+    """Delete the policy of exactly this prefix, and the history that only it retained."""
+
+    prefix: bytes = b""
+
+
+class PolicyDeleteResponse(Record):
+    """The policy revision after a deletion."""
+
+    header: ResponseHeader | None = None
+    policy_revision: Int64 = 0
+
+
+class PolicyListRequest(Record):
+    """List the policies that apply to any key under a prefix.
+
+    Attributes:
+        prefix: The prefix; empty for all policies.
+        exact: Return only the policy of exactly this prefix.
+        serializable: Read from the local member, which may be stale.
+    """
+
+    prefix: bytes = b""
+    exact: bool = False
+    serializable: bool = False
+
+
+class PolicyListResponse(Record):
+    """Policies, sorted by prefix.
+
+    Attributes:
+        policy_revision: The number of policy changes in the cluster so far.
+        used_bytes: The size of each policy's prefix, including history, in the same order.
+    """
+
+    header: ResponseHeader | None = None
+    policy_revision: Int64 = 0
+    policies: list[Policy] = []
+    used_bytes: list[Int64] = []
+
+
+class PolicyValidateRequest(Record):
+    """Check writes against the policies without applying them.
+
+    Attributes:
+        whole: Also check the rules that span keys, on the state that the writes would produce.
+    """
+
+    puts: list[PutRequest] = []
+    deletes: list[DeleteRangeRequest] = []
+    whole: bool = False
+
+
+class PolicyValidateResponse(Record):
+    """The violations that the writes would cause.
+
+    Attributes:
+        more: Whether there are more violations than listed.
+    """
+
+    header: ResponseHeader | None = None
+    violations: list[Violation] = []
+    more: bool = False
