@@ -1,4 +1,4 @@
-"""The client's real address, for requests that arrive through other proxies.
+"""The client's real address, scheme and host, for requests that arrive through other proxies.
 
 A client can put anything in ``X-Forwarded-For``, so only the entries appended by trusted proxies
 are used.
@@ -6,16 +6,23 @@ are used.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable
 from functools import lru_cache
-from ipaddress import IPv4Network, IPv6Network, ip_address, ip_network
-from typing import NamedTuple, TypeAlias
+from ipaddress import IPv4Network, IPv6Address, IPv6Network, ip_address, ip_network
+from typing import Final, NamedTuple, TypeAlias
 
 from kvstore.errors import ConfigError
+from kvstore.http.head_parser import HOST
 from kvstore.http.peer import Peer
 from kvstore.http.request_head import RequestHead
 
 Networks: TypeAlias = tuple[IPv4Network | IPv6Network, ...]
+
+_ENTRY_BYTES_MAX: Final = 100
+"""Longer than any address. It bounds the size of the cache."""
+_TLS_SCHEMES: Final = (b"https", b"wss")
+_REQUEST_ID: Final = re.compile(rb"[\x21-\x7e]{1,200}")
 
 
 class Origin(NamedTuple):
@@ -23,11 +30,17 @@ class Origin(NamedTuple):
 
     Attributes:
         chain: The ``X-Forwarded-For`` value to send: the client, then each proxy.
+        host: A trusted proxy's ``X-Forwarded-Host``, or empty.
+        port: A trusted proxy's ``X-Forwarded-Port``, or empty.
+        request_id: A trusted proxy's ``X-Request-Id``, or empty.
     """
 
     address: bytes
     chain: bytes
     is_tls: bool
+    host: bytes = b""
+    port: bytes = b""
+    request_id: bytes = b""
 
 
 def read_networks(strings: Iterable[str]) -> Networks:
@@ -50,27 +63,46 @@ def read_networks(strings: Iterable[str]) -> Networks:
 
 def origin_of(peer: Peer, head: RequestHead, trusted: Networks) -> Origin:
     """Return the origin of a request, relying only on the proxies in ``trusted``."""
-    direct = Origin(peer.address, peer.address, peer.is_tls)
-    if not trusted or not _is_among(peer.address, trusted):
-        return direct
+    if not trusted or not _identify(peer.address, trusted)[1]:
+        return Origin(peer.address, peer.address, peer.is_tls)
     values = [value for name, value in head.headers if name == b"x-forwarded-for"]
     chain = [part.strip() for part in b",".join(values).split(b",") if part.strip()]
-    if not chain:
-        return direct
-    address = chain[0]
-    for each in reversed(chain):
-        if not _is_among(each, trusted):
-            address = each
+    address = peer.address
+    for entry in reversed(chain):
+        address, is_trusted = _identify(entry[:_ENTRY_BYTES_MAX], trusted)
+        if not is_trusted:
             break
-    scheme = head.first(b"x-forwarded-proto")
-    is_tls = peer.is_tls if scheme is None else scheme.lower() == b"https"
-    return Origin(address, b", ".join([*chain, peer.address]), is_tls)
+    scheme = _first_entry(head, b"x-forwarded-proto").lower()
+    host = _first_entry(head, b"x-forwarded-host")
+    port = _first_entry(head, b"x-forwarded-port")
+    request_id = head.first(b"x-request-id") or b""
+    return Origin(
+        address,
+        b", ".join([*chain, peer.address]),
+        scheme in _TLS_SCHEMES if scheme else peer.is_tls,
+        host if HOST.fullmatch(host) else b"",
+        port if port.isdigit() else b"",
+        request_id if _REQUEST_ID.fullmatch(request_id) else b"",
+    )
+
+
+def _first_entry(head: RequestHead, name: bytes) -> bytes:
+    """Return the outermost proxy's entry in a header to which each proxy may append."""
+    return (head.first(name) or b"").partition(b",")[0].strip()
 
 
 @lru_cache(maxsize=10_000)
-def _is_among(address: bytes, networks: Networks) -> bool:
+def _identify(entry: bytes, trusted: Networks) -> tuple[bytes, bool]:
+    """Return an entry's canonical address, without a port, and whether it is a trusted proxy."""
+    text = entry.decode("ascii", "backslashreplace")
+    if text.startswith("["):
+        text = text[1:].partition("]")[0]
+    elif text.count(":") == 1:
+        text = text.partition(":")[0]
     try:
-        parsed = ip_address(address.decode("ascii").strip("[]"))
+        address = ip_address(text)
     except ValueError:
-        return False
-    return any(parsed in network for network in networks if network.version == parsed.version)
+        return text.encode(), False
+    # A dual-stack socket reports an IPv4 client as ::ffff:10.0.0.1.
+    plain = (address.ipv4_mapped if isinstance(address, IPv6Address) else None) or address
+    return str(plain).encode(), any(plain in network or address in network for network in trusted)

@@ -29,6 +29,7 @@ from kvstore.http.head_parser import SWITCHING, Request, ResponseHead
 from kvstore.tracing.propagation import formats_of, lines
 
 if TYPE_CHECKING:
+    from kvstore.gateway.proxy.client_ip import Origin
     from kvstore.gateway.proxy.dispatcher import Dispatcher
     from kvstore.gateway.proxy.load_balancer import InstanceState
     from kvstore.gateway.routing.policy import Decision
@@ -55,6 +56,7 @@ class Relay:
     Attributes:
         began_ns: When the request head arrived, in Unix nanoseconds.
         edits: The changes to the response headers, which also apply to the gateway's errors.
+        origin: The request's origin, or None if the gateway trusts no proxies.
         service: The requested service, or empty if it is unknown.
         last_activity: The time of the last activity, on the loop's clock.
         status: The response status, or 0 before the response starts.
@@ -83,6 +85,7 @@ class Relay:
         "context",
         "edits",
         "last_activity",
+        "origin",
         "request",
         "route",
         "service",
@@ -100,6 +103,7 @@ class Relay:
         self._began = dispatcher.clock()
         self.consumer = self.service = self.route = ""
         self.status = 0
+        self.origin: Origin | None = None
         self.edits: HeaderEdits | None = None
         self.task: asyncio.Task[None] | None = None
         self._decision: Decision | None = None
@@ -437,7 +441,7 @@ class Relay:
             self._dispatcher.revision,
             attempts.retries,
             self._error,
-            self.client.peer.address.decode(),
+            (self.origin or self.client.peer).address.decode(),
             self.client.peer.is_tls,
             grpc_status.name_of(self._grpc_code, self.status) if self.request.is_grpc else "",
         )

@@ -1,12 +1,14 @@
-"""The request headers forwarded to an instance, except those that vary per request."""
+"""The request headers and trailers forwarded to an instance."""
 
 from __future__ import annotations
 
+import re
 from typing import Final
 
 from kvstore.gateway.auth.consumer import Consumer
 from kvstore.gateway.auth.headers import ReservedHeaders
 from kvstore.gateway.errors import GatewayError
+from kvstore.gateway.proxy.client_ip import Origin
 from kvstore.gateway.proxy.response_headers import HOP_BY_HOP
 from kvstore.gateway.routing.policy import Decision
 from kvstore.http.head_parser import named_by_connection
@@ -14,6 +16,7 @@ from kvstore.http.request_head import RequestHead
 from kvstore.tracing.propagation import HEADER_NAMES
 
 _NOT_FORWARDED: Final = HOP_BY_HOP | HEADER_NAMES | {b"cdn-loop", b"expect", b"forwarded", b"host"}
+_FORWARDED_HOST: Final = re.compile(rb"(?<=\nX-Forwarded-Host: )[^\r]*")
 _OWN_NAME: Final = b"kvstore-gateway"
 GATEWAYS_MAX: Final = 10
 """A request that has passed through this many gateways is considered to be in a loop."""
@@ -53,3 +56,17 @@ def forwarded_request_headers(
     if consumer is not None:
         kept.append(consumer.lines)
     return b"Host: %b\r\n%b%b" % (policy.host or client_host, b"".join(kept), policy.headers)
+
+
+def with_origin(lines: bytes, origin: Origin, trace_id: bytes) -> bytes:
+    """Complete the result of ``forwarded_request_headers`` with a request's origin."""
+    if origin.host:
+        lines = _FORWARDED_HOST.sub(lambda _: origin.host, lines, count=1)
+    if origin.port:
+        lines += b"X-Forwarded-Port: %b\r\n" % origin.port
+    return b"%bX-Forwarded-Proto: %b\r\nX-Forwarded-For: %b\r\nX-Request-Id: %b\r\n" % (
+        lines,
+        b"https" if origin.is_tls else b"http",
+        origin.chain,
+        origin.request_id or trace_id,
+    )
