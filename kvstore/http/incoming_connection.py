@@ -8,22 +8,35 @@ failure is counted and logged without a traceback.
 from __future__ import annotations
 
 import asyncio
-import contextlib
+import logging
 import socket
 import ssl
+import time
 from collections.abc import Callable
 from typing import Any, Final
 
 from kvstore.http.connection_limit import ConnectionLimit
-from kvstore.http.tls.contexts import forget_stack, handshake_in_progress, reason
-from kvstore.http.tls.server import HANDSHAKE_SECONDS_MAX, SHUTDOWN_SECONDS_MAX, IncomingTls
+from kvstore.http.proxy_protocol import (
+    HEADER_BYTES_MAX,
+    ProxiedTransport,
+    ProxyHeaderError,
+    parse_header,
+)
+from kvstore.http.tls.contexts import forget_stack, reason
+from kvstore.http.tls.server import IncomingTls
+from kvstore.http.tls.transport import HANDSHAKE_SECONDS_MAX, TlsTransport
 
+log = logging.getLogger("kvstore.listener")
+
+WARNING_INTERVAL_SECONDS: Final = 10.0
+"""The minimum interval between log messages about PROXY headers."""
 _TLS_HANDSHAKE: Final = b"\x16"
 """The first byte of a TLS handshake (RFC 8446 §5.1), which no HTTP request starts with."""
+_UNTRUSTED: Final = "this port requires the PROXY protocol from an address in --trusted-proxies"
 
 
 class IncomingConnection(asyncio.Protocol):
-    """An accepted socket during protocol detection and the TLS handshake.
+    """An accepted socket during the PROXY header, protocol detection and the TLS handshake.
 
     Args:
         new_protocol: Creates the protocol that takes over.
@@ -32,7 +45,10 @@ class IncomingConnection(asyncio.Protocol):
         accepted: The socket.
         address: The client's address.
         has_plain: Whether plaintext connections are also accepted.
+        proxy_from: Accepts the addresses that may send a PROXY header, if one is required.
     """
+
+    _next_warning = 0.0
 
     def __init__(
         self,
@@ -43,11 +59,14 @@ class IncomingConnection(asyncio.Protocol):
         address: str,
         *,
         has_plain: bool,
+        proxy_from: Callable[[str], bool] | None = None,
     ) -> None:
         self._new_protocol = new_protocol
         self._connection_limit = connection_limit
         self._tls = tls
         self._has_plain = has_plain
+        self._proxy_from = proxy_from
+        self._client: tuple[str, int] | None = None
         self._accepted = accepted
         self._address = address
         self._has_begun = False
@@ -60,12 +79,16 @@ class IncomingConnection(asyncio.Protocol):
         self._has_begun = True
         self._accepted.setblocking(False)
         try:
-            if self._tls is None or (self._has_plain and not await self._begins_tls()):
-                self._tls = None
-                loop = asyncio.get_running_loop()
-                await loop.connect_accepted_socket(lambda: self, self._accepted)
+            if self._proxy_from is not None or (self._tls is not None and self._has_plain):
+                await self._read_preface()
+            if self._tls is None:
+                await self._connect(self)
             else:
                 await self._handshake(self._tls)
+        except ProxyHeaderError as error:
+            if time.monotonic() >= IncomingConnection._next_warning:
+                IncomingConnection._next_warning = time.monotonic() + WARNING_INTERVAL_SECONDS
+                log.warning("rejected a connection from %s: %s", self._address, error)
         except OSError as error:
             is_tls = isinstance(error, ssl.SSLError) and not isinstance(error, ssl.SSLEOFError)
             self._connection_limit.count_failure(self._address, reason(error), is_tls=is_tls)
@@ -74,47 +97,62 @@ class IncomingConnection(asyncio.Protocol):
             if not self._is_taken_over:
                 self._connection_limit.release()
 
-    async def _begins_tls(self) -> bool:
-        """Peek at the first byte to detect TLS.
+    async def _read_preface(self) -> None:
+        """Read the PROXY header and detect TLS, as the listener requires.
 
         Raises:
-            TimeoutError: No byte arrived in time.
+            OSError: The header is invalid, or the data did not arrive in time.
         """
-        loop = asyncio.get_running_loop()
-        readable = asyncio.Event()
-        loop.add_reader(self._accepted, readable.set)
         try:
             async with asyncio.timeout(HANDSHAKE_SECONDS_MAX):
-                await readable.wait()
-            return self._accepted.recv(1, socket.MSG_PEEK) == _TLS_HANDSHAKE
+                if self._proxy_from is not None:
+                    await self._read_proxy_header(self._proxy_from)
+                is_either = self._tls is not None and self._has_plain
+                if is_either and await self._peek(1) != _TLS_HANDSHAKE:
+                    self._tls = None
         except BaseException:
             # There is no transport yet to close the socket.
             self._accepted.close()
             raise
+
+    async def _read_proxy_header(self, is_trusted: Callable[[str], bool]) -> None:
+        """Consume exactly the header, and leave the data behind it in the socket."""
+        if not is_trusted(self._address):
+            raise ProxyHeaderError(_UNTRUSTED)
+        consumed = b""
+        while data := await self._peek(HEADER_BYTES_MAX):
+            header = parse_header(consumed + data)
+            consumed += self._accepted.recv(header.size - len(consumed) if header else len(data))
+            if header is not None:
+                self._client = header.client
+                self._address = header.client[0] if header.client else self._address
+                return
+        raise ConnectionResetError("the connection was closed before the end of the PROXY header")
+
+    async def _peek(self, size: int) -> bytes:
+        loop = asyncio.get_running_loop()
+        readable = asyncio.Event()
+        loop.add_reader(self._accepted, readable.set)
+        try:
+            await readable.wait()
         finally:
             loop.remove_reader(self._accepted)
+        return self._accepted.recv(size, socket.MSG_PEEK)
+
+    async def _connect(self, protocol: asyncio.Protocol) -> None:
+        await asyncio.get_running_loop().connect_accepted_socket(lambda: protocol, self._accepted)
 
     async def _handshake(self, tls: IncomingTls) -> None:
-        handshake_in_progress.set(self)
         self._connection_limit.handshakes_open += 1
         try:
-            await asyncio.get_running_loop().connect_accepted_socket(
-                lambda: self,
-                self._accepted,
-                ssl=tls.context(),
-                ssl_handshake_timeout=HANDSHAKE_SECONDS_MAX,
-                ssl_shutdown_timeout=SHUTDOWN_SECONDS_MAX,
-            )
+            await TlsTransport(self, tls.context(), None).establish(self._connect)
             if self._rejected is not None:
                 # The connection counts until its TLS shutdown completes.
                 await self._closed.wait()
         finally:
             self._connection_limit.handshakes_open -= 1
             if self._rejected is not None:
-                # Before Python 3.11.4, aborting fails on a transport that was closed twice, as
-                # happens when the listener closes concurrently.
-                with contextlib.suppress(AttributeError):
-                    self._rejected.abort()
+                self._rejected.abort()
                 self._rejected = None
 
     def abandon(self, _: object) -> None:
@@ -122,11 +160,6 @@ class IncomingConnection(asyncio.Protocol):
         if not self._has_begun:
             self._accepted.close()
             self._connection_limit.release()
-
-    def send_alert(self, data: bytes) -> None:
-        """Send a TLS alert directly, because the event loop discards its pending data."""
-        with contextlib.suppress(OSError):
-            self._accepted.send(data)
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Check the client's certificate, and hand over to the real protocol."""
@@ -141,6 +174,8 @@ class IncomingConnection(asyncio.Protocol):
         self._is_taken_over = True
         successor = self._new_protocol()
         stream.set_protocol(successor)
+        if self._client is not None:
+            stream = ProxiedTransport(stream, self._client)
         successor.connection_made(stream)
 
     def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002

@@ -93,6 +93,8 @@ class Listener:
         connection_limit: Counts connections and rejects excess ones.
         tls: The TLS settings, or None for plaintext only.
         has_plain: Whether plaintext connections are served alongside TLS.
+        proxy_from: If set, every connection must begin with a PROXY header, and come from an
+            address that this function accepts.
     """
 
     def __init__(
@@ -102,11 +104,13 @@ class Listener:
         tls: IncomingTls | None = None,
         *,
         has_plain: bool = True,
+        proxy_from: Callable[[str], bool] | None = None,
     ) -> None:
         self.new_protocol = new_protocol
         self.connection_limit = connection_limit
         self.tls = tls
         self.has_plain = has_plain
+        self.proxy_from = proxy_from
         self._loop = asyncio.get_running_loop()
         self._tasks: set[asyncio.Task[None]] = set()
         self._file: SocketFile | None = None
@@ -225,6 +229,7 @@ class Listener:
             accepted,
             address,
             has_plain=self.has_plain,
+            proxy_from=self.proxy_from,
         )
         task = self._loop.create_task(connection.open())
         self._tasks.add(task)

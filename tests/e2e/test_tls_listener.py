@@ -14,10 +14,10 @@ from typing import Any
 import pytest
 
 from kvstore.client import Tls
-from kvstore.http import incoming_connection
 from kvstore.http import listener as listener_module
 from kvstore.http.listener import Listener
 from kvstore.http.tls import server
+from kvstore.http.tls import transport as tls_transport
 from tests.e2e.sockets import SECONDS, RecordingLimit, listening_with_tls, until
 from tests.support.certificates import DAY, Authority
 
@@ -136,7 +136,7 @@ async def test_rejected_connection_counts_until_closed(
     authority: Authority, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     limit = RecordingLimit()
-    monkeypatch.setattr(incoming_connection, "SHUTDOWN_SECONDS_MAX", 2.0)
+    monkeypatch.setattr(tls_transport, "SHUTDOWN_SECONDS_MAX", 2.0)
     cert, key = authority.pair("wrong", hosts=("other.example",))
     context = Tls(ca_file=authority.file, cert_file=cert, key_file=key).context()
 
@@ -186,7 +186,7 @@ async def test_stalled_and_truncated_handshakes_end(
     authority: Authority, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     limit = RecordingLimit()
-    monkeypatch.setattr(incoming_connection, "HANDSHAKE_SECONDS_MAX", 0.3)
+    monkeypatch.setattr(tls_transport, "HANDSHAKE_SECONDS_MAX", 0.3)
 
     async with listening_with_tls(authority, limit) as address:
         reader, writer = await asyncio.open_connection(*address)

@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 
 from kvstore.client import Tls
-from kvstore.http import incoming_connection
+from kvstore.http.tls import transport as tls_transport
 from kvstore.http.tls.node_tls import Port
 from kvstore.http.tls.settings import TlsSettings
 from kvstore.node.transport import tls as peer_tls
@@ -39,7 +39,7 @@ def without_collections() -> Iterator[None]:
 
 def count_objects() -> Counter[str]:
     """Count the objects of each type that makes up a connection, on either loop."""
-    kinds = ("SSLProtocol", "_SSLProtocolTransport", "_Handshake", "_Dialling", "Visitor")
+    kinds = ("TlsTransport", "SSLObject", "_ClientHandshake", "IncomingConnection")
     counts = Counter(type(each).__name__ for each in gc.get_objects())
     return Counter({kind: counts[kind] for kind in (*kinds, "Handshake", "traceback")})
 
@@ -84,7 +84,7 @@ async def test_closed_connection_leaks_no_memory(
     authority: Authority, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, kind: str
 ) -> None:
     if kind == "slow":
-        monkeypatch.setattr(incoming_connection, "HANDSHAKE_SECONDS_MAX", 0.3)
+        monkeypatch.setattr(tls_transport, "HANDSHAKE_SECONDS_MAX", 0.3)
     elsewhere = tmp_path / "elsewhere"
     elsewhere.mkdir()
     pairs = {
@@ -117,7 +117,7 @@ async def test_closed_connection_leaks_no_memory(
         with without_collections():
             # The listener references the last connection until the next arrives, and a client that
             # disconnected immediately may only now be accepted.
-            before = count_objects() | Counter(Visitor=1)
+            before = count_objects() | Counter(IncomingConnection=1)
             for _ in range(3):
                 await asyncio.to_thread(visit_once, address)
             await until(lambda: limit.open == 0 and len(limit.failures) == failures)
@@ -146,7 +146,7 @@ async def test_failed_peer_dial_leaks_no_memory(
     authority: Authority, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, kind: str
 ) -> None:
     if kind == "slow":
-        monkeypatch.setattr(peer_tls, "HANDSHAKE_SECONDS_MAX", 0.3)
+        monkeypatch.setattr(tls_transport, "HANDSHAKE_SECONDS_MAX", 0.3)
     elsewhere = tmp_path / "elsewhere"
     elsewhere.mkdir()
     stranger = Authority(elsewhere)

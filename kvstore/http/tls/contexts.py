@@ -7,7 +7,6 @@ arrived yet, the previous context stays in effect.
 
 from __future__ import annotations
 
-import contextvars
 import logging
 import os
 import ssl
@@ -15,10 +14,10 @@ import stat
 import time
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, Final, Generic, NoReturn, Protocol, TypeVar
+from typing import Any, Final, Generic, NoReturn, TypeVar
 
 from kvstore.errors import ConfigError
-from kvstore.http.tls import hostnames
+from kvstore.http.tls import hostnames, sni
 from kvstore.http.tls.settings import DEFAULT_TLS12, TLS12_SUITES, VERSIONS, TlsSettings
 
 log = logging.getLogger("kvstore.http.tls")
@@ -31,75 +30,10 @@ BUILD_RETRY_SECONDS: Final = 1.0
 clients can connect at any rate.
 """
 
-PLAIN_HTTP: Final = (
-    b"HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\nConnection: close\r\n\r\n"
-    b"This port requires HTTPS, but the request was plain HTTP. Use an https:// URL.\n"
-)
-"""The response to a plaintext request."""
-
 C = TypeVar("C", bound=ssl.SSLContext)
 
 
-class AlertSender(Protocol):
-    """A connection that can report a failed handshake."""
-
-    def send_alert(self, data: bytes) -> None:
-        """Send an alert before closing."""
-
-
-handshake_in_progress: contextvars.ContextVar[AlertSender | None] = contextvars.ContextVar(
-    "handshake_in_progress", default=None
-)
-"""The connection whose handshake is starting."""
-
-
-class _SafeNames(ssl.SSLObject):
-    """An SSL object that raises ``SSLError`` for certificate names that Python cannot decode."""
-
-    def getpeercert(self, binary_form: bool = False) -> Any:
-        try:
-            return super().getpeercert(binary_form)
-        except ValueError as error:
-            problem = f"cannot parse the peer's certificate: {error}"
-        # Event loops log a traceback for any other exception type.
-        raise ssl.SSLError(ssl.SSL_ERROR_SSL, problem)
-
-
-class _Handshake(_SafeNames):
-    """An SSL object that sends its alert itself, because event loops close the connection first."""
-
-    outgoing: ssl.MemoryBIO
-    sender: AlertSender | None
-
-    def do_handshake(self) -> None:
-        try:
-            super().do_handshake()
-        except (ssl.SSLWantReadError, ssl.SSLWantWriteError):
-            raise
-        except ssl.SSLError as error:
-            if self.sender is not None:
-                is_plain = error.reason == "HTTP_REQUEST"
-                self.sender.send_alert(PLAIN_HTTP if is_plain else self.outgoing.read())
-            raise
-        self.sender = None
-
-
-class ServerContext(ssl.SSLContext):
-    """A server context that sends an alert when a handshake fails."""
-
-    def wrap_bio(
-        self, incoming: ssl.MemoryBIO, outgoing: ssl.MemoryBIO, *args: Any, **kwargs: Any
-    ) -> ssl.SSLObject:
-        """Create the SSL object for a connection."""
-        self.sslobject_class = _Handshake
-        handshake = super().wrap_bio(incoming, outgoing, *args, **kwargs)
-        assert isinstance(handshake, _Handshake)
-        handshake.outgoing = outgoing
-        handshake.sender = handshake_in_progress.get()
-        return handshake
-
-
-class _ClientHandshake(_SafeNames):
+class _ClientHandshake(ssl.SSLObject):
     """An SSL object that checks the server's name before any data is sent."""
 
     settings: TlsSettings
@@ -107,7 +41,10 @@ class _ClientHandshake(_SafeNames):
     def do_handshake(self) -> None:
         super().do_handshake()
         allowed_names, allowed_hosts = self.settings.allowed_names, self.settings.allowed_hosts
-        problem = hostnames.mismatch(self.getpeercert(), allowed_names, allowed_hosts)
+        try:
+            problem = hostnames.mismatch(self.getpeercert(), allowed_names, allowed_hosts)
+        except ValueError as error:
+            problem = f"cannot parse the peer's certificate: {error}"
         if problem:
             raise ssl.SSLError(ssl.SSL_ERROR_SSL, problem)
 
@@ -126,16 +63,46 @@ class DialContext(ssl.SSLContext):
         return handshake
 
 
-def server_context(settings: TlsSettings) -> ServerContext:
+def server_context(settings: TlsSettings) -> ssl.SSLContext:
     """Create the context for incoming connections.
+
+    With several certificates, the first one serves the clients that request none of their names.
+    Certificates for the same names with different key types share a context, in which OpenSSL picks
+    the one that the client supports.
 
     Raises:
         ConfigError: A file is missing or invalid. The message names the flag.
     """
-    context = ServerContext(ssl.PROTOCOL_TLS_SERVER)
+    default = _server_context(settings, settings.cert_file, settings.key_file)
+    if not settings.more_certificates:
+        return default
+    by_name: dict[str, ssl.SSLContext] = {}
+    by_names: dict[frozenset[str], ssl.SSLContext] = {}
+    seen: set[sni.Coverage] = set()
+    for cert, key in ((settings.cert_file, settings.key_file), *settings.more_certificates):
+        context = _server_context(settings, cert, key) if seen else default
+        coverage = sni.coverage_of(cert, _read("--cert-file", cert))
+        if coverage.names in by_names and coverage not in seen:
+            _load_pair(by_names[coverage.names], settings, "cert-file", cert, key)
+        elif seen and all(name in by_name for name in coverage.names):
+            raise ConfigError(
+                f"--cert-file {cert}: would never be selected, because it has no DNS name that an "
+                "earlier certificate lacks; remove it or list it first"
+            )
+        else:
+            by_names[coverage.names] = context
+            for name in coverage.names:
+                by_name.setdefault(name, context)
+        seen.add(coverage)
+    sni.select_by_name(default, by_name)
+    return default
+
+
+def _server_context(settings: TlsSettings, cert: str, key: str) -> ssl.SSLContext:
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     _configure(context, settings)
     context.options |= ssl.OP_CIPHER_SERVER_PREFERENCE
-    _load_pair(context, settings, "cert-file", settings.cert_file, settings.key_file)
+    _load_pair(context, settings, "cert-file", cert, key)
     if settings.port == "client":
         context.set_alpn_protocols(list(settings.alpn))
     if settings.trusted_ca_file:
@@ -271,8 +238,8 @@ def reason(error: BaseException) -> str:
 def forget_stack(error: BaseException) -> None:
     """Drop the traceback of a handshake error after it has been reported.
 
-    asyncio's frames and the error form a reference cycle that holds a 256 KiB buffer. A server that
-    never collects old generations would leak it.
+    The frames and the error form a reference cycle that holds the TLS session. A server that never
+    collects old generations would leak it.
     """
     error.__traceback__ = None
 

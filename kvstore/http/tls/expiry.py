@@ -21,6 +21,7 @@ def expiries_by_flag(settings: TlsSettings) -> dict[str, float]:
     cert_flag = "auto-tls" if settings.self_signed else "cert-file"
     named = (
         (cert_flag, settings.cert_file, min),
+        *((cert_flag, cert, min) for cert, _ in settings.more_certificates),
         ("client-cert-file", settings.dial_cert_file, min),
         ("trusted-ca-file", settings.trusted_ca_file, max),
     )
@@ -28,7 +29,8 @@ def expiries_by_flag(settings: TlsSettings) -> dict[str, float]:
     for name, path, choose in named:
         if path:
             try:
-                expiries[settings.flag(name)] = choose(_ends(path)).timestamp()
+                flag, end = settings.flag(name), choose(_ends(path)).timestamp()
+                expiries[flag] = min(end, expiries.get(flag, end))
             except (OSError, ValueError, TypeError) as error:
                 # OpenSSL accepted the file, but cryptography rejects the names that some older CAs
                 # write.

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import datetime
 import logging
+import ssl
 import warnings
 from collections.abc import Sequence
 from pathlib import Path
@@ -12,7 +13,6 @@ from typing import Final
 from kvstore.http.addresses import is_https
 from kvstore.http.tls.contexts import (
     DialContext,
-    ServerContext,
     Watched,
     dial_context,
     server_context,
@@ -44,12 +44,12 @@ class Port:
     def __init__(self, settings: TlsSettings, urls: Sequence[str]) -> None:
         self._settings = settings
         self._dial: Watched[DialContext] | None = None
-        self._listen: Watched[ServerContext] | None = None
+        self._listen: Watched[ssl.SSLContext] | None = None
         self._ends: dict[str, float] = {}
         if any(is_https(url) for url in urls):
             self._listen = Watched(self._build, settings.files)
 
-    def _build(self) -> ServerContext:
+    def _build(self) -> ssl.SSLContext:
         context = server_context(self._settings)
         _log_certificates(self._settings)
         self._ends = expiries_by_flag(self._settings)
@@ -100,6 +100,7 @@ def _log_certificates(settings: TlsSettings) -> None:
     now = datetime.datetime.now(datetime.UTC)
     for path, describe in (
         (settings.cert_file, _log_own),
+        *((cert, _log_own) for cert, _ in settings.more_certificates),
         (settings.dial_cert_file, _log_own),
         (settings.trusted_ca_file, _log_authorities),
         (settings.crl_file, _log_crls),

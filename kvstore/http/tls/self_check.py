@@ -6,13 +6,13 @@ import contextlib
 import ssl
 from typing import Final
 
-from kvstore.http.tls.contexts import DialContext, ServerContext, reason
+from kvstore.http.tls.contexts import DialContext, reason
 
 ROUNDS_MAX: Final = 8
 """TLS 1.2 takes two round trips."""
 
 
-def check_handshake(server: ServerContext, dial: DialContext, host: str) -> str:
+def check_handshake(server: ssl.SSLContext, dial: DialContext, host: str) -> str:
     """Return why a member could not connect to its own port, or "" if it could.
 
     Args:

@@ -5,19 +5,10 @@ from __future__ import annotations
 import asyncio
 import datetime
 import ssl
-from typing import Final
 
 from kvstore.http.tls import hostnames
-from kvstore.http.tls.contexts import ServerContext, Watched
+from kvstore.http.tls.contexts import Watched
 from kvstore.http.tls.settings import TlsSettings
-
-HANDSHAKE_SECONDS_MAX: Final = 5.0
-"""Enough for several round trips on a slow network."""
-SHUTDOWN_SECONDS_MAX: Final = 10.0
-"""The timeout for the TLS shutdown, including unsent data.
-
-A client that never closes its side holds the socket for this long. asyncio's default is 30 seconds.
-"""
 
 
 def wall_clock() -> float:
@@ -33,11 +24,11 @@ class IncomingTls:
         settings: The allowed client certificates.
     """
 
-    def __init__(self, contexts: Watched[ServerContext], settings: TlsSettings) -> None:
+    def __init__(self, contexts: Watched[ssl.SSLContext], settings: TlsSettings) -> None:
         self._contexts = contexts
         self._settings = settings
 
-    def context(self) -> ServerContext:
+    def context(self) -> ssl.SSLContext:
         """Return the context for a new connection."""
         return self._contexts.current()
 

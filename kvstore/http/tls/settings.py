@@ -49,6 +49,7 @@ class TlsSettings(msgspec.Struct, frozen=True, kw_only=True):
         port: ``client``, ``peer``, or ``instance`` for a gateway's outgoing connections.
         cert_file: The PEM certificate chain; empty with ``self_signed``.
         key_file: Its unencrypted PEM key.
+        more_certificates: Further pairs of certificate and key files, selected by SNI.
         dial_cert_file: The certificate presented when dialing; defaults to ``cert_file``.
         dial_key_file: Its key.
         trusted_ca_file: The CAs that must have signed client certificates; empty requires none.
@@ -66,6 +67,7 @@ class TlsSettings(msgspec.Struct, frozen=True, kw_only=True):
     port: str
     cert_file: str = ""
     key_file: str = ""
+    more_certificates: tuple[tuple[str, str], ...] = ()
     dial_cert_file: str = ""
     dial_key_file: str = ""
     trusted_ca_file: str = ""
@@ -94,6 +96,7 @@ class TlsSettings(msgspec.Struct, frozen=True, kw_only=True):
         named = (
             self.cert_file,
             self.key_file,
+            *(path for pair in self.more_certificates for path in pair),
             self.dial_cert_file,
             self.dial_key_file,
             self.trusted_ca_file,

@@ -1,15 +1,14 @@
 """The connection limit on the peer port, and dialing peers with or without TLS."""
 
-import asyncio
 import logging
 from collections.abc import Callable
-from typing import Any, Final
+from typing import Final
 
 from kvstore.http.addresses import host_and_port, is_https, socket_path
 from kvstore.http.connection_limit import ConnectionLimit
 from kvstore.http.tls.contexts import forget_stack
 from kvstore.http.tls.node_tls import Port
-from kvstore.http.tls.server import HANDSHAKE_SECONDS_MAX, SHUTDOWN_SECONDS_MAX
+from kvstore.http.tls.transport import create_connection
 from kvstore.node.transport.handshake import Handshake
 
 log = logging.getLogger("kvstore.peers")
@@ -52,22 +51,9 @@ async def connect(handshake: Handshake, url: str, tls: Port | None) -> None:
         ConfigError: The TLS files are unusable.
         ValueError: The URL has no valid address.
     """
-    loop = asyncio.get_running_loop()
-    path = socket_path(url)
-    options: dict[str, Any] = {}
-    if tls is not None and is_https(url):
-        options = {
-            "ssl": tls.dial_context(),
-            "ssl_handshake_timeout": HANDSHAKE_SECONDS_MAX,
-            "ssl_shutdown_timeout": SHUTDOWN_SECONDS_MAX,
-        }
-        if path is not None:
-            options["server_hostname"] = "localhost"
+    context = tls.dial_context() if tls is not None and is_https(url) else None
     try:
-        if path is None:
-            await loop.create_connection(lambda: handshake, *host_and_port(url), **options)
-        else:
-            await loop.create_unix_connection(lambda: handshake, path, **options)
+        await create_connection(lambda: handshake, socket_path(url) or host_and_port(url), context)
     except OSError as error:
         # A rejected member keeps redialing, so do not retain the traceback.
         forget_stack(error)

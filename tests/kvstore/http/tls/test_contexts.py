@@ -12,6 +12,7 @@ from typing import Any
 
 import msgspec
 import pytest
+import trustme
 from cryptography import x509
 from cryptography.hazmat.primitives import serialization
 
@@ -234,7 +235,7 @@ def test_unusable_file_is_not_retried_on_every_connection(
     monkeypatch.setattr(contexts, "time", SimpleNamespace(monotonic=lambda: seconds))
     tries: list[float] = []
 
-    def build() -> contexts.ServerContext:
+    def build() -> ssl.SSLContext:
         tries.append(seconds)
         return server_context(settings)
 
@@ -322,3 +323,64 @@ def test_documented_commands_create_working_certificates(tmp_path: Path) -> None
     revoked = Tls(ca_file=names["ca"], cert_file=names["alice"], key_file=keys["alice"])
     with pytest.raises(ssl.SSLCertVerificationError, match="certificate revoked"):
         meet(server_context(settings), revoked.context(), "127.0.0.1")
+
+
+def served_name(context: ssl.SSLContext, host: str, ciphers: str = "") -> str:
+    """Return the Common Name of the certificate that a client gets when it asks for a host."""
+    client = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    client.check_hostname = False
+    client.verify_mode = ssl.CERT_NONE
+    if ciphers:
+        client.maximum_version = ssl.TLSVersion.TLSv1_2
+        client.set_ciphers(ciphers)
+    der = meet(context, client, host).getpeercert(binary_form=True)
+    assert der is not None
+    (name,) = x509.load_der_x509_certificate(der).subject.get_attributes_for_oid(
+        x509.NameOID.COMMON_NAME
+    )
+    return str(name.value)
+
+
+def test_certificate_is_selected_by_server_name(
+    authority: Authority, settings: TlsSettings
+) -> None:
+    more = (
+        authority.pair("wildcard", hosts=("*.shop.test",)),
+        authority.pair("exact", hosts=("api.shop.test", "shop.test")),
+    )
+    context = server_context(but(settings, more_certificates=more))
+    expected = {
+        "api.shop.test": "exact",
+        "SHOP.test": "exact",
+        "www.shop.test": "wildcard",
+        "a.b.shop.test": "server",
+        "localhost": "server",
+        "127.0.0.1": "server",
+    }
+    assert {host: served_name(context, host) for host in expected} == expected
+
+
+def test_every_certificate_requires_the_client_certificate(
+    authority: Authority, settings: TlsSettings
+) -> None:
+    more = (authority.pair("shop", hosts=("shop.test",)),)
+    context = server_context(but(settings, more_certificates=more, trusted_ca_file=authority.file))
+    assert meet(context, authority.client("client").context(), "shop.test").version()
+    with pytest.raises(ssl.SSLError, match="PEER_DID_NOT_RETURN_A_CERTIFICATE"):
+        meet(context, Tls(ca_file=authority.file).context(), "shop.test")
+
+
+def test_rsa_and_ecdsa_certificates_can_share_their_names(
+    settings: TlsSettings, tmp_path: Path
+) -> None:
+    rsa = trustme.CA().issue_cert(*HOSTS, common_name="rsa", key_type=trustme.KeyType.RSA)
+    path = str(tmp_path / "rsa.pem")
+    rsa.private_key_and_cert_chain_pem.write_to_path(path)
+    context = server_context(but(settings, more_certificates=((path, path),)))
+    assert served_name(context, "localhost", "ECDHE+aRSA") == "rsa"
+    assert served_name(context, "localhost", "ECDHE+aECDSA") == "server"
+
+
+def test_unreachable_certificate_is_rejected(authority: Authority, settings: TlsSettings) -> None:
+    with pytest.raises(ConfigError, match=r"twin.* would never be selected"):
+        server_context(but(settings, more_certificates=(authority.pair("twin"),)))
