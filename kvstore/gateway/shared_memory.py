@@ -16,7 +16,7 @@ from zlib import crc32
 
 COUNTS_BYTES_MAX: Final = 16 * 1024 * 1024
 """Pages are allocated on first write, so unused capacity is free."""
-HEALTH_BYTES_MAX: Final = 4 * 1024 * 1024
+HEALTH_BYTES_MAX: Final = 64 * 1024 * 1024
 FALLBACKS_BYTES_MAX: Final = 16 * 1024 * 1024
 _HEAD_BYTES: Final = 8
 
@@ -57,7 +57,7 @@ class SharedBuffers:
     Attributes:
         counts: Each worker's metrics.
         fallbacks: Each worker's last valid versions of invalid documents.
-        health: The instances that failed their health checks.
+        health: The results of the health checks.
     """
 
     def __init__(self, workers: int) -> None:

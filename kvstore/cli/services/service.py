@@ -73,8 +73,12 @@ def service() -> None:
 @click.option("--zone", type=_TEXT, help="Zone that the instance runs in.")
 @click.option("--version", type=_TEXT, help="Version of the instance.")
 @click.option("--tag", "tags", type=_TEXT, multiple=True, help="Tag. Repeatable.")
-@click.option("--protocol", type=_TEXT, help="Protocol, such as http or grpc.")
-@click.option("--health", type=_TEXT, help="Health check path or URL.")
+@click.option(
+    "--protocol",
+    type=_TEXT,
+    help="Protocol: http, h2c, grpc, or tcp for an instance that is never proxied.",
+)
+@click.option("--health", type=_TEXT, help="Health check path or URL, or tcp to only connect.")
 @click.option(
     "--metadata", type=_Pair(), multiple=True, metavar="KEY=VALUE", help="Metadata. Repeatable."
 )

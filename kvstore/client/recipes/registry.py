@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Annotated, Any, Final, Self, TypedDict
+from typing import TYPE_CHECKING, Annotated, Any, Final, Self, TypedDict, TypeVar
 
 import msgspec
 
@@ -24,7 +24,16 @@ LEAVE_SECONDS: Final = 30.0
 REQUEST_SECONDS_MIN: Final = 0.1
 """The minimum timeout of a request, even after the deadline."""
 PAUSE_SECONDS: Final = 0.2
+TCP: Final = "tcp"
+"""The ``health`` and ``protocol`` of an instance that does not speak HTTP."""
+HEALTH_CHECK: Final = "health_check"
+"""The metadata key that stores ``health="tcp"``.
 
+Older gateways ignore an instance whose ``health`` is not a path, and older members cannot list one
+with an unknown field. Both accept any metadata.
+"""
+
+_Record = TypeVar("_Record", bound=msgspec.Struct)
 _ADDRESS: Final = re.compile(r"""[^\s"']+""")
 
 
@@ -52,7 +61,7 @@ class Instance(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         version: The software version, which routes can select on.
         tags: Free-form labels.
         protocol: The protocol the instance speaks.
-        health: The health check path.
+        health: The health check path, or ``tcp`` to check only that the port accepts connections.
         metadata: Arbitrary string fields.
         draining: Whether the instance has stopped accepting new requests.
     """
@@ -77,9 +86,28 @@ class Instance(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         """
         name = item.key_bytes.rpartition(b"/")[2].decode(errors="replace")
         try:
-            return msgspec.structs.replace(item.json(cls), name=name)
+            return with_tcp_health(msgspec.structs.replace(item.json(cls), name=name))
         except (ValueError, RecursionError):
             return cls(name=name, address=item.value.decode(errors="replace"))
+
+
+def as_stored(record: _Record) -> _Record:
+    """Move a registration's TCP health check into its metadata. See ``HEALTH_CHECK``."""
+    fields = msgspec.structs.asdict(record)
+    if fields["health"] != TCP:
+        return record
+    del fields["health"]
+    fields["metadata"] = {**(fields["metadata"] or {}), HEALTH_CHECK: TCP}
+    return type(record)(**fields)
+
+
+def with_tcp_health(record: _Record) -> _Record:
+    """Reverse ``as_stored``."""
+    fields = msgspec.structs.asdict(record)
+    metadata = dict(fields.pop("metadata") or {})
+    if fields["health"] or metadata.pop(HEALTH_CHECK, "") != TCP:
+        return record
+    return type(record)(**fields | {"health": TCP} | ({"metadata": metadata} if metadata else {}))
 
 
 async def instances(transport: Failover[Any], service: str) -> list[Instance]:
@@ -110,7 +138,7 @@ class BaseRegistration(BaseEphemeralKey):
         host_port = address.rpartition("//")[2].partition("/")[0]
         name = _validate_name("instance", host_port if instance is None else instance)
         key = f"{SERVICES}{_validate_name('service', service)}/{name}"
-        encoded = msgspec.json.encode(Instance(address=address, **details))
+        encoded = msgspec.json.encode(as_stored(Instance(address=address, **details)))
         # Validate the field types, because clients in other languages must parse the value.
         msgspec.json.decode(encoded, type=Instance)
         super().__init__(transport, key, encoded if details else address.encode(), ttl, on_lost)

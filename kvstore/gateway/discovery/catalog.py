@@ -11,7 +11,12 @@ from typing import Final
 
 import msgspec
 
-from kvstore.gateway.discovery.instances import InvalidInstance, ServiceInstance, names_of
+from kvstore.gateway.discovery.instances import (
+    InvalidInstance,
+    ServiceInstance,
+    accepts_requests,
+    names_of,
+)
 from kvstore.gateway.path_normalization import escaped
 
 EMPTY_SERVICES_MAX: Final = 10_000
@@ -140,7 +145,7 @@ def _versions(
 ) -> dict[str, tuple[ServiceInstance, ...]]:
     by_version: dict[str, list[ServiceInstance]] = {"": []}
     for entry in entries.values():
-        if isinstance(entry, ServiceInstance) and entry.weight and not entry.draining:
+        if accepts_requests(entry):
             by_version[""].append(entry)
             if entry.version:
                 by_version.setdefault(entry.version, []).append(entry)

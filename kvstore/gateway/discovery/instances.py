@@ -16,16 +16,17 @@ from __future__ import annotations
 import ipaddress
 import re
 from collections.abc import Mapping
-from typing import Any, Final, TypeAlias
+from typing import Any, Final, TypeAlias, TypeGuard
 
 import msgspec
 
+from kvstore.client.recipes.registry import HEALTH_CHECK, TCP
 from kvstore.errors import ConfigError
 from kvstore.util.text_encoding import decode_text
 
 SERVICES: Final = b"services/"
 
-PROTOCOLS: Final = ("http", "h2c", "grpc")
+PROTOCOLS: Final = ("http", "h2c", "grpc", TCP)
 WEIGHT_MAX: Final = 1_000_000
 
 _PORT_MAX: Final = 65535
@@ -52,9 +53,9 @@ class ServiceInstance(msgspec.Struct, frozen=True, gc=False):
         name: The instance name, unique within the service.
         address: ``host:port``, with an IPv6 host in brackets.
         protocol: ``http`` (the default) for HTTP/1.1, or ``h2c`` or ``grpc`` for HTTP/2. gRPC
-            requests always use HTTP/2.
+            requests always use HTTP/2. A ``tcp`` instance is published in DNS but never proxied.
         weight: The relative share of requests; 0 means none.
-        health: The health check path, or empty.
+        health: The health check path, ``tcp`` to check only that it accepts connections, or empty.
         draining: Whether it is finishing its requests and accepts no new ones.
         tls_name: The name that its certificate must match, or empty for plaintext.
     """
@@ -91,6 +92,16 @@ class InvalidInstance(msgspec.Struct, frozen=True, gc=False):
 
     key: bytes
     reason: str
+
+
+def is_available(entry: ServiceInstance | InvalidInstance | None) -> TypeGuard[ServiceInstance]:
+    """Return whether an entry is a valid instance that wants new traffic."""
+    return isinstance(entry, ServiceInstance) and entry.weight > 0 and not entry.draining
+
+
+def accepts_requests(entry: ServiceInstance | InvalidInstance | None) -> TypeGuard[ServiceInstance]:
+    """Return whether the proxy may send new requests to an entry."""
+    return is_available(entry) and entry.protocol != TCP
 
 
 def names_of(key: bytes) -> tuple[str, str]:
@@ -156,7 +167,7 @@ def _instance(service: str, name: str, fields: dict[str, Any]) -> ServiceInstanc
         _text(fields, "zone"),
         _text(fields, "version"),
         _tags(fields.get("tags", ())),
-        _health(_text(fields, "health"), address),
+        _health(fields, address),
         {str(field): _as_text(entry) for field, entry in metadata.items()},
         _draining(fields.get("draining", False)),
         _tls_name(fields, address)
@@ -230,11 +241,16 @@ def _tags(value: Any) -> tuple[str, ...]:
     raise ValueError(f'tags must be a list of strings, such as ["blue"], not {_as_text(value)}')
 
 
-def _health(value: str, address: str) -> str:
+def _health(fields: Mapping[str, Any], address: str) -> str:
+    value = _text(fields, "health")
+    if value == TCP or (not value and fields.get(HEALTH_CHECK) == TCP):
+        return TCP
     # Some registries store the full URL.
     path = value.removeprefix(f"http://{address}").removeprefix(f"https://{address}")
     if path and not _PATH.fullmatch(path):
-        raise ValueError(f"health must be a path on the instance, such as /healthz, not {value!r}")
+        raise ValueError(
+            f"health must be a path on the instance, such as /healthz, or tcp, not {value!r}"
+        )
     return path
 
 

@@ -1,4 +1,4 @@
-"""Active health checks for instances that have a health path.
+"""Active health checks for instances that are registered with ``health``.
 
 One worker runs the checks and shares the results with the others. An instance that has never been
 healthy is ejected after one failure, so it can register before it is ready. After that, changing
@@ -8,12 +8,23 @@ state in either direction takes several consecutive results.
 from __future__ import annotations
 
 import asyncio
+import errno
+import logging
+import math
+from collections import deque
 from collections.abc import Callable, Iterable
 from typing import Final
 
 import msgspec
 
-from kvstore.gateway.discovery.instances import InstanceId, ServiceInstance, instance_id
+from kvstore.client.recipes.registry import TCP
+from kvstore.gateway.discovery.health import HealthResults
+from kvstore.gateway.discovery.instances import (
+    InstanceId,
+    ServiceInstance,
+    instance_id,
+    is_available,
+)
 from kvstore.gateway.proxy.load_balancer import InstanceState, LoadBalancer
 from kvstore.gateway.shared_memory import SharedBuffer
 from kvstore.http.client import ClientConnection
@@ -21,6 +32,8 @@ from kvstore.http.errors import describe_connect_error
 from kvstore.http.h2.client import ClientStream
 from kvstore.http.head_parser import Request, ResponseHead
 from kvstore.http.request_head import RequestHead
+
+log = logging.getLogger("kvstore.gateway")
 
 INTERVAL_SECONDS: Final = 5.0
 """The interval between checks of one instance."""
@@ -30,9 +43,14 @@ FAILURES_MAX: Final = 3
 """The number of consecutive failures after which a healthy instance is ejected."""
 SUCCESSES_MIN: Final = 2
 """The number of consecutive successes after which an ejected instance is restored."""
-CONCURRENT_CHECKS_MAX: Final = 64
+CONCURRENT_CHECKS_MAX: Final = 4096
+"""Enough to keep the interval while 10,000 instances time out."""
 POLL_SECONDS: Final = 0.5
-"""The interval between scans for due checks."""
+"""The interval at which new instances are noticed and results are shared."""
+BATCHES_PER_POLL: Final = 10
+"""Checks start in small batches, so that they do not delay requests."""
+BATCH_MIN: Final = 16
+_OUT_OF_FILES: Final = (errno.EMFILE, errno.ENFILE)
 _HEALTHY_STATUSES: Final = range(200, 400)
 _NO_MESSAGE: Final = bytes(5)
 """An empty ``grpc.health.v1.HealthCheckRequest``, which checks the whole server."""
@@ -44,6 +62,7 @@ class HealthState(msgspec.Struct):
     """The health check state of one instance.
 
     Attributes:
+        due: When the next check is due, on the loop's clock.
         streak: The number of consecutive results that contradict ``is_healthy``.
         is_new: Whether the instance has never passed a check.
     """
@@ -70,7 +89,7 @@ class HealthState(msgspec.Struct):
 
 
 class HealthChecks:
-    """Checks instances and publishes the unhealthy ones to all workers.
+    """Checks instances and publishes the results to all workers.
 
     Args:
         buffer: The shared buffer for results. Its contents are the initial state.
@@ -90,73 +109,142 @@ class HealthChecks:
         self._balancer = balancer
         self._instances = instances
         self._on_ejected = on_ejected
-        self._states = {
-            identity: HealthState(is_healthy=False, is_new=False) for identity in _read(buffer)
-        }
+        self._published = _decode(buffer.read())
+        self._states: dict[InstanceId, HealthState] = {}
+        self._checked: dict[InstanceId, ServiceInstance] = {}
+        self._queue: deque[InstanceId] = deque()
+        """Ordered by due time, which is simple because all instances have the same interval."""
         self._tasks: set[asyncio.Task[None]] = set()
         self._now = asyncio.get_running_loop().time
+        self._has_changed = False
+        self._warned_at = -math.inf
+        balancer.set_health(self._published)
 
     async def run(self) -> None:
         """Run checks until canceled."""
         try:
             while True:
-                self.start_due_checks()
-                self._publish()
-                await asyncio.sleep(POLL_SECONDS)
+                self._follow_instances()
+                batches = BATCHES_PER_POLL if self._states else 1
+                for _ in range(batches):
+                    self._start_due_checks(POLL_SECONDS / batches)
+                    await asyncio.sleep(POLL_SECONDS / batches)
+                if self._has_changed:
+                    self._publish()
         finally:
             for task in self._tasks:
                 task.cancel()
 
-    def start_due_checks(self) -> None:
-        """Start the checks that are due, up to the concurrency limit."""
-        now = self._now()
-        instances = {
+    def _follow_instances(self) -> None:
+        """Schedule new instances first, and forget those that are gone."""
+        self._checked = checked = {
             instance_id(each): each
             for each in self._instances()
-            if each.health and each.weight and not each.draining
+            if each.health and is_available(each)
         }
+        if checked.keys() == self._states.keys():
+            return
+        new = [identity for identity in checked if identity not in self._states]
+        self._queue = deque(new + [identity for identity in self._queue if identity in checked])
         self._states = {
-            identity: self._states.get(identity) or HealthState() for identity in instances
+            identity: self._states.get(identity) or self._initial_state(identity)
+            for identity in checked
         }
-        # Start with the most overdue, so that no instance starves at the limit.
-        for identity, state in sorted(self._states.items(), key=lambda item: item[1].due):
-            if len(self._tasks) >= CONCURRENT_CHECKS_MAX:
+        self._has_changed = True
+
+    def _initial_state(self, identity: InstanceId) -> HealthState:
+        """Return an instance's state, which a previous worker may have published."""
+        return HealthState(
+            is_healthy=identity not in self._published.unhealthy,
+            is_new=identity not in self._published.passed,
+        )
+
+    def _start_due_checks(self, seconds: float) -> None:
+        """Start the checks for the next ``seconds``, at up to three times the average rate."""
+        now = self._now()
+        batch = max(BATCH_MIN, math.ceil(3 * len(self._queue) * seconds / INTERVAL_SECONDS))
+        for _ in range(min(batch, len(self._queue), CONCURRENT_CHECKS_MAX - len(self._tasks))):
+            identity = self._queue[0]
+            state = self._states[identity]
+            if state.due > now:
                 return
-            if state.due <= now:
-                state.due = now + INTERVAL_SECONDS
-                task = asyncio.create_task(self._check(instances[identity], state))
-                self._tasks.add(task)
-                task.add_done_callback(self._tasks.discard)
+            state.due = now + INTERVAL_SECONDS
+            self._queue.rotate(-1)
+            task = asyncio.create_task(self._check(self._checked[identity], state))
+            self._tasks.add(task)
+            task.add_done_callback(self._tasks.discard)
 
     async def _check(self, instance: ServiceInstance, state: HealthState) -> None:
-        instance_state = self._balancer.of(instance)
-        fault = await check_health(instance_state, self._now())
-        if state.record(is_healthy=not fault):
-            if not state.is_healthy:
-                instance_state.fault = fault
-                self._on_ejected(instance)
-            self._publish()
+        instance_state = self._balancer.current_state(instance)
+        if instance_state is None:
+            return
+        try:
+            fault = await check_health(instance_state, self._now())
+        except OSError as error:
+            self._warn(f"skipping health checks: {error.strerror}; raise the open file limit")
+            return
+        was_new = state.is_new
+        has_flipped = state.record(is_healthy=not fault)
+        self._has_changed |= has_flipped or was_new != state.is_new
+        if has_flipped and fault and self._balancer.current_state(instance) is instance_state:
+            instance_state.fault = fault
+            self._on_ejected(instance_state.instance)
 
     def _publish(self) -> None:
-        unhealthy = [identity for identity, state in self._states.items() if not state.is_healthy]
-        self._buffer.write(msgspec.msgpack.encode(unhealthy))
-        self._balancer.set_unhealthy(frozenset(unhealthy))
+        states = self._states.items()
+        self._has_changed = False
+        self._published = HealthResults(
+            passed=frozenset(identity for identity, state in states if not state.is_new),
+            unhealthy=frozenset(identity for identity, state in states if not state.is_healthy),
+        )
+        if not self._buffer.write(msgspec.msgpack.encode(self._published)):
+            self._warn("too many health check results to share; other workers use older ones")
+        self._balancer.set_health(self._published)
+
+    def _warn(self, message: str) -> None:
+        if self._now() >= self._warned_at + INTERVAL_SECONDS:
+            self._warned_at = self._now()
+            log.warning("%s", message)
 
 
 async def follow_health(buffer: SharedBuffer, balancer: LoadBalancer) -> None:
     """Apply the health results published by another worker, until canceled."""
+    applied = b""
     while True:
-        balancer.set_unhealthy(frozenset(_read(buffer)))
+        data = buffer.read()
+        # A torn read is empty, and must not restore the unhealthy instances.
+        if data and data != applied:
+            balancer.set_health(_decode(data))
+            applied = data
         await asyncio.sleep(POLL_SECONDS)
 
 
-def _read(buffer: SharedBuffer) -> list[InstanceId]:
-    data = buffer.read()
-    return msgspec.msgpack.decode(data, type=list[InstanceId]) if data else []
+def _decode(data: bytes) -> HealthResults:
+    return msgspec.msgpack.decode(data, type=HealthResults) if data else HealthResults()
 
 
 async def check_health(instance_state: InstanceState, now: float) -> str:
-    """Check an instance and return the reason for a failure, or an empty string."""
+    """Check an instance and return the reason for a failure, or an empty string.
+
+    Raises:
+        OSError: The gateway is out of file descriptors, which says nothing about the instance.
+    """
+    try:
+        async with asyncio.timeout(TIMEOUT_SECONDS):
+            if instance_state.instance.health != TCP:
+                return await _request_health(instance_state, now)
+            transport, _ = await asyncio.get_running_loop().create_connection(
+                asyncio.Protocol, instance_state.pool.host, instance_state.pool.port
+            )
+            transport.close()
+            return ""
+    except OSError as error:
+        if error.errno in _OUT_OF_FILES:
+            raise
+        return describe_connect_error(error)
+
+
+async def _request_health(instance_state: InstanceState, now: float) -> str:
     instance = instance_state.instance
     is_grpc = instance.protocol == "grpc"
     head = RequestHead(b"POST" if is_grpc else b"GET", instance.health.encode())
@@ -168,19 +256,15 @@ async def check_health(instance_state: InstanceState, now: float) -> str:
     )
     if is_grpc:
         lines += b"Content-Type: application/grpc\r\nTE: trailers\r\n"
-    try:
-        async with asyncio.timeout(TIMEOUT_SECONDS):
-            connection = pool.take(now, is_repeatable=True)
-            if connection is not None:
-                check = _Check(connection, head.method, lines, is_grpc=is_grpc)
-                fault = await check.fault
-                if not check.is_lost:
-                    return fault
-                # The pooled connection may have been closed for being idle, so try a new one.
-            connection = await pool.connect(TIMEOUT_SECONDS)
-            return await _Check(connection, head.method, lines, is_grpc=is_grpc).fault
-    except OSError as error:
-        return describe_connect_error(error)
+    connection = pool.take(now, is_repeatable=True)
+    if connection is not None:
+        check = _Check(connection, head.method, lines, is_grpc=is_grpc)
+        fault = await check.fault
+        if not check.is_lost:
+            return fault
+        # The pooled connection may have been closed for being idle, so try a new one.
+    connection = await pool.connect(TIMEOUT_SECONDS)
+    return await _Check(connection, head.method, lines, is_grpc=is_grpc).fault
 
 
 class _Check:

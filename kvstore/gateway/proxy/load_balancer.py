@@ -2,7 +2,8 @@
 
 An instance is ejected temporarily after consecutive failures, and for as long as it fails its
 health checks (``health_checks.py``). If most instances are ejected, the fault probably lies
-elsewhere, so all that accept connections are used.
+elsewhere, so all that accept connections are used. An instance that has never passed its health
+check is used only if no other is healthy.
 """
 
 from __future__ import annotations
@@ -14,15 +15,16 @@ from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 from functools import partial
 from itertools import accumulate
-from typing import Final, TypeGuard
+from typing import Final
 
 from kvstore.gateway.discovery.catalog import KnownServices
+from kvstore.gateway.discovery.health import HealthResults
 from kvstore.gateway.discovery.instances import (
     SERVICES,
-    InstanceId,
     InvalidInstance,
     ServiceInstance,
-    instance_id,
+    accepts_requests,
+    is_available,
 )
 from kvstore.http.client import Pool
 from kvstore.http.h2.client import Http2Pool
@@ -51,6 +53,7 @@ class InstanceState:
         pool: The HTTP/1 connection pool.
         ejected_until: When the ejection ends, on the loop's clock.
         is_down: Whether the last connection was refused, which means that the program is down.
+        is_starting: Whether it has a health check that it has never passed.
         fault: Why the last request or health check failed, or empty.
         draining_since: When the instance started draining, on the loop's clock.
     """
@@ -71,7 +74,7 @@ class InstanceState:
         self.in_flight = 0
         self.ejected_until = self._health_ejected_until = 0.0
         self.draining_since = math.inf
-        self.is_down = False
+        self.is_down = self.is_starting = False
         self.fault = ""
         self._failures = 0
         """Consecutive failures."""
@@ -79,7 +82,7 @@ class InstanceState:
 
     def pool_for(self, request: Request) -> Pool | Http2Pool:
         """Return the connection pool for a request's protocol."""
-        if request.is_grpc or (self.instance.protocol != "http" and not request.upgrade):
+        if request.is_grpc or (self.instance.protocol in ("h2c", "grpc") and not request.upgrade):
             return self._http2
         return self.pool
 
@@ -88,11 +91,15 @@ class InstanceState:
         self.pool.close()
         self._http2.close()
 
-    def set_healthy(self, *, is_healthy: bool) -> None:
-        """Apply a change in the instance's health check state."""
-        self.ejected_until = self._health_ejected_until = 0.0 if is_healthy else math.inf
-        if is_healthy:
-            self.fault = ""
+    def follow_health(self, health: HealthResults) -> None:
+        """Apply the current health check results."""
+        self.is_starting = health.is_starting(self.instance)
+        until = math.inf if health.is_unhealthy(self.instance) else 0.0
+        if until != self._health_ejected_until:
+            self.ejected_until = self._health_ejected_until = until
+            if not until:
+                self.fault = ""
+                self.is_down = False
 
     def failed(self, now: float, fault: str) -> bool:
         """Record a failed request and return whether it ejects the instance."""
@@ -137,18 +144,21 @@ class InstanceGroup:
         second = states[bisect_right(bounds, draw * 65521 % 1 * total)]
         if second.in_flight < first.in_flight:
             first = second
-        if first.ejected_until <= now and first not in tried:
+        if first.ejected_until <= now and not first.is_starting and first not in tried:
             return first
         return self._choose_fallback(now, draw, tried)
 
     def _choose_fallback(
         self, now: float, draw: float, tried: Collection[InstanceState]
     ) -> InstanceState | None:
-        available = [state for state in self._states if state.ejected_until <= now]
-        if 2 * len(available) < len(self._states):
-            available = [each for each in self._states if not each.is_down] or list(self._states)
+        states: Sequence[InstanceState] = [each for each in self._states if not each.is_starting]
+        if not any(each.ejected_until <= now and not each.is_down for each in states):
+            states = self._states
+        available = [state for state in states if state.ejected_until <= now]
+        if 2 * len(available) < len(states):
+            available = [each for each in states if not each.is_down] or list(states)
         untried = [state for state in available if state not in tried]
-        untried = untried or [state for state in self._states if state not in tried]
+        untried = untried or [state for state in states if state not in tried]
         return untried[int(draw * len(untried))] if untried else None
 
 
@@ -157,6 +167,7 @@ class LoadBalancer:
 
     Attributes:
         tls: The TLS configuration for instances that use TLS.
+        health: The current health check results. Change them with ``set_health``.
     """
 
     def __init__(self) -> None:
@@ -168,7 +179,7 @@ class LoadBalancer:
         self._by_key: dict[bytes, InstanceState] = {}
         self._retired: dict[InstanceState, bytes] = {}
         """Draining or removed instances that still have requests in flight, with their keys."""
-        self._unhealthy: frozenset[InstanceId] = frozenset()
+        self.health = HealthResults()
         self._services: KnownServices | None = None
         self._groups: dict[int, tuple[Sequence[ServiceInstance], InstanceGroup]] = {}
         """Keyed by the identity of the instance tuple, which is stable until the service
@@ -183,18 +194,15 @@ class LoadBalancer:
             state = self._by_key[key] = InstanceState(
                 instance, self._http2, self._head_cache, self.tls
             )
-            state.set_healthy(is_healthy=instance_id(instance) not in self._unhealthy)
         state.instance = instance
+        state.follow_health(self.health)
         return state
 
-    def set_unhealthy(self, unhealthy: frozenset[InstanceId]) -> None:
-        """Replace the set of instances that fail their health checks."""
-        changed = unhealthy ^ self._unhealthy
-        self._unhealthy = unhealthy
+    def set_health(self, health: HealthResults) -> None:
+        """Replace the health check results."""
+        self.health = health
         for state in self._by_key.values():
-            identity = instance_id(state.instance)
-            if identity in changed:
-                state.set_healthy(is_healthy=identity not in unhealthy)
+            state.follow_health(health)
 
     def follow(
         self,
@@ -208,9 +216,7 @@ class LoadBalancer:
             state = self._by_key.get(key)
             if state is None:
                 continue
-            if _accepts_requests(entry) and _connection_key(entry) == _connection_key(
-                state.instance
-            ):
+            if is_available(entry) and _connection_key(entry) == _connection_key(state.instance):
                 # The program may have restarted, so forget its past failures.
                 state.succeeded()
                 continue
@@ -256,14 +262,17 @@ class LoadBalancer:
             if len(self._groups) >= _GROUP_CACHE_SIZE_MAX:
                 self._groups.clear()
             current = [self._current(instance) for instance in instances]
-            group = InstanceGroup(
-                [self.of(instance) for instance in current if instance is not None]
-            )
+            group = InstanceGroup([self.of(each) for each in current if accepts_requests(each)])
             cached = self._groups[id(instances)] = (instances, group)
         return cached[1]
 
+    def current_state(self, instance: ServiceInstance) -> InstanceState | None:
+        """Return an instance's state, or None if it has since moved, drained or been removed."""
+        current = self._current(instance)
+        return self.of(current) if current and current.address == instance.address else None
+
     def _current(self, instance: ServiceInstance) -> ServiceInstance | None:
-        """Return an instance's current registration, or None if it no longer accepts requests.
+        """Return an instance's current registration, or None if it is no longer available.
 
         A retried request may have been routed by an older table.
         """
@@ -271,7 +280,7 @@ class LoadBalancer:
             return instance
         service = self._services.by_name.get(instance.service)
         entry = service.entries.get(_key(instance)) if service is not None else None
-        return entry if _accepts_requests(entry) else None
+        return entry if is_available(entry) else None
 
     def forget_groups(self) -> None:
         """Clear the group cache after the routing table changes."""
@@ -294,9 +303,3 @@ def _key(instance: ServiceInstance) -> bytes:
 
 def _connection_key(instance: ServiceInstance) -> tuple[str, str]:
     return instance.address, instance.tls_name
-
-
-def _accepts_requests(
-    entry: ServiceInstance | InvalidInstance | None,
-) -> TypeGuard[ServiceInstance]:
-    return isinstance(entry, ServiceInstance) and entry.weight > 0 and not entry.draining

@@ -110,7 +110,7 @@ def test_instance_name_may_contain_slashes() -> None:
         (KEY, b"[::]:80", "is a wildcard address"),
         (KEY, b"a:80/api", "use a route to add one"),
         (KEY, b'{"address":"https://a:80","server_name":"b c"}', "not a valid host name"),
-        (KEY, b"tcp://a:80", "'tcp'"),
+        (KEY, b"udp://a:80", "'udp'"),
         (KEY, b"\xff\x00", "UTF-8"),
         (KEY, b"{", "not JSON"),
         (KEY, b'{"a":' * 100_000, "not JSON"),

@@ -2,15 +2,27 @@
 
 from __future__ import annotations
 
+import asyncio
+import errno
+from collections import Counter
+
 import msgspec
 import pytest
 
 from kvstore.gateway.discovery.instances import ServiceInstance, instance_id
-from kvstore.gateway.proxy.health_checks import HealthChecks, HealthState, check_health
-from kvstore.gateway.proxy.load_balancer import LoadBalancer
+from kvstore.gateway.proxy import health_checks
+from kvstore.gateway.proxy.health_checks import (
+    HealthChecks,
+    HealthState,
+    check_health,
+    follow_health,
+)
+from kvstore.gateway.proxy.load_balancer import InstanceState, LoadBalancer
 from kvstore.gateway.shared_memory import SharedBuffer
-from tests.kvstore.gateway.support import FakeInstance, Reader, Writer
+from tests.kvstore.gateway.support import FakeInstance, Reader, Writer, echo_request
 from tests.kvstore.gateway.test_grpc_status import GrpcInstance
+from tests.kvstore.gateway.workers import until
+from tests.support.virtual_loop import run_virtual
 
 ONE = ServiceInstance("web", "1", "10.0.0.1:80", health="/healthz")
 
@@ -69,22 +81,105 @@ async def test_grpc_instances_use_the_grpc_health_protocol():
     await server.stop()
 
 
-async def test_unhealthy_instances_survive_a_worker_restart():
-    buffer = SharedBuffer(1000)
-    balancer = LoadBalancer()
-    ejected: list[ServiceInstance] = []
+async def test_tcp_check_only_connects():
+    server = await FakeInstance(echo_request).start()
+    instance = ServiceInstance("db", "1", f"127.0.0.1:{server.port}", "tcp", health="tcp")
+    state = LoadBalancer().of(instance)
+    assert await check_health(state, 0.0) == ""
+    await until(lambda: server.connections == 1)
+    await server.stop()
+    assert "Connect" in await check_health(state, 0.0)
+    assert server.heads == []
 
-    def checks() -> HealthChecks:
-        return HealthChecks(buffer, balancer, lambda: [ONE], ejected.append)
 
-    first = checks()
-    first._states = {instance_id(ONE): HealthState(is_healthy=False)}
-    first._publish()
-    second = checks()
-    assert not second._states[instance_id(ONE)].is_healthy
-    assert balancer.of(ONE).ejected_until > 1e9
-    # A successful request does not override failed health checks.
-    balancer.of(ONE).succeeded()
-    assert balancer.ejected_keys(0.0) == ["services/web/1"]
-    balancer.set_unhealthy(frozenset())
-    assert balancer.ejected_keys(0.0) == []
+class Checker:
+    """Health checks with scripted results, and a second worker that follows them."""
+
+    def __init__(self, monkeypatch: pytest.MonkeyPatch, instances: list[ServiceInstance]) -> None:
+        monkeypatch.setattr(health_checks, "check_health", self._check)
+        self.instances = instances
+        self.buffer = SharedBuffer(1_000_000)
+        self.follower = LoadBalancer()
+        self.result: str | OSError = ""
+        self.seconds = 0.0
+        self.checks: Counter[str] = Counter()
+        self.ejected: list[ServiceInstance] = []
+
+    async def _check(self, state: InstanceState, _: float) -> str:
+        self.checks[state.instance.name] += 1
+        await asyncio.sleep(self.seconds)
+        if isinstance(self.result, OSError):
+            raise self.result
+        return self.result
+
+    async def run(self, seconds: float) -> None:
+        """Start a new checking worker, and stop it after this long."""
+        checks = HealthChecks(
+            self.buffer, LoadBalancer(), lambda: self.instances, self.ejected.append
+        )
+        work = asyncio.gather(checks.run(), follow_health(self.buffer, self.follower))
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(work, seconds)
+
+
+@pytest.mark.parametrize("seconds", [0.0, health_checks.TIMEOUT_SECONDS])
+def test_thousands_of_instances_keep_the_interval(monkeypatch: pytest.MonkeyPatch, seconds: float):
+    async def main() -> None:
+        instances = [msgspec.structs.replace(ONE, name=str(n)) for n in range(2000)]
+        checker = Checker(monkeypatch, instances)
+        checker.seconds = seconds
+        await checker.run(1.5 * health_checks.INTERVAL_SECONDS)
+        assert checker.checks == {each.name: 2 for each in instances}
+
+    run_virtual(lambda _: main(), 100)
+
+
+def test_concurrent_checks_are_limited(monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setattr(health_checks, "CONCURRENT_CHECKS_MAX", 2)
+
+    async def main() -> None:
+        checker = Checker(monkeypatch, [msgspec.structs.replace(ONE, name=n) for n in "abc"])
+        checker.seconds = 2.0
+        await checker.run(1.0)
+        assert checker.checks == {"a": 1, "b": 1}
+
+    run_virtual(lambda _: main(), 100)
+
+
+def test_results_reach_other_workers_and_survive_a_restart(monkeypatch: pytest.MonkeyPatch):
+    async def main() -> None:
+        checker = Checker(monkeypatch, [ONE])
+        state = checker.follower.of(ONE)
+        assert checker.follower.health.is_starting(ONE)
+        await checker.run(2.0)
+        assert not state.is_starting
+        checker.result = "timed out"
+        await checker.run(7.0)
+        assert checker.ejected == []
+        await checker.run(12.0)
+        assert checker.ejected == [ONE]
+        # A successful request does not override failed health checks.
+        state.succeeded()
+        checker.result = ""
+        await checker.run(2.0)
+        assert checker.follower.ejected_keys(0.0) == ["services/web/1"]
+        await checker.run(7.0)
+        assert checker.follower.ejected_keys(0.0) == []
+        checker.instances = [msgspec.structs.replace(ONE, name="2")]
+        await checker.run(2.0)
+        assert instance_id(ONE) not in checker.follower.health.passed
+
+    run_virtual(lambda _: main(), 100)
+
+
+def test_running_out_of_files_ejects_nothing(
+    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+):
+    async def main() -> None:
+        checker = Checker(monkeypatch, [ONE])
+        checker.result = OSError(errno.EMFILE, "Too many open files")
+        await checker.run(20.0)
+        assert checker.ejected == []
+
+    run_virtual(lambda _: main(), 100)
+    assert "raise the open file limit" in caplog.text

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from kvstore.gateway.discovery.instances import InvalidInstance, ServiceInstance
+from kvstore.gateway.discovery.health import HealthResults
+from kvstore.gateway.discovery.instances import InvalidInstance, ServiceInstance, instance_id
 from kvstore.gateway.proxy.load_balancer import (
     EJECTION_SECONDS,
     FAILURES_MAX,
@@ -84,3 +85,35 @@ async def test_last_instance_gets_all_requests_if_the_others_are_down():
     # Registering again implies a restart.
     pool.change({ONE: instance("1")})
     assert chosen() == {one, three}
+
+
+async def test_starting_instances_get_no_requests_while_another_is_healthy():
+    balancer = LoadBalancer()
+    instances = [ServiceInstance("web", name, "10.0.0.1:80", health="/up") for name in "abcd"]
+    a, b, c, d = map(instance_id, instances)
+    group = balancer.group(instances)
+
+    def chosen(*tried: InstanceState) -> str:
+        states = (group.choose(1.0, draw / 99, tried) for draw in range(99))
+        return "".join(sorted({state.instance.name for state in states if state}))
+
+    assert chosen() == "abcd"
+    balancer.set_health(HealthResults(passed=frozenset({a})))
+    assert chosen() == "a"
+    # Instances that are still starting do not count toward the failing majority.
+    balancer.set_health(HealthResults(passed=frozenset({a}), unhealthy=frozenset({b, c, d})))
+    assert chosen() == "a"
+    assert chosen(balancer.of(instances[0])) == ""
+    balancer.set_health(HealthResults(passed=frozenset({a}), unhealthy=frozenset({a, b})))
+    assert chosen() == "cd"
+    balancer.set_health(HealthResults(passed=frozenset({a, b})))
+    assert chosen() == "ab"
+
+
+async def test_tcp_instances_are_never_proxied():
+    pool = Instances()
+    pool.change({ONE: instance("1"), TWO: instance("2")})
+    before = pool.table.services.instances("web")
+    pool.change({TWO: ServiceInstance("web", "2", "10.0.0.1:80", "tcp")})
+    assert pool.table.services.instances("web") == (instance("1"),)
+    assert pool.balancer.group(before).choose(0.0, 0.9, ()) is pool.balancer.of(instance("1"))

@@ -1,0 +1,101 @@
+"""The DNS listener on loopback sockets."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+import socket
+import sys
+from collections.abc import AsyncIterator
+from contextlib import closing
+
+import dns.asyncquery
+import dns.message
+import pytest
+
+from kvstore.errors import ConfigError
+from kvstore.gateway.discovery import dns_server
+from kvstore.gateway.discovery.catalog import KnownServices
+from kvstore.gateway.discovery.dns_server import DnsServer, DnsSockets, open_dns_sockets
+from kvstore.gateway.discovery.health import HealthResults
+from kvstore.gateway.discovery.instances import ServiceInstance
+
+HOST = "127.0.0.1"
+QUERY = dns.message.make_query("web.internal", "A")
+FRAME = QUERY.to_wire(prepend_length=True)
+SERVICES = KnownServices("internal").changed(
+    {b"services/web/1": ServiceInstance("web", "1", "10.0.0.7:80")}
+)
+
+
+def listen(sockets: DnsSockets) -> DnsServer:
+    return sockets.listen(lambda: SERVICES, HealthResults, random.Random(1))
+
+
+@pytest.fixture
+async def port(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[int]:
+    monkeypatch.setattr(dns_server, "CONNECTIONS_MAX", 1)
+    sockets = open_dns_sockets([f"{HOST}:0"])
+    with closing(listen(sockets)):
+        yield sockets.udp[0].getsockname()[1]
+
+
+async def read_answer(reader: asyncio.StreamReader) -> str:
+    wire = await reader.readexactly(int.from_bytes(await reader.readexactly(2)))
+    return str(dns.message.from_wire(wire).answer[0][0])
+
+
+async def test_udp_is_served_after_a_malformed_datagram(port: int):
+    with socket.socket(type=socket.SOCK_DGRAM) as client:
+        client.sendto(b"", (HOST, port))
+        client.sendto(bytes(5000), (HOST, port))
+    response = await dns.asyncquery.udp(QUERY, HOST, 10, port)
+    assert str(response.answer[0][0]) == "10.0.0.7"
+
+
+async def test_tcp_queries_may_be_pipelined_and_split(port: int):
+    reader, writer = await asyncio.open_connection(HOST, port)
+    with closing(writer):
+        writer.write(FRAME * 2 + FRAME[:1])
+        assert [await read_answer(reader) for _ in range(2)] == ["10.0.0.7"] * 2
+        writer.write(FRAME[1:])
+        writer.write_eof()
+        assert await read_answer(reader) == "10.0.0.7"
+
+
+async def test_connections_are_limited_and_bad_ones_are_closed(port: int):
+    for bad in (b"\xff\xff", b"\0\0", b"\0\1x"):
+        reader, writer = await asyncio.open_connection(HOST, port)
+        excess_reader, excess = await asyncio.open_connection(HOST, port)
+        with closing(writer), closing(excess):
+            assert await excess_reader.read() == b""
+            writer.write(FRAME + bad)
+            assert await read_answer(reader) == "10.0.0.7"
+            assert await reader.read() == b""
+
+
+async def test_idle_connection_is_closed(port: int, monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setattr(dns_server, "IDLE_SECONDS", 0.0)
+    reader, writer = await asyncio.open_connection(HOST, port)
+    with closing(writer):
+        assert await reader.read() == b""
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="needs IP_PKTINFO and 127.0.0.2")
+async def test_wildcard_responds_from_the_queried_address():
+    sockets = open_dns_sockets(["0.0.0.0:0"])
+    with closing(listen(sockets)):
+        # dnspython rejects a response from any other address.
+        response = await dns.asyncquery.udp(QUERY, "127.0.0.2", 10, sockets.udp[0].getsockname()[1])
+    assert str(response.answer[0][0]) == "10.0.0.7"
+
+
+def test_unusable_addresses_are_rejected():
+    for address in ("8600", "localhost", f"https://{HOST}:8600"):
+        with pytest.raises(ConfigError, match="--listen-dns: must be HOST:PORT"):
+            open_dns_sockets([address])
+    sockets = open_dns_sockets([f"{HOST}:0"])
+    with closing(sockets):
+        sockets.tcp[0].close()
+        with pytest.raises(ConfigError, match="cannot listen on UDP port"):
+            open_dns_sockets([f"{HOST}:{sockets.udp[0].getsockname()[1]}"])
