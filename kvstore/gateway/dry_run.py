@@ -189,16 +189,18 @@ def explain_dry_run(
     named: Consumer | None,
     identify: Callable[[bool], AuthResult],
     ejected: Mapping[str, str],
+    *,
+    is_public: bool = False,
 ) -> tuple[Consumer | None, Explanation]:
     """Return the request's consumer and an explanation of how it would be handled."""
-    decision = table.decide(head, 0.0)
+    decision = table.decide(head, 0.0, is_public=is_public)
     consumer: AuthResult = named
     if consumer is None and isinstance(decision, Decision):
         consumer = identify(decision.policy.rules is None)
     if isinstance(consumer, GatewayError):
-        explanation = explain(table, head, ejected=ejected)
+        explanation = explain(table, head, ejected=ejected, is_public=is_public)
         return None, msgspec.structs.replace(explanation, refusal=consumer, sent=None)
-    return consumer, explain(table, head, consumer=consumer, ejected=ejected)
+    return consumer, explain(table, head, consumer=consumer, ejected=ejected, is_public=is_public)
 
 
 def describe_routes(stored: Stored) -> list[dict[str, Any]]:

@@ -18,6 +18,9 @@ from kvstore.gateway.discovery.instances import InvalidInstance, ServiceInstance
 from kvstore.gateway.errors import GatewayError
 from kvstore.gateway.path_normalization import PathError, parts_of, split_target
 from kvstore.gateway.proxy.request_headers import forwarded_request_headers
+from kvstore.gateway.proxy.response_headers import HeaderEdits
+from kvstore.gateway.routing.cors import preflight_of
+from kvstore.gateway.routing.exposure import deletion_warnings
 from kvstore.gateway.routing.matchers import host_of, shown
 from kvstore.gateway.routing.policy import Decision, Rules
 from kvstore.gateway.routing.table import RoutingTable
@@ -62,6 +65,18 @@ class Sent(msgspec.Struct, frozen=True, gc=False):
     without: tuple[str, ...] = ()
 
 
+class ResponseHeaders(msgspec.Struct, frozen=True, gc=False):
+    """The gateway's changes to the response.
+
+    Attributes:
+        headers: The header lines that it adds.
+        without: The names of the instance's headers that it removes and does not replace.
+    """
+
+    headers: tuple[str, ...] = ()
+    without: tuple[str, ...] = ()
+
+
 class Share(msgspec.Struct, frozen=True, gc=False):
     """One of the route's targets.
 
@@ -81,11 +96,12 @@ class Explanation(msgspec.Struct, frozen=True, gc=False):
     """An explanation of how the gateway handles a request.
 
     Attributes:
-        refusal: The gateway's error response, or None if the request is forwarded.
+        refusal: The gateway's own response, or None if the request is forwarded.
         routes: All routes, starting with the match and then the closest misses.
         callers: The consumers and groups that the route allows, or empty if it is open.
         instances: The instances of the relevant services.
         sent: The forwarded request, or None.
+        warnings: The services that deleting the route would expose.
     """
 
     route: str
@@ -96,6 +112,8 @@ class Explanation(msgspec.Struct, frozen=True, gc=False):
     shares: tuple[Share, ...]
     instances: tuple[Reason, ...]
     sent: Sent | None
+    response: ResponseHeaders = ResponseHeaders()
+    warnings: tuple[str, ...] = ()
 
 
 _PER_REQUEST_HEADERS: Final = (
@@ -113,10 +131,11 @@ def explain(
     *,
     consumer: Consumer | None = None,
     ejected: Mapping[str, str] | None = None,
+    is_public: bool = False,
 ) -> Explanation:
     """Explain how a request would be handled."""
-    decision = table.decide(head, draw)
-    routes = _routes(table, head)
+    decision = table.decide(head, draw, is_public=is_public)
+    routes = _routes(table, head, decision, is_public=is_public)
     if isinstance(decision, GatewayError) and decision.route in table.invalid:
         blocked = f"the invalid route {decision.route} may take precedence"
         routes = tuple(Reason(route.name, route.why_not or blocked) for route in routes)
@@ -143,7 +162,29 @@ def explain(
             else:
                 sent = _sent(decision, head, lines)
     return Explanation(
-        matched, service, rejection, routes, _allowed(rules), shares, tuple(instances), sent
+        matched,
+        service,
+        rejection,
+        routes,
+        _allowed(rules),
+        shares,
+        tuple(instances),
+        sent,
+        _response_headers(table, decision, head),
+        tuple(deletion_warnings(table, [matched])),
+    )
+
+
+def _response_headers(
+    table: RoutingTable, decision: Decision | GatewayError, head: RequestHead
+) -> ResponseHeaders:
+    edits = table.response_edits(decision.route, head) or HeaderEdits()
+    is_own = isinstance(decision, GatewayError)
+    lines = edits.apply(decision.lines if isinstance(decision, GatewayError) else b"")
+    added = {line.partition(b":")[0] for line in lines.splitlines()}
+    return ResponseHeaders(
+        tuple(line.decode("utf-8", "replace") for line in lines.splitlines()),
+        () if is_own else tuple(name.decode() for name in sorted(edits.removed - added)),
     )
 
 
@@ -153,12 +194,19 @@ def _allowed(rules: Rules | None) -> tuple[str, ...]:
     return (*sorted(rules.consumers), *(f"the group {name}" for name in sorted(rules.groups)))
 
 
-def _routes(table: RoutingTable, head: RequestHead) -> tuple[Reason, ...]:
+def _routes(
+    table: RoutingTable, head: RequestHead, decision: Decision | GatewayError, *, is_public: bool
+) -> tuple[Reason, ...]:
     try:
         parts = parts_of(split_target(head.target)[0])
     except PathError:
         return ()
     host = host_of(head)
+    preflight = preflight_of(head) if head.method == b"OPTIONS" else None
+    if preflight and (decided := table.routes.by_name.get(decision.route)):
+        announced = table.routes.announced(host, parts, head, preflight)
+        if decided.policy.cors and table.routes.find(host, parts, announced) is decided:
+            head = announced
     matching: list[tuple[tuple[object, ...], str]] = []
     others: list[tuple[int, str, str]] = []
     for route in table.routes.by_name.values():
@@ -175,6 +223,10 @@ def _routes(table: RoutingTable, head: RequestHead) -> tuple[Reason, ...]:
         Reason(name, _precedence(matching[0], rank) if index else "")
         for index, (rank, name) in enumerate(matching)
     ]
+    best = table.routes.by_name[matches[0].name] if matches else None
+    if is_public and best and best.is_internal_host(host, table.services.suffix):
+        internal = f"a public address does not serve the internal host {shown(host)}"
+        matches = [Reason(match.name, internal) for match in matches]
     return (*matches, *(Reason(name, why_not) for _, name, why_not in sorted(others)))
 
 
@@ -283,6 +335,10 @@ def as_text(explanation: Explanation) -> str:
             *(f"  {line}" for line in explanation.sent.headers),
         ]
         lines += [f"  without {name}" for name in explanation.sent.without]
+    response = explanation.response
+    if response.headers or response.without:
+        lines += ["response:", *(f"  {line}" for line in response.headers)]
+        lines += [f"  without {name}" for name in response.without]
     # Store keys and requests may contain terminal control characters.
     text = "\n".join(lines) + "\n"
     return "".join([char if char.isprintable() or char == "\n" else "\ufffd" for char in text])

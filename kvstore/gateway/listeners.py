@@ -1,14 +1,16 @@
-"""The gateway's listening sockets and their TLS configuration."""
+"""The gateway's listening sockets, their options and their TLS configuration."""
 
 from __future__ import annotations
 
 import asyncio
 import socket
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from types import MappingProxyType
 from typing import Final, NamedTuple
 
 from kvstore.errors import ConfigError
+from kvstore.gateway.routing.redirects import HTTPS_PORT
 from kvstore.http.connection_limit import ConnectionLimit
 from kvstore.http.listener import Listener
 from kvstore.http.sockets import dual_stack, open_tcp
@@ -18,6 +20,22 @@ from kvstore.http.tls.settings import TlsSettings
 
 _PORT_MAX: Final = 65535
 _SECURE: Final = "https://"
+_OWN_HTTPS_PORT: Final = -1
+"""Stands for the gateway's HTTPS port until all sockets are open."""
+
+
+class ListenOptions(NamedTuple):
+    """The options of one address.
+
+    Attributes:
+        is_public: Whether only routes are served, and no service by name.
+        redirect_port: The HTTPS port to which requests are redirected, or 0 to serve them.
+        expects_proxy: Whether each connection starts with a PROXY protocol header.
+    """
+
+    is_public: bool = False
+    redirect_port: int = 0
+    expects_proxy: bool = False
 
 
 class ListeningSockets(NamedTuple):
@@ -25,11 +43,28 @@ class ListeningSockets(NamedTuple):
 
     Attributes:
         tls: The TLS configuration, or None if there are no TLS sockets.
+        options: The options of each socket, by its address.
     """
 
     plain: tuple[socket.socket, ...]
     secure: tuple[socket.socket, ...] = ()
     tls: IncomingTls | None = None
+    options: Mapping[str, ListenOptions] = MappingProxyType({})
+
+    def by_options(self) -> dict[ListenOptions, ListeningSockets]:
+        """Group the sockets by their options."""
+
+        def having(
+            options: ListenOptions, sockets: Sequence[socket.socket]
+        ) -> tuple[socket.socket, ...]:
+            return tuple(each for each in sockets if self.options[_address(each)] == options)
+
+        return {
+            options: self._replace(
+                plain=having(options, self.plain), secure=having(options, self.secure)
+            )
+            for options in dict.fromkeys(self.options.values())
+        }
 
     def listen(
         self, new_protocol: Callable[[], asyncio.Protocol], connection_limit: ConnectionLimit
@@ -84,41 +119,76 @@ def incoming_tls(settings: TlsSettings, addresses: Sequence[str]) -> IncomingTls
     return Port(settings, secure).incoming() if secure else None
 
 
-def open_sockets(flag: str, addresses: Sequence[str], tls: IncomingTls | None) -> ListeningSockets:
+def open_sockets(
+    flag: str, addresses: Sequence[str], tls: IncomingTls | None, public: Sequence[str] = ()
+) -> ListeningSockets:
     """Open the listening sockets. Call this before forking workers.
 
     Args:
         flag: The option name, for error messages.
-        addresses: ``HOST:PORT``, or ``https://HOST:PORT`` for TLS. An empty host means all
-            interfaces.
+        addresses: ``HOST:PORT``, or ``https://HOST:PORT`` for TLS, with any options after commas.
+            An empty host means all interfaces.
         tls: The configuration for the TLS addresses.
+        public: More addresses, from ``--listen-public``.
 
     Raises:
         ConfigError: An address is malformed, in use or not local.
     """
+    entries = [(flag, each, False) for each in addresses]
+    entries += [("--listen-public", each, True) for each in public]
+    parsed = [_read_options(name, text, is_public=is_public) for name, text, is_public in entries]
+    opened = [_open(name, text.partition(",")[0]) for name, text, _ in entries]
+    configured = [each for sockets in opened for each in sockets]
     plain: list[socket.socket] = []
     secure: list[socket.socket] = []
-    for address in addresses:
-        opened = secure if address.startswith(_SECURE) else plain
-        endpoint = address.removeprefix(_SECURE).removeprefix("http://")
-        host, colon, port = endpoint.rpartition(":")
-        if not colon or not port.isdecimal() or int(port) > _PORT_MAX or "/" in host:
+    options: dict[str, ListenOptions] = {}
+    for (_, text, _), own, sockets in zip(entries, parsed, opened, strict=True):
+        both_families = [*sockets, *dual_stack(sockets, configured)]
+        (secure if text.startswith(_SECURE) else plain).extend(both_families)
+        options |= dict.fromkeys(map(_address, both_families), own)
+    for address, own in options.items():
+        if own.redirect_port == _OWN_HTTPS_PORT:
+            alike = [each for each in secure if options[_address(each)].is_public == own.is_public]
+            port = alike[0].getsockname()[1] if alike else HTTPS_PORT
+            options[address] = own._replace(redirect_port=port)
+    return ListeningSockets(tuple(plain), tuple(secure), tls if secure else None, options)
+
+
+def _read_options(flag: str, text: str, *, is_public: bool) -> ListenOptions:
+    address, *words = text.split(",")
+    options = ListenOptions(is_public)
+    for word in words:
+        name, equals, port = word.partition("=")
+        if word == "proxy-protocol":
+            options = options._replace(expects_proxy=True)
+        elif name != "redirect-to-https":
             raise ConfigError(
-                f"{flag}: must be HOST:PORT, or https://HOST:PORT for TLS, not {address!r}"
+                f"{flag}: unknown option {word!r} in {text!r}; expected redirect-to-https[=PORT] "
+                f"or proxy-protocol, and repeat {flag} for more addresses"
             )
-        kind, flags = socket.SOCK_STREAM, socket.AI_PASSIVE
-        try:
-            resolved = socket.getaddrinfo(
-                host.strip("[]") or "::", int(port), type=kind, flags=flags
-            )
-            opened += open_tcp(resolved)
-        except OSError as error:
-            reason = error.strerror or error
-            raise ConfigError(f"{flag}: cannot listen on {address}: {reason}") from error
-    configured = [*plain, *secure]
-    plain += dual_stack(plain, configured)
-    secure += dual_stack(secure, configured)
-    return ListeningSockets(tuple(plain), tuple(secure), tls if secure else None)
+        elif address.startswith(_SECURE):
+            raise ConfigError(f"{flag}: {address} already uses HTTPS; remove redirect-to-https")
+        elif equals and not (port.isdecimal() and 0 < int(port) <= _PORT_MAX):
+            raise ConfigError(f"{flag}: redirect-to-https must be a port, not {port!r}")
+        else:
+            options = options._replace(redirect_port=int(port) if equals else _OWN_HTTPS_PORT)
+    return options
+
+
+def _open(flag: str, address: str) -> list[socket.socket]:
+    host, colon, port = address.removeprefix(_SECURE).removeprefix("http://").rpartition(":")
+    if not colon or not port.isdecimal() or int(port) > _PORT_MAX or "/" in host:
+        raise ConfigError(
+            f"{flag}: must be HOST:PORT, or https://HOST:PORT for TLS, not {address!r}"
+        )
+    kind, flags = socket.SOCK_STREAM, socket.AI_PASSIVE
+    try:
+        return open_tcp(
+            socket.getaddrinfo(host.strip("[]") or "::", int(port), type=kind, flags=flags)
+        )
+    except OSError as error:
+        reason = error.strerror or error
+        raise ConfigError(f"{flag}: cannot listen on {address}: {reason}") from error
 
 
 def for_each_process(sockets: ListeningSockets, count: int) -> list[ListeningSockets]:
@@ -132,8 +202,8 @@ def for_each_process(sockets: ListeningSockets, count: int) -> list[ListeningSoc
     plain = [_shared(each, count) for each in sockets.plain]
     secure = [_shared(each, count) for each in sockets.secure]
     return [
-        ListeningSockets(
-            tuple(each[n] for each in plain), tuple(each[n] for each in secure), sockets.tls
+        sockets._replace(
+            plain=tuple(each[n] for each in plain), secure=tuple(each[n] for each in secure)
         )
         for n in range(count)
     ]

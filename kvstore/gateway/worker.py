@@ -34,11 +34,12 @@ from kvstore.gateway.discovery.instances import (
 )
 from kvstore.gateway.discovery.store_cache import CacheFile, PrefixCache, confirm
 from kvstore.gateway.errors import GatewayError
-from kvstore.gateway.listeners import NO_SOCKETS, ListeningSockets
+from kvstore.gateway.listeners import NO_SOCKETS, ListeningSockets, ListenOptions
 from kvstore.gateway.proxy.client_ip import Networks
 from kvstore.gateway.proxy.dispatcher import Dispatcher, closing_error_response
 from kvstore.gateway.proxy.handler import Proxy
 from kvstore.gateway.proxy.health_checks import HealthChecks, follow_health
+from kvstore.gateway.proxy.listener_handler import ListenerHandler
 from kvstore.gateway.proxy.rate_limit import RateLimits
 from kvstore.gateway.registration import WorkerRegistration
 from kvstore.gateway.shared_memory import SharedBuffers
@@ -150,6 +151,7 @@ class Worker:
         self._server = Server(
             self.proxy, limit.release, is_nearly_full=lambda: limit.is_nearly_full
         )
+        self._servers = [self._server]
         for counter, count in counts.http2.items():
             setattr(self._server.http2.counters, counter, count)
         self._documents = documents = ActiveDocuments(
@@ -317,13 +319,18 @@ class Worker:
             tasks.append(asyncio.create_task(self._cache_file.run()))
         tasks.append(asyncio.create_task(self._health()))
         tasks.append(asyncio.create_task(self._begin_to_route()))
-        listeners = sockets.listen(self._server, self._connection_limit)
+        listeners = [
+            listener
+            for options, group in sockets.by_options().items()
+            for listener in group.listen(self._server_for(options), self._connection_limit)
+        ]
         self._is_serving = True
         await self.stopping.wait()
         await asyncio.sleep(self._settings.shutdown_delay)
         for listener in listeners:
             listener.close()
-        await self._drain()
+        self._dispatcher.draining_since = self._dispatcher.now()
+        await asyncio.gather(*map(_drain, self._servers))
         for task in tasks:
             task.cancel()
         with suppress(TimeoutError):
@@ -335,13 +342,23 @@ class Worker:
         self._registry.close()
         await asyncio.to_thread(self._records.close, FLUSH_SECONDS)
 
-    async def _drain(self) -> None:
-        self._dispatcher.draining_since = self._dispatcher.now()
-        # From now on, every response closes its connection. Closing idle connections immediately
-        # would lose requests in transit, so give busy clients time to leave first.
-        self._server.is_draining = True
-        with suppress(TimeoutError):
-            async with asyncio.timeout(IDLE_GRACE_SECONDS):
-                await self._server.emptied()
-        self._server.drain()
-        await self._server.close(STOP_SECONDS)
+    def _server_for(self, options: ListenOptions) -> Server:
+        if not options.is_public and not options.redirect_port:
+            return self._server
+        limit = self._connection_limit
+        handler = ListenerHandler(self.proxy, options)
+        server = Server(handler, limit.release, is_nearly_full=lambda: limit.is_nearly_full)
+        server.http2.counters = self._server.http2.counters
+        self._servers.append(server)
+        return server
+
+
+async def _drain(server: Server) -> None:
+    # From now on, every response closes its connection. Closing idle connections immediately
+    # would lose requests in transit, so give busy clients time to leave first.
+    server.is_draining = True
+    with suppress(TimeoutError):
+        async with asyncio.timeout(IDLE_GRACE_SECONDS):
+            await server.emptied()
+    server.drain()
+    await server.close(STOP_SECONDS)

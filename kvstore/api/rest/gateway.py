@@ -54,6 +54,7 @@ class ExplainRequest(msgspec.Struct, forbid_unknown_fields=True):
     headers: list[str] = []
     consumer: str | None = None
     revision: int = 0
+    public: bool = False
 
 
 _decode_explain_request: Final = msgspec.json.Decoder(ExplainRequest).decode
@@ -134,6 +135,7 @@ class GatewayHandlers:
                 named,
                 lambda is_open: asked.authenticate(stored, head, wall_clock(), is_open=is_open),
                 asked.ejected_addresses(stored, running),
+                is_public=query.public,
             )
             body = msgspec.to_builtins(explanation)
             if explanation.refusal is not None:

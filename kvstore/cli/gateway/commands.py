@@ -36,6 +36,7 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("kvstore.gateway")
 
+DEFAULT_ADDRESS: Final = "127.0.0.1:8080"
 SHUTDOWN_DELAY_SECONDS: Final = 5.0
 """Long enough for load balancers, which poll /readyz every few seconds."""
 
@@ -80,10 +81,16 @@ for _command in (
 @click.option(
     "--listen",
     multiple=True,
-    default=["127.0.0.1:8080"],
-    show_default=True,
-    metavar="[https://]HOST:PORT",
-    help="Address to serve clients on. Repeatable.",
+    metavar="[https://]HOST:PORT[,OPTION]",
+    help="Address that serves routes, and services by name. Repeatable. Options: "
+    "redirect-to-https[=PORT], proxy-protocol.  "
+    f"[default: {DEFAULT_ADDRESS} without --listen-public]",
+)
+@click.option(
+    "--listen-public",
+    multiple=True,
+    metavar="[https://]HOST:PORT[,OPTION]",
+    help="Like --listen, but serves only routes.  [default: none]",
 )
 @tls_options
 @instance_tls_options
@@ -126,6 +133,7 @@ for _command in (
 @click.option("--log-format", type=click.Choice(["text", "json"]), default="text")
 def run(
     listen: Sequence[str],
+    listen_public: Sequence[str],
     tls: TlsSettings,
     instance_tls: OutgoingTls,
     listen_metrics: Sequence[str],
@@ -152,11 +160,15 @@ def run(
     from kvstore.gateway.shared_memory import SharedBuffers
 
     proxies = read_networks(part for part in trusted_proxies.split(",") if part.strip())
-    incoming = incoming_tls(tls, (*listen, *listen_metrics))
+    if not listen and not listen_public:
+        listen = [DEFAULT_ADDRESS]
+    addresses = (*listen, *listen_public)
+    _check_address_options(addresses, listen_metrics, has_proxies=bool(proxies))
+    incoming = incoming_tls(tls, (*addresses, *listen_metrics))
     _check_writable(access_log, data_dir)
-    sockets = for_each_process(open_sockets("--listen", listen, incoming), count)
+    sockets = for_each_process(open_sockets("--listen", listen, incoming, listen_public), count)
     admin_sockets = open_sockets("--listen-metrics", listen_metrics, incoming)
-    log.info("serving on %s with %d processes", ", ".join(listen), count)
+    log.info("serving on %s with %d processes", ", ".join(addresses), count)
     if shutdown_delay is None:
         shutdown_delay = SHUTDOWN_DELAY_SECONDS if listen_metrics else 0.0
     settings = worker.WorkerSettings(
@@ -203,6 +215,17 @@ def _tracing() -> TracingSettings:
     for warning in settings.warnings:
         log.warning(warning)
     return settings
+
+
+def _check_address_options(
+    addresses: Sequence[str], metrics_addresses: Sequence[str], *, has_proxies: bool
+) -> None:
+    if any("," in address for address in metrics_addresses):
+        raise click.UsageError("--listen-metrics: takes no options; repeat it for more addresses")
+    if not has_proxies and any("proxy-protocol" in address.split(",") for address in addresses):
+        raise click.UsageError(
+            "proxy-protocol requires --trusted-proxies with your load balancers' networks"
+        )
 
 
 def _check_writable(access_log: str, data_dir: Path | None) -> None:

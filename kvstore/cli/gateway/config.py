@@ -13,6 +13,7 @@ import click
 from kvstore.cli.common.dry_run import dry_run_option
 from kvstore.cli.common.global_options import ClientCommand, client_command, current_options
 from kvstore.client import Client, Item, KvError, Store, op
+from kvstore.client.kv import KeyOperations
 from kvstore.client.recipes.gateway_status import gateways, wait_gateways
 from kvstore.client.transport.sync_bridge import run
 from kvstore.clientutil.permissions import check_writable
@@ -25,6 +26,9 @@ from kvstore.gateway.config.document_types import (
     key_of_file,
     name_of,
 )
+from kvstore.gateway.config.route_parser import ROUTES
+from kvstore.gateway.dry_run import apply_fallbacks, build_table, document_errors
+from kvstore.gateway.routing.exposure import deletion_warnings
 from kvstore.types import Compare, RequestOp
 
 SIMPLE: Final = ("simple",)
@@ -110,13 +114,18 @@ def get(client: Client, name: str | None) -> None:
 @dry_run_option
 @client_command
 def delete(client: Client, names: tuple[str, ...], *, wait: bool, dry_run: bool) -> int:
-    """Delete documents atomically; fail if any does not exist."""
+    """Delete documents atomically; fail if any does not exist.
+
+    Warns if deleting a route with allow exposes its service. Use --dry-run to check first.
+    """
     store = Store(client.transport)
     keys = {_key_of(name): name for name in names}
+    warnings = [f"warning: {each}\n" for each in _exposure_warnings(store, keys)]
     if dry_run:
         _require_existing(store, keys)
         check_writable(store.transport, map(str.encode, keys))
         print(*(f"would delete {name_of(key)}" for key in keys), sep="\n")
+        sys.stderr.writelines(warnings)
         return 0
     done = _transact(store, [op.exists(key) for key in keys], [op.delete(key) for key in keys])
     if not done:
@@ -124,7 +133,22 @@ def delete(client: Client, names: tuple[str, ...], *, wait: bool, dry_run: bool)
         raise click.ClickException("the documents were modified concurrently; try again")
     for key in keys:
         print(f"{name_of(key)} deleted")
+    sys.stderr.writelines(warnings)
     return wait_until_applied(store, dict.fromkeys(keys, done)) if wait else 0
+
+
+def _exposure_warnings(store: Store, keys: Iterable[str]) -> list[str]:
+    names = [key.removeprefix(ROUTES) for key in keys if key.startswith(ROUTES)]
+    if not names:
+        return []
+    try:
+        stored = {item.key_bytes: item.value for item in store.items(ROUTES)}
+        run(apply_fallbacks(KeyOperations(store.transport), stored, document_errors(stored), 0))
+    except KvError as error:
+        if error != ErrorKind.PERMISSION_DENIED.error():
+            raise
+        return [f"cannot check whether this exposes a service without permission to read {ROUTES}"]
+    return deletion_warnings(build_table(stored), names)
 
 
 def _require_existing(store: Store, keys: Mapping[str, str]) -> None:

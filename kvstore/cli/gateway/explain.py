@@ -48,9 +48,17 @@ FORMS: Final = ("simple", "json")
 )
 @click.option("--consumer", "name", help="Act as this consumer; ignore credentials.")
 @click.option("--revision", type=click.IntRange(min=0), default=0, help="Use a past revision.")
+@click.option("--public", is_flag=True, help="Assume a --listen-public address.")
 @client_command
 def explain(
-    client: Client, method: str, url: str, headers: tuple[str, ...], name: str | None, revision: int
+    client: Client,
+    method: str,
+    url: str,
+    headers: tuple[str, ...],
+    name: str | None,
+    revision: int,
+    *,
+    public: bool,
 ) -> int:
     """Show how a request would be routed, and why.
 
@@ -80,7 +88,9 @@ def explain(
     def identify(is_open: bool) -> AuthResult:
         return asyncio.run(_authenticate(stored, head, is_open=is_open))
 
-    consumer, explanation = explain_dry_run(build_table(stored), head, named, identify, ejected)
+    consumer, explanation = explain_dry_run(
+        build_table(stored), head, named, identify, ejected, is_public=public
+    )
     if current_options().write_out == "json":
         output = {"consumer": consumer and consumer.name, **msgspec.to_builtins(explanation)}
         sys.stdout.buffer.write(msgspec.json.encode(output) + b"\n")
@@ -89,7 +99,9 @@ def explain(
             groups = f" (groups: {', '.join(consumer.groups)})" if consumer.groups else ""
             print(f"consumer: {consumer.name}{groups}")
         print(as_text(explanation), end="")
-    return int(explanation.refusal is not None)
+        for warning in explanation.warnings:
+            print(f"warning: {warning}")
+    return int(explanation.refusal is not None and explanation.refusal.is_error)
 
 
 async def _authenticate(stored: Stored, head: RequestHead, *, is_open: bool) -> AuthResult:

@@ -41,7 +41,7 @@ _TOKEN: Final = re.compile(
     """,
     re.VERBOSE,
 )
-_NESTED: Final = ("rewrite", "headers")
+_NESTED: Final = ("rewrite", "headers", "response_headers")
 """Sections whose hosts and paths are not match conditions."""
 _IN_NESTED: Final = ("host", "path", "headers")
 _YAML_SYNTAX: Final = re.compile(r"-+|[|>][+-]?|:|[!&].*")

@@ -25,6 +25,7 @@ from kvstore.gateway.config.condition_parser import (
     read_fields,
     read_methods,
 )
+from kvstore.gateway.config.response_parser import read_response_policy
 from kvstore.gateway.discovery.instances import WEIGHT_MAX
 from kvstore.gateway.path_normalization import ENCODED_SLASH
 from kvstore.gateway.routing.matchers import PathPattern, read_path
@@ -81,6 +82,7 @@ _NOT_SET_BY_ROUTES: Final = frozenset(
 FIELDS: Final = (
     *("host", "path", "methods", "headers", "service", "targets", "sticky", "rewrite"),
     *("encoded_slashes", "timeouts", "retry", "rate_limit", "body_limit", "allow"),
+    *("cors", "response_headers"),
 )
 """The top-level fields of a route."""
 
@@ -113,6 +115,7 @@ def _route(name: str, document: Section) -> GatewayRoute:
         _size(document, "body_limit"),
         _rate_limit(document),
         _rules(document),
+        read_response_policy(_section(document, "cors"), _section(document, "response_headers")),
     )
     document.end()
     return GatewayRoute(name, conditions, targets, sticky, rewrite, policy, keeps_slashes)

@@ -36,6 +36,7 @@ TICK_SECONDS: Final = 0.5
 RETRY_SHARE: Final = 0.2
 RETRY_BURST: Final = 10.0
 """The capacity of the retry budget. Each request refills a fifth of a retry."""
+_NO_CONTENT: Final = 204
 _UNAUTHENTICATED: Final = 401
 _PROBLEM: Final = b"Content-Type: application/problem+json\r\n"
 
@@ -88,9 +89,14 @@ class Dispatcher:
         self._timer = loop.call_later(TICK_SECONDS, self._tick)
 
     def send_error(self, exchange: Exchange, rejection: GatewayError, request: Request) -> int:
-        """Send an error response and return the length of its body."""
+        """Send the gateway's own response and return the length of its body."""
         if request.is_grpc:
             exchange.respond(grpc_status.HEAD + grpc_status.error_trailers(rejection), b"")
+            return 0
+        if not rejection.is_error:
+            length = NO_BODY if rejection.status == _NO_CONTENT else 0
+            exchange.begin_response(status_line(rejection.status) + rejection.lines, length)
+            exchange.end_response()
             return 0
         body = _problem_json(rejection)
         head = status_line(rejection.status) + _PROBLEM

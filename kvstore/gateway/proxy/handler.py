@@ -18,6 +18,7 @@ from kvstore.gateway.proxy.dispatcher import Dispatcher, closing_error_response
 from kvstore.gateway.proxy.rate_limit import RateLimits, counted_by, rate_limit_error
 from kvstore.gateway.proxy.relay import Relay
 from kvstore.gateway.proxy.request_headers import forwarded_request_headers
+from kvstore.gateway.proxy.response_headers import HeaderEdits
 from kvstore.gateway.routing.policy import Decision, Policy
 from kvstore.gateway.routing.table import RoutingTable
 from kvstore.http.errors import HttpError
@@ -41,6 +42,7 @@ class _CachedHead(msgspec.Struct, frozen=True, gc=False):
         table_number: The table for which the decision holds, or 0 if it was chosen at random.
         lines: The header lines to forward.
         authenticator: The authenticator, if its result is reusable; None to authenticate again.
+        edits: The changes to the response headers, or None.
     """
 
     decision: Decision
@@ -48,6 +50,7 @@ class _CachedHead(msgspec.Struct, frozen=True, gc=False):
     consumer: Consumer | None
     lines: bytes
     authenticator: Authenticator | None
+    edits: HeaderEdits | None
 
 
 class Proxy:
@@ -83,8 +86,8 @@ class Proxy:
 
     # --- Request handling -------------------------------------------------------------------------
 
-    def on_request(self, exchange: Exchange, request: Request) -> Relay:
-        """Route, authenticate and forward a request."""
+    def on_request(self, exchange: Exchange, request: Request, is_public: bool = False) -> Relay:
+        """Route, authenticate and forward a request. A public address serves only routes."""
         head = request.head
         relay = Relay(self._dispatcher, exchange, request)
         cached: _CachedHead | None = request.note
@@ -99,9 +102,10 @@ class Proxy:
             relay.service, relay.route = decision.service, decision.route
             if cached.consumer is not None:
                 relay.consumer = cached.consumer.name
+            relay.edits = cached.edits
             relay.begin(decision, self._head(relay, cached))
             return relay
-        routed = self._route(relay)
+        routed = self._route(relay, is_public)
         if routed is None:
             return relay
         is_open = routed.policy.rules is None
@@ -110,27 +114,35 @@ class Proxy:
         consumer = self._registry.consumers.identify(head, names, now, is_open=is_open)
         if isinstance(consumer, PasswordCheck | KeyRefresh):
             relay.task = self._dispatcher.new_task(
-                self._complete_auth(relay, consumer, is_open=is_open)
+                self._complete_auth(relay, consumer, is_open=is_open, is_public=is_public)
             )
         else:
             self._admit(relay, routed, consumer)
+        return relay
+
+    def reject(self, exchange: Exchange, request: Request, response: GatewayError) -> Relay:
+        """Send and record the gateway's own response to a request, without routing it."""
+        relay = Relay(self._dispatcher, exchange, request)
+        relay.reject(response)
         return relay
 
     def error_response(self, error: HttpError) -> bytes:
         """Return the response to a malformed request."""
         return closing_error_response(GatewayError(error.status, "Malformed request", f"{error}."))
 
-    async def _complete_auth(self, relay: Relay, pending: PendingAuth, *, is_open: bool) -> None:
+    async def _complete_auth(
+        self, relay: Relay, pending: PendingAuth, *, is_open: bool, is_public: bool
+    ) -> None:
         names = _certificate_names(relay.client.peer)
         head = relay.request.head
         consumer = await self._registry.complete(head, names, pending, is_open=is_open)
         relay.task = None
         # The routes may have changed in the meantime.
-        decision = self._route(relay)
+        decision = self._route(relay, is_public)
         if decision is not None:
             self._admit(relay, decision, consumer)
 
-    def _route(self, relay: Relay) -> Decision | None:
+    def _route(self, relay: Relay, is_public: bool) -> Decision | None:
         """Route a request, or send an error response and return None."""
         if not self.is_loaded:
             relay.reject(_NOT_LOADED)
@@ -138,8 +150,13 @@ class Proxy:
         cached: _CachedHead | None = relay.request.note
         if cached is not None and cached.table_number == self._table_number:
             decision: Decision | GatewayError = cached.decision
+            relay.edits = cached.edits
         else:
-            decision = self._table.decide(relay.request.head, self._dispatcher.draw())
+            head = relay.request.head
+            decision = self._table.decide(head, self._dispatcher.draw(), is_public=is_public)
+            relay.edits = (
+                self._table.response_edits(decision.route, head) if decision.route else None
+            )
         relay.service, relay.route = decision.service, decision.route
         if isinstance(decision, GatewayError):
             relay.reject(decision)
@@ -177,7 +194,9 @@ class Proxy:
         is_cacheable = (
             limit is None and not relay.client.peer.certificate and consumers.is_cacheable
         )
-        cached = _CachedHead(decision, number, consumer, lines, consumers if is_cacheable else None)
+        cached = _CachedHead(
+            decision, number, consumer, lines, consumers if is_cacheable else None, relay.edits
+        )
         relay.request.note = cached
         relay.begin(decision, self._head(relay, cached))
 

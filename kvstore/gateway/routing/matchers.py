@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from typing import Final, TypeAlias
+from urllib.parse import unquote_to_bytes
 
 import msgspec
 
@@ -56,6 +57,18 @@ def cookie_of(head: RequestHead, name: bytes) -> bytes | None:
     return None
 
 
+def folded(part: bytes) -> bytes:
+    """Return a key that is equal for path segments that differ only in case.
+
+    Servers compare in uppercase or lowercase, and both map some other letters to ASCII: U+017F is
+    an "s", and U+0130 and U+0131 are an "i".
+    """
+    if b"%" not in part:
+        return part.lower()
+    text = unquote_to_bytes(part).decode(errors="surrogateescape").replace("\u0130", "i")
+    return text.casefold().upper().casefold().encode(errors="surrogateescape")
+
+
 class PathPattern(msgspec.Struct, frozen=True, gc=False):
     """A route's path pattern.
 
@@ -77,6 +90,15 @@ class PathPattern(msgspec.Struct, frozen=True, gc=False):
         ) and all(
             known is None or known == part for known, part in zip(self.parts, parts, strict=False)
         )
+
+    def matches_ignoring_case(self, parts: Sequence[bytes]) -> bool:
+        """Return whether the pattern matches these segments for a server that ignores case."""
+        pattern = msgspec.structs.replace(self, parts=self.folded_parts())
+        return pattern.matches([folded(part) for part in parts[: len(self.parts) + 1]])
+
+    def folded_parts(self) -> tuple[bytes | None, ...]:
+        """Return ``parts`` with each literal case-folded."""
+        return tuple(part and folded(part) for part in self.parts)
 
     def rank(self) -> tuple[int, ...]:
         """Return a sort key. Of two matching patterns, the one with the lower rank wins.

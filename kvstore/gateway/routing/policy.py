@@ -8,6 +8,9 @@ from typing import Final
 import msgspec
 
 from kvstore.gateway.discovery.instances import ServiceInstance
+from kvstore.gateway.proxy.response_headers import HeaderEdits
+from kvstore.gateway.routing.cors import Cors
+from kvstore.http.request_head import RequestHead
 
 EVERY_CONSUMER: Final = "*"
 
@@ -81,6 +84,24 @@ class Rules(msgspec.Struct, frozen=True, gc=False):
         )
 
 
+class ResponsePolicy(msgspec.Struct, frozen=True, gc=False):
+    """A route's changes to its responses, including those that the gateway generates.
+
+    Attributes:
+        edits: The changes that do not depend on the request.
+    """
+
+    edits: HeaderEdits
+    cors: Cors | None = None
+
+    def edits_for(self, head: RequestHead) -> HeaderEdits:
+        """Return the changes to the response to a request."""
+        if self.cors is None:
+            return self.edits
+        lines = self.cors.response_lines(head.first(b"origin"))
+        return HeaderEdits(self.edits.removed, self.edits.lines + lines)
+
+
 class Policy(msgspec.Struct, frozen=True, gc=False):
     """The settings that apply to all requests of a route.
 
@@ -91,6 +112,7 @@ class Policy(msgspec.Struct, frozen=True, gc=False):
             the route removes.
         body_bytes_max: The request body limit, or None for no limit.
         rules: The access rules, or None if the route is open.
+        response: The changes to responses, or None.
     """
 
     host: bytes | None = None
@@ -101,6 +123,12 @@ class Policy(msgspec.Struct, frozen=True, gc=False):
     body_bytes_max: int | None = None
     rate_limit: RateLimit | None = None
     rules: Rules | None = None
+    response: ResponsePolicy | None = None
+
+    @property
+    def cors(self) -> Cors | None:
+        """The CORS settings, or None if CORS is left to the instances."""
+        return self.response.cors if self.response else None
 
 
 class Decision(msgspec.Struct, frozen=True, gc=False):

@@ -6,7 +6,8 @@ from collections.abc import Iterable, Sequence
 
 import msgspec
 
-from kvstore.gateway.routing.matchers import Conditions, Fields
+from kvstore.gateway.routing.cors import Preflight
+from kvstore.gateway.routing.matchers import PATH_PARTS_MAX, Conditions, Fields, folded
 from kvstore.gateway.routing.policy import Policy
 from kvstore.http.request_head import RequestHead
 
@@ -68,6 +69,15 @@ class GatewayRoute(msgspec.Struct, frozen=True, gc=False):
     policy: Policy = Policy()
     keeps_slashes: bool = False
 
+    def is_internal_host(self, host: bytes, suffix: str) -> bool:
+        """Return whether the route matches this host as a name by which services call it."""
+        if not self.conditions.hosts:
+            return False
+        name = host.decode("latin-1")
+        if "." in name:
+            return name.endswith(f".{suffix}")
+        return any(target.service.lower() == name for target in self.targets)
+
 
 class _PathNode:
     __slots__ = ("exact", "fixed", "named", "open")
@@ -78,9 +88,9 @@ class _PathNode:
         self.exact: list[GatewayRoute] = []
         self.open: list[GatewayRoute] = []
 
-    def add(self, route: GatewayRoute) -> None:
+    def add(self, route: GatewayRoute, parts: Sequence[bytes | None]) -> None:
         node = self
-        for part in route.conditions.path.parts:
+        for part in parts:
             if part is None:
                 node.named = node.named or _PathNode()
                 node = node.named
@@ -118,27 +128,53 @@ class Routes:
     3. More header conditions beat fewer.
     4. A method condition beats none.
     5. The name that sorts first wins.
+
+    Args:
+        routes: The routes.
+        is_folded: Whether to index case-folded paths. A route with access rules then wins a tie.
     """
 
-    __slots__ = ("_any", "_hosts", "_wild", "by_name", "closed")
+    __slots__ = (
+        "_any",
+        "_cors_by_header",
+        "_folded",
+        "_has_mixed_case",
+        "_hosts",
+        "_wild",
+        "by_name",
+        "closed",
+    )
 
-    def __init__(self, routes: Iterable[GatewayRoute] = ()) -> None:
+    def __init__(self, routes: Iterable[GatewayRoute] = (), *, is_folded: bool = False) -> None:
         self.by_name = {route.name: route for route in routes}
         self._hosts: dict[bytes, _PathNode] = {}
         self._wild: dict[bytes, _PathNode] = {}
         self._any = _PathNode()
         self.closed: dict[str, str] = {}
         """Services that have a route with access rules, mapped to that route's name."""
-        for route in sorted(
-            self.by_name.values(), key=lambda route: (route.conditions.rest_rank(), route.name)
-        ):
+        self._cors_by_header: list[GatewayRoute] = []
+        """The routes that have both CORS settings and header conditions."""
+        self._folded: Routes | None = None
+        self._has_mixed_case = False
+
+        def rank(route: GatewayRoute) -> tuple[object, ...]:
+            return route.conditions.rest_rank(), is_folded and not route.policy.rules, route.name
+
+        for route in sorted(self.by_name.values(), key=rank):
+            path = route.conditions.path
+            parts = path.folded_parts() if is_folded else path.parts
+            # A non-ASCII letter such as U+017F can be another case of an ASCII letter.
+            literals = b"/".join(filter(None, path.parts))
+            self._has_mixed_case |= not _is_folded(literals)
             for host in route.conditions.hosts:
                 if host.startswith(b"*"):
-                    self._wild.setdefault(host[1:], _PathNode()).add(route)
+                    self._wild.setdefault(host[1:], _PathNode()).add(route, parts)
                 else:
-                    self._hosts.setdefault(host, _PathNode()).add(route)
+                    self._hosts.setdefault(host, _PathNode()).add(route, parts)
             if not route.conditions.hosts:
-                self._any.add(route)
+                self._any.add(route, parts)
+            if route.conditions.headers and route.policy.cors:
+                self._cors_by_header.append(route)
             if route.policy.rules:
                 for target in route.targets:
                     self.closed.setdefault(target.service, route.name)
@@ -154,6 +190,39 @@ class Routes:
                 match = node.find(parts, 0, head) if node else None
                 dot = host.find(b".", dot + 1)
         return match or self._any.find(parts, 0, head)
+
+    def find_ignoring_case(
+        self, host: bytes, parts: Sequence[bytes], head: RequestHead
+    ) -> GatewayRoute | None:
+        """Return the best match for a server that ignores case, if it matches only that way."""
+        if not self._has_mixed_case and _is_folded(b"/".join(parts)):
+            return None
+        if self._folded is None:
+            self._folded = Routes(self.by_name.values(), is_folded=True)
+        keys = [folded(part) for part in parts[: PATH_PARTS_MAX + 1]]
+        route = self._folded.find(host, keys, head)
+        return None if route is None or route.conditions.path.matches(parts) else route
+
+    def announced(
+        self, host: bytes, parts: Sequence[bytes], head: RequestHead, preflight: Preflight
+    ) -> RequestHead:
+        """Return the request that a preflight announces.
+
+        A preflight has header names but no values, so assume those of a route that allows it.
+        """
+        names = frozenset(preflight.headers)
+        for route in self._cors_by_header:
+            conditions, cors = route.conditions, route.policy.cors
+            assumed = tuple(field for field in conditions.headers if field[0] in names)
+            announced = RequestHead(preflight.method, head.target, head.headers + assumed)
+            is_match = not conditions.failing(host, parts, announced)[1]
+            if is_match and cors and cors.allows(preflight.origin):
+                return announced
+        return RequestHead(preflight.method, head.target, head.headers)
+
+
+def _is_folded(path: bytes) -> bool:
+    return path == path.lower() and b"%" not in path
 
 
 class InvalidRoute(msgspec.Struct, frozen=True, gc=False):
@@ -175,7 +244,7 @@ class InvalidRoute(msgspec.Struct, frozen=True, gc=False):
         """Return whether this route might take precedence over ``match`` for a request."""
         for scope in self.scopes:
             host_rank = scope.host_rank(host)
-            if host_rank is None or not scope.path.matches(parts):
+            if host_rank is None or not scope.path.matches_ignoring_case(parts):
                 continue
             if match is None:
                 return True

@@ -20,12 +20,19 @@ from kvstore.gateway.path_normalization import (
     split_target,
     with_slashes,
 )
+from kvstore.gateway.proxy.response_headers import HeaderEdits
+from kvstore.gateway.routing.cors import preflight_error, preflight_of
 from kvstore.gateway.routing.matchers import cookie_of, has_fields, host_of, shown
 from kvstore.gateway.routing.policy import Decision, Policy
+from kvstore.gateway.routing.redirects import is_navigation, slash_redirect
 from kvstore.gateway.routing.routes import GatewayRoute, InvalidRoute, Routes, RouteTarget
 from kvstore.http.request_head import RequestHead
 
 _BY_NAME: Final = Policy()
+_NOT_PUBLIC: Final = GatewayError(
+    404, "No route matches this request", "This address serves only routes; add one."
+)
+"""The same for every request, so that it does not reveal which services exist."""
 _DIGEST_BYTES: Final = 6
 """Few enough bits for a float to represent exactly."""
 
@@ -78,12 +85,15 @@ class RoutingTable:
         targets = (target for route in self.routes.by_name.values() for target in route.targets)
         return {target.service for target in targets if target.weight or target.headers}
 
-    def decide(self, head: RequestHead, draw: float) -> Decision | GatewayError:
+    def decide(
+        self, head: RequestHead, draw: float, *, is_public: bool = False
+    ) -> Decision | GatewayError:
         """Route a request.
 
         Args:
             head: The request head as received.
             draw: A random number in [0, 1) that chooses among weighted targets.
+            is_public: Whether it arrived on a public address, where services have no names.
         """
         try:
             path, query = split_target(head.target)
@@ -92,25 +102,75 @@ class RoutingTable:
         host = host_of(head)
         parts = parts_of(path)
         route = self.routes.find(host, parts, head)
+        preflight = None
+        if head.method == b"OPTIONS":
+            route, preflight = self._preflight(host, parts, head, route)
+        if is_public and (route is None or route.is_internal_host(host, self.services.suffix)):
+            return self._blocked(host, parts, route) or _NOT_PUBLIC
         if self.invalid and (rejection := self._blocked(host, parts, route)):
+            return rejection
+        if preflight is not None:
+            return preflight
+        if self.routes.closed and (rejection := self._check_case(route, host, parts, head)):
             return rejection
         if ENCODED_SLASH in path:
             rejection = self._check_encoded_slash(route, host, path, head)
             if rejection is not None:
                 return rejection
         if route is None:
-            return self._by_name(host, parts, path, query)
+            return self._by_name(host, parts, path, query, head)
         chosen = _choose(route, self.services, head, draw)
         if chosen is None:
             names = dict.fromkeys(target.service for target in route.targets)
             return _no_instances_error(" or ".join(names), next(iter(names)), route.name)
         if route.rewrite:
-            path = route.rewrite.path(path)
+            received, path = path, route.rewrite.path(path)
+            is_prefix = route.rewrite.rest_from is not None and not received.endswith(b"/")
+            if path == b"/" and is_prefix and is_navigation(head):
+                return slash_redirect(received, query, chosen[0].service, route.name)
         return Decision(route.name, chosen[0].service, chosen[1], path + query, route.policy)
 
     def has_drawn(self, decision: Decision) -> bool:
         """Return whether the decision depended on the random number."""
         return bool(decision.route) and len(self.routes.by_name[decision.route].targets) > 1
+
+    def response_edits(self, route_name: str, head: RequestHead) -> HeaderEdits | None:
+        """Return a route's changes to the response to a request, or None if it has none."""
+        route = self.routes.by_name.get(route_name)
+        response = route.policy.response if route else None
+        return response.edits_for(head) if response else None
+
+    def _preflight(
+        self, host: bytes, parts: Sequence[bytes], head: RequestHead, route: GatewayRoute | None
+    ) -> tuple[GatewayRoute | None, GatewayError | None]:
+        """Return the route of an OPTIONS request and, if the gateway responds, the response."""
+        preflight = preflight_of(head)
+        if preflight is None:
+            return route, None
+        announced = self.routes.find(
+            host, parts, self.routes.announced(host, parts, head, preflight)
+        )
+        if announced and (cors := announced.policy.cors):
+            return announced, cors.respond(preflight, announced.name)
+        if route and route.policy.cors:
+            fix = f"Add a route with cors for {shown(preflight.method)} requests to this path"
+            return route, preflight_error(route.name, fix)
+        return route, None
+
+    def _check_case(
+        self, route: GatewayRoute | None, host: bytes, parts: Sequence[bytes], head: RequestHead
+    ) -> GatewayError | None:
+        """Return an error if an instance that ignores case would see a protected route's path."""
+        other = self.routes.find_ignoring_case(host, parts, head)
+        if other is None or other.policy.rules in (None, route and route.policy.rules):
+            return None
+        return GatewayError(
+            400,
+            "The request path differs from a protected path only in case",
+            f"Ignoring case, it matches route {other.name}, which restricts its clients. Spell it "
+            f"as in {other.conditions.path.text}.",
+            route=route.name if route else "",
+        )
 
     def _blocked(
         self, host: bytes, parts: Sequence[bytes], match: GatewayRoute | None
@@ -144,6 +204,8 @@ class RoutingTable:
         other = self.routes.find(host, parts, head)
         if rejection := self._blocked(host, parts, other):
             return rejection
+        if self.routes.closed and (rejection := self._check_case(route, host, parts, head)):
+            return rejection
         if other is None or other is route:
             return None
         rules = other.policy.rules
@@ -154,7 +216,7 @@ class RoutingTable:
         return None
 
     def _by_name(
-        self, host: bytes, parts: Sequence[bytes], path: bytes, query: bytes
+        self, host: bytes, parts: Sequence[bytes], path: bytes, query: bytes, head: RequestHead
     ) -> Decision | GatewayError:
         name, is_host = self.services.called(host, parts)
         if not name:
@@ -169,7 +231,9 @@ class RoutingTable:
             return _no_instances_error(name, name if name in self.services.by_name else "")
         prefix = b""
         if not is_host:
-            part, _, rest = path[1:].partition(b"/")
+            part, slash, rest = path[1:].partition(b"/")
+            if not slash and is_navigation(head):
+                return slash_redirect(path, query, name)
             prefix, path = b"/" + part, b"/" + rest
         return Decision("", name, instances, path + query, _BY_NAME, prefix)
 

@@ -22,6 +22,8 @@ class AccessLine(msgspec.Struct, frozen=True, gc=False, omit_defaults=True):
     consumer: str
     trace_id: str
     attempts: int
+    client: str
+    host: str
     grpc_status: str = ""
 
 
@@ -42,6 +44,8 @@ def line(outcome: RequestOutcome) -> AccessLine:
         outcome.consumer,
         outcome.context.trace_id.decode(),
         len(outcome.retries) + 1 if outcome.instance else 0,
+        outcome.client,
+        as_text(head.first(b"host") or b""),
         outcome.grpc_status,
     )
 

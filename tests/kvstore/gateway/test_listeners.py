@@ -1,4 +1,4 @@
-"""TLS listeners and validation of their options."""
+"""Listeners: TLS, public addresses, redirects and validation of their options."""
 
 from __future__ import annotations
 
@@ -9,11 +9,13 @@ from pathlib import Path
 import pytest
 
 from kvstore.errors import ConfigError
-from kvstore.gateway.listeners import incoming_tls, open_sockets
+from kvstore.gateway.listeners import for_each_process, incoming_tls, open_sockets
+from kvstore.gateway.proxy.client_ip import read_networks
 from kvstore.http.connection_limit import ConnectionLimit
 from kvstore.http.server import Server
 from kvstore.http.tls.settings import TlsSettings
 from tests.kvstore.gateway.support import FakeInstance, echo_request, gateway
+from tests.kvstore.gateway.workers import running_gateways
 from tests.support.certificates import Authority
 
 CONSUMER = b"certificates:\n- dns: shop.internal\n"
@@ -75,7 +77,63 @@ def test_ineffective_tls_options_are_rejected(
         incoming_tls(TlsSettings(port="client", **files), addresses)  # type: ignore[arg-type]
 
 
-@pytest.mark.parametrize("address", ["", "a", "127.0.0.1", "127.0.0.1:", "http://a:1/b", ":99999"])
+@pytest.mark.parametrize(
+    "address",
+    [
+        "",
+        "a",
+        "127.0.0.1",
+        "127.0.0.1:",
+        "http://a:1/b",
+        ":99999",
+        ":0,",
+        ":0,redirect-to-https=0",
+        ":0,redirect-to-https=",
+        "https://:0,redirect-to-https",
+    ],
+)
 def test_invalid_address_is_rejected(address: str):
     with pytest.raises(ConfigError, match="--listen"):
         open_sockets("--listen", [address], None)
+
+
+async def _send(port: int, request: bytes) -> bytes:
+    reader, writer = await asyncio.open_connection("127.0.0.1", port)
+    writer.write(request)
+    response = await reader.read()
+    writer.close()
+    return response
+
+
+async def test_each_address_applies_its_own_options(monkeypatch: pytest.MonkeyPatch):
+    public = ["127.0.0.1:0", "127.0.0.1:0,redirect-to-https"]
+    first, second = for_each_process(open_sockets("--listen", ["127.0.0.1:0"], None, public), 2)
+    first.close()
+    internal, edge, redirecting = (each.getsockname()[1] for each in second.plain)
+    routed = GET.replace(b"/web/", b"/api")
+    secure = b"X-Forwarded-Proto: https\r\nHost"
+    async with running_gateways(monkeypatch) as gateways:
+        await gateways.start(second, trusted_proxies=read_networks(["127.0.0.1"]))
+        await gateways.put("gateway/routes/api", "path: /api\nservice: web")
+        for port, request, status in (
+            (internal, GET, b"200"),
+            (edge, GET, b"404"),  # The same bytes, whose decision is now cached.
+            (internal, GET, b"200"),
+            (edge, routed, b"200"),
+            (redirecting, routed.replace(b"Host", secure), b"200"),
+            (redirecting, GET.replace(b"Host", secure), b"404"),
+        ):
+            assert (await _send(port, request)).split()[1] == status
+        response = await _send(redirecting, routed)
+    assert response.startswith(b"HTTP/1.1 301 Moved Permanently\r\nlocation: https://x/api\r\n")
+
+
+def test_redirect_defaults_to_the_https_port_of_the_same_kind():
+    addresses = ["127.0.0.1:0,redirect-to-https", "https://127.0.0.1:0"]
+    sockets = open_sockets(
+        "--listen", addresses, None, [*addresses, "127.0.0.1:0,redirect-to-https=8443"]
+    )
+    internal, public = (each.getsockname()[1] for each in sockets.secure)
+    sockets.close()
+    ports = [options.redirect_port for options in sockets.options.values()]
+    assert ports == [internal, 0, public, 0, 8443]

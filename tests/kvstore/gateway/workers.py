@@ -14,7 +14,7 @@ import pytest
 from kvstore.client import AsyncStore
 from kvstore.client.transport import json_codec
 from kvstore.gateway import worker as worker_module
-from kvstore.gateway.listeners import open_sockets
+from kvstore.gateway.listeners import ListeningSockets, open_sockets
 from kvstore.gateway.worker import Worker, WorkerSettings
 from kvstore.testing import MemoryServer
 from kvstore.tracing.settings import read_environment
@@ -42,9 +42,11 @@ async def _get(port: int, url: str) -> tuple[int, str]:
 class RunningWorker:
     """A worker that serves requests and metrics on free ports."""
 
-    def __init__(self, worker: Worker) -> None:
+    def __init__(self, worker: Worker, listening: ListeningSockets | None = None) -> None:
         self.worker = worker
-        sockets = [open_sockets("--listen", ["127.0.0.1:0"], None) for _ in range(2)]
+        sockets = [
+            each or open_sockets("--listen", ["127.0.0.1:0"], None) for each in (listening, None)
+        ]
         self._port, self._metrics_port = (each.plain[0].getsockname()[1] for each in sockets)
         self.task = asyncio.create_task(worker.run(*sockets))
 
@@ -80,11 +82,11 @@ class Gateways:
         self.db = db
         self.workers: list[RunningWorker] = []
 
-    async def start(self, **options: Any) -> RunningWorker:
+    async def start(self, sockets: ListeningSockets | None = None, **options: Any) -> RunningWorker:
         """Start a worker with these settings and wait until it routes."""
         settings = WorkerSettings(read_environment({}), name=f"g{len(self.workers)}", **options)
         worker = Worker(self.db, settings, random.Random(1))
-        self.workers.append(running := RunningWorker(worker))
+        self.workers.append(running := RunningWorker(worker, sockets))
         await until(lambda: worker.proxy.is_loaded and worker._documents.is_resolved.is_set())
         return running
 

@@ -115,3 +115,15 @@ def test_consumer_keys_are_printed_once_and_stored_as_hashes(run, db, monkeypatc
     monkeypatch.setattr("sys.stdin", SimpleNamespace(buffer=BytesIO(b"secret\n")))
     assert run("gateway", "consumer", "add", "bob", "--password-stdin") == (0, b"", "")
     assert read_consumer("bob", db.get("gateway/consumers/bob").value).password
+
+
+def test_deleting_a_protected_route_warns_even_if_only_its_last_valid_version_is(run, db):
+    db.put("gateway/routes/shop", "service: web\nallow: {groups: [staff]}")
+    db.put("gateway/routes/shop", "servce: web")
+    for options in (["--dry-run"], []):
+        code, _, err = run("gateway", "delete", "shop", *options)
+        assert (code, err.startswith("warning: deleting route shop exposes service web")) == (
+            0,
+            True,
+        )
+    assert db.get("gateway/routes/shop") is None

@@ -95,3 +95,16 @@ def test_explain_and_status_agree_on_the_version_in_effect(gateway, run, db):
     db.put("gateway/members/g/1", json.dumps(member))
     assert in_effect().startswith("last valid version in 1 of 1 processes")
     assert "1 of 1 gateway processes still use its last valid" in gateway("GET", "http://x/")[2]
+
+
+def test_protected_route_warns_about_its_deletion(gateway):
+    out = gateway("GET", "http://x/shop/a", "--consumer=ada")[1]
+    assert b"\nwarning: deleting route shop exposes service web" in out
+
+
+def test_public_address_has_no_service_names_and_a_redirect_is_no_error(gateway, db):
+    db.put("services/store/1", "10.0.0.9:80")
+    code, out, _ = gateway("GET", "http://x/store", "-H", "Accept: text/html")
+    assert (code, out.startswith(b"302: Redirect to /store/.")) == (0, True)
+    code, out, _ = gateway("GET", "http://x/store/", "--public")
+    assert (code, out.startswith(b"404: No route matches")) == (1, True)

@@ -14,6 +14,9 @@ from kvstore.gateway.listeners import for_each_process, open_sockets
     ("option", "reason"),
     [
         ("--trusted-proxies=lb", "--trusted-proxies: must be an IP address"),
+        ("--listen-public=127.0.0.1:0,proxy-protocol", "requires --trusted-proxies"),
+        ("--listen-public=127.0.0.1:0,redirect", "--listen-public: unknown option 'redirect'"),
+        ("--listen-metrics=127.0.0.1:0,proxy-protocol", "takes no options"),
         ("--access-log={file}/log", "Not a directory"),
         ("--data-dir={file}", "is a file"),
         ("--data-dir={file}/data", "Not a directory"),

@@ -16,11 +16,11 @@ from tests.kvstore.gateway.outcomes import TRACE, outcome
 
 def test_line_describes_the_request_without_its_query():
     retries = (FailedAttempt(0, "web-2", "connection_refused"),)
-    assert encode([line(outcome(retries=retries))]).decode() == (
+    assert encode([line(outcome(retries=retries, client="192.0.2.7"))]).decode() == (
         '{"time":"2025-12-21T13:16:40.012Z","method":"GET","path":"/web/a","status":200,'
         '"bytes":512,"seconds":0.012345,"backend_seconds":0.011,"service":"web",'
         f'"instance":"web-1","route":"","consumer":"ann","trace_id":"{TRACE.decode()}",'
-        '"attempts":2}\n'
+        '"attempts":2,"client":"192.0.2.7","host":"shop:8080"}\n'
     )
     assert encode([line(outcome(grpc_status="NOT_FOUND"))]).endswith(
         b',"grpc_status":"NOT_FOUND"}\n'
@@ -32,7 +32,7 @@ def test_line_describes_the_request_without_its_query():
     ['"}\n{"status":200', "a\r\nb", "\x1b[2J", "\x7f", "\x85", "\u2028", "\u2029", "\x00", "größe"],
 )
 def test_untrusted_text_cannot_forge_a_line(text: str):
-    head = RequestHead(text.encode(), b"/" + text.encode())
+    head = RequestHead(text.encode(), b"/" + text.encode(), ((b"host", text.encode()),))
     shown = encode([line(outcome(head=head, consumer=text, service=text))]).decode()
     assert shown.endswith("}\n")
     assert len(shown.splitlines()) == 1

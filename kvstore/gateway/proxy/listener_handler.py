@@ -1,0 +1,35 @@
+"""The request handler for addresses that are public or redirect to HTTPS."""
+
+from __future__ import annotations
+
+from kvstore.gateway.listeners import ListenOptions
+from kvstore.gateway.proxy.client_ip import origin_of
+from kvstore.gateway.proxy.handler import Proxy
+from kvstore.gateway.proxy.relay import Relay
+from kvstore.gateway.routing.redirects import https_redirect
+from kvstore.http.errors import HttpError
+from kvstore.http.head_parser import Request
+from kvstore.http.interfaces import Exchange
+
+
+class ListenerHandler:
+    """Applies an address's options, so that addresses without any do not pay for them.
+
+    Each handler needs its own ``Server``, because a server caches routing decisions by head.
+    """
+
+    def __init__(self, proxy: Proxy, options: ListenOptions) -> None:
+        self._proxy = proxy
+        self._options = options
+
+    def on_request(self, exchange: Exchange, request: Request) -> Relay:
+        """Redirect or proxy a request."""
+        proxy, port = self._proxy, self._options.redirect_port
+        # A request that a trusted proxy received over HTTPS would be redirected forever.
+        if port and not origin_of(exchange.peer, request.head, proxy.trusted_proxies).is_tls:
+            return proxy.reject(exchange, request, https_redirect(request.head, port))
+        return proxy.on_request(exchange, request, self._options.is_public)
+
+    def error_response(self, error: HttpError) -> bytes:
+        """Return the response to a malformed request."""
+        return self._proxy.error_response(error)
