@@ -6,10 +6,13 @@ import asyncio
 import socket
 import sys
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+from ipaddress import ip_address
 from types import MappingProxyType
 from typing import Final, NamedTuple
 
 from kvstore.errors import ConfigError
+from kvstore.gateway.proxy.client_ip import Networks
 from kvstore.gateway.routing.redirects import HTTPS_PORT
 from kvstore.http.connection_limit import ConnectionLimit
 from kvstore.http.listener import Listener
@@ -67,14 +70,23 @@ class ListeningSockets(NamedTuple):
         }
 
     def listen(
-        self, new_protocol: Callable[[], asyncio.Protocol], connection_limit: ConnectionLimit
+        self,
+        new_protocol: Callable[[], asyncio.Protocol],
+        connection_limit: ConnectionLimit,
+        proxies: Networks | None = None,
     ) -> tuple[Listener, ...]:
-        """Start accepting connections in this process."""
-        plain = Listener(new_protocol, connection_limit)
+        """Start accepting connections in this process.
+
+        With ``proxies``, each connection must come from one of them and start with a PROXY header.
+        """
+        proxy_from = None if proxies is None else partial(_is_among, proxies)
+        plain = Listener(new_protocol, connection_limit, proxy_from=proxy_from)
         plain.adopt(self.plain)
         if self.tls is None:
             return (plain,)
-        secure = Listener(new_protocol, connection_limit, self.tls, has_plain=False)
+        secure = Listener(
+            new_protocol, connection_limit, self.tls, has_plain=False, proxy_from=proxy_from
+        )
         secure.adopt(self.secure)
         return plain, secure
 
@@ -88,6 +100,11 @@ class ListeningSockets(NamedTuple):
 
 
 NO_SOCKETS: Final = ListeningSockets(())
+
+
+def _is_among(networks: Networks, address: str) -> bool:
+    parsed = ip_address(address)
+    return any(parsed in network for network in networks)
 
 
 def _address(listening: socket.socket) -> str:

@@ -49,6 +49,7 @@ from kvstore.gateway.telemetry.recorder import Recorder
 from kvstore.gateway.telemetry.request_rates import Rates
 from kvstore.gateway.telemetry.spans import span
 from kvstore.http.connection_limit import ConnectionLimit
+from kvstore.http.listener import Listener
 from kvstore.http.server import Server
 from kvstore.http.tls.client import OutgoingTls
 from kvstore.http.tls.server import wall_clock
@@ -319,11 +320,10 @@ class Worker:
             tasks.append(asyncio.create_task(self._cache_file.run()))
         tasks.append(asyncio.create_task(self._health()))
         tasks.append(asyncio.create_task(self._begin_to_route()))
-        listeners = [
-            listener
-            for options, group in sockets.by_options().items()
-            for listener in group.listen(self._server_for(options), self._connection_limit)
-        ]
+        listeners: list[Listener] = []
+        for options, group in sockets.by_options().items():
+            proxies = self._settings.trusted_proxies if options.expects_proxy else None
+            listeners += group.listen(self._server_for(options), self._connection_limit, proxies)
         self._is_serving = True
         await self.stopping.wait()
         await asyncio.sleep(self._settings.shutdown_delay)

@@ -12,9 +12,12 @@ from kvstore.http.tls.settings import TlsSettings
 
 T = TypeVar("T")
 
+_PAIR_FILES: Final = {
+    "--cert-file": "Certificate chain for https addresses (PEM). Repeat it to select by server "
+    "name (SNI); the first is the default.",
+    "--key-file": "Private key for each --cert-file, in the same order (PEM).",
+}
 _FILES: Final = {
-    "--cert-file": "Certificate chain for https addresses (PEM).",
-    "--key-file": "Private key for --cert-file (PEM).",
     "--trusted-ca-file": "Require client certificates signed by these CAs (PEM).",
     "--client-crl-file": "Revocation list for client certificates (PEM).",
 }
@@ -30,18 +33,24 @@ def tls_options(function: Callable[..., T]) -> Callable[..., T]:
 
     @functools.wraps(function)
     def command(
-        cert_file: str,
-        key_file: str,
+        cert_file: tuple[str, ...],
+        key_file: tuple[str, ...],
         trusted_ca_file: str,
         client_crl_file: str,
         *args: object,
         client_cert_optional: bool,
         **kwargs: object,
     ) -> T:
+        if len(cert_file) != len(key_file):
+            raise click.UsageError(
+                "--cert-file and --key-file must be used together, once for each certificate"
+            )
+        first, *others = list(zip(cert_file, key_file, strict=True)) or [("", "")]
         settings = TlsSettings(
             port="client",
-            cert_file=cert_file,
-            key_file=key_file,
+            cert_file=first[0],
+            key_file=first[1],
+            more_certificates=tuple(others),
             trusted_ca_file=trusted_ca_file,
             is_certificate_optional=client_cert_optional,
             crl_file=client_crl_file,
@@ -58,6 +67,9 @@ def tls_options(function: Callable[..., T]) -> Callable[..., T]:
         decorated = click.option(flag, default="", metavar="FILE", help=f"{text}  [default: none]")(
             decorated
         )
+    for flag, text in reversed(_PAIR_FILES.items()):
+        option = click.option(flag, multiple=True, metavar="FILE", help=f"{text}  [default: none]")
+        decorated = option(decorated)
     return decorated
 
 

@@ -206,7 +206,7 @@ class Proxy:
         peer = relay.client.peer
         chain, is_tls = peer.address, peer.is_tls
         if self.trusted_proxies:
-            _, chain, is_tls = origin_of(peer, request.head, self.trusted_proxies)
+            chain, is_tls = origin_of(peer, request.head, self.trusted_proxies)[1:3]
         return b"%b %b HTTP/1.1\r\n%b%bX-Forwarded-For: %b\r\nX-Request-Id: %b\r\n" % (
             request.head.method,
             cached.decision.target,

@@ -9,7 +9,7 @@ import msgspec
 
 from kvstore.gateway.discovery.instances import ServiceInstance
 from kvstore.gateway.proxy.response_headers import HeaderEdits
-from kvstore.gateway.routing.cors import Cors
+from kvstore.gateway.routing.cors import CORS_HEADERS, Cors, preflight_of
 from kvstore.http.request_head import RequestHead
 
 EVERY_CONSUMER: Final = "*"
@@ -99,7 +99,11 @@ class ResponsePolicy(msgspec.Struct, frozen=True, gc=False):
         if self.cors is None:
             return self.edits
         lines = self.cors.response_lines(head.first(b"origin"))
-        return HeaderEdits(self.edits.removed, self.edits.lines + lines)
+        removed = self.edits.removed
+        if head.method == b"OPTIONS" and preflight_of(head):
+            # The gateway generates this response, so these headers are its own.
+            removed -= CORS_HEADERS
+        return HeaderEdits(removed, self.edits.lines + lines)
 
 
 class Policy(msgspec.Struct, frozen=True, gc=False):

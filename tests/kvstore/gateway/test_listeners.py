@@ -100,9 +100,12 @@ def test_invalid_address_is_rejected(address: str):
 async def _send(port: int, request: bytes) -> bytes:
     reader, writer = await asyncio.open_connection("127.0.0.1", port)
     writer.write(request)
-    response = await reader.read()
-    writer.close()
-    return response
+    try:
+        return await reader.read()
+    except ConnectionResetError:
+        return b""
+    finally:
+        writer.close()
 
 
 async def test_each_address_applies_its_own_options(monkeypatch: pytest.MonkeyPatch):
@@ -137,3 +140,18 @@ def test_redirect_defaults_to_the_https_port_of_the_same_kind():
     sockets.close()
     ports = [options.redirect_port for options in sockets.options.values()]
     assert ports == [internal, 0, public, 0, 8443]
+
+
+@pytest.mark.parametrize(("trusted", "is_accepted"), [("127.0.0.0/8", True), ("::1", False)])
+async def test_proxy_header_is_accepted_only_where_enabled_and_from_trusted_proxies(
+    monkeypatch: pytest.MonkeyPatch, trusted: str, is_accepted: bool
+):
+    sockets = open_sockets("--listen", ["127.0.0.1:0", "127.0.0.1:0,proxy-protocol"], None)
+    direct, proxied = (each.getsockname()[1] for each in sockets.plain)
+    request = b"PROXY TCP4 192.0.2.7 192.0.2.1 5000 80\r\n" + GET
+    async with running_gateways(monkeypatch) as gateways:
+        await gateways.start(sockets, trusted_proxies=read_networks([trusted]))
+        assert not (await _send(direct, request)).startswith(b"HTTP/1.1 200")
+        assert await _send(proxied, GET) == b""
+        response = await _send(proxied, request)
+    assert b"X-Forwarded-For: 192.0.2.7\r\n" in response if is_accepted else response == b""

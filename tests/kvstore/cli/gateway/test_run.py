@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import socket
 
+import click
 import pytest
 
 from kvstore.cli.gateway.commands import own_sockets
+from kvstore.cli.gateway.tls import tls_options
 from kvstore.gateway.listeners import for_each_process, open_sockets
 
 
@@ -17,6 +19,7 @@ from kvstore.gateway.listeners import for_each_process, open_sockets
         ("--listen-public=127.0.0.1:0,proxy-protocol", "requires --trusted-proxies"),
         ("--listen-public=127.0.0.1:0,redirect", "--listen-public: unknown option 'redirect'"),
         ("--listen-metrics=127.0.0.1:0,proxy-protocol", "takes no options"),
+        ("--cert-file={file}", "once for each certificate"),
         ("--access-log={file}/log", "Not a directory"),
         ("--data-dir={file}", "is a file"),
         ("--data-dir={file}/data", "Not a directory"),
@@ -28,6 +31,13 @@ def test_invalid_option_fails_before_serving(run, tmp_path, option, reason):
     assert (code, out) == (2, b"")
     assert reason in err
     assert "serving" not in err
+
+
+def test_certificates_and_keys_are_paired_in_order():
+    command = click.command("run")(tls_options(lambda tls: tls))
+    arguments = ["--cert-file=a", "--cert-file=b", "--key-file=a.key", "--key-file=b.key"]
+    tls = command.main(arguments, standalone_mode=False)
+    assert (tls.cert_file, tls.key_file, tls.more_certificates) == ("a", "a.key", (("b", "b.key"),))
 
 
 def test_stopped_worker_leaves_no_open_socket():

@@ -22,7 +22,7 @@ TABLE = table_of(
     ("url", "header", "location"),
     [
         ("/web", PAGE, "/web/"),
-        ("http://x//web?a=%20&b=ü", PAGE, "/web/?a=%20&b=%C3%BC"),
+        ("http://x//web?a=%20&b=/", PAGE, "/web/?a=%20&b=/"),
         ("/app", "Sec-Fetch-Mode: navigate", "/app/"),
     ],
 )
