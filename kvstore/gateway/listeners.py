@@ -6,13 +6,10 @@ import asyncio
 import socket
 import sys
 from collections.abc import Callable, Mapping, Sequence
-from functools import partial
-from ipaddress import ip_address
 from types import MappingProxyType
 from typing import Final, NamedTuple
 
 from kvstore.errors import ConfigError
-from kvstore.gateway.proxy.client_ip import Networks
 from kvstore.gateway.routing.redirects import HTTPS_PORT
 from kvstore.http.connection_limit import ConnectionLimit
 from kvstore.http.listener import Listener
@@ -73,13 +70,12 @@ class ListeningSockets(NamedTuple):
         self,
         new_protocol: Callable[[], asyncio.Protocol],
         connection_limit: ConnectionLimit,
-        proxies: Networks | None = None,
+        proxy_from: Callable[[str], bool] | None = None,
     ) -> tuple[Listener, ...]:
         """Start accepting connections in this process.
 
-        With ``proxies``, each connection must come from one of them and start with a PROXY header.
+        With ``proxy_from``, each connection needs a PROXY header from an address that it accepts.
         """
-        proxy_from = None if proxies is None else partial(_is_among, proxies)
         plain = Listener(new_protocol, connection_limit, proxy_from=proxy_from)
         plain.adopt(self.plain)
         if self.tls is None:
@@ -100,11 +96,6 @@ class ListeningSockets(NamedTuple):
 
 
 NO_SOCKETS: Final = ListeningSockets(())
-
-
-def _is_among(networks: Networks, address: str) -> bool:
-    parsed = ip_address(address)
-    return any(parsed in network for network in networks)
 
 
 def _address(listening: socket.socket) -> str:

@@ -10,6 +10,7 @@ import socket
 import time
 from collections.abc import Coroutine, Mapping
 from contextlib import suppress
+from ipaddress import ip_address
 from itertools import islice
 from mmap import mmap
 from pathlib import Path
@@ -322,8 +323,8 @@ class Worker:
         tasks.append(asyncio.create_task(self._begin_to_route()))
         listeners: list[Listener] = []
         for options, group in sockets.by_options().items():
-            proxies = self._settings.trusted_proxies if options.expects_proxy else None
-            listeners += group.listen(self._server_for(options), self._connection_limit, proxies)
+            proxy_from = self._is_trusted_proxy if options.expects_proxy else None
+            listeners += group.listen(self._server_for(options), self._connection_limit, proxy_from)
         self._is_serving = True
         await self.stopping.wait()
         await asyncio.sleep(self._settings.shutdown_delay)
@@ -341,6 +342,10 @@ class Worker:
         self._dispatcher.close()
         self._registry.close()
         await asyncio.to_thread(self._records.close, FLUSH_SECONDS)
+
+    def _is_trusted_proxy(self, address: str) -> bool:
+        parsed = ip_address(address)
+        return any(parsed in network for network in self._settings.trusted_proxies)
 
     def _server_for(self, options: ListenOptions) -> Server:
         if not options.is_public and not options.redirect_port:

@@ -6,7 +6,7 @@ import re
 from typing import Final
 
 from kvstore.gateway.config.condition_parser import FIELD_NAME, HOST, read_fields, read_methods
-from kvstore.gateway.proxy.response_headers import HOP_BY_HOP, HeaderEdits
+from kvstore.gateway.proxy.response_headers import HOP_BY_HOP
 from kvstore.gateway.routing.cors import ANY_ORIGIN, CORS_HEADERS, Cors
 from kvstore.gateway.routing.policy import ResponsePolicy
 from kvstore.gateway.yaml_reader import Section
@@ -24,13 +24,11 @@ def read_response_policy(cors: Section | None, headers: Section | None) -> Respo
     """Parse a route's ``cors`` and ``response_headers``, or return None if it has neither."""
     if cors is None and headers is None:
         return None
-    edits = HeaderEdits() if headers is None else _edits(headers, has_cors=cors is not None)
-    if cors is None:
-        return ResponsePolicy(edits)
-    return ResponsePolicy(HeaderEdits(edits.removed | CORS_HEADERS, edits.lines), _cors(cors))
+    removed, lines = _edits(headers, has_cors=bool(cors)) if headers else (frozenset[bytes](), b"")
+    return ResponsePolicy(removed, lines, _cors(cors) if cors else None)
 
 
-def _edits(section: Section, *, has_cors: bool) -> HeaderEdits:
+def _edits(section: Section, *, has_cors: bool) -> tuple[frozenset[bytes], bytes]:
     section.only(("set", "remove"))
     if len(section.sections("set")) > 1:
         section.reject("set", "expected a mapping, not a list")
@@ -46,7 +44,7 @@ def _edits(section: Section, *, has_cors: bool) -> HeaderEdits:
         if name in fields and name in removed:
             section.reject(field, f"{name.decode()} is both set and removed; setting it is enough")
     lines = b"".join(b"%b: %b\r\n" % field for field in fields.items())
-    return HeaderEdits(frozenset([*fields, *removed]), lines)
+    return frozenset([*fields, *removed]), lines
 
 
 def _cors(section: Section) -> Cors:

@@ -18,6 +18,7 @@ from kvstore.gateway.proxy.dispatcher import Dispatcher, closing_error_response
 from kvstore.gateway.proxy.rate_limit import RateLimits, counted_by, rate_limit_error
 from kvstore.gateway.proxy.relay import Relay
 from kvstore.gateway.proxy.request_headers import forwarded_request_headers
+from kvstore.gateway.proxy.response_edits import response_edits
 from kvstore.gateway.proxy.response_headers import HeaderEdits
 from kvstore.gateway.routing.policy import Decision, Policy
 from kvstore.gateway.routing.table import RoutingTable
@@ -154,9 +155,7 @@ class Proxy:
         else:
             head = relay.request.head
             decision = self._table.decide(head, self._dispatcher.draw(), is_public=is_public)
-            relay.edits = (
-                self._table.response_edits(decision.route, head) if decision.route else None
-            )
+            relay.edits = response_edits(self._table.routes.by_name.get(decision.route), head)
         relay.service, relay.route = decision.service, decision.route
         if isinstance(decision, GatewayError):
             relay.reject(decision)

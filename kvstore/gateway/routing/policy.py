@@ -8,9 +8,7 @@ from typing import Final
 import msgspec
 
 from kvstore.gateway.discovery.instances import ServiceInstance
-from kvstore.gateway.proxy.response_headers import HeaderEdits
-from kvstore.gateway.routing.cors import CORS_HEADERS, Cors, preflight_of
-from kvstore.http.request_head import RequestHead
+from kvstore.gateway.routing.cors import Cors
 
 EVERY_CONSUMER: Final = "*"
 
@@ -88,22 +86,13 @@ class ResponsePolicy(msgspec.Struct, frozen=True, gc=False):
     """A route's changes to its responses, including those that the gateway generates.
 
     Attributes:
-        edits: The changes that do not depend on the request.
+        removed: The lowercase names of the headers that are removed or replaced.
+        lines: The header lines to add, each ending in CRLF.
     """
 
-    edits: HeaderEdits
-    cors: Cors | None = None
-
-    def edits_for(self, head: RequestHead) -> HeaderEdits:
-        """Return the changes to the response to a request."""
-        if self.cors is None:
-            return self.edits
-        lines = self.cors.response_lines(head.first(b"origin"))
-        removed = self.edits.removed
-        if head.method == b"OPTIONS" and preflight_of(head):
-            # The gateway generates this response, so these headers are its own.
-            removed -= CORS_HEADERS
-        return HeaderEdits(removed, self.edits.lines + lines)
+    removed: frozenset[bytes]
+    lines: bytes
+    cors: Cors | None
 
 
 class Policy(msgspec.Struct, frozen=True, gc=False):

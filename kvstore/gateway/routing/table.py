@@ -20,7 +20,6 @@ from kvstore.gateway.path_normalization import (
     split_target,
     with_slashes,
 )
-from kvstore.gateway.proxy.response_headers import HeaderEdits
 from kvstore.gateway.routing.cors import preflight_error, preflight_of
 from kvstore.gateway.routing.matchers import cookie_of, has_fields, host_of, shown
 from kvstore.gateway.routing.policy import Decision, Policy
@@ -133,12 +132,6 @@ class RoutingTable:
     def has_drawn(self, decision: Decision) -> bool:
         """Return whether the decision depended on the random number."""
         return bool(decision.route) and len(self.routes.by_name[decision.route].targets) > 1
-
-    def response_edits(self, route_name: str, head: RequestHead) -> HeaderEdits | None:
-        """Return a route's changes to the response to a request, or None if it has none."""
-        route = self.routes.by_name.get(route_name)
-        response = route.policy.response if route else None
-        return response.edits_for(head) if response else None
 
     def _preflight(
         self, host: bytes, parts: Sequence[bytes], head: RequestHead, route: GatewayRoute | None

@@ -1,0 +1,21 @@
+"""The header edits that a route's ``cors`` and ``response_headers`` make to a response."""
+
+from __future__ import annotations
+
+from kvstore.gateway.proxy.response_headers import HeaderEdits
+from kvstore.gateway.routing.cors import CORS_HEADERS, preflight_of
+from kvstore.gateway.routing.routes import GatewayRoute
+from kvstore.http.request_head import RequestHead
+
+
+def response_edits(route: GatewayRoute | None, head: RequestHead) -> HeaderEdits | None:
+    """Return the edits to the response to a request, or None if its route makes none."""
+    policy = route.policy.response if route else None
+    if policy is None:
+        return None
+    if policy.cors is None:
+        return HeaderEdits(policy.removed, policy.lines)
+    # The gateway generates the response to a preflight, so its CORS headers stay.
+    is_preflight = head.method == b"OPTIONS" and preflight_of(head)
+    removed = policy.removed if is_preflight else policy.removed | CORS_HEADERS
+    return HeaderEdits(removed, policy.lines + policy.cors.response_lines(head.first(b"origin")))
