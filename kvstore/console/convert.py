@@ -1,4 +1,4 @@
-"""Conversion between key files (YAML or JSON) and the console's list of keys.
+"""Conversion between configuration files and the console's list of keys.
 
 The console shares this code with ``kvstore apply`` and ``kvstore export``, so all three agree on
 what a file means. A conversion neither reads nor writes the store.
@@ -6,8 +6,9 @@ what a file means. A conversion neither reads nor writes the store.
 
 import asyncio
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from typing import Final
 
 import msgspec
@@ -29,6 +30,15 @@ class _Keys(msgspec.Struct, forbid_unknown_fields=True):
     prefix: bytes
     keys: list[tuple[bytes, bytes]]
     exact: bool = False
+    masked: bool = False
+
+
+class _ParsedKeys(_Keys, omit_defaults=True, kw_only=True):
+    """A parsed file. Unless ``prefix_inferred`` is set, it describes its whole prefix."""
+
+    exact: bool
+    warnings: list[str] = []
+    prefix_inferred: bool = False
 
 
 class Converter:
@@ -41,13 +51,21 @@ class Converter:
         self._executor = ThreadPoolExecutor(1, "console-convert")
         self._slots = threading.Semaphore(PENDING_MAX)
 
-    async def parse(self, body: bytes, name: str) -> HttpResponse:
-        """Return the keys of a YAML or JSON file; ``name`` identifies it in error messages.
+    async def parse(
+        self, body: bytes, name: str, query: Mapping[str, str] | None = None
+    ) -> HttpResponse:
+        """Return the keys of a file in any format that ``kvstore apply`` reads.
+
+        Args:
+            body: The file's content.
+            name: Its name, which selects the format and appears in error messages.
+            query: Optionally its ``format``, the target ``prefix``, and a ``default_prefix`` for a
+                file that does not name its own.
 
         Raises:
             KvError: The file is invalid, or too many conversions are pending.
         """
-        return await self._run(lambda: _parse(body, name), b"application/json")
+        return await self._run(lambda: _parse(body, name, query or {}), b"application/json")
 
     async def render(self, body: bytes) -> HttpResponse:
         """Return the YAML file for a list of keys.
@@ -68,15 +86,36 @@ class Converter:
         return HttpResponse(await asyncio.wrap_future(future), None, 200, head)
 
 
-def _parse(body: bytes, name: str) -> bytes:
+def _parse(body: bytes, name: str, query: Mapping[str, str]) -> bytes:
     # Imported on first use: most nodes never convert a file.
-    from kvstore.gitops.yaml_file import read_document
+    from kvstore.gitops.formats.reader import FORMATS, MissingPrefixError, read_file
+    from kvstore.gitops.formats.syntax import syntax_warnings
 
+    file_format = query.get("format", "")
+    if file_format not in ("", *FORMATS):
+        raise bad_request(f"unknown format; expected one of {', '.join(FORMATS)}")
+    prefix, default = (
+        query[field].encode("utf-8", "surrogateescape") if field in query else None
+        for field in ("prefix", "default_prefix")
+    )
+    read = partial(read_file, body, name, file_format=file_format)
     try:
-        document = read_document(body, name)
+        try:
+            document, warnings, is_inferred = read(prefix=prefix)
+        except MissingPrefixError:
+            if default is None:
+                raise
+            document, warnings, is_inferred = read(prefix=default)
     except ConfigError as error:
         raise bad_request(str(error)) from None
-    keys = _Keys(document.prefix, list(document.values.items()), document.is_exact)
+    keys = _ParsedKeys(
+        prefix=document.prefix,
+        keys=list(document.values.items()),
+        exact=document.is_exact,
+        masked=document.has_masks,
+        warnings=[*warnings, *syntax_warnings(document.values)],
+        prefix_inferred=is_inferred,
+    )
     return msgspec.json.encode(keys)
 
 
@@ -87,4 +126,4 @@ def _render(body: bytes) -> bytes:
         keys = msgspec.json.decode(body, type=_Keys)
     except ValueError as error:
         raise bad_request(f"invalid list of keys: {error}") from None
-    return write_document(Document(keys.prefix, dict(keys.keys), keys.exact))
+    return write_document(Document(keys.prefix, dict(keys.keys), keys.exact, keys.masked))

@@ -84,6 +84,21 @@ class Commit(NamedTuple):
         top = repository.top
         return cls(repository, commit.strip(), path.relative_to(top), resolved.relative_to(top))
 
+    def subject(self) -> str:
+        """Return the first line of the commit message."""
+        options = ("-1", "--no-show-signature", "--encoding=UTF-8", "--format=%s")
+        subject = self.repository.run("log", *options, self.id, "--")
+        return os.fsencode(subject).decode(errors="replace").strip()
+
+    def is_tracked(self) -> bool:
+        """Check whether Git tracks the file, or any file in the folder."""
+        return bool(self.repository.entries(str(self.resolved_path)))
+
+    def is_modified(self) -> bool:
+        """Check whether the folder or file has uncommitted changes, including new files."""
+        status = ("--literal-pathspecs", "status", "--porcelain", "--untracked-files=normal")
+        return bool(self.repository.run(*status, "--", str(self.resolved_path)))
+
     @contextmanager
     def checkout(self, *, only_ignore_rules: bool = False) -> Iterator[Checkout]:
         """Check out the folder or file into a temporary directory that only this user can read.

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
@@ -11,6 +10,7 @@ from kvstore.clientutil.quoting import escape_bytes, some_of
 from kvstore.errors import ConfigError, KvstoreError
 from kvstore.gitops.apply_plan import PlannedChange, changes_of, values_by_key
 from kvstore.gitops.escaping import printable
+from kvstore.gitops.formats.syntax import syntax_warnings
 from kvstore.gitops.safeguards import SPARSE, beyond_prefix, joins_words, protected_keys
 from kvstore.gitops.sources import SourceKeys
 from kvstore.gitops.yaml_file import Document
@@ -57,6 +57,13 @@ def plan_for(store: Store, source: SourceKeys, *, prune: bool) -> Plan:
     wanted = values_by_key(Document(prefix, source.values))
     items = store.items(prefix)
     stored = {item.key_bytes: item for item in items}
+    if source.is_prefix_inferred:
+        if prune:
+            raise ConfigError(
+                "an export of Consul or etcdctl does not say which prefix it covers: "
+                "omit --prune, or pass --prefix to move its keys under one"
+            )
+        stored = {key: item for key, item in stored.items() if key in wanted}
     names = {key[len(prefix) :] for key in stored}
     notices = list(_source_notices(source))
     protected = protected_keys(names - source.values.keys(), source.skipped, source.ignored)
@@ -71,7 +78,7 @@ def plan_for(store: Store, source: SourceKeys, *, prune: bool) -> Plan:
     for key in suspects:
         del stored[key]
     changes = changes_of(wanted, stored)
-    notices += _json_warnings(changes)
+    notices += _syntax_warnings(changes)
     kept_keys = [] if prune else [change for change in changes if change.value is None]
     planned = changes if prune else [change for change in changes if change.value is not None]
     is_emptying = prune and not wanted and bool(stored)
@@ -112,13 +119,9 @@ def _check_prefix(
     return []
 
 
-def _json_warnings(changes: Sequence[PlannedChange]) -> Iterator[str]:
-    for change in changes:
-        if change.value is not None and change.key.endswith(b".json"):
-            try:
-                json.loads(change.value)
-            except (ValueError, RecursionError) as error:
-                yield f"warning: {escape_bytes(change.key)} is not valid JSON: {error}"
+def _syntax_warnings(changes: Sequence[PlannedChange]) -> list[str]:
+    values = {change.key: change.value for change in changes if change.value is not None}
+    return [f"warning: {warning}" for warning in syntax_warnings(values)]
 
 
 class EmptySourceError(KvstoreError):

@@ -1,10 +1,10 @@
-"""The sources that ``diff`` and ``apply`` read keys from: a folder, a YAML file or a commit."""
+"""The sources that ``diff`` and ``apply`` read keys from: a folder, a file or a commit."""
 
 from __future__ import annotations
 
 import os
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -13,13 +13,30 @@ from kvstore.errors import ConfigError
 from kvstore.gitops.commits import Commit
 from kvstore.gitops.directory import KeyFolder, Scan
 from kvstore.gitops.escaping import printable
+from kvstore.gitops.formats.reader import read_file
 from kvstore.gitops.git import GitError, Repository
 from kvstore.gitops.safeguards import SkippedFile
 from kvstore.gitops.tree import read_tree
 from kvstore.gitops.work_tree import WorkTree
-from kvstore.gitops.yaml_file import read_document
 
 HEAD: Final = "HEAD"
+DIRTY: Final = "-dirty"
+"""Follows the commit hash if the files differ from the commit, as in ``git describe``."""
+
+
+class ReadOptions(NamedTuple):
+    """Overrides for what a source says about itself.
+
+    Attributes:
+        prefix: The target prefix.
+        file_format: The format of a single file.
+    """
+
+    prefix: bytes | None = None
+    file_format: str = ""
+
+
+DEFAULTS: Final = ReadOptions()
 
 
 class SourceKeys(NamedTuple):
@@ -31,6 +48,9 @@ class SourceKeys(NamedTuple):
         skipped: The files that were not read.
         ignored: Selects the paths that match one of Git's ignore rules.
         warnings: Problems that did not prevent reading.
+        is_prefix_inferred: Whether the prefix is only what the keys have in common.
+        has_masks: Whether the export replaced secret values with the mask.
+        commit: The Git commit that the keys come from, if any.
     """
 
     prefix: bytes
@@ -38,24 +58,27 @@ class SourceKeys(NamedTuple):
     skipped: Sequence[SkippedFile] = ()
     ignored: Callable[[Collection[str]], Collection[str]] = lambda _: ()
     warnings: Sequence[str] = ()
+    is_prefix_inferred: bool = False
+    has_masks: bool = False
+    commit: str = ""
 
 
-def read_keys(location: Path, branch: str = "") -> SourceKeys:
+def read_keys(location: Path, branch: str = "", options: ReadOptions = DEFAULTS) -> SourceKeys:
     """Read the keys in a folder or file, or in the latest commit of a branch.
 
     Raises:
         ConfigError: The source cannot be read. The message names the file and the fix.
     """
     if not branch:
-        return _Snapshot.take(location, str(location)).keys()
+        return _read_files(_Snapshot.take(location, str(location)), location, options)
     try:
-        return _read_commit(Commit.find(location, branch), location)
+        return _read_commit(Commit.find(location, branch), location, options)
     except GitError as error:
         raise ConfigError(f"--branch {branch}: {error}") from error
 
 
 class _Snapshot(NamedTuple):
-    """The contents of a folder or a YAML file, before they are parsed."""
+    """The contents of a folder or a file, before they are parsed."""
 
     label: str
     content: Scan | bytes
@@ -72,21 +95,38 @@ class _Snapshot(NamedTuple):
             )
         return cls(label, content, tree)
 
-    def keys(self) -> SourceKeys:
+    def keys(self, name: str, options: ReadOptions) -> SourceKeys:
+        prefix, file_format = options
         if isinstance(self.content, bytes):
-            document = read_document(self.content, self.label)
-            return SourceKeys(document.prefix, document.values)
-        document = read_tree(self.content.files, self.label)
+            document, warnings, is_inferred = read_file(
+                self.content, name, prefix=prefix, file_format=file_format, source=self.label
+            )
+            keys = SourceKeys(document.prefix, document.values, is_prefix_inferred=is_inferred)
+            return keys._replace(warnings=warnings, has_masks=document.has_masks)
+        if file_format:
+            raise ConfigError(f"--format applies to a single file, but {self.label} is a folder")
+        document = read_tree(self.content.files, self.label, prefix)
         tree = self.work_tree
-        return SourceKeys(
+        keys = SourceKeys(
             document.prefix, document.values, self.content.skipped, tree.ignored, tree.warnings
         )
+        return keys._replace(has_masks=document.has_masks)
 
 
-def _read_commit(commit: Commit, location: Path) -> SourceKeys:
+def _read_files(snapshot: _Snapshot, location: Path, options: ReadOptions) -> SourceKeys:
+    keys = snapshot.keys(location.name, options)
+    with suppress(GitError):
+        commit = Commit.find(location, HEAD)
+        if commit.is_tracked():
+            return keys._replace(commit=commit.id + (DIRTY if commit.is_modified() else ""))
+    return keys
+
+
+def _read_commit(commit: Commit, location: Path, options: ReadOptions) -> SourceKeys:
     label = f"{location} in {commit.id[:12]}"
     with _reading(label), commit.checkout() as checkout:
-        keys = _Snapshot.take(checkout.path, label, checkout.repositories).keys()
+        snapshot = _Snapshot.take(checkout.path, label, checkout.repositories)
+        keys = snapshot.keys(location.name, options)._replace(commit=commit.id)
         if not checkout.path.is_dir():
             return keys
     # The checkout may hold decrypted secrets, so it is not kept while the store is contacted.
@@ -116,11 +156,13 @@ class State(NamedTuple):
         name: Its name in the log.
         token: Identifies the state; equal states have equal tokens.
         read: Reads its keys, raising the same errors as ``read_keys``.
+        message: Reads the subject of its commit; empty for uncommitted files.
     """
 
     name: str
     token: object
     read: Callable[[], SourceKeys]
+    message: Callable[[], str] = str
 
 
 class SourcePoller:
@@ -130,15 +172,23 @@ class SourcePoller:
     unchanged between two polls.
 
     Args:
-        location: A folder or a YAML file.
+        location: A folder or a file.
         branch: The branch to follow; empty for HEAD.
         uncommitted: Use the files even if there are commits.
         report: Called when commits cannot be read, with the reason.
+        options: The prefix and format.
     """
 
     def __init__(
-        self, location: Path, branch: str, *, uncommitted: bool, report: Callable[[str], None]
+        self,
+        location: Path,
+        branch: str,
+        *,
+        uncommitted: bool,
+        report: Callable[[str], None],
+        options: ReadOptions = DEFAULTS,
     ) -> None:
+        self._options = options
         self._place = location
         self._branch = branch
         self._uncommitted = uncommitted
@@ -167,12 +217,12 @@ class SourcePoller:
                     self._report(f"applying the files, because commits cannot be read ({error})")
             else:
                 self._has_commits = True
-                read = partial(_read_commit, commit, self._place)
-                return State(f"commit {commit.id[:12]}", commit, read)
+                read = partial(_read_commit, commit, self._place, self._options)
+                return State(f"commit {commit.id[:12]}", commit, read, commit.subject)
         snapshot = _Snapshot.take(self._place, str(self._place))
         if snapshot.content != self._seen:
             self._seen = snapshot.content
             return None
         # An editor's swap file does not count as a change.
         token = snapshot.content if isinstance(snapshot.content, bytes) else snapshot.content.files
-        return State("the files", token, snapshot.keys)
+        return State("the files", token, partial(_read_files, snapshot, self._place, self._options))

@@ -39,7 +39,7 @@ def files_of(
         path = paths[key]
         if path is None:
             rest[key] = value
-        elif not _placeholder(value) and (document.is_exact or not needs_exactness(value)):
+        elif not placeholder_problem(value) and (document.is_exact or not needs_exactness(value)):
             files[path] = value
         else:
             files[path + EXACT] = value
@@ -47,22 +47,26 @@ def files_of(
     return files
 
 
-def read_tree(files: Mapping[str, bytes], source: str) -> Document:
+def read_tree(files: Mapping[str, bytes], source: str, prefix: bytes | None = None) -> Document:
     """Return the keys that the files represent.
 
     Args:
         files: The content of each file by path, excluding skipped files.
         source: The folder's name in messages.
+        prefix: Replaces the prefix in the settings file, which is then optional.
 
     Raises:
         ConfigError: Some files are invalid. The message names them and the fix.
     """
-    if SETTINGS not in files:
+    if SETTINGS in files:
+        settings = read_document(files[SETTINGS], f"{source}/{SETTINGS}")
+    elif prefix is None:
         raise ConfigError(
             f"{source} has no {SETTINGS} to name the key prefix: "
-            "create it with 'kvstore export PREFIX DIR'"
+            "create it with 'kvstore export PREFIX DIR', or pass --prefix"
         )
-    settings = read_document(files[SETTINGS], f"{source}/{SETTINGS}")
+    else:
+        settings = Document(prefix, {})
     values = dict(settings.values)
     origins = dict.fromkeys(values, SETTINGS)
     problems = []
@@ -90,16 +94,17 @@ def read_tree(files: Mapping[str, bytes], source: str) -> Document:
         more = len(problems) - PROBLEMS_MAX
         also = [f"and {more} more"] if more > 0 else []
         raise ConfigError("\n".join(problems[:PROBLEMS_MAX] + also))
-    return settings._replace(values=values)
+    return settings._replace(prefix=settings.prefix if prefix is None else prefix, values=values)
 
 
 def _value(content: bytes, *, is_exact: bool) -> bytes:
-    if problem := _placeholder(content):
+    if problem := placeholder_problem(content):
         raise ConfigError(problem)
     return content if is_exact else value_of(content)
 
 
-def _placeholder(content: bytes) -> str | None:
+def placeholder_problem(content: bytes) -> str | None:
+    """Return the problem and its fix if Git checked a file out without its filter."""
     return next((text for start, text in _PLACEHOLDERS.items() if content.startswith(start)), None)
 
 

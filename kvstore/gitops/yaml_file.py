@@ -17,9 +17,9 @@ from __future__ import annotations
 import base64
 import binascii
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final, NamedTuple, NoReturn, TypeAlias
+from typing import TYPE_CHECKING, Final, NamedTuple, NoReturn, TypeAlias, TypeVar
 
 import yaml
 
@@ -31,6 +31,9 @@ from kvstore.util.yaml_hints import yaml_hint
 if TYPE_CHECKING:
     from typing import Any
 
+T = TypeVar("T")
+
+FIELDS: Final = frozenset({"prefix", "keys", "exact", "masked"})
 HEADING: Final = "# Written by 'kvstore export'. 'kvstore diff' and 'kvstore apply' read it.\n"
 
 _BINARY: Final = "tag:yaml.org,2002:binary"
@@ -48,11 +51,13 @@ class Document(NamedTuple):
         prefix: The prefix of all keys.
         values: The values, by key without the prefix.
         is_exact: For a folder, whether its files are used byte for byte.
+        has_masks: Whether the export replaced secret values with the mask.
     """
 
     prefix: bytes
     values: Mapping[bytes, bytes]
     is_exact: bool = False
+    has_masks: bool = False
 
 
 def write_document(document: Document) -> bytes:
@@ -60,6 +65,8 @@ def write_document(document: Document) -> bytes:
     lines = [HEADING, entry(b"prefix", document.prefix)]
     if document.is_exact:
         lines.append("exact: true\n")
+    if document.has_masks:
+        lines.append("masked: true\n")
     if document.values:
         lines.append("keys:\n")
         lines += [entry(key, value, "  ") for key, value in sorted(document.values.items())]
@@ -80,14 +87,26 @@ def read_document(data: bytes, source: str) -> Document:
     if text.lstrip().startswith("{"):
         # JSON allows tabs between tokens (and nowhere else), where YAML requires spaces.
         text = text.replace("\t", " ")
+    return parse_yaml(text, source, lambda events: _DocumentReader(events, text, source).document())
+
+
+def yaml_events(text: str) -> Events:
+    """Parse YAML lazily, with the fastest available parser."""
+    events: Events = yaml.parse(text, Loader=getattr(yaml, "CSafeLoader", yaml.SafeLoader))
+    return events
+
+
+def parse_yaml(text: str, source: str, read: Callable[[Events], T]) -> T:
+    """Pass the events of a YAML text to a reader, and return its result.
+
+    Raises:
+        ConfigError: The syntax is invalid.
+    """
     # libyaml is ten times faster but has poorer errors, so invalid input is parsed again in Python.
-    if hasattr(yaml, "CSafeLoader"):
-        with suppress(yaml.YAMLError):
-            return _DocumentReader(
-                yaml.parse(text, Loader=yaml.CSafeLoader), text, source
-            ).document()
+    with suppress(yaml.YAMLError):
+        return read(yaml_events(text))
     try:
-        return _DocumentReader(yaml.parse(text, Loader=yaml.SafeLoader), text, source).document()
+        return read(yaml.parse(text, Loader=yaml.SafeLoader))
     except yaml.MarkedYAMLError as error:
         line = error.problem_mark.line + 1 if error.problem_mark else 1
         problem = error.problem or error.context or ""
@@ -122,22 +141,28 @@ class _DocumentReader:
             self._fail(first, "empty document: expected 'prefix: config/' and 'keys:'")
         prefix: bytes | None = None
         values: dict[bytes, bytes] = {}
-        is_exact = False
+        is_exact = has_masks = False
         for name, name_event, value in self._entries(next(self._events)):
             if name == b"prefix":
                 prefix = self._prefix(value)
             elif name == b"exact":
-                is_exact = self._boolean(value)
+                is_exact = self._boolean("exact", value)
+            elif name == b"masked":
+                has_masks = self._boolean("masked", value)
             elif name == b"keys":
                 values = self._values(value)
             else:
-                self._fail(name_event, "expected prefix, keys or exact: put keys under 'keys:'")
+                self._fail(
+                    name_event,
+                    "expected prefix, keys or exact: put keys under 'keys:', "
+                    "or pass --prefix and --format for a nested file",
+                )
         if prefix is None:
             self._fail(first, "missing prefix: add a line such as 'prefix: config/'")
         next(self._events)
         if not isinstance(last := next(self._events), yaml.StreamEndEvent):
             self._fail(last, "multiple documents (---) are not supported")
-        return Document(prefix, values, is_exact)
+        return Document(prefix, values, is_exact, has_masks)
 
     def _entries(self, start: Any) -> Iterator[tuple[bytes, Any, Any]]:
         """Yield each entry's name, the name's event, and the first event of its value."""
@@ -163,10 +188,10 @@ class _DocumentReader:
             self._fail(event, "empty prefix: write prefix: '' to select every key in the store")
         return value
 
-    def _boolean(self, event: Any) -> bool:
+    def _boolean(self, name: str, event: Any) -> bool:
         value = _BOOLEANS.get(self._scalar(event).decode(errors="replace"))
         if value is None:
-            self._fail(event, "expected exact: true or exact: false")
+            self._fail(event, f"expected {name}: true or {name}: false")
         return value
 
     def _scalar(self, event: Any) -> bytes:

@@ -20,7 +20,14 @@ from kvstore.cli.common.global_options import (
     client_command,
     current_options,
 )
-from kvstore.cli.gitops.common import keys_only_option, show_json, show_plan, source_options
+from kvstore.cli.gitops.common import (
+    keys_only_option,
+    read_options,
+    read_source,
+    show_json,
+    show_plan,
+    source_options,
+)
 from kvstore.cli.keys.lock import terminable
 from kvstore.client import Client, Store
 from kvstore.clientutil.quoting import some_of
@@ -29,7 +36,7 @@ from kvstore.errors import KvstoreError
 from kvstore.gitops.apply_watch import EVERY_SECONDS, ApplyLoop
 from kvstore.gitops.plan import Plan, check_not_emptying, plan_for
 from kvstore.gitops.plan_writer import ConcurrentChangeError, PlanWriter
-from kvstore.gitops.sources import SourcePoller, read_keys
+from kvstore.gitops.sources import SourcePoller
 
 RETRY_TIMEOUT_SECONDS: Final = 30.0
 """How long to retry a transaction while no member responds."""
@@ -55,7 +62,10 @@ RETRY_TIMEOUT_SECONDS: Final = 30.0
 )
 @client_command
 def apply(client: Client, location: Path, **options: Any) -> int:
-    """Write the keys from a folder or YAML file to the store.
+    """Write the keys from a folder or file to the store.
+
+    DIR is a folder with one file per key, or a single file: YAML, JSON, TOML, .env, .properties,
+    or an export of Consul or etcdctl. Nested names become keys such as db/port under --prefix.
 
     The changes are shown first, then made in one transaction, or in several if they exceed the
     server's limits. Nothing is written if any of the keys changed after it was shown.
@@ -75,7 +85,11 @@ def apply(client: Client, location: Path, **options: Any) -> int:
         raise click.UsageError("--branch and --uncommitted are mutually exclusive")
     log = logging.getLogger("kvstore.apply")
     states = SourcePoller(
-        location, options["branch"], uncommitted=options["uncommitted"], report=log.warning
+        location,
+        options["branch"],
+        uncommitted=options["uncommitted"],
+        report=log.warning,
+        options=read_options(options),
     )
     logs.set_up("info", "text", sys.stderr)
     with terminable():
@@ -88,7 +102,7 @@ def _apply_once(client: Client, location: Path, options: dict[str, Any]) -> int:
     if as_json and not (options["yes"] or options["dry_run"]):
         raise click.UsageError("--write-out=json cannot prompt: pass --yes or --dry-run")
     store = Store(client.transport)
-    plan = plan_for(store, read_keys(location, options["branch"]), prune=options["prune"])
+    plan = plan_for(store, read_source(location, options), prune=options["prune"])
     if not as_json:
         show_plan(plan, keys_only=options["keys_only"])
     for notice in plan.notices:

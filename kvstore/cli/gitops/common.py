@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
@@ -14,9 +14,12 @@ import msgspec
 from kvstore.cli.common.escaping import escape_bytes, write_lines
 from kvstore.cli.common.output import write_line
 from kvstore.cli.common.output_json import named
+from kvstore.cli.common.param_types import encoded, with_options
 from kvstore.cli.keys.diff import difference, shortened
 from kvstore.gitops.apply_plan import PlannedChange
+from kvstore.gitops.formats.reader import FORMATS
 from kvstore.gitops.plan import Plan
+from kvstore.gitops.sources import ReadOptions, SourceKeys, read_keys
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -31,13 +34,34 @@ keys_only_option: Final = click.option(
 
 
 def source_options(command: F) -> F:
-    """Add the ``DIR`` argument and the ``--branch`` option."""
-    command = click.option(
-        "--branch",
-        default="",
-        help="Read DIR from this Git branch or commit, such as origin/main.",
-    )(command)
-    return click.argument("location", metavar="DIR", type=click.Path(path_type=Path))(command)
+    """Add the ``DIR`` argument and the options that ``read_source`` uses."""
+    options = [
+        click.argument("location", metavar="DIR", type=click.Path(path_type=Path)),
+        click.option("--prefix", help="Target prefix.  [default: the one that DIR names]"),
+        click.option(
+            "--format",
+            "file_format",
+            type=click.Choice(FORMATS),
+            help="The format, if DIR is a single file.  [default: by file extension]",
+        ),
+        click.option(
+            "--branch",
+            default="",
+            help="Read DIR from this Git branch or commit, such as origin/main.",
+        ),
+    ]
+    return with_options(command, options)
+
+
+def read_options(options: Mapping[str, Any]) -> ReadOptions:
+    """Return the values of ``--prefix`` and ``--format``."""
+    prefix = options["prefix"]
+    return ReadOptions(None if prefix is None else encoded(prefix), options["file_format"] or "")
+
+
+def read_source(location: Path, options: Mapping[str, Any]) -> SourceKeys:
+    """Read the keys that a command's ``source_options`` select."""
+    return read_keys(location, options["branch"], read_options(options))
 
 
 def show_plan(plan: Plan, *, keys_only: bool) -> None:

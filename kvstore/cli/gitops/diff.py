@@ -3,19 +3,24 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 import click
 
 from kvstore.cli.common.global_options import ClientCommand, client_command, current_options
-from kvstore.cli.gitops.common import keys_only_option, show_json, show_plan, source_options
+from kvstore.cli.gitops.common import (
+    keys_only_option,
+    read_source,
+    show_json,
+    show_plan,
+    source_options,
+)
 from kvstore.client import Client, Store
 from kvstore.clientutil.hints import describe_error, print_error
 from kvstore.clientutil.permissions import check_writable
 from kvstore.clientutil.retry import print_status
 from kvstore.errors import KvError, KvstoreError
 from kvstore.gitops.plan import plan_for
-from kvstore.gitops.sources import read_keys
 
 DIFFERENT: Final = 1
 FAILED: Final = 2
@@ -33,14 +38,16 @@ FAILED: Final = 2
 )
 @keys_only_option
 @client_command
-def diff(client: Client, location: Path, branch: str, *, prune: bool, keys_only: bool) -> int:
-    """Compare a folder or YAML file with the store.
+def diff(client: Client, location: Path, *, prune: bool, keys_only: bool, **options: Any) -> int:
+    """Compare a folder or file with the store.
 
     Exits with 0 if there are no differences, 1 if there are, and 2 on error. Keys that are not in
     DIR are shown as deleted, although apply deletes them only with --prune.
     """
     try:
-        plan = plan_for(Store(client.transport), read_keys(location, branch), prune=prune)
+        source = read_source(location, options)
+        prune = prune and not source.is_prefix_inferred
+        plan = plan_for(Store(client.transport), source, prune=prune)
     except KvstoreError as error:
         print_error(error)
         return FAILED
