@@ -60,6 +60,7 @@ from kvstore.tracing.settings import TracingSettings
 
 if TYPE_CHECKING:
     from kvstore.client import AsyncStore
+    from kvstore.gateway.discovery.dns_server import DnsSockets
 
 log = logging.getLogger("kvstore.gateway")
 
@@ -109,6 +110,7 @@ class WorkerSettings(msgspec.Struct, frozen=True):
         instance_tls: The TLS configuration for instances, or None to trust the system's CAs.
         shutdown_delay: Seconds to keep accepting connections on shutdown, while reporting not
             ready.
+        dns: The sockets on which to serve DNS, shared by all workers, or None.
     """
 
     tracing: TracingSettings
@@ -122,6 +124,7 @@ class WorkerSettings(msgspec.Struct, frozen=True):
     shutdown_delay: float = 0.0
     trusted_proxies: Networks = ()
     instance_tls: OutgoingTls | None = None
+    dns: DnsSockets | None = None
 
 
 class Worker:
@@ -130,6 +133,7 @@ class Worker:
     def __init__(self, db: AsyncStore, settings: WorkerSettings, rng: random.Random) -> None:
         loop = asyncio.get_running_loop()
         self._db = db
+        self._rng = rng
         self._registry = ConsumerRegistry(fetch_keys, loop.time, wall_clock)
         tracing = settings.tracing
         self._records = Recorder(
@@ -325,11 +329,18 @@ class Worker:
         for options, group in sockets.by_options().items():
             proxy_from = self._is_trusted_proxy if options.expects_proxy else None
             listeners += group.listen(self._server_for(options), self._connection_limit, proxy_from)
+        dns = self._settings.dns and self._settings.dns.listen(
+            lambda: self.proxy.table.services if self.proxy.is_loaded else None,
+            lambda: self._dispatcher.balancer.health,
+            self._rng,
+        )
         self._is_serving = True
         await self.stopping.wait()
         await asyncio.sleep(self._settings.shutdown_delay)
         for listener in listeners:
             listener.close()
+        if dns:
+            dns.close()
         self._dispatcher.draining_since = self._dispatcher.now()
         await asyncio.gather(*map(_drain, self._servers))
         for task in tasks:

@@ -29,6 +29,7 @@ from kvstore.runtime.fd_limits import raise_fd_limit
 from kvstore.runtime.log_levels import LEVELS
 
 if TYPE_CHECKING:
+    from kvstore.gateway.discovery.dns_server import DnsSockets
     from kvstore.gateway.listeners import ListeningSockets
     from kvstore.gateway.worker import WorkerSettings
     from kvstore.http.tls.client import OutgoingTls
@@ -101,6 +102,13 @@ for _command in (
     help="Address that serves only /metrics, /livez and /readyz.  [default: none]",
 )
 @click.option(
+    "--listen-dns",
+    multiple=True,
+    metavar="HOST:PORT",
+    help="Address that serves SERVICE.internal over DNS (UDP and TCP). Repeatable.  "
+    "[default: none]",
+)
+@click.option(
     "--shutdown-delay",
     type=DurationType(),
     help="On shutdown, how long /readyz reports 503 before the gateway stops accepting "
@@ -137,6 +145,7 @@ def run(
     tls: TlsSettings,
     instance_tls: OutgoingTls,
     listen_metrics: Sequence[str],
+    listen_dns: Sequence[str],
     shutdown_delay: float | None,
     workers: int | None,
     trusted_proxies: str,
@@ -182,6 +191,7 @@ def run(
         shutdown_delay=shutdown_delay,
         instance_tls=instance_tls,
         trusted_proxies=proxies,
+        dns=_dns_sockets(listen_dns),
     )
 
     def work(process: int) -> int:
@@ -191,6 +201,8 @@ def run(
     def close() -> None:
         for each in (*sockets, admin_sockets):
             each.close()
+        if settings.dns:
+            settings.dns.close()
 
     return work(0) if count == 1 else Supervisor(count, work, close).run()
 
@@ -206,6 +218,16 @@ def own_sockets(sockets: Sequence[ListeningSockets], process: int) -> ListeningS
         if others is not own:
             others.close()
     return own
+
+
+def _dns_sockets(addresses: Sequence[str]) -> DnsSockets | None:
+    if not addresses:
+        return None
+    from kvstore.gateway.discovery.dns_server import open_dns_sockets
+
+    sockets = open_dns_sockets(addresses)
+    log.info("serving DNS on %s", ", ".join(addresses))
+    return sockets
 
 
 def _tracing() -> TracingSettings:
