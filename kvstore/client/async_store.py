@@ -136,6 +136,7 @@ class AsyncStore(AsyncScope):
         ignore_case: bool = False,
         limit: int = 0,
         revision: int = 0,
+        reveal: bool = False,
     ) -> AsyncSearchResults:
         """Search keys and values for a substring, streaming the results from the server."""
         return AsyncSearchResults(
@@ -146,11 +147,12 @@ class AsyncStore(AsyncScope):
             ignore_case=ignore_case,
             limit=limit,
             revision=revision,
+            reveal=reveal,
         )
 
-    async def history(self, key: Data) -> list[KeyVersion]:
-        """Return the versions of a key that have not been compacted, oldest first."""
-        return await read_history(self._transport, key)
+    async def history(self, key: Data, *, reveal: bool = False) -> list[KeyVersion]:
+        """Return the versions of a key that are uncompacted or retained, oldest first."""
+        return await read_history(self._transport, key, reveal=reveal)
 
     async def revisions(self, time: datetime | None = None) -> Revisions:
         """Return the current and oldest readable revisions, and the revision at ``time``."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Sequence
 from datetime import UTC, datetime, timedelta
 from typing import Any, Final, TypeVar
 
@@ -52,6 +53,7 @@ class BrowsingMethods(ClientMethods):
         limit: int = 0,
         revision: int = 0,
         serializable: bool = False,
+        reveal: bool = False,
     ) -> t.ChildrenResponse:
         """List one level of keys under a prefix. The next page starts at ``next_name``."""
         request = record(
@@ -62,26 +64,51 @@ class BrowsingMethods(ClientMethods):
             limit=limit,
             revision=revision,
             serializable=serializable,
+            reveal=reveal,
         )
         return self._read(CHILDREN, request, t.ChildrenResponse)
 
     def history(
-        self, key: Data, *, after: int = 0, limit: int = 0, serializable: bool = False
+        self,
+        key: Data,
+        *,
+        after: int = 0,
+        limit: int = 0,
+        serializable: bool = False,
+        reveal: bool = False,
     ) -> t.HistoryResponse:
-        """Return the versions of a key that have not been compacted, oldest first.
+        """Return the versions of a key that are uncompacted or retained, oldest first.
 
         If the response has ``more`` set, pass its last revision as ``after`` to continue.
         """
         request = record(
-            t.HistoryRequest, key=key, after=after, limit=limit, serializable=serializable
+            t.HistoryRequest,
+            key=key,
+            after=after,
+            limit=limit,
+            serializable=serializable,
+            reveal=reveal,
         )
         return self._read(HISTORY, request, t.HistoryResponse)
 
     def revisions(
-        self, *, time: datetime | None = None, revision: int = 0, serializable: bool = False
+        self,
+        *,
+        time: datetime | None = None,
+        revision: int = 0,
+        serializable: bool = False,
+        revisions: Sequence[int] = (),
+        changes: bool = False,
+        reveal: bool = False,
     ) -> t.RevisionsResponse:
-        """Return the current and oldest readable revisions, and the revision at ``time``."""
-        request = t.RevisionsRequest(milliseconds(time), revision, serializable)
+        """Return the current and oldest readable revisions, and the revision at ``time``.
+
+        ``revisions`` looks up the time and author of further revisions, and ``changes`` lists the
+        keys that the requested revision changed.
+        """
+        request = t.RevisionsRequest(
+            milliseconds(time), revision, serializable, list(revisions), changes, reveal
+        )
         return self._read(REVISIONS, request, t.RevisionsResponse)
 
     def search(
@@ -93,6 +120,7 @@ class BrowsingMethods(ClientMethods):
         ignore_case: bool = False,
         limit: int = 0,
         revision: int = 0,
+        reveal: bool = False,
     ) -> SearchResults:
         """Search keys and values for a substring. See ``Store.search``."""
         return SearchResults(
@@ -103,6 +131,7 @@ class BrowsingMethods(ClientMethods):
             ignore_case=ignore_case,
             limit=limit,
             revision=revision,
+            reveal=reveal,
         )
 
 
@@ -145,11 +174,19 @@ class KeyVersion(msgspec.Struct, frozen=True, gc=False):
         revision: The revision of the write.
         time: The time of the write, or None if it is unknown.
         item: The item that was written, or None if the key was deleted.
+        user: The authenticated user, if the write was under a policy or had a message.
+        message: The reason for the change.
+        commit: The Git commit that the change came from.
+        masked: Whether the value is secret and was replaced with a mask.
     """
 
     revision: int
     time: datetime | None
     item: Item | None
+    user: str = ""
+    message: str = ""
+    commit: str = ""
+    masked: bool = False
 
 
 class RevisionTime(msgspec.Struct, frozen=True, gc=False):
@@ -194,9 +231,11 @@ async def read_revisions(transport: Failover[Any], time: datetime | None) -> Rev
     return Revisions(_revision_time(response.current), _revision_time(response.oldest), at_time)
 
 
-async def read_history(transport: Failover[Any], key: Data) -> list[KeyVersion]:
+async def read_history(
+    transport: Failover[Any], key: Data, *, reveal: bool = False
+) -> list[KeyVersion]:
     """Implement ``Store.history``."""
-    request = t.HistoryRequest(as_bytes("key", key))
+    request = t.HistoryRequest(as_bytes("key", key), reveal=reveal)
     versions: list[KeyVersion] = []
     while True:
         page = await _call(transport, HISTORY, request, t.HistoryResponse)
@@ -255,7 +294,8 @@ def _key_version(key: bytes, entry: t.KeyVersion) -> KeyVersion:
     if not entry.deleted:
         written = (entry.revision, entry.create_revision, entry.version, entry.lease)
         item = Item(key, entry.value, *written)
-    return KeyVersion(entry.revision, _time(entry.time), item)
+    attribution = (entry.user, entry.message, entry.commit)
+    return KeyVersion(entry.revision, _time(entry.time), item, *attribution, entry.masked)
 
 
 def _revision_time(entry: t.RevisionTime) -> RevisionTime:

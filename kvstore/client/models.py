@@ -7,6 +7,7 @@ from typing import Any, Final, TypeVar, overload
 import msgspec
 
 from kvstore.client.base import prefix_end
+from kvstore.client.pydantic_types import pydantic_decoder, uses_pydantic
 from kvstore.client.transport import json_codec
 from kvstore.client.transport.base import Failover
 from kvstore.client.transport.json_codec import as_bytes
@@ -64,9 +65,14 @@ class Item(msgspec.Struct, frozen=True, gc=False):
     def json(self, type: Any = Any) -> Any:  # noqa: A002  # matches msgspec
         """Decode the value as JSON, validating and converting it to ``type`` if given.
 
+        ``type`` may be a pydantic model, a dataclass, a ``msgspec.Struct``, or a container of one.
+
         Raises:
             msgspec.DecodeError: The value is not valid JSON or does not match ``type``.
+            pydantic.ValidationError: The same, if ``type`` uses pydantic. Both are ``ValueError``s.
         """
+        if type is not Any and uses_pydantic(type):
+            return pydantic_decoder(type)(self.value)
         return msgspec.json.decode(self.value, type=type)
 
 

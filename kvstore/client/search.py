@@ -34,11 +34,13 @@ class SearchResult(msgspec.Struct, frozen=True, gc=False):
         key_bytes: The key, as bytes.
         revision: The revision at which the key was last modified.
         excerpt: The part of the value around the match, or None if the key itself matched.
+        masked: Whether the value is secret and was not searched.
     """
 
     key_bytes: bytes
     revision: int
     excerpt: bytes | None
+    masked: bool = False
 
     @property
     def key(self) -> str:
@@ -70,6 +72,7 @@ class BaseSearch:
         ignore_case: bool = False,
         limit: int = 0,
         revision: int = 0,
+        reveal: bool = False,
     ) -> None:
         self._transport = transport
         request = SearchRequest(
@@ -79,6 +82,7 @@ class BaseSearch:
             ignore_case=ignore_case,
             limit=limit,
             revision=revision,
+            reveal=reveal,
         )
         self._body = json_codec.encode(request)
         self._hits: deque[SearchResult] = deque()
@@ -129,7 +133,9 @@ class BaseSearch:
         self.searched = max(self.searched, response.searched)
         self.more = response.more
         self._hits += [
-            SearchResult(hit.key, hit.mod_revision, hit.excerpt if hit.in_value else None)
+            SearchResult(
+                hit.key, hit.mod_revision, hit.excerpt if hit.in_value else None, hit.masked
+            )
             for hit in response.hits
         ]
         if response.done:

@@ -190,6 +190,7 @@ class Store(BlockingScope):
         ignore_case: bool = False,
         limit: int = 0,
         revision: int = 0,
+        reveal: bool = False,
     ) -> SearchResults:
         """Search keys and values for a substring, streaming the results from the server.
 
@@ -201,6 +202,7 @@ class Store(BlockingScope):
             limit: The maximum number of results; 0 means 1,000. The iterator's ``more``
                 attribute reports whether the limit cut the results short.
             revision: Search at this revision instead of the latest.
+            reveal: Search secret values too.
         """
         return SearchResults(
             self._transport,
@@ -210,11 +212,17 @@ class Store(BlockingScope):
             ignore_case=ignore_case,
             limit=limit,
             revision=revision,
+            reveal=reveal,
         )
 
-    def history(self, key: Data) -> list[KeyVersion]:
-        """Return the versions of a key that have not been compacted, oldest first."""
-        return run(read_history(self._transport, key))
+    def history(self, key: Data, *, reveal: bool = False) -> list[KeyVersion]:
+        """Return the versions of a key that are uncompacted or retained, oldest first.
+
+        Args:
+            key: The key to read.
+            reveal: Return secret values instead of masking them.
+        """
+        return run(read_history(self._transport, key, reveal=reveal))
 
     def revisions(self, time: datetime | None = None) -> Revisions:
         """Return the current revision and the oldest readable one.
