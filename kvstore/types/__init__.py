@@ -17,4 +17,6 @@ from kvstore.types.kv import *
 from kvstore.types.lease import *
 from kvstore.types.maintenance import *
 from kvstore.types.policy import *
+from kvstore.types.redaction import *
+from kvstore.types.rollout import *
 from kvstore.types.watch import *

@@ -1,0 +1,218 @@
+"""A feed of an instance's configuration, which reports whether each version was applied."""
+
+from __future__ import annotations
+
+import os
+import threading
+from collections.abc import Callable, Sequence
+from typing import Any, Final
+
+import kvstore.types as t
+from kvstore.client.models import quote_key
+from kvstore.client.recipes.config_reporter import ReportSender
+from kvstore.client.recipes.config_view import ConfigView, ViewReader
+from kvstore.client.transport.base import PAUSE_SECONDS_MAX, Failover, Rest
+from kvstore.client.transport.json_codec import Data, as_bytes
+from kvstore.client.transport.sync import Transport
+from kvstore.client.transport.sync_bridge import AsyncIteratorBase, AsyncScope
+from kvstore.client.watch.status import FollowStatus, OnStatus
+from kvstore.errors import Code, KvError
+
+__all__ = ["BaseConfigFeed", "ConfigFeed", "ConfigView"]
+
+REREAD_SECONDS: Final = 0.05
+"""The pause before a plain read, so that a proxy that rejects long polls causes no busy loop."""
+
+
+class BaseConfigFeed:
+    """The views of some prefixes, as they change. The coroutines work with either transport.
+
+    Args:
+        transport: The client's transport.
+        prefixes: The layers, in order.
+        instance: The name to report under, unique among running processes. Without one, the feed
+            does not report and never gets a rollout's candidates.
+        ttl: The seconds after which a dead instance's report disappears.
+        on_status: Called with the error when the feed goes stale, and with None when it resumes.
+
+    Raises:
+        ValueError: A prefix, the name or the TTL is invalid.
+    """
+
+    def __init__(
+        self,
+        transport: Failover[Any],
+        prefixes: Sequence[Data],
+        *,
+        instance: str | None = None,
+        ttl: int = t.REPORT_TTL_SECONDS,
+        on_status: OnStatus | None = None,
+    ) -> None:
+        self._reporter = t.Reporter([as_bytes("prefix", each) for each in prefixes], instance or "")
+        if problem := self._reporter.problem():
+            raise ValueError(problem)
+        if instance == "":
+            raise ValueError("an instance name must not be empty; pass None to not report")
+        if type(ttl) is not int or not 1 <= ttl <= t.REPORT_TTL_SECONDS_MAX:
+            raise ValueError(f"ttl must be 1 to {t.REPORT_TTL_SECONDS_MAX} seconds, got {ttl!r}")
+        self._transport = transport
+        self._ttl = ttl
+        subject = f"the configuration in {', '.join(map(quote_key, self._reporter.prefixes))}"
+        self._status = FollowStatus(subject, on_status, always_log=True)
+        self._lock = threading.Lock()
+        self._changed = transport.signal()
+        self._reader: ViewReader | None = None
+        self._sender: ReportSender | None = None
+        self._stop: Callable[[], None] | None = None
+        self._latest: ConfigView | None = None
+        self._returned: ConfigView | None = None
+        self._verdict: tuple[ConfigView, str] | None = None
+        """The view that the application last judged, and why it rejected it."""
+        self._applied: ConfigView | None = None
+        self.closed = False
+
+    @property
+    def error(self) -> KvError | None:
+        """The reason the views may be stale, or None while the feed is current."""
+        return self._status.error
+
+    async def open(self) -> None:
+        """Read the first view, and start following the cluster and reporting.
+
+        Raises:
+            KvError: The first view cannot be read.
+        """
+        if self._stop is not None or self.closed:
+            raise RuntimeError("the feed was already opened; create a new one")
+        reader = self._new_reader()
+        self._latest = await reader.read()
+        self._start(reader)
+        self._transport.fork_handlers[self._after_fork] = None
+
+    async def next(self, seconds: float | None = None) -> ConfigView | None:
+        """Return the newest view once its values differ from the last one returned.
+
+        Returns:
+            The view, or None after ``close`` or after ``seconds``.
+        """
+        clock = self._transport.call_clock
+        until = None if seconds is None else clock() + seconds
+        while not self.closed:
+            with self._lock:
+                if self._latest is not None and not self._latest.has_values_of(self._returned):
+                    self._returned = self._latest
+                    return self._returned
+            left = None if until is None else until - clock()
+            if left is not None and left <= 0:
+                break
+            await self._changed.wait(left)
+        return None
+
+    async def applied(self, view: ConfigView) -> None:
+        """Report that the application now runs with a view. This does not wait for the cluster."""
+        self._applied = view
+        self._judge(view, "")
+
+    async def rejected(self, view: ConfigView, reason: str) -> None:
+        """Report that the application cannot use a view. Secret values in the reason are masked."""
+        secrets = view.secret_values + (self._applied.secret_values if self._applied else ())
+        text = reason.encode(errors="backslashreplace").decode()
+        self._judge(view, t.redact(text, dict.fromkeys(secrets)).strip() or "no reason given")
+
+    async def close(self) -> None:
+        """Stop following the cluster, end a waiting ``next``, and remove the report."""
+        self.closed = True
+        self._transport.fork_handlers.pop(self._after_fork, None)
+        self._changed.set()
+        if self._stop is not None:
+            self._stop()
+        if self._reader is not None:
+            self._reader.close()
+        sender, self._sender = self._sender, None
+        if sender is not None:
+            await sender.close()
+
+    def _new_reader(self) -> ViewReader:
+        self._reporter.session = os.urandom(8).hex()
+        return ViewReader(self._transport, self._reporter, self._status)
+
+    def _start(self, reader: ViewReader) -> None:
+        self._reader = reader
+        if self._reporter.name:
+            self._sender = ReportSender(self._transport, self._reporter, self._ttl)
+        self._stop = self._transport.start(self._follow)
+
+    def _after_fork(self) -> None:
+        """Continue as another instance, without touching the parent's connection or report."""
+        self._lock = threading.Lock()
+        self._changed = self._transport.signal()
+        self._reader = self._sender = self._stop = None
+        if not isinstance(self._transport, Transport):
+            self.closed = True
+            self._status.report(KvError(Code.CANCELED, "its event loop belongs to the parent"))
+            return
+        if self._reporter.name:
+            suffix = f"-{os.getpid()}"
+            stem = self._reporter.name.encode()[: t.INSTANCE_NAME_BYTES_MAX - len(suffix)]
+            self._reporter.name = stem.decode(errors="ignore") + suffix
+        self._start(self._new_reader())
+
+    async def _follow(self, rest: Rest) -> None:
+        reader = self._reader
+        assert reader is not None, "the feed is not open"
+        try:
+            while await rest(0):
+                try:
+                    view = await reader.wait()
+                    if view is None:
+                        if not await rest(REREAD_SECONDS):
+                            return
+                        view = await reader.read()
+                except KvError as error:
+                    if not self.closed:
+                        self._status.report(error)
+                    await rest(PAUSE_SECONDS_MAX)
+                else:
+                    self._publish(view)
+        finally:
+            reader.disconnect()
+            if not self.closed:
+                self._status.report(KvError(Code.CANCELED, "its task or event loop has ended"))
+
+    def _publish(self, view: ConfigView) -> None:
+        with self._lock:
+            self._latest = view
+            self._report()
+        self._status.report(None)
+        self._changed.set()
+
+    def _judge(self, view: ConfigView, error: str) -> None:
+        with self._lock:
+            self._verdict = view, error
+            self._report()
+
+    def _report(self) -> None:
+        """Send the verdict, for the newest revision that has the same values."""
+        if self._verdict is None or self._sender is None:
+            return
+        view, error = self._verdict
+        latest = self._latest
+        # If other values were returned since, the application may be switching to them.
+        if latest is not None and view.has_values_of(latest) and view.has_values_of(self._returned):
+            view = latest
+            self._verdict = view, error
+        self._sender.update(view.revision, view.rollout, error)
+
+
+class ConfigFeed(BaseConfigFeed, AsyncScope, AsyncIteratorBase[ConfigView]):
+    """A ``BaseConfigFeed`` for ``async with`` and ``async for``."""
+
+    async def _begin(self) -> None:
+        await self.open()
+
+    async def _end(self, error: BaseException | None) -> None:
+        del error
+        await self.close()
+
+    async def _next(self) -> ConfigView | None:
+        return await self.next()

@@ -1,0 +1,214 @@
+"""The values of an instance at one revision, and the ways to read them from a cluster."""
+
+from __future__ import annotations
+
+import contextlib
+import http
+from collections.abc import Sequence
+from functools import partial
+from typing import Any, Final
+
+import msgspec
+
+import kvstore.types as t
+from kvstore.client.models import Pages, range_of
+from kvstore.client.transport import json_codec
+from kvstore.client.transport.base import Connection, Failover, Rest, headers
+from kvstore.client.watch.status import FollowStatus
+from kvstore.client.watch.wait import first_event
+from kvstore.client.watch.watcher import ResumingWatch
+from kvstore.errors import Code, ErrorKind, KvError
+
+VIEW_PATH: Final = "/v3/config/view"
+WAIT_SECONDS: Final = 10
+SLACK_SECONDS: Final = 4
+"""How much longer than its wait a long poll may take before the member counts as frozen."""
+PROBE_SECONDS: Final = 30
+"""How often to check whether a cluster without views has been upgraded."""
+
+
+class ConfigView(msgspec.Struct, frozen=True):
+    """The values under an instance's prefixes, at one revision.
+
+    Attributes:
+        layers: One mapping per prefix, in order, with keys relative to the prefix.
+        rollout: The IDs of the rollouts whose candidates are included, or an empty string.
+        violations: Violations of the policy rules that span keys. They make the view invalid.
+        secrets: The full keys whose values are secret.
+        secret_values: Their values.
+    """
+
+    revision: int
+    layers: tuple[dict[bytes, bytes], ...]
+    rollout: str = ""
+    violations: tuple[t.Violation, ...] = ()
+    secrets: frozenset[bytes] = frozenset()
+    secret_values: tuple[bytes, ...] = ()
+
+    def __repr__(self) -> str:
+        return f"<ConfigView of {sum(map(len, self.layers))} keys at revision {self.revision}>"
+
+    def redact(self, text: str) -> str:
+        """Mask this view's secret values, and fragments of them, in a message."""
+        return t.redact(text, self.secret_values)
+
+    def has_values_of(self, other: ConfigView | None) -> bool:
+        """Return whether an application would see no difference between two views."""
+        if other is None:
+            return False
+        return self.layers == other.layers and self.violations == other.violations
+
+
+def is_unsupported(error: KvError) -> bool:
+    """Return whether the cluster lacks views and reports: it is etcd, or not fully upgraded."""
+    is_unknown_path = error.code in (Code.NOT_FOUND, Code.UNIMPLEMENTED)
+    return is_unknown_path or ErrorKind.UPGRADE_REQUIRED.matches(error)
+
+
+class ViewReader:
+    """Reads an instance's views with long polls, or with watches if the cluster has no views."""
+
+    def __init__(
+        self, transport: Failover[Any], reporter: t.Reporter, status: FollowStatus
+    ) -> None:
+        self._transport = transport
+        self._reporter = reporter
+        self._status = status
+        self._view = ConfigView(0, ())
+        self._digest = ""
+        self._connection: Connection | None = None
+        self._changed = transport.signal()
+        self._closed = False
+        self._is_supported = True
+
+    def close(self) -> None:
+        """End the wait in progress. This method is thread-safe."""
+        self._closed = True
+        self._changed.set()
+        self.disconnect()
+
+    def disconnect(self) -> None:
+        """Close the connection of the long polls."""
+        connection, self._connection = self._connection, None
+        if connection is not None:
+            connection.close()
+
+    async def read(self) -> ConfigView:
+        """Read the current view from any member.
+
+        Raises:
+            KvError: No member could serve it.
+        """
+        try:
+            body = await self._transport.request(VIEW_PATH, self._request(0), safe=True)
+        except KvError as error:
+            if not is_unsupported(error):
+                raise
+            self._is_supported, self._digest = False, ""
+            self._view = await _read_keys(self._transport, self._reporter.prefixes)
+            return self._view
+        self._is_supported = True
+        return self._accept(body)
+
+    async def wait(self) -> ConfigView | None:
+        """Wait for a while for a newer view. Return None if the caller must ``read`` instead.
+
+        Raises:
+            KvError: The keys cannot be watched.
+        """
+        if not self._is_supported:
+            await self._watch()
+            return None
+        with contextlib.suppress(OSError, KvError):
+            # ``read`` finds another member, refreshes the token, or raises the error.
+            if (body := await self._poll()) is not None:
+                return self._accept(body)
+        self.disconnect()
+        return None
+
+    def _request(self, wait_seconds: int) -> bytes:
+        request = t.ConfigViewRequest(
+            self._reporter, self._view.revision, self._digest, wait_seconds * 1000
+        )
+        return json_codec.encode(request)
+
+    async def _poll(self) -> bytes | None:
+        # A dedicated connection leaves the pool to the application, and ``close`` can end it.
+        transport = self._transport
+        token = await transport.obtain_token()
+        connection = self._connection
+        if connection is None:
+            connection = await transport.dial(transport.ordered_endpoints()[0], SLACK_SECONDS)
+            self._connection = connection
+        if self._closed:
+            return None
+        connection.allow(WAIT_SECONDS + SLACK_SECONDS)
+        await connection.send(VIEW_PATH, self._request(WAIT_SECONDS), headers(token))
+        return await connection.read() if await connection.status() == http.HTTPStatus.OK else None
+
+    def _accept(self, body: bytes) -> ConfigView:
+        response = json_codec.decode(t.ConfigViewResponse, body)
+        self._digest = response.digest
+        if response.unchanged:
+            self._view = msgspec.structs.replace(
+                self._view, revision=response.revision, rollout=response.rollout
+            )
+        else:
+            self._view = _view_of(response)
+        return self._view
+
+    async def _watch(self) -> None:
+        """Wait until a key under any prefix changes, or it is time to probe for views again."""
+        errors: list[KvError] = []
+        # A new signal, because the watchers of the previous wait may still set theirs.
+        changed = self._changed = self._transport.signal()
+
+        async def follow(watcher: ResumingWatch, _: Rest) -> None:
+            try:
+                await first_event(watcher)
+            except KvError as error:
+                errors.append(error)
+            changed.set()
+
+        with contextlib.ExitStack() as stack:
+            for prefix in self._reporter.prefixes:
+                start, end = range_of(prefix)
+                request = t.WatchCreateRequest(start, end, start_revision=self._view.revision + 1)
+                watcher = ResumingWatch(self._transport, request, status=self._status, cluster_id=0)
+                stack.callback(self._transport.start(partial(follow, watcher)))
+                stack.callback(watcher.close)
+            if not self._closed:
+                await changed.wait(PROBE_SECONDS)
+        if errors:
+            raise errors[0]
+
+
+def _view_of(response: t.ConfigViewResponse) -> ConfigView:
+    secrets = {
+        layer.prefix + item.key: item.value
+        for layer in response.layers
+        for item in layer.items
+        if item.secret
+    }
+    return ConfigView(
+        response.revision,
+        tuple({item.key: item.value for item in layer.items} for layer in response.layers),
+        response.rollout,
+        tuple(response.violations),
+        frozenset(secrets),
+        tuple(secrets.values()),
+    )
+
+
+async def _read_keys(transport: Failover[Any], prefixes: Sequence[bytes]) -> ConfigView:
+    """Read the stable values with plain ranges at one revision."""
+    revision = 0
+    layers = []
+    for prefix in prefixes:
+        pages = Pages(transport, *range_of(prefix), revision)
+        items = [
+            item for item in await pages.all() if not item.key_bytes.startswith(t.SYSTEM_PREFIX)
+        ]
+        layers.append({item.key_bytes[len(prefix) :]: item.value for item in items})
+        revision = pages.revision
+    return ConfigView(revision, tuple(layers))

@@ -1,0 +1,68 @@
+"""Removal of secret values from free text, such as the reason for a rejection."""
+
+import json
+import re
+from collections.abc import Iterable
+from typing import Final
+
+from kvstore.types.policy import MASK
+
+REASON_LENGTH_MAX: Final = 1024
+FRAGMENT_LENGTH: Final = 6
+"""The shortest run of a secret that is masked wherever it occurs."""
+SECRET_BYTES_MAX: Final = 64 * 1024
+"""Searching more would stall a member, so the whole text is masked instead."""
+
+_WORD: Final = re.compile(r"[^\W_]+")
+_MARKED: Final = re.compile(rb"\x01+")
+
+
+def redact(text: str, secrets: Iterable[bytes]) -> str:
+    """Mask the secrets in a text, and truncate it to ``REASON_LENGTH_MAX``.
+
+    Error messages quote values truncated, escaped, or one JSON field at a time. So this masks every
+    long fragment of a secret, and each of its short words.
+    """
+    values = [value for value in secrets if value.strip()]
+    if sum(map(len, values)) > SECRET_BYTES_MAX:
+        return MASK.decode()
+    # Keep enough to recognize a secret that begins just before the limit.
+    text = text[: REASON_LENGTH_MAX + FRAGMENT_LENGTH]
+    marks = bytearray(len(text))
+    if values:
+        _mark(text, values, marks)
+    parts, position = [], 0
+    for run in _MARKED.finditer(marks, 0, REASON_LENGTH_MAX):
+        parts += [text[position : run.start()], MASK.decode()]
+        position = run.end()
+    return "".join([*parts, text[position:REASON_LENGTH_MAX]])[:REASON_LENGTH_MAX]
+
+
+def _mark(text: str, values: list[bytes], marks: bytearray) -> None:
+    forms = dict.fromkeys(form for value in values for form in _forms(value))
+    everything = "\0".join(forms)
+    for start in range(len(text) - FRAGMENT_LENGTH + 1):
+        if text[start : start + FRAGMENT_LENGTH] in everything:
+            marks[start : start + FRAGMENT_LENGTH] = b"\1" * FRAGMENT_LENGTH
+    words = set(_WORD.findall(everything))
+    spans = [word.span() for word in _WORD.finditer(text) if word[0] in words]
+    for form in forms:
+        if len(form) < FRAGMENT_LENGTH:
+            # A short value is masked only where it stands alone, or "1" would mask every number.
+            alone = rf"(?<![^\W_]){re.escape(form)}(?![^\W_])"
+            spans += [match.span() for match in re.finditer(alone, text)] if form in text else []
+    for start, end in spans:
+        marks[start:end] = b"\1" * (end - start)
+
+
+def _forms(value: bytes) -> list[str]:
+    """Return the ways in which a message may spell a value."""
+    text = value.strip().decode(errors="replace")
+    forms = [text, repr(text)[1:-1], json.dumps(text)[1:-1], repr(value.strip())[2:-1]]
+    if "\\" in text:
+        # The value may be JSON, whose strings the application has unescaped.
+        try:
+            forms.append(str(json.loads(text)))
+        except (ValueError, RecursionError):
+            return forms
+    return forms

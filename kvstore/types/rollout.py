@@ -1,0 +1,300 @@
+"""Messages for configuration views, instance reports and staged rollouts."""
+
+import enum
+from typing import Final
+
+from kvstore.types.base import Int64, Record, ResponseEnum, ResponseHeader, masked
+from kvstore.types.policy import Violation
+
+INSTANCE_PREFIXES_MAX: Final = 64
+INSTANCE_PREFIX_BYTES_MAX: Final = 256
+INSTANCE_NAME_BYTES_MAX: Final = 128
+REPORT_TTL_SECONDS: Final = 10
+REPORT_TTL_SECONDS_MAX: Final = 300
+DRIVER_TTL_SECONDS: Final = 5
+"""How long after its driver's last call a rollout counts as paused."""
+
+
+class Reporter(Record):
+    """A process that reads configuration.
+
+    Attributes:
+        prefixes: Its layers, in order. A later layer overrides an earlier one.
+        name: Its name, unique among a user's running processes. Empty if it does not report.
+        session: A random string that changes when the process restarts.
+    """
+
+    prefixes: list[bytes] = []
+    name: str = ""
+    session: str = ""
+
+    def problem(self) -> str:
+        """Return why this is not a valid reporter, or an empty string."""
+        if not 1 <= len(self.prefixes) <= INSTANCE_PREFIXES_MAX:
+            return f"expected 1 to {INSTANCE_PREFIXES_MAX} prefixes, got {len(self.prefixes)}"
+        for prefix in self.prefixes:
+            is_text = prefix.decode(errors="ignore").encode() == prefix
+            if len(prefix) > INSTANCE_PREFIX_BYTES_MAX or not is_text:
+                return f"a prefix must be UTF-8 of at most {INSTANCE_PREFIX_BYTES_MAX} bytes"
+        for what, text in (("an instance name", self.name), ("a session", self.session)):
+            if not text.isprintable() or len(text.encode()) > INSTANCE_NAME_BYTES_MAX:
+                return f"{what} must be printable text of at most {INSTANCE_NAME_BYTES_MAX} bytes"
+        return ""
+
+
+class ConfigViewRequest(Record):
+    """Read an instance's values at one revision, with the candidates if it is a canary.
+
+    Attributes:
+        revision: The revision of the previous response.
+        digest: The digest of the previous response.
+        wait_ms: How long to wait for something newer than ``revision``.
+    """
+
+    reporter: Reporter | None = None
+    revision: Int64 = 0
+    digest: str = ""
+    wait_ms: Int64 = 0
+
+
+class ConfigItem(Record):
+    """One value of a layer. The key is relative to the layer's prefix."""
+
+    key: bytes = b""
+    value: bytes = b""
+    secret: bool = False
+
+    def __repr__(self) -> str:
+        return masked(self, "value")
+
+
+class ConfigLayer(Record):
+    """The values under one prefix, sorted by key."""
+
+    prefix: bytes = b""
+    items: list[ConfigItem] = []
+
+
+class ConfigViewResponse(Record):
+    """An instance's values.
+
+    Attributes:
+        revision: The revision to report. It equals the request's if the wait timed out.
+        digest: A hash of the layers and violations.
+        rollout: The comma-separated IDs of the rollouts whose candidates are included.
+        unchanged: Whether the digest is the request's, so layers and violations are omitted.
+        violations: Violations of the policy rules that span keys.
+    """
+
+    header: ResponseHeader | None = None
+    revision: Int64 = 0
+    digest: str = ""
+    rollout: str = ""
+    unchanged: bool = False
+    layers: list[ConfigLayer] = []
+    violations: list[Violation] = []
+
+
+class ConfigReportRequest(Record):
+    """Write, renew or remove an instance's report.
+
+    Attributes:
+        revision: The revision of the view, or 0 while the instance is starting.
+        rollout: The view's ``rollout``.
+        error: Why the view was rejected; empty if it was applied.
+        ttl: The seconds until the report expires unless it is repeated; 0 for the default.
+        remove: Remove the report, because the instance is exiting.
+    """
+
+    reporter: Reporter | None = None
+    revision: Int64 = 0
+    rollout: str = ""
+    error: str = ""
+    ttl: Int64 = 0
+    remove: bool = False
+
+    def __repr__(self) -> str:
+        return masked(self, "error")
+
+
+class ConfigReportResponse(Record):
+    """The acknowledgment of a report."""
+
+    header: ResponseHeader | None = None
+
+
+class InstanceReport(Record):
+    """The latest report of a live instance.
+
+    Attributes:
+        id: Identifies the user, name, prefixes and session together.
+        revision: The revision that it applied or rejected, or 0 while it is starting.
+        applied_revision: The last revision that it applied.
+        rollout: The comma-separated IDs of the rollouts whose candidates ``revision`` included.
+        error: Why it rejected ``revision``; empty if it applied it.
+        affected: Whether it reads any of the request's ``keys`` without overriding it.
+    """
+
+    id: str = ""
+    name: str = ""
+    user: str = ""
+    prefixes: list[bytes] = []
+    revision: Int64 = 0
+    applied_revision: Int64 = 0
+    rollout: str = ""
+    error: str = ""
+    affected: bool = False
+
+
+class RolloutState(ResponseEnum):
+    """The state of a rollout."""
+
+    PAUSED = 0
+    RUNNING = 1
+    COMMITTED = 2
+    ROLLED_BACK = 3
+    ABORTED = 4
+
+
+class RolloutChange(Record):
+    """The change to one key.
+
+    Attributes:
+        base_revision: The key's mod revision before the change, or 0 if it does not exist.
+        value: The candidate. In responses, it is set only if ``values`` was requested.
+        masked: Whether the value is secret and was replaced by the mask.
+    """
+
+    key: bytes = b""
+    base_revision: Int64 = 0
+    deleted: bool = False
+    value: bytes = b""
+    masked: bool = False
+
+    def __repr__(self) -> str:
+        return masked(self, "value")
+
+
+class Canary(Record):
+    """An instance that gets a rollout's candidates."""
+
+    id: str = ""
+    name: str = ""
+
+
+class Rollout(Record):
+    """A change that is given to instances in steps.
+
+    Attributes:
+        id: A random string, chosen by the client.
+        steps: Counts or percentages of instances, such as ``1`` and ``25%``.
+        has_check: Whether the driver runs a check command. The command is never stored.
+        step: The current step, starting at 1.
+        reason: Why it was rolled back or aborted.
+        rejection: The report that caused the rollback, if any.
+        revision: The revision of its last update, which canaries must confirm. Once it is
+            committed, this is the revision of the change.
+        time: The time of that revision, in Unix milliseconds.
+    """
+
+    prefix: bytes = b""
+    id: str = ""
+    changes: list[RolloutChange] = []
+    steps: list[str] = []
+    bake_ms: Int64 = 0
+    timeout_ms: Int64 = 0
+    has_check: bool = False
+    user: str = ""
+    message: str = ""
+    commit: str = ""
+    step: Int64 = 0
+    canaries: list[Canary] = []
+    state: RolloutState = RolloutState.PAUSED
+    reason: str = ""
+    rejection: InstanceReport | None = None
+    revision: Int64 = 0
+    time: Int64 = 0
+
+    @property
+    def in_progress(self) -> bool:
+        """Whether the rollout is running or paused."""
+        return self.state in (RolloutState.PAUSED, RolloutState.RUNNING)
+
+
+class RolloutStatusRequest(Record):
+    """List the instances and rollouts whose prefixes overlap a prefix.
+
+    Attributes:
+        keys: Mark the instances that a change to these keys would affect.
+        values: Include the candidates' values.
+    """
+
+    prefix: bytes = b""
+    keys: list[bytes] = []
+    values: bool = False
+
+
+class RolloutStatusResponse(Record):
+    """Live instances sorted by name, rollouts in progress, and then each prefix's last rollout."""
+
+    header: ResponseHeader | None = None
+    instances: list[InstanceReport] = []
+    rollouts: list[Rollout] = []
+
+
+class RolloutStartRequest(Record):
+    """Check a change and store it as a rollout without canaries. Repeating the call is harmless.
+
+    The message and commit come from the call's metadata.
+
+    Attributes:
+        dry_run: Only run the checks.
+    """
+
+    rollout: Rollout | None = None
+    dry_run: bool = False
+
+
+class RolloutStartResponse(Record):
+    """The stored rollout."""
+
+    header: ResponseHeader | None = None
+    rollout: Rollout | None = None
+
+
+class RolloutAction(enum.IntEnum):
+    """What to do with a rollout."""
+
+    DRIVE = 0
+    """Become or remain its only driver, for ``DRIVER_TTL_SECONDS``."""
+    PAUSE = 1
+    STEP = 2
+    """Set the step and the canaries, which must all confirm again."""
+    COMMIT = 3
+    ROLL_BACK = 4
+    ABORT = 5
+    """The only action that is allowed while another command is the driver."""
+
+
+class RolloutUpdateRequest(Record):
+    """Act on a rollout. If it has already ended, nothing changes.
+
+    Attributes:
+        driver: A random string that identifies the calling command.
+    """
+
+    prefix: bytes = b""
+    id: str = ""
+    action: RolloutAction = RolloutAction.DRIVE
+    driver: str = ""
+    step: Int64 = 0
+    canaries: list[Canary] = []
+    reason: str = ""
+    rejection: InstanceReport | None = None
+
+
+class RolloutUpdateResponse(Record):
+    """The rollout after the action."""
+
+    header: ResponseHeader | None = None
+    rollout: Rollout | None = None
