@@ -6,6 +6,7 @@ The key is ``services/<service>/<instance>``. Its value is an address, or a JSON
 import re
 from collections import Counter
 from collections.abc import Callable, Iterator
+from itertools import chain
 from typing import Annotated, Any, Final
 
 import msgspec
@@ -25,7 +26,7 @@ from kvstore.api.rest.request import (
     below,
     decode_key,
 )
-from kvstore.api.rest.serialize import as_of, json_as_of, listed, revision_of
+from kvstore.api.rest.serialize import as_of, joined, json_as_of, listed, revision_of
 from kvstore.api.rest.ttl import put_for
 from kvstore.api.rest.watch import WAIT_SECONDS_MAX, RestWatches, Streaming, unchanged
 from kvstore.errors import Code, KvError
@@ -53,6 +54,9 @@ READ_PARAMETERS: Final = {
     "watch": "send each change as a server-sent event",
     "wait": "respond at the next change, or with 304 after this duration",
     "revision": "with 'watch' or 'wait', report changes after this revision",
+}
+LIST_PARAMETERS: Final = READ_PARAMETERS | {
+    "format": "with 'prometheus', return the instances as targets for HTTP service discovery",
 }
 WRITE_PARAMETERS: Final = {
     "ttl": "expire the instance after this duration, unless it registers again",
@@ -92,13 +96,16 @@ class RestServices:
 
     async def read(self, request: RestRequest, caller: CallContext) -> HttpResponse | Streaming:
         """Return all services, the instances of one service, or one instance."""
-        parameters = Parameters(request.query, READ_PARAMETERS)
         name, instance = _names(request.path)
+        parameters = Parameters(request.query, READ_PARAMETERS if instance else LIST_PARAMETERS)
+        as_targets = "format" in parameters
+        if as_targets and parameters.raw("format") != b"prometheus":
+            raise bad_request("parameter 'format' must be prometheus")
         key = ROOT + name + (b"/" if name else b"") + instance
         watched = Range(key) if instance else below(key)
         after = after_revision(request, parameters)
         if request.method == "GET" and parameters.flag("watch"):
-            parameters.reject(("wait",), "watch")
+            parameters.reject(("wait", "format"), "watch")
             return self._watches.stream(watched, after, caller, self._shared)
         seconds = parameters.seconds("wait", WAIT_SECONDS_MAX)
         if seconds is None:
@@ -106,9 +113,16 @@ class RestServices:
                 raise bad_request("parameter 'revision' requires 'watch' or 'wait'")
         elif not await self._watches.changes_within(seconds, watched, after, caller):
             return unchanged(after)
-        query = RangeRequest(*watched, keys_only=not name)
+        query = RangeRequest(*watched, keys_only=not name and not as_targets)
         response: RangeResponse = await response_to(self._service.range, query, caller)
         revision = revision_of(response)
+        if as_targets:
+            # Imported lazily here and below, so that nodes start without the client library.
+            from kvstore.api.rest.prometheus_targets import target_groups
+
+            return json_as_of(
+                revision, chain([b"["], joined(target_groups(response.kvs)), [b"]\n"])
+            )
         if not instance:
             items = map(_instance, response.kvs) if name else _services(response.kvs)
             head = b'{"revision":%d,"%b":[' % (revision, b"instances" if name else b"services")
@@ -132,10 +146,8 @@ class RestServices:
                 "parameter 'ttl' is missing: with ttl=30s the instance expires after 30 seconds, "
                 "unless it is registered again"
             )
-        _check(request.body)
-        return await put_for(
-            self._service, self._keys, _as_key(request), seconds, caller, merge_registration
-        )
+        put = _as_key(request.with_body(_stored_value(request.body)))
+        return await put_for(self._service, self._keys, put, seconds, caller, merge_registration)
 
     async def _change(
         self, key: bytes, change: Callable[[bytes], bytes], caller: CallContext
@@ -199,19 +211,34 @@ def _instance_key(path: str) -> bytes:
     return ROOT + service + b"/" + instance
 
 
-def _check(value: bytes) -> None:
-    """Check that a value is an address, or an object with an address and no unknown fields."""
+def _stored_value(value: bytes) -> bytes:
+    """Return the value to store for an address, or an object with one and no unknown fields."""
     try:
         is_object = value.lstrip().startswith(b"{")
-        address = _decode(value).address if is_object else value.decode()
+        record = _decode(value) if is_object else InstanceRecord(value.decode())
     except ValueError as error:
         names = ", ".join(InstanceRecord.__struct_fields__)
         raise bad_request(f"invalid registration: {error}; allowed fields: {names}") from None
-    if not _ADDRESS.fullmatch(address) or not address.isprintable():
+    if not _ADDRESS.fullmatch(record.address) or not record.address.isprintable():
         raise bad_request(
             "the body must be an address such as 10.0.0.7:8080, without spaces, quotes or line "
             "breaks, or a JSON object with such an 'address'"
         )
+    if record.health != "tcp":
+        return value
+    from kvstore.client.recipes.registry import as_stored
+
+    return _json(as_stored(record))
+
+
+def _registration(value: bytes) -> InstanceRecord:
+    """Decode a stored value as it was registered."""
+    record = _decode(value)
+    if "tcp" not in (record.metadata or {}).values():
+        return record
+    from kvstore.client.recipes.registry import with_tcp_health
+
+    return with_tcp_health(record)
 
 
 def _instance(item: KeyValue) -> bytes:
@@ -220,7 +247,7 @@ def _instance(item: KeyValue) -> bytes:
     fields: dict[str, Any] = {"service": service, "instance": instance}
     if item.version:
         try:
-            fields |= msgspec.to_builtins(_decode(item.value))
+            fields |= msgspec.to_builtins(_registration(item.value))
         except (ValueError, RecursionError):
             fields["address"] = item.value.decode("utf-8", "replace")
     return _json(fields)

@@ -149,3 +149,56 @@ async def test_leases_are_paginated_and_looked_up_by_id(cluster: Cluster) -> Non
     ] == [(61, 1, [{"key": "1"}]), (62, 1, [{"key": "2"}])]
     too_many = await client("GET", "/v1/leases?ids=" + ",".join(["5"] * 201))
     assert (too_many.status, "limited to 200" in too_many.json["message"]) == (400, True)
+
+
+@scenario(size=1)
+async def test_instances_are_listed_as_prometheus_targets(cluster: Cluster) -> None:
+    client = RestClient(cluster[0])
+    assert (await client("GET", "/v1/services?format=prometheus")).json == []
+    metadata = {"team-name": "x", "team_name": 'Z\u00fcrich "1"', "__address__": "a", "a.b": "c"}
+    fields = {"zone": "b", "version": "2", "tags": ["x", "y"], "metadata": metadata}
+    body = json.dumps({"address": "https://10.0.0.8", "draining": True, **fields})
+    await client("PUT", f"{WEB}/1?ttl=6s", body.encode())
+    await client("PUT", "/v1/kv/services/go/a/b", b'{"Addr":"[fd00::1]:80","Metadata":null}')
+    await client("PUT", "/v1/kv/services/web/invalid", b"no address")
+    go, web = (await client("GET", "/v1/services?format=prometheus")).json
+    assert (go["targets"], go["labels"]["instance"]) == (["[fd00::1]:80"], "a/b")
+    assert web == {
+        "targets": ["10.0.0.8:443"],
+        "labels": {
+            "service": "web",
+            "instance": "1",
+            "zone": "b",
+            "version": "2",
+            "metadata_team_name": 'Z\u00fcrich "1"',
+            "metadata___address__": "a",
+            "metadata_a_b": "c",
+            "__scheme__": "https",
+            "__meta_kvstore_protocol": "http",
+            "__meta_kvstore_draining": "true",
+            "__meta_kvstore_tags": ",x,y,",
+        },
+    }
+    assert (await client("GET", f"{WEB}?format=prometheus")).json == [web]
+    for query in ("?format=consul", "?format=prometheus&watch", "/1?format=prometheus"):
+        assert (await client("GET", WEB + query)).status == 400
+
+
+@scenario(size=1)
+async def test_tcp_health_check_is_stored_as_metadata(cluster: Cluster) -> None:
+    client = RestClient(cluster[0])
+    for metadata in ({}, {"a": "b"}):
+        fields = {"address": "10.0.0.7:5432", "health": "tcp"} | (
+            {"metadata": metadata} if metadata else {}
+        )
+        await client("PUT", f"{WEB}/1?ttl=6s", json.dumps(fields).encode())
+        assert (await client("GET", f"{WEB}/1")).json == {
+            "service": "web",
+            "instance": "1",
+            **fields,
+        }
+        stored = (await client("GET", "/v1/kv/services/web/1?raw")).json
+        assert stored == {
+            "address": "10.0.0.7:5432",
+            "metadata": metadata | {"health_check": "tcp"},
+        }

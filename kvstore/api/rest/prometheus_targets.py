@@ -1,0 +1,41 @@
+"""Service instances in the format of Prometheus' HTTP service discovery (``http_sd_configs``)."""
+
+import re
+from collections.abc import Iterable, Iterator
+from typing import Final
+
+import msgspec
+
+from kvstore.gateway.discovery.instances import ServiceInstance, read_instance
+from kvstore.types import KeyValue
+
+_NOT_IN_LABEL_NAMES: Final = re.compile(r"[^A-Za-z0-9_]")
+
+
+def target_groups(items: Iterable[KeyValue]) -> Iterator[bytes]:
+    """Yield one encoded target group per valid instance."""
+    for item in items:
+        instance = read_instance(item.key, item.value)
+        # One invalid target would make Prometheus discard the whole response.
+        if isinstance(instance, ServiceInstance):
+            yield msgspec.json.encode({"targets": [instance.address], "labels": _labels(instance)})
+
+
+def _labels(instance: ServiceInstance) -> dict[str, str]:
+    labels = {
+        "service": instance.service,
+        "instance": instance.name,
+        "zone": instance.zone,
+        "version": instance.version,
+        "__scheme__": "https" if instance.tls_name else "",
+        "__meta_kvstore_protocol": instance.protocol,
+        "__meta_kvstore_draining": "true" if instance.draining else "false",
+        # The outer commas let a regular expression match one tag, as with Consul.
+        "__meta_kvstore_tags": f",{','.join(instance.tags)}," if instance.tags else "",
+    }
+    for key, value in sorted(instance.metadata.items()):
+        # The prefix keeps metadata from setting labels such as ``job`` or ``__address__``.
+        name = _NOT_IN_LABEL_NAMES.sub("_", key)
+        if name == key or f"metadata_{name}" not in labels:
+            labels[f"metadata_{name}"] = value
+    return {name: value for name, value in labels.items() if value}
