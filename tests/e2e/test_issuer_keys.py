@@ -2,15 +2,28 @@
 
 from __future__ import annotations
 
+import asyncio
+import json
+import os
 import ssl
+import time
+from base64 import b64encode
+from collections.abc import AsyncIterator
+from contextlib import closing, suppress
 from pathlib import Path
+from urllib.parse import urlsplit
 
 import pytest
 from aiohttp import web
 
 from kvstore.gateway.auth.certificates import names_of_certificate
+from kvstore.gateway.auth.issuers import read_issuer
 from kvstore.gateway.auth.jwks import KEY_SET_BYTES_MAX
+from kvstore.gateway.auth.jwks_cache import IssuerKeys
 from kvstore.gateway.auth.jwks_fetch import fetch_keys
+from kvstore.gateway.auth.key_source import DISCOVERY_PATH
+from tests.kvstore.gateway.auth.support import public_jwk
+from tests.kvstore.gateway.support import FakeInstance, Reader, Writer
 from tests.support.certificates import Authority
 
 
@@ -54,3 +67,89 @@ async def test_keys_are_fetched_only_from_configured_address(
         await runner.cleanup()
     with pytest.raises(OSError, match="Cannot connect"):
         await fetch_keys(f"{url}/jwks", trusting)
+
+
+@pytest.fixture(autouse=True)
+def _without_proxy(monkeypatch: pytest.MonkeyPatch) -> None:
+    for name in [name for name in os.environ if name.lower().endswith("_proxy")]:
+        monkeypatch.delenv(name)
+
+
+@pytest.fixture
+async def provider(authority: Authority) -> AsyncIterator[str]:
+    """Run an OpenID Connect provider with a private CA, and return its URL."""
+
+    async def respond(request: web.BaseRequest) -> web.Response:
+        url = f"https://{request.host}"
+        if request.path == DISCOVERY_PATH:
+            return web.json_response({"issuer": url, "jwks_uri": f"{url}/keys"})
+        return web.json_response({"keys": [public_jwk("ES256")]})
+
+    runner = web.ServerRunner(web.Server(respond))
+    await runner.setup()
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(*authority.pair("server"))
+    await web.TCPSite(runner, "127.0.0.1", 0, ssl_context=context).start()
+    yield f"https://127.0.0.1:{runner.addresses[0][1]}"
+    await runner.cleanup()
+
+
+async def load_keys(url: str, **authorities: Authority | None) -> IssuerKeys:
+    """Fetch the keys once for each named issuer, trusting its CA."""
+    issuers = []
+    for name, authority in authorities.items():
+        ca = await asyncio.to_thread(Path(authority.file).read_text) if authority else None
+        document = {"issuer": url, "audience": "shop", "ca": ca}
+        issuers.append(read_issuer(name, json.dumps(document).encode()))
+    keys = IssuerKeys(fetch_keys, time.monotonic, lambda: None)
+    keys.replace(issuers)
+    await keys.refresh_due()
+    keys.close()
+    return keys
+
+
+async def test_each_issuer_trusts_only_its_own_ca(
+    provider: str, authority: Authority, tmp_path: Path
+) -> None:
+    keys = await load_keys(provider, own=authority, other=Authority(tmp_path, "x"), system=None)
+    assert {name: each[0].id for name, each in keys.published.items()} == {"own": "ES256-0"}
+    assert "certificate verify failed" in keys.failures["other"]
+    assert "set the issuer's 'ca'" in keys.failures["system"]
+
+
+async def test_keys_are_fetched_through_the_proxy(
+    provider: str, authority: Authority, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def copy(reader: Reader, writer: Writer) -> None:
+        with closing(writer), suppress(ConnectionError):
+            while data := await reader.read(4096):
+                writer.write(data)
+
+    async def tunnel(head: bytes, reader: Reader, writer: Writer) -> None:
+        if b64encode(b"ada:right") not in head:
+            writer.write(b"HTTP/1.1 407 Log In\r\nContent-Length: 0\r\n\r\n")
+        elif head.startswith(b"GET"):
+            writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: 7\r\n\r\nproxied")
+        else:
+            upstream = await asyncio.open_connection("127.0.0.1", urlsplit(provider).port)
+            writer.write(b"HTTP/1.1 200 OK\r\n\r\n")
+            await asyncio.gather(copy(reader, upstream[1]), copy(upstream[0], writer))
+
+    proxy = await FakeInstance(tunnel).start()
+    target = urlsplit(provider).netloc
+    try:
+        monkeypatch.setenv("HTTPS_PROXY", f"http://ada:right@127.0.0.1:{proxy.port}")
+        assert list((await load_keys(provider, staff=authority)).published) == ["staff"]
+        monkeypatch.setenv("http_proxy", f"ada:right@127.0.0.1:{proxy.port}")
+        assert await fetch_keys(f"http://{target}/keys") == b"proxied"
+        assert [head.decode().split()[:2] for head in proxy.heads] == [
+            *[["CONNECT", target]] * 2,
+            ["GET", f"http://{target}/keys"],
+        ]
+        monkeypatch.setenv("HTTPS_PROXY", f"http://ada:wrong@127.0.0.1:{proxy.port}")
+        keys = await load_keys(provider, staff=authority)
+        assert keys.failures == {"staff": "the proxy returned 407 Log In"}
+        monkeypatch.setenv("NO_PROXY", "127.0.0.0/8")
+        assert list((await load_keys(provider, staff=authority)).published) == ["staff"]
+    finally:
+        await proxy.stop()

@@ -38,6 +38,9 @@ from kvstore.http.request_head import RequestHead
 API_KEY: Final = b"x-api-key"
 AUTHORIZATION: Final = b"authorization"
 
+_BASIC: Final = b'WWW-Authenticate: Basic realm="gateway", charset="UTF-8"\r\n'
+_BEARER: Final = b"WWW-Authenticate: Bearer\r\n"
+
 CACHE_SIZE_MAX: Final = 10_000
 """The size of the cache of authenticated credentials."""
 
@@ -86,7 +89,6 @@ class Authenticator:
     Attributes:
         conflicts: Descriptions of contradictions between documents.
         is_cacheable: Whether no result so far depended on the time, so that all can be reused.
-        challenge: The ``WWW-Authenticate`` value, required on every 401 (RFC 9110 §15.5.2).
     """
 
     def __init__(
@@ -136,6 +138,18 @@ class Authenticator:
         )
         basic = b', Basic realm="gateway", charset="UTF-8"' if self._password_hashes else b""
         self.challenge = b"Bearer" + basic
+
+    def challenge_lines(self, head: RequestHead) -> bytes:
+        """Return the ``WWW-Authenticate`` lines that every 401 requires (RFC 9110 §15.5.2).
+
+        Each scheme has its own line, with Basic first, because Chromium and Java read only the
+        first scheme of a line. A request with a token or key is not offered Basic, which would
+        make a browser open its password dialog whenever a page's token expires.
+        """
+        has_token = (head.first(AUTHORIZATION) or b"").lower().startswith(b"bearer")
+        if not self._password_hashes or has_token or head.first(API_KEY):
+            return _BEARER
+        return _BASIC + _BEARER
 
     def _add(self, document: ConsumerDocument) -> None:
         known = _Authenticated(document.consumer)

@@ -77,6 +77,10 @@ class ConsumerRegistry:
             self._apply_one(self._documents, read_consumer, CONSUMERS, key, changes[key])
         for key in issuers:
             self._apply_one(self._issuers, read_issuer, ISSUERS, key, changes[key])
+            if (issuer := self._issuers.get(key)) and issuer.keys_problem:
+                log.warning(
+                    "issuer %s: %s; its tokens are rejected", issuer.name, issuer.keys_problem
+                )
         if not consumers and not issuers:
             return
         self.keys.replace(self._issuers.values())

@@ -4,8 +4,9 @@
 
     issuer: https://id.example.org/
     audience: shop
-    keys: https://id.example.org/.well-known/jwks.json
     groups: [staff]
+
+Without ``keys``, they are found by OpenID Connect discovery.
 
 A valid token authenticates the consumer ``<document name>:<token subject>``, unless a consumer
 document claims that subject.
@@ -13,12 +14,19 @@ document claims that subject.
 
 from __future__ import annotations
 
-from typing import Final
-from urllib.parse import urlsplit
+from typing import Any, Final
 
 import msgspec
 
-from kvstore.gateway.auth.jwks import ALGORITHMS, KEYS_MAX, KeySet, read_key
+from kvstore.gateway.auth.jwks import (
+    ALGORITHMS,
+    KeySet,
+    UnusableKeySetError,
+    is_private,
+    read_key,
+    read_keys,
+)
+from kvstore.gateway.auth.key_source import DISCOVERY_PATH, context_trusting, is_url, url_problem
 from kvstore.gateway.yaml_reader import Section, check_name, read_document, reading
 from kvstore.util.durations import nanoseconds
 
@@ -35,10 +43,12 @@ class Issuer(msgspec.Struct, frozen=True, gc=False):
     Attributes:
         issuer: The expected ``iss`` claim.
         audience: The accepted ``aud`` values. A token must have at least one.
-        keys_url: The JWKS URL, or empty if the keys are inline.
+        keys_url: The URL of the JWKS or the discovery document, or empty if the keys are inline.
         groups: The groups granted to every token from this issuer.
         name_claim: The claim that holds the subject.
         groups_claim: The claim that holds additional groups, or empty.
+        ca: The PEM certificates to trust when fetching keys, or empty for the system's.
+        keys_problem: Why a pasted JWKS provides no keys, or empty.
     """
 
     name: str
@@ -51,6 +61,8 @@ class Issuer(msgspec.Struct, frozen=True, gc=False):
     groups: tuple[str, ...] = ()
     name_claim: str = "sub"
     groups_claim: str = ""
+    ca: str = ""
+    keys_problem: str = ""
 
 
 def read_issuer(name: str, data: bytes, source: str = "") -> Issuer:
@@ -82,7 +94,9 @@ def _issuer(name: str, document: Section) -> Issuer:
                 "algorithms",
                 f"unsupported algorithm {algorithm}; expected one of {', '.join(ALGORITHMS)}",
             )
-    url, keys = _keys(document, issuer)
+    values = document.plain("keys")
+    url = _keys_url(document, issuer, values)
+    keys, keys_problem = ((), "") if url else _inline_keys(document, values)
     claims = document.section("claims")
     parsed = Issuer(
         name=name,
@@ -95,6 +109,8 @@ def _issuer(name: str, document: Section) -> Issuer:
         groups=document.strings("groups"),
         name_claim=(claims.text("name") if claims else "") or "sub",
         groups_claim=claims.text("groups") if claims else "",
+        ca=_ca(document, url),
+        keys_problem=keys_problem,
     )
     if claims:
         claims.end()
@@ -114,47 +130,57 @@ def _leeway(document: Section) -> float:
     return duration_ns / 1e9
 
 
-def _keys(document: Section, issuer: str) -> tuple[str, KeySet]:
+def _keys_url(document: Section, issuer: str, values: tuple[Any, ...]) -> str:
+    """Return the URL from which the keys are fetched, or an empty string if they are inline."""
+    if not document.has("keys"):
+        # A bare ``keys:`` is what remains after deleting the last key, so it enables nothing.
+        if "keys" in document.empty_fields() or not is_url(issuer) or set(issuer) & set("?#"):
+            document.reject(
+                "keys",
+                "required; set it to the issuer's jwks_uri or a list of keys, or omit it if "
+                "'issuer' is the URL of an OpenID Connect provider",
+            )
+        return issuer.removesuffix("/") + DISCOVERY_PATH
+    text = values[0] if len(values) == 1 else None
+    if not isinstance(text, str) or "-----BEGIN" in text or text.lstrip().startswith("{"):
+        return ""
+    if problem := url_problem(text, issuer):
+        document.reject("keys", problem)
+    return text
+
+
+def _inline_keys(document: Section, values: tuple[Any, ...]) -> tuple[KeySet, str]:
+    """Return the pasted keys, and the reason if a complete JWKS provides none."""
     # Allow an empty list, so that the last key can be withdrawn. Rejecting the document would leave
     # that key in effect.
-    if not document.has("keys"):
-        document.reject("keys", "required; set it to the issuer's jwks_uri or a list of keys")
-    values = document.plain("keys")
-    if len(values) == 1 and isinstance(values[0], dict) and "keys" in values[0]:
-        # A complete JWKS, pasted as published.
-        values = tuple(values[0]["keys"])
-    if len(values) == 1 and isinstance(values[0], str) and "-----BEGIN" not in values[0]:
-        return _checked_url(document, issuer, values[0]), ()
-    if len(values) > KEYS_MAX:
-        document.reject("keys", f"at most {KEYS_MAX} keys are allowed")
+    if not values:
+        return (), ""
+    first, entries = values[0], list(values)
+    is_jwks = False
     try:
-        return "", tuple([read_key(key) for key in values])
+        if len(values) == 1 and isinstance(first, str) and first.lstrip().startswith("{"):
+            first = entries[0] = msgspec.json.decode(first)
+        is_jwks = len(values) == 1 and isinstance(first, dict) and "keys" in first
+        entries = first["keys"] if is_jwks else entries
+        for entry in entries if isinstance(entries, list) else ():
+            # Never ignore a private key, which would leak, or a key that was added by hand.
+            if is_private(entry) or (not is_jwks and (isinstance(entry, str) or len(entries) == 1)):
+                read_key(entry)
+        return read_keys(entries), ""
     except ValueError as error:
+        if is_jwks and isinstance(error, UnusableKeySetError):
+            # It withdraws the previous keys, as it would if it were fetched.
+            return (), str(error)
         document.reject("keys", str(error))
 
 
-def _checked_url(document: Section, issuer: str, url: str) -> str:
-    if not _is_url(url):
-        document.reject(
-            "keys", f"expected a URL such as https://id.example.org/jwks.json, not {url!r}"
-        )
-    if url.startswith("http://") and not issuer.startswith("http://"):
-        # Anyone who can tamper with the response could forge tokens.
-        document.reject("keys", "use https; http is allowed only if the issuer URL also uses it")
-    return url
-
-
-def _is_url(text: str) -> bool:
+def _ca(document: Section, url: str) -> str:
+    ca = "\n".join(document.strings("ca"))
+    if ca and not url.startswith("https://"):
+        document.reject("ca", "applies only to keys that are fetched over https; remove it")
     try:
-        parts = urlsplit(text)
-        return (
-            text.startswith(("https://", "http://"))
-            and text.isascii()
-            and text.isprintable()
-            and " " not in text
-            and bool(parts.hostname)
-            and parts.port != 0
-            and parts.username is None
-        )
-    except ValueError:
-        return False
+        if ca:
+            context_trusting(ca)
+    except ValueError as error:
+        document.reject("ca", str(error))
+    return ca

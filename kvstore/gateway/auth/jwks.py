@@ -20,6 +20,8 @@ RSA_BITS_MIN: Final = 2048
 KEYS_MAX: Final = 100
 KEY_SET_BYTES_MAX: Final = 1 << 20
 
+_ABSENT: Final = (None, "null")
+"""Some issuers write unused members as null, which a pasted document reads as a string."""
 _FAMILIES: Final = {"RSA": "RS256", "EC": "ES256", "OKP": "EdDSA"}
 """An algorithm for each key type, used only to parse the key."""
 
@@ -59,6 +61,16 @@ def read_key_set(data: bytes) -> KeySet:
         entries = jwks["keys"]
     except (msgspec.DecodeError, KeyError, RecursionError, UnicodeDecodeError):
         entries = None
+    return read_keys(entries)
+
+
+def read_keys(entries: object) -> KeySet:
+    """Parse the ``keys`` member of a JWKS, whether it was fetched or pasted.
+
+    Raises:
+        UnusableKeySetError: The set has no usable key, or too many keys.
+        ValueError: The value is not a list.
+    """
     if not isinstance(entries, list):
         raise ValueError(  # noqa: TRY004 - invalid data, not a wrong argument type
             'not a JWKS; expected JSON such as {"keys": [...]}'
@@ -77,6 +89,13 @@ def read_key_set(data: bytes) -> KeySet:
     return tuple(keys)
 
 
+def is_private(value: object) -> bool:
+    """Return whether a JSON Web Key or PEM string holds a private key."""
+    if isinstance(value, dict):
+        return value.get("d") not in _ABSENT
+    return isinstance(value, str) and "PRIVATE KEY" in value
+
+
 def read_key(value: object) -> Key:
     """Parse a JSON Web Key or a PEM string.
 
@@ -89,6 +108,7 @@ def read_key(value: object) -> Key:
         raise ValueError(  # noqa: TRY004 - as above
             "expected a JSON Web Key or a PEM public key"
         )
+    value = {member: entry for member, entry in value.items() if entry not in _ABSENT}
     kind = value.get("kty")
     if not isinstance(kind, str) or kind not in _FAMILIES:
         raise ValueError(f"unsupported key type (kty) {kind!r}; expected {', '.join(_FAMILIES)}")
@@ -148,8 +168,15 @@ def _checked(public: Any) -> tuple[tuple[str, ...], Any]:
 
 
 def candidates(keys: Iterable[Key], key_id: str, algorithm: str) -> list[Key]:
-    """Return the keys that may have signed a token."""
-    return [key for key in keys if algorithm in key.algorithms and (not key_id or key.id == key_id)]
+    """Return the keys that may have signed a token.
+
+    The key ID is only a hint (RFC 7515 §4.1.4), so a key without one, such as a PEM key, is tried
+    if no key has that ID.
+    """
+    usable = [key for key in keys if algorithm in key.algorithms]
+    if not key_id:
+        return usable
+    return [key for key in usable if key.id == key_id] or [key for key in usable if not key.id]
 
 
 _loaded: dict[str, Any] = {}

@@ -9,10 +9,12 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Iterable
+from functools import partial
 from typing import Final, TypeAlias
 
 from kvstore.gateway.auth.issuers import Issuer
 from kvstore.gateway.auth.jwks import KeySet, UnusableKeySetError, read_key_set
+from kvstore.gateway.auth.key_source import context_trusting, discovered_keys_url, is_discovery_url
 
 COOLDOWN_SECONDS: Final = 10.0
 """The minimum interval between fetches from one issuer."""
@@ -25,8 +27,10 @@ FETCH_SECONDS_MAX: Final = 10.0
 
 _POLL_SECONDS: Final = 1.0
 
-Fetch: TypeAlias = Callable[[str], Awaitable[bytes]]
-"""Fetches the body of a URL, or raises ``OSError``."""
+Fetch: TypeAlias = Callable[..., Awaitable[bytes]]
+"""Fetches the body of a URL, or raises ``OSError``. For an issuer with its own CA, it also gets an
+``SSLContext`` as ``context``.
+"""
 
 log = logging.getLogger("kvstore.gateway")
 
@@ -53,7 +57,7 @@ class IssuerKeys:
         self.failures: dict[str, str] = {}
 
     def replace(self, issuers: Iterable[Issuer]) -> None:
-        """Replace the issuers, discarding the keys of those whose URL changed.
+        """Replace the issuers, discarding the keys of those whose source changed.
 
         The first issuer starts a background refresh task, which runs until ``close``.
         """
@@ -61,7 +65,7 @@ class IssuerKeys:
         self._issuers = {issuer.name: issuer for issuer in issuers if issuer.keys_url}
         for name, issuer in before.items():
             now = self._issuers.get(name)
-            if now is None or now.keys_url != issuer.keys_url:
+            if now is None or _source(now) != _source(issuer):
                 self.published = {
                     other: keys for other, keys in self.published.items() if other != name
                 }
@@ -114,7 +118,7 @@ class IssuerKeys:
         name = issuer.name
         try:
             async with asyncio.timeout(FETCH_SECONDS_MAX):
-                data = await self._fetch(issuer.keys_url)
+                data = await self._fetch_key_set(issuer)
             # Use a thread, because parsing the first key triggers a slow import.
             keys = await asyncio.to_thread(read_key_set, data)
         except (OSError, ValueError) as error:
@@ -139,8 +143,26 @@ class IssuerKeys:
             if self._running.get(name) is asyncio.current_task():
                 del self._running[name]
 
+    async def _fetch_key_set(self, issuer: Issuer) -> bytes:
+        fetch = self._fetch
+        if issuer.ca:
+            fetch = partial(fetch, context=context_trusting(issuer.ca))
+        data = await fetch(issuer.keys_url)
+        if not is_discovery_url(issuer.keys_url):
+            return data
+        url = discovered_keys_url(data, issuer.issuer)
+        try:
+            return await fetch(url)
+        except OSError as error:
+            raise OSError(f"jwks_uri {url}: {error}") from error
+
     def _publish(self, name: str, keys: KeySet) -> None:
         if self.published.get(name) != keys:
             log.info("issuer %s now has %d keys", name, len(keys))
             self.published = {**self.published, name: keys}
             self._changed()
+
+
+def _source(issuer: Issuer) -> tuple[str, str, str]:
+    """Return the settings that fetched keys depend on."""
+    return issuer.keys_url, issuer.ca, issuer.issuer if is_discovery_url(issuer.keys_url) else ""

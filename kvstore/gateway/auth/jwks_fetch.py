@@ -1,6 +1,10 @@
 """The HTTP request for an issuer's keys. ``jwks_cache.py`` decides when to make it."""
 
+import ipaddress
 import ssl
+from contextlib import suppress
+from urllib.parse import urlsplit
+from urllib.request import getproxies_environment
 
 import aiohttp
 
@@ -8,7 +12,7 @@ from kvstore.gateway.auth.jwks import KEY_SET_BYTES_MAX
 
 
 async def fetch_keys(url: str, context: ssl.SSLContext | None = None) -> bytes:
-    """Fetch an issuer's JWKS over HTTP.
+    """Fetch an issuer's JWKS or discovery document, through the environment's proxy if it has one.
 
     Redirects are not followed, because the operator trusted only this URL.
 
@@ -22,6 +26,8 @@ async def fetch_keys(url: str, context: ssl.SSLContext | None = None) -> bytes:
                 url,
                 allow_redirects=False,
                 headers={"Accept": "application/jwk-set+json, application/json"},
+                # Not ``trust_env``, which would also send credentials from ~/.netrc.
+                proxy=proxy_for(url),
                 ssl=context or True,
             ) as response,
         ):
@@ -35,5 +41,40 @@ async def fetch_keys(url: str, context: ssl.SSLContext | None = None) -> bytes:
                 if len(data) > KEY_SET_BYTES_MAX:
                     raise OSError(f"the response exceeds {KEY_SET_BYTES_MAX} bytes")
             return bytes(data)
+    except aiohttp.ClientResponseError as error:
+        # The error's own text includes a URL, which may hold the proxy's password.
+        if isinstance(error, aiohttp.ClientHttpProxyError):
+            raise OSError(f"the proxy returned {error.status} {error.message}") from None
+        raise OSError(f"invalid HTTP response: {error.message}") from None
+    except aiohttp.ClientConnectorCertificateError as error:
+        raise OSError(f"{error}; for a private CA, set the issuer's 'ca'") from error
     except aiohttp.ClientError as error:
         raise OSError(str(error) or type(error).__name__) from error
+
+
+def proxy_for(url: str) -> str | None:
+    """Return the proxy for a URL according to ``HTTPS_PROXY``, ``HTTP_PROXY`` and ``NO_PROXY``.
+
+    Raises:
+        OSError: The variable is not the URL of an HTTP proxy.
+    """
+    variables, target = getproxies_environment(), urlsplit(url)
+    proxy = variables.get(target.scheme)
+    port = target.port or (443 if target.scheme == "https" else 80)
+    exceptions = variables.get("no", "").lower().replace(",", " ").split()
+    if not proxy or any(_matches(each, target.hostname or "", port) for each in exceptions):
+        return None
+    proxy = proxy if "://" in proxy else f"http://{proxy}"
+    with suppress(ValueError):
+        parts = urlsplit(proxy)
+        if parts.scheme in ("http", "https") and parts.hostname and parts.port != 0:
+            return proxy
+    raise OSError(f"{target.scheme.upper()}_PROXY must be a URL such as http://proxy:3128")
+
+
+def _matches(exception: str, host: str, port: int) -> bool:
+    """Match a ``NO_PROXY`` entry. Unlike urllib, curl and Go also accept networks."""
+    name = exception.removesuffix(f":{port}").strip("[]")
+    with suppress(ValueError):
+        return ipaddress.ip_address(host) in ipaddress.ip_network(name, strict=False)
+    return name == "*" or f".{host}".endswith(f".{name.lstrip('*.')}")

@@ -16,7 +16,7 @@ from kvstore.gateway.auth.jwks import KeySet, candidates
 from kvstore.util import jws
 
 KEYS_TRIED_MAX: Final = 4
-"""The limit for a token without a key ID, since each key costs a signature verification."""
+"""The limit if the token or the keys have no key ID. Each key costs a signature verification."""
 
 NAME_CHARACTERS_MAX: Final = 256
 GROUPS_MAX: Final = 200
@@ -76,7 +76,7 @@ def verify_token(
         raise InvalidTokenError(f"The issuer {_quote(claimed)} is not trusted.")
     expires_at = _check_claims(issuer, claims, now)
     _check_signature(issuer, header, token, keys.get(issuer.name, ()))
-    subject = claims.get(issuer.name_claim)
+    subject = _claim(claims, issuer.name_claim)
     if not isinstance(subject, str) or not 0 < len(subject) <= NAME_CHARACTERS_MAX:
         raise InvalidTokenError(f"The token has no valid subject in claim {issuer.name_claim!r}.")
     return Token(issuer, subject, _groups(issuer, claims), expires_at)
@@ -117,20 +117,36 @@ def _check_signature(
     if not keys:
         raise InvalidTokenError("The issuer does not publish the token's signing key.", refreshable)
     if len(keys) > KEYS_TRIED_MAX:
-        raise InvalidTokenError("Too many keys match; the token needs a unique key ID ('kid').")
+        raise InvalidTokenError(
+            f"More than {KEYS_TRIED_MAX} keys match; the token and its key need a unique key ID "
+            "('kid')."
+        )
     if not any(jws.has_valid_signature(token, key.public, algorithm) for key in keys):
-        raise InvalidTokenError("The signature is invalid.", None if key_id else refreshable)
+        # Without a matching ID, a rotated key is indistinguishable from a bad signature.
+        is_identified = key_id and keys[0].id
+        raise InvalidTokenError("The signature is invalid.", None if is_identified else refreshable)
+
+
+def _claim(claims: Mapping[str, Any], path: str) -> Any:
+    """Return the claim at a dotted path, or None.
+
+    A name may itself contain dots, as in ``kubernetes.io.namespace``. The longest name wins.
+    """
+    pending = [(claims, path)]
+    while pending:
+        members, rest = pending.pop()
+        if members.get(rest) is not None:
+            return members[rest]
+        for end, character in enumerate(rest):
+            if character == "." and isinstance(members.get(rest[:end]), dict):
+                pending.append((members[rest[:end]], rest[end + 1 :]))
+    return None
 
 
 def _groups(issuer: Issuer, claims: Mapping[str, Any]) -> tuple[str, ...]:
     if not issuer.groups_claim:
         return ()
-    value: Any = claims.get(issuer.groups_claim)
-    if value is None:
-        # Keycloak nests them in realm_access.roles.
-        value = claims
-        for part in issuer.groups_claim.split("."):
-            value = value.get(part) if isinstance(value, dict) else None
+    value = _claim(claims, issuer.groups_claim)
     # The ``scope`` claim is a space-separated string (RFC 8693 §4.2).
     groups = value.split() if isinstance(value, str) else value
     if groups is None:

@@ -97,7 +97,17 @@ def test_each_credential_type_identifies_its_consumer() -> None:
     assert authenticate(authenticator, (b"authorization", b"bearer  " + KEY.encode())) == builder
     assert authenticate(authenticator, basic("ada", "right")) == Consumer("ada")
     assert authenticate(authenticator, bearer(token())) == Consumer("staff:ada", ("staff",))
-    assert authenticator.challenge == b'Bearer, Basic realm="gateway", charset="UTF-8"'
+
+
+def test_basic_challenge_has_its_own_line_unless_a_token_was_sent() -> None:
+    authenticator = Authenticator([ci(), ada()])
+    token_line = b"WWW-Authenticate: Bearer\r\n"
+    both = b'WWW-Authenticate: Basic realm="gateway", charset="UTF-8"\r\n' + token_line
+    assert authenticator.challenge_lines(request()) == both
+    assert authenticator.challenge_lines(request(basic("ada", "wrong"))) == both
+    assert authenticator.challenge_lines(request(bearer("expired"))) == token_line
+    assert authenticator.challenge_lines(request(api_key("unknown"))) == token_line
+    assert Authenticator([ci()]).challenge_lines(request()) == token_line
 
 
 def test_keys_and_passwords_are_marked_as_secrets() -> None:

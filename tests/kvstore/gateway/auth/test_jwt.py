@@ -6,12 +6,13 @@ import json
 from typing import Any
 
 import pytest
+from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from hypothesis import given
 from hypothesis import strategies as st
 
 from kvstore.gateway.auth.jwks import ALGORITHMS, read_key_set
 from kvstore.gateway.auth.jwt import InvalidTokenError, Token, verify_token
-from tests.kvstore.gateway.auth.support import NOW, encoded, issuer, public_jwk, token
+from tests.kvstore.gateway.auth.support import NOW, encoded, issuer, private_key, public_jwk, token
 
 
 def verified(text: bytes, now: float = NOW, **document: Any) -> Token:
@@ -92,6 +93,25 @@ def test_token_without_a_key_id_is_tried_with_a_limited_number_of_keys() -> None
     assert "'kid'" in reason(nameless, keys=[*few, public_jwk("ES256", 4)])
 
 
+def test_key_without_an_id_is_tried_for_any_key_id() -> None:
+    pem = (
+        private_key("ES256", 0)
+        .public_key()
+        .public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo)
+    )
+    for key in (pem.decode(), public_jwk("ES256", kid=None)):
+        keys = [public_jwk("ES256", 1), key]
+        assert verified(token(), keys=keys).subject == "ada"
+        assert reason(token(number=2), keys=keys) == "The signature is invalid."
+        assert reason(token(header={"kid": "ES256-1"}), keys=keys) == "The signature is invalid."
+
+
+def test_subject_can_be_a_nested_claim() -> None:
+    claims: dict[str, Any] = {"kubernetes.io": {"serviceaccount": {"name": "api"}}}
+    path = "kubernetes.io.serviceaccount.name"
+    assert verified(token(**claims), claims={"name": path}).subject == "api"
+
+
 def test_noncanonical_token_is_rejected() -> None:
     valid = token()
     alphabet = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_="
@@ -123,6 +143,11 @@ def test_arbitrary_bytes_are_rejected(text: bytes) -> None:
         ("groups", {}, ()),
         ("scope", {"scope": "read write"}, ("read", "write")),
         ("realm_access.roles", {"realm_access": {"roles": ["a"]}}, ("a",)),
+        ("kubernetes.io.namespace", {"kubernetes.io": {"namespace": "pay"}}, ("pay",)),
+        ("access.a.b.roles", {"access": {"a": {"b": {}}, "a.b": {"roles": ["a"]}}}, ("a",)),
+        ("a.b.c", {"a.b": {}, "a": {"b": {"c": "nested"}}}, ("nested",)),
+        ("a.b.c", {"a": {"b.c": "short"}, "a.b": {"c": "long"}}, ("long",)),
+        ("a.b", {"a": ["b"]}, ()),
         ("https://id.test/roles", {"https://id.test/roles": ["a"]}, ("a",)),
     ],
 )
