@@ -1,7 +1,7 @@
 """A TLS transport on top of a plain one.
 
-The event loops' own TLS layers allocate 256 KiB for every read, and read until OpenSSL raises an
-exception. For small messages, that costs more than the rest of a proxied request. They also close
+The event loops' own TLS layers allocate 256 KiB for every read. Depending on the allocator's state,
+each of those maps and unmaps memory, which can double the cost of a small request. They also close
 the connection without sending the alert that explains a failed handshake.
 """
 
@@ -200,21 +200,19 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         if self._is_closing or not data:
             return
         try:
-            written = self._ssl.write(data)
-            if written < len(data):
-                self._write_rest(memoryview(data)[written:])
-            else:
+            if len(data) <= _RECORD_BYTES:
+                self._ssl.write(data)
                 self._plain.write(self._outgoing.read())
+            else:
+                self._write_large(memoryview(data))
         except ssl.SSLError as error:
             self._fail(error)
 
-    def _write_rest(self, rest: memoryview) -> None:
-        """Write the remainder of data that spans records. OpenSSL takes one record per call."""
+    def _write_large(self, rest: memoryview) -> None:
         chunks = []
         while rest:
             rest = rest[self._ssl.write(rest[:_FLUSH_BYTES]) :]
-            if self._outgoing.pending >= _FLUSH_BYTES or not rest:
-                chunks.append(self._outgoing.read())
+            chunks.append(self._outgoing.read())
         self._plain.writelines(chunks)
 
     def writelines(self, list_of_data: Iterable[bytes | bytearray | memoryview]) -> None:
