@@ -1,6 +1,6 @@
 -- wrk script that sends one kind of JSON request, with 256-byte values over 10,000 keys.
 -- Usage: wrk -s load.lua URL -- put|get|serializable|txn|range|mixed SEED
--- Through a gateway: wrk -s load.lua URL -- service SEED SERVICES
+-- Through a gateway: wrk -s load.lua URL -- service SEED SERVICES PAGE
 local KEYS = 10000
 local STRIDE = 7919 -- Coprime with KEYS, so every key is used and consecutive keys are far apart.
 local RANGE_KEYS = 1000
@@ -10,6 +10,7 @@ local HEAD = { ["Content-Type"] = "application/json" }
 local ALPHABET = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/"
 
 local services = 1
+local page = "hello"
 local requests = {}
 local position
 
@@ -67,11 +68,12 @@ function calls.mixed(_, turn)
 end
 
 function calls.service(number)
-  return wrk.format("GET", string.format("/svc-%05d/hello", number % services))
+  return wrk.format("GET", string.format("/svc-%05d/%s", number % services, page))
 end
 
 function init(arguments)
   services = tonumber(arguments[3] or 1)
+  page = arguments[4] or page
   local call = calls[arguments[1]]
   math.randomseed(tonumber(arguments[2]))
   local number = math.random(0, KEYS - 1)

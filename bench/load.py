@@ -99,7 +99,13 @@ def run(urls: Sequence[str], call: str, connections: int, seconds: int, seed: in
 
 
 def run_paths(
-    url: str, key: str, services: int, connections: int, seconds: int, pids: Sequence[int]
+    url: str,
+    key: str,
+    services: int,
+    connections: int,
+    seconds: int,
+    pids: Sequence[int],
+    page: str = "hello",
 ) -> Run:
     """Send GET requests to the services round-robin.
 
@@ -110,13 +116,15 @@ def run_paths(
         connections: Number of requests in flight.
         seconds: Duration of the run.
         pids: Processes whose CPU time is measured.
+        page: The path to request from each service.
 
     Raises:
         BenchError: wrk failed, or no request succeeded.
     """
     command = [
         *(wrk(), "-t1", f"-c{connections}", f"-d{seconds}s", "--timeout=10s"),
-        *("-H", f"X-API-Key: {key}", "-s", str(SCRIPT), url, "--", "service", "1", str(services)),
+        *("-H", f"X-API-Key: {key}", "-s", str(SCRIPT), url),
+        *("--", "service", "1", str(services), page),
     ]
     before = cpu_seconds(pids)
     (result,) = _run_wrk([command], seconds + START_SECONDS_MAX)

@@ -1,4 +1,4 @@
-"""Overhead of the gateway, compared with nginx, HAProxy and Envoy."""
+"""Overhead of the gateway, compared with nginx, HAProxy, Traefik and Envoy."""
 
 from __future__ import annotations
 
@@ -35,6 +35,7 @@ NEW_INSTANCES_QUICK: Final = 20
 NEW_SECONDS_MAX: Final = 5.0
 DIRECT: Final = "direct"
 TO_NGINX_MIN: Final = 0.6
+TLS_TO_NGINX_MIN: Final = 0.7
 TO_ENVOY_MIN: Final = 2.0
 P99_TO_NGINX_MAX: Final = 2.0
 NEW_MS_MAX: Final = 50.0
@@ -45,7 +46,7 @@ each gateway. Each gateway has one worker and keeps its connections to the insta
 kvstore also authenticates the caller by API key, and records traces and metrics. The gateways
 share this machine's CPUs with wrk and the instances. They run in turn, for {rounds} rounds of
 {seconds} s. Values are medians, and ratios are medians of the per-round ratios. CPU is the
-gateway's time per request.
+gateway's time per request. With TLS, wrk uses TLS 1.3 and the instances use plain HTTP.
 
 In the test with instance churn, one instance is added or removed every second, for each service
 in turn. nginx reloads its configuration on each change.{absent}
@@ -75,7 +76,13 @@ def measure(options: Options, base_dir: Path) -> Section:
                 caption = f"{services:,} service{'s' if services > 1 else ''}:"
                 tables.append(table(results, caption))
                 goals += goals_of(results, caption.rstrip(":"))
-                if services > 1:
+                if services == 1:
+                    results = _rounds(gateways, services, options, is_tls=True)
+                    tables.append(table(results, "1 service, with TLS:"))
+                    goals += goals_of(results, "with TLS", TLS_TO_NGINX_MIN)
+                    results = _rounds(gateways, services, options, "large", is_tls=True)
+                    tables.append(table(results, "1 service, with TLS and 1 MB responses:"))
+                else:
                     changing = [each for each in gateways if each.name in ("kvstore", "nginx")]
                     with _changes(store, changing, services):
                         results = _rounds(changing, services, options)
@@ -114,20 +121,26 @@ def _register(store: System, services: int) -> None:
                 db.put(f"services/{service(number)}/{port}", f"{HOST}:{port}")
 
 
-def _rounds(gateways: Sequence[Proxy], services: int, options: Options) -> Results:
+def _rounds(
+    gateways: Sequence[Proxy],
+    services: int,
+    options: Options,
+    page: str = "hello",
+    *,
+    is_tls: bool = False,
+) -> Results:
     results: dict[str, list[Run]] = defaultdict(list)
-    targets = [
-        (DIRECT, INSTANCE_PORTS[0], []),
-        *((one.name, one.port, one.pids) for one in gateways),
-    ]
-    for _, port, pids in targets:
+    if is_tls:
+        targets = [(one.name, f"https://{HOST}:{one.port + 1}", one.pids) for one in gateways]
+    else:
+        targets = [(DIRECT, f"http://{HOST}:{INSTANCE_PORTS[0]}", [])]
+        targets += [(one.name, f"http://{HOST}:{one.port}", one.pids) for one in gateways]
+    for _, url, pids in targets:
         # Warm up the connections to all instances.
-        load.run_paths(f"http://{HOST}:{port}", KEY, services, CONNECTIONS, WARM_SECONDS, pids)
+        load.run_paths(url, KEY, services, CONNECTIONS, WARM_SECONDS, pids, page)
     for number in range(options.rounds):
-        for name, port, pids in targets if number % 2 == 0 else targets[::-1]:
-            run = load.run_paths(
-                f"http://{HOST}:{port}", KEY, services, CONNECTIONS, options.seconds, pids
-            )
+        for name, url, pids in targets if number % 2 == 0 else targets[::-1]:
+            run = load.run_paths(url, KEY, services, CONNECTIONS, options.seconds, pids, page)
             results[name].append(run)
             cpu = run.cpu_us / run.requests
             progress = f"{name}: {run.rate:,.0f}/s, {cpu:.0f} µs"
@@ -162,10 +175,10 @@ def _ratio(results: Results, name: str, other: str, value: Callable[[Run], float
     return median(value(one) / value(two) for one, two in pairs)
 
 
-def goals_of(results: Results, what: str) -> list[Goal]:
+def goals_of(results: Results, what: str, to_nginx_min: float = TO_NGINX_MIN) -> list[Goal]:
     """Return the goals relative to the gateways that were measured."""
     goals = []
-    for other, least in (("nginx", TO_NGINX_MIN), ("Envoy", TO_ENVOY_MIN)):
+    for other, least in (("nginx", to_nginx_min), ("Envoy", TO_ENVOY_MIN)):
         if other in results:
             times = _ratio(results, "kvstore", other, _rate)
             wanted = f"at least {least} times {other}"
