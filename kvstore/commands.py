@@ -3,9 +3,9 @@
 A command is a MessagePack array. Format 1 holds one command, and format 2 holds a *run*::
 
     [1, member u64, incarnation u64, sequence u64, low_watermark u64, kind u8, user str,
-     auth_revision i64, body, time i64]
+     auth_revision i64, body, time i64 (, policy_revision i64, message str, commit str)]
 
-    [2, ...the same fields, with the first command's sequence..., [body, body, ...], time]
+    [2, ...the same fields, with the first command's sequence..., [body, body, ...], time (, ...)]
 
 Concurrent requests usually differ only in their bodies, so a run shares one envelope and one log
 entry. Its commands have consecutive sequences and are applied in order, each at its own revision.
@@ -21,6 +21,7 @@ entry. Its commands have consecutive sequences and are applied in order, each at
 - ``body`` is the message in array form. IDs, times and random values are chosen before proposing.
 - ``time`` is the proposer's clock in Unix milliseconds, and becomes the timestamp of the resulting
   revisions. Older versions neither write nor read it.
+- The last three fields are the ``WriteMetadata``, and are omitted if all of them are empty.
 """
 
 import enum
@@ -45,7 +46,31 @@ RUN_BYTES_MAX: Final = 64 * 1024
 """A run that reaches this size accepts no more commands."""
 
 SYSTEM_AUTH_REVISION: Final = -1
-"""Marks internal commands, which bypass permission checks."""
+"""Marks internal commands, which bypass permission checks and policies."""
+
+EXEMPT: Final = -1
+"""The policy revision of a write that policies do not apply to, such as a lock's."""
+
+FORMAT_WITH_POLICIES: Final = 4
+"""The state format (``kvstore/apply/snapshot_format.py``) that policies and messages need."""
+
+
+class WriteMetadata(msgspec.Struct, frozen=True, gc=False):
+    """What a write was validated against, and why it is made.
+
+    Attributes:
+        policy_revision: A put, delete or transaction is rejected with POLICY_CHANGED unless this
+            is ``EXEMPT`` or the policy revision at apply time.
+        message: The user's reason for the write.
+        commit: The Git commit that the write comes from.
+    """
+
+    policy_revision: int = 0
+    message: str = ""
+    commit: str = ""
+
+
+NO_METADATA: Final = WriteMetadata()
 
 
 class Kind(enum.IntEnum):
@@ -67,6 +92,8 @@ class Kind(enum.IntEnum):
     CLUSTER_VERSION = 11
     MEMBERSHIP = 12
     DOWNGRADE = 13
+    POLICY_SET = 14
+    POLICY_DELETE = 15
     AUTH_ENABLE = 32
     AUTH_DISABLE = 33
     AUTH_TOKEN = 34
@@ -191,6 +218,8 @@ Body: TypeAlias = (
     | ClusterVersion
     | MembershipChange
     | Downgrade
+    | t.PolicySetRequest
+    | t.PolicyDeleteRequest
     | t.AuthEnableRequest
     | t.AuthDisableRequest
     | AuthToken
@@ -219,6 +248,8 @@ BODIES: Final[dict[Kind, type[Body]]] = {
     Kind.CLUSTER_VERSION: ClusterVersion,
     Kind.MEMBERSHIP: MembershipChange,
     Kind.DOWNGRADE: Downgrade,
+    Kind.POLICY_SET: t.PolicySetRequest,
+    Kind.POLICY_DELETE: t.PolicyDeleteRequest,
     Kind.AUTH_ENABLE: t.AuthEnableRequest,
     Kind.AUTH_DISABLE: t.AuthDisableRequest,
     Kind.AUTH_TOKEN: AuthToken,
@@ -234,7 +265,10 @@ BODIES: Final[dict[Kind, type[Body]]] = {
 }
 
 
-SINCE_FORMAT: Final[dict[Kind, int]] = {}
+SINCE_FORMAT: Final[dict[Kind, int]] = {
+    Kind.POLICY_SET: FORMAT_WITH_POLICIES,
+    Kind.POLICY_DELETE: FORMAT_WITH_POLICIES,
+}
 """The state format (``kvstore/apply/snapshot_format.py``) required by each command kind added after
 the first release.
 """
@@ -287,6 +321,14 @@ class Command(msgspec.Struct, array_like=True, gc=False):
     auth_revision: int
     body: msgspec.Raw
     time: int = 0
+    policy_revision: int = 0
+    message: str = ""
+    commit: str = ""
+
+    @property
+    def metadata(self) -> WriteMetadata:
+        """The trailing fields."""
+        return WriteMetadata(self.policy_revision, self.message, self.commit)
 
 
 _encode = msgspec.msgpack.Encoder().encode
@@ -313,6 +355,7 @@ def encode(
     user: str = "",
     auth_revision: int = 0,
     time: int = 0,
+    metadata: WriteMetadata = NO_METADATA,
 ) -> bytes:
     """Encode a command as entry data."""
     return _encode(
@@ -327,6 +370,7 @@ def encode(
             auth_revision,
             body,
             time,
+            *_trailer(metadata),
         )
     )
 
@@ -341,6 +385,7 @@ def encode_run(
     user: str = "",
     auth_revision: int = 0,
     time: int = 0,
+    metadata: WriteMetadata = NO_METADATA,
 ) -> bytes:
     """Encode a run of commands of one of ``RUN_KINDS``, starting at ``sequence``."""
     return _encode(
@@ -355,8 +400,13 @@ def encode_run(
             auth_revision,
             bodies,
             time,
+            *_trailer(metadata),
         )
     )
+
+
+def _trailer(metadata: WriteMetadata) -> tuple[object, ...]:
+    return () if metadata == NO_METADATA else msgspec.structs.astuple(metadata)
 
 
 def decode(data: bytes) -> Command:

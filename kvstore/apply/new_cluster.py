@@ -24,8 +24,8 @@ def convert_to_new_cluster(
 ) -> None:
     """Turn a loaded state into the initial state of a new cluster.
 
-    Keys, history, leases, users, roles and the cluster version are kept. Everything about the old
-    members is dropped:
+    Keys, history, policies, leases, users, roles and the cluster version are kept. Everything about
+    the old members is dropped:
 
     - Current and removed IDs, because the same URLs and token produce the same ID again.
     - Alarms. The new members start out identical and raise their own NOSPACE alarms.

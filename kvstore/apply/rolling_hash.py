@@ -7,6 +7,8 @@ It is a CRC32C, extended with each effect::
     version   revision i64, create_revision i64, version i64, lease i64, key length u32, key, value
     error     revision i64, -1 i64, code i64, message
     command   revision i64, -2 i64, kind i64, body   (if it changes more than versions)
+    author    0 i64, -3 i64, versions i64, user, message and commit, each ending in a zero byte
+    retained  0 i64, -4 i64, count i64   (after a command, while any history is retained)
 """
 
 import struct
@@ -16,6 +18,7 @@ from typing import Final
 import google_crc32c
 
 from kvstore.errors import KvError, RenamedError
+from kvstore.mvcc.revision_log import Attribution
 from kvstore.mvcc.store import Store
 from kvstore.types import KeyValue
 from kvstore.util.time_slicing import Budget, Sliced
@@ -27,6 +30,8 @@ _STEP: Final = 64
 """Versions hashed between budget checks."""
 _ERROR: Final = -1
 _COMMAND: Final = -2
+_ATTRIBUTION: Final = -3
+_RETAINED: Final = -4
 _JOINED_BYTES_MAX: Final = 4096
 """Values up to this size are concatenated with the key, which is cheaper than a second call."""
 
@@ -90,6 +95,17 @@ def extend_by_error(crc: int, revision: int, error: KvError) -> int:
     """Extend the hash with the error that rejected a command."""
     hashed = error.former if isinstance(error, RenamedError) else error
     return _extend(crc, _other_head(revision, _ERROR, hashed.code) + hashed.message.encode())
+
+
+def extend_by_attribution(crc: int, attribution: Attribution) -> int:
+    """Extend the hash with the attribution of a revision."""
+    text = f"{attribution.user}\0{attribution.message}\0{attribution.commit}\0"
+    return _extend(crc, _other_head(0, _ATTRIBUTION, attribution.versions) + text.encode())
+
+
+def extend_by_retained(crc: int, count: int) -> int:
+    """Extend the hash with the number of retained versions."""
+    return _extend(crc, _other_head(0, _RETAINED, count))
 
 
 def extend_by_command(crc: int, revision: int, kind: int, body: bytes) -> int:

@@ -1,9 +1,9 @@
-"""The snapshot stream format, version 3.
+"""The snapshot stream format, version 4.
 
-A snapshot is a stream of MessagePack arrays, each starting with a tag. Tags never decrease. The
-stream may be split into chunks anywhere; files and transfers add their own checksums::
+A snapshot is a stream of MessagePack arrays, each starting with a tag. The tags come in this
+order. The stream may be split into chunks anywhere; files and transfers add checksums::
 
-    HEAD, once            [0, 3, index, term, revision, compacted_revision, effects_hash,
+    HEAD, once            [0, 4, index, term, revision, compacted_revision, effects_hash,
                            cluster_version, downgrade_enabled, downgrade_target, roster_version,
                            auth_enabled, auth_revision, time]
     MEMBER, by ID         [1, [ID, name, peerURLs, clientURLs, isLearner], log_id (, replaced)]
@@ -13,9 +13,14 @@ stream may be split into chunks anywhere; files and transfers add their own chec
     USERS, as added       [5, [[name, hashed_password, no_password, [role, ...]], ...]]
     ROLES, as added       [6, [[name, [[permType, key, range_end], ...]], ...]]
     LEASES, as granted    [7, [[id, ttl, remaining, granted_index], ...]]
+    SECTION               [10, name, [row, ...]]
+      "policy_revision"   [revision]
+      "policies"          [prefix, schema, keep_versions, keep_seconds, require_message, secret,
+                           quota_bytes, format], by prefix
+      "retained"          [version, time, attribution or nil, time replaced], by key and revision
     VERSIONS, as written  [8, [[key, create_revision, mod_revision, version, value, lease], ...],
-                           [time, milliseconds, ...]]
-    END, once             [9, users, roles, leases, versions]: row counts
+                           [time, milliseconds, ...] (, [[revision, attribution], ...])]
+    END, once             [9, users, roles, leases, versions (, {name: rows})]: row counts
 
 A log ID of 0 means unpublished. ``replaced`` is present only for a learner that replaces a lost
 voter. A role spans consecutive rows of at most 16 permissions each.
@@ -27,14 +32,18 @@ from each key's latest version. Tokens are not included.
 A VERSIONS row holds the first timestamp in Unix milliseconds, followed by deltas. ``time`` in HEAD
 is the latest timestamp. Unknown timestamps are 0.
 
-Format 2 has no timestamps. A cluster starts in format 2 and stays there until the leader confirms
-that all members can read format 3, because older members would reject the snapshot.
+An attribution is ``[user, message, commit, versions in the revision]``. Empty sections
+(``snapshot_sections.py``) and empty parts in parentheses are omitted.
+
+Format 3 has no sections or attributions, and format 2 has no timestamps either. A cluster starts in
+format 2, and moves to a newer one when the leader confirms that all members can read it, because
+older members would reject the snapshot.
 """
 
 import enum
 from typing import Final
 
-FORMAT: Final = 3
+FORMAT: Final = 4
 """The newest supported format."""
 FORMAT_WITHOUT_TIMES: Final = 2
 """The oldest supported format, in which every state starts."""
@@ -53,3 +62,11 @@ class Tag(enum.IntEnum):
     LEASES = 7
     VERSIONS = 8
     END = 9
+    SECTION = 10
+
+
+TAG_ORDER: Final[dict[int, int]] = {
+    tag: position
+    for position, tag in enumerate((*range(Tag.VERSIONS), Tag.SECTION, Tag.VERSIONS, Tag.END))
+}
+"""The position of each row type in the stream."""

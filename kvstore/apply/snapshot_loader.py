@@ -9,7 +9,8 @@ from msgpack.exceptions import UnpackException
 
 from kvstore.apply.dedup import OriginRow
 from kvstore.apply.publisher import Publisher
-from kvstore.apply.snapshot_format import FORMAT, FORMAT_WITHOUT_TIMES, Tag
+from kvstore.apply.snapshot_format import FORMAT, FORMAT_WITHOUT_TIMES, TAG_ORDER, Tag
+from kvstore.apply.snapshot_sections import SECTIONS
 from kvstore.apply.state_machine import StateLimits, StateMachine
 from kvstore.auth.store import RoleRow, UserRow
 from kvstore.auth.tokens import TokenSink
@@ -17,6 +18,7 @@ from kvstore.commands import Downgrade
 from kvstore.errors import StateError
 from kvstore.lease.lessor import Lessor
 from kvstore.mvcc.restore import Restoration
+from kvstore.mvcc.revision_log import Attribution
 from kvstore.types import AlarmMember, KeyValue, LeaseId, Member, MemberId
 from kvstore.util.time_slicing import Budget, Sliced
 
@@ -44,6 +46,7 @@ class _VersionsRow(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
     tag: int
     records: list[KeyValue]
     time_steps: list[int] = []
+    attributions: list[tuple[int, Attribution]] = []
 
 
 class _End(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
@@ -52,6 +55,7 @@ class _End(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
     roles: int
     leases: int
     versions: int
+    sections: dict[str, int] = {}
 
 
 # Bounds a partially received row. A row exceeds 64 KiB by at most one version, whose size is
@@ -59,8 +63,8 @@ class _End(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
 _BUFFER_BYTES_MAX: Final = 1 << 30
 
 
-_VERSIONS_STARTS: Final = (bytes((0x92, Tag.VERSIONS)), bytes((0x93, Tag.VERSIONS)))
-"""The prefix of a VERSIONS row: an array of two (three with timestamps) and the tag."""
+_VERSIONS_STARTS: Final = tuple([bytes((0x90 + size, Tag.VERSIONS)) for size in (2, 3, 4)])
+"""The prefix of a VERSIONS row: an array of two to four elements, and the tag."""
 _decode_versions = msgspec.msgpack.Decoder(_VersionsRow).decode
 
 
@@ -83,7 +87,8 @@ class SnapshotLoader:
         "_fed_bytes",
         "_head",
         "_machine",
-        "_tag",
+        "_position",
+        "_section_counts",
         "_unpacker",
         "_versions",
         "budget",
@@ -104,7 +109,8 @@ class SnapshotLoader:
         self._unpacker = Unpacker(use_list=False, max_buffer_size=_BUFFER_BYTES_MAX)
         self._head: _Head | None = None
         self._end: _End | None = None
-        self._tag = int(Tag.HEAD)
+        self._position = 0
+        self._section_counts: dict[str, int] = {}
         self._versions = Restoration()
         self._counts = dict.fromkeys((Tag.USERS, Tag.ROLES, Tag.LEASES, Tag.VERSIONS), 0)
         # Keys whose latest version so far refers to a missing lease and must be superseded.
@@ -155,6 +161,10 @@ class SnapshotLoader:
         for (tag, count), expected in zip(self._counts.items(), expected_counts, strict=True):
             if count != expected:
                 raise StateError(f"snapshot has {count} {tag.name.lower()}; expected {expected}")
+        if self._section_counts != end.sections:
+            raise StateError(
+                f"snapshot has the sections {self._section_counts}; expected {end.sections}"
+            )
         if self._dangling:
             raise StateError(f"snapshot has {len(self._dangling)} keys attached to missing leases")
         yield from self._versions.sort_keys(self.budget)
@@ -195,26 +205,39 @@ class SnapshotLoader:
                 self._load_removed(msgspec.convert(padded, tuple[int, int, tuple[str, ...], int]))
             case Tag.ALARM:
                 machine.set_alarms((*machine.alarms, msgspec.convert(row[1], AlarmMember)))
+            case Tag.SECTION:
+                self._load_section(row[1], row[2])
             case Tag.HEAD:
                 self._load_head(row)
             case Tag.END:
                 self._end = msgspec.convert(row, _End)
-            case _:
-                raise StateError(f"snapshot has a row of unknown kind {tag}")
         if tag in self._counts and tag != Tag.VERSIONS:
             self._counts[tag] += len(row[1])
 
     def _check_order(self, tag: int) -> None:
-        if self._end is not None or tag < self._tag or (self._head is None) != (tag == Tag.HEAD):
+        position = TAG_ORDER.get(tag)
+        if position is None:
+            raise StateError(f"snapshot has a row of unknown kind {tag}")
+        is_misplaced = position < self._position or (self._head is None) != (tag == Tag.HEAD)
+        if self._end is not None or is_misplaced:
             raise StateError(f"snapshot has an out-of-order row of kind {tag}")
-        self._tag = tag
+        self._position = position
+
+    def _load_section(self, name: str, rows: tuple[Any, ...]) -> None:
+        section = SECTIONS.get(name)
+        if section is None:
+            raise StateError(
+                f"snapshot has an unknown section {name!r}; use the version that wrote it, or newer"
+            )
+        section.load(self._machine, rows)
+        self._section_counts[name] = self._section_counts.get(name, 0) + len(rows)
 
     def _load_head(self, row: tuple[Any, ...]) -> None:
         # Check the format first, because other formats have different fields.
         if not FORMAT_WITHOUT_TIMES <= row[1] <= FORMAT:
             raise StateError(
                 f"unsupported snapshot format {row[1]} (this version reads "
-                f"{FORMAT_WITHOUT_TIMES} and {FORMAT}); use the version that wrote it, or newer"
+                f"{FORMAT_WITHOUT_TIMES} to {FORMAT}); use the version that wrote it, or newer"
             )
         self._head = msgspec.convert(row, _Head)
 
@@ -240,7 +263,9 @@ class SnapshotLoader:
         times = list(accumulate(row.time_steps))
         if len(times) != (len(row.records) if self._head.format > FORMAT_WITHOUT_TIMES else 0):
             raise StateError("snapshot does not have exactly one timestamp per version")
-        moved = self._versions.take(row.records, times)
+        moved = self._versions.take(row.records, times, row.attributions)
+        if self._machine.policies:
+            self._machine.policies.charge(row.records)
         if self._versions.revision > self._head.revision:
             raise StateError(
                 f"snapshot has an out-of-order version at revision {self._versions.revision}"

@@ -1,21 +1,25 @@
 """The snapshot writer, which serializes the state while writes continue."""
 
-from collections.abc import Iterator
+from collections.abc import Generator, Iterable, Iterator
 from itertools import islice
 from operator import sub
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from msgpack import Packer
+from msgspec.structs import astuple
 
 from kvstore.apply.snapshot_format import FORMAT_WITHOUT_TIMES, Tag
+from kvstore.apply.snapshot_sections import SECTIONS, Row
 
 if TYPE_CHECKING:
     from kvstore.apply.state import ReplicatedState
+    from kvstore.mvcc.revision_log import Attribution
 
 CHUNK_BYTES_MAX: Final = 1 << 18
 _GROUP_BYTES: Final = 1 << 16
 _GROUP_ROWS: Final = 128
 _GROUP_ROLES: Final = 32
+_GROUP_SECTION_ROWS: Final = 32
 _SLOTS: Final = 256
 
 
@@ -31,6 +35,7 @@ class Capture:
     """
 
     __slots__ = (
+        "_attributions",
         "_closed",
         "_compacted",
         "_has_times",
@@ -39,6 +44,7 @@ class Capture:
         "_pin",
         "_roles",
         "_rows",
+        "_sections",
         "_store",
         "_users",
         "index",
@@ -55,6 +61,8 @@ class Capture:
         self._leases = state.lessor.export()
         self._users = state.auth.export_users()
         self._roles = state.auth.export_roles()
+        self._sections = {name: section.export(state) for name, section in SECTIONS.items()}
+        self._attributions: dict[int, Attribution] = {}
         roster = state.roster
         self._rows: list[tuple[object, ...]] = [
             (
@@ -108,6 +116,7 @@ class Capture:
         """Unpin the log so that sweeping can resume. Idempotent, and implied by a full read."""
         if not self._closed:
             self._closed = True
+            self._sections = {}
             self._store.unpin(self._pin)
 
     def _groups(self) -> Iterator[bytes]:
@@ -125,6 +134,10 @@ class Capture:
                 count += len(group)
                 yield pack((int(tag), group))
             counts.append(count)
+        section_counts: dict[str, int] = {}
+        for name, section in self._sections.items():
+            if count := (yield from _section_groups(name, section)):
+                section_counts[name] = count
         versions = 0
         for records, times in self._version_groups():
             versions += len(records)
@@ -132,10 +145,21 @@ class Capture:
                 yield b""
             elif self._has_times:
                 steps = list(map(sub, times, (0, *times)))
-                yield pack((int(Tag.VERSIONS), records, steps))
+                yield pack((int(Tag.VERSIONS), records, steps, *self._attributed(records)))
             else:
                 yield pack((int(Tag.VERSIONS), records))
-        yield pack((int(Tag.END), *counts, versions))
+        yield pack((int(Tag.END), *counts, versions, *([section_counts] if section_counts else [])))
+
+    def _attributed(self, records: list[tuple[Any, ...]]) -> list[list[Row]]:
+        """Return the optional last element of a VERSIONS row, and drop what later rows skip."""
+        known = self._attributions
+        if not known:
+            return []
+        revisions = dict.fromkeys([record[2] for record in records])
+        rows: list[Row] = [(each, astuple(known[each])) for each in revisions if each in known]
+        last = records[-1][2]
+        self._attributions = {each: known[each] for each in known if each >= last}
+        return [rows] if rows else []
 
     def _version_groups(self) -> Iterator[tuple[list[tuple[object, ...]], list[int]]]:
         """Yield groups of versions and timestamps, small enough to pack or load in one step.
@@ -149,10 +173,14 @@ class Capture:
         size = 0
         while ordinal < self._log_end:
             assert not self._closed, "capture read after close"
-            records, ordinal = store.log_slice(ordinal, _SLOTS, self._log_end)
+            start = ordinal
+            records, ordinal = store.log_slice(start, _SLOTS, self._log_end)
             survivors = store.survivors(records, self._compacted)
             # Read the timestamps now: these versions may be swept at the next yield.
             timestamps = store.times(survivors) if self._has_times else [0] * len(survivors)
+            if attributions := store.attributions(start, ordinal):
+                kept = attributions.keys() & {record.mod_revision for record in survivors}
+                self._attributions.update({each: attributions[each] for each in kept})
             self._pin.read_upto = ordinal
             taken = 0
             for position, r in enumerate(survivors, 1):
@@ -171,3 +199,24 @@ class Capture:
         self.close()
         if group:
             yield group, times
+
+
+def _section_groups(name: str, rows: Iterable[Row | None]) -> Generator[bytes, None, int]:
+    """Yield the SECTION rows of one table, and return the number of rows in the table."""
+    packer = Packer()
+    head = packer.pack_array_header(3) + packer.pack(int(Tag.SECTION)) + packer.pack(name)
+    group: list[bytes] = []
+    count = size = 0
+    for row in rows:
+        if row is None:
+            yield b""
+            continue
+        group.append(packer.pack(row))
+        count += 1
+        size += len(group[-1])
+        if size >= _GROUP_BYTES or len(group) == _GROUP_SECTION_ROWS:
+            yield b"".join([head, packer.pack_array_header(len(group)), *group])
+            group, size = [], 0
+    if group:
+        yield b"".join([head, packer.pack_array_header(len(group)), *group])
+    return count

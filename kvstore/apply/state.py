@@ -25,13 +25,14 @@ class ReplicatedState:
 
     Attributes:
         store: Keys and their versions.
+        policies: The store's prefix policies.
         lessor: The leases.
         roster: The member list.
         auth: Users, roles, permissions, and whether authentication is enabled.
         alarms: Active alarms, sorted by member and type.
         cluster_version: The lowest version among the members; empty until decided.
-        state_format: A format that all members can read. Determines whether revisions have
-            timestamps.
+        state_format: A format that all members can read. Determines whether timestamps, policies
+            and messages are available.
         downgrade: Whether a downgrade is enabled, and its target version.
         applied_index: The index of the last applied entry.
         applied_term: The term of that entry.
@@ -51,6 +52,7 @@ class ReplicatedState:
         "effects_hash",
         "lessor",
         "origins",
+        "policies",
         "roster",
         "state_format",
         "store",
@@ -59,6 +61,7 @@ class ReplicatedState:
 
     def __init__(self, members: list[Member], lessor: "Lessor", tokens: "TokenSink") -> None:
         self.store = Store()
+        self.policies = self.store.policies
         self.lessor = lessor
         self.roster = MemberList(members)
         self.auth = AuthStore()

@@ -13,11 +13,13 @@ import msgspec
 from kvstore.apply.admin import administer
 from kvstore.apply.dedup import Verdict
 from kvstore.apply.leases import matching_leases, take_checkpoint
+from kvstore.apply.policies import attribute_each, attribute_unpublished, change_policy, is_outdated
 from kvstore.apply.put_batch import are_plain, put_each
 from kvstore.apply.result import Applied, CommandOutcome, RunOutcome
 from kvstore.apply.rolling_hash import (
     extend_by_command,
     extend_by_error,
+    extend_by_retained,
     extend_by_unpublished,
     extend_by_version,
     extend_by_versions,
@@ -59,6 +61,8 @@ from kvstore.types import (
     LeaseRevokeRequest,
     LeaseRevokeResponse,
     Member,
+    PolicyDeleteRequest,
+    PolicySetRequest,
     PutRequest,
     PutResponse,
     Record,
@@ -102,7 +106,7 @@ class StateMachine(ReplicatedState):
         tokens: Notified when tokens are issued or revoked. Tokens are not replicated state.
     """
 
-    __slots__ = ("_budget", "_busy", "_hub", "_limits")
+    __slots__ = ("_attributed", "_budget", "_busy", "_hub", "_is_outdated", "_limits")
 
     def __init__(
         self,
@@ -118,6 +122,10 @@ class StateMachine(ReplicatedState):
         self._limits = limits
         self._budget = budget
         self._busy = False
+        self._attributed: Command | None = None
+        """The current command, if its revisions may need an attribution."""
+        self._is_outdated = False
+        """Whether the current command was validated against other policies."""
 
     # --- queries ----------------------------------------------------------------------------------
 
@@ -159,7 +167,7 @@ class StateMachine(ReplicatedState):
             self._mark_applied(entry)
             return CommandOutcome(0, 0, 0, entry.index, None, self.store.revision)
         command = decode(entry.data)
-        self._advance_time(command)
+        self._begin(command)
         if command.format == RUN_FORMAT:
             return self._apply_run(command, decode_run(command), entry, now)
         body = decode_body(command)
@@ -189,10 +197,13 @@ class StateMachine(ReplicatedState):
             response = self._reject(error)
         return self._complete(command, entry, response)
 
-    def _advance_time(self, command: Command) -> None:
-        """Use the command's timestamp for new revisions, unless it would move time backward."""
+    def _begin(self, command: Command) -> None:
+        """Prepare to apply a command or a run. Its timestamp never moves time backward."""
         if command.time > self.store.time and self.state_format > FORMAT_WITHOUT_TIMES:
             self.store.time = command.time
+        revision = self.policies.revision
+        self._is_outdated = command.policy_revision != revision and is_outdated(command, revision)
+        self._attributed = command if revision or command.message or command.commit else None
 
     def _resume(
         self, work: Sliced[Record | None], command: Command, entry: "Entry"
@@ -213,10 +224,12 @@ class StateMachine(ReplicatedState):
         verdicts = self.origins.admit_run(
             *origin, command.sequence, len(bodies), command.low_watermark
         )
-        may_put = not (self._puts_blocked or self.auth.enabled)
+        may_put = not (self._puts_blocked or self.auth.enabled or self._is_outdated)
         if verdicts is None and may_put and are_plain(bodies):
             written, responses = put_each(self.store, self.lessor, bodies)
             self.effects_hash = extend_by_versions(self.effects_hash, written)
+            if self._attributed is not None:
+                attribute_each(self, command, written)
             self._hub.publish_each(written)
             self._mark_applied(entry)
             return RunOutcome(*origin, command.sequence, entry.index, responses)
@@ -285,6 +298,8 @@ class StateMachine(ReplicatedState):
 
     def _apply_fast(self, body: Body) -> Record | None:
         """Apply a put or a simple transaction without slicing; return None for anything else."""
+        if self._is_outdated:
+            raise ErrorKind.POLICY_CHANGED.error()
         if type(body) is PutRequest:
             return self._put(body)
         if type(body) is not TxnRequest or self._puts_blocked:
@@ -312,8 +327,12 @@ class StateMachine(ReplicatedState):
                 return (yield from self._lease_expire(body, command, entry.term))
             case CompactionRequest():
                 self._check_not_corrupt()
+                yield from self.store.retain(body.revision, command.time, self._budget)
                 self.store.compact(body.revision)
                 response: Record | None = CompactionResponse()
+            case PolicySetRequest() | PolicyDeleteRequest():
+                self._check_not_corrupt()
+                response = yield from change_policy(self, body, command.time, self._budget)
             case LeaseGrantRequest():
                 self._check_puts_allowed()
                 lease = self.lessor.grant(LeaseId(body.ID), body.TTL, now, entry.index)
@@ -357,7 +376,10 @@ class StateMachine(ReplicatedState):
     def _publish_one(self) -> None:
         record = self.store.publish_last()
         self.effects_hash = extend_by_version(self.effects_hash, record)
-        self._hub.publish(record.mod_revision, [record])
+        records = [record]
+        if self._attributed is not None:
+            attribute_each(self, self._attributed, records)
+        self._hub.publish(record.mod_revision, records)
 
     def _publish(self) -> Sliced[None]:
         """Hash the pending versions in slices, then publish them atomically."""
@@ -369,6 +391,8 @@ class StateMachine(ReplicatedState):
         self.effects_hash, records = yield from extend_by_unpublished(
             self.effects_hash, store, self._budget, self._limits.watch_records_max
         )
+        if self._attributed is not None:
+            yield from attribute_unpublished(self, self._attributed, self._budget)
         store.publish()
         if records is None:
             self._hub.publish_range(store.revision)
@@ -412,3 +436,5 @@ class StateMachine(ReplicatedState):
         self.effects_hash = extend_by_command(
             self.effects_hash, self.store.revision, command.kind, bytes(command.body)
         )
+        if self.store.retained:
+            self.effects_hash = extend_by_retained(self.effects_hash, len(self.store.retained))

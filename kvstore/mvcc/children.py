@@ -16,7 +16,10 @@ from typing import Final
 from kvstore.mvcc.key_count import KeyCounter
 from kvstore.mvcc.key_index import KeyIndex
 from kvstore.mvcc.keyrange import Area, prefix_area
-from kvstore.types import Child, ChildrenRequest, ChildrenResponse, KeyValue
+from kvstore.mvcc.policies import PolicyTable
+from kvstore.mvcc.revision_log import RevisionLog
+from kvstore.mvcc.search import start_of
+from kvstore.types import MASK, Child, ChildrenRequest, ChildrenResponse, KeyValue
 from kvstore.util.time_slicing import Budget, Sliced
 
 SEPARATOR: Final = b"/"
@@ -26,7 +29,9 @@ CHILDREN_MAX: Final = 10_000
 """The maximum number of children per response, regardless of the requested limit."""
 
 CHILD_OVERHEAD_BYTES: Final = 64
-"""Counted against the response size limit for each child, in addition to its name."""
+"""Counted against the response size limit for each child, in addition to its name and preview."""
+
+PREVIEW_BYTES: Final = 120
 
 BATCH_KEYS: Final = 32
 """Keys fetched from the index per step."""
@@ -41,6 +46,8 @@ class Level:
         request: The level to list.
         areas: The ranges that the caller may read: disjoint, sorted and under the prefix.
         revision: A readable revision.
+        log: Provides the time of each key's last write.
+        policies: Determine which values are secret.
     """
 
     def __init__(
@@ -50,12 +57,16 @@ class Level:
         request: ChildrenRequest,
         areas: Iterable[Area],
         revision: int,
+        log: RevisionLog,
+        policies: PolicyTable,
     ) -> None:
         self._index = index
         self._counter = counter
         self._request = request
         self._separator = request.separator or SEPARATOR
         self._revision = revision
+        self._log = log
+        self._policies = policies
         # Areas are dropped as the scan passes them.
         self._areas = deque(areas)
 
@@ -70,7 +81,7 @@ class Level:
         while cursor is not None and not next_name:
             children, cursor = yield from self._step(cursor, budget)
             for child in children:
-                size += len(child.name) + CHILD_OVERHEAD_BYTES
+                size += len(child.name) + len(child.preview) + CHILD_OVERHEAD_BYTES
                 if page and (len(page) == limit or size > bytes_max):
                     next_name = child.name
                     break
@@ -111,7 +122,7 @@ class Level:
                 return children, end
             record = index.at(key, revision)
             if record is not None:
-                children.append(_child(record))
+                children.append(self._child(record))
         return children, keys[-1] + b"\0" if len(keys) == BATCH_KEYS else high
 
     def _count(self, low: bytes, high: bytes | None, budget: Budget) -> Sliced[int]:
@@ -124,13 +135,12 @@ class Level:
             count += yield from self._counter.count(max(first, low), upto, self._revision, budget)
         return count
 
-
-def _child(record: KeyValue) -> Child:
-    return Child(
-        record.key,
-        0,
-        record.create_revision,
-        record.mod_revision,
-        record.version,
-        len(record.value),
-    )
+    def _child(self, record: KeyValue) -> Child:
+        child = Child(record.key, 0, record.create_revision, record.mod_revision, record.version)
+        child.time = self._log.time_of(record.mod_revision)
+        if not self._request.reveal and self._policies.is_secret(record.key):
+            child.preview, child.masked = MASK, True
+        else:
+            child.value_bytes = len(record.value)
+            child.preview = start_of(record.value, PREVIEW_BYTES)
+        return child

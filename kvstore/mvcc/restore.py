@@ -6,12 +6,12 @@ the load time.
 """
 
 from array import array
-from bisect import bisect_left
+from bisect import bisect_left, bisect_right
 from collections.abc import Sequence
 from typing import Final
 
 from kvstore.mvcc.key_index import BARE_SLOTS_MAX, SHARD_MASK, History, KeyIndex
-from kvstore.mvcc.revision_log import RevisionLog
+from kvstore.mvcc.revision_log import Attribution, RevisionLog
 from kvstore.types import KeyValue
 from kvstore.util.time_slicing import Budget, Sliced
 
@@ -52,16 +52,19 @@ class Restoration:
         self._runs: list[list[bytes]] = []
 
     def take(
-        self, records: list[KeyValue], times: Sequence[int] = ()
+        self,
+        records: list[KeyValue],
+        times: Sequence[int] = (),
+        attributions: Sequence[tuple[int, Attribution]] = (),
     ) -> list[tuple[int, KeyValue]]:
-        """Load the next versions, including tombstones, with their timestamps if any.
+        """Load the next versions, including tombstones, with any timestamps and attributions.
 
         Returns:
             ``(previous lease, version)`` for each version that changes its key's lease. 0 means no
             lease.
 
         Raises:
-            ValueError: The versions are not in write order.
+            ValueError: The versions are not in write order, or an attribution matches none.
         """
         revisions = [record.mod_revision for record in records]
         if sorted(revisions) != revisions or (revisions and revisions[0] < self.revision):
@@ -72,6 +75,7 @@ class Restoration:
         revision = self.revision
         ordinal = self.log.end
         self.log.extend(records, revisions, times or [0] * len(records))
+        self._attribute(ordinal, revisions, attributions)
         moved = []
         for record, own_revision in zip(records, revisions, strict=True):
             if own_revision != revision:
@@ -100,6 +104,17 @@ class Restoration:
         if len(new_keys) >= RUN_KEYS:
             self._end_run()
         return moved
+
+    def _attribute(
+        self, first: int, revisions: list[int], attributions: Sequence[tuple[int, Attribution]]
+    ) -> None:
+        stop = 0
+        for revision, attribution in attributions:
+            start = bisect_left(revisions, revision, stop)
+            stop = bisect_right(revisions, revision, start)
+            if start == stop:
+                raise ValueError(f"the attribution of revision {revision} matches no version")
+            self.log.attribute(first + start, first + stop, attribution)
 
     def sort_keys(self, budget: Budget) -> Sliced[None]:
         """Sort the keys after all versions have been loaded."""

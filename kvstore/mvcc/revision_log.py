@@ -12,13 +12,16 @@ Compaction leaves holes. A block that has lost seven eighths of its records beco
 empty block is dropped, so memory use is proportional to the retained data.
 
 Revisions and timestamps are kept in packed arrays next to the records, so finding a revision takes
-two bisections in C.
+two bisections in C. Attributions are kept next to the records too, so they are freed with them.
 """
 
 from array import array
 from bisect import bisect_left, bisect_right
-from collections.abc import Sequence
+from collections.abc import Callable, Iterator, Sequence
+from itertools import compress
 from typing import Final
+
+import msgspec
 
 from kvstore.mvcc.incremental_free import empty_list
 from kvstore.types import KeyValue
@@ -34,16 +37,48 @@ VERSION_OVERHEAD_BYTES: Final = 256
 in the log, history and index.
 """
 
+_SHARED_MAX: Final = 4096
+"""The number of distinct attributions without a message that are shared between revisions."""
+
+
+def version_bytes(record: KeyValue) -> int:
+    """Return the size of a version in the log, including overhead."""
+    return len(record.key) + len(record.value) + VERSION_OVERHEAD_BYTES
+
+
+class Attribution(msgspec.Struct, array_like=True, frozen=True, gc=False):
+    """Who wrote a revision, and why.
+
+    Attributes:
+        versions: The number of versions in the revision. After a compaction, it shows whether all
+            of them are still known.
+    """
+
+    user: str
+    message: str
+    commit: str
+    versions: int
+
+    @property
+    def size_bytes(self) -> int:
+        """The approximate size, or 0 if revisions share the object because it has no text."""
+        length = len(self.message) + len(self.commit)
+        return length and length + len(self.user) + VERSION_OVERHEAD_BYTES
+
 
 class _Block:
-    """Up to 4,096 slots. Dense blocks mark holes with None; sparse ones set ``offsets`` instead."""
+    """Up to 4,096 slots. Dense blocks mark holes with None; sparse ones set ``offsets`` instead.
 
-    __slots__ = ("dead", "offsets", "records", "revisions", "times")
+    ``attributions`` ends at the last version that has one, so it is usually empty.
+    """
+
+    __slots__ = ("attributions", "dead", "offsets", "records", "revisions", "times")
 
     def __init__(self) -> None:
         self.records: list[KeyValue | None] = []
         self.revisions: array[int] = array("q")
         self.times: array[int] = array("q")
+        self.attributions: list[Attribution | None] = []
         self.offsets: array[int] | None = None
         self.dead = 0
 
@@ -54,6 +89,8 @@ class _Block:
         self.revisions = array("q", [self.revisions[index] for index in kept])
         self.times = array("q", [self.times[index] for index in kept])
         self.records = [self.records[index] for index in kept]
+        attributed = kept[: bisect_left(kept, len(self.attributions))]
+        self.attributions = [self.attributions[index] for index in attributed]
 
 
 class RevisionLog:
@@ -61,10 +98,20 @@ class RevisionLog:
 
     Attributes:
         end: The ordinal of the next record.
-        size_bytes: The size of all retained versions, including overhead.
+        size_bytes: The size of all retained versions, including overhead and attributions.
+        on_remove: Called with each removed version.
     """
 
-    __slots__ = ("_base", "_blocks", "_firsts", "_tail", "end", "size_bytes")
+    __slots__ = (
+        "_base",
+        "_blocks",
+        "_firsts",
+        "_shared",
+        "_tail",
+        "end",
+        "on_remove",
+        "size_bytes",
+    )
 
     def __init__(self) -> None:
         self._blocks: list[_Block | None] = []
@@ -72,6 +119,8 @@ class RevisionLog:
         self._base = 0
         self._firsts: array[int] = array("q")
         self._tail = _Block()
+        self._shared: dict[Attribution, Attribution] = {}
+        self.on_remove: Callable[[KeyValue], None] | None = None
         self.end = 0
         self.size_bytes = 0
 
@@ -107,6 +156,53 @@ class RevisionLog:
         self.size_bytes += VERSION_OVERHEAD_BYTES * len(records) + sum(
             [len(record.key) + len(record.value) for record in records]
         )
+
+    def attribute(self, start: int, stop: int, attribution: Attribution) -> None:
+        """Attribute the versions in ``[start, stop)``, which belong to one revision.
+
+        They must follow all versions that were attributed before.
+        """
+        size = attribution.size_bytes
+        if not size:
+            if len(self._shared) >= _SHARED_MAX:
+                self._shared.clear()
+            attribution = self._shared.setdefault(attribution, attribution)
+        elif self.attribution_of(self.revision_of(start)) is None:
+            self.size_bytes += size
+        for block, low, high in self._spans(start, stop):
+            block.attributions += [None] * (low - len(block.attributions))
+            block.attributions += [attribution] * (high - low)
+
+    def attribution_of(self, revision: int) -> Attribution | None:
+        """Return a revision's attribution, unless it has none or is fully compacted."""
+        for block, low, high in self._spans(self.position(revision), self.end):
+            # Only the slots of this revision count, and some of them may be holes.
+            upto = bisect_right(block.revisions, revision, low, high)
+            slots = block.attributions
+            for at in reversed(range(low, min(upto, len(slots)))):
+                if slots[at] is not None:
+                    return slots[at]
+            if upto < high:
+                break
+        return None
+
+    def attributions(self, start: int, stop: int) -> dict[int, Attribution]:
+        """Return the attributions of the versions in ``[start, stop)``, by revision."""
+        by_revision: dict[int, Attribution] = {}
+        for block, low, high in self._spans(start, stop):
+            slots = block.attributions[low:high]
+            if slots:
+                revisions = compress(block.revisions[low:high], slots)
+                by_revision.update(zip(revisions, filter(None, slots), strict=True))
+        return by_revision
+
+    def _spans(self, start: int, stop: int) -> Iterator[tuple[_Block, int, int]]:
+        """Yield each block with slots in ``[start, stop)``, and their positions in its lists."""
+        for number in range(max(start >> BLOCK_BITS, self._base), (stop - 1 >> BLOCK_BITS) + 1):
+            block = self._blocks[number - self._base]
+            if block is not None:
+                first = number << BLOCK_BITS
+                yield block, *self._span(block, start - first, stop - first)
 
     def record(self, ordinal: int) -> KeyValue | None:
         """Return the version at an ordinal, or None if it was compacted."""
@@ -275,7 +371,10 @@ class RevisionLog:
         assert block is not None, "cannot remove from a dropped block"
         offset = ordinal & _SLOT_MASK
         offsets = block.offsets
+        attribution = None
         if offsets is None:
+            if offset < len(block.attributions):
+                attribution, block.attributions[offset] = block.attributions[offset], None
             record = block.records[offset]
             block.records[offset] = None
             block.dead += 1
@@ -287,10 +386,17 @@ class RevisionLog:
             assert offsets.pop(at) == offset, "offset mismatch in a sparse block"
             block.revisions.pop(at)
             block.times.pop(at)
+            if at < len(block.attributions):
+                attribution = block.attributions.pop(at)
             if not offsets:
                 self._drop(index)
         assert record is not None, "version already removed"
         self.size_bytes -= len(record.key) + len(record.value) + VERSION_OVERHEAD_BYTES
+        size = 0 if attribution is None else attribution.size_bytes
+        if size and self.attribution_of(record.mod_revision) is None:
+            self.size_bytes -= size
+        if self.on_remove is not None:
+            self.on_remove(record)
         return record
 
     def dismantle(self, budget: Budget) -> Sliced[None]:
@@ -299,6 +405,7 @@ class RevisionLog:
             block = self._blocks.pop()
             if block is not None:
                 yield from empty_list(block.records, budget)
+                yield from empty_list(block.attributions, budget)
 
     def _grow(self, revision: int) -> None:
         full = len(self._blocks) - 1

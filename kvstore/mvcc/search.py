@@ -13,6 +13,7 @@ from kvstore.mvcc.key_count import KeyCounter
 from kvstore.mvcc.key_index import KeyIndex, count_between
 from kvstore.mvcc.keyrange import Area
 from kvstore.mvcc.matcher import Matcher
+from kvstore.mvcc.policies import PolicyTable
 from kvstore.mvcc.revision_log import RevisionLog
 from kvstore.types import KeyValue, SearchHit, SearchPlace, SearchRequest
 from kvstore.util.time_slicing import Budget, Sliced
@@ -41,6 +42,7 @@ class Search:
         request: The search request.
         areas: The ranges that the caller may read: disjoint, sorted and under the prefix.
         revision: A readable revision, which must stay pinned during the search.
+        policies: Determine which values are secret.
 
     Attributes:
         total: The number of keys to search, set by ``count``.
@@ -56,10 +58,12 @@ class Search:
         request: SearchRequest,
         areas: Sequence[Area],
         revision: int,
+        policies: PolicyTable,
     ) -> None:
         self._log = log
         self._index = index
         self._request = request
+        self._policies = policies
         self._matcher = Matcher(request.text, ignore_case=request.ignore_case)
         self._areas = areas
         self._lows = [low for low, _ in areas]
@@ -128,8 +132,10 @@ class Search:
             return
         for strings in (keys, values):
             for record in (yield from self._matcher.among(records, strings, budget)):
-                if self._is_visible(record):
-                    hit = SearchHit(record.key, record.mod_revision)
+                masked = not self._request.reveal and self._policies.is_secret(record.key)
+                # Even without an excerpt, a match would reveal a secret piece by piece.
+                if not (masked and strings is values) and self._is_visible(record):
+                    hit = SearchHit(record.key, record.mod_revision, masked=masked)
                     if strings is values:
                         at = yield from self._matcher.find(record.value, budget)
                         hit.in_value = True
@@ -165,6 +171,14 @@ def excerpt_of(value: bytes, offset: int, length: int) -> bytes:
     while end > offset + length and _is_within_character(value, end):
         end -= 1
     return value[start:end]
+
+
+def start_of(value: bytes, length: int) -> bytes:
+    """Return at most the first ``length`` bytes, without splitting a UTF-8 character."""
+    end = length
+    while end > length - 3 and _is_within_character(value, end):
+        end -= 1
+    return value[:end]
 
 
 def _is_within_character(value: bytes, offset: int) -> bool:

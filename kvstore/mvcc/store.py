@@ -9,7 +9,8 @@ frees them in slices. A delayed sweep, such as one blocked by the ``Pin`` of a l
 memory but never changes a response.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from itertools import islice
 from typing import Final
 
@@ -19,20 +20,24 @@ from kvstore.mvcc.compaction import Pin, Sweeper
 from kvstore.mvcc.key_count import KeyCounter
 from kvstore.mvcc.key_index import BARE_SLOTS_MAX, SHARD_MASK, History, KeyIndex, next_version
 from kvstore.mvcc.keyrange import Area
+from kvstore.mvcc.policies import PolicyTable
 from kvstore.mvcc.range_query import read_chunk, read_range, read_small_range
 from kvstore.mvcc.restore import Restoration
-from kvstore.mvcc.revision_log import RevisionLog
+from kvstore.mvcc.retained import RetainedHistory
+from kvstore.mvcc.retention import Retention
+from kvstore.mvcc.revision_log import Attribution, RevisionLog
 from kvstore.mvcc.search import Search
 from kvstore.types import (
     ChildrenRequest,
     ChildrenResponse,
     KeyValue,
+    Policy,
     RangeRequest,
     RangeResponse,
     Revision,
     SearchRequest,
 )
-from kvstore.util.time_slicing import Budget, Sliced
+from kvstore.util.time_slicing import Budget, CountedBudget, Sliced, finish
 
 FIRST_REVISION: Final = Revision(1)
 """The revision of an empty store. The first write creates revision 2."""
@@ -51,6 +56,8 @@ class Store:
         time: The timestamp for the next revision in Unix milliseconds, or 0 for none.
         log_end: The ordinal after the last published version.
         last: The most recently written version.
+        policies: The prefix policies.
+        retained: The compacted versions that policies keep.
     """
 
     __slots__ = (
@@ -63,6 +70,8 @@ class Store:
         "deletes_total",
         "last",
         "log_end",
+        "policies",
+        "retained",
         "revision",
         "time",
     )
@@ -78,6 +87,8 @@ class Store:
         self.time = 0
         self.log_end = self._loaded_end = 0
         self.last: KeyValue | None = None
+        self.policies = PolicyTable()
+        self.retained = RetainedHistory(self.policies)
 
     @property
     def puts_total(self) -> int:
@@ -86,8 +97,8 @@ class Store:
 
     @property
     def size_bytes(self) -> int:
-        """The size of all retained versions, including overhead."""
-        return self._log.size_bytes
+        """The size of all versions, policies and retained history, including overhead."""
+        return self._log.size_bytes + self.retained.size_bytes + self.policies.size_bytes
 
     @property
     def key_count(self) -> int:
@@ -201,7 +212,9 @@ class Store:
         revision = self.readable(request.revision)
         pin = self.pin()
         try:
-            level = Level(self._index, self._counter, request, areas, revision)
+            level = Level(
+                self._index, self._counter, request, areas, revision, self._log, self.policies
+            )
             return (yield from level.read(budget, bytes_max))
         finally:
             self.unpin(pin)
@@ -214,7 +227,8 @@ class Store:
         Raises:
             KvError: COMPACTED or FUTURE_REVISION.
         """
-        search = Search(self._log, self._index, request, areas, self.readable(request.revision))
+        revision = self.readable(request.revision)
+        search = Search(self._log, self._index, request, areas, revision, self.policies)
         yield from search.count(self._counter, budget)
         return search
 
@@ -263,6 +277,14 @@ class Store:
     def time_of(self, revision: int) -> int:
         """Return a revision's timestamp in Unix milliseconds, or 0 if unknown."""
         return self._log.time_of(revision)
+
+    def attribution_of(self, revision: int) -> Attribution | None:
+        """Return who wrote a revision and why, if that was recorded and a version of it remains."""
+        return self._log.attribution_of(revision)
+
+    def attributions(self, start: int, stop: int) -> dict[int, Attribution]:
+        """Return the attributions of the versions between two ordinals, by revision."""
+        return self._log.attributions(start, stop)
 
     def revision_at(self, time: int) -> Revision | None:
         """Return the revision that was current at a time, given in Unix milliseconds.
@@ -356,6 +378,10 @@ class Store:
         self.last = tombstone
         return newest
 
+    def attribute(self, start: int, count: int, attribution: Attribution) -> None:
+        """Attribute a new revision, which has ``count`` versions from the ordinal ``start``."""
+        self._log.attribute(start, start + count, attribution)
+
     def publish(self) -> None:
         """Publish all pending writes as one new revision."""
         end = self._log.end
@@ -386,13 +412,51 @@ class Store:
         self.compacted_revision = Revision(compacted_revision)
         self.time = time
         self._sweeper = Sweeper(restored.log, restored.index, compacted_revision)
+        self._log.on_remove = self.policies.release if self.policies else None
 
     def skip_revisions(self, count: int) -> None:
         """Advance the revision by ``count`` and compact everything below it."""
         assert count > 0, "revisions must increase"
         assert not self.dirty, "cannot skip revisions during a command"
         self.revision = Revision(self.revision + count)
+        budget = CountedBudget(1_000)
+        finish(self.retain(self.revision, self.time, budget), budget)
         self.compact(self.revision)
+
+    # --- Policies -------------------------------------------------------------------------------
+
+    def change_policy(
+        self, prefix: bytes, policy: Policy | None, now: int, budget: Budget
+    ) -> Sliced[None]:
+        """Set or delete the policy of a prefix, and drop the history that is no longer retained."""
+        policies = self.policies
+        if policy is None:
+            policies.remove(prefix)
+        elif policies.get(prefix) is not None:
+            policies.put(policy, policies.size_of(prefix))
+        else:
+            with self._retention() as retention:
+                policies.put(policy, (yield from retention.measure(prefix, budget)))
+        policies.revision += 1
+        self._log.on_remove = policies.release if policies else None
+        yield from self.retained.reconsider(prefix, budget)
+        yield from self.retained.expire(now, budget)
+
+    def retain(self, revision: int, now: int, budget: Budget) -> Sliced[None]:
+        """Retain what policies keep of the history before a revision. ``compact`` must follow."""
+        if self.policies and self.compacted_revision < revision <= self.revision:
+            with self._retention() as retention:
+                yield from retention.retain(self.compacted_revision, revision, now, budget)
+
+    @contextmanager
+    def _retention(self) -> Iterator[Retention]:
+        """Pause the sweep, which would move versions while they are being read."""
+        pin = self.pin()
+        pin.compacted_revision = NEVER_COMPACTED - 1
+        try:
+            yield Retention(self._log, self._index, self.policies, self.retained)
+        finally:
+            self.unpin(pin)
 
     # --- Compaction -----------------------------------------------------------------------------
 
@@ -464,3 +528,4 @@ class Store:
         self.last = None
         yield from index.dismantle(budget)
         yield from log.dismantle(budget)
+        yield from self.retained.dismantle(budget)

@@ -1,18 +1,31 @@
-"""The History and Revisions RPCs: a key's past values, and the times of revisions.
+"""The History and Revisions RPCs: a key's past values, and who changed what and when.
 
-Both cover only the history that has not been compacted.
+Both cover the history that has not been compacted, and the versions that policies retain.
 """
 
+from bisect import bisect_right
 from functools import partial
 from typing import Final
 
 from kvstore import types as t
+from kvstore.auth.authorize import Identity, readable_below
 from kvstore.errors import Code, ErrorKind, KvError
+from kvstore.mvcc.history import changes_at, versions_of, written_at
+from kvstore.mvcc.keyrange import Area
+from kvstore.mvcc.retained import PastVersion
+from kvstore.mvcc.store import Store
 from kvstore.rpc.backend import Backend
 from kvstore.rpc.context import CallContext, Reply
+from kvstore.util.time_slicing import Budget, Sliced
 
 VERSIONS_MAX: Final = 1000
 """Maximum versions per response, whatever the requested limit."""
+
+REVISIONS_MAX: Final = 1000
+"""Maximum revisions to look up in one request."""
+
+KEYS_CHECKED_MAX: Final = 128
+"""A caller sees a revision's attribution if it may read any of this many of the revision's keys."""
 
 
 class HistoryHandlers:
@@ -39,74 +52,156 @@ class HistoryHandlers:
         except KvError as error:
             reply(error)
             return
-        count = min(request.limit, VERSIONS_MAX) if request.limit > 0 else VERSIONS_MAX
-        records = self._versions(request.key, request.after + 1, count + 1)
-        size = 0
-        for index, version in enumerate(records[:count]):
-            size += len(version.value)
-            if index and size > self._backend.config.max_request_bytes:
-                count = index
-                break
-        page = records[:count]
-        versions = list(map(_version, page, self._backend.machine.store.times(page)))
-        reply(t.HistoryResponse(self._backend.header(), versions, len(records) > count))
-
-    def _versions(self, key: bytes, first: int, count: int) -> list[t.KeyValue]:
         store = self._backend.machine.store
-        compacted = store.compacted_revision
-        records: list[t.KeyValue] = []
-        if first <= compacted:
-            # Compaction keeps the version that was current at the compacted revision.
-            kept = store.get(key, compacted)
-            if kept is not None and kept.mod_revision >= first:
-                records.append(kept)
-            first = compacted + 1
-        return records + store.history(key, first, count - len(records))
+        count = min(request.limit, VERSIONS_MAX) if request.limit > 0 else VERSIONS_MAX
+        versions = versions_of(store, request.key, request.after + 1, count + 1)
+        page: list[t.KeyVersion] = []
+        size = 0
+        for past in versions[:count]:
+            version = _version(store, past, reveal=request.reveal)
+            size += _size_of(version)
+            if page and size > self._backend.config.max_request_bytes:
+                break
+            page.append(version)
+        reply(t.HistoryResponse(self._backend.header(), page, len(versions) > len(page)))
 
     def revisions(
         self, request: t.RevisionsRequest, caller: CallContext, reply: Reply[t.RevisionsResponse]
     ) -> None:
-        """Get the newest and oldest readable revisions, and look one up by time or number."""
+        """Get the newest and oldest readable revisions, and look others up by time or number."""
+        backend = self._backend
+        if len(request.revisions) > REVISIONS_MAX:
+            message = f"kvstore: a request can look up at most {REVISIONS_MAX} revisions"
+            reply(KvError(Code.INVALID_ARGUMENT, message))
+            return
 
         def here() -> None:
             try:
-                self._backend.authorizer.authorize(request, caller)
-                reply(self._revisions(request))
+                identity = backend.authorizer.authorize(request, caller)
+                lookup = _RevisionLookup(backend, identity)
+                response = lookup.respond(request, backend.config.response_bytes_max)
             except KvError as error:
-                reply(self._backend.with_compaction_hint(error))
+                reply(backend.with_compaction_hint(error))
+                return
+            if request.revisions:
+                budget = backend.round_robin.new_budget()
+                work = lookup.add_each(response, request.revisions, budget)
+                backend.run_sliced(work, budget, reply, identity)
+            else:
+                response.header = backend.header()
+                reply(response)
 
-        self._backend.read_for(request, caller, reply, here)
+        backend.read_for(request, caller, reply, here)
 
-    def _revisions(self, request: t.RevisionsRequest) -> t.RevisionsResponse:
-        store = self._backend.machine.store
-        requested: int | None = None
+
+class _RevisionLookup:
+    """Describes revisions to one caller, who may be allowed to read only some keys."""
+
+    def __init__(self, backend: Backend, identity: Identity) -> None:
+        self._store = backend.machine.store
+        self._areas: list[Area] = readable_below(backend.machine.auth, identity, b"")
+
+    def respond(self, request: t.RevisionsRequest, bytes_max: int) -> t.RevisionsResponse:
+        """Build the response, except for its header and ``revisions``."""
+        store = self._store
+        current, oldest = self._describe(store.revision), self._describe(store.oldest_revision)
+        response = t.RevisionsResponse(None, current, oldest)
         if request.time > 0:
-            requested = store.revision_at(request.time)
-            if requested is None and store.oldest_revision > 1:
-                raise ErrorKind.COMPACTED.error()
-            if requested is None:
-                raise KvError(
-                    Code.OUT_OF_RANGE,
-                    "kvstore: the revision at that time is unknown",
-                    hint="it predates timestamp support on all members; use a revision instead",
-                )
+            revision = _revision_at(store, request.time)
         elif request.revision > 0:
-            requested = store.readable(request.revision)
-        current, oldest = (
-            t.RevisionTime(revision, store.time_of(revision))
-            for revision in (store.revision, store.oldest_revision)
+            revision = request.revision if request.changes else store.readable(request.revision)
+        else:
+            return response
+        if request.changes:
+            self._add_changes(response, revision, bytes_max, reveal=request.reveal)
+        response.asked = self._describe(revision)
+        return response
+
+    def add_each(
+        self, response: t.RevisionsResponse, revisions: list[int], budget: Budget
+    ) -> Sliced[t.RevisionsResponse]:
+        """Add the description of each revision to the response, and return it."""
+        pin = self._store.pin()
+        try:
+            for revision in revisions:
+                response.revisions.append(self._describe(revision))
+                if budget.spent():
+                    yield
+        finally:
+            self._store.unpin(pin)
+        return response
+
+    def _describe(self, revision: int) -> t.RevisionTime:
+        versions = written_at(self._store, revision, 1)
+        if not versions:
+            return t.RevisionTime(revision)
+        time, attribution = versions[0].time, versions[0].attribution
+        if attribution is not None and not self._may_read(versions[0]):
+            versions = written_at(self._store, revision, KEYS_CHECKED_MAX)
+        if attribution is None or not any(map(self._may_read, versions)):
+            return t.RevisionTime(revision, time)
+        return t.RevisionTime(
+            revision, time, attribution.user, attribution.message, attribution.commit
         )
-        match = None if requested is None else t.RevisionTime(requested, store.time_of(requested))
-        return t.RevisionsResponse(self._backend.header(), current, oldest, match)
+
+    def _add_changes(
+        self, response: t.RevisionsResponse, revision: int, bytes_max: int, *, reveal: bool
+    ) -> None:
+        store = self._store
+        changes, response.more = changes_at(store, revision, VERSIONS_MAX)
+        if not all(self._may_read(written) for written, _ in changes):
+            raise ErrorKind.PERMISSION_DENIED.error()
+        size = 0
+        for written, previous in changes:
+            new = _version(store, written, reveal=reveal)
+            old = None if previous is None else _version(store, previous, reveal=reveal)
+            size += len(written.record.key) + _size_of(new) + (_size_of(old) if old else 0)
+            if size > bytes_max:
+                response.more = True
+                break
+            response.changes.append(t.KeyChange(written.record.key, new, old))
+
+    def _may_read(self, version: PastVersion) -> bool:
+        key = version.record.key
+        position = bisect_right(self._areas, key, key=lambda area: area[0])
+        if not position:
+            return False
+        high = self._areas[position - 1][1]
+        return high is None or key < high
 
 
-def _version(item: t.KeyValue, time: int) -> t.KeyVersion:
-    return t.KeyVersion(
-        item.mod_revision,
-        time,
-        item.value,
-        not item.version,
-        item.version,
-        item.create_revision,
-        item.lease,
+def _revision_at(store: Store, time: int) -> int:
+    revision = store.revision_at(time)
+    if revision is not None:
+        return revision
+    if store.oldest_revision > 1:
+        raise ErrorKind.COMPACTED.error()
+    raise KvError(
+        Code.OUT_OF_RANGE,
+        "kvstore: the revision at that time is unknown",
+        hint="it predates timestamp support on all members; use a revision instead",
     )
+
+
+def _version(store: Store, past: PastVersion, *, reveal: bool) -> t.KeyVersion:
+    record = past.record
+    version = t.KeyVersion(
+        record.mod_revision,
+        past.time,
+        record.value,
+        not record.version,
+        record.version,
+        record.create_revision,
+        record.lease,
+    )
+    if past.attribution is not None:
+        version.user = past.attribution.user
+        version.message = past.attribution.message
+        version.commit = past.attribution.commit
+    if record.version and not reveal and store.policies.is_secret(record.key):
+        version.value, version.masked = t.MASK, True
+    return version
+
+
+def _size_of(version: t.KeyVersion) -> int:
+    return len(version.value) + len(version.message) + len(version.commit)

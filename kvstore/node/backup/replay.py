@@ -104,7 +104,7 @@ def _parts(
     """Yield the entry, split into single revisions if it could exceed ``revision_max``."""
     remaining = revision_max - machine.store.revision
     envelope = command.member, command.incarnation
-    caller = command.user, command.auth_revision, command.time
+    caller = command.user, command.auth_revision, command.time, command.metadata
     kind = Kind(command.kind)
     if command.format == RUN_FORMAT:
         bodies = _decode_bodies(command.body)

@@ -5,7 +5,6 @@ format that it does not support, so a new format is enabled only after every mem
 support. This allows rolling upgrades.
 """
 
-from collections.abc import Callable
 from typing import Final
 
 import msgspec
@@ -77,18 +76,19 @@ class VersionNegotiator:
             self._propose(version, machine.state_format if self._view.others else FORMAT)
         elif machine.state_format < FORMAT and now >= self._next_query:
             self._next_query = now + QUERY_SECONDS
-            self._query_peers(lambda: self._propose(version, FORMAT))
+            self._query_peers(version)
 
-    def _query_peers(self, then: Callable[[], None]) -> None:
-        """Call ``then`` if every peer supports the newest format."""
+    def _query_peers(self, version: str) -> None:
+        """Propose the newest format that every member supports, if it is not in use yet."""
 
         def on_responses(responses: PeerResponses) -> None:
-            # Older versions do not support this call and return an error.
-            if all(
-                not isinstance(response, KvError) and _decode(response) >= FORMAT
-                for response in responses.values()
-            ):
-                then()
+            # The oldest version does not support this call and returns an error.
+            formats = [
+                0 if isinstance(each, KvError) else _decode(each) for each in responses.values()
+            ]
+            common = min([FORMAT, *formats])
+            if common > self._view.machine.state_format:
+                self._propose(version, common)
 
         self._peers.call_each(self._view.others, _READS, b"", QUERY_SECONDS, on_responses)
 

@@ -13,6 +13,7 @@ proposal, and its token is the sequence number of its first command.
 
 import logging
 from collections.abc import Callable
+from functools import partial
 from operator import attrgetter
 from typing import TYPE_CHECKING
 
@@ -21,6 +22,7 @@ import msgspec
 from kvstore import commands
 from kvstore.apply import RunOutcome
 from kvstore.auth.identity import ANONYMOUS, SYSTEM, Identity
+from kvstore.commands import NO_METADATA, WriteMetadata
 from kvstore.errors import ErrorKind, KvError
 from kvstore.node.sliced_task import deliver
 from kvstore.types import PutRequest
@@ -35,6 +37,12 @@ log = logging.getLogger("kvstore.server")
 
 RESEND_TICKS_MAX = 64
 """The maximum backoff, in ticks, before a proposal is resent."""
+
+FORMAT_WAIT_TIMEOUTS = 3
+"""The election timeouts for which a command waits for the state format that it needs.
+
+A new cluster takes a moment to agree on the format, and a restarted member to apply it.
+"""
 
 ENVELOPE_BYTES = 64
 """The approximate size of a command without its key and value or its encoded body."""
@@ -58,6 +66,7 @@ class Pending(msgspec.Struct):
     body: commands.Body | msgspec.Raw
     size: int
     identity: Identity
+    metadata: WriteMetadata
     reply: Callable[["CommandOutcome | KvError"], None]
     deadline: float
     internal: bool
@@ -71,20 +80,24 @@ class Pending(msgspec.Struct):
     lost: bool = False
 
 
-_traits = attrgetter("joins", "kind", "identity", "attempts", "resend_tick")
+class _Deferred(msgspec.Struct):
+    """A command that waits for all members to support a state format."""
+
+    state_format: int
+    size: int
+    submit: Callable[[], None]
+    reply: Callable[["CommandOutcome | KvError"], None]
+    deadline: float
+    ticks_left: int
+
+
+_traits = attrgetter("joins", "kind", "identity", "metadata", "attempts", "resend_tick")
 """The attributes that all commands in a run must share.
 
 They include the attempt count and resend time. Otherwise, a late rejection of the first command's
 earlier attempt would be applied to the whole run, and a caller could receive a definite failure for
 a command that may still commit.
 """
-
-
-def _unsupported_error() -> KvError:
-    """Return the error for a command that would stop members running an older version."""
-    error = ErrorKind.NOT_CAPABLE.error()
-    error.hint = "a member runs an older kvstore version that does not support this; upgrade it"
-    return error
 
 
 def _error_of(entry: Pending, kind: ErrorKind) -> KvError:
@@ -106,8 +119,8 @@ class Proposals:
     Internal commands, such as lease expiry and alarms, are exempt: they are few, and must get
     through when clients saturate the limits.
 
-    ``state_format`` returns the format that all members support. Command kinds that need a later
-    format are always rejected.
+    ``state_format`` returns the format that all members support. A command that needs a later one
+    is never proposed, because older members would stop, or would drop its message.
     """
 
     def __init__(
@@ -140,6 +153,7 @@ class Proposals:
         """
         self._pending: dict[int, Pending] = {}
         self._unsent: list[int] = []
+        self._deferred: list[_Deferred] = []
         self._has_leader = False
         self._leads = False
         self._tick = 0
@@ -163,6 +177,7 @@ class Proposals:
         identity: Identity = ANONYMOUS,
         internal: bool = False,
         once: bool = False,
+        metadata: WriteMetadata = NO_METADATA,
     ) -> None:
         """Propose a command, and call ``reply`` exactly once with its outcome or an error.
 
@@ -175,6 +190,7 @@ class Proposals:
             identity: The user, whose permissions are checked again at apply time.
             internal: Whether to bypass client limits and permission checks.
             once: Whether to disable resending, because the command would be stale.
+            metadata: The policy revision that a write was validated against, and its message.
         """
         pending = self._pending
         if not internal and (
@@ -190,19 +206,36 @@ class Proposals:
         if type(body) is PutRequest:
             data: commands.Body | msgspec.Raw = body
             size = ENVELOPE_BYTES + len(body.key) + len(body.value)
-            joins = True
+            joins, needed = True, 0
         else:
-            joins = commands.may_join(body)
-            if not joins and commands.SINCE_FORMAT.get(kind, 0) > self._state_format():
-                reply(_unsupported_error())
-                return
+            joins, needed = commands.may_join(body), commands.SINCE_FORMAT.get(kind, 0)
             data = commands.encode_body(body)
             size = ENVELOPE_BYTES + len(bytes(data))
+        if metadata.message or metadata.commit:
+            needed = max(needed, commands.FORMAT_WITH_POLICIES)
+            size += len(metadata.message) + len(metadata.commit)
+        if needed and needed > self._state_format():
+            again = partial(self.submit, kind, body, reply, deadline, identity=identity)
+            again = partial(again, internal=internal, once=once, metadata=metadata)
+            ticks = FORMAT_WAIT_TIMEOUTS * self._election_ticks
+            self._defer(_Deferred(needed, size, again, reply, deadline, ticks))
+            return
         self._sequence = sequence = self._sequence + 1
         pause = self._election_ticks
         resend = self._tick + pause
         pending[sequence] = Pending(
-            kind, data, size, identity, reply, deadline, internal, once, joins, resend, pause
+            kind,
+            data,
+            size,
+            identity,
+            metadata,
+            reply,
+            deadline,
+            internal,
+            once,
+            joins,
+            resend,
+            pause,
         )
         self.bytes_waiting += size
         unsent = self._unsent
@@ -210,6 +243,27 @@ class Proposals:
         if len(unsent) in (1, commands.RUN_COMMANDS_MAX):
             # The first command starts a batch, and the last one fills it.
             self._wake()
+
+    def _defer(self, deferred: _Deferred) -> None:
+        if len(self._deferred) >= self._count_max:
+            deferred.reply(ErrorKind.UPGRADE_REQUIRED.error())
+        else:
+            self._deferred.append(deferred)
+            self.bytes_waiting += deferred.size
+
+    def _retry_deferred(self, now: float) -> None:
+        """Submit the commands whose format is now in use, and fail those that waited too long."""
+        waiting, self._deferred = self._deferred, []
+        for deferred in waiting:
+            self.bytes_waiting -= deferred.size
+            deferred.ticks_left -= self._has_leader
+            if deferred.state_format <= self._state_format():
+                deferred.submit()
+            elif deferred.ticks_left > 0 and now < deferred.deadline:
+                self._defer(deferred)
+            else:
+                kind = ErrorKind.UPGRADE_REQUIRED if self._has_leader else ErrorKind.NO_LEADER
+                deliver(deferred.reply, kind.error())
 
     @property
     def unsent_count(self) -> int:
@@ -257,11 +311,11 @@ class Proposals:
         self._low = low_watermark
         identity = head.identity
         envelope = (self._member, self._incarnation, first, low_watermark, head.kind)
-        caller_and_time = identity.user, identity.revision, int(self._wall_clock() * 1000)
+        details = identity.user, identity.revision, int(self._wall_clock() * 1000), head.metadata
         if len(run) == 1:
-            data = commands.encode(*envelope, head.body, *caller_and_time)
+            data = commands.encode(*envelope, head.body, *details)
         else:
-            data = commands.encode_run(*envelope, [each.body for each in run], *caller_and_time)
+            data = commands.encode_run(*envelope, [each.body for each in run], *details)
         return Proposal(first, data)
 
     def resolve(self, outcome: "Applied") -> None:
@@ -332,6 +386,8 @@ class Proposals:
     def tick(self, now: float) -> None:
         """Fail the commands that are past their deadline, and resend those that are due."""
         self._tick = tick = self._tick + 1
+        if self._deferred:
+            self._retry_deferred(now)
         late = [sequence for sequence, entry in self._pending.items() if entry.deadline <= now]
         for sequence in late:
             self._fail(sequence, _error_of(self._pending[sequence], ErrorKind.TIMEOUT))
@@ -378,3 +434,7 @@ class Proposals:
         """Fail all commands at shutdown."""
         for sequence, entry in list(self._pending.items()):
             self._fail(sequence, _error_of(entry, kind))
+        waiting, self._deferred = self._deferred, []
+        for deferred in waiting:
+            self.bytes_waiting -= deferred.size
+            deliver(deferred.reply, kind.error())

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 from kvstore.apply import CommandOutcome, RunOutcome, SnapshotLoader, StateLimits, StateMachine
 from kvstore.auth.identity import ANONYMOUS, Identity
-from kvstore.commands import BODIES, Body, Kind, encode
+from kvstore.commands import BODIES, NO_METADATA, Body, Kind, WriteMetadata, encode
 from kvstore.lease.lessor import Lessor
 from kvstore.types import KeyValue, Member
 from kvstore.util.time_slicing import CountedBudget, finish
@@ -69,6 +69,7 @@ def command(
     low: int | None = None,
     identity: Identity = ANONYMOUS,
     time: int = 0,
+    metadata: WriteMetadata = NO_METADATA,
 ) -> Entry:
     """Build an entry that holds a command."""
     sequence = index if sequence is None else sequence
@@ -83,6 +84,7 @@ def command(
         identity.user,
         identity.revision,
         time,
+        metadata,
     )
     return encode_entry(Index(index), Term(term), EntryKind.COMMAND, data)
 

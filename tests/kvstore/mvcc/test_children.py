@@ -48,7 +48,7 @@ def level_of(state: dict[bytes, KeyValue], prefix: bytes, separator: bytes) -> l
         else:
             item = state[key]
             revisions = (item.create_revision, item.mod_revision, item.version)
-            found[key] = Child(key, 0, *revisions, len(item.value))
+            found[key] = Child(key, 0, *revisions, len(item.value), 0, item.value)
     return [found[name] for name in sorted(found)]
 
 
@@ -176,7 +176,7 @@ def test_oversized_listing_is_paginated() -> None:
     store, _ = written([(b"%d" % number + bytes(100), True) for number in range(9)], 0)
     request = ChildrenRequest()
     sizes = []
-    for bytes_max in (1, 500, BYTES_MAX):
+    for bytes_max in (1, 800, BYTES_MAX):
         page = read(store, request, size=bytes_max)
         sizes.append(len(page.children))
         request.from_name = page.next_name

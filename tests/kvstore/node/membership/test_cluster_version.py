@@ -1,5 +1,7 @@
 """New formats and command kinds are enabled only once every member supports them."""
 
+import math
+
 import pytest
 
 from kvstore import commands
@@ -93,6 +95,7 @@ def test_command_is_rejected_until_all_members_support_it(
         former = (await cluster.followers())[0]
         knows = former.node.peers._handlers.pop("state.reads")
         former.machine.__class__ = OldMachine
+        former.node.version_negotiator._next_query = math.inf
         monkeypatch.setattr(cluster_version, "FORMAT", FORMAT)
         for host in cluster.hosts:
             if host is not former:
@@ -101,13 +104,11 @@ def test_command_is_rejected_until_all_members_support_it(
         await cluster.wait_leader()
         assert await written_at(cluster) == 0
         rejections = [await compaction_error(host) for host in cluster.hosts]
-        assert rejections == [ErrorKind.NOT_CAPABLE.error()] * 3
-        assert [error.hint for error in rejections if error] == [
-            "a member runs an older kvstore version that does not support this; upgrade it"
-        ] * 3
+        assert rejections == [ErrorKind.UPGRADE_REQUIRED.error()] * 3
         assert len(cluster.up) == 3
 
         former.machine.__class__ = StateMachine
+        former.node.version_negotiator._next_query = 0.0
         former.node.peers.serve("state.reads", knows)
         await cluster.wait(lambda: formats(cluster) == {FORMAT})
         assert await compaction_error(former) is None

@@ -1,0 +1,84 @@
+"""The named sections of a snapshot, which hold the tables added in format 4 and later.
+
+To add a table, add a row to ``SECTIONS``. An empty section is not written, so snapshots that lack
+it stay valid. An unknown section is an error, because dropping state would make a member diverge.
+"""
+
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
+
+import msgspec
+
+from kvstore.errors import StateError
+from kvstore.mvcc.retained import PastVersion
+from kvstore.mvcc.revision_log import Attribution
+from kvstore.types import KeyValue, Policy
+
+if TYPE_CHECKING:
+    from kvstore.apply.state import ReplicatedState
+
+Row: TypeAlias = tuple[object, ...]
+
+_astuple = msgspec.structs.astuple
+
+
+class Section(NamedTuple):
+    """How one table is written and loaded.
+
+    Attributes:
+        export: Captures the table. The rows are read later, while commands are applied, so they
+            must not change. A row of None is skipped, and lets the reader pause.
+        load: Adds the next rows to a new state. Sections are loaded in order, before any version.
+    """
+
+    export: Callable[["ReplicatedState"], Iterable[Row | None]]
+    load: Callable[["ReplicatedState", Sequence[Any]], None]
+
+
+def _export_policy_revision(state: "ReplicatedState") -> list[Row]:
+    return [(state.policies.revision,)] if state.policies.revision else []
+
+
+def _load_policy_revision(state: "ReplicatedState", rows: Sequence[Any]) -> None:
+    [(state.policies.revision,)] = msgspec.convert(rows, list[tuple[int]])
+
+
+def _export_policies(state: "ReplicatedState") -> Iterator[Row]:
+    return map(_astuple, state.policies)
+
+
+def _load_policies(state: "ReplicatedState", rows: Sequence[Any]) -> None:
+    for policy in msgspec.convert(rows, list[Policy]):
+        state.policies.put(policy, 0)
+
+
+def _export_retained(state: "ReplicatedState") -> Iterator[Row | None]:
+    return _retained_rows(state.store.retained.view())
+
+
+def _retained_rows(batches: Iterable[list[PastVersion]]) -> Iterator[Row | None]:
+    for batch in batches:
+        if not batch:
+            yield None
+        for version in batch:
+            attribution = version.attribution and _astuple(version.attribution)
+            yield _astuple(version.record), version.time, attribution, version.replaced
+
+
+def _load_retained(state: "ReplicatedState", rows: Sequence[Any]) -> None:
+    retained = state.store.retained
+    for row in msgspec.convert(rows, list[tuple[KeyValue, int, Attribution | None, int]]):
+        key = row[0].key
+        policy = state.policies.match(key)
+        if policy is None or retained.since(key, row[0].mod_revision, 1):
+            raise StateError(
+                "snapshot has a retained version that is out of order or has no policy"
+            )
+        retained.add(PastVersion(*row), policy)
+
+
+SECTIONS: Final = {
+    "policy_revision": Section(_export_policy_revision, _load_policy_revision),
+    "policies": Section(_export_policies, _load_policies),
+    "retained": Section(_export_retained, _load_retained),
+}

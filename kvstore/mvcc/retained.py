@@ -1,0 +1,243 @@
+"""Retained history: the versions that policies keep after compaction.
+
+Only History and Revisions read it, so etcd's API sees ordinary compaction. A key's retained
+versions always directly precede its versions in the log: they are dropped oldest first.
+"""
+
+from collections.abc import Iterator
+from heapq import merge
+from itertools import islice
+from typing import Final, TypeAlias
+from weakref import WeakSet
+
+import msgspec
+from sortedcontainers import SortedList
+
+from kvstore.mvcc.keyrange import prefix_area
+from kvstore.mvcc.policies import PolicyTable, keeps_history
+from kvstore.mvcc.revision_log import Attribution
+from kvstore.types import KeyValue, Policy
+from kvstore.util.time_slicing import Budget, Sliced
+
+RETAINED_OVERHEAD_BYTES: Final = 512
+"""The memory used by a retained version besides its key, value and message."""
+
+_STEP: Final = 32
+"""Versions handled between budget checks."""
+_NO_REVISION: Final = 1 << 63
+"""Sorts after every revision."""
+
+
+class PastVersion(msgspec.Struct, gc=False):
+    """A version or tombstone with the details of its revision.
+
+    Attributes:
+        time: When it was written, in Unix milliseconds, or 0 if unknown.
+        replaced: When its retention period started: the time of the key's next write or, for a
+            tombstone, its own time.
+        expires: When the period ends under the current policy, or 0 for never.
+    """
+
+    record: KeyValue
+    time: int
+    attribution: Attribution | None
+    replaced: int = 0
+    expires: int = 0
+
+    @property
+    def size_bytes(self) -> int:
+        """The size counted against quotas while it is retained."""
+        text_bytes = 0 if self.attribution is None else self.attribution.size_bytes
+        return len(self.record.key) + len(self.record.value) + text_bytes + RETAINED_OVERHEAD_BYTES
+
+
+_Item: TypeAlias = tuple[bytes, int, PastVersion]
+"""A key, a revision and the version. The first two are unique, so versions are never compared."""
+_Position: TypeAlias = tuple[bytes, int]
+"""Sorts directly before the item with this key and revision."""
+
+
+class RetainedView:
+    """An iterator over batches of the versions that were retained when it was created.
+
+    Copying them would stall the event loop, so it tracks later changes instead.
+    """
+
+    def __init__(self, items: "SortedList[_Item | _Position]") -> None:
+        self._items = items
+        self._next: _Position = (b"", 0)
+        self._added: set[_Position] = set()
+        self._removed: SortedList[_Item | _Position] = SortedList()
+
+    def on_add(self, item: _Item) -> None:
+        """Hide a version that was retained later."""
+        self._added.add(item[:2])
+
+    def on_remove(self, item: _Item) -> None:
+        """Keep a dropped version until it has been read."""
+        if item > self._next and item[:2] not in self._added:
+            self._removed.add(item)
+
+    def __iter__(self) -> Iterator[list[PastVersion]]:
+        while True:
+            sources = _from(self._items, self._next), _from(self._removed, self._next)
+            batch = list(islice(merge(*sources), _STEP))
+            if not batch:
+                return
+            self._next = batch[-1][0], batch[-1][1] + 1
+            yield [item[2] for item in batch if item[:2] not in self._added]
+
+
+class RetainedHistory:
+    """The retained versions, indexed by key, revision and expiry time.
+
+    Attributes:
+        size_bytes: The size of all retained versions, including overhead.
+    """
+
+    __slots__ = ("_by_expiry", "_by_key", "_by_revision", "_policies", "_views", "size_bytes")
+
+    def __init__(self, policies: PolicyTable) -> None:
+        self._policies = policies
+        self._by_key: SortedList[_Item | _Position] = SortedList()
+        self._by_revision: SortedList[tuple[int, bytes]] = SortedList()
+        self._by_expiry: SortedList[tuple[int, bytes, int]] = SortedList()
+        self._views: WeakSet[RetainedView] = WeakSet()
+        self.size_bytes = 0
+
+    def __len__(self) -> int:
+        return len(self._by_key)
+
+    # --- Reading --------------------------------------------------------------------------------
+
+    def since(self, key: bytes, revision: int, count: int) -> list[PastVersion]:
+        """Return up to ``count`` versions of a key from a revision onward, oldest first."""
+        items = _from(self._by_key, (key, revision), (key, _NO_REVISION))
+        return [item[2] for item in islice(items, count)]
+
+    def before(self, key: bytes, revision: int) -> PastVersion | None:
+        """Return a key's newest version below a revision."""
+        item = next(_from(self._by_key, (key, 0), (key, revision), reverse=True), None)
+        return None if item is None else item[2]
+
+    def written_at(self, revision: int, count: int) -> list[PastVersion]:
+        """Return up to ``count`` of the versions that a revision wrote, sorted by key."""
+        pairs = self._by_revision.irange((revision, b""), (revision + 1, b""))
+        return [self.since(key, revision, 1)[0] for _, key in islice(pairs, count)]
+
+    def under(self, prefix: bytes) -> Iterator[list[PastVersion]]:
+        """Yield the versions under a prefix in batches, between which they may be dropped."""
+        high = prefix_area(prefix)[1]
+        start, stop = (prefix, 0), None if high is None else (high, 0)
+        while batch := list(islice(_from(self._by_key, start, stop), _STEP)):
+            start = batch[-1][0], batch[-1][1] + 1
+            yield [item[2] for item in batch]
+
+    def view(self) -> RetainedView:
+        """Return the current versions, sorted by key and revision, unaffected by later changes."""
+        view = RetainedView(self._by_key)
+        self._views.add(view)
+        return view
+
+    # --- Changing -------------------------------------------------------------------------------
+
+    def add(self, version: PastVersion, policy: Policy) -> None:
+        """Retain a version that is newer than the other retained versions of its key."""
+        key, revision = version.record.key, version.record.mod_revision
+        item = (key, revision, version)
+        self._by_key.add(item)
+        self._by_revision.add((revision, key))
+        self._schedule(version, policy.keep_seconds)
+        self._resize(key, version.size_bytes)
+        for view in self._views:
+            view.on_add(item)
+
+    def limit_count(self, key: bytes, count: int) -> None:
+        """Drop a key's oldest versions beyond ``count``. Call it after every ``add``."""
+        for _ in range(self._excess(key, count)):
+            self._remove(self.since(key, 0, 1)[0])
+
+    def expire(self, now: int, budget: Budget) -> Sliced[None]:
+        """Drop the versions whose retention period has ended."""
+        steps = 0
+        while self._by_expiry and self._by_expiry[0][0] <= now:
+            # The key's oldest version goes first, even if it has a later deadline.
+            self._remove(self.since(self._by_expiry[0][1], 0, 1)[0])
+            steps += 1
+            if not steps % _STEP and budget.spent():
+                yield
+
+    def reconsider(self, prefix: bytes, budget: Budget) -> Sliced[None]:
+        """Apply the current policies to the versions under a prefix. Call ``expire`` next."""
+        for batch in self.under(prefix):
+            for version in batch:
+                key = version.record.key
+                policy = self._policies.match(key)
+                if (
+                    policy is None
+                    or not keeps_history(policy)
+                    or (policy.keep_versions and self._excess(key, policy.keep_versions) > 0)
+                ):
+                    self._remove(version)
+                else:
+                    self._schedule(version, policy.keep_seconds)
+            if budget.spent():
+                yield
+
+    def dismantle(self, budget: Budget) -> Sliced[None]:
+        """Free the versions incrementally. The history is unusable once this starts."""
+        for index in (self._by_expiry, self._by_revision, self._by_key):
+            while index:
+                for _ in range(min(len(index), 8 * _STEP)):
+                    index.pop()
+                if budget.spent():
+                    yield
+
+    def _excess(self, key: bytes, count: int) -> int:
+        """Return how many more than ``count`` versions a key has.
+
+        A final tombstone does not count, because it is the key's current state.
+        """
+        newest = self.before(key, _NO_REVISION)
+        if newest is None:
+            return 0
+        items = self._by_key
+        total = items.bisect_left((key, _NO_REVISION)) - items.bisect_left((key, 0))
+        return total - count - (not newest.record.version)
+
+    def _schedule(self, version: PastVersion, keep_seconds: int) -> None:
+        expires = version.replaced + 1000 * keep_seconds if keep_seconds else 0
+        if expires == version.expires:
+            return
+        key, revision = version.record.key, version.record.mod_revision
+        if version.expires:
+            self._by_expiry.remove((version.expires, key, revision))
+        if expires:
+            self._by_expiry.add((expires, key, revision))
+        version.expires = expires
+
+    def _remove(self, version: PastVersion) -> None:
+        key, revision = version.record.key, version.record.mod_revision
+        item = (key, revision, version)
+        self._by_key.remove(item)
+        self._by_revision.remove((revision, key))
+        self._schedule(version, 0)
+        self._resize(key, -version.size_bytes)
+        for view in self._views:
+            view.on_remove(item)
+
+    def _resize(self, key: bytes, count: int) -> None:
+        self.size_bytes += count
+        self._policies.add_bytes(key, count)
+
+
+def _from(
+    items: "SortedList[_Item | _Position]",
+    start: _Position,
+    stop: _Position | None = None,
+    *,
+    reverse: bool = False,
+) -> Iterator[_Item]:
+    """Iterate over the items between two positions."""
+    # Positions are only used for searching, and never stored.
+    return items.irange(start, stop, reverse=reverse)  # type: ignore[return-value]
