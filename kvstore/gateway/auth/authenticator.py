@@ -136,8 +136,6 @@ class Authenticator:
             ({API_KEY} if self._has_keys else set())
             | ({AUTHORIZATION} if has_credentials else set())
         )
-        basic = b', Basic realm="gateway", charset="UTF-8"' if self._password_hashes else b""
-        self.challenge = b"Bearer" + basic
 
     def challenge_lines(self, head: RequestHead) -> bytes:
         """Return the ``WWW-Authenticate`` lines that every 401 requires (RFC 9110 §15.5.2).

@@ -101,7 +101,7 @@ class Dispatcher:
         body = _problem_json(rejection)
         head = status_line(rejection.status) + _PROBLEM
         if rejection.status == _UNAUTHENTICATED:
-            head += b"WWW-Authenticate: %b\r\n" % self._registry.consumers.challenge
+            head += self._registry.consumers.challenge_lines(request.head)
         head += rejection.lines
         if request.head.method == b"HEAD":
             exchange.begin_response(head + b"Content-Length: %d\r\n" % len(body), NO_BODY)
