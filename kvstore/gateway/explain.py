@@ -18,7 +18,7 @@ from kvstore.gateway.discovery.instances import InvalidInstance, ServiceInstance
 from kvstore.gateway.errors import GatewayError
 from kvstore.gateway.path_normalization import PathError, parts_of, split_target
 from kvstore.gateway.proxy.request_headers import forwarded_request_headers
-from kvstore.gateway.proxy.response_edits import response_edits
+from kvstore.gateway.proxy.response_edits import NOT_ON_OWN_RESPONSES, response_edits
 from kvstore.gateway.proxy.response_headers import HeaderEdits
 from kvstore.gateway.routing.cors import preflight_of
 from kvstore.gateway.routing.exposure import deletion_warnings
@@ -180,12 +180,13 @@ def _response_headers(
     table: RoutingTable, decision: Decision | GatewayError, head: RequestHead
 ) -> ResponseHeaders:
     edits = response_edits(table.routes.by_name.get(decision.route), head) or HeaderEdits()
-    is_own = isinstance(decision, GatewayError)
-    lines = edits.apply(decision.lines if isinstance(decision, GatewayError) else b"")
+    if isinstance(decision, GatewayError):
+        edits = HeaderEdits(lines=NOT_ON_OWN_RESPONSES.apply(edits.apply(decision.lines)))
+    lines = edits.lines
     added = {line.partition(b":")[0] for line in lines.splitlines()}
     return ResponseHeaders(
         tuple(line.decode("utf-8", "replace") for line in lines.splitlines()),
-        () if is_own else tuple(name.decode() for name in sorted(edits.removed - added)),
+        tuple(name.decode() for name in sorted(edits.removed - added)),
     )
 
 

@@ -18,6 +18,7 @@ from kvstore.gateway.auth.consumer_registry import ConsumerRegistry
 from kvstore.gateway.discovery.instances import ServiceInstance
 from kvstore.gateway.errors import GatewayError
 from kvstore.gateway.proxy.load_balancer import InstanceState, LoadBalancer
+from kvstore.gateway.proxy.response_edits import NOT_ON_OWN_RESPONSES
 from kvstore.gateway.routing.policy import Decision
 from kvstore.gateway.telemetry.metrics import increase
 from kvstore.gateway.telemetry.recorder import Recorder
@@ -93,16 +94,17 @@ class Dispatcher:
         if request.is_grpc:
             exchange.respond(grpc_status.HEAD + grpc_status.error_trailers(rejection), b"")
             return 0
+        lines = NOT_ON_OWN_RESPONSES.apply(rejection.lines)
         if not rejection.is_error:
             length = NO_BODY if rejection.status == _NO_CONTENT else 0
-            exchange.begin_response(status_line(rejection.status) + rejection.lines, length)
+            exchange.begin_response(status_line(rejection.status) + lines, length)
             exchange.end_response()
             return 0
         body = _problem_json(rejection)
         head = status_line(rejection.status) + _PROBLEM
         if rejection.status == _UNAUTHENTICATED:
             head += self._registry.consumers.challenge_lines(request.head)
-        head += rejection.lines
+        head += lines
         if request.head.method == b"HEAD":
             exchange.begin_response(head + b"Content-Length: %d\r\n" % len(body), NO_BODY)
             exchange.end_response()

@@ -2,10 +2,19 @@
 
 from __future__ import annotations
 
+from typing import Final
+
 from kvstore.gateway.proxy.response_headers import HeaderEdits
 from kvstore.gateway.routing.cors import CORS_HEADERS, preflight_of
 from kvstore.gateway.routing.routes import GatewayRoute
 from kvstore.http.request_head import RequestHead
+
+NOT_ON_OWN_RESPONSES: Final = HeaderEdits(
+    frozenset(
+        {b"cache-control", b"content-disposition", b"content-encoding", b"content-type", b"expires"}
+    )
+)
+"""A route sets these for its instances' content. A client would cache or misread an error."""
 
 
 def response_edits(route: GatewayRoute | None, head: RequestHead) -> HeaderEdits | None:

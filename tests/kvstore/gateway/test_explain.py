@@ -59,7 +59,9 @@ def _instances(rng: Random) -> dict[bytes, ServiceInstance | InvalidInstance | N
 
 
 def _head(rng: Random) -> RequestHead:
-    path = b"/" + b"/".join(rng.choices([b"a", b"b", b"c", b"a;x", b"a%2Fb"], k=rng.randrange(4)))
+    path = b"/" + b"/".join(
+        rng.choices([b"a", b"b", b"c", b"A", b"a;x", b"a%2Fb"], k=rng.randrange(4))
+    )
     host = rng.choice([b"a", b"b", b"a.b", b"b.a.b", b"a.internal", b"c.internal"])
     return RequestHead(
         rng.choice([b"GET", b"PUT", b"POST"]), path, ((b"host", host), *_fields(rng))
@@ -75,8 +77,9 @@ def test_explanation_agrees_with_the_table(seed: int) -> None:
     rng = Random(seed)
     table = RoutingTable().with_instances(_instances(rng)).with_routes(_routes(rng))
     for head in [_head(rng) for _ in range(10)]:
-        draw = rng.random()
-        decision, explanation = table.decide(head, draw), explain(table, head, draw)
+        draw, is_public = rng.random(), rng.random() < 0.3
+        decision = table.decide(head, draw, is_public=is_public)
+        explanation = explain(table, head, draw, is_public=is_public)
         matched = [reason.name for reason in explanation.routes if not reason.why_not]
         assert matched == [explanation.route] * bool(explanation.route)
         if isinstance(decision, GatewayError):
