@@ -88,6 +88,7 @@ CONNECTIONS_MAX: Final = 20_000
 """The limit on concurrent client connections per worker."""
 RESERVED_FILES: Final = 64
 """File descriptors reserved for the store, logs, listeners and the like."""
+_FULL: Final = GatewayError(503, "Too many connections", "Try again, or start another gateway.")
 
 
 def connections_max(open_files_max: int) -> int:
@@ -148,10 +149,9 @@ class Worker:
         if settings.instance_tls is not None:
             self._dispatcher.balancer.tls = settings.instance_tls
         self.proxy.is_loaded = False
-        full = GatewayError(503, "Too many connections", "Try again, or start another gateway.")
         counts = self._records.counts
         self._connection_limit = limit = ConnectionLimit(
-            settings.connections_max, closing_error_response(full)
+            settings.connections_max, closing_error_response(_FULL)
         )
         limit.rejected = counts.connections_rejected
         self._server = Server(

@@ -31,6 +31,7 @@ from kvstore.runtime.log_levels import LEVELS
 if TYPE_CHECKING:
     from kvstore.gateway.discovery.dns_server import DnsSockets
     from kvstore.gateway.listeners import ListeningSockets
+    from kvstore.gateway.proxy.client_ip import Networks
     from kvstore.gateway.worker import WorkerSettings
     from kvstore.http.tls.client import OutgoingTls
     from kvstore.tracing.settings import TracingSettings
@@ -163,21 +164,17 @@ def run(
     make_store = _store_factory()
     count = workers or len(os.sched_getaffinity(0))
     from kvstore.gateway import worker
-    from kvstore.gateway.listeners import for_each_process, incoming_tls, open_sockets
+    from kvstore.gateway.listeners import for_each_process
     from kvstore.gateway.proxy.client_ip import read_networks
     from kvstore.gateway.proxy.rate_limit import MEMORY_BYTES
     from kvstore.gateway.shared_memory import SharedBuffers
 
     proxies = read_networks(part for part in trusted_proxies.split(",") if part.strip())
-    if not listen and not listen_public:
-        listen = [DEFAULT_ADDRESS]
-    addresses = (*listen, *listen_public)
-    _check_address_options(addresses, listen_metrics, has_proxies=bool(proxies))
-    incoming = incoming_tls(tls, (*addresses, *listen_metrics))
+    listen = listen if listen or listen_public else [DEFAULT_ADDRESS]
     _check_writable(access_log, data_dir)
-    sockets = for_each_process(open_sockets("--listen", listen, incoming, listen_public), count)
-    admin_sockets = open_sockets("--listen-metrics", listen_metrics, incoming)
-    log.info("serving on %s with %d processes", ", ".join(addresses), count)
+    shared, admin_sockets = _open_sockets(listen, listen_public, listen_metrics, tls, proxies)
+    sockets = for_each_process(shared, count)
+    log.info("serving on %s with %d processes", ", ".join((*listen, *listen_public)), count)
     if shutdown_delay is None:
         shutdown_delay = SHUTDOWN_DELAY_SECONDS if listen_metrics else 0.0
     settings = worker.WorkerSettings(
@@ -239,15 +236,26 @@ def _tracing() -> TracingSettings:
     return settings
 
 
-def _check_address_options(
-    addresses: Sequence[str], metrics_addresses: Sequence[str], *, has_proxies: bool
-) -> None:
-    if any("," in address for address in metrics_addresses):
+def _open_sockets(
+    internal: Sequence[str],
+    public: Sequence[str],
+    metrics: Sequence[str],
+    tls: TlsSettings,
+    proxies: Networks,
+) -> tuple[ListeningSockets, ListeningSockets]:
+    """Open the sockets for clients, and those for metrics."""
+    from kvstore.gateway.listeners import incoming_tls, open_sockets
+
+    addresses = (*internal, *public)
+    if any("," in address for address in metrics):
         raise click.UsageError("--listen-metrics: takes no options; repeat it for more addresses")
-    if not has_proxies and any("proxy-protocol" in address.split(",") for address in addresses):
+    if not proxies and any("proxy-protocol" in address.split(",") for address in addresses):
         raise click.UsageError(
             "proxy-protocol requires --trusted-proxies with your load balancers' networks"
         )
+    incoming = incoming_tls(tls, (*addresses, *metrics))
+    sockets = open_sockets("--listen", internal, incoming, public)
+    return sockets, open_sockets("--listen-metrics", metrics, incoming)
 
 
 def _check_writable(access_log: str, data_dir: Path | None) -> None:
