@@ -13,22 +13,21 @@ from typing import Final
 _UNRESERVED: Final = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-._~"
 _PLAIN: Final = _UNRESERVED + b"!$&'()*+,;=:@/"
 _CONTROLS: Final = bytes(range(0x21)) + b"\x7f"
-_NEVER_IN_QUERY: Final = _CONTROLS + b"#"
 _SLASH: Final = ord("/")
 _ESCAPE: Final = re.compile(rb"%([0-9A-Fa-f]{2})?|([^%A-Za-z0-9._~!$&'()*+,;=:@/-])")
 
 # The fast path: nearly every target is already normalized.
 _NORMAL: Final = re.compile(
-    rb"((?:/(?![./;])[A-Za-z0-9._~!$&'()*+,;=:@-]+)*/?)((?:\?[^\x00-\x20\x7f#]*)?)"
+    rb"((?:/(?![./;])[A-Za-z0-9._~!$&'()*+,;=:@-]+)*/?)((?:\?[^\x00-\x20\x7f]*)?)"
 )
-
-# An instance that decodes these before splitting the path would see a different path.
-_AMBIGUOUS: Final = {b"5C": "an escaped backslash", b"00": "a NUL byte"}
 
 ENCODED_SLASH: Final = b"%2F"
 """Preserved within a segment of the normalized path. Only some routes forward it."""
-_HIDDEN_DOTS: Final = re.compile(rb"(?:^|%2F)\.\.?(?:%2F|$)")
-_BARE_PARAMETER: Final = re.compile(rb"(?:^|%2F)\.{0,2};")
+ENCODED_BACKSLASH: Final = b"%5C"
+"""Also preserved. Servers on Windows treat it as a slash."""
+_SEPARATOR: Final = re.compile(rb"%2F|%5C")
+_HIDDEN_DOTS: Final = re.compile(rb"(?:^|%2F|%5C)\.\.?(?:%2F|%5C|$)")
+_BARE_PARAMETER: Final = re.compile(rb"(?:^|%2F|%5C)\.{0,2};")
 
 
 class PathError(ValueError):
@@ -45,8 +44,8 @@ def split_target(target: bytes) -> tuple[bytes, bytes]:
     if match and target[:1] == b"/":
         return match[1], match[2]
     path, mark, query = target.partition(b"?")
-    if len(query.translate(None, _NEVER_IN_QUERY)) != len(query):
-        raise PathError("The query has an unescaped control character, space or #; use %20 or %23")
+    if len(query.translate(None, _CONTROLS)) != len(query):
+        raise PathError("The query has an unescaped control character or space; use %20")
     return normal_path(path), mark + query
 
 
@@ -57,9 +56,11 @@ def parts_of(path: bytes) -> list[bytes]:
     bypass a rule for ``/admin/*``.
     """
     parts = path[1:].split(b"/")
+    if b";" in path:
+        parts = [part.partition(b";")[0] for part in parts]
     if not parts[-1]:
         parts.pop()
-    return [part.partition(b";")[0] for part in parts] if b";" in path else parts
+    return parts
 
 
 def escaped(name: str) -> bytes:
@@ -71,8 +72,8 @@ def escaped(name: str) -> bytes:
 
 
 def with_slashes(path: bytes) -> bytes:
-    """Return a normalized path as seen by a server that decodes ``%2F`` to a slash."""
-    return normal_path(path.replace(ENCODED_SLASH, b"/"))
+    """Return a normalized path as seen by a server that reads ``%2F`` or ``%5C`` as a slash."""
+    return normal_path(_SEPARATOR.sub(b"/", path))
 
 
 def normal_path(path: bytes) -> bytes:
@@ -84,7 +85,14 @@ def normal_path(path: bytes) -> bytes:
     if path[:1] != b"/":
         raise PathError("The path must begin with /")
     segments: list[bytes] = []
-    parts = _ESCAPE.sub(_escape, path).split(b"/")
+    path = _ESCAPE.sub(_escape, path)
+    if ENCODED_SLASH in path and ENCODED_BACKSLASH in path:
+        raise PathError("The path has both %2F and a backslash, which is ambiguous; use the query")
+    parts = path.split(b"/")
+    parameters = b""
+    if parts[-1].startswith(b";") and not _SEPARATOR.search(parts[-1]):
+        # Java servers link to /app/;jsessionid=1. Dropping that leaves the same directory.
+        parameters, parts[-1] = parts[-1], b""
     for part in parts[1:]:
         if part == b"..":
             if not segments:
@@ -95,11 +103,11 @@ def normal_path(path: bytes) -> bytes:
         elif _BARE_PARAMETER.search(part):
             raise PathError("A path segment needs a name before ;, because some servers drop it")
         elif _HIDDEN_DOTS.search(part):
-            raise PathError("Some servers treat . and .. next to %2F as dot segments; remove them")
+            raise PathError("Some servers resolve . and .. next to %2F or a backslash; remove them")
         else:
             segments.append(part)
     is_open = parts[-1] in (b"", b".", b"..")
-    return b"/" + b"/".join(segments) + (b"/" if is_open and segments else b"")
+    return b"/" + b"/".join(segments) + (b"/" if is_open and segments else b"") + parameters
 
 
 def _escape(match: re.Match[bytes]) -> bytes:
@@ -109,16 +117,13 @@ def _escape(match: re.Match[bytes]) -> bytes:
             raise PathError(
                 f"The path has an unescaped control character or space; use %{bare[0]:02X}"
             )
-        if bare in b"\\#?":
-            raise PathError(f"The path has an unescaped {bare.decode()}; use / or escape it")
+        if bare in b"#?":
+            raise PathError(f"The path has an unescaped {bare.decode()}; escape it")
         return b"%%%02X" % bare[0]
     if digits is None:
         raise PathError("The path has a % that does not start an escape; use %25")
     code: bytes = digits.upper()
-    if code in _AMBIGUOUS:
-        raise PathError(
-            f"The path has {_AMBIGUOUS[code]} (%{code.decode()}), which is ambiguous; send it in "
-            "the query"
-        )
+    if code == b"00":
+        raise PathError("The path has a NUL byte (%00), which is ambiguous; send it in the query")
     character = bytes([int(code, 16)])
     return character if character in _UNRESERVED else b"%" + code

@@ -124,8 +124,8 @@ for _command in (
     "--trusted-proxies",
     metavar="NETWORK,…",
     default="",
-    help="Networks of proxies whose X-Forwarded-For is trusted, such as 10.0.0.0/8.  "
-    "[default: none]",
+    help="Networks of proxies whose X-Forwarded-* and X-Request-Id headers are trusted, such as "
+    "10.0.0.0/8.  [default: none]",
 )
 @click.option(
     "--data-dir",

@@ -17,7 +17,7 @@ from kvstore.gateway.proxy.client_ip import Networks, origin_of
 from kvstore.gateway.proxy.dispatcher import Dispatcher, closing_error_response
 from kvstore.gateway.proxy.rate_limit import RateLimits, counted_by, rate_limit_error
 from kvstore.gateway.proxy.relay import Relay
-from kvstore.gateway.proxy.request_headers import forwarded_request_headers
+from kvstore.gateway.proxy.request_headers import forwarded_request_headers, with_origin
 from kvstore.gateway.proxy.response_edits import response_edits
 from kvstore.gateway.proxy.response_headers import HeaderEdits
 from kvstore.gateway.routing.policy import Decision, Policy
@@ -58,7 +58,7 @@ class Proxy:
     """The handler for requests on the gateway's client ports.
 
     Attributes:
-        trusted_proxies: The proxies whose ``X-Forwarded-For`` is trusted.
+        trusted_proxies: The proxies whose forwarding headers are trusted.
         is_loaded: Whether services and documents are loaded. Until then, all requests get 503.
     """
 
@@ -91,6 +91,8 @@ class Proxy:
         """Route, authenticate and forward a request. A public address serves only routes."""
         head = request.head
         relay = Relay(self._dispatcher, exchange, request)
+        if self.trusted_proxies:
+            relay.origin = origin_of(exchange.peer, head, self.trusted_proxies)
         cached: _CachedHead | None = request.note
         if (
             cached is not None
@@ -178,7 +180,7 @@ class Proxy:
         limit = decision.policy.rate_limit
         if limit is not None:
             head = relay.request.head
-            address = origin_of(relay.client.peer, head, self.trusted_proxies).address
+            address = (relay.origin or relay.client.peer).address
             by = counted_by(limit, head, relay.consumer, address)
             wait = self.rate_limits.take((decision.route, by), limit, self._dispatcher.now())
             if wait:
@@ -202,16 +204,16 @@ class Proxy:
     def _head(self, relay: Relay, cached: _CachedHead) -> bytes:
         """Return the request head to forward, without the body framing headers."""
         request = relay.request
+        if relay.origin is not None:
+            lines = with_origin(cached.lines, relay.origin, relay.context.trace_id)
+            return b"%b %b HTTP/1.1\r\n%b" % (request.head.method, cached.decision.target, lines)
         peer = relay.client.peer
-        chain, is_tls = peer.address, peer.is_tls
-        if self.trusted_proxies:
-            chain, is_tls = origin_of(peer, request.head, self.trusted_proxies)[1:3]
         return b"%b %b HTTP/1.1\r\n%b%bX-Forwarded-For: %b\r\nX-Request-Id: %b\r\n" % (
             request.head.method,
             cached.decision.target,
             cached.lines,
-            _SECURE if is_tls else _PLAIN,
-            chain,
+            _SECURE if peer.is_tls else _PLAIN,
+            peer.address,
             relay.context.trace_id,
         )
 

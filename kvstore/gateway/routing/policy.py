@@ -131,7 +131,9 @@ class Decision(msgspec.Struct, frozen=True, gc=False):
         route: The route name, or empty if the service was called by name.
         instances: The eligible instances, at least one, sorted by name. The tuple keeps its
             identity until they change, so it can serve as a cache key.
-        prefix: The path prefix that named the service, which is not forwarded.
+        prefix: The start of the path that is not forwarded, because it named the service or the
+            route rewrites it.
+        base: The start of the forwarded path that replaces ``prefix``; empty if nothing does.
     """
 
     route: str
@@ -140,3 +142,4 @@ class Decision(msgspec.Struct, frozen=True, gc=False):
     target: bytes
     policy: Policy
     prefix: bytes = b""
+    base: bytes = b""

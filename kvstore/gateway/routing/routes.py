@@ -49,6 +49,17 @@ class Rewrite(msgspec.Struct, frozen=True, gc=False):
             rewritten += b"/" + b"/".join(parts[self.rest_from :])
         return rewritten or b"/"
 
+    def prefixes(self, path: bytes) -> tuple[bytes, bytes]:
+        """Return the start of a path that the rewrite removes, and the start that replaces it.
+
+        Both are empty for a template without ``*``, which cannot be reversed for other paths.
+        """
+        if self.rest_from is None:
+            return b"", b""
+        prefix = b"/".join(path.split(b"/")[: self.rest_from + 1])
+        base = self.path(prefix or b"/").rstrip(b"/")
+        return (prefix.removesuffix(base), b"") if prefix.endswith(base) else (prefix, base)
+
 
 class GatewayRoute(msgspec.Struct, frozen=True, gc=False):
     """A parsed route document.

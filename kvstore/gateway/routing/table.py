@@ -14,6 +14,7 @@ from kvstore.gateway.discovery.catalog import KnownServices
 from kvstore.gateway.discovery.instances import InvalidInstance, ServiceInstance
 from kvstore.gateway.errors import GatewayError
 from kvstore.gateway.path_normalization import (
+    ENCODED_BACKSLASH,
     ENCODED_SLASH,
     PathError,
     parts_of,
@@ -112,7 +113,7 @@ class RoutingTable:
             return preflight
         if self.routes.closed and (rejection := self._check_case(route, host, parts, head)):
             return rejection
-        if ENCODED_SLASH in path:
+        if ENCODED_SLASH in path or ENCODED_BACKSLASH in path:
             rejection = self._check_encoded_slash(route, host, path, head)
             if rejection is not None:
                 return rejection
@@ -122,12 +123,15 @@ class RoutingTable:
         if chosen is None:
             names = dict.fromkeys(target.service for target in route.targets)
             return _no_instances_error(" or ".join(names), next(iter(names)), route.name)
+        prefix = base = b""
         if route.rewrite:
+            prefix, base = route.rewrite.prefixes(path)
             received, path = path, route.rewrite.path(path)
             is_prefix = route.rewrite.rest_from is not None and not received.endswith(b"/")
             if path == b"/" and is_prefix and is_navigation(head):
                 return slash_redirect(received, query, chosen[0].service, route.name)
-        return Decision(route.name, chosen[0].service, chosen[1], path + query, route.policy)
+        service, instances = chosen[0].service, chosen[1]
+        return Decision(route.name, service, instances, path + query, route.policy, prefix, base)
 
     def has_drawn(self, decision: Decision) -> bool:
         """Return whether the decision depended on the random number."""
@@ -182,23 +186,26 @@ class RoutingTable:
     def _check_encoded_slash(
         self, route: GatewayRoute | None, host: bytes, path: bytes, head: RequestHead
     ) -> GatewayError | None:
-        """Return the error for a path with ``%2F``, or None if the route forwards it.
+        """Return the error for a path with ``%2F`` or ``%5C``, or None if the route forwards it.
 
         The instance may still decode it as a slash, so it must not bypass the access rules or rate
         limit of the decoded path.
         """
-        if route is None:
-            return _encoded_slash_error("add a route with encoded_slashes: keep")
-        if not route.keeps_slashes:
-            return _encoded_slash_error(
-                f"set encoded_slashes: keep on route {route.name}", route.name
-            )
         parts = parts_of(with_slashes(path))
         other = self.routes.find(host, parts, head)
         if rejection := self._blocked(host, parts, other):
             return rejection
         if self.routes.closed and (rejection := self._check_case(route, host, parts, head)):
             return rejection
+        if other is route and ENCODED_SLASH not in path:
+            # A backslash needs no setting if it cannot change the route.
+            return None
+        if route is None:
+            return _encoded_slash_error("add a route with encoded_slashes: keep")
+        if not route.keeps_slashes:
+            return _encoded_slash_error(
+                f"set encoded_slashes: keep on route {route.name}", route.name
+            )
         if other is None or other is route:
             return None
         rules = other.policy.rules
@@ -236,7 +243,7 @@ def _encoded_slash_error(
 ) -> GatewayError:
     return GatewayError(
         400,
-        "The request path has an escaped slash (%2F)",
+        "The request path has an escaped slash (%2F) or a backslash",
         f"{reason}. Send it in the query, or {hint}.",
         route=route,
     )

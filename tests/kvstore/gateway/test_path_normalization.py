@@ -37,12 +37,15 @@ from kvstore.gateway.path_normalization import (
         (b"/a/b%2Fc/..", b"/a/"),
         (b"/a;b=1,2:@!$&'()*+=", b"/a;b=1,2:@!$&'()*+="),
         (b"/...", b"/..."),
+        (b"/a%5cb\\c", b"/a%5Cb%5Cc"),
+        (b"/;jsessionid=1", b"/;jsessionid=1"),
+        (b"/a/b/..//;jsessionid=1", b"/a/;jsessionid=1"),
         (b"/.well-known/x", b"/.well-known/x"),
     ],
 )
 def test_path_is_normalized(path: bytes, normal: bytes) -> None:
     assert normal_path(path) == normal
-    assert split_target(path + b"?x=/../%2F") == (normal, b"?x=/../%2F")
+    assert split_target(path + b"?x=/../%2F#\xff") == (normal, b"?x=/../%2F#\xff")
 
 
 @pytest.mark.parametrize(
@@ -55,9 +58,12 @@ def test_path_is_normalized(path: bytes, normal: bytes) -> None:
         (b"/a%2f%2e", "next to %2F"),
         (b"/a%2F..;/b", "name before ;"),
         (b"/a%2F;/b", "name before ;"),
-        (b"/a%5cb", "escaped backslash"),
+        (b"/a/..%5cb", "or a backslash"),
+        (b"/a%5cb%2fc", "both %2F and a backslash"),
+        (b"/a/;b%2Fc", "name before ;"),
+        (b"/a/..;", "name before ;"),
         (b"/a%00", "NUL byte"),
-        (b"/a\\b", "unescaped \\"),
+        (b"/a\\..\\b", "or a backslash"),
         (b"/a b", "%20"),
         (b"/a\x00", "%00"),
         (b"/a\r\nb", "%0D"),
@@ -70,7 +76,6 @@ def test_path_is_normalized(path: bytes, normal: bytes) -> None:
         (b"/a/;b/c", "name before ;"),
         (b"/?a b", "%20"),
         (b"/?a\x7f", "%20"),
-        (b"/?a#b", "%23"),
     ],
 )
 def test_ambiguous_target_is_rejected(target: bytes, reason: str) -> None:
@@ -81,7 +86,7 @@ def test_ambiguous_target_is_rejected(target: bytes, reason: str) -> None:
 
 _PATHS = st.lists(
     st.sampled_from(
-        [b"/", b".", b"..", b"a", b"%", b"%2e", b"%41", b"%2f", b"%3b", b";", b"\xc3", b"~"]
+        [b"/", b".", b"..", b"a", b"%", b"%2e", b"%41", b"%2f", b"%3b", b";", b"\xc3", b"\\"]
     ),
     max_size=8,
 ).map(lambda parts: b"/" + b"".join(parts))
@@ -98,7 +103,7 @@ def test_normalization_is_idempotent_and_removes_dot_segments(path: bytes) -> No
     assert not {b".", b".."} & set(normal.split(b"/"))
     assert b"//" not in normal
     # Decoding %2F leaves nothing to resolve except repeated slashes.
-    assert with_slashes(normal) == re.sub(b"(/|%2F)+", b"/", normal)
+    assert with_slashes(normal) == re.sub(b"(/|%2F|%5C)+", b"/", normal)
 
 
 @given(st.text(min_size=1, max_size=5).filter(lambda name: not {"/", "\0", "\\"} & set(name)))
