@@ -8,6 +8,7 @@ import re
 from typing import Final, Protocol
 
 from kvstore.http.errors import HttpError
+from kvstore.http.trailers import read_trailers, trailer_lines
 
 CHUNKED: Final = -1
 """The length of a chunked body."""
@@ -25,6 +26,10 @@ _SIZE: Final = re.compile(rb"([0-9A-Fa-f]{1,15})(?:[ \t]*;[\t\x20-\x7e\x80-\xff]
 
 class Body(Protocol):
     """A body that is being received."""
+
+    @property
+    def trailers(self) -> bytes:
+        """The trailer lines, once the body is complete."""
 
     def take(self, data: bytes) -> tuple[bytes, bytes | None]:
         """Return the body data and the bytes after the body, or None if it is incomplete.
@@ -45,6 +50,7 @@ class CountedBody:
     """A body delimited by ``Content-Length``."""
 
     __slots__ = ("_left",)
+    trailers = b""
 
     def __init__(self, length: int) -> None:
         self._left = length
@@ -63,6 +69,7 @@ class EndlessBody:
     """A body that ends when the connection closes."""
 
     __slots__ = ()
+    trailers = b""
 
     def take(self, data: bytes) -> tuple[bytes, bytes | None]:
         """See ``Body``."""
@@ -70,9 +77,9 @@ class EndlessBody:
 
 
 class ChunkedBody:
-    """A chunked body. Trailers are discarded."""
+    """A chunked body."""
 
-    __slots__ = ("_awaits_end", "_is_last", "_kept", "_left")
+    __slots__ = ("_awaits_end", "_is_last", "_kept", "_left", "trailers")
 
     def __init__(self) -> None:
         self._kept = b""
@@ -83,6 +90,7 @@ class ChunkedBody:
         """Whether the CRLF after a chunk is still expected."""
         self._is_last = False
         """Whether only trailers remain."""
+        self.trailers = b""
 
     def take(self, data: bytes) -> tuple[bytes, bytes | None]:
         """See ``Body``."""
@@ -138,6 +146,7 @@ class ChunkedBody:
             return data[len(_CRLF) :]
         end = data.find(b"\r\n\r\n", 0, _TRAILER_BYTES_MAX)
         if end >= 0:
+            self.trailers = trailer_lines(read_trailers(data[: end + len(_CRLF)]))
             return data[end + 4 :]
         if data.startswith(b"\n") or b"\n\n" in data or b"\n\r\n" in data:
             raise HttpError("trailer lines must end in CRLF, not a bare LF")
@@ -153,3 +162,8 @@ def chunk(data: bytes) -> bytes:
 
 
 LAST_CHUNK: Final = b"0\r\n\r\n"
+
+
+def last_chunk(trailers: bytes) -> bytes:
+    """Encode the end of a chunked body."""
+    return b"0\r\n%b\r\n" % trailers if trailers else LAST_CHUNK

@@ -3,13 +3,15 @@
 import asyncio
 import contextlib
 import os
-from collections.abc import Awaitable, Callable, Mapping
-from typing import Any, Final, Protocol, TypeAlias
+import ssl
+from collections.abc import Awaitable, Callable
+from typing import Final, Protocol, TypeAlias, runtime_checkable
 
-from kvstore.http.bodies import CHUNKED, LAST_CHUNK, Body, EndlessBody, body_of, chunk
+from kvstore.http.bodies import CHUNKED, LAST_CHUNK, Body, EndlessBody, body_of, chunk, last_chunk
 from kvstore.http.errors import HttpError
 from kvstore.http.head_parser import SWITCHING, HeadCache, ResponseHead, head_end, read_response
 from kvstore.http.tls.contexts import reason
+from kvstore.http.tls.transport import create_connection
 
 IDLE_SECONDS_SAFE: Final = 2.0
 """Common servers never close a connection that has been idle for less than this."""
@@ -17,14 +19,15 @@ IDLE_CONNECTIONS_MAX: Final = 256
 """Per address. Further connections are closed after their response."""
 IDLE_SECONDS_MAX: Final = 60.0
 """Many servers keep idle connections open forever, and each costs a file descriptor."""
+_CONTINUE: Final = 100
 _FINAL: Final = 200
 _READ_BYTES: Final = 64 * 1024
 _BEGIN: Final = b"HTTP/1."
 _TLS_ALERT: Final = b"\x15\x03"
 
 
-TlsOptions: TypeAlias = Callable[[str], Awaitable[Mapping[str, Any]]]
-"""Returns the TLS arguments of ``create_connection`` for an ALPN protocol."""
+TlsOptions: TypeAlias = Callable[[str], Awaitable[tuple[ssl.SSLContext, str]]]
+"""Returns the TLS context and the server name for an ALPN protocol."""
 
 
 class ResponseReceiver(Protocol):
@@ -50,6 +53,20 @@ class ResponseReceiver(Protocol):
         """Pause or resume writing, depending on whether the server is reading."""
 
 
+@runtime_checkable
+class InterimReceiver(Protocol):
+    """A ``ResponseReceiver`` that also wants interim responses."""
+
+    def on_interim(self, response: ResponseHead) -> None:
+        """Receive an interim response such as 103 Early Hints. The final response follows."""
+
+
+def pass_interim(receiver: ResponseReceiver, response: ResponseHead) -> None:
+    """Pass on an interim response, except 100 Continue, which this client never asks for."""
+    if response.status != _CONTINUE and isinstance(receiver, InterimReceiver):
+        receiver.on_interim(response)
+
+
 class ClientConnection(asyncio.Protocol):
     """A connection to a server.
 
@@ -71,6 +88,8 @@ class ClientConnection(asyncio.Protocol):
         self._is_sent = False
         """Whether the whole request has been written."""
         self._keeps_alive = True
+        self._tls: ssl.SSLObject | None = None
+        """The TLS session, while a response is delimited by the close."""
         self._is_paused = False
 
     # --- asyncio.Protocol -------------------------------------------------------------------------
@@ -87,11 +106,12 @@ class ClientConnection(asyncio.Protocol):
             # It must not be mistaken for the response to the next request.
             self.abort()
             return
+        body = self._body
         try:
-            if self._body is None:
+            if body is None:
                 self._take_head(receiver, self._head + data if self._head else data)
                 return
-            chunk, rest = self._body.take(data)
+            chunk, rest = body.take(data)
         except HttpError as error:
             self._lose(str(error))
             self.abort()
@@ -99,7 +119,7 @@ class ClientConnection(asyncio.Protocol):
         if rest is not None:
             self._finish(rest)
         if chunk or rest is not None:
-            receiver.on_response_body(chunk, is_last=rest is not None)
+            receiver.on_response_body(chunk, is_last=rest is not None, trailers=body.trailers)
 
     def connection_lost(self, exc: Exception | None) -> None:
         """Fail the request, or complete a response that is delimited by the close."""
@@ -112,11 +132,13 @@ class ClientConnection(asyncio.Protocol):
                     self.data_received(data)
         self._pool.forget(self)
         receiver = self._receiver
-        if receiver is not None and exc is None and isinstance(self._body, EndlessBody):
+        if receiver is None or exc is not None or not isinstance(self._body, EndlessBody):
+            self._lose(reason(exc) if exc else "the connection was closed")
+        elif self._tls is not None and not _has_close_notify(self._tls):
+            self._lose("the connection was closed without a TLS close_notify alert")
+        else:
             self._receiver = None
             receiver.on_response_body(b"", is_last=True)
-        else:
-            self._lose(reason(exc) if exc else "the connection was closed")
 
     def pause_writing(self) -> None:
         """Notify the receiver that the server is not keeping up."""
@@ -163,11 +185,11 @@ class ClientConnection(asyncio.Protocol):
             lines = b"Content-Length: %d\r\n" % length
         self.transport.write(b"%b%b\r\n%b" % (head, lines, first))
 
-    def write(self, data: bytes, *, is_last: bool) -> None:
-        """Send more of the request body."""
+    def write(self, data: bytes, *, is_last: bool, trailers: bytes = b"") -> None:
+        """Send more of the request body. Trailers are dropped unless the body is chunked."""
         self._is_sent = is_last
         if self._is_chunked:
-            data = chunk(data) + (LAST_CHUNK if is_last else b"")
+            data = chunk(data) + (last_chunk(trailers) if is_last else b"")
         if self.transport is not None and data:
             self.transport.write(data)
 
@@ -200,7 +222,7 @@ class ClientConnection(asyncio.Protocol):
             self._head = b""
             if response.status >= _FINAL or response.status == SWITCHING:
                 break
-            # An interim response, such as 100 or 103. The final one follows.
+            pass_interim(receiver, response)
             data = data[end:]
         if response.status == SWITCHING:
             self._body = EndlessBody()
@@ -213,11 +235,15 @@ class ClientConnection(asyncio.Protocol):
             self._finish(b"")
             receiver.on_response(response, data[end:], is_whole=True)
             return
-        self._body = body_of(response.length)
-        first, rest = self._body.take(data[end:])
+        self._body = body = body_of(response.length)
+        if isinstance(body, EndlessBody) and self.transport is not None:
+            self._tls = self.transport.get_extra_info("ssl_object")
+        first, rest = body.take(data[end:])
         if rest is not None:
             self._finish(rest)
-        receiver.on_response(response, first, is_whole=rest is not None)
+        receiver.on_response(response, first, is_whole=rest is not None and not body.trailers)
+        if body.trailers:
+            receiver.on_response_body(b"", is_last=True, trailers=body.trailers)
 
     def _finish(self, rest: bytes) -> None:
         """Return the connection to the pool after a complete response, or close it."""
@@ -245,6 +271,17 @@ def _check_begun(head: bytes) -> None:
         raise HttpError("the instance requires TLS; register it as https://HOST:PORT", 502)
     if not head.startswith(_BEGIN[: len(head)]):
         raise HttpError(f"the response is not HTTP/1.1; it starts with {head[:20]!r}", 502)
+
+
+def _has_close_notify(tls: ssl.SSLObject) -> bool:
+    """Return whether the server ended the TLS session. Otherwise, data may be missing.
+
+    Transports report both kinds of close in the same way (RFC 9112 §9.8).
+    """
+    try:
+        return not tls.read(1)
+    except ssl.SSLError as error:
+        return isinstance(error, ssl.SSLZeroReturnError)
 
 
 def _unread(transport: asyncio.Transport) -> bytes:
@@ -295,13 +332,10 @@ class Pool:
         Raises:
             OSError: The connection failed or timed out.
         """
-        loop = asyncio.get_running_loop()
         async with asyncio.timeout(seconds):
-            options = await self._tls("http/1.1") if self._tls else {}
-            _, connection = await loop.create_connection(
-                lambda: ClientConnection(self), self.host, self.port, **options
-            )
-        return connection
+            context, name = await self._tls("http/1.1") if self._tls else (None, "")
+            address = self.host, self.port
+            return await create_connection(lambda: ClientConnection(self), address, context, name)
 
     def release(self, connection: ClientConnection) -> None:
         """Return a connection to the pool."""

@@ -31,6 +31,11 @@ HOST: Final = re.compile(
     rb"[A-Za-z0-9._~%!$&'()*+,;=-]*(:[0-9]{0,5})?|\[[0-9A-Fa-f:.]+\](:[0-9]{0,5})?"
 )
 GRPC_TYPE: Final = re.compile(rb"application/grpc(?:[+; ]|$)")
+_REQUEST_LINE: Final = re.compile(
+    rb"(?!CONNECT )([A-Z][A-Z_-]{0,31}) ([\x21-\x7e\x80-\xff]+)(?= HTTP/1\.[01]\r\n)"
+)
+"""A request line as nginx accepts it. httptools knows only some methods, and only ASCII targets."""
+_URL: Final = re.compile(rb"https?://([^/?]*)/?(.*)", re.IGNORECASE)
 _BODILESS: Final = frozenset({204, 304})
 _WEBSOCKET: Final = b"websocket"
 """The only allowed upgrade. With ``h2c``, a client could bypass all of a proxy's rules. RFC 9110
@@ -50,6 +55,7 @@ class Request(msgspec.Struct, gc=False):
         expects_continue: Whether the client waits for 100 Continue before sending the body.
         is_grpc: Whether it is a gRPC call, which needs HTTP/2 end to end.
         note: The handler's cached result for this head. Identical bytes yield the same object.
+        has_trailers: Whether an HTTP/2 request announces trailers, which may follow any body.
     """
 
     head: RequestHead
@@ -60,6 +66,7 @@ class Request(msgspec.Struct, gc=False):
     expects_continue: bool
     is_grpc: bool = False
     note: Any = None
+    has_trailers: bool = False
 
 
 class ResponseHead(msgspec.Struct, gc=False):
@@ -165,20 +172,10 @@ def read_request(raw: bytes) -> Request:
     Raises:
         HttpError: The request is invalid or ambiguous.
     """
-    parsed = _Parsed()
-    parser = httptools.HttpRequestParser(parsed)
-    try:
-        parser.feed_data(raw)
-    except httptools.HttpParserUpgrade:
-        pass
-    except httptools.HttpParserInvalidMethodError:
-        raise HttpError("unknown request method", 501) from None
-    except httptools.HttpParserError as error:
-        raise HttpError(f"the request is not HTTP/1.1: {error}") from None
+    parsed, method, version = _parse_request(raw)
     headers = parsed.headers
     if not parsed.is_complete or len(headers) > HEADERS_MAX:
         raise HttpError(f"the request has more than {HEADERS_MAX} headers", 431)
-    version = parser.get_http_version()
     if version not in ("1.1", "1.0"):
         raise HttpError("only HTTP/1.0 and HTTP/1.1 are supported", 505)
     minor = int(version[2])
@@ -209,9 +206,30 @@ def read_request(raw: bytes) -> Request:
     target, host = _target(parsed.url, hosts, minor)
     if host and hosts != [host]:
         headers = [(b"host", host), *(field for field in headers if field[0] != b"host")]
-    head = RequestHead(parser.get_method(), target, tuple(headers), minor)
+    head = RequestHead(method, target, tuple(headers), minor)
     name = host_name(host)
     return Request(head, name, length, keeps_alive, upgrade, expects_continue, calls_grpc)
+
+
+def _parse_request(raw: bytes, *, is_retry: bool = False) -> tuple[_Parsed, bytes, str]:
+    """Return a request's target and headers, its method and its HTTP version."""
+    parsed = _Parsed()
+    parser = httptools.HttpRequestParser(parsed)
+    try:
+        parser.feed_data(raw)
+    except httptools.HttpParserUpgrade:
+        pass
+    except httptools.HttpParserError as error:
+        line = None if is_retry else _REQUEST_LINE.match(raw)
+        if line is not None:
+            # The request line is valid, so let httptools check only the rest.
+            parsed, _, version = _parse_request(b"GET /" + raw[line.end() :], is_retry=True)
+            parsed.url = line[2]
+            return parsed, line[1], version
+        if isinstance(error, httptools.HttpParserInvalidMethodError):
+            raise HttpError("unknown request method", 501) from None
+        raise HttpError(f"the request is not HTTP/1.1: {error}") from None
+    return parsed, parser.get_method(), parser.get_http_version()
 
 
 def is_grpc(head: RequestHead) -> bool:
@@ -226,13 +244,10 @@ def _target(url: bytes, hosts: list[bytes], minor: int) -> tuple[bytes, bytes]:
     host = hosts[0] if hosts else b""
     if not url.startswith(b"/"):
         # The host of an absolute URL overrides the Host header (RFC 9112 §3.2.2).
-        scheme, mark, rest = url.partition(b"://")
-        if not mark or scheme.lower() not in (b"http", b"https"):
+        absolute = _URL.fullmatch(url)
+        if absolute is None:
             raise HttpError("the request target must be a path or an HTTP URL")
-        host, slash, path = rest.partition(b"/")
-        url = slash + path if slash else b"/"
-        if b"?" in host or b"#" in host:
-            raise HttpError("a URL needs a slash after its host")
+        host, url = absolute[1], b"/" + absolute[2]
     if not HOST.fullmatch(host):
         raise HttpError("invalid Host header")
     return url, host

@@ -31,11 +31,18 @@ class Exchange(Protocol):
         """The client."""
 
     @property
+    def trailers(self) -> bytes:
+        """The request's trailer lines, during the last call of ``Receiver.on_body``."""
+
+    @property
     def is_awaited(self) -> bool:
         """Whether the exchange is waiting for the client."""
 
     def send_continue(self) -> None:
         """Send 100 Continue if the client expects it."""
+
+    def send_interim(self, head: bytes) -> None:
+        """Send an interim response such as 103 Early Hints, unless the client speaks HTTP/1.0."""
 
     def pause_body(self) -> None:
         """Pause reading the body."""

@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import socket
+import struct
 from typing import TYPE_CHECKING, Final
 
 from kvstore.http.bodies import (
     CHUNKED,
-    LAST_CHUNK,
     UNTIL_CLOSED,
     Body,
     EndlessBody,
     body_of,
     chunk,
+    last_chunk,
 )
 from kvstore.http.errors import HttpError
 from kvstore.http.head_parser import HEAD_END, Request, head_end
@@ -40,6 +43,7 @@ class ServerConnection(asyncio.Protocol):
         peer: The client.
         transport: The transport, or None once closed.
         is_busy: Whether a request is in flight.
+        trailers: See ``Exchange``.
     """
 
     def __init__(self, server: ServerState) -> None:
@@ -47,6 +51,7 @@ class ServerConnection(asyncio.Protocol):
         self.transport: asyncio.Transport | None = None
         self.peer = Peer()
         self.is_busy = False
+        self.trailers = b""
         self._ahead = b""
         """Buffered input for requests that have not started."""
         self._request: Request | None = None
@@ -194,8 +199,10 @@ class ServerConnection(asyncio.Protocol):
         if rest is not None:
             self._body = None
             self._ahead = rest
+            self.trailers = body.trailers
         if self._receiver is not None and (chunk or rest is not None):
             self._receiver.on_body(chunk, is_last=rest is not None)
+        self.trailers = b""
         if rest is not None and self.is_busy:
             self._advance()
 
@@ -281,7 +288,7 @@ class ServerConnection(asyncio.Protocol):
         deadlines = self._server.deadlines
         limits = deadlines.limits
         if self._timer.has_stalled(transport.get_write_buffer_size(), now, limits.stall_seconds):
-            transport.abort()
+            self.abort()
             return
         waited = now - self._timer.since
         if self.is_busy:
@@ -310,6 +317,12 @@ class ServerConnection(asyncio.Protocol):
         if request is not None and request.expects_continue and self.transport is not None:
             self._server.batching.flush()
             self.transport.write(_CONTINUE)
+
+    def send_interim(self, head: bytes) -> None:
+        """See ``Exchange``."""
+        if self._request is not None and self._request.head.minor and self.transport is not None:
+            self._server.batching.flush()
+            self.transport.write(head + b"\r\n")
 
     def pause_body(self) -> None:
         """See ``Exchange``."""
@@ -356,6 +369,9 @@ class ServerConnection(asyncio.Protocol):
         self._has_begun = True
         if length in (CHUNKED, UNTIL_CLOSED):
             length = CHUNKED if request.head.minor else UNTIL_CLOSED
+            if length == UNTIL_CLOSED:
+                # A normal close would complete the response, even if this process is killed.
+                _reset_on_close(transport, is_enabled=True)
         is_early = self._body is not None and length == len(first)
         if length == UNTIL_CLOSED or is_early:
             # The response may end before the request does; do not wait for the rest.
@@ -398,7 +414,9 @@ class ServerConnection(asyncio.Protocol):
     def end_response(self, trailers: bytes = b"") -> None:
         """See ``Exchange``."""
         if self._framing == CHUNKED and self.transport is not None:
-            self.transport.write(b"0\r\n%b\r\n" % trailers if trailers else LAST_CHUNK)
+            self.transport.write(last_chunk(trailers))
+        elif self._framing == UNTIL_CLOSED and self.transport is not None:
+            _reset_on_close(self.transport, is_enabled=False)
         self._is_complete = True
         if self._body is not None:
             self._keeps_alive = False
@@ -408,4 +426,17 @@ class ServerConnection(asyncio.Protocol):
     def abort(self) -> None:
         """Abort the connection, so that a truncated response cannot look complete."""
         if self.transport is not None:
+            if self._framing == UNTIL_CLOSED and self.transport.get_write_buffer_size():
+                # The response may have ended, but its last bytes are about to be discarded.
+                _reset_on_close(self.transport, is_enabled=True)
             self.transport.abort()
+
+
+def _reset_on_close(transport: asyncio.Transport, *, is_enabled: bool) -> None:
+    """Choose whether closing the socket resets the connection, which a client sees as an error."""
+    connection = transport.get_extra_info("socket")
+    if connection is not None:
+        # The client may have closed the connection already.
+        with contextlib.suppress(OSError):
+            linger = struct.pack("ii", is_enabled, 0)
+            connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, linger)

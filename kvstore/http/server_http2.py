@@ -6,8 +6,8 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 
 from kvstore.http.bodies import NO_BODY
 from kvstore.http.h2.connection import Stream
-from kvstore.http.h2.frames import DATA, END_STREAM, ErrorCode, frame
-from kvstore.http.h2.hpack_encode import header_frames, response_block, trailer_block
+from kvstore.http.h2.frames import ErrorCode
+from kvstore.http.h2.hpack_encode import header_frames, response_block
 from kvstore.http.h2.messages import Requests, read_request_fields
 from kvstore.http.h2.protocol import Http2Protocol
 from kvstore.http.h2.proxy_stream import PipedStream
@@ -31,10 +31,11 @@ class ServerStream(PipedStream):
 
     Attributes:
         peer: The client.
+        trailers: See ``Exchange``.
     """
 
     __slots__ = (
-        "_heard_at", "_left", "_receiver", "_requests", "_server", "peer",
+        "_heard_at", "_receiver", "_requests", "_server", "peer", "trailers",
     )  # fmt: skip
     is_eager = True
 
@@ -49,8 +50,7 @@ class ServerStream(PipedStream):
         self._receiver: Receiver | None = None
         self._heard_at = protocol.server.deadlines.now
         """The time at which body data last arrived, or reading last resumed."""
-        self._left = -1
-        """Bytes remaining in the response body, or negative if the length is unknown."""
+        self.trailers = b""
 
     @property
     def is_awaited(self) -> bool:
@@ -67,6 +67,11 @@ class ServerStream(PipedStream):
         receiver = self._server.handler.on_request(self, request)
         if not self.is_over:
             self._receiver = receiver
+
+    def on_head(self, head: bytes, is_last: bool) -> None:
+        """Keep the request's trailers for the last call of ``on_data``."""
+        del is_last
+        self.trailers = head
 
     def on_data(self, data: bytes, start: int, end: int, is_last: bool) -> None:
         """Pass body data to the receiver."""
@@ -103,8 +108,13 @@ class ServerStream(PipedStream):
 
     def send_continue(self) -> None:
         """Send 100 Continue if the client expects it."""
-        if not self.is_over and self._requests[0].expects_continue:
-            self._send_frames(header_frames(self.id, response_block(_CONTINUE, 0), is_last=False))
+        if self._requests[0].expects_continue:
+            self.send_interim(_CONTINUE)
+
+    def send_interim(self, head: bytes) -> None:
+        """See ``Exchange``."""
+        if not self.is_over:
+            self._send_frames(header_frames(self.id, response_block(head, 0), is_last=False))
 
     def pause_body(self) -> None:
         """See ``Exchange``."""
@@ -131,9 +141,9 @@ class ServerStream(PipedStream):
             self.connection.outbox.finish(self, frames)
             self._protocol.wake()
             return
-        self._left = length
         self._send_frames(frames)
-        self.write(first)
+        if first:
+            self.send_data(first, is_last=len(first) == length)
 
     def begin_tunnel(self, head: bytes) -> None:
         """Abort, because HTTP/2 has no protocol upgrades (RFC 9113 §8.6)."""
@@ -141,24 +151,20 @@ class ServerStream(PipedStream):
         self.abort()
 
     def write(self, data: bytes) -> None:
-        """Write response body data."""
+        """Write response body data. The stream stays open, because trailers may follow."""
         if not data or self.is_over or self.is_responded:
             return
-        if self._left > 0:
-            self._left -= len(data)
-        self.send_data(data, is_last=not self._left)
+        self.send_data(data, is_last=False)
         self._protocol.wake()
 
     def end_response(self, trailers: bytes = b"") -> None:
         """See ``ServerConnection``."""
         if self.is_over or self.is_responded:
             return
-        self.is_responded = True
         if trailers:
-            ending = header_frames(self.id, trailer_block(trailers), is_last=True)
+            self.send_trailers(trailers)
         else:
-            ending = frame(DATA, END_STREAM, self.id)
-        self.connection.outbox.finish(self, ending)
+            self.send_data(b"", is_last=True)
         self._protocol.wake()
 
     def abort(self) -> None:

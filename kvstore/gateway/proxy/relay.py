@@ -13,17 +13,18 @@ import msgspec
 
 from kvstore.gateway import grpc_status
 from kvstore.gateway.errors import GatewayError
+from kvstore.gateway.proxy.request_headers import forwarded_trailers
 from kvstore.gateway.proxy.response_headers import (
     MOVED,
     HeaderEdits,
     forwarded_response_head,
     rewrite_location,
 )
-from kvstore.gateway.proxy.retries import Attempts
+from kvstore.gateway.proxy.retries import REPLAY_BYTES_MAX, Attempts
 from kvstore.gateway.proxy.sse import Events, is_event_stream
 from kvstore.gateway.proxy.websocket import Frames
 from kvstore.gateway.telemetry.request_record import RequestOutcome
-from kvstore.http.bodies import NO_BODY
+from kvstore.http.bodies import CHUNKED, NO_BODY
 from kvstore.http.errors import describe_connect_error
 from kvstore.http.head_parser import SWITCHING, Request, ResponseHead
 from kvstore.tracing.propagation import formats_of, lines
@@ -48,6 +49,8 @@ TRACE: Final = "trace"
 """The metadata key with which an instance requests additional trace header formats."""
 BUFFERED_BYTES_MAX: Final = 64 * 1024
 """The limit on request body bytes buffered while connecting. Beyond it, reading pauses."""
+INTERIM_RESPONSES_MAX: Final = 32
+"""Further interim responses are dropped, because no backpressure applies to them."""
 
 
 class Relay:
@@ -72,13 +75,17 @@ class Relay:
         "_dispatcher",
         "_error",
         "_grpc_code",
+        "_has_length",
         "_head",
+        "_interim_responses",
         "_is_body_complete",
         "_is_ended",
         "_received_bytes",
+        "_replay",
         "_sent_bytes",
         "_server",
         "_stream",
+        "_trailers",
         "began_ns",
         "client",
         "consumer",
@@ -111,11 +118,17 @@ class Relay:
         """The head to forward, without the body framing headers."""
         self._buffered = b""
         """Body bytes received but not yet forwarded."""
+        self._replay: list[bytes] | None = None
+        """All body bytes received so far, or None if the request cannot be repeated."""
+        self._trailers = b""
+        self._interim_responses = 0
         self._is_body_complete = request.length == 0
         self._server: ClientConnection | ClientStream | None = None
         self._attempts = Attempts(dispatcher)
         self._error = ""
         self._grpc_code: int | None = None
+        self._has_length = False
+        """Whether the client was told the length of a streamed response."""
         self._is_ended = False
         self._sent_bytes = 0
         self._received_bytes = 0
@@ -135,6 +148,12 @@ class Relay:
         self._body_bytes_max = limit = decision.policy.body_bytes_max
         if limit is not None and self._is_too_long(max(self.request.length, self._received_bytes)):
             return
+        if (
+            self.request.length
+            and self.request.head.method in decision.policy.retry.methods
+            and max(self.request.length, self._received_bytes) <= REPLAY_BYTES_MAX
+        ):
+            self._replay = [self._buffered]
         if self.request.expects_continue:
             self.client.send_continue()
         self._attempt(decision)
@@ -183,12 +202,21 @@ class Relay:
         if request.upgrade:
             head += b"Connection: Upgrade\r\nUpgrade: %b\r\n" % request.upgrade
         buffered, self._buffered = self._buffered, b""
-        is_whole = self._is_body_complete
-        connection.send(
-            self, request.head.method, head, request.length, buffered, is_whole=is_whole
-        )
-        if not is_whole:
+        is_whole = self._is_body_complete and not self._trailers
+        # In HTTP/1, only a chunked body can have trailers.
+        length = CHUNKED if request.has_trailers and request.length else request.length
+        connection.send(self, request.head.method, head, length, buffered, is_whole=is_whole)
+        if self._trailers:
+            self._write(connection, b"")
+        elif not is_whole:
             self.client.resume_body()
+
+    def _write(self, connection: ClientConnection | ClientStream, data: bytes) -> None:
+        trailers = self._trailers
+        if trailers:
+            assert self._decision is not None, "a request is routed before it is sent"
+            trailers = forwarded_trailers(trailers, self._decision.policy)
+        connection.write(data, is_last=self._is_body_complete, trailers=trailers)
 
     def on_body(self, data: bytes, *, is_last: bool) -> None:
         """Forward or buffer a chunk of the request body."""
@@ -197,12 +225,17 @@ class Relay:
         if self._is_ended or self._is_too_long(self._received_bytes):
             return
         self._is_body_complete = is_last
+        self._trailers = self.client.trailers
+        if self._received_bytes > REPLAY_BYTES_MAX:
+            self._replay = None
+        elif self._replay is not None and data:
+            self._replay.append(data)
         if self._server is None:
             self._buffered += data
             if len(self._buffered) >= BUFFERED_BYTES_MAX:
                 self.client.pause_body()
             return
-        self._server.write(data, is_last=is_last)
+        self._write(self._server, data)
 
     def _is_too_long(self, size: int) -> bool:
         """Reject the request and return True if its body exceeds the route's limit."""
@@ -228,6 +261,15 @@ class Relay:
 
     # --- Back to the client -----------------------------------------------------------------------
 
+    def on_interim(self, response: ResponseHead) -> None:
+        """Forward an interim response, such as 103 Early Hints."""
+        self._interim_responses += 1
+        if self._interim_responses <= INTERIM_RESPONSES_MAX:
+            self.client.send_interim(self._without_removed(forwarded_response_head(response, b"")))
+
+    def _without_removed(self, lines: bytes) -> bytes:
+        return lines if self.edits is None else HeaderEdits(self.edits.removed).apply(lines)
+
     def on_response(self, response: ResponseHead, first: bytes, *, is_whole: bool) -> None:
         """Forward the response head and the first chunk of the body."""
         self.last_activity = self._dispatcher.now()
@@ -241,6 +283,8 @@ class Relay:
         head = response.note
         if head is None:
             head = response.note = forwarded_response_head(response, self.request.head.method)
+        if status in MOVED:
+            head = self._with_public_location(head)
         if self.edits is not None:
             head = self.edits.apply(head)
         if status == SWITCHING:
@@ -249,12 +293,6 @@ class Relay:
             self._stream = Frames()
             self.on_response_body(first, is_last=False)
             return
-        state = self._attempts.state
-        if status in MOVED and self._decision is not None and state is not None:
-            client_host = self.request.head.first(b"host") or b""
-            sent_host = self._decision.policy.host or client_host
-            address = state.instance.address.encode()
-            head = rewrite_location(head, self._decision.prefix, client_host, sent_host, address)
         if self.request.is_grpc:
             self._grpc_code = grpc_status.parse_status(head)
         has_body = self.request.head.method != b"HEAD" and status not in _BODILESS
@@ -264,12 +302,38 @@ class Relay:
             self.client.respond(head, first)
             self._finish()
             return
-        self.client.begin_response(head, response.length if has_body else NO_BODY, first)
+        self._replay = None
+        length = response.length if has_body else NO_BODY
+        if not is_whole and (length == 0 or (length > 0 and b"\r\ntrailer: " in head)):
+            # HTTP/2 allows trailers after a body of known length, but HTTP/1 does not.
+            length = CHUNKED
+        self._has_length = length >= 0
+        self.client.begin_response(head, length, first)
         if is_whole:
             self._end()
-        elif response.length < 0 and is_event_stream(response.headers):
+        elif (
+            response.length < 0
+            # Only EventSource, which always uses GET, reconnects when its stream ends.
+            and self.request.head.method == b"GET"
+            and is_event_stream(response.headers)
+        ):
             self._stream = Events()
             self._stream.forward(first)
+
+    def _with_public_location(self, head: bytes) -> bytes:
+        decision, state = self._decision, self._attempts.state
+        if decision is None or state is None:
+            return head
+        client_host = self.request.head.first(b"host") or b""
+        return rewrite_location(
+            head,
+            decision.prefix,
+            client_host,
+            decision.policy.host or client_host,
+            state.instance.address.encode(),
+            base=decision.base,
+            public_host=b"" if self.origin is None else self.origin.host,
+        )
 
     def on_response_body(self, data: bytes, *, is_last: bool, trailers: bytes = b"") -> None:
         """Forward a chunk of the response body."""
@@ -306,12 +370,14 @@ class Relay:
             self._retry("refused_unread", decision, is_free=True)
             return
         # An idle connection may have closed while the request was in transit. The instance may
-        # still have received it, so retry only idempotent requests without a body.
+        # still have received it, so retry only idempotent requests whose body was kept.
         is_repeatable = self.request.head.method in decision.policy.retry.methods
-        if not response_started and is_repeatable and self.request.length == 0:
-            self._retry("connection_lost", decision)
-        else:
+        if response_started or not is_repeatable or (self.request.length and self._replay is None):
             self.reject(self._attempts.failure)
+            return
+        self._buffered = b"".join(self._replay or ())
+        # Many idle connections can expire together, which is no sign of overload.
+        self._retry("connection_lost", decision, is_free=self._attempts.was_kept_alive)
 
     def on_client_lost(self) -> None:
         """Abort the request because the client disconnected."""
@@ -362,14 +428,19 @@ class Relay:
 
     def expire(self) -> None:
         """End the request because it timed out or its instance is draining."""
-        if self._stream is not None and not self._stream.is_ending:
+        stream = self._stream
+        is_draining = stream is not None and self._must_drain_stream(stream, self._dispatcher.now())
+        if stream is not None and is_draining and not stream.is_ending:
             # The client's reply is forwarded to the instance, which then closes the connection.
-            self.client.write(self._stream.end())
+            self.client.write(stream.end())
             return
         server, self._server = self._server, None
         if server is not None:
             server.abort()
-        if self._stream is not None:
+        if isinstance(stream, Events) and not stream.is_over:
+            self._abort("left" if is_draining else "timeout")
+            return
+        if stream is not None:
             self._end()
             return
         self._attempts.end("" if self.client.is_awaited else "response timed out")
@@ -391,6 +462,7 @@ class Relay:
     def reject(self, rejection: GatewayError) -> None:
         """Send an error response, unless the request has already ended."""
         if not self._is_ended:
+            self._attempts.end()
             self.status = rejection.status
             if self.edits is not None:
                 lines = self.edits.apply(rejection.lines)
@@ -403,7 +475,7 @@ class Relay:
         self._error = error
         self._grpc_code = grpc_status.UNAVAILABLE
         self._finish()
-        if self.request.is_grpc:
+        if self.request.is_grpc and self.request.head.minor and not self._has_length:
             message = f"The instance or the gateway ended the call ({error}); retry it"
             self.client.end_response(grpc_status.status_lines(grpc_status.UNAVAILABLE, message))
         else:
@@ -414,7 +486,7 @@ class Relay:
         if trailers and self.request.is_grpc:
             self._grpc_code = grpc_status.parse_status(trailers)
         self._finish()
-        self.client.end_response(trailers)
+        self.client.end_response(trailers and self._without_removed(trailers))
 
     def _finish(self) -> None:
         if self._is_ended:
@@ -425,7 +497,7 @@ class Relay:
             self.task.cancel()
         now = self._dispatcher.clock()
         attempts = self._attempts
-        attempts.end()
+        attempts.complete(self.status)
         outcome = RequestOutcome(
             self.request.head,
             self.context,

@@ -9,13 +9,16 @@ from kvstore.gateway.auth.consumer import Consumer
 from kvstore.gateway.auth.headers import ReservedHeaders
 from kvstore.gateway.errors import GatewayError
 from kvstore.gateway.proxy.client_ip import Origin
-from kvstore.gateway.proxy.response_headers import HOP_BY_HOP
-from kvstore.gateway.routing.policy import Decision
+from kvstore.gateway.proxy.response_headers import NOT_FORWARDED
+from kvstore.gateway.routing.policy import Decision, Policy
 from kvstore.http.head_parser import named_by_connection
 from kvstore.http.request_head import RequestHead
+from kvstore.http.trailers import read_trailers, trailer_lines
 from kvstore.tracing.propagation import HEADER_NAMES
 
-_NOT_FORWARDED: Final = HOP_BY_HOP | HEADER_NAMES | {b"cdn-loop", b"expect", b"forwarded", b"host"}
+_NOT_FORWARDED: Final = (
+    NOT_FORWARDED | HEADER_NAMES | {b"cdn-loop", b"expect", b"forwarded", b"host"}
+)
 _FORWARDED_HOST: Final = re.compile(rb"(?<=\nX-Forwarded-Host: )[^\r]*")
 _OWN_NAME: Final = b"kvstore-gateway"
 GATEWAYS_MAX: Final = 10
@@ -48,14 +51,40 @@ def forwarded_request_headers(
             f"{decision.service!r} is registered with a gateway's address.",
         )
     kept = [b"%b: %b\r\n" % field for field in fields if field[0] not in removed]
+    if len(kept) < len(fields) - 1 or not head.minor:
+        # More was dropped than Host, which only HTTP/1.0 may omit.
+        kept += _connection_lines(head)
     kept.append(b"CDN-Loop: %b%b\r\n" % (loop + b", " if loop else b"", _OWN_NAME))
     # Send the client's host even if the route rewrites it, because links are built from it.
     kept.append(b"X-Forwarded-Host: %b\r\n" % client_host)
-    if decision.prefix:
+    if decision.prefix and not decision.base:
         kept.append(b"X-Forwarded-Prefix: %b\r\n" % decision.prefix)
     if consumer is not None:
         kept.append(consumer.lines)
     return b"Host: %b\r\n%b%b" % (policy.host or client_host, b"".join(kept), policy.headers)
+
+
+def _connection_lines(head: RequestHead) -> list[bytes]:
+    """Return the dropped headers that still hold for the connection to the instance."""
+    lines = []
+    length = head.first(b"content-length")
+    if length is not None and not int(length):
+        # The client connection adds every other length. Some servers respond 411 without this one.
+        lines.append(b"Content-Length: 0\r\n")
+    if b"trailers" in (head.first(b"te") or b"").lower():
+        lines.append(b"TE: trailers\r\n")
+    return lines
+
+
+def forwarded_trailers(lines: bytes, policy: Policy) -> bytes:
+    """Return the request trailers to forward.
+
+    Some servers merge trailers into the headers, so a client cannot send a field here that it
+    cannot send as a header.
+    """
+    reserved = ReservedHeaders(policy.without)
+    fields = [field for field in read_trailers(lines) if not reserved[field[0]]]
+    return trailer_lines(fields, _NOT_FORWARDED)
 
 
 def with_origin(lines: bytes, origin: Origin, trace_id: bytes) -> bytes:

@@ -25,11 +25,14 @@ HOP_BY_HOP: Final = frozenset(
     }
 )
 """Hop-by-hop headers (RFC 9110 §7.6.1) and framing headers, which the gateway regenerates."""
+NOT_FORWARDED: Final = HOP_BY_HOP - {b"trailer"}
+"""``Trailer`` announces the trailers, so it is forwarded with them."""
 
 MOVED: Final = frozenset({201, 301, 302, 303, 307, 308})
 """Statuses whose responses carry a ``Location``."""
 _LOCATION: Final = b"\r\nlocation: "
 _URL: Final = re.compile(rb"https?://([^/?#\r]+)(?=/)")
+_SEGMENT_ENDS: Final = (b"/", b"?", b"#", b";", b"\r")
 
 
 class HeaderEdits(msgspec.Struct, frozen=True, gc=False):
@@ -58,7 +61,7 @@ class HeaderEdits(msgspec.Struct, frozen=True, gc=False):
 
 def forwarded_response_head(response: ResponseHead, method: bytes) -> bytes:
     """Return the status line and headers to forward, without the body framing headers."""
-    removed = HOP_BY_HOP | named_by_connection(response.headers)
+    removed = NOT_FORWARDED | named_by_connection(response.headers)
     if method == b"HEAD":
         # In a HEAD response, it gives the length that the body would have.
         removed -= {b"content-length"}
@@ -67,7 +70,14 @@ def forwarded_response_head(response: ResponseHead, method: bytes) -> bytes:
 
 
 def rewrite_location(
-    head: bytes, prefix: bytes, client_host: bytes, sent_host: bytes, address: bytes
+    head: bytes,
+    prefix: bytes,
+    client_host: bytes,
+    sent_host: bytes,
+    address: bytes,
+    *,
+    base: bytes = b"",
+    public_host: bytes = b"",
 ) -> bytes:
     """Rewrite a response's ``Location`` to point back through the gateway.
 
@@ -78,6 +88,8 @@ def rewrite_location(
         client_host: The ``Host`` that the client sent.
         sent_host: The ``Host`` that the instance received.
         address: The instance's address.
+        base: The prefix that replaced ``prefix``. Locations outside it keep their path.
+        public_host: A trusted proxy's ``X-Forwarded-Host``.
     """
     at = head.find(_LOCATION)
     if at < 0:
@@ -85,7 +97,7 @@ def rewrite_location(
     at += len(_LOCATION)
     url = _URL.match(head, at)
     if url is not None:
-        if url[1] == client_host:
+        if url[1] in (client_host, public_host):
             # Keep the URL absolute, because the redirect may be to another scheme.
             at = url.end()
         elif url[1] in (
@@ -97,7 +109,21 @@ def rewrite_location(
             head = head[:at] + head[url.end() :]
         else:
             return head
-    is_path = head.startswith(b"/", at) and not head.startswith(b"//", at)
-    if not is_path or not prefix or head.startswith((prefix + b"/", prefix + b"\r"), at):
-        return head
-    return head[:at] + prefix + head[at:]
+    return head[:at] + _public_path(head[at:], prefix, base)
+
+
+def _public_path(location: bytes, prefix: bytes, base: bytes) -> bytes:
+    """Replace ``base`` with ``prefix`` at the start of a location, if it is an absolute path."""
+    if not location.startswith(b"/") or location.startswith(b"//"):
+        return location
+    if not base:
+        return location if _is_under(location, prefix) else prefix + location
+    if not _is_under(location, base):
+        return location
+    public = prefix + location[len(base) :]
+    # Browsers would read a path that starts with two slashes as another host.
+    return b"/" + public.lstrip(b"/\\\t")
+
+
+def _is_under(location: bytes, prefix: bytes) -> bool:
+    return location.startswith(prefix) and location.startswith(_SEGMENT_ENDS, len(prefix))

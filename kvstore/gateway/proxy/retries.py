@@ -7,15 +7,18 @@ from typing import TYPE_CHECKING, Final
 
 from kvstore.gateway.errors import GatewayError
 from kvstore.gateway.telemetry.request_record import FailedAttempt
+from kvstore.http.client import ClientConnection
 
 if TYPE_CHECKING:
     from kvstore.gateway.proxy.dispatcher import Dispatcher
     from kvstore.gateway.proxy.load_balancer import InstanceState
     from kvstore.gateway.routing.policy import Decision
-    from kvstore.http.client import ClientConnection
     from kvstore.http.h2.client import ClientStream
     from kvstore.http.head_parser import Request
 
+REPLAY_BYTES_MAX: Final = 64 * 1024
+"""The longest request body that is kept for a retry."""
+_UNAVAILABLE: Final = frozenset({502, 503, 504})
 _NO_INSTANCE: Final = GatewayError(502, "No instance could be reached", "Check the instance logs.")
 
 
@@ -23,12 +26,22 @@ class Attempts:
     """The successive attempts to send one request to an instance.
 
     Attributes:
+        was_kept_alive: Whether the last attempt reused an idle HTTP/1 connection.
         state: The instance that is handling the request, or None.
         failure: The error of the last attempt.
         retries: The failed attempts before the last one.
     """
 
-    __slots__ = ("_began", "_dispatcher", "_tried", "_was_idle", "failure", "retries", "state")
+    __slots__ = (
+        "_began",
+        "_dispatcher",
+        "_tried",
+        "_was_idle",
+        "failure",
+        "retries",
+        "state",
+        "was_kept_alive",
+    )
 
     def __init__(self, dispatcher: Dispatcher) -> None:
         self._dispatcher = dispatcher
@@ -37,6 +50,7 @@ class Attempts:
         self._tried: tuple[InstanceState, ...] = ()
         self._was_idle = False
         """Whether the last attempt reused a pooled connection."""
+        self.was_kept_alive = False
         self.state: InstanceState | None = None
         self.failure = _NO_INSTANCE
         self.retries: tuple[FailedAttempt, ...] = ()
@@ -88,10 +102,16 @@ class Attempts:
         connection = None
         # If one pooled connection was closed, the others may have been closed too.
         if state not in self._tried[:-1]:
-            is_repeatable = request.head.method in decision.policy.retry.methods
+            retry = decision.policy.retry
+            is_repeatable = (
+                request.head.method in retry.methods
+                and 0 <= request.length <= REPLAY_BYTES_MAX
+                and len(self.retries) < retry.times
+            )
             pool = state.pool_for(request)
             connection = pool.take(self._dispatcher.now(), is_repeatable=is_repeatable)
         self._was_idle = connection is not None
+        self.was_kept_alive = isinstance(connection, ClientConnection)
         return connection
 
     def fail(self, title: str, reason: str) -> None:
@@ -106,13 +126,22 @@ class Attempts:
             is_free or self._dispatcher.may_retry()
         )
 
+    def complete(self, status: int) -> None:
+        """End the current attempt with the instance's status, or 0 if it has not responded."""
+        state = self.state
+        if status in _UNAVAILABLE:
+            self.end(f"it returned {status}")
+        elif state is not None:
+            self.state = None
+            state.in_flight -= 1
+            if status:
+                state.succeeded()
+
     def end(self, fault: str = "") -> None:
-        """End the current attempt. ``fault`` is the reason for a failure, or empty on success."""
+        """End the current attempt. A ``fault`` counts as a failure of the instance."""
         state, self.state = self.state, None
         if state is None:
             return
         state.in_flight -= 1
-        if not fault:
-            state.succeeded()
-        elif state.failed(self._dispatcher.now(), fault):
+        if fault and state.failed(self._dispatcher.now(), fault):
             self._dispatcher.on_ejected(state.instance, "errors")

@@ -36,6 +36,11 @@ class Events:
         self._is_over = False
         self.is_ending = False
 
+    @property
+    def is_over(self) -> bool:
+        """Whether the stream has ended at an event boundary."""
+        return self._is_over
+
     def end(self) -> bytes:
         """End the stream after the current event. There is no closing message to return."""
         self.is_ending = True

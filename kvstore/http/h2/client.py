@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
+from kvstore.http.client import pass_interim
 from kvstore.http.h2.client_connection import ClientHttp2
 from kvstore.http.h2.connection import Stream
 from kvstore.http.h2.frames import ErrorCode
@@ -19,6 +20,7 @@ from kvstore.http.h2.messages import ResponseFields
 from kvstore.http.h2.protocol import Http2Protocol
 from kvstore.http.h2.proxy_stream import PipedStream
 from kvstore.http.tls.contexts import reason
+from kvstore.http.tls.transport import create_connection
 
 if TYPE_CHECKING:
     from kvstore.http.client import ResponseReceiver, TlsOptions
@@ -70,7 +72,7 @@ class ClientStream(PipedStream):
             self._lose("received an unexpected response head")
             return
         if response.status < _FINAL:
-            # An interim response, such as 100 or 103. The final one follows.
+            pass_interim(receiver, response)
             return
         self._response_started = True
         self._sent.clear()
@@ -144,12 +146,15 @@ class ClientStream(PipedStream):
         )
         self.write(first, is_last=is_whole)
 
-    def write(self, data: bytes, *, is_last: bool) -> None:
+    def write(self, data: bytes, *, is_last: bool, trailers: bytes = b"") -> None:
         """Send more of the request body."""
         if not (self.is_over or self.is_responded) and (data or is_last):
             if not self._response_started:
                 self._keep(data)
-            self.send_data(data, is_last=is_last)
+            if data or not trailers:
+                self.send_data(data, is_last=is_last and not trailers)
+            if trailers:
+                self.send_trailers(trailers)
         self._protocol.wake()
 
     def _keep(self, data: bytes) -> None:
@@ -292,11 +297,10 @@ class Http2Pool:
                     return stream
 
     async def _open(self, seconds: float) -> None:
-        loop = asyncio.get_running_loop()
         async with asyncio.timeout(seconds):
-            options = await self._tls("h2") if self._tls else {}
-            _, protocol = await loop.create_connection(
-                lambda: ClientProtocol(self, self._shared), self.host, self.port, **options
+            context, name = await self._tls("h2") if self._tls else (None, "")
+            protocol = await create_connection(
+                lambda: ClientProtocol(self, self._shared), (self.host, self.port), context, name
             )
             await protocol.ready
         if not protocol.connection.has_room:

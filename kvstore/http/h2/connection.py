@@ -685,7 +685,7 @@ class Stream:
         """Handle the opening of an eager stream."""
 
     def on_head(self, head: Any, is_last: bool) -> None:
-        """Handle a header block from the server. Only client streams receive this."""
+        """Handle a header block from the server, or the trailers of a request."""
 
     def on_data(self, data: bytes, start: int, end: int, is_last: bool) -> None:
         """Handle ``data[start:end]``, which ends the peer's side if ``is_last``."""

@@ -23,9 +23,12 @@ _STATIC_NAMES: Final = {
     name: number for number, (name, _) in reversed([*enumerate(HeaderTable.STATIC_TABLE, 1)])
 }
 _CONNECTION_NAMES: Final = frozenset(
-    {b"connection", b"keep-alive", b"proxy-connection", b"transfer-encoding", b"upgrade"}
+    {b"connection", b"keep-alive", b"proxy-connection", b"te", b"transfer-encoding", b"upgrade"}
 )
-"""Connection-specific headers, which HTTP/2 forbids (RFC 9113 §8.2.2)."""
+"""Connection-specific headers, which HTTP/2 forbids (RFC 9113 §8.2.2).
+
+The exception, ``te: trailers``, is added to every request.
+"""
 _OK: Final = b"\x88"
 
 
@@ -116,7 +119,7 @@ _request_lines: Final = _Lines(_request_names)
 _response_names: Final = _Names(b"host")
 _response_lines: Final = _Lines(_response_names)
 _HTTP: Final = b"\x86"
-_TE: Final = _request_lines[b"te: trailers"]
+_TE: Final = field(b"te", b"trailers")
 
 
 def request_block(head: bytes, length: int) -> bytes:

@@ -12,25 +12,13 @@ from kvstore.http.h2.header_blocks import MalformedHeaders, is_valid_field, vali
 from kvstore.http.h2.hpack_decode import Field
 from kvstore.http.head_parser import HEADERS_MAX, HOST, Request, ResponseHead, host_name, is_grpc
 from kvstore.http.request_head import RequestHead
+from kvstore.http.trailers import trailer_lines
 
 _METHOD: Final = re.compile(rb"[!#$%&'*+\-.^_`|~0-9A-Za-z]{1,32}")
 _TARGET: Final = re.compile(rb"/[\x21-\x7e\x80-\xff]*|\*")
 _VALUE: Final = re.compile(rb"[\t\x20-\x7e\x80-\xff]*")
 _STATUS: Final = re.compile(rb"[1-5][0-9]{2}")
-_NOT_IN_TRAILERS: Final = frozenset(
-    {
-        b"authorization",
-        b"content-encoding",
-        b"content-length",
-        b"content-range",
-        b"content-type",
-        b"host",
-        b"set-cookie",
-        b"te",
-        b"trailer",
-    }
-)
-"""Fields that are meaningless or harmful in trailers (RFC 9110 §6.5.1)."""
+_METHODS_WITH_BODY: Final = (b"PATCH", b"POST", b"PUT")
 _LENGTH_DIGITS_MAX: Final = 18
 
 
@@ -40,9 +28,12 @@ ResponseFields: TypeAlias = tuple[ResponseHead, ResponseHead]
 """A response head with and without a body."""
 
 
-def read_request_fields(fields: list[Field]) -> Requests | MalformedHeaders:
-    """Convert a header list to a request."""
+def read_request_fields(fields: list[Field]) -> Requests | bytes | MalformedHeaders:
+    """Convert a header list to a request, or to trailers as HTTP/1 header lines."""
     problem = validate_request_head(fields)
+    if problem is MalformedHeaders.TRAILERS:
+        is_valid = all(_VALUE.fullmatch(value) for _, value in fields)
+        return trailer_lines(fields) if is_valid else MalformedHeaders.MALFORMED
     if problem is not None:
         return problem
     pseudo: dict[bytes, bytes] = {}
@@ -78,12 +69,20 @@ def read_request_fields(fields: list[Field]) -> Requests | MalformedHeaders:
         return MalformedHeaders.MALFORMED
     rest = [field for field in headers if field[0] != b"host"]
     head = RequestHead(pseudo[b":method"], pseudo[b":path"], ((b"host", host), *rest))
-    expects = any(name == b"expect" for name, _ in rest)
-    name = host_name(host)
+    return _requests(head, host_name(host), length)
+
+
+def _requests(head: RequestHead, host: bytes, length: int) -> Requests:
+    expects = head.first(b"expect") is not None
+    has_trailers = head.first(b"trailer") is not None
     call = is_grpc(head)
+    empty = head
+    if length == CHUNKED and head.method in _METHODS_WITH_BODY:
+        # HTTP/1 servers may require a length for these methods (RFC 9110 §8.6).
+        empty = RequestHead(head.method, head.target, (*head.headers, (b"content-length", b"0")))
     return (
-        Request(head, name, length, True, b"", expects, call),
-        Request(head, name, 0, True, b"", False, call),
+        Request(head, host, length, True, b"", expects, call, has_trailers=has_trailers),
+        Request(empty, host, 0, True, b"", False, call),
     )
 
 
@@ -94,9 +93,7 @@ def read_response_fields(fields: list[Field]) -> ResponseFields | bytes | Malfor
     if not fields or fields[0][0][:1] != b":":
         if any(name[:1] == b":" for name, _ in fields):
             return MalformedHeaders.MALFORMED
-        return b"".join(
-            [b"%b: %b\r\n" % field for field in fields if field[0] not in _NOT_IN_TRAILERS]
-        )
+        return trailer_lines(fields)
     (name, status), *headers = fields
     length = _length(headers)
     if (

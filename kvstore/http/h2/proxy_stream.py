@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Final
 
 from kvstore.http.h2.connection import Stream
 from kvstore.http.h2.frames import DATA, END_STREAM, frame
+from kvstore.http.h2.hpack_encode import header_frames, trailer_block
 
 if TYPE_CHECKING:
     from kvstore.http.h2.connection import Connection
@@ -88,6 +89,12 @@ class PipedStream(Stream):
         if self._is_slow and self.pending_bytes < SLOW_BYTES // 2:
             self._is_slow = False
             self.notify_writer(is_slow=False)
+
+    def send_trailers(self, lines: bytes) -> None:
+        """End the stream with trailers, after the queued body data."""
+        self.is_responded = True
+        ending = header_frames(self.id, trailer_block(lines), is_last=True)
+        self.connection.outbox.finish(self, ending)
 
     def send_data(self, data: bytes, *, is_last: bool) -> None:
         """Send body data, or queue it until the window has room.

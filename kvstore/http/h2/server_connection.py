@@ -40,20 +40,22 @@ H = TypeVar("H")
 
 DRAIN_PING: Final = b"kvdrain\0"
 _DRAIN_SECONDS: Final = 1.0
+_NOT_REQUESTS: Final = (MalformedHeaders, bytes)
 
 
 class Http2Connection(Connection, Generic[H]):
     """A connection that accepts streams, and limits how much work its client can cause.
 
     ``open_stream`` creates the stream for a request from the connection, the stream ID and the head
-    that ``digest`` returned. The other arguments are as for ``Connection``.
+    that ``digest`` returned. If ``digest`` returns trailers as bytes, the stream receives them. The
+    other arguments are as for ``Connection``.
     """
 
     __slots__ = ("_idle_frames", "_open_stream", "_resets")
 
     def __init__(
         self,
-        digest: Callable[[list[Field]], H | MalformedHeaders],
+        digest: Callable[[list[Field]], H | bytes | MalformedHeaders],
         open_stream: Callable[[Http2Connection[H], int, H], Stream],
         limits: Http2Limits,
         counters: StreamCounters,
@@ -138,7 +140,7 @@ class Http2Connection(Connection, Generic[H]):
         elif len(self.streams) >= self._limits.max_streams:
             self.counters.refused_streams += 1
             self._reject(stream_id, is_last, ErrorCode.REFUSED_STREAM)
-        elif isinstance(head, MalformedHeaders):
+        elif isinstance(head, _NOT_REQUESTS):
             self._reject(stream_id, is_last, ErrorCode.PROTOCOL_ERROR)
         else:
             stream = self._open_stream(self, stream_id, head)
@@ -163,9 +165,11 @@ class Http2Connection(Connection, Generic[H]):
             self._on_late(stream_id, END_STREAM if is_last else 0)
         elif stream.is_client_done:
             self._stream_fault(stream_id, ErrorCode.STREAM_CLOSED)
-        elif head is not MalformedHeaders.TRAILERS or not is_last:
+        elif not (is_last and (head is MalformedHeaders.TRAILERS or isinstance(head, bytes))):
             self._stream_fault(stream_id, ErrorCode.PROTOCOL_ERROR)
         else:
+            if isinstance(head, bytes):
+                stream.on_head(head, is_last)
             self._deliver(stream, b"", 0, 0, is_last)
 
     def _on_ping(self, payload: bytes, flags: int) -> None:

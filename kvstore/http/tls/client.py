@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from typing import Any
 
 from kvstore.http.tls.contexts import DialContext, Watched, dial_context
 from kvstore.http.tls.settings import TlsSettings
@@ -35,7 +34,7 @@ class OutgoingTls:
 
         return Watched(build, self._settings.files)
 
-    async def options(self, server_name: str, protocol: str) -> dict[str, Any]:
+    async def options(self, server_name: str, protocol: str) -> tuple[DialContext, str]:
         """Return the TLS arguments for ``create_connection``.
 
         Args:
@@ -47,4 +46,4 @@ class OutgoingTls:
             # Loading the system's CAs takes as long as thousands of requests.
             context = await asyncio.to_thread(self._watched, protocol)
             self._contexts[protocol] = context
-        return {"ssl": context.current(), "server_hostname": server_name}
+        return context.current(), server_name

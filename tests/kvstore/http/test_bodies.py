@@ -69,3 +69,9 @@ def test_malformed_chunks_are_rejected(sent: bytes) -> None:
 def test_bare_lf_is_rejected_immediately(sent: bytes) -> None:
     with pytest.raises(HttpError, match="bare LF"):
         read(CHUNKED, sent, [])
+
+
+@pytest.mark.parametrize("line", [b"X", b"X : 1", b"X: 1\nY: 2", b"X: 1\r\n 2", b"X: \0"])
+def test_malformed_trailer_is_rejected(line: bytes) -> None:
+    with pytest.raises(HttpError, match="trailer"):
+        body_of(CHUNKED).take(b"0\r\n%b\r\n\r\n" % line)

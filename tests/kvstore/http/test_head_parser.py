@@ -1,9 +1,9 @@
-"""Tests for finding the end of a head."""
+"""Tests for parsing heads."""
 
 import pytest
 
 from kvstore.http.errors import HttpError
-from kvstore.http.head_parser import HEAD_BYTES_MAX, head_end
+from kvstore.http.head_parser import HEAD_BYTES_MAX, head_end, read_request
 
 
 def test_a_head_ends_with_its_first_empty_line() -> None:
@@ -27,3 +27,38 @@ def test_long_head_is_not_reported_as_bare_lf(size: int) -> None:
     with pytest.raises(HttpError, match="exceed") as caught:
         head_end(b"a" * size + b"\r\n\r\n")
     assert caught.value.status == 431
+
+
+@pytest.mark.parametrize(
+    ("line", "method", "target", "host"),
+    [
+        (b"GET /\xc3\xb6?q=\xff", b"GET", b"/\xc3\xb6?q=\xff", b"a"),
+        (b"VERSION-CONTROL /a", b"VERSION-CONTROL", b"/a", b"a"),
+        (b"GET HTTP://b?q=/\xff", b"GET", b"/?q=/\xff", b"b"),
+        (b"GET http://b//c", b"GET", b"//c", b"b"),
+    ],
+)
+def test_unusual_request_line_is_accepted(
+    line: bytes, method: bytes, target: bytes, host: bytes
+) -> None:
+    request = read_request(line + b" HTTP/1.1\r\nHost: a\r\nContent-Length: 3\r\n\r\n")
+    assert (request.head.method, request.head.target) == (method, target)
+    assert (request.host, request.length) == (host, 3)
+
+
+@pytest.mark.parametrize(
+    "start",
+    [
+        b"get / HTTP/1.1",
+        b"CONNECT /\xff HTTP/1.1",
+        b"GET /\xff\x7f HTTP/1.1",
+        b"GET /\xff x HTTP/1.1",
+        b"GET http://\xff/ HTTP/1.1",
+        b"GET http://b#c HTTP/1.1",
+        b"GET /\xff HTTP/1.1\r\nContent-Length: 1\r\nContent-Length: 2",
+        b"LIST / HTTP/1.1\r\nX: a\r\n b",
+    ],
+)
+def test_unusual_request_line_does_not_relax_other_checks(start: bytes) -> None:
+    with pytest.raises(HttpError):
+        read_request(start + b"\r\nHost: a\r\n\r\n")

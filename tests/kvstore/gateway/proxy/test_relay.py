@@ -169,7 +169,7 @@ async def test_malformed_response_fails_immediately(response: bytes, cause: str)
     fake = await FakeInstance(fixed).start()
     async with gateway(fake) as front:
         reply = await front.send(GET)
-    assert reply.startswith(b"HTTP/1.1 502")
+    assert reply.removeprefix(b"HTTP/1.1 103 Early Hints\r\n\r\n").startswith(b"HTTP/1.1 502")
     assert cause in reply.decode()
 
 

@@ -1,0 +1,98 @@
+"""Requests that race with the close of an idle connection."""
+
+from __future__ import annotations
+
+import pytest
+
+from kvstore.gateway.proxy.dispatcher import RETRY_BURST
+from kvstore.gateway.proxy.retries import REPLAY_BYTES_MAX
+from kvstore.http.client import IDLE_SECONDS_SAFE
+from tests.kvstore.gateway.messages import Message, call, read_message
+from tests.kvstore.gateway.support import FakeInstance, Reader, Writer, gateway
+from tests.kvstore.gateway.workers import until
+
+
+class ClosingInstance(FakeInstance):
+    """An instance that closes each connection when a second request arrives on it."""
+
+    def __init__(self, *, reads_body: bool = True) -> None:
+        super().__init__(self._respond_once)
+        self._reads_body = reads_body
+        self.served: list[Message] = []
+
+    async def _respond_once(self, head: bytes, reader: Reader, writer: Writer) -> None:
+        self.served.append(await read_message(head, reader))
+        writer.write(b"HTTP/1.1 204 No Content\r\n\r\n")
+        self.heads.append(head := await reader.readuntil(b"\r\n\r\n"))
+        if self._reads_body:
+            await read_message(head, reader)
+        writer.close()
+
+
+def _request(method: bytes, size: int, *, is_chunked: bool) -> Message:
+    body = (b"0123456789" * size)[:size]
+    if is_chunked:
+        return Message(method + b" /", [], body, [(b"x-sum", b"1")])
+    return Message(method + b" /", [(b"content-length", b"%d" % size)], body)
+
+
+@pytest.mark.parametrize("is_chunked", [False, True])
+@pytest.mark.parametrize(
+    ("method", "size", "is_repeated"),
+    [
+        (b"PUT", 2, True),
+        (b"PUT", REPLAY_BYTES_MAX, True),
+        (b"PUT", REPLAY_BYTES_MAX + 1, False),
+        (b"POST", 2, False),
+        (b"PATCH", 0, False),
+    ],
+)
+async def test_only_short_idempotent_requests_are_repeated(
+    method: bytes, size: int, is_repeated: bool, is_chunked: bool, monkeypatch: pytest.MonkeyPatch
+):
+    monkeypatch.setattr("kvstore.http.client.IDLE_SECONDS_SAFE", 3600)
+    request = _request(method, size, is_chunked=is_chunked)
+    instance = await ClosingInstance().start()
+    async with gateway(instance) as front:
+        await call(front, "http", Message(b"GET /"))
+        response = await call(front, "http", request)
+    assert response.start == (b"204" if is_repeated else b"502")
+    assert len(instance.heads) == 2 + is_repeated
+    repeated = [(each.body, each.trailers) for each in instance.served[1:]]
+    assert repeated == [(request.body, request.trailers)] * is_repeated
+
+
+@pytest.mark.parametrize(
+    ("method", "size", "is_chunked"),
+    [(b"PUT", REPLAY_BYTES_MAX + 1, False), (b"PUT", 2, True), (b"POST", 2, False)],
+)
+async def test_request_that_may_not_be_repeatable_avoids_an_old_connection(
+    method: bytes, size: int, is_chunked: bool
+):
+    instance = await ClosingInstance().start()
+    async with gateway(instance) as front:
+        await call(front, "http", Message(b"GET /"))
+        later = front.dispatcher.now() + IDLE_SECONDS_SAFE + 1
+        front.dispatcher.now = lambda: later
+        response = await call(front, "http", _request(method, size, is_chunked=is_chunked))
+    assert (response.start, len(instance.heads)) == (b"204", 2)
+
+
+async def test_request_is_repeated_while_its_body_is_still_arriving():
+    instance = await ClosingInstance(reads_body=False).start()
+    async with gateway(instance) as front:
+        await call(front, "http", Message(b"GET /"))
+        reader, writer = await front.open()
+        writer.write(b"PUT / HTTP/1.1\r\nHost: web\r\nContent-Length: 8\r\n\r\nhalf")
+        await until(lambda: len(instance.heads) == 3)
+        writer.write(b"rest")
+        assert (await reader.readline()).startswith(b"HTTP/1.1 204")
+        writer.close()
+    assert instance.served[1].body == b"halfrest"
+
+
+async def test_closed_idle_connections_do_not_exhaust_the_retry_budget():
+    async with gateway(await ClosingInstance().start()) as front:
+        for _ in range(2 * int(RETRY_BURST)):
+            response = await call(front, "http", _request(b"PUT", 2, is_chunked=False))
+            assert response.start == b"204"
