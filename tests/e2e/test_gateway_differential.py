@@ -32,7 +32,7 @@ proxy_set_header X-Forwarded-Proto $scheme;
 """
 METHODS: Final = b"GET GET POST POST PUT PATCH DELETE OPTIONS PROPFIND LIST M-SEARCH".split()
 VISIBLE: Final = [bytes([code]) for code in (*range(0x21, 0x7F), 0x80, 0xFF)]
-PATH_PIECES: Final = b"/ / / / / / a b Admin . .. ; ;id=1 %2e %2F %5c %20 %25 %41 %c3%a9 \xc3\xb6"
+PATH_TOKENS: Final = b"/ / / / / / a b Admin . .. ; ;id=1 %2e %2F %5c %20 %25 %41 %c3%a9 \xc3\xb6"
 HEADER_NAMES: Final = b"""
     Accept accept-encoding Cookie Cookie User-Agent Referer Origin Range Cache-Control Via X-A x-a
     X_Under X.Dot Keep-Alive Proxy-Authorization Forwarded X-Forwarded-For X-Forwarded-Host
@@ -52,14 +52,14 @@ AMBIGUOUS_PATH: Final = re.compile(
 )
 
 
-def _text(rng: random.Random, pieces: list[bytes], count_max: int) -> bytes:
-    """Join random pieces, with an occasional arbitrary character."""
+def _text(rng: random.Random, tokens: list[bytes], count_max: int) -> bytes:
+    """Join random tokens, with an occasional arbitrary character."""
     count = rng.randint(0, count_max)
-    return b"".join(rng.choice(pieces if rng.random() < 0.9 else VISIBLE) for _ in range(count))
+    return b"".join(rng.choice(tokens if rng.random() < 0.9 else VISIBLE) for _ in range(count))
 
 
 def _generate(rng: random.Random) -> Message:
-    target = b"/" + _text(rng, PATH_PIECES.split(), 6)
+    target = b"/" + _text(rng, PATH_TOKENS.split(), 6)
     if rng.random() < 0.5:
         target += b"?" + _text(rng, [*VISIBLE, b"%00", b"%2F", b"/../", "ö".encode()], 10)
     if rng.random() < 0.1:

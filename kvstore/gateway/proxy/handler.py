@@ -126,6 +126,7 @@ class Proxy:
     def reject(self, exchange: Exchange, request: Request, response: GatewayError) -> Relay:
         """Send and record the gateway's own response to a request, without routing it."""
         relay = Relay(self._dispatcher, exchange, request)
+        relay.origin = origin_of(exchange.peer, request.head, self.trusted_proxies)
         relay.reject(response)
         return relay
 

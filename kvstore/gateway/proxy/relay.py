@@ -128,7 +128,7 @@ class Relay:
         self._error = ""
         self._grpc_code: int | None = None
         self._has_length = False
-        """Whether the client was told the length of a streamed response."""
+        """Whether a streamed response declares its length to the client."""
         self._is_ended = False
         self._sent_bytes = 0
         self._received_bytes = 0

@@ -53,8 +53,8 @@ def encode(message: Message) -> bytes:
     head = b"".join(map(encode, message.interim)) + line % message.start
     if message.values(b"content-length") or not (message.body or message.trailers):
         return head + _lines(message.headers) + message.body
-    pieces = [message.body[at : at + 9000] for at in range(0, len(message.body), 9000)]
-    chunks = b"".join(b"%x\r\n%b\r\n" % (len(piece), piece) for piece in pieces)
+    parts = [message.body[at : at + 9000] for at in range(0, len(message.body), 9000)]
+    chunks = b"".join(b"%x\r\n%b\r\n" % (len(part), part) for part in parts)
     end = b"0\r\n" + _lines(message.trailers) if message.is_complete else b""
     return head + _lines([*message.headers, (b"transfer-encoding", b"chunked")]) + chunks + end
 
