@@ -9,12 +9,10 @@ depend on the rest of the message (RFC 1035 §4.1.3 and §4.1.4)::
 
 from __future__ import annotations
 
+import socket
 import struct
-from contextlib import suppress
 from typing import Final, NamedTuple
 
-import dns.exception
-import dns.inet
 import dns.name
 from dns.rdataclass import IN
 from dns.rdatatype import AAAA, CNAME, SRV, A, RdataType
@@ -29,6 +27,7 @@ _SRV_WEIGHT_MAX: Final = 65535
 _QUESTION: Final = b"\xc0\x0c"
 """A compression pointer to the question's name, which follows the 12-byte header."""
 _IPV4_BYTES: Final = 4
+_NAME_BYTES_MAX: Final = 255
 
 
 class Record(NamedTuple):
@@ -47,28 +46,27 @@ class ServiceRecords:
 
     Args:
         name: The service's domain name.
-        service: The service.
-        health: The current health check results.
+        instances: The instances to publish.
 
     Attributes:
         by_type: The records at the service's name.
         targets: The records at each SRV target, by its first label: the IP address in hexadecimal.
     """
 
-    def __init__(self, name: dns.name.Name, service: KnownService, health: HealthResults) -> None:
-        self._name = name
+    def __init__(self, name: dns.name.Name, instances: list[ServiceInstance]) -> None:
+        self.instances = instances
+        self._name = name.to_digestable()
         self.targets: dict[bytes, dict[RdataType, list[Record]]] = {}
         self.by_type: dict[RdataType, list[Record]] = {A: [], AAAA: [], SRV: []}
         self._aliases: dict[bytes, Record] = {}
         weights: dict[str, int] = {}
-        for instance in _healthy(service, health):
+        for instance in instances:
             weights[instance.address] = weights.get(instance.address, 0) + instance.weight
         scale = min(1.0, _SRV_WEIGHT_MAX / max(weights.values(), default=1))
         for address, weight in weights.items():
             host, _, port = address.rpartition(":")
-            # A target longer than 255 bytes cannot be expressed in DNS.
-            with suppress(dns.name.NameTooLong):
-                target, additional = self._add_host(host.strip("[]"))
+            target, additional = self._add_host(host.strip("[]"))
+            if target:
                 data = struct.pack("!HHH", 0, max(1, round(weight * scale)), int(port)) + target
                 self.by_type[SRV].append(Record(_encode(_QUESTION, SRV, data), additional))
         if not self.targets:
@@ -76,7 +74,7 @@ class ServiceRecords:
             self.by_type[CNAME] = list(self._aliases.values())
 
     def _add_host(self, host: str) -> tuple[bytes, bytes]:
-        """Add a host, and return its SRV target and the target's address record, if any.
+        """Add a host, and return its SRV target (empty if too long) and that name's address record.
 
         Targets are not compressed (RFC 2782), because Go's resolver used to reject that.
         """
@@ -91,11 +89,13 @@ class ServiceRecords:
             record = Record(_encode(_QUESTION, kind, packed))
             self.by_type[kind].append(record)
             self.targets[label] = {kind: [record]}
-        target = dns.name.Name((label, *self._name.labels)).to_digestable()
+        target = bytes([len(label)]) + label + self._name
+        if len(target) > _NAME_BYTES_MAX:
+            return b"", b""
         return target, _encode(target, kind, packed)
 
 
-def _healthy(service: KnownService, health: HealthResults) -> list[ServiceInstance]:
+def published_instances(service: KnownService, health: HealthResults) -> list[ServiceInstance]:
     """Return the instances to publish. Unchecked ones count only if no other is healthy."""
     instances = [
         entry
@@ -110,8 +110,8 @@ def _packed(host: str) -> bytes:
     if host.lower().removesuffix(".") == "localhost":
         host = "127.0.0.1"  # RFC 6761 §6.3
     try:
-        return dns.inet.inet_pton(dns.inet.af_for_address(host), host)
-    except (ValueError, dns.exception.SyntaxError):
+        return socket.inet_pton(socket.AF_INET6 if ":" in host else socket.AF_INET, host)
+    except OSError:
         return b""
 
 

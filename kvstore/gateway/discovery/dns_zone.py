@@ -29,7 +29,12 @@ from dns.rdataclass import IN
 from dns.rdatatype import AAAA, ANY, AXFR, CNAME, IXFR, SOA, SRV, A, RdataType
 
 from kvstore.gateway.discovery.catalog import KnownServices
-from kvstore.gateway.discovery.dns_records import TTL_SECONDS, Record, ServiceRecords
+from kvstore.gateway.discovery.dns_records import (
+    TTL_SECONDS,
+    Record,
+    ServiceRecords,
+    published_instances,
+)
 from kvstore.gateway.discovery.health import HealthResults
 
 UDP_BYTES_MAX: Final = 1232
@@ -67,6 +72,8 @@ class ServiceZone:
         self._services = KnownServices("")
         self._health = HealthResults()
         self._records: dict[str, ServiceRecords] = {}
+        self._current: set[str] = set()
+        """The services whose records have been checked since the last change."""
         self._parents: frozenset[bytes] | None = None
 
     def respond(self, packet: bytes, *, is_udp: bool) -> bytes:
@@ -128,10 +135,12 @@ class ServiceZone:
         return dns.rcode.NXDOMAIN if node is None else dns.rcode.NOERROR, records
 
     def _follow(self, services: KnownServices, health: HealthResults) -> None:
-        """Forget the encoded records if the services or their health have changed."""
+        """Mark the encoded records for a recheck if the services or their health have changed."""
         if services is not self._services or health is not self._health:
             self._services, self._health = services, health
-            self._records.clear()
+            self._current.clear()
+            if len(self._records) > len(services.by_name):
+                self._records.clear()
             self._parents = None
 
     def _find(self, labels: tuple[bytes, ...], origin: dns.name.Name) -> Records | None:
@@ -154,9 +163,13 @@ class ServiceZone:
         service = self._services.by_host.get(host) if labels else None
         if service is None:
             return None
-        if service.name not in self._records:
-            name = dns.name.Name((*labels, *origin.labels))
-            self._records[service.name] = ServiceRecords(name, service, self._health)
+        if service.name not in self._current:
+            self._current.add(service.name)
+            instances = published_instances(service, self._health)
+            cached = self._records.get(service.name)
+            if cached is None or cached.instances != instances:
+                name = dns.name.Name((*labels, *origin.labels))
+                self._records[service.name] = ServiceRecords(name, instances)
         return self._records[service.name]
 
     def _parent_names(self) -> frozenset[bytes]:

@@ -148,6 +148,15 @@ def test_negative_responses(
     assert [records[0].minimum for records in response.authority] == [5] * has_soa
 
 
+def test_longest_names_are_served():
+    service, host = ".".join(["s" * 60] * 4), ".".join(["h" * 63] * 4)[:253]
+    zone = Zone(**{service: ["10.0.0.7:80", f"{host}:80"]})
+    assert zone.resolve(f"{service}.internal") == ["10.0.0.7"]
+    # The first instance's target would exceed 255 bytes.
+    response = zone.query(f"{service}.internal", "SRV", is_udp=False)
+    assert [str(record.target) for record in response.answer[0]] == [f"{host}."]
+
+
 def test_apex_has_an_soa_record():
     assert Zone().resolve("internal", "SOA") == [
         "internal. hostmaster.internal. 1 3600 600 86400 5"
