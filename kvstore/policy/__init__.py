@@ -1,0 +1,1 @@
+"""Validation of values against prefix policies. It runs before a write is proposed."""

@@ -1,0 +1,172 @@
+"""Validation of many values against their policies, on the worker threads."""
+
+from collections.abc import Hashable, Mapping, Sequence
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
+
+from kvstore.errors import ErrorKind, KvError
+from kvstore.policy.time_limit import TimeLimit, TimeLimitExceeded
+from kvstore.policy.workers import SLOW_SECONDS, Step, Workers
+from kvstore.types import Policy, Violation
+
+if TYPE_CHECKING:
+    from kvstore.policy.validator import FormatCheck, PolicyValidator
+
+Formats: TypeAlias = Mapping[str, "FormatCheck"]
+
+VIOLATIONS_MAX: Final = 100
+"""The maximum number of violations in a response."""
+SHOWN_MAX: Final = 3
+"""The maximum number of violations in an error message, which gRPC sends as a header."""
+PREFIX_SECONDS: Final = 5.0
+"""The CPU time limit for checking a schema itself, or its rules that span keys."""
+
+_BATCH: Final = 256
+_CACHED_MAX: Final = 1024
+
+
+class Value(NamedTuple):
+    """A value to validate, with its key and the key's policy."""
+
+    policy: Policy
+    key: bytes
+    data: bytes
+
+
+class ViolationError(KvError):
+    """A rejection that lists violations. Its message quotes values unless they are secret.
+
+    Attributes:
+        violations: The violations.
+        summary: The message with only keys and rules, for logs.
+    """
+
+    def __init__(
+        self, violations: Sequence[Violation], context: str = "", advice: str = ""
+    ) -> None:
+        kind = ErrorKind.POLICY_VIOLATION
+        shown = violations[:SHOWN_MAX]
+        details = [
+            ": ".join(filter(None, (key_text(v.key), v.location[:200], v.message))) for v in shown
+        ]
+        if len(violations) > SHOWN_MAX:
+            details.append("and more")
+        super().__init__(kind.code, f"{kind.message}: {context}{'; '.join(details)}{advice}")
+        self.violations = violations[:VIOLATIONS_MAX]
+        rules = "; ".join(f"{key_text(each.key)}: {each.rule}" for each in shown)
+        self.summary = f"{kind.message}: {rules}"
+
+
+def key_text(key: bytes) -> str:
+    """Format a key for an error message: truncated, on one line."""
+    text = key[:200].decode(errors="backslashreplace") + "…" * (len(key) > 200)
+    return "".join(each if each.isprintable() else ascii(each)[1:-1] for each in text)
+
+
+def checks_values(policy: Policy | None) -> bool:
+    """Return whether a policy restricts values."""
+    return policy is not None and bool(policy.schema or policy.format)
+
+
+class Checker:
+    """Validates values. Each method can raise ``KvError`` if its client is overloading it.
+
+    Args:
+        workers: Runs the validation.
+        formats: The check for each value of ``Policy.format``.
+    """
+
+    def __init__(self, workers: Workers, formats: Formats) -> None:
+        self._workers = workers
+        self._formats = formats
+        self._validators: dict[Policy, PolicyValidator] = {}
+
+    async def check_policy(self, client: Hashable, policy: Policy) -> None:
+        """Check that a new policy's schema is valid.
+
+        Raises:
+            KvError: INVALID_POLICY.
+        """
+        step = partial(self._compile, policy, check_schema=True)
+        try:
+            await self._workers.advance(client, [step], PREFIX_SECONDS)
+        except TimeLimitExceeded:
+            raise ErrorKind.INVALID_POLICY.detailed("the schema is too complex") from None
+
+    async def check_values(self, client: Hashable, values: Sequence[Value]) -> list[Violation]:
+        """Validate each value. Stop after a timeout, or beyond ``VIOLATIONS_MAX`` violations."""
+        violations: list[Violation] = []
+        done = 0
+        while done < len(values) and len(violations) <= VIOLATIONS_MAX:
+            steps = [partial(self._check_value, value) for value in values[done : done + _BATCH]]
+            try:
+                results = await self._workers.advance(client, steps)
+            except TimeLimitExceeded:
+                return [*violations, _too_slow(values[done].key, SLOW_SECONDS)]
+            done += len(results)
+            violations += [violation for result in results for violation in result]
+        return violations
+
+    async def check_prefix(
+        self,
+        client: Hashable,
+        policy: Policy,
+        values: Mapping[bytes, bytes],
+        nested: Sequence[bytes],
+    ) -> list[Violation]:
+        """Check the rules that span keys. ``nested`` lists the prefixes under other policies."""
+        keys = list(values)
+        parsed: list[Any] = []
+        try:
+            while len(parsed) < len(keys):
+                batch = keys[len(parsed) : len(parsed) + _BATCH]
+                steps = [partial(self._read, Value(policy, key, values[key])) for key in batch]
+                parsed += await self._workers.advance(client, steps)
+        except TimeLimitExceeded:
+            return [_too_slow(keys[len(parsed)], SLOW_SECONDS)]
+
+        def check(limit: TimeLimit) -> list[Violation]:
+            by_key = dict(zip(keys, parsed, strict=True))
+            return self._validator(policy, limit).check_prefix(by_key, nested, limit)
+
+        whole: list[Step[list[Violation]]] = [check]
+        try:
+            return (await self._workers.advance(client, whole, PREFIX_SECONDS))[0]
+        except TimeLimitExceeded:
+            return [_too_slow(policy.prefix, PREFIX_SECONDS)]
+
+    # The remaining methods run on the worker threads.
+
+    def _check_value(self, value: Value, limit: TimeLimit) -> list[Violation]:
+        return self._validator(value.policy, limit).check_value(value.key, value.data, limit)
+
+    def _read(self, value: Value, limit: TimeLimit) -> Any:
+        return self._validator(value.policy, limit).read_value(value.key, value.data, limit)
+
+    def _validator(self, policy: Policy, limit: TimeLimit) -> "PolicyValidator":
+        return self._validators.get(policy) or self._compile(policy, limit)
+
+    def _compile(
+        self, policy: Policy, limit: TimeLimit, *, check_schema: bool = False
+    ) -> "PolicyValidator":
+        # Imported lazily: jsonschema is slow to load, and many clusters have no schema.
+        from kvstore.policy.schema import SchemaError
+        from kvstore.policy.validator import PolicyValidator
+
+        if policy.format and policy.format not in self._formats:
+            raise ErrorKind.INVALID_POLICY.detailed(f"unsupported format {policy.format!r}")
+        check_format = self._formats.get(policy.format)
+        try:
+            validator = PolicyValidator(policy, limit, check_format, check_schema=check_schema)
+        except SchemaError as error:
+            reason = str(error).encode(errors="backslashreplace")[:500].decode(errors="ignore")
+            raise ErrorKind.INVALID_POLICY.detailed(f"invalid schema: {reason}") from None
+        if len(self._validators) >= _CACHED_MAX:
+            self._validators.clear()
+        self._validators[policy] = validator
+        return validator
+
+
+def _too_slow(key: bytes, seconds: float) -> Violation:
+    message = f"validation took more than {seconds:g} s; store less here, or simplify the schema"
+    return Violation(key, "", "time", message)
