@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any
 from kvstore.api.codec_warmup import make_plans
 from kvstore.api.grpc.handlers import Handlers
 from kvstore.api.limits import ApiLimits
+from kvstore.api.policy_formats import FORMATS
 from kvstore.config import tls_ports
 from kvstore.config.tls_ports import Ports
 from kvstore.config.tracing import tracing_settings
@@ -309,7 +310,7 @@ def _client_server(node: Node, tls: Ports, files: FdShares, records: CallRecorde
         config.max_request_bytes,
     )
     browsers = CsrfPolicy(is_enabled=config.enable_ui, is_read_only=config.ui_read_only)
-    service = services.of_node(node)
+    service = services.of_node(node, FORMATS)
     service = records.intercept(node, service)
     server = ClientServer(
         service,

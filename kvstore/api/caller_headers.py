@@ -2,7 +2,9 @@
 
 import re
 from typing import Final
+from urllib.parse import unquote_to_bytes
 
+from msgspec.structs import replace
 from multidict import MultiMapping, istr
 
 from kvstore.errors import Code, ErrorKind, KvError
@@ -14,6 +16,10 @@ _TOKEN: Final = istr("Grpc-Metadata-Token")
 _TIMEOUT: Final = istr("Grpc-Timeout")
 _HAS_LEADER: Final = istr("Grpc-Metadata-Hasleader")
 _API_VERSION: Final = istr("Grpc-Metadata-Client-Api-Version")
+_MESSAGE: Final = istr("X-Kvstore-Message")
+_COMMIT: Final = istr("X-Kvstore-Commit")
+MESSAGE_BYTES_MAX: Final = 1024
+COMMIT_BYTES_MAX: Final = 128
 BEARER: Final = "Bearer "
 """Optional token prefix."""
 
@@ -31,7 +37,7 @@ def caller_of(headers: MultiMapping[str], waited_seconds: float = 0.0) -> CallCo
         waited_seconds: Time already spent, which is deducted from the timeout.
 
     Raises:
-        KvError: The timeout is malformed, or the client API version is not UTF-8.
+        KvError: The timeout is malformed, or a header is too long or not UTF-8.
     """
     version = headers.get(_API_VERSION)
     if version is not None and not is_unicode(version):
@@ -43,14 +49,41 @@ def caller_of(headers: MultiMapping[str], waited_seconds: float = 0.0) -> CallCo
         token = headers.get(_METADATA_AUTHORIZATION)
     timeout = headers.get(_TIMEOUT)
     has_leader = headers.get(_HAS_LEADER)
-    if token is None and timeout is None and has_leader is None:
+    message, commit = headers.get(_MESSAGE), headers.get(_COMMIT)
+    if token is None and timeout is None and has_leader is None and not (message or commit):
         return ANONYMOUS_CALLER
-    return CallContext(
+    caller = CallContext(
         # An empty token is invalid, not absent.
         None if token is None else token.removeprefix(BEARER),
         None if timeout is None else _seconds_left(timeout, waited_seconds),
         has_leader == "true",
     )
+    return attributed(caller, message or "", commit or "") if message or commit else caller
+
+
+def attributed(caller: CallContext, message: str, commit: str) -> CallContext:
+    """Add the percent-encoded values of the message and commit headers to a call context.
+
+    Raises:
+        KvError: A value is too long or not UTF-8.
+    """
+    return replace(
+        caller,
+        message=_decoded(message, "message", MESSAGE_BYTES_MAX),
+        commit=_decoded(commit, "commit", COMMIT_BYTES_MAX),
+    )
+
+
+def _decoded(text: str, name: str, bytes_max: int) -> str:
+    data = unquote_to_bytes(text.encode("utf-8", "surrogateescape")).strip()
+    if len(data) > bytes_max:
+        problem = f"has {len(data)} bytes; shorten it to {bytes_max}"
+        raise KvError(Code.INVALID_ARGUMENT, f"kvstore: the {name} {problem}")
+    try:
+        return data.decode()
+    except UnicodeDecodeError:
+        problem = "is not UTF-8; percent-encode it, and write % as %25"
+        raise KvError(Code.INVALID_ARGUMENT, f"kvstore: the {name} {problem}") from None
 
 
 def is_unicode(text: str) -> bool:

@@ -40,6 +40,8 @@ from kvstore.types import (
     LeaseTimeToLiveRequest,
     LockRequest,
     MemberListRequest,
+    PolicyListRequest,
+    PolicyValidateRequest,
     ProclaimRequest,
     PutRequest,
     RangeRequest,
@@ -182,6 +184,22 @@ def _below(
 ) -> None:
     # Access to some of the keys is enough, because the response is filtered.
     _require(bool(_readable(_access(auth, identity), request.prefix)))
+
+
+def _policy_list(auth: AuthStore, identity: Identity, _: PolicyListRequest, __: LeaseKeys) -> None:
+    # Any user may ask, because the response is filtered.
+    _access(auth, identity)
+
+
+def _policy_validate(
+    auth: AuthStore, identity: Identity, request: PolicyValidateRequest, _: LeaseKeys
+) -> None:
+    # Nothing is written, so either permission is enough.
+    access = _access(auth, identity)
+    if access is not None:
+        ranges = [(put.key, b"") for put in request.puts]
+        for area in ranges + [(delete.key, delete.range_end) for delete in request.deletes]:
+            _require(access.write.covers(*area) or access.read.covers(*area))
 
 
 def _readable(access: Access | None, prefix: bytes) -> list[Area]:
@@ -390,6 +408,8 @@ _RULES: Final[dict[type[Record], _Rule]] = {
     SearchRequest: _below,
     HistoryRequest: _history,
     RevisionsRequest: _any_user,
+    PolicyListRequest: _policy_list,
+    PolicyValidateRequest: _policy_validate,
     PutRequest: _put,
     DeleteRangeRequest: _delete_range,
     TxnRequest: _txn,

@@ -43,6 +43,9 @@ SECTIONS: Final = {
         "diff": "kvstore.cli.gitops.diff:diff",
         "apply": "kvstore.cli.gitops.apply:apply",
     },
+    "Configuration": {
+        "policy": "kvstore.cli.policy:policy",
+    },
     "Coordination": {
         "lease": "kvstore.cli.keys.lease:lease",
         "lock": "kvstore.cli.keys.lock:lock",

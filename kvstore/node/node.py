@@ -123,6 +123,7 @@ class Node:
         self.config = config
         self.loop = loop = asyncio.get_running_loop()
         self.rng = environment.rng
+        self.new_lane = environment.disk.lane
         self.clock = environment.clock or loop.time
         self.failed: asyncio.Future[BaseException] = loop.create_future()
         self.ready = asyncio.Event()

@@ -6,6 +6,7 @@ from contextlib import aclosing
 from typing import Any, Final
 
 import msgspec
+from msgspec.structs import replace
 
 from kvstore import types as t
 from kvstore.errors import Code, KvError
@@ -139,7 +140,10 @@ class AuditInterceptor:
         """Write the audit line for a completed call."""
         # A token just issued by another member may have been unknown when the call started.
         user = user or self._user_of(caller)
-        self._add(line(self._now(), user, caller.address, call, request, response))
+        record = line(self._now(), user, caller.address, call, request, response)
+        if caller.message or caller.commit:
+            record = replace(record, message=caller.message, commit=caller.commit)
+        self._add(record)
 
     async def _stream(
         self, call: str, handler: Handler, request: t.Record, caller: CallContext
@@ -197,6 +201,8 @@ def only_reads(request: t.Record) -> bool:
         return is_read_only(request)
     if isinstance(request, t.AlarmRequest):
         return request.action == t.AlarmAction.GET
+    if isinstance(request, t.PolicySetRequest):
+        return request.dry_run
     if isinstance(request, t.LogLevelRequest):
         return not request.level
     return isinstance(request, t.DowngradeRequest) and request.action == t.DowngradeAction.VALIDATE

@@ -1,6 +1,7 @@
 """Audit log records. They contain keys and names, but never values or secrets."""
 
 import enum
+import hashlib
 from collections.abc import Mapping
 from typing import Any, Final
 
@@ -8,6 +9,7 @@ import msgspec
 
 from kvstore import types as t
 from kvstore.errors import KvError, UnknownOutcomeError
+from kvstore.policy.checker import ViolationError
 
 KEY_BYTES_MAX: Final = 1024
 """Longer keys are truncated and logged with their length."""
@@ -20,7 +22,11 @@ _LOGGED_FIELDS: Final = frozenset(
         "TTL",
         "action",
         "alarm",
+        "force",
+        "format",
         "isLearner",
+        "keep_seconds",
+        "keep_versions",
         "lease",
         "level",
         "memberID",
@@ -28,8 +34,12 @@ _LOGGED_FIELDS: Final = frozenset(
         "peerURLs",
         "permType",
         "physical",
+        "quota_bytes",
+        "require_message",
+        "reveal",
         "revision",
         "role",
+        "secret",
         "targetID",
         "user",
         "version",
@@ -69,6 +79,8 @@ class AuditLine(msgspec.Struct, frozen=True, gc=False, omit_defaults=True):
         operations: The operations that a transaction ran, or could have run.
         more: Whether ``operations`` was truncated.
         arguments: Other request fields.
+        message: The reason that the caller gave.
+        commit: The Git commit that the caller named.
     """
 
     time: str
@@ -83,6 +95,8 @@ class AuditLine(msgspec.Struct, frozen=True, gc=False, omit_defaults=True):
     operations: list[Operation] = []
     more: bool = False
     arguments: dict[str, Any] = {}
+    message: str = ""
+    commit: str = ""
 
 
 def line(
@@ -92,7 +106,8 @@ def line(
     outcome, reason, revision = "done", "", 0
     if isinstance(response, KvError):
         outcome = "unknown" if isinstance(response, UnknownOutcomeError) else "refused"
-        reason = response.message
+        # The message of a violation quotes the value.
+        reason = response.summary if isinstance(response, ViolationError) else response.message
     elif (header := getattr(response, "header", None)) is not None:
         revision = header.revision
     parts = (time, user, address, call, outcome, reason, revision)
@@ -122,8 +137,10 @@ def _keys(request: t.Record) -> tuple[str, str]:
         subject = request.perm
     elif isinstance(request, t.LockRequest | t.CampaignRequest | t.LeaderRequest):
         return text_of(request.name), ""
-    elif isinstance(request, t.ChildrenRequest | t.SearchRequest):
-        return text_of(request.prefix), ""
+    elif isinstance(request, t.PolicySetRequest):
+        subject = request.policy
+    if hasattr(subject, "prefix"):
+        return text_of(subject.prefix), ""
     return text_of(getattr(subject, "key", b"")), text_of(getattr(subject, "range_end", b""))
 
 
@@ -131,6 +148,10 @@ def _arguments(request: t.Record, response: Any) -> dict[str, Any]:
     arguments = _logged_fields(request)
     if isinstance(request, t.AuthRoleGrantPermissionRequest) and request.perm is not None:
         arguments |= _logged_fields(request.perm)
+    if isinstance(request, t.PolicySetRequest) and request.policy is not None:
+        arguments |= _logged_fields(request.policy)
+        if request.policy.schema:
+            arguments["schema_sha256"] = hashlib.sha256(request.policy.schema.encode()).hexdigest()
     # The cluster chooses these IDs.
     if isinstance(response, t.LeaseGrantResponse):
         arguments["ID"] = f"{response.ID:x}"

@@ -8,7 +8,7 @@ import msgspec
 
 from kvstore.apply import CommandOutcome, StateMachine
 from kvstore.auth.authorize import ANONYMOUS, Identity
-from kvstore.commands import Body, Kind
+from kvstore.commands import NO_METADATA, Body, Kind, WriteMetadata
 from kvstore.config.server import ServerConfig
 from kvstore.errors import Code, ErrorKind, KvError, UnknownOutcomeError
 from kvstore.node.replication.applier import Applier
@@ -25,6 +25,7 @@ from kvstore.types import (
     ChildrenRequest,
     HistoryRequest,
     LogLevelRequest,
+    PolicyListRequest,
     RangeRequest,
     Record,
     ResponseHeader,
@@ -39,11 +40,17 @@ from raft.types import Role
 log = logging.getLogger("kvstore.service")
 
 _TIMEOUT: Final = ErrorKind.TIMEOUT.error()
+_POLICY_CHANGED: Final = ErrorKind.POLICY_CHANGED.error()
 _CLOCK_ERROR_SECONDS: Final = 0.002
 """uvloop rounds its clock down to milliseconds; a caller's deadline must never expire early."""
 
 AnyRead: TypeAlias = (
-    RangeRequest | ChildrenRequest | SearchRequest | HistoryRequest | RevisionsRequest
+    RangeRequest
+    | ChildrenRequest
+    | SearchRequest
+    | HistoryRequest
+    | RevisionsRequest
+    | PolicyListRequest
 )
 """The requests that have a ``serializable`` option."""
 
@@ -61,6 +68,7 @@ class PendingProposal(msgspec.Struct):
         identity: The user it was proposed as.
         admissions_left: The remaining retries after a stale identity.
         deadline: When the proposal times out, on the loop's clock.
+        metadata: The policy revision that it was validated against, and its message.
     """
 
     backend: "Backend"
@@ -72,9 +80,10 @@ class PendingProposal(msgspec.Struct):
     identity: Identity
     admissions_left: int
     deadline: float
+    metadata: WriteMetadata
 
     def __call__(self, outcome: CommandOutcome | KvError) -> None:
-        """Reply with the command's outcome, or retry it if its identity was stale."""
+        """Reply with the command's outcome, or retry it if its identity or policy was stale."""
         reply = self.reply
         if isinstance(outcome, KvError):
             reply(self.backend.error_for(self.caller, self.deadline, outcome))
@@ -125,6 +134,8 @@ class Backend:
         self.authorizer = authorizer
         self.rebuild = rebuild
         self.round_robin = round_robin
+        self.on_policy_changed: Callable[[PendingProposal], None] | None = None
+        """Validates and proposes a write again. The ``WriteGuard`` sets it."""
 
     @property
     def machine(self) -> StateMachine:
@@ -222,23 +233,28 @@ class Backend:
         *,
         identity: Identity = ANONYMOUS,
         admissions_left: int = 2,
+        metadata: WriteMetadata = NO_METADATA,
+        deadline: float = 0.0,
     ) -> None:
         """Propose a command, and reply with its response once it is applied.
 
         ``finish`` may modify the response before it is sent. ``identity`` comes from ``admit``. If
         apply rejects it because users have changed since, the call is admitted and proposed again,
-        up to ``admissions_left`` times.
+        up to ``admissions_left`` times. ``deadline`` defaults to a new one.
         """
         if self.reject_if_unavailable(caller, reply):
             return
-        deadline = self.deadline(caller)
+        deadline = deadline or self.deadline(caller)
         proposal = PendingProposal(
-            self, caller, reply, kind, body, finish, identity, admissions_left, deadline
+            self, caller, reply, kind, body, finish, identity, admissions_left, deadline, metadata
         )
-        self.proposals.submit(kind, body, proposal, deadline, identity=identity)
+        self.proposals.submit(kind, body, proposal, deadline, identity=identity, metadata=metadata)
 
     def retry_stale(self, proposal: PendingProposal, rejection: KvError) -> bool:
-        """Retry a proposal if it failed only for a stale identity, and return whether it did."""
+        """Retry a proposal whose identity or policy was stale, and return whether it was."""
+        if rejection == _POLICY_CHANGED and self.on_policy_changed is not None:
+            self.on_policy_changed(proposal)
+            return True
         left = proposal.admissions_left
         if not (left and self.authorizer.is_stale(proposal.identity, rejection)):
             return False
@@ -255,6 +271,7 @@ class Backend:
                 proposal.finish,
                 identity=identity,
                 admissions_left=left - 1,
+                metadata=proposal.metadata,
             ),
         )
         return True

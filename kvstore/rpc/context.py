@@ -25,6 +25,8 @@ class CallContext(msgspec.Struct, frozen=True, gc=False):
         common_name: The name in a verified client certificate, on protocols that accept it.
         address: The client's address, or empty for a Unix socket. Needs ``Service.needs_details``.
         trace: The trace that the request belongs to. Needs ``Service.needs_details``.
+        message: Why the caller writes.
+        commit: The Git commit that the write comes from.
     """
 
     token: str | None = None
@@ -33,6 +35,8 @@ class CallContext(msgspec.Struct, frozen=True, gc=False):
     common_name: str | None = None
     address: str = ""
     trace: CallerTrace | None = None
+    message: str = ""
+    commit: str = ""
 
     def __repr__(self) -> str:
         return masked(self, "token")

@@ -3,6 +3,8 @@
 from typing import NamedTuple
 
 from kvstore.node.node import Node
+from kvstore.policy.checker import Checker, Formats
+from kvstore.policy.workers import Workers
 from kvstore.rpc.auth import AuthHandlers
 from kvstore.rpc.authorization import Authorizer
 from kvstore.rpc.backend import Backend
@@ -15,8 +17,11 @@ from kvstore.rpc.lease import LeaseHandlers
 from kvstore.rpc.lock import LockHandlers
 from kvstore.rpc.lock_waiters import LockWaiters
 from kvstore.rpc.maintenance import MaintenanceHandlers
+from kvstore.rpc.policies import PolicyHandlers
 from kvstore.rpc.search import SearchHandlers
+from kvstore.rpc.waiter import Tasks
 from kvstore.rpc.watch import WatchGuard, WatchHandlers
+from kvstore.rpc.write_guard import WriteGuard
 
 
 class ServiceHandlers(NamedTuple):
@@ -27,6 +32,7 @@ class ServiceHandlers(NamedTuple):
     kv: KvHandlers
     search: SearchHandlers
     history: HistoryHandlers
+    policies: PolicyHandlers
     watch: WatchHandlers
     lease: LeaseHandlers
     cluster: ClusterHandlers
@@ -37,7 +43,7 @@ class ServiceHandlers(NamedTuple):
     health: HealthHandlers
 
 
-def create_handlers(node: Node) -> ServiceHandlers:
+def create_handlers(node: Node, formats: Formats) -> ServiceHandlers:
     """Create the handlers of a running node."""
     config = node.config
     authorizer = Authorizer(
@@ -66,7 +72,10 @@ def create_handlers(node: Node) -> ServiceHandlers:
         election_seconds=config.election_timeout_ms / 1000,
         progress_seconds=config.watch_progress_notify_interval_ms / 1000,
     )
-    kv = KvHandlers(backend, node.alarms, node.memory)
+    tasks, checker = Tasks(), Checker(Workers(node.new_lane, node.clock), formats)
+    node.before_stop.append(tasks.stop)
+    policies = PolicyHandlers(backend, checker, tasks)
+    kv = KvHandlers(backend, node.alarms, node.memory, WriteGuard(backend, checker, tasks))
     lease = LeaseHandlers(backend, node.leases, node.alarms)
     watch = WatchHandlers(backend, watches)
     waiters = LockWaiters(backend, kv, lease, watch, node.internal_proposals)
@@ -77,6 +86,7 @@ def create_handlers(node: Node) -> ServiceHandlers:
         kv,
         SearchHandlers(backend),
         HistoryHandlers(backend),
+        policies,
         watch,
         lease,
         ClusterHandlers(backend, node.membership_changes, node.cluster_health),

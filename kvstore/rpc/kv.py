@@ -27,6 +27,7 @@ from kvstore.rpc.request_size import (
     too_large,
     txn_bytes,
 )
+from kvstore.rpc.write_guard import WriteGuard
 
 log = logging.getLogger("kvstore.service")
 
@@ -40,7 +41,10 @@ class KvHandlers:
     Reads are linearizable by default. Writes are acknowledged once durable on a majority.
     """
 
-    def __init__(self, backend: Backend, alarms: Alarms, memory: MemorySweeper) -> None:
+    def __init__(
+        self, backend: Backend, alarms: Alarms, memory: MemorySweeper, guard: WriteGuard
+    ) -> None:
+        self._guard = guard
         self._backend = backend
         self._alarms = alarms
         self._memory = memory
@@ -150,10 +154,10 @@ class KvHandlers:
                 request,
                 caller,
                 reply,
-                partial(self._write, Kind.PUT, request, bytes_max, caller, reply),
+                partial(self.write, Kind.PUT, request, bytes_max, caller, reply),
             )
         else:
-            self._write(Kind.PUT, request, bytes_max, caller, reply, ANONYMOUS)
+            self.write(Kind.PUT, request, bytes_max, caller, reply, ANONYMOUS)
 
     def delete_range(
         self,
@@ -175,12 +179,10 @@ class KvHandlers:
                 request,
                 caller,
                 reply,
-                lambda user: self._backend.propose(
-                    Kind.DELETE_RANGE, request, caller, reply, identity=user
-                ),
+                partial(self._guard.write, Kind.DELETE_RANGE, request, caller, reply),
             )
         else:
-            self._backend.propose(Kind.DELETE_RANGE, request, caller, reply)
+            self._guard.write(Kind.DELETE_RANGE, request, caller, reply, ANONYMOUS)
 
     def txn(self, request: t.TxnRequest, caller: CallContext, reply: Reply[t.TxnResponse]) -> None:
         """Evaluate the compares, then run one of two branches atomically."""
@@ -246,10 +248,10 @@ class KvHandlers:
                 request,
                 caller,
                 reply,
-                partial(self._write, Kind.TXN, request, bytes_max, caller, reply),
+                partial(self.write, Kind.TXN, request, bytes_max, caller, reply),
             )
         else:
-            self._write(Kind.TXN, request, bytes_max, caller, reply, ANONYMOUS)
+            self.write(Kind.TXN, request, bytes_max, caller, reply, ANONYMOUS)
 
     def _txn_here(
         self,
@@ -285,7 +287,7 @@ class KvHandlers:
             log.warning("rejected a write: %s", error.hint)
         reply(error)
 
-    def _write(
+    def write(
         self,
         kind: Kind,
         request: Body,
@@ -294,7 +296,7 @@ class KvHandlers:
         reply: Reply[Any],
         identity: Identity,
     ) -> None:
-        """Propose a write that can grow the store by up to ``bytes_max``.
+        """Propose an authorized write that can grow the store by up to ``bytes_max``.
 
         A write that would exceed the quota is rejected, and raises the cluster-wide NOSPACE alarm.
         """
@@ -302,6 +304,8 @@ class KvHandlers:
         if machine.would_exceed(bytes_max) and machine.would_exceed(request_cost(request)):
             self._alarms.raise_own(t.AlarmType.NOSPACE)
             reply(ErrorKind.NO_SPACE.error())
+        elif machine.policies.revision or caller.message or caller.commit:
+            self._guard.write(kind, request, caller, reply, identity)
         else:
             self._backend.propose(kind, request, caller, reply, identity=identity)
 

@@ -5,7 +5,7 @@ from typing import Any
 
 from kvstore import types as t
 from kvstore.auth.authorize import ANONYMOUS, Identity
-from kvstore.commands import Kind
+from kvstore.commands import Kind, WriteMetadata
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.mvcc.validation import request_cost
 from kvstore.node.lease_manager import LeaseManager, TimeLeft
@@ -63,13 +63,14 @@ class LeaseHandlers:
         caller: CallContext,
         reply: Reply[t.LeaseRevokeResponse],
     ) -> None:
-        """Revoke a lease and delete its keys."""
+        """Revoke a lease and delete its keys. Policies do not apply, as when it expires."""
+        metadata = WriteMetadata(0, caller.message, caller.commit)
         self._backend.admit(
             request,
             caller,
             reply,
             lambda user: self._backend.propose(
-                Kind.LEASE_REVOKE, request, caller, reply, identity=user
+                Kind.LEASE_REVOKE, request, caller, reply, identity=user, metadata=metadata
             ),
         )
 

@@ -5,6 +5,7 @@ from collections.abc import Sequence
 from kvstore.apply import StateMachine
 from kvstore.errors import KvError
 from kvstore.node.node import Node
+from kvstore.policy.checker import Formats
 from kvstore.rpc.context import CallContext
 from kvstore.rpc.handlers import ServiceHandlers, create_handlers
 from kvstore.rpc.interceptor import Interceptor, InterceptorChain
@@ -52,6 +53,11 @@ class Service:
 
         self.history = wrap("history", handlers.history.history)
         self.revisions = wrap("revisions", handlers.history.revisions)
+
+        self.policy_set = wrap("policy_set", handlers.policies.policy_set)
+        self.policy_delete = wrap("policy_delete", handlers.policies.policy_delete)
+        self.policy_list = wrap("policy_list", handlers.policies.policy_list)
+        self.policy_validate = wrap("policy_validate", handlers.policies.policy_validate)
 
         self.open_watch = wrap("open_watch", handlers.watch.open_watch)
 
@@ -166,6 +172,9 @@ class Service:
             self._authorizer.sessions.end(caller.token)
 
 
-def of_node(node: Node) -> Service:
-    """Create the service of a running node, without interceptors."""
-    return Service(create_handlers(node))
+def of_node(node: Node, formats: Formats | None = None) -> Service:
+    """Create the service of a running node, without interceptors.
+
+    ``formats`` has the check for each value format that policies can require.
+    """
+    return Service(create_handlers(node, formats or {}))

@@ -1,12 +1,50 @@
 """Helpers for handlers that run as coroutines: awaiting calls, and ending waits."""
 
 import asyncio
-from collections.abc import Callable
+import logging
+import traceback
+from collections.abc import Callable, Coroutine
+from functools import partial
 from typing import Any
 
-from kvstore.errors import KvError
+from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.rpc.context import CallContext, Reply
 from kvstore.types import Record
+
+log = logging.getLogger("kvstore.service")
+
+
+class Tasks:
+    """Coroutines that run for callback-style handlers, and are canceled at shutdown."""
+
+    def __init__(self) -> None:
+        self._running: dict[asyncio.Task[Any], None] = {}
+
+    def start(self, work: Coroutine[Any, Any, Any], reply: Reply[Any]) -> None:
+        """Run a coroutine, and reply with its result or its ``KvError``."""
+        task = asyncio.create_task(work)
+        self._running[task] = None
+        task.add_done_callback(partial(self._on_done, reply))
+
+    def _on_done(self, reply: Reply[Any], task: "asyncio.Task[Any]") -> None:
+        del self._running[task]
+        if task.cancelled():
+            reply(ErrorKind.STOPPED.unknown_outcome())
+        elif (error := task.exception()) is None:
+            reply(task.result())
+        elif isinstance(error, KvError):
+            reply(error)
+        else:
+            # Omit the exception's message, which may quote a secret value.
+            trace = "".join(traceback.format_tb(error.__traceback__))
+            log.error("internal error while handling an RPC: %s\n%s", type(error).__name__, trace)
+            reply(KvError(Code.INTERNAL, "kvstore: internal error"))
+
+    async def stop(self) -> None:
+        """Cancel all coroutines, and wait until they have replied."""
+        for task in self._running:
+            task.cancel()
+        await asyncio.gather(*self._running, return_exceptions=True)
 
 
 class CancellableWait:

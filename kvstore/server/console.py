@@ -92,7 +92,9 @@ class Console:
         self._session.require_user(self._browser(request), self._callers.of(request))
         body = await self._body_of(request)
         if request.match_info["action"] == "parse":
-            response = await self._converter.parse(body, request.query.get("name", "file"))
+            response = await self._converter.parse(
+                body, request.query.get("name", "file"), request.query
+            )
         else:
             response = await self._converter.render(body)
         return self._responses.whole(request, response)

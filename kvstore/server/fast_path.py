@@ -14,7 +14,7 @@ from kvstore.api.caller_headers import caller_of
 from kvstore.api.json.keep_alive import NotSingleError
 from kvstore.api.response import HttpResponse, Outcome, Reply, error_response
 from kvstore.api.rpc_stats import CallCounts
-from kvstore.errors import Code
+from kvstore.errors import Code, KvError
 from kvstore.http.bodies import CHUNKED
 from kvstore.http.errors import HttpError
 from kvstore.http.head_parser import Request
@@ -102,7 +102,11 @@ class FastPath:
             headers.add(name.decode("ascii"), value.decode("utf-8", "surrogateescape"))
         if self._access.check_host(headers) is not None:
             return False
-        caller = caller_of(headers)
+        try:
+            caller = caller_of(headers)
+        except KvError:
+            # aiohttp responds with the error.
+            return False
         browsers = self._access.browsers
         claim = browsers.claim("POST", headers)
         if claim.rejection and caller.token is None:

@@ -12,6 +12,7 @@ from typing import Any, Final, Self, TypeVar
 
 from kvstore.api.json.streams import StreamLimits, Streams
 from kvstore.api.json.unary import unary_calls
+from kvstore.api.policy_formats import FORMATS
 from kvstore.config.server import ServerConfig
 from kvstore.node.node import Environment, Node
 from kvstore.node.transport.interfaces import NetworkError, NetworkReceiver, SnapshotOffer
@@ -155,7 +156,7 @@ class MemoryMember:
         await node.start()
         while not node.ready.is_set():
             await self._advance(STEP_SECONDS)
-        service = services.of_node(node)
+        service = services.of_node(node, FORMATS)
         limits = StreamLimits(
             request_bytes_max=config.max_request_bytes * 2, watch_bytes_max=config.watch_bytes_max
         )

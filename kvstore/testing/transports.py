@@ -11,6 +11,7 @@ from concurrent.futures import CancelledError, Future
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from kvstore.api.await_reply import response_to
+from kvstore.api.caller_headers import attributed
 from kvstore.api.response import HttpResponse, error_response
 from kvstore.client.transport.aio import AsyncEndpoint, AsyncTransport
 from kvstore.client.transport.base import Connection, Rest
@@ -33,15 +34,21 @@ Wait = Callable[[Future[Any]], Awaitable[Any]]
 class MemoryExchange:
     """The server side of one request. It runs on the server's event loop."""
 
-    def __init__(self, server: MemoryMember, path: str, body: bytes, token: str | None) -> None:
+    def __init__(
+        self, server: MemoryMember, path: str, body: bytes, headers: dict[str, str]
+    ) -> None:
         self._server = server
         self._body = body
         self._head: asyncio.Future[int] = server.loop.create_future()
         self._chunks: asyncio.Queue[bytes] = asyncio.Queue()
-        self._task = server.loop.create_task(self._handle(path, CallContext(token)))
+        self._task = server.loop.create_task(self._handle(path, headers))
 
-    async def _handle(self, path: str, caller: CallContext) -> None:
+    async def _handle(self, path: str, headers: dict[str, str]) -> None:
         try:
+            message, commit = (
+                headers.get(f"X-Kvstore-{name}", "") for name in ("Message", "Commit")
+            )
+            caller = attributed(CallContext(headers.get("Authorization")), message, commit)
             if path in self._server.streams:
                 await self._server.streams[path](self, caller)
                 response = HttpResponse(b"")
@@ -128,7 +135,7 @@ class MemoryConnection:
         """Send a POST request."""
 
         async def begin() -> MemoryExchange:
-            return MemoryExchange(self._server, path, body, headers.get("Authorization"))
+            return MemoryExchange(self._server, path, body, headers)
 
         self._exchange = await self._result(begin)
         self._is_stream = path in self._server.streams

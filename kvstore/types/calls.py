@@ -105,6 +105,15 @@ CALLS: Final = (
     ),
     _read("/kv/history", "kvstorepb.Keys/History", "history", t.HistoryRequest),
     _read("/kv/revisions", "kvstorepb.Keys/Revisions", "revisions", t.RevisionsRequest),
+    _call("/policy/set", "kvstorepb.Policies/Set", "policy_set", t.PolicySetRequest),
+    _call("/policy/delete", "kvstorepb.Policies/Delete", "policy_delete", t.PolicyDeleteRequest),
+    _read("/policy/list", "kvstorepb.Policies/List", "policy_list", t.PolicyListRequest),
+    _read(
+        "/policy/validate",
+        "kvstorepb.Policies/Validate",
+        "policy_validate",
+        t.PolicyValidateRequest,
+    ),
     # Watch
     _read("/watch", "Watch/Watch", "open_watch", t.WatchRequest, shape=Shape.BIDI_STREAM),
     # Lease

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import msgspec
 
+from kvstore.api.policy_formats import FORMATS
 from kvstore.config.server import ServerConfig
 from kvstore.errors import KvError, RemovedError
 from kvstore.node.auto_replace import NodeOpener
@@ -213,7 +214,7 @@ class Host:
             node = await opening.open(failure)
             # Notify immediately, so that the node never runs unobserved.
             self._node = node
-            self._service = of_node(node)
+            self._service = of_node(node, FORMATS)
             self._known_id = node.member_id
             for notice in self.cluster.on_node:
                 notice(self)

@@ -6,14 +6,17 @@ import msgspec
 
 from kvstore.api.error_map import error_fields as common_fields
 from kvstore.api.error_map import http_status, reason
+from kvstore.api.json import base64
 from kvstore.api.response import HttpResponse, HttpStatusError
 from kvstore.errors import Code, ErrorKind, KvError, UnknownOutcomeError
+from kvstore.policy.checker import ViolationError
+from kvstore.types import Violation
 
 CORS: Final = (
     b"Access-Control-Allow-Origin: *\r\n"
     b"Access-Control-Allow-Methods: GET, HEAD, PUT, POST, DELETE, OPTIONS\r\n"
     b"Access-Control-Allow-Headers: accept, content-type, authorization, "
-    b"if-match, if-none-match, last-event-id\r\n"
+    b"if-match, if-none-match, last-event-id, x-kvstore-message, x-kvstore-commit\r\n"
     b"Access-Control-Expose-Headers: etag, x-kvstore-revision, x-kvstore-create-revision, "
     b"x-kvstore-version, x-kvstore-lease\r\n"
 )
@@ -97,11 +100,32 @@ def error_fields(error: KvError) -> dict[str, Any]:
         detail = _RETRY
     elif not detail and status_of(error) == 412:
         detail = _READ_FIRST
-    return {
+    fields = {
         **common_fields(error.code, error.message, error.hint),
         "title": title or reason(status_of(error)),
         "detail": detail or error.message,
     }
+    if isinstance(error, ViolationError):
+        fields["violations"] = list(map(violation_fields, error.violations))
+    return fields
+
+
+def violation_fields(violation: Violation) -> dict[str, str]:
+    """Return the JSON fields of a violation."""
+    return {
+        **text_field("key", violation.key),
+        "location": violation.location,
+        "rule": violation.rule,
+        "message": violation.message,
+    }
+
+
+def text_field(name: str, value: bytes) -> dict[str, str]:
+    """Return a field as text, or as base64 under ``<name>_base64`` if it is not UTF-8."""
+    try:
+        return {name: value.decode()}
+    except UnicodeDecodeError:
+        return {f"{name}_base64": base64.encode(value).decode()}
 
 
 def status_of(error: KvError) -> int:

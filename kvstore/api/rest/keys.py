@@ -66,13 +66,14 @@ GET_PARAMETERS: Final = {
     **_READ_PARAMETERS,
     "watch": "send each change as a server-sent event",
     "wait": "respond at the next change, or with 304 after this duration",
-    "history": "list the key's versions that have not been compacted",
+    "history": "list the key's versions, with their authors and messages",
     "children": "list one level of keys under the path, up to the next separator",
     "separator": "the separator between levels (default: a slash)",
     "search": "search for this string in the keys under the path and in their values",
     "in": "search only in 'keys', or only in 'values'",
     "ignore_case": "ignore case when searching",
     "time": "read at this time, such as 2026-12-22T14:03:00Z",
+    "reveal": "with 'history', 'children' or 'search', do not mask secret values",
     "raw": "return only the value (the default)",
 }
 PUT_PARAMETERS: Final = {
@@ -133,6 +134,7 @@ class KeyHandlers:
             parameters.number("revision", 0),
             parameters.number("limit", 0),
             parameters.flag("serializable"),
+            parameters.flag("reveal"),
         )
         return PendingCall(partial(self._service.history, query, caller), partial(_versions, query))
 

@@ -17,8 +17,9 @@ from kvstore.api.rest.openapi_schemas import (
     Json,
     reference,
 )
+from kvstore.api.rest.policies import POLICIES_PARAMETERS, SET_PARAMETERS
 from kvstore.api.rest.revisions import REVISIONS_PARAMETERS
-from kvstore.api.rest.services import READ_PARAMETERS, WRITE_PARAMETERS
+from kvstore.api.rest.services import LIST_PARAMETERS, READ_PARAMETERS, WRITE_PARAMETERS
 
 TAG: Final = "REST"
 
@@ -42,6 +43,10 @@ _PARAMETERS: Final = {
     "ttl": TIME,
     "lease": LEASE,
     "draining": FLAG,
+    **dict.fromkeys(("reveal", "changes", "force", "dry_run"), FLAG),
+    "under": TEXT,
+    "revisions": {"type": "string", "pattern": "^[1-9][0-9]{0,8}(,[1-9][0-9]{0,8}){0,9}$"},
+    "format": {"type": "string", "enum": ["prometheus"]},
     "skip": NUMBER,
     "ids": {"type": "string", "pattern": "^[0-9]{1,18}(,[0-9]{1,18}){0,9}$"},
 }
@@ -49,8 +54,11 @@ _HEADERS: Final = {
     "If-Match": 'Proceed only if the revision matches one of these entity tags ("42"), or *.',
     "If-None-Match": "Proceed only if no entity tag matches. With PUT, * creates only a new key.",
     "Last-Event-ID": "Report changes after this revision. Takes precedence over 'revision'.",
+    "X-Kvstore-Message": "Why the write is made: up to 1,024 bytes of percent-encoded UTF-8.",
+    "X-Kvstore-Commit": "The Git commit that the write comes from.",
 }
 _TAGS: Final[Json] = {"type": "string", "pattern": '^(\\*|"[0-9]{1,9}")$'}
+_PLAIN_TEXT: Final[Json] = {"type": "string", "pattern": "^[A-Za-z0-9 ]{0,100}$"}
 
 _EVENT: Final[Json] = {
     "type": "object",
@@ -121,21 +129,24 @@ def _query(name: str, description: str) -> Json:
 
 
 def _header(name: str) -> Json:
-    schema = NUMBER if name == "Last-Event-ID" else _TAGS
+    schema = NUMBER if name == "Last-Event-ID" else _TAGS if name in _CONDITIONS else _PLAIN_TEXT
     return {"name": name, "in": "header", "description": _HEADERS[name], "schema": schema}
 
 
 _CONDITIONS: Final = ("If-Match", "If-None-Match")
+_ATTRIBUTION: Final = ("X-Kvstore-Message", "X-Kvstore-Commit")
 _EMPTY: Final = "Success. ETag is the key's revision."
 
 
 def _read_services(name: str, summary: str, schema: str, *path: str) -> Json:
+    is_list = "instance" not in path
+    state = {"anyOf": [reference(schema), reference("Targets")]} if is_list else reference(schema)
     operation = _operation(
         name,
         summary,
-        READ_PARAMETERS,
+        LIST_PARAMETERS if is_list else READ_PARAMETERS,
         {
-            200: _response("The current state, or events.", json=reference(schema), events=_EVENT),
+            200: _response("The current state, or events.", json=state, events=_EVENT),
             304: _response("Nothing changed before the timeout."),
         },
         headers=("Last-Event-ID",),
@@ -173,7 +184,7 @@ PATHS: Final[Json] = {
             "Store the body as the key's value.",
             PUT_PARAMETERS,
             {200: _response(_EMPTY), 201: _response(f"{_EMPTY} The key was created.")},
-            headers=_CONDITIONS,
+            headers=(*_CONDITIONS, *_ATTRIBUTION),
             path=("key",),
             body={"application/octet-stream": {"schema": TEXT}},
         ),
@@ -185,7 +196,7 @@ PATHS: Final[Json] = {
                 200: _response("The number of keys deleted.", json=reference("Deleted")),
                 204: _response("The key was deleted."),
             },
-            headers=_CONDITIONS,
+            headers=(*_CONDITIONS, *_ATTRIBUTION),
             path=("key",),
         ),
     },
@@ -195,7 +206,49 @@ PATHS: Final[Json] = {
             "Atomically run 'then' if every condition in 'if' holds, or 'else' otherwise.",
             {},
             {200: _response("The result of each operation.", json=reference("TxnResult"))},
+            headers=_ATTRIBUTION,
             body={"application/json": {"schema": reference("Txn")}},
+        )
+    },
+    "/v1/policies": {
+        "get": _operation(
+            "get_policies",
+            "List the policies of the keys that the user may read or write.",
+            POLICIES_PARAMETERS,
+            {200: _response("The policies.", json=reference("Policies"))},
+        )
+    },
+    "/v1/policies/{prefix}": {
+        "get": _operation(
+            "get_policy",
+            "Read the policy of exactly this prefix.",
+            {},
+            {200: _response("The policy.", json=reference("Policy"))},
+            path=("prefix",),
+        ),
+        "put": _operation(
+            "put_policy",
+            "Create or replace the policy of a prefix.",
+            SET_PARAMETERS,
+            {200: _response("Violations by existing values.", json=reference("Violations"))},
+            path=("prefix",),
+            body={"application/json": {"schema": reference("PolicyRules")}},
+        ),
+        "delete": _operation(
+            "delete_policy",
+            "Delete the policy of a prefix.",
+            {},
+            {204: _response("The policy was deleted.")},
+            path=("prefix",),
+        ),
+    },
+    "/v1/validate": {
+        "post": _operation(
+            "validate_writes",
+            "Check writes against the schemas without applying them.",
+            {},
+            {200: _response("The violations.", json=reference("Violations"))},
+            body={"application/json": {"schema": reference("Writes")}},
         )
     },
     "/v1/services": {"get": _read_services("get_services", "List all services.", "Services")},
@@ -213,7 +266,7 @@ PATHS: Final[Json] = {
             "Register an instance, or renew it.",
             WRITE_PARAMETERS,
             {200: _response("The instance existed."), 201: _response("The instance was created.")},
-            headers=_CONDITIONS,
+            headers=(*_CONDITIONS, *_ATTRIBUTION),
             path=("service", "instance"),
             body={
                 "application/json": {"schema": reference("Registration")},
@@ -225,7 +278,7 @@ PATHS: Final[Json] = {
             "Deregister an instance.",
             {},
             {204: _response("The instance was deregistered.")},
-            headers=_CONDITIONS,
+            headers=(*_CONDITIONS, *_ATTRIBUTION),
             path=("service", "instance"),
         ),
     },

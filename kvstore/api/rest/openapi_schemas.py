@@ -43,7 +43,24 @@ def reference(name: str) -> Json:
 
 _REVISIONS: Final = {"version": NUMBER, "create_revision": NUMBER, "mod_revision": NUMBER}
 
-_REVISION_TIME: Final = _object({"revision": NUMBER, "time": {"anyOf": [MOMENT, {"type": "null"}]}})
+_WRITTEN: Final[Json] = {"revision": NUMBER, "time": {"anyOf": [MOMENT, {"type": "null"}]}}
+_ATTRIBUTION: Final = dict.fromkeys(("user", "message", "commit"), TEXT)
+_REVISION_TIME: Final = _object(_WRITTEN, _ATTRIBUTION)
+_VERSION: Final = _object(
+    _WRITTEN, {**_named("value"), "deleted": FLAG, "masked": FLAG, **_ATTRIBUTION}
+)
+_CHANGE: Final = _object(
+    {"written": _VERSION, "previous": {"anyOf": [_VERSION, {"type": "null"}]}}, _named("key")
+)
+_VIOLATIONS: Final = _list(
+    _object(dict.fromkeys(("location", "rule", "message"), TEXT), _named("key"))
+)
+_RULES: Final[Json] = {
+    "schema": {"type": ["object", "boolean", "null"], "description": "A JSON Schema."},
+    **dict.fromkeys(("keep_versions", "keep_seconds", "quota_bytes"), NUMBER),
+    **dict.fromkeys(("require_message", "secret"), FLAG),
+    "format": {"type": "string", "enum": ["", "gateway"]},
+}
 _BYTES_IN: Final = reference("Bytes")
 _OPERATIONS: Final[Json] = {
     "type": "array",
@@ -84,8 +101,20 @@ SCHEMAS: Final[Json] = {
             "title": TEXT,
             "detail": {"type": "string", "description": "How to fix the error."},
         },
-        {"details": _list({"type": "object"})},
+        {"details": _list({"type": "object"}), "violations": _VIOLATIONS},
     ),
+    "PolicyRules": _object({}, {**_RULES, **_named("prefix"), "used_bytes": NUMBER}),
+    "Policy": _object({**_RULES, "used_bytes": NUMBER}, _named("prefix")),
+    "Policies": _object({"policy_revision": NUMBER, "policies": _list(reference("Policy"))}),
+    "Writes": _object(
+        {},
+        {
+            "puts": _list(_object({"key": NONEMPTY, "value": TEXT})),
+            "deletes": _list(NONEMPTY),
+            "whole": FLAG,
+        },
+    ),
+    "Violations": _object({"violations": _VIOLATIONS, "more": FLAG}, {"policy_revision": NUMBER}),
     "Key": _object(_REVISIONS, {**_named("key"), **_named("value"), "lease": TEXT}),
     "Deleted": _object({"revision": NUMBER, "deleted": NUMBER}),
     "Listing": _object(
@@ -107,7 +136,10 @@ SCHEMAS: Final[Json] = {
                 "items": {
                     "anyOf": [
                         _object({"keys": NUMBER}, _named("prefix")),
-                        _object({**_REVISIONS, "value_bytes": NUMBER}, _named("key")),
+                        _object(
+                            {**_REVISIONS, "value_bytes": NUMBER, "time": _WRITTEN["time"]},
+                            {**_named("key"), **_named("preview"), "masked": FLAG},
+                        ),
                     ]
                 },
             },
@@ -115,25 +147,30 @@ SCHEMAS: Final[Json] = {
         _named("next"),
     ),
     "Revisions": _object(
-        {"current": _REVISION_TIME, "oldest": _REVISION_TIME}, {"asked": _REVISION_TIME}
+        {"current": _REVISION_TIME, "oldest": _REVISION_TIME},
+        {
+            "asked": _REVISION_TIME,
+            "revisions": _list(_REVISION_TIME),
+            "changes": _list(_CHANGE),
+            "more": FLAG,
+        },
     ),
     "History": _object(
         {
             "revision": NUMBER,
             "more": FLAG,
-            "versions": {
-                "type": "array",
-                "items": _object(
-                    {"revision": NUMBER, "time": {"anyOf": [TEXT, {"type": "null"}]}},
-                    {**_named("value"), "deleted": FLAG},
-                ),
-            },
+            "versions": _list(_VERSION),
         },
         _named("key"),
     ),
     "Registration": _object({"address": TEXT}, _INSTANCE_FIELDS),
     "Instance": _object({"service": TEXT, "instance": TEXT}, {"address": TEXT, **_INSTANCE_FIELDS}),
     "Instances": _object({"revision": NUMBER, "instances": _list(reference("Instance"))}),
+    "Targets": _list(
+        _object(
+            {"targets": _list(TEXT), "labels": {"type": "object", "additionalProperties": TEXT}}
+        )
+    ),
     "Services": _object(
         {
             "revision": NUMBER,
@@ -165,7 +202,13 @@ SCHEMAS: Final[Json] = {
     "GatewayRoutes": _object({"revision": NUMBER, "routes": _list(_GATEWAY_ROUTE)}),
     "GatewayQuestion": _object(
         {"url": TEXT},
-        {"method": TEXT, "headers": _list(TEXT), "consumer": TEXT, "revision": NUMBER},
+        {
+            "method": TEXT,
+            "headers": _list(TEXT),
+            "consumer": TEXT,
+            "revision": NUMBER,
+            "public": FLAG,
+        },
     ),
     "GatewayAnswer": _object(
         {
@@ -175,7 +218,8 @@ SCHEMAS: Final[Json] = {
             **dict.fromkeys(("refusal", "sent"), _OBJECT_OR_NULL),
             **dict.fromkeys(("routes", "instances"), _list(_REASON)),
             "shares": _list({"type": "object"}),
-            **dict.fromkeys(("callers", "problems"), _list(TEXT)),
+            "response": {"type": "object"},
+            **dict.fromkeys(("callers", "problems", "warnings"), _list(TEXT)),
         }
     ),
     **HEALTH_SCHEMAS,

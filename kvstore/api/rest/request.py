@@ -192,6 +192,13 @@ class Parameters:
             raise bad_request(f"parameter {name!r} must be a decimal number of at least {minimum}")
         return number
 
+    def numbers(self, name: str) -> list[int]:
+        """Return a comma-separated list of positive 64-bit numbers, which is empty if absent."""
+        items = self._values[name].split(b",") if self._values.get(name) else []
+        if not all(_DECIMAL.fullmatch(item) and 0 < int(item) <= INT64_MAX for item in items):
+            raise bad_request(f"parameter {name!r} must be positive numbers separated by commas")
+        return list(map(int, items))
+
     def lease(self) -> int:
         """Return the ``lease`` parameter, or 0 if absent."""
         return parse_lease(self._values.get("lease", b"0"), "parameter 'lease'")

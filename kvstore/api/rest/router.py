@@ -11,6 +11,7 @@ from kvstore.api.rest.basic_auth import TokenCache, is_basic
 from kvstore.api.rest.cluster import CLUSTER_PATH, HEALTH_PATH, LEASES_PATH, RestClusterHandlers
 from kvstore.api.rest.gateway import EXPLAIN_PATH, ROUTES_PATH, GatewayHandlers
 from kvstore.api.rest.keys import GET_PARAMETERS, PUT_PARAMETERS, KeyHandlers, list_request
+from kvstore.api.rest.policies import POLICIES_PATH, VALIDATE_PATH, RestPolicies
 from kvstore.api.rest.prefixes import LINES, lines
 from kvstore.api.rest.request import (
     PATH,
@@ -43,7 +44,7 @@ ROOT: Final = "/v1/"
 TXN: Final = "/v1/txn"
 
 _WITH_WATCH: Final = ("watch", "prefix", "revision")
-_WITH_HISTORY: Final = ("history", "revision", "limit", "serializable")
+_WITH_HISTORY: Final = ("history", "revision", "limit", "serializable", "reveal")
 
 _ONLY_WITH: Final = {"separator": "children", "in": "search", "ignore_case": "search"}
 
@@ -94,6 +95,7 @@ class RestRouter:
         services = RestServices(service, self._keys, self._watches)
         state = RestClusterHandlers(service)
         gateway = GatewayHandlers(service)
+        policies = RestPolicies(service)
         self._revisions = RevisionHandlers(service)
         revisions = self._revisions.revisions
         read = {"GET": services.read, "HEAD": services.read}
@@ -102,6 +104,14 @@ class RestRouter:
             TXN: {"POST": self._txn},
             SERVICES_PATH: read,
             f"{SERVICES_PATH}/": {**read, "PUT": services.register, "DELETE": services.remove},
+            POLICIES_PATH: {"GET": policies.list, "HEAD": policies.list},
+            f"{POLICIES_PATH}/": {
+                "GET": policies.get,
+                "HEAD": policies.get,
+                "PUT": policies.put,
+                "DELETE": policies.delete,
+            },
+            VALIDATE_PATH: {"POST": policies.validate},
             REVISIONS_PATH: {"GET": revisions, "HEAD": revisions},
             CLUSTER_PATH: {"GET": state.cluster, "HEAD": state.cluster},
             HEALTH_PATH: {"GET": state.health, "HEAD": state.health},
@@ -184,6 +194,8 @@ class RestRouter:
         for name, other in _ONLY_WITH.items():
             if name in parameters:
                 raise bad_request(f"parameter {name!r} requires {other!r}")
+        if "reveal" in parameters and not parameters.flag("history"):
+            raise bad_request("parameter 'reveal' requires 'history', 'children' or 'search'")
         if request.method == "GET" and parameters.flag("prefix") and LINES in request.accepted():
             parameters.reject(("watch", "wait"), LINES)
             return await lines(self._service, list_request(request, parameters), caller)

@@ -8,7 +8,7 @@ from typing import Final
 from kvstore.api.response import HttpResponse, Outcome, PendingCall
 from kvstore.api.rest.prefixes import LINES_HEAD, last_line
 from kvstore.api.rest.request import Parameters, RestRequest, bad_request, decode_key
-from kvstore.api.rest.serialize import as_of, named_bytes, page
+from kvstore.api.rest.serialize import MASKED, as_of, json_time, named_bytes, page
 from kvstore.api.rest.watch import Streaming
 from kvstore.rpc.context import CallContext
 from kvstore.rpc.service import Service
@@ -25,8 +25,24 @@ from kvstore.types import (
 CHILDREN_DEFAULT: Final = 1000
 """The default ``limit`` for children."""
 
-_CHILDREN_PARAMETERS: Final = ("children", "separator", "from", "limit", "revision", "serializable")
-_SEARCH_PARAMETERS: Final = ("search", "in", "ignore_case", "limit", "revision", "serializable")
+_CHILDREN_PARAMETERS: Final = (
+    "children",
+    "separator",
+    "from",
+    "limit",
+    "revision",
+    "serializable",
+    "reveal",
+)
+_SEARCH_PARAMETERS: Final = (
+    "search",
+    "in",
+    "ignore_case",
+    "limit",
+    "revision",
+    "serializable",
+    "reveal",
+)
 _PLACES: Final = {
     b"": SearchPlace.ANYWHERE,
     b"keys": SearchPlace.KEYS,
@@ -55,6 +71,7 @@ def children(
         parameters.number("limit", 0) or CHILDREN_DEFAULT,
         parameters.number("revision", 0),
         parameters.flag("serializable"),
+        parameters.flag("reveal"),
     )
     return PendingCall(partial(service.children, query, caller), _level)
 
@@ -68,12 +85,18 @@ def _level(outcome: Outcome) -> HttpResponse:
 def _child(child: Child) -> bytes:
     if child.keys:
         return b'{%b,"keys":%d}' % (named_bytes("prefix", child.name), child.keys)
-    return b'{%b,"version":%d,"create_revision":%d,"mod_revision":%d,"value_bytes":%d}' % (
+    details = b'"time":%b,%b%b' % (
+        json_time(child.time),
+        named_bytes("preview", child.preview),
+        MASKED * child.masked,
+    )
+    return b'{%b,"version":%d,"create_revision":%d,"mod_revision":%d,"value_bytes":%d,%b}' % (
         named_bytes("key", child.name),
         child.version,
         child.create_revision,
         child.mod_revision,
         child.value_bytes,
+        details,
     )
 
 
@@ -99,6 +122,7 @@ async def search(
         parameters.number("limit", 0),
         parameters.number("revision", 0),
         parameters.flag("serializable"),
+        parameters.flag("reveal"),
     )
     responses = service.search(query, caller)
     # The first response gives the revision being searched.
@@ -131,8 +155,9 @@ def _progress(response: SearchResponse, more: bytes = b"") -> bytes:
 
 def _hit(hit: SearchHit) -> bytes:
     place = b'"value",%b' % named_bytes("excerpt", hit.excerpt) if hit.in_value else b'"key"'
-    return b'{%b,"mod_revision":%d,"in":%b}\n' % (
+    return b'{%b,"mod_revision":%d,"in":%b%b}\n' % (
         named_bytes("key", hit.key),
         hit.mod_revision,
         place,
+        MASKED * hit.masked,
     )

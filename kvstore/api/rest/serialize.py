@@ -10,9 +10,12 @@ from kvstore.api.json.encode import SLICE_BYTES, SLICE_RECORDS
 from kvstore.api.response import HttpResponse
 from kvstore.api.rest.errors import JSON_HEAD
 from kvstore.runtime.json_log import timestamp
-from kvstore.types import HistoryResponse, KeyValue, KeyVersion
+from kvstore.types import HistoryResponse, KeyValue, KeyVersion, RevisionTime
 
 _json: Final = msgspec.json.Encoder().encode
+
+MASKED: Final = b',"masked":true'
+"""The field that marks a secret value."""
 
 
 def revision_of(response: Any) -> int:
@@ -59,12 +62,27 @@ def versions(history: HistoryResponse, key: bytes) -> HttpResponse:
     revision = revision_of(history)
     more = b"true" if history.more else b"false"
     head = b'{"revision":%d,%b,"more":%b,"versions":[' % (revision, named_bytes("key", key), more)
-    return json_as_of(revision, listed(head, map(_version, history.versions)))
+    return json_as_of(revision, listed(head, map(key_version, history.versions)))
 
 
-def _version(item: KeyVersion) -> bytes:
+def key_version(item: KeyVersion) -> bytes:
+    """Encode one version in a key's history."""
     content = b'"deleted":true' if item.deleted else named_bytes("value", item.value)
-    return b'{"revision":%d,"time":%b,%b}' % (item.revision, _json(format_time(item.time)), content)
+    content += MASKED * item.masked
+    for name, text in attribution(item).items():
+        content += b',"%b":%b' % (name.encode(), _json(text))
+    return b'{"revision":%d,"time":%b,%b}' % (item.revision, json_time(item.time), content)
+
+
+def attribution(item: KeyVersion | RevisionTime) -> dict[str, str]:
+    """Return the fields that say who wrote a revision and why, if they were recorded."""
+    fields = {"user": item.user, "message": item.message, "commit": item.commit}
+    return {name: text for name, text in fields.items() if text}
+
+
+def json_time(time: int) -> bytes:
+    """Encode Unix milliseconds as an RFC 3339 string, or 0 as null."""
+    return _json(format_time(time))
 
 
 def format_time(time: int) -> str | None:

@@ -12,6 +12,7 @@ from kvstore.client.rpc.concurrency import ConcurrencyMethods
 from kvstore.client.rpc.kv import KvMethods
 from kvstore.client.rpc.lease import LeaseMethods
 from kvstore.client.rpc.maintenance import MaintenanceMethods
+from kvstore.client.rpc.policies import PolicyMethods
 from kvstore.client.transport.base import TIMEOUT_SECONDS
 from kvstore.client.transport.sync import Transport
 from kvstore.client.transport.tls import Tls
@@ -26,6 +27,7 @@ class Client(
     MaintenanceMethods,
     AuthMethods,
     ConcurrencyMethods,
+    PolicyMethods,
 ):
     """A thread-safe, low-level client with one method per etcd RPC.
 

@@ -6,7 +6,13 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from kvstore.api.caller_headers import BEARER, QUICKEST_SECONDS, UNIT_SECONDS, is_unicode
+from kvstore.api.caller_headers import (
+    BEARER,
+    QUICKEST_SECONDS,
+    UNIT_SECONDS,
+    attributed,
+    is_unicode,
+)
 from kvstore.api.grpc.interfaces import Call, CallsByPath
 from kvstore.api.rpc_stats import CallCounts, CountedCalls
 from kvstore.errors import Code, ErrorKind, KvError
@@ -165,12 +171,10 @@ class HeaderParser:
         version = headers.get(b"client-api-version")
         if version is not None and not is_unicode(_text(version)):
             return HeadError(ErrorKind.INVALID_CLIENT_API_VERSION.error())
-        token = headers.get(b"token", headers.get(b"authorization"))
-        has_leader = headers.get(b"hasleader") == b"true"
-        if token is not None or has_leader:
-            # An empty token is invalid, and a certificate does not override it.
-            text = None if token is None else _text(token).removeprefix(BEARER)
-            head.caller = CallContext(text, has_leader=has_leader)
+        try:
+            head.caller = _caller_of(headers)
+        except KvError as error:
+            return HeadError(error)
         return None
 
     def _unknown(self, path: str) -> str:
@@ -180,6 +184,18 @@ class HeaderParser:
         if service in self._services:
             return f"unknown method {name} for service {service}"
         return f"unknown service {service}"
+
+
+def _caller_of(headers: dict[bytes, bytes]) -> CallContext:
+    caller = ANONYMOUS_CALLER
+    token = headers.get(b"token", headers.get(b"authorization"))
+    has_leader = headers.get(b"hasleader") == b"true"
+    if token is not None or has_leader:
+        # An empty token is invalid, and a certificate does not override it.
+        text = None if token is None else _text(token).removeprefix(BEARER)
+        caller = CallContext(text, has_leader=has_leader)
+    message, commit = headers.get(b"x-kvstore-message", b""), headers.get(b"x-kvstore-commit", b"")
+    return attributed(caller, _text(message), _text(commit)) if message or commit else caller
 
 
 def _text(value: bytes) -> str:

@@ -31,13 +31,15 @@ async def test_children_lists_keys_and_prefixes_with_counts(cluster: Cluster) ->
         await client("PUT", f"/v1/kv/{path}", b"5432")
     result = await client("GET", "/v1/kv/config/?children")
     port = {"version": 1, "create_revision": 4, "mod_revision": 4, "value_bytes": 4}
+    written = (await client("GET", "/v1/revisions?revision=4")).json["asked"]["time"]
+    details = {"time": written, "preview": "5432"}
     assert result.json == {
         "revision": 6,
         "count": 4,
         "more": False,
         "children": [
             {"prefix": "config/db/", "keys": 2},
-            {"key": "config/port", **port},
+            {"key": "config/port", **port, **details},
             {"prefix_base64": "Y29uZmlnL/8v", "keys": 1},
         ],
     }
@@ -46,7 +48,7 @@ async def test_children_lists_keys_and_prefixes_with_counts(cluster: Cluster) ->
     assert (page["more"], page["next"], page["count"]) == (True, "config/port", 4)
     page = (await client("GET", "/v1/kv/config/?children&limit=1&from=config/port")).json
     assert (page["children"], page["next_base64"]) == (
-        [{"key": "config/port", **port}],
+        [{"key": "config/port", **port, **details}],
         "Y29uZmlnL/8v",
     )
     past = await client("GET", "/v1/kv/?children&revision=3")
