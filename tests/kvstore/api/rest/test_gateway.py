@@ -102,7 +102,7 @@ def test_consumer_is_identified_by_password_or_name(ask: Ask) -> None:
 def test_invalid_explain_request_is_rejected(ask: Ask) -> None:
     for more, text in (
         ({"consumer": "bob"}, "consumer bob not found"),
-        ({"method": "G T"}, "gateways would respond with 400"),
+        ({"method": "G T"}, "gateways would respond with 501"),
         ({"headers": ["a: b\r\nc: d"]}, "must not contain line breaks"),
         ({"header": []}, "allowed fields: url, method"),
         ({"headers": "a"}, "Expected `array`"),
