@@ -63,7 +63,8 @@ def _generate(rng: random.Random) -> Message:
     if rng.random() < 0.5:
         target += b"?" + _text(rng, [*VISIBLE, b"%00", b"%2F", b"/../", "ö".encode()], 10)
     if rng.random() < 0.1:
-        target = b"http://shop.test" + (target[1:] if target.startswith(b"/?") else target)
+        # The path may be empty, but then nginx cuts the query at a #.
+        target = b"http://shop.test" + re.sub(rb"^/(?=\?[^#]*$)", b"", target)
     headers = [(b"Host", b"shop.test")]
     for name in rng.choices(HEADER_NAMES, k=rng.randint(0, 6)):
         value = _text(rng, [*VISIBLE, b" ", b", ", b"a\tb"], 12).strip()
@@ -151,7 +152,8 @@ async def test_requests_arrive_as_through_nginx(tmp_path: Path, seed: int, count
                 actual = await forward(front.port, request)
                 expected = await forward(int(nginx.url.rpartition(":")[2]), request)
                 if expected is None:
-                    assert actual is None, request.start
+                    # nginx decodes %2F before it checks whether the path escapes the root.
+                    assert actual is None or b"%2F" in _path(request), request.start
                     outcomes["invalid"] += 1
                 elif _is_ambiguous(expected):
                     assert actual is None, request.start

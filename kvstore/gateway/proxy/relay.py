@@ -25,6 +25,7 @@ from kvstore.gateway.proxy.sse import Events, is_event_stream
 from kvstore.gateway.proxy.websocket import Frames
 from kvstore.gateway.telemetry.request_record import RequestOutcome
 from kvstore.http.bodies import CHUNKED, NO_BODY
+from kvstore.http.client import ClientConnection
 from kvstore.http.errors import describe_connect_error
 from kvstore.http.head_parser import SWITCHING, Request, ResponseHead
 from kvstore.tracing.propagation import formats_of, lines
@@ -34,7 +35,6 @@ if TYPE_CHECKING:
     from kvstore.gateway.proxy.dispatcher import Dispatcher
     from kvstore.gateway.proxy.load_balancer import InstanceState
     from kvstore.gateway.routing.policy import Decision
-    from kvstore.http.client import ClientConnection
     from kvstore.http.h2.client import ClientStream
     from kvstore.http.interfaces import Exchange
 
@@ -207,16 +207,14 @@ class Relay:
         length = CHUNKED if request.has_trailers and request.length else request.length
         connection.send(self, request.head.method, head, length, buffered, is_whole=is_whole)
         if self._trailers:
-            self._write(connection, b"")
+            self._write_last(connection, b"")
         elif not is_whole:
             self.client.resume_body()
 
-    def _write(self, connection: ClientConnection | ClientStream, data: bytes) -> None:
-        trailers = self._trailers
-        if trailers:
-            assert self._decision is not None, "a request is routed before it is sent"
-            trailers = forwarded_trailers(trailers, self._decision.policy)
-        connection.write(data, is_last=self._is_body_complete, trailers=trailers)
+    def _write_last(self, connection: ClientConnection | ClientStream, data: bytes) -> None:
+        assert self._decision is not None, "a request is routed before it is sent"
+        trailers = forwarded_trailers(self._trailers, self._decision.policy)
+        connection.write(data, is_last=True, trailers=trailers)
 
     def on_body(self, data: bytes, *, is_last: bool) -> None:
         """Forward or buffer a chunk of the request body."""
@@ -234,8 +232,10 @@ class Relay:
             self._buffered += data
             if len(self._buffered) >= BUFFERED_BYTES_MAX:
                 self.client.pause_body()
-            return
-        self._write(self._server, data)
+        elif self._trailers:
+            self._write_last(self._server, data)
+        else:
+            self._server.write(data, is_last=is_last)
 
     def _is_too_long(self, size: int) -> bool:
         """Reject the request and return True if its body exceeds the route's limit."""
@@ -357,6 +357,7 @@ class Relay:
 
     def on_lost(self, reason: str, *, response_started: bool, unread: bytes | None = None) -> None:
         """Retry or fail the request after the instance's connection closed early."""
+        was_kept_alive = self._attempts.was_idle and isinstance(self._server, ClientConnection)
         self._server = None
         decision = self._decision
         assert decision is not None, "a request is routed before it is sent"
@@ -377,7 +378,7 @@ class Relay:
             return
         self._buffered = b"".join(self._replay or ())
         # Many idle connections can expire together, which is no sign of overload.
-        self._retry("connection_lost", decision, is_free=self._attempts.was_kept_alive)
+        self._retry("connection_lost", decision, is_free=was_kept_alive)
 
     def on_client_lost(self) -> None:
         """Abort the request because the client disconnected."""
@@ -498,6 +499,7 @@ class Relay:
         now = self._dispatcher.clock()
         attempts = self._attempts
         attempts.complete(self.status)
+        peer = self.client.peer
         outcome = RequestOutcome(
             self.request.head,
             self.context,
@@ -513,8 +515,8 @@ class Relay:
             self._dispatcher.revision,
             attempts.retries,
             self._error,
-            (self.origin or self.client.peer).address.decode(),
-            self.client.peer.is_tls,
+            (self.origin or peer).address.decode(),
+            peer.is_tls,
             grpc_status.name_of(self._grpc_code, self.status) if self.request.is_grpc else "",
         )
         self._dispatcher.on_ended(self, outcome)

@@ -37,12 +37,13 @@ def forwarded_request_headers(
     if isinstance(fields, GatewayError):
         return fields
     policy = decision.policy
-    client_host = head.first(b"host") or decision.service.encode()
+    first = dict(reversed(head.headers))
+    client_host = first.get(b"host") or decision.service.encode()
     removed = _NOT_FORWARDED | policy.without | named_by_connection(head.headers)
     if consumer is not None:
         removed |= consumer.secrets
     # Do not use Via, which makes servers such as nginx disable compression.
-    loop = head.first(b"cdn-loop") or b""
+    loop = first.get(b"cdn-loop", b"")
     if loop.count(_OWN_NAME) >= GATEWAYS_MAX:
         return GatewayError(
             508,
@@ -51,9 +52,11 @@ def forwarded_request_headers(
             f"{decision.service!r} is registered with a gateway's address.",
         )
     kept = [b"%b: %b\r\n" % field for field in fields if field[0] not in removed]
-    if len(kept) < len(fields) - 1 or not head.minor:
-        # More was dropped than Host, which only HTTP/1.0 may omit.
-        kept += _connection_lines(head)
+    if b"content-length" in first and not int(first[b"content-length"]):
+        # The client connection adds every other length. Some servers respond 411 without this one.
+        kept.append(b"Content-Length: 0\r\n")
+    if b"te" in first and b"trailers" in first[b"te"].lower():
+        kept.append(b"TE: trailers\r\n")
     kept.append(b"CDN-Loop: %b%b\r\n" % (loop + b", " if loop else b"", _OWN_NAME))
     # Send the client's host even if the route rewrites it, because links are built from it.
     kept.append(b"X-Forwarded-Host: %b\r\n" % client_host)
@@ -62,18 +65,6 @@ def forwarded_request_headers(
     if consumer is not None:
         kept.append(consumer.lines)
     return b"Host: %b\r\n%b%b" % (policy.host or client_host, b"".join(kept), policy.headers)
-
-
-def _connection_lines(head: RequestHead) -> list[bytes]:
-    """Return the dropped headers that still hold for the connection to the instance."""
-    lines = []
-    length = head.first(b"content-length")
-    if length is not None and not int(length):
-        # The client connection adds every other length. Some servers respond 411 without this one.
-        lines.append(b"Content-Length: 0\r\n")
-    if b"trailers" in (head.first(b"te") or b"").lower():
-        lines.append(b"TE: trailers\r\n")
-    return lines
 
 
 def forwarded_trailers(lines: bytes, policy: Policy) -> bytes:

@@ -7,12 +7,12 @@ from typing import TYPE_CHECKING, Final
 
 from kvstore.gateway.errors import GatewayError
 from kvstore.gateway.telemetry.request_record import FailedAttempt
-from kvstore.http.client import ClientConnection
 
 if TYPE_CHECKING:
     from kvstore.gateway.proxy.dispatcher import Dispatcher
     from kvstore.gateway.proxy.load_balancer import InstanceState
     from kvstore.gateway.routing.policy import Decision
+    from kvstore.http.client import ClientConnection
     from kvstore.http.h2.client import ClientStream
     from kvstore.http.head_parser import Request
 
@@ -26,31 +26,20 @@ class Attempts:
     """The successive attempts to send one request to an instance.
 
     Attributes:
-        was_kept_alive: Whether the last attempt reused an idle HTTP/1 connection.
+        was_idle: Whether the last attempt reused a pooled connection.
         state: The instance that is handling the request, or None.
         failure: The error of the last attempt.
         retries: The failed attempts before the last one.
     """
 
-    __slots__ = (
-        "_began",
-        "_dispatcher",
-        "_tried",
-        "_was_idle",
-        "failure",
-        "retries",
-        "state",
-        "was_kept_alive",
-    )
+    __slots__ = ("_began", "_dispatcher", "_tried", "failure", "retries", "state", "was_idle")
 
     def __init__(self, dispatcher: Dispatcher) -> None:
         self._dispatcher = dispatcher
         self._began = 0.0
         """When the last attempt started, on the dispatcher's clock."""
         self._tried: tuple[InstanceState, ...] = ()
-        self._was_idle = False
-        """Whether the last attempt reused a pooled connection."""
-        self.was_kept_alive = False
+        self.was_idle = False
         self.state: InstanceState | None = None
         self.failure = _NO_INSTANCE
         self.retries: tuple[FailedAttempt, ...] = ()
@@ -82,7 +71,7 @@ class Attempts:
             reason: A short label for the previous attempt's failure; empty for the first.
         """
         state = self._dispatcher.choose(decision, self._tried)
-        if state is None and self._was_idle:
+        if state is None and self.was_idle:
             # A closed idle connection does not mean that the instance is down.
             state = self._dispatcher.choose(decision, self._tried[:-1])
         if state is None:
@@ -102,23 +91,26 @@ class Attempts:
         connection = None
         # If one pooled connection was closed, the others may have been closed too.
         if state not in self._tried[:-1]:
-            retry = decision.policy.retry
-            is_repeatable = (
-                request.head.method in retry.methods
-                and 0 <= request.length <= REPLAY_BYTES_MAX
-                and len(self.retries) < retry.times
-            )
             pool = state.pool_for(request)
-            connection = pool.take(self._dispatcher.now(), is_repeatable=is_repeatable)
-        self._was_idle = connection is not None
-        self.was_kept_alive = isinstance(connection, ClientConnection)
+            connection = pool.take(self._dispatcher.now(), is_repeatable=False)
+            if connection is None and self._can_repeat(decision, request):
+                connection = pool.take(self._dispatcher.now(), is_repeatable=True)
+        self.was_idle = connection is not None
         return connection
+
+    def _can_repeat(self, decision: Decision, request: Request) -> bool:
+        retry = decision.policy.retry
+        return (
+            request.head.method in retry.methods
+            and 0 <= request.length <= REPLAY_BYTES_MAX
+            and len(self.retries) < retry.times
+        )
 
     def fail(self, title: str, reason: str) -> None:
         """Record that the current attempt failed."""
         assert self.state is not None, "an attempt is in progress"
         self.failure = GatewayError(502, title, f"{self.state.instance.address}: {reason}.")
-        self.end("" if self._was_idle else reason)
+        self.end("" if self.was_idle else reason)
 
     def may_retry(self, decision: Decision, *, is_free: bool) -> bool:
         """Return whether another attempt is allowed. A free retry does not spend the budget."""
