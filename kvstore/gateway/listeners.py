@@ -10,7 +10,6 @@ from types import MappingProxyType
 from typing import Final, NamedTuple
 
 from kvstore.errors import ConfigError
-from kvstore.gateway.routing.redirects import HTTPS_PORT
 from kvstore.http.connection_limit import ConnectionLimit
 from kvstore.http.listener import Listener
 from kvstore.http.sockets import dual_stack, open_tcp
@@ -19,6 +18,7 @@ from kvstore.http.tls.server import IncomingTls
 from kvstore.http.tls.settings import TlsSettings
 
 _PORT_MAX: Final = 65535
+_HTTPS_PORT: Final = 443
 _SECURE: Final = "https://"
 _OWN_HTTPS_PORT: Final = -1
 """Stands for the gateway's HTTPS port until all sockets are open."""
@@ -157,7 +157,7 @@ def open_sockets(
     for address, own in options.items():
         if own.redirect_port == _OWN_HTTPS_PORT:
             alike = [each for each in secure if options[_address(each)].is_public == own.is_public]
-            port = alike[0].getsockname()[1] if alike else HTTPS_PORT
+            port = alike[0].getsockname()[1] if alike else _HTTPS_PORT
             options[address] = own._replace(redirect_port=port)
     return ListeningSockets(tuple(plain), tuple(secure), tls if secure else None, options)
 

@@ -10,7 +10,7 @@ from kvstore.gateway.errors import GatewayError
 from kvstore.gateway.routing.matchers import host_of
 from kvstore.http.request_head import RequestHead
 
-HTTPS_PORT: Final = 443
+_HTTPS_PORT: Final = 443
 _SAFE_METHODS: Final = (b"GET", b"HEAD")
 
 
@@ -39,7 +39,7 @@ def https_redirect(head: RequestHead, port: int) -> GatewayError:
     host = host_of(head)
     if not host:
         return GatewayError(400, "This address requires HTTPS", "Use an https:// URL.")
-    authority = host if port == HTTPS_PORT else b"%b:%d" % (host, port)
+    authority = host if port == _HTTPS_PORT else b"%b:%d" % (host, port)
     target = head.target if head.target.startswith(b"/") else b"/"
     # After a 301, clients repeat other methods as GET (RFC 9110 §15.4.2).
     status = 301 if head.method in _SAFE_METHODS else 308
