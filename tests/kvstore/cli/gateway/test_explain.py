@@ -35,7 +35,7 @@ def test_rejected_request_exits_with_an_error(gateway):
     assert gateway("GET", "http://x/shop/a")[0] == 1
     assert gateway("GET", "http://x/shop/a", "--consumer=ada")[0] == 0
     assert b"401" in gateway("GET", "http://x/shop/a", "-H", "X-API-Key: wrong")[1]
-    assert "gateways would respond with 501" in gateway("GOT", "http://x/")[2]
+    assert "gateways would respond with 501" in gateway("get", "http://x/")[2]
     assert gateway("GET", "http://x/", "-H", "a: b\r\nc: d")[0] == 2
     assert "consumer bob not found" in gateway("GET", "http://x/", "--consumer=bob")[2]
 
