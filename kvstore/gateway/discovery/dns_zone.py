@@ -127,7 +127,7 @@ class ServiceZone:
         node = self._find(labels, origin)
         records = self._select(node or {}, question.rdtype)
         if not records:
-            # The SOA record tells resolvers how long to cache a negative response (RFC 2308).
+            # The SOA record sets how long resolvers cache a negative response (RFC 2308).
             is_answer = not labels and question.rdtype in (SOA, ANY)
             section = dns.renderer.ANSWER if is_answer else dns.renderer.AUTHORITY
             data = f"{origin} hostmaster.{origin} 1 3600 600 86400 {TTL_SECONDS}"

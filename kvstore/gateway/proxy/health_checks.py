@@ -227,7 +227,7 @@ async def check_health(instance_state: InstanceState, now: float) -> str:
     """Check an instance and return the reason for a failure, or an empty string.
 
     Raises:
-        OSError: The gateway is out of file descriptors, which says nothing about the instance.
+        OSError: The gateway is out of file descriptors, which is not the instance's fault.
     """
     try:
         async with asyncio.timeout(TIMEOUT_SECONDS):

@@ -19,7 +19,7 @@ from kvstore.gateway.proxy.health_checks import (
 )
 from kvstore.gateway.proxy.load_balancer import InstanceState, LoadBalancer
 from kvstore.gateway.shared_memory import SharedBuffer
-from tests.kvstore.gateway.support import FakeInstance, Reader, Writer, echo_request
+from tests.kvstore.gateway.support import FakeInstance, Reader, Writer, echo_request, gateway
 from tests.kvstore.gateway.test_grpc_status import GrpcInstance
 from tests.kvstore.gateway.workers import until
 from tests.support.virtual_loop import run_virtual
@@ -183,3 +183,22 @@ def test_running_out_of_files_ejects_nothing(
 
     run_virtual(lambda _: main(), 100)
     assert "raise the open file limit" in caplog.text
+
+
+@pytest.mark.parametrize(
+    ("statuses", "is_ejected"),
+    [([502, 503, 504, 503, 503], True), ([500] * 5, False), ([503] * 4 + [404, 503], False)],
+)
+async def test_instance_that_returns_only_unavailable_statuses_is_ejected(
+    statuses: list[int], is_ejected: bool
+):
+    async def respond(head: bytes, reader: Reader, writer: Writer) -> None:
+        del reader
+        writer.write(b"HTTP/1.1 %b X\r\nContent-Length: 0\r\n\r\n" % head.split()[1][1:])
+
+    async with gateway(await FakeInstance(respond).start()) as proxy:
+        for status in statuses:
+            request = b"GET /%d HTTP/1.1\r\nHost: web\r\nConnection: close\r\n\r\n" % status
+            assert (await proxy.send(request)).startswith(b"HTTP/1.1 %d" % status)
+        ejected = proxy.dispatcher.balancer.ejected_keys(proxy.dispatcher.now())
+        assert ejected == ["services/web/0"] * is_ejected
