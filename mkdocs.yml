@@ -41,6 +41,7 @@ nav:
       - Gateway:
           - Overview: docs/gateway/README.md
           - docs/gateway/routes.md
+          - docs/gateway/edge.md
           - docs/gateway/authentication.md
           - docs/gateway/proxying.md
           - docs/gateway/operations.md
