@@ -49,7 +49,7 @@ SYSTEM_AUTH_REVISION: Final = -1
 """Marks internal commands, which bypass permission checks and policies."""
 
 EXEMPT: Final = -1
-"""The policy revision of a write that policies do not apply to, such as a lock's."""
+"""The policy revision of a write that policies do not apply to, such as an instance report."""
 
 FORMAT_WITH_POLICIES: Final = 4
 """The state format (``kvstore/apply/snapshot_format.py``) that policies and messages need."""

@@ -54,6 +54,12 @@ METRICS: Final[tuple[Metric[Parts], ...]] = (
         lambda _: 0,
     ),
     Metric(
+        "kvstore_retained_history_bytes",
+        "gauge",
+        "Size of the compacted versions that policies keep, which counts against the quota",
+        lambda parts: parts.machine.store.retained.size_bytes,
+    ),
+    Metric(
         "kvstore_quota_used_ratio",
         "gauge",
         "Fraction of the quota in use, or 0 without a quota",

@@ -263,9 +263,11 @@ class RevisionLog:
 
     def time_of(self, revision: int) -> int:
         """Return a revision's timestamp, or 0 if it is unknown or fully compacted."""
-        if self.position(revision) == self.end:
+        ordinal = self.position(revision)
+        if ordinal == self.end:
             return 0
-        block = self._block_of(revision)
+        block = self._blocks[(ordinal >> BLOCK_BITS) - self._base]
+        assert block is not None, "a retained version must have a block"
         at = bisect_left(block.revisions, revision)
         return block.times[at] if block.revisions[at] == revision else 0
 

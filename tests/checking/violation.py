@@ -32,6 +32,8 @@ CHECKERS = {
     "lease": "a lease and its keys last as long as promised, and not much longer",
     "mutual exclusion": "a lock has one holder at a time, ordered by fencing token",
     "auth": "a revoked permission allows no further reads or writes",
+    "policy": "every write satisfies the policy in effect when it is applied",
+    "history": "a key's history has exactly the uncompacted and the retained versions",
     "equality": "members that applied the same entries have the same state",
     "recovery": "corruption is reported, and repaired or rejected, but never served",
     "liveness": "the cluster serves again after the faults end",

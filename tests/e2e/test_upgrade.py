@@ -9,11 +9,16 @@ from pathlib import Path
 
 import pytest
 
-from kvstore import aconnect
+from kvstore import aconnect, connect
+from kvstore.errors import KvError
+from kvstore.node.backup.file import read_backup
+from kvstore.types import Policy
 from tests.e2e.cluster import Cluster
+from tests.e2e.commands import kvstore
 from tests.e2e.conftest import Record
-from tests.e2e.processes import Member
+from tests.e2e.processes import Member, wait_for
 from tests.e2e.recorder import Recorder, check_everywhere
+from wal.disk import OsDisk
 
 pytestmark = pytest.mark.e2e
 
@@ -84,6 +89,58 @@ def test_rolling_upgrade_while_clients_write(commit: str, tmp_path: Path) -> Non
         assert all(member.is_running for member in cluster.members)
     finally:
         cluster.close()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("commit", ["ccf8c53", "db2950f2"])
+def test_policies_are_off_until_the_last_member_is_upgraded(commit: str, tmp_path: Path) -> None:
+    former = source_of(commit, tmp_path / "former")
+    cluster = Cluster(
+        tmp_path / "nodes",
+        flags=["--snapshot-count", "5"],
+        trace=lambda name: ["env", "PYTHONSAFEPATH=1", f"PYTHONPATH={tmp_path / name}"],
+    )
+    for member in cluster.members:
+        (tmp_path / member.name).symlink_to(former)
+
+    def upgrade(member: Member) -> None:
+        assert member.stop() == 0, member.log()
+        (tmp_path / member.name).unlink()
+        member.start()
+        member.wait_ready(START_SECONDS)
+        cluster.wait_caught_up(member)
+
+    first, second, last = cluster.members
+    policy = Policy(b"app/", keep_versions=2)
+    try:
+        cluster.start()
+        with connect(first.client_url) as db, first.client() as client:
+            for number in range(10):
+                db.put("app/k", str(number))
+            environ = {"KVSTORE_ENDPOINTS": first.client_url}
+            saved = kvstore("snapshot", "save", str(tmp_path / "old.db"), environ=environ)
+            assert saved.returncode == 0, saved.stderr
+            upgrade(first)
+            upgrade(second)
+            with pytest.raises(KvError, match="off until every member supports it"):
+                client.policy_set(policy)
+            with pytest.raises(KvError, match="off until every member supports it"):
+                db.put("app/k", "rejected", message="too early")
+            upgrade(last)
+            wait_for("format 4", lambda: first.metrics()["kvstore_state_format"] == 4 or None, 30.0)
+            client.policy_set(policy)
+            client.compact(db.put("app/k", "10", message="upgraded"))
+        for member in cluster.members:
+            member.kill()
+        cluster.start()
+        for member in cluster.members:
+            with connect(member.client_url) as db:
+                kept = [(each.item.text, each.message) for each in db.history("app/k") if each.item]
+                assert kept == [("8", ""), ("9", ""), ("10", "upgraded")]
+    finally:
+        cluster.close()
+    store = read_backup(OsDisk(lambda *_: None), str(tmp_path / "old.db")).machine.store
+    assert [record.value for record in store.history(b"app/k", 0)] == [b"%d" % n for n in range(10)]
 
 
 async def write_and_read(urls: list[str], name: str, done: asyncio.Event) -> list[tuple[int, str]]:

@@ -8,6 +8,8 @@ import itertools
 from abc import ABC, abstractmethod
 from typing import TYPE_CHECKING, Any, Protocol
 
+from msgspec.structs import replace
+
 from kvstore.errors import ErrorKind, KvError, UnknownOutcomeError
 from kvstore.rpc.context import ANONYMOUS_CALLER, CallContext
 from kvstore.types import AuthenticateRequest, LeaseGrantRequest, Record
@@ -184,6 +186,7 @@ class Client:
         *,
         host: Member | None = None,
         timeout_seconds: float | None = None,
+        message: str = "",
     ) -> Operation:
         """Send a request to ``host``, or to any member that is up, and wait for the outcome.
 
@@ -200,9 +203,10 @@ class Client:
         world.history.operations.append(operation)
         world.note("call", member.number, f"c{self.number} {method}")
         self.error = None
+        caller = replace(self.caller, message=message) if message else self.caller
         try:
             async with asyncio.timeout(timeout_seconds or self.timeout_seconds):
-                operation.response = await member.send(method, request, self.caller)
+                operation.response = await member.send(method, request, caller)
             operation.outcome = Outcome.OK
         except (UnknownOutcomeError, ProcessLostError, TimeoutError) as error:
             operation.error = str(error) or "no response"

@@ -128,6 +128,19 @@ PROFILES = {
             """),
         ),
         Profile(
+            name="policies",
+            sizes=(3, 3, 5),
+            seconds=10.0,
+            faults=_table("""
+                crash 2, pause 1, partition 1, restart 2, slow links 1, follower left behind 1
+            """),
+            fault_every_seconds=2.0,
+            waiting_for=_table("leader elected 1, compaction applied 1, snapshot begun 1"),
+            workloads=_table("policies 1, compaction 2, register 1, locks 1"),
+            clock_costs=(0.000_01, 0.000_1),
+            settings={"snapshot_count": 30, "snapshot_catchup_entries": 5},
+        ),
+        Profile(
             name="membership",
             sizes=(3, 3, 5),
             seconds=30.0,

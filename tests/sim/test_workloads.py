@@ -57,6 +57,7 @@ CALLS = {
         "authenticate",
     },
     "visitor": {"put", "range", "delete_range", "txn"},
+    "policies": {"policy_set", "policy_delete", "put", "txn", "delete_range"},
     "compaction": {"compact", "defragment"},
     "backups": set(),
     "hashes": {"hash_kv"},

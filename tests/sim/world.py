@@ -18,6 +18,7 @@ from tests.checking.leases import LATE_SECONDS
 from tests.checking.violation import ViolationError
 from tests.sim.checkers.consensus import Consensus
 from tests.sim.checkers.disk_truth import DiskTruth
+from tests.sim.checkers.policies import Policies
 from tests.sim.checkers.states import States
 from tests.sim.client import Client, Site
 from tests.sim.faults import FAULTS
@@ -104,6 +105,8 @@ class World(Site):
         disks = DiskTruth(self)
         consensus = Consensus(self, disks)
         self.observer.checkers = [self.truth, disks, consensus, self.situation_observer]
+        if "policies" in profile.workloads:
+            self.observer.checkers.insert(0, Policies(self))
         self.machines = Machines(self, replace_themselves=alone)
         self.cluster.on_node.append(self.observer.on_node)
         self.changing_members = asyncio.Lock()

@@ -127,8 +127,14 @@ class Alarms:
         return (
             f"{mib(self._machine.size_bytes)} of the {mib(self._quota_bytes or 0)} quota "
             "(--quota-backend-bytes) is used. Delete keys and compact, or raise the quota on every "
-            "member"
+            f"member{self._describe_retained()}"
         )
+
+    def _describe_retained(self) -> str:
+        size_bytes = self._machine.store.retained.size_bytes
+        if not size_bytes:
+            return ""
+        return f". Policies retain {mib(size_bytes)} of history; shorten --keep-history to free it"
 
     # --- raising ----------------------------------------------------------------------------------
 

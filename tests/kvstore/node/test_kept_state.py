@@ -1,4 +1,4 @@
-"""Users, leases, alarms and members survive restarts, leader changes and log truncation."""
+"""Users, leases, policies, alarms and members survive restarts, elections and log truncation."""
 
 import asyncio
 from typing import Any
@@ -6,8 +6,16 @@ from typing import Any
 from kvstore import types as t
 from kvstore.auth.identity import ANONYMOUS, Identity
 from kvstore.auth.simple_tokens import SimpleTokens
-from kvstore.commands import BODIES, AuthToken, Body, MembershipAction, MembershipChange
+from kvstore.commands import (
+    BODIES,
+    AuthToken,
+    Body,
+    MembershipAction,
+    MembershipChange,
+    WriteMetadata,
+)
 from kvstore.errors import ErrorKind
+from tests.kvstore.apply.retention_model import history_of
 from tests.kvstore.auth.support import BOTH, ENABLE, user
 from tests.kvstore.node.test_snapshots import LOG_HELD_SECONDS, SMALL, wait_log_gone
 from tests.support.cluster import Cluster
@@ -32,6 +40,7 @@ async def propose(host: Host, body: Body, identity: Identity | None = None) -> A
             host.cluster.loop.time() + 10.0,
             identity=identity or ANONYMOUS,
             internal=identity is None,
+            metadata=WriteMetadata(host.machine.policies.revision),
         )
 
     host.run(submit)
@@ -45,7 +54,10 @@ async def populate(cluster: Cluster) -> None:
     for body in [*user("alice", (BOTH, b"a", b"b")), *ENABLE]:
         await propose(leader, body)
     await propose(leader, t.LeaseGrantRequest(600, LEASE))
+    await propose(leader, t.PolicySetRequest(t.Policy(b"a", keep_versions=5)))
+    await propose(leader, t.PutRequest(b"a", b"retained"))
     await propose(leader, t.PutRequest(b"a", b"1", lease=LEASE))
+    await propose(leader, t.CompactionRequest(leader.machine.store.revision))
     await propose(leader, t.AlarmRequest(t.AlarmAction.ACTIVATE, GONE + 1, t.AlarmType.NOSPACE))
     for action, urls in (
         (MembershipAction.ADD, ["http://gone:2380"]),
@@ -55,6 +67,14 @@ async def populate(cluster: Cluster) -> None:
         change = MembershipChange(version, action, GONE, urls, is_learner=True)
         await propose(leader, change)
     await cluster.wait_equal()
+
+
+def policy_state(host: Host) -> tuple[object, ...]:
+    """Return the policies and the history that they retain, which must not be empty."""
+    store = host.machine.store
+    history = history_of(store, b"a")
+    assert history[0].value == b"retained"
+    return store.policies.revision, list(store.policies), history, store.attribution_of(3)
 
 
 def kept(host: Host) -> list[object]:
@@ -68,6 +88,7 @@ def kept(host: Host) -> list[object]:
         list(machine.auth.export_users()),
         list(machine.auth.export_roles()),
         (lease.ttl_seconds, machine.lessor.keys(LEASE)),
+        policy_state(host),
         machine.alarms,
         roster.version,
         roster.members,

@@ -12,7 +12,7 @@ from kvstore.errors import ConfigError, ErrorKind, KvError
 from kvstore.node.backup.restore import Restored, restore
 from kvstore.node.storage.bootstrap import RESTORING, layout
 from kvstore.types import AlarmType, LeaseRevokeRequest, WatchCreateRequest
-from tests.kvstore.node.test_kept_state import LEASE, populate, propose
+from tests.kvstore.node.test_kept_state import LEASE, policy_state, populate, propose
 from tests.support.cluster import Cluster
 from tests.support.host import Host
 from tests.support.losses import start_cut_off
@@ -65,7 +65,7 @@ def restored(host: Host, blob: bytes, token: str = "", **flags: Any) -> Restored
 
 
 def all_kept(host: Host) -> tuple[Any, ...]:
-    machine = host.machine
+    machine, store = host.machine, host.machine.store
     lease = machine.lessor.get(LEASE)
     assert lease is not None
     return (
@@ -73,9 +73,10 @@ def all_kept(host: Host) -> tuple[Any, ...]:
         list(machine.auth.export_users()),
         list(machine.auth.export_roles()),
         (lease.ttl_seconds, machine.lessor.keys(LEASE)),
+        policy_state(host),
         [
             (record.key, record.value, record.mod_revision)
-            for record in machine.store.log_slice(0, 1 << 20)[0]
+            for record in store.survivors(store.log_slice(0, 1 << 20)[0], store.compacted_revision)
         ],
     )
 

@@ -2,6 +2,7 @@
 
 import math
 
+import msgspec
 import pytest
 
 from kvstore import commands
@@ -10,7 +11,8 @@ from kvstore.apply.snapshot_format import FORMAT, FORMAT_WITHOUT_TIMES
 from kvstore.commands import Kind
 from kvstore.errors import CommandError, ErrorKind, KvError
 from kvstore.node.membership import cluster_version
-from kvstore.types import CompactionRequest, PutRequest
+from kvstore.rpc.context import CallContext
+from kvstore.types import CompactionRequest, HistoryRequest, Policy, PolicySetRequest, PutRequest
 from kvstore.util.time_slicing import Sliced
 from raft.types import Entry
 from tests.support.cluster import Cluster
@@ -113,5 +115,31 @@ def test_command_is_rejected_until_all_members_support_it(
         await cluster.wait(lambda: formats(cluster) == {FORMAT})
         assert await compaction_error(former) is None
         assert len(cluster.up) == 3
+
+    run_scenario(upgrade, seed=1)
+
+
+def test_messages_wait_for_the_last_member(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(cluster_version, "FORMAT", FORMAT_WITHOUT_TIMES)
+    put, caller = PutRequest(b"k", b"v"), CallContext(message="why")
+
+    async def upgrade(cluster: Cluster) -> None:
+        leader, last = await cluster.wait_leader(), (await cluster.followers())[0]
+        peers = last.node.peers
+        supports_newest = peers._handlers.pop("state.reads")
+        peers.serve("state.reads", lambda _, reply: reply(msgspec.msgpack.encode(3)))
+        monkeypatch.setattr(cluster_version, "FORMAT", FORMAT)
+        await cluster.wait(lambda: formats(cluster) == {3})
+        for method, request in (("put", put), ("policy_set", PolicySetRequest(Policy(b"k")))):
+            with pytest.raises(KvError, match="off until every member supports it"):
+                await leader.call(method, request, caller)
+        assert leader.machine.store.revision == 1
+        assert not leader.node.proposals.bytes_waiting
+
+        waiting = leader.begin("put", put, caller)
+        peers._handlers["state.reads"] = supports_newest
+        await waiting
+        [version] = (await last.call("history", HistoryRequest(b"k"))).versions
+        assert version.message == "why"
 
     run_scenario(upgrade, seed=1)

@@ -4,9 +4,18 @@ from typing import Any
 
 from kvstore.apply import CommandOutcome
 from kvstore.auth.identity import ANONYMOUS, Identity
-from kvstore.commands import RUN_FORMAT, SYSTEM_AUTH_REVISION, Kind, decode, decode_body, decode_run
+from kvstore.commands import (
+    NO_METADATA,
+    RUN_FORMAT,
+    SYSTEM_AUTH_REVISION,
+    Kind,
+    WriteMetadata,
+    decode,
+    decode_body,
+    decode_run,
+)
 from kvstore.errors import ErrorKind, KvError, UnknownOutcomeError
-from kvstore.node.replication.proposals import RESEND_TICKS_MAX, Proposals
+from kvstore.node.replication.proposals import FORMAT_WAIT_TIMEOUTS, RESEND_TICKS_MAX, Proposals
 from kvstore.types import PutRequest, PutResponse
 from raft.effects import Rejected
 from raft.errors import RejectReason
@@ -49,6 +58,7 @@ class Rig:
         internal: bool = False,
         once: bool = False,
         identity: Identity = ANONYMOUS,
+        metadata: WriteMetadata = NO_METADATA,
     ) -> None:
         self.proposals.submit(
             Kind.PUT,
@@ -58,6 +68,7 @@ class Rig:
             internal=internal,
             once=once,
             identity=identity,
+            metadata=metadata,
         )
 
     def sent(self) -> list[int]:
@@ -421,3 +432,25 @@ def test_proposal_carries_its_identity() -> None:
         ("", 0),
         ("", SYSTEM_AUTH_REVISION),
     ]
+
+
+def test_run_shares_one_policy_revision() -> None:
+    rig = Rig()
+    for number, revision in enumerate((1, 1, 2)):
+        rig.submit(number, metadata=WriteMetadata(revision))
+    assert rig.runs() == [[1, 2], [3]]
+
+
+def test_commands_that_wait_for_a_format_are_bounded_and_never_sent() -> None:
+    rig = Rig(count_max=2)
+    rig.proposals.on_leader(known=True, here=True)
+    for number in range(3):
+        rig.submit(number, metadata=WriteMetadata(message="why"))
+    rig.tick(FORMAT_WAIT_TIMEOUTS * ELECTION_TICKS - 1)
+    error = ErrorKind.UPGRADE_REQUIRED.error()
+    assert rig.responses == [(2, error)]
+    rig.tick()
+    rig.submit(3, metadata=WriteMetadata(commit="abc"))
+    rig.proposals.fail_all(ErrorKind.STOPPED)
+    assert rig.responses[1:] == [(0, error), (1, error), (3, ErrorKind.STOPPED.error())]
+    assert (rig.sent(), rig.proposals.bytes_waiting) == ([], 0)

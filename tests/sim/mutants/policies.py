@@ -1,0 +1,55 @@
+"""Bugs in policies, attribution and retained history."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+from kvstore.apply import policies, snapshot_sections
+from kvstore.commands import Command, Kind
+from kvstore.mvcc.restore import Restoration
+from kvstore.mvcc.retained import PastVersion, RetainedHistory
+from tests.sim.mutants.planting import Original, mutant
+
+if TYPE_CHECKING:
+    from kvstore.types import Policy
+    from kvstore.util.time_slicing import Budget, Sliced
+
+
+@mutant("policy", policies.is_outdated, "policies")
+def transaction_outruns_a_policy(original: Original, command: Command, revision: int) -> bool:
+    """A transaction is validated when proposed, and applied even if the policies have changed."""
+    return command.kind != Kind.TXN and original(command, revision)
+
+
+@mutant("policy", policies.is_outdated, "policies")
+def write_outruns_the_first_policy(original: Original, command: Command, revision: int) -> bool:
+    """A write that was proposed before any policy existed counts as exempt."""
+    return bool(command.policy_revision) and original(command, revision)
+
+
+@mutant("history", RetainedHistory.add, "policies")
+def deletion_is_not_retained(
+    original: Original, self: RetainedHistory, version: PastVersion, policy: Policy
+) -> None:
+    """A compaction retains the values of a key, but not its deletions."""
+    if version.record.version:
+        original(self, version, policy)
+
+
+@mutant("history", RetainedHistory.reconsider, "policies")
+def shorter_retention_frees_nothing(
+    _: Original, _self: RetainedHistory, _prefix: bytes, _budget: Budget
+) -> Sliced[None]:
+    """A policy change does not affect the versions that are already retained."""
+    yield
+
+
+@mutant("history", snapshot_sections._load_retained, "policies")
+def snapshot_loses_retained_history(original: Original, state: Any, rows: Any) -> None:
+    """A loaded snapshot lacks the last retained version of each batch."""
+    original(state, rows[:-1])
+
+
+@mutant("history", Restoration._attribute, "policies")
+def snapshot_loses_messages(*_: Any) -> None:
+    """A loaded snapshot lacks the attributions of uncompacted versions."""

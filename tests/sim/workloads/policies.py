@@ -1,0 +1,53 @@
+"""A workload that changes policies while clients write the keys that they govern."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from typing import TYPE_CHECKING
+
+import kvstore.types as t
+from kvstore.client import op
+
+if TYPE_CHECKING:
+    import random
+
+    from tests.sim.client import Client
+    from tests.sim.world import World
+
+PREFIXES = (b"policy/", b"policy/nested/")
+KEYS = (b"policy/a", b"policy/b", b"policy/nested/c")
+INTEGERS = json.dumps({"type": "object", "additionalProperties": {"type": "integer"}})
+"""The only schema in use, which accepts only integers."""
+RIVALS = 3
+RUSH_SECONDS_MAX = 0.02
+"""The approximate time that a policy change takes to commit."""
+
+
+async def policies(world: World, client: Client) -> None:
+    """Set and delete policies. Each change races with writes that only some policies allow."""
+    del world
+    rivals = [client.another() for _ in range(RIVALS)]
+    while await client.turn(0.0, 0.5):
+        await asyncio.gather(client.call(_change(client.rng)), *map(_write_soon, rivals))
+
+
+def _change(rng: random.Random) -> t.Record:
+    prefix = rng.choices(PREFIXES, (3, 1))[0]
+    if rng.random() < 0.1:
+        return t.PolicyDeleteRequest(prefix)
+    versions, seconds = rng.choice([(2, 0), (5, 0), (0, 2), (0, 60), (3, 4)])
+    schema = rng.choice(["", INTEGERS])
+    policy = t.Policy(prefix, schema, versions, seconds, require_message=rng.random() < 0.2)
+    return t.PolicySetRequest(policy, force=True)
+
+
+async def _write_soon(rival: Client) -> None:
+    rng = rival.rng
+    await asyncio.sleep(rng.random() ** 2 * RUSH_SECONDS_MAX)
+    key, other = rng.sample(KEYS, 2)
+    value = rng.choice([b"", b"text "]) + rival.value()
+    txn = t.TxnRequest(success=[op.put(key, value), op.delete(other)])
+    writes: list[t.Record] = [t.PutRequest(key, value), txn, t.DeleteRangeRequest(key)]
+    message = rng.choice(["", f"reason {rival.value().decode()}"])
+    await rival.call(rng.choices(writes, (6, 3, 1))[0], message=message)
