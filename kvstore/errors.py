@@ -234,6 +234,10 @@ class ErrorKind(enum.Enum):
     POLICY_NOT_FOUND = (Code.NOT_FOUND, "kvstore: policy not found")
     PREFIX_QUOTA_EXCEEDED = (Code.RESOURCE_EXHAUSTED, "kvstore: prefix quota exceeded")
     POLICY_CHANGED = (Code.ABORTED, "kvstore: policies changed during the request; retry it")
+    ROLLOUT_DRIVEN = (
+        Code.FAILED_PRECONDITION,
+        "kvstore: another command is driving this rollout; stop that command, or abort the rollout",
+    )
     UPGRADE_REQUIRED = (
         Code.FAILED_PRECONDITION,
         "kvstore: this feature is off until every member supports it; upgrade or start the others",

@@ -7,7 +7,8 @@ may have changed in between. Request types without a rule require the root role.
 from collections.abc import Callable, Collection, Sequence
 from typing import Any, Final, Protocol, TypeAlias
 
-from kvstore.auth.identity import ANONYMOUS, SYSTEM, Identity
+from kvstore.auth.identity import ANONYMOUS, SYSTEM, Identity, delegated
+from kvstore.auth.ranges import Coverage
 from kvstore.auth.store import Access, AuthStore
 from kvstore.commands import (
     SYSTEM_AUTH_REVISION,
@@ -18,8 +19,9 @@ from kvstore.commands import (
     PublishMember,
 )
 from kvstore.errors import ErrorKind
-from kvstore.mvcc.keyrange import Area, prefix_area
+from kvstore.mvcc.keyrange import Area, prefix_area, prefix_end
 from kvstore.types import (
+    OPEN_END,
     AlarmAction,
     AlarmRequest,
     AuthenticateRequest,
@@ -28,6 +30,8 @@ from kvstore.types import (
     AuthUserGetRequest,
     CampaignRequest,
     ChildrenRequest,
+    ConfigReportRequest,
+    ConfigViewRequest,
     DeleteRangeRequest,
     HistoryRequest,
     LeaderKey,
@@ -48,6 +52,9 @@ from kvstore.types import (
     Record,
     ResignRequest,
     RevisionsRequest,
+    RolloutStartRequest,
+    RolloutStatusRequest,
+    RolloutUpdateRequest,
     SearchRequest,
     StatusRequest,
     TxnRequest,
@@ -64,6 +71,7 @@ __all__ = [
     "LeaseKeys",
     "authorize",
     "authorize_lease_list",
+    "read_coverage",
     "readable_below",
 ]
 
@@ -97,7 +105,18 @@ def authorize(auth: AuthStore, identity: Identity, request: Record, leases: Leas
     """
     if not auth.enabled or identity.revision == SYSTEM_AUTH_REVISION:
         return
+    if identity.revision < SYSTEM_AUTH_REVISION:
+        # A member authorized it at the revision that ``delegated`` encodes.
+        _access(auth, delegated(identity))
+        return
     _RULES.get(type(request), _only_root)(auth, identity, request, leases)
+
+
+def read_coverage(auth: AuthStore, identity: Identity) -> Coverage:
+    """Return the keys that an already authorized user may read."""
+    if not auth.enabled or auth.is_root(identity.user):
+        return Coverage([(b"", OPEN_END)])
+    return auth.access(identity.user).read
 
 
 def readable_below(auth: AuthStore, identity: Identity, prefix: bytes) -> list[Area]:
@@ -180,7 +199,10 @@ def _history(auth: AuthStore, identity: Identity, request: HistoryRequest, _: Le
 
 
 def _below(
-    auth: AuthStore, identity: Identity, request: ChildrenRequest | SearchRequest, _: LeaseKeys
+    auth: AuthStore,
+    identity: Identity,
+    request: ChildrenRequest | SearchRequest | RolloutStatusRequest,
+    _: LeaseKeys,
 ) -> None:
     # Access to some of the keys is enough, because the response is filtered.
     _require(bool(_readable(_access(auth, identity), request.prefix)))
@@ -281,6 +303,32 @@ def _require_delete(access: Access | None, request: DeleteRangeRequest) -> None:
     _write(access, request.key, request.range_end)
     if request.prev_kv:
         _read(access, request.key, request.range_end)
+
+
+# --- reports and rollouts ------------------------------------------------------------------------
+# Members write the reserved keys for the caller, so permissions on the real prefixes decide.
+
+
+def _instance(
+    auth: AuthStore,
+    identity: Identity,
+    request: ConfigViewRequest | ConfigReportRequest,
+    _: LeaseKeys,
+) -> None:
+    access = _access(auth, identity)
+    for prefix in request.reporter.prefixes if request.reporter is not None else ():
+        _read(access, prefix or b"\0", prefix_end(prefix))
+
+
+def _rollout(
+    auth: AuthStore,
+    identity: Identity,
+    request: RolloutStartRequest | RolloutUpdateRequest,
+    _: LeaseKeys,
+) -> None:
+    subject = request.rollout if isinstance(request, RolloutStartRequest) else request
+    prefix = b"" if subject is None else subject.prefix
+    _write(_access(auth, identity), prefix or b"\0", prefix_end(prefix))
 
 
 # --- leases --------------------------------------------------------------------------------------
@@ -410,6 +458,11 @@ _RULES: Final[dict[type[Record], _Rule]] = {
     RevisionsRequest: _any_user,
     PolicyListRequest: _policy_list,
     PolicyValidateRequest: _policy_validate,
+    ConfigViewRequest: _instance,
+    ConfigReportRequest: _instance,
+    RolloutStatusRequest: _below,
+    RolloutStartRequest: _rollout,
+    RolloutUpdateRequest: _rollout,
     PutRequest: _put,
     DeleteRangeRequest: _delete_range,
     TxnRequest: _txn,

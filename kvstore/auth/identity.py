@@ -22,3 +22,14 @@ ANONYMOUS: Final = Identity("", 0)
 
 SYSTEM: Final = Identity("", SYSTEM_AUTH_REVISION)
 """The identity of commands that members propose themselves."""
+
+
+def delegated(identity: Identity) -> Identity:
+    """Return the identity for a command that a member builds for a user it has authorized.
+
+    Such a command also writes reserved keys, on which the user has no permission. It is applied
+    only if users and roles are still at the identity's revision. The revision is stored below
+    ``SYSTEM_AUTH_REVISION``, where no client can obtain one. Use it only from state format 4.
+    Applied to a delegated identity, this returns the original one.
+    """
+    return Identity(identity.user, SYSTEM_AUTH_REVISION - 1 - identity.revision)

@@ -15,8 +15,8 @@ from kvstore.types.calls import Row
 
 _HARMLESS: Final = ("authenticate", "snapshot")
 """The audit log does not count these as reads, but they change nothing."""
-_RENEWAL: Final = "lease_keep_alive"
-"""The audit log counts this as a read, but it prevents keys from expiring."""
+_RENEWALS: Final = ("lease_keep_alive", "config_report")
+"""The audit log counts these as reads, but they prevent keys from expiring."""
 
 READ_ONLY: Final = "kvstore: the console is read-only on this node"
 _HINT: Final = "This node runs with --ui-read-only. Use the CLI or another node to make changes."
@@ -29,7 +29,7 @@ class ReadOnlyInterceptor:
 
     def wrap(self, row: Row, handler: Handler) -> Handler:
         """Return a handler that checks its caller, unless the RPC never writes."""
-        if row.method != _RENEWAL and (row.is_read or row.method in _HARMLESS):
+        if row.method not in _RENEWALS and (row.is_read or row.method in _HARMLESS):
             return handler
 
         def guarded(request: Record, caller: CallContext, reply: Reply[Any]) -> Any:

@@ -51,6 +51,7 @@ _ENUMS: Final[Mapping[tuple[type, str], type[enum.IntEnum]]] = {
     (t.AlarmRequest, "action"): t.AlarmAction,
     (t.AlarmRequest, "alarm"): t.AlarmType,
     (t.DowngradeRequest, "action"): t.DowngradeAction,
+    (t.RolloutUpdateRequest, "action"): t.RolloutAction,
     (t.Permission, "permType"): t.PermissionType,
 }
 
@@ -139,6 +140,8 @@ def _keys(request: t.Record) -> tuple[str, str]:
         return text_of(request.name), ""
     elif isinstance(request, t.PolicySetRequest):
         subject = request.policy
+    elif isinstance(request, t.RolloutStartRequest):
+        subject = request.rollout
     if hasattr(subject, "prefix"):
         return text_of(subject.prefix), ""
     return text_of(getattr(subject, "key", b"")), text_of(getattr(subject, "range_end", b""))

@@ -18,6 +18,8 @@ from kvstore.rpc.lock import LockHandlers
 from kvstore.rpc.lock_waiters import LockWaiters
 from kvstore.rpc.maintenance import MaintenanceHandlers
 from kvstore.rpc.policies import PolicyHandlers
+from kvstore.rpc.rollouts.access import SystemAccess
+from kvstore.rpc.rollouts.handlers import RolloutHandlers
 from kvstore.rpc.search import SearchHandlers
 from kvstore.rpc.waiter import Tasks
 from kvstore.rpc.watch import WatchGuard, WatchHandlers
@@ -33,6 +35,7 @@ class ServiceHandlers(NamedTuple):
     search: SearchHandlers
     history: HistoryHandlers
     policies: PolicyHandlers
+    rollouts: RolloutHandlers
     watch: WatchHandlers
     lease: LeaseHandlers
     cluster: ClusterHandlers
@@ -80,6 +83,8 @@ def create_handlers(node: Node, formats: Formats) -> ServiceHandlers:
     watch = WatchHandlers(backend, watches)
     waiters = LockWaiters(backend, kv, lease, watch, node.internal_proposals)
     node.before_stop.append(waiters.stop)
+    rollouts = RolloutHandlers(SystemAccess(backend, node.leases), node.hub, watch, kv, policies)
+    node.before_stop.append(rollouts.stop)
     return ServiceHandlers(
         backend,
         waiters,
@@ -87,6 +92,7 @@ def create_handlers(node: Node, formats: Formats) -> ServiceHandlers:
         SearchHandlers(backend),
         HistoryHandlers(backend),
         policies,
+        rollouts,
         watch,
         lease,
         ClusterHandlers(backend, node.membership_changes, node.cluster_health),

@@ -91,6 +91,7 @@ class PolicyHandlers:
         puts: Sequence[t.PutRequest] = (),
         deletes: Sequence[t.DeleteRangeRequest] = (),
         client: Hashable = "",
+        revision: int = 0,
     ) -> list[t.Violation]:
         """Check the rules that span keys, on the local state with some writes applied.
 
@@ -108,7 +109,7 @@ class PolicyHandlers:
         deleted = KeyRanges()
         for delete in deletes:
             deleted.add(delete.key, upper_bound(delete.key, delete.range_end) or b"\xff" * 64)
-        revision = self._backend.machine.store.revision
+        revision = revision or self._backend.machine.store.revision
         violations: list[t.Violation] = []
         for policy in sorted((p for p in affected if p and p.schema), key=lambda p: p.prefix):
             violations += await self._check_prefix(policy, revision, puts, deleted, client)

@@ -59,6 +59,12 @@ class Service:
         self.policy_list = wrap("policy_list", handlers.policies.policy_list)
         self.policy_validate = wrap("policy_validate", handlers.policies.policy_validate)
 
+        self.config_view = wrap("config_view", handlers.rollouts.config_view)
+        self.config_report = wrap("config_report", handlers.rollouts.config_report)
+        self.rollout_status = wrap("rollout_status", handlers.rollouts.rollout_status)
+        self.rollout_start = wrap("rollout_start", handlers.rollouts.rollout_start)
+        self.rollout_update = wrap("rollout_update", handlers.rollouts.rollout_update)
+
         self.open_watch = wrap("open_watch", handlers.watch.open_watch)
 
         self.lease_grant = wrap("lease_grant", lease.lease_grant)

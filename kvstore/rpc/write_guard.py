@@ -85,7 +85,7 @@ class WriteGuard:
     def _check(self, write: "_Write", policies: PolicyTable) -> None:
         try:
             operations = _operations(self._applier.machine.store, write.body)
-            values = _values_to_validate(policies, operations, write.caller)
+            values = values_to_validate(policies, operations, write.caller)
         except KvError as error:
             self._reject(write, error)
             return
@@ -190,7 +190,7 @@ def _releases_lock(store: Store, delete: t.DeleteRangeRequest) -> bool:
     return is_lock_key(record.key, record.lease)
 
 
-def _values_to_validate(
+def values_to_validate(
     policies: PolicyTable, operations: Iterable[_Operation], caller: CallContext
 ) -> list[Value]:
     """Check messages and quotas, and return the values that need a schema or format check.

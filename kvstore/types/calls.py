@@ -114,6 +114,18 @@ CALLS: Final = (
         "policy_validate",
         t.PolicyValidateRequest,
     ),
+    _read(
+        "/config/view",
+        "kvstorepb.Rollouts/View",
+        "config_view",
+        t.ConfigViewRequest,
+        shape=Shape.BLOCKING,
+    ),
+    # Like a lease renewal, a report is repeated every few seconds and changes no user's keys.
+    _read("/config/report", "kvstorepb.Rollouts/Report", "config_report", t.ConfigReportRequest),
+    _read("/rollout/status", "kvstorepb.Rollouts/Status", "rollout_status", t.RolloutStatusRequest),
+    _call("/rollout/start", "kvstorepb.Rollouts/Start", "rollout_start", t.RolloutStartRequest),
+    _call("/rollout/update", "kvstorepb.Rollouts/Update", "rollout_update", t.RolloutUpdateRequest),
     # Watch
     _read("/watch", "Watch/Watch", "open_watch", t.WatchRequest, shape=Shape.BIDI_STREAM),
     # Lease

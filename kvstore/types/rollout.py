@@ -1,6 +1,7 @@
 """Messages for configuration views, instance reports and staged rollouts."""
 
 import enum
+import re
 from typing import Final
 
 from kvstore.types.base import Int64, Record, ResponseEnum, ResponseHeader, masked
@@ -13,6 +14,20 @@ REPORT_TTL_SECONDS: Final = 10
 REPORT_TTL_SECONDS_MAX: Final = 300
 DRIVER_TTL_SECONDS: Final = 5
 """How long after its driver's last call a rollout counts as paused."""
+
+
+_STEP: Final = re.compile(r"[1-9][0-9]{0,8}|([1-9][0-9]?|100)%")
+
+
+def steps_problem(steps: list[str]) -> str:
+    """Return why these are not the steps of a rollout, or an empty string."""
+    if not steps or not all(map(_STEP.fullmatch, steps)):
+        return "steps must be counts or percentages of instances, such as 1,25%,100%"
+    for is_share in (False, True):
+        sizes = [int(step.rstrip("%")) for step in steps if step.endswith("%") == is_share]
+        if sizes != sorted(set(sizes)):
+            return "steps must increase, because each includes the instances of those before it"
+    return "100% must be the last step" if "100%" in steps[:-1] else ""
 
 
 class Reporter(Record):
@@ -145,6 +160,20 @@ class InstanceReport(Record):
     error: str = ""
     affected: bool = False
 
+    def described(self) -> dict[str, object]:
+        """Return the fields that the REST API and ``kvstore rollout status`` show."""
+        return {
+            "id": self.id,
+            "name": self.name,
+            "user": self.user,
+            "prefixes": [prefix.decode(errors="replace") for prefix in self.prefixes],
+            "state": "rejected" if self.error else "applied" if self.revision else "starting",
+            "revision": self.revision,
+            "applied_revision": self.applied_revision,
+            "rollout": self.rollout,
+            "error": self.error,
+        }
+
 
 class RolloutState(ResponseEnum):
     """The state of a rollout."""
@@ -219,6 +248,15 @@ class Rollout(Record):
     def in_progress(self) -> bool:
         """Whether the rollout is running or paused."""
         return self.state in (RolloutState.PAUSED, RolloutState.RUNNING)
+
+    def described(self) -> dict[str, object]:
+        """Return the REST API's fields, except for the prefix, the time and the changes."""
+        plain = ("id", "steps", "step", "bake_ms", "timeout_ms", "has_check", "revision", "reason")
+        return {name: getattr(self, name) for name in (*plain, "user", "message", "commit")} | {
+            "state": self.state.name.lower(),
+            "canaries": [{"id": canary.id, "name": canary.name} for canary in self.canaries],
+            "rejection": None if self.rejection is None else self.rejection.described(),
+        }
 
 
 class RolloutStatusRequest(Record):

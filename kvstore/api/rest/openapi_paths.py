@@ -19,6 +19,7 @@ from kvstore.api.rest.openapi_schemas import (
 )
 from kvstore.api.rest.policies import POLICIES_PARAMETERS, SET_PARAMETERS
 from kvstore.api.rest.revisions import REVISIONS_PARAMETERS
+from kvstore.api.rest.rollouts import CONFIG_PARAMETERS, REPORT_PARAMETERS, REPORTER_PARAMETERS
 from kvstore.api.rest.services import LIST_PARAMETERS, READ_PARAMETERS, WRITE_PARAMETERS
 
 TAG: Final = "REST"
@@ -44,7 +45,7 @@ _PARAMETERS: Final = {
     "lease": LEASE,
     "draining": FLAG,
     **dict.fromkeys(("reveal", "changes", "force", "dry_run"), FLAG),
-    "under": TEXT,
+    **dict.fromkeys(("under", "instance", "session", "digest"), TEXT),
     "revisions": {"type": "string", "pattern": "^[1-9][0-9]{0,8}(,[1-9][0-9]{0,8}){0,9}$"},
     "format": {"type": "string", "enum": ["prometheus"]},
     "skip": NUMBER,
@@ -155,6 +156,13 @@ def _read_services(name: str, summary: str, schema: str, *path: str) -> Json:
     return {**operation, "x-shape": "may wait"}
 
 
+def _layered(operation: Json) -> Json:
+    """Make an operation's ``prefix`` parameter a required list instead of a flag."""
+    layers = {"required": True, "schema": {"type": "array", "items": TEXT, "minItems": 1}}
+    parameters = [p | layers if p["name"] == "prefix" else p for p in operation["parameters"]]
+    return operation | {"parameters": parameters}
+
+
 PATHS: Final[Json] = {
     "/v1/kv/{key}": {
         "get": {
@@ -249,6 +257,50 @@ PATHS: Final[Json] = {
             {},
             {200: _response("The violations.", json=reference("Violations"))},
             body={"application/json": {"schema": reference("Writes")}},
+        )
+    },
+    "/v1/config": {
+        "get": _layered(
+            _operation(
+                "get_config",
+                "Read an instance's values at one revision, or wait for newer ones.",
+                CONFIG_PARAMETERS,
+                {
+                    200: _response("The values.", json=reference("ConfigView")),
+                    304: _response("Nothing changed before the timeout."),
+                },
+            )
+        )
+        | {"x-shape": "may wait"}
+    },
+    "/v1/instances/{instance}": {
+        "put": _layered(
+            _operation(
+                "put_report",
+                "Report that an instance applied or rejected a revision, or renew the report.",
+                REPORT_PARAMETERS,
+                {200: _response("The report is stored.", json=reference("Reported"))},
+                path=("instance",),
+                body={"application/json": {"schema": reference("Report")}},
+            )
+        ),
+        "delete": _layered(
+            _operation(
+                "delete_report",
+                "Remove the report of an instance that is exiting.",
+                REPORTER_PARAMETERS,
+                {200: _response("There is no report any more.", json=reference("Reported"))},
+                path=("instance",),
+            )
+        ),
+    },
+    "/v1/rollouts/{prefix}": {
+        "get": _operation(
+            "get_rollouts",
+            "List the instances that read keys under a prefix, and its rollouts.",
+            {},
+            {200: _response("The instances and rollouts.", json=reference("Rollouts"))},
+            path=("prefix",),
         )
     },
     "/v1/services": {"get": _read_services("get_services", "List all services.", "Services")},

@@ -222,6 +222,60 @@ SCHEMAS: Final[Json] = {
             **dict.fromkeys(("callers", "problems", "warnings"), _list(TEXT)),
         }
     ),
+    "ConfigView": _object(
+        {
+            "revision": NUMBER,
+            **dict.fromkeys(("digest", "rollout"), TEXT),
+            "unchanged": FLAG,
+            "violations": _list(
+                _object(dict.fromkeys(("key", "location", "rule", "message"), TEXT))
+            ),
+            "layers": _list(
+                _object(
+                    {
+                        "prefix": TEXT,
+                        "items": _list(_object({"secret": FLAG}, _named("key") | _named("value"))),
+                    }
+                )
+            ),
+        }
+    ),
+    "Report": _object({"revision": NUMBER}, {"rollout": TEXT, "error": TEXT}),
+    "Reported": _object({"revision": NUMBER}),
+    "ReportedInstance": _object(
+        {
+            **dict.fromkeys(("id", "name", "user", "rollout", "error"), TEXT),
+            **dict.fromkeys(("revision", "applied_revision"), NUMBER),
+            "prefixes": _list(TEXT),
+            "state": {"type": "string", "enum": ["starting", "applied", "rejected"]},
+        }
+    ),
+    "StagedRollout": _object(
+        {
+            **dict.fromkeys(("id", "reason", "user", "message", "commit"), TEXT),
+            **dict.fromkeys(("step", "bake_ms", "timeout_ms", "revision"), NUMBER),
+            "steps": _list(TEXT),
+            "has_check": FLAG,
+            "state": {
+                "type": "string",
+                "enum": ["running", "paused", "committed", "rolled_back", "aborted"],
+            },
+            "time": {"anyOf": [MOMENT, {"type": "null"}]},
+            "canaries": _list(_object({"id": TEXT, "name": TEXT})),
+            "rejection": {"anyOf": [reference("ReportedInstance"), {"type": "null"}]},
+            "changes": _list(
+                _object({"deleted": FLAG, "masked": FLAG}, _named("key") | _named("value"))
+            ),
+        },
+        _named("prefix"),
+    ),
+    "Rollouts": _object(
+        {
+            "revision": NUMBER,
+            "instances": _list(reference("ReportedInstance")),
+            "rollouts": _list(reference("StagedRollout")),
+        }
+    ),
     **HEALTH_SCHEMAS,
     "Leases": _object(
         {

@@ -22,6 +22,7 @@ from kvstore.api.rest.request import (
     watched_range,
 )
 from kvstore.api.rest.revisions import REVISIONS_PATH, RevisionHandlers
+from kvstore.api.rest.rollouts import CONFIG_PATH, INSTANCES_PATH, ROLLOUTS_PATH, RestRollouts
 from kvstore.api.rest.search import children, search
 from kvstore.api.rest.services import PATH as SERVICES_PATH
 from kvstore.api.rest.services import RestServices
@@ -96,6 +97,7 @@ class RestRouter:
         state = RestClusterHandlers(service)
         gateway = GatewayHandlers(service)
         policies = RestPolicies(service)
+        rollouts = RestRollouts(service)
         self._revisions = RevisionHandlers(service)
         revisions = self._revisions.revisions
         read = {"GET": services.read, "HEAD": services.read}
@@ -112,6 +114,9 @@ class RestRouter:
                 "DELETE": policies.delete,
             },
             VALIDATE_PATH: {"POST": policies.validate},
+            CONFIG_PATH: {"GET": rollouts.config, "HEAD": rollouts.config},
+            INSTANCES_PATH: {"PUT": rollouts.report, "DELETE": rollouts.report},
+            ROLLOUTS_PATH: {"GET": rollouts.status, "HEAD": rollouts.status},
             REVISIONS_PATH: {"GET": revisions, "HEAD": revisions},
             CLUSTER_PATH: {"GET": state.cluster, "HEAD": state.cluster},
             HEALTH_PATH: {"GET": state.health, "HEAD": state.health},

@@ -11,6 +11,7 @@ from kvstore.auth.authorize import (
     authorize,
     authorize_lease_list,
 )
+from kvstore.auth.identity import delegated
 from kvstore.auth.store import AuthStore
 from kvstore.commands import (
     AuthToken,
@@ -48,6 +49,8 @@ from kvstore.types import (
     ChildrenRequest,
     CompactionRequest,
     Compare,
+    ConfigReportRequest,
+    ConfigViewRequest,
     DefragmentRequest,
     DeleteRangeRequest,
     DowngradeRequest,
@@ -77,9 +80,14 @@ from kvstore.types import (
     PutRequest,
     RangeRequest,
     Record,
+    Reporter,
     RequestOp,
     ResignRequest,
     RevisionsRequest,
+    Rollout,
+    RolloutStartRequest,
+    RolloutStatusRequest,
+    RolloutUpdateRequest,
     SearchRequest,
     SnapshotRequest,
     StatusRequest,
@@ -162,6 +170,16 @@ MATRIX: list[tuple[Record, str]] = [
     (HistoryRequest(b"a"), PARTLY),
     (HistoryRequest(b"c"), ALL_KEYS),
     (RevisionsRequest(), USERS),
+    (ConfigViewRequest(Reporter([b"a", b"b"])), PARTLY),
+    (ConfigViewRequest(Reporter([b"a", b"c"])), ALL_KEYS),
+    (ConfigReportRequest(Reporter([b"b"])), PARTLY),
+    (ConfigReportRequest(Reporter([b""])), ALL_KEYS),
+    (RolloutStatusRequest(), PARTLY),
+    (RolloutStatusRequest(b"c"), ALL_KEYS),
+    (RolloutStartRequest(Rollout(b"a")), PARTLY),
+    (RolloutStartRequest(Rollout(b"b")), ALL_KEYS),
+    (RolloutUpdateRequest(b"a"), PARTLY),
+    (RolloutUpdateRequest(b""), ALL_KEYS),
     (PutRequest(b"a"), PARTLY),
     (PutRequest(b"a", prev_kv=True), PARTLY),
     (PutRequest(b"b"), ALL_KEYS),
@@ -301,6 +319,17 @@ def test_permission_matrix(request_, due):
 
 def test_every_rule_and_every_command_is_in_the_matrix():
     assert {*_RULES, *commands.BODIES.values()} <= {type(request) for request, _ in MATRIX}
+
+
+def test_delegated_command_is_applied_only_until_users_change():
+    auth = everything()
+    identity = delegated(current(auth, "partial"))
+    assert identity.user == "partial"
+    assert auth_error(auth, identity, PutRequest(b"z")) is None
+    earlier = delegated(Identity("partial", auth.revision - 1))
+    assert auth_error(auth, earlier, PutRequest(b"z")) == ErrorKind.AUTH_OLD_REVISION.error()
+    anonymous = delegated(Identity("", auth.revision))
+    assert auth_error(auth, anonymous, PutRequest(b"z")) == ErrorKind.USER_EMPTY.error()
 
 
 def test_request_without_a_rule_requires_root():

@@ -17,7 +17,7 @@ WRITE = t.TxnRequest(success=[t.RequestOp(request_put=t.PutRequest(b"a"))])
 SINGLE = sorted(
     {(row.method, row.request) for row in CALLS if not row.shape.is_stream}, key=lambda row: row[0]
 )
-MAY = {"authenticate"} | {row.method for row in CALLS if row.is_read}
+MAY = {"authenticate"} | {row.method for row in CALLS if row.is_read} - {"config_report"}
 
 
 class Recorder(SimpleNamespace):

@@ -82,7 +82,11 @@ def test_handlers_match_the_rpc_table():
     blocking = {
         path for path, call in calls.items() if isinstance(call, Unary) and call.is_blocking
     }
-    assert blocking == {"/v3lockpb.Lock/Lock", "/v3electionpb.Election/Campaign"}
+    assert blocking == {
+        "/kvstorepb.Rollouts/View",
+        "/v3lockpb.Lock/Lock",
+        "/v3electionpb.Election/Campaign",
+    }
 
 
 def described(file):

@@ -1,0 +1,1 @@
+"""The logic of ``kvstore rollout`` and ``kvstore apply --wait``."""

@@ -1,0 +1,239 @@
+"""Drives a stored rollout through its steps, and then commits it or rolls it back.
+
+The driver keeps nothing that it cannot read back from the store, except timers. A new driver
+therefore repeats the current step from its beginning.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import math
+import secrets
+from collections.abc import Awaitable, Callable
+from typing import Any, Final, TypeVar
+
+import kvstore.types as t
+from kvstore.client.transport.retry import is_transient
+from kvstore.clientutil.quoting import escape_text, some_of
+from kvstore.errors import Code, ErrorKind, KvError
+from kvstore.rollout.api import RolloutApi
+from kvstore.rollout.canaries import Standing, choose, judge
+from kvstore.rollout.check import Check
+
+T = TypeVar("T")
+
+POLL_SECONDS: Final = 0.2
+CHECK_INTERVAL_SECONDS: Final = 10.0
+RECOVERY_SECONDS: Final = 15.0
+"""How long after an outage or election a canary may still be reconnecting."""
+OUTAGE_SECONDS_MAX: Final = 300.0
+TAKEOVER_SECONDS: Final = 3 * t.DRIVER_TTL_SECONDS
+"""How long to wait for a killed driver's lease, which an election may have extended."""
+
+
+class _Ended(Exception):
+    """The rollout is no longer in progress."""
+
+
+class _Failed(Exception):
+    """The rollout must be rolled back."""
+
+    def __init__(self, reason: str, rejection: t.InstanceReport | None = None) -> None:
+        super().__init__(reason)
+        self.reason = reason
+        self.rejection = rejection
+
+
+class Driver:
+    """The only command that advances a rollout.
+
+    Args:
+        api: The cluster.
+        rollout: The stored rollout.
+        check: The health check to run while baking, if any.
+        say: Receives a line of progress.
+    """
+
+    def __init__(
+        self, api: RolloutApi, rollout: t.Rollout, check: Check | None, say: Callable[[str], None]
+    ) -> None:
+        self._api = api
+        self._rollout = rollout
+        self._check = check
+        self._say = say
+        self._clock = api.transport.clock
+        self._token = secrets.token_hex(8)
+        self._keys = [change.key for change in rollout.changes]
+        self._renew_at = self._recovering_until = -math.inf
+        self._term = 0
+
+    async def drive(self) -> t.Rollout:
+        """Run the rollout to its end, and return its final record.
+
+        Raises:
+            KvError: Another command drives it, or the cluster is unavailable. It is not ended.
+        """
+        with contextlib.suppress(_Ended):
+            await self._take_over()
+            try:
+                await self._run_steps()
+                await self._commit()
+            except _Failed as failure:
+                fields = {"reason": failure.reason, "rejection": failure.rejection}
+                await self._update(t.RolloutAction.ROLL_BACK, **fields)
+            finally:
+                if self._check is not None:
+                    self._check.stop()
+        return self._rollout
+
+    async def pause(self) -> None:
+        """Let another command resume at once. Otherwise it must wait for this one's lease."""
+        with contextlib.suppress(KvError):
+            await self._api.update(self._request(t.RolloutAction.PAUSE))
+
+    async def _take_over(self) -> None:
+        deadline, is_waiting = self._clock() + TAKEOVER_SECONDS, False
+        while True:
+            try:
+                await self._update(t.RolloutAction.DRIVE)
+            except KvError as error:
+                if error != ErrorKind.ROLLOUT_DRIVEN.error() or self._clock() >= deadline:
+                    raise
+            else:
+                return
+            if not is_waiting:
+                self._say("waiting for the lease of the previous command to expire")
+                is_waiting = True
+            await self._api.transport.pause(POLL_SECONDS)
+
+    async def _run_steps(self) -> None:
+        steps, first = self._rollout.steps, max(self._rollout.step, 1)
+        for step in range(first, len(steps) + 1):
+            instances = await self._instances(self._keys)
+            canaries = choose(self._rollout, step, instances)
+            if not canaries:
+                raise _Failed("no instance that the change affects is left")
+            added = [canary.name for canary in canaries[len(self._rollout.canaries) :]]
+            if not added and step > first:
+                continue
+            total = max(sum(each.affected for each in instances), len(canaries))
+            label = f"step {step} of {len(steps)} ({steps[step - 1]})"
+            names = f": {some_of(added)}" if added else ""
+            self._say(escape_text(f"{label}: {len(canaries)} of {total} instances{names}"))
+            await self._confirm(step, canaries)
+            if self._rollout.bake_ms or self._check is not None:
+                self._say(f"{label}: confirmed; baking for {self._rollout.bake_ms / 1000:g}s")
+                await self._bake()
+                # A lease outlives its instance, so only a new report proves that it is alive.
+                await self._confirm(step, canaries)
+
+    async def _confirm(self, step: int, canaries: list[t.Canary]) -> None:
+        """Write the record, and wait until every canary has reported on that revision."""
+        await self._update(t.RolloutAction.STEP, step=step, canaries=canaries)
+        timeout = self._rollout.timeout_ms / 1000
+        deadline = self._clock() + timeout
+        while True:
+            standing = await self._standing()
+            waiting = standing.lagging + standing.missing
+            if not waiting:
+                return
+            if self._clock() >= max(deadline, self._recovering_until):
+                raise _Failed(f"{some_of(waiting)} did not confirm the change within {timeout:g}s")
+            await self._api.transport.pause(POLL_SECONDS)
+
+    async def _bake(self) -> None:
+        """Watch the canaries for the bake time. The last check starts after that time."""
+        end = self._clock() + self._rollout.bake_ms / 1000
+        while True:
+            now = self._clock()
+            await self._run_check()
+            if now >= end:
+                return
+            until = min(self._clock() + CHECK_INTERVAL_SECONDS, end)
+            while (left := until - self._clock()) > 0:
+                await self._api.transport.pause(min(left, POLL_SECONDS * 2))
+                await self._standing()
+
+    async def _run_check(self) -> None:
+        if self._check is None:
+            return
+        timeout = self._rollout.timeout_ms / 1000
+        deadline = self._clock() + timeout
+        self._check.start()
+        while (failure := self._check.poll()) is None:
+            if self._clock() >= deadline:
+                raise _Failed(f"the check did not finish within {timeout:g}s")
+            await self._api.transport.pause(POLL_SECONDS / 2)
+            await self._standing()
+        if failure:
+            raise _Failed(f"the check {failure}")
+
+    async def _standing(self) -> Standing:
+        """Read the canaries' reports, and raise ``_Failed`` if one rejected the change or died."""
+        instances = await self._instances([])
+        standing = judge(self._rollout, instances)
+        if standing.rejections:
+            names = some_of([report.name for report in standing.rejections])
+            raise _Failed(f"{names} rejected the change", standing.rejections[0])
+        if standing.restarted:
+            raise _Failed(f"{some_of(standing.restarted)} restarted, or two processes share a name")
+        if standing.missing and self._clock() >= self._recovering_until:
+            raise _Failed(f"{some_of(standing.missing)} exited or died")
+        return standing
+
+    async def _instances(self, keys: list[bytes]) -> list[t.InstanceReport]:
+        """List the instances, after checking that this command still drives the rollout."""
+        rollout = self._rollout
+        status = await self._retry(lambda: self._api.status(rollout.prefix, keys))
+        term = status.header.raft_term if status.header is not None else 0
+        if self._term and term != self._term:
+            self._recovering_until = self._clock() + RECOVERY_SECONDS
+        self._term = term
+        is_same = any(
+            (each.id, each.revision) == (rollout.id, rollout.revision) for each in status.rollouts
+        )
+        if not is_same or self._clock() >= self._renew_at:
+            await self._update(t.RolloutAction.DRIVE)
+            if self._rollout.canaries != rollout.canaries:
+                # Another command advanced it while this one was frozen or cut off.
+                raise ErrorKind.ROLLOUT_DRIVEN.error()
+        return status.instances
+
+    async def _commit(self) -> None:
+        try:
+            await self._update(t.RolloutAction.COMMIT)
+        except KvError as error:
+            if error.code is not Code.INVALID_ARGUMENT:
+                raise
+            raise _Failed(f"the final transaction was rejected: {error.message}") from error
+
+    def _request(self, action: t.RolloutAction, **fields: Any) -> t.RolloutUpdateRequest:
+        rollout = self._rollout
+        return t.RolloutUpdateRequest(rollout.prefix, rollout.id, action, self._token, **fields)
+
+    async def _update(self, action: t.RolloutAction, **fields: Any) -> None:
+        """Act on the rollout, and raise ``_Ended`` if it is then no longer in progress."""
+        sent, request = self._clock(), self._request(action, **fields)
+        self._rollout = await self._retry(lambda: self._api.update(request))
+        if not self._rollout.in_progress:
+            raise _Ended
+        if action is t.RolloutAction.DRIVE:
+            self._renew_at = sent + t.DRIVER_TTL_SECONDS / 4
+
+    async def _retry(self, call: Callable[[], Awaitable[T]]) -> T:
+        """Repeat a call through an outage, which then counts against no canary."""
+        deadline, is_waiting = self._clock() + OUTAGE_SECONDS_MAX, False
+        while True:
+            try:
+                result = await call()
+            except KvError as error:
+                if not is_transient(error) or self._clock() >= deadline:
+                    raise
+                if not is_waiting:
+                    self._say(f"waiting for the cluster: {error.message}")
+                is_waiting = True
+                await self._api.transport.pause(POLL_SECONDS)
+            else:
+                if is_waiting:
+                    self._recovering_until = self._clock() + RECOVERY_SECONDS
+                return result

@@ -1,0 +1,129 @@
+"""Waits until the instances under a prefix have applied a change."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from functools import cache
+from typing import Final
+
+import kvstore.types as t
+from kvstore.client import Store
+from kvstore.client.transport.sync_bridge import run
+from kvstore.clientutil.quoting import escape_bytes, escape_text, some_of
+from kvstore.clientutil.retry import with_retries
+from kvstore.errors import KvstoreError
+from kvstore.rollout.api import RolloutApi
+
+WAIT_SECONDS: Final = 60.0
+POLL_SECONDS: Final = 0.1
+
+
+class NotConfirmedError(KvstoreError):
+    """Some instances rejected a change or have not applied it, or there are none.
+
+    Attributes:
+        rejected: The reason of each instance that rejected it.
+        lagging: The instances that have not reported on it.
+    """
+
+    def __init__(
+        self, message: str, rejected: Mapping[str, str] | None = None, lagging: Sequence[str] = ()
+    ) -> None:
+        super().__init__(message)
+        self.rejected = dict(rejected or {})
+        self.lagging = list(lagging)
+
+
+def no_instances(prefix: bytes, reporting: int = 0) -> NotConfirmedError:
+    """Create the error for a change that no instance can confirm."""
+    where = f"'{escape_bytes(prefix)}'"
+    if reporting:
+        return NotConfirmedError(
+            f"no instance under {where} uses the changed keys ({reporting} report), so none can "
+            "confirm the change; use a plain 'kvstore apply'"
+        )
+    return NotConfirmedError(
+        f"no instance reports under {where}; start one with 'kvstore run', 'kvstore render' or "
+        "db.settings(..., instance=NAME), or use a plain 'kvstore apply'"
+    )
+
+
+def require_instances(store: Store, prefix: bytes) -> None:
+    """Check that some instance reports under a prefix.
+
+    Raises:
+        NotConfirmedError: None does.
+        KvError: The cluster does not support reports.
+    """
+    if not run(RolloutApi(store.transport).status(prefix)).instances:
+        raise no_instances(prefix)
+
+
+def wait_for_instances(
+    store: Store,
+    prefix: bytes,
+    keys: Sequence[bytes],
+    revision: int,
+    *,
+    seconds: float = WAIT_SECONDS,
+) -> list[str]:
+    """Wait until every live instance that reads a changed key has applied the change.
+
+    Args:
+        store: The store.
+        prefix: A prefix of all the keys.
+        keys: The changed keys. If empty, wait for the latest write to each key under the prefix.
+        revision: The revision of the change's last transaction.
+        seconds: How long to wait for instances that lag.
+
+    Returns:
+        The names of the instances.
+
+    Raises:
+        NotConfirmedError: An instance rejected the change or lags, or there is no instance.
+    """
+    transport = store.transport
+    api, deadline = RolloutApi(transport), transport.clock() + seconds
+    written = dict.fromkeys(keys, revision)
+    if not keys:
+        written = {item.key_bytes: item.revision for item in store.items(prefix)}
+
+    @cache
+    def needed(prefixes: tuple[bytes, ...]) -> int:
+        """Return the revision that an instance must report, or 0 if it is not affected."""
+        revisions = (
+            each
+            for key, each in written.items()
+            if key.startswith(prefixes) and not key.startswith(t.SYSTEM_PREFIX)
+        )
+        return max(revisions, default=0 if keys else 1)
+
+    while True:
+        left = deadline - transport.clock()
+        reporting = with_retries(lambda: run(api.status(prefix)), seconds=left).instances
+        instances = [each for each in reporting if needed(tuple(each.prefixes))]
+        lagging = [each for each in instances if each.revision < needed(tuple(each.prefixes))]
+        if not lagging or transport.clock() >= deadline:
+            break
+        run(transport.pause(POLL_SECONDS))
+    if not instances:
+        raise no_instances(prefix, len(reporting))
+    _check_confirmed(instances, lagging, seconds)
+    return [instance.name for instance in instances]
+
+
+def _check_confirmed(
+    instances: list[t.InstanceReport], lagging: list[t.InstanceReport], seconds: float
+) -> None:
+    behind = {instance.id for instance in lagging}
+    rejected = {each.name: each.error for each in instances if each.error and each.id not in behind}
+    names = [instance.name for instance in lagging]
+    problems = []
+    if rejected:
+        reasons = [escape_text(f"{name} ({reason})") for name, reason in rejected.items()]
+        problems.append(f"rejected by {some_of(reasons)}")
+    if lagging:
+        problems.append(f"not applied within {seconds:g}s by {some_of(names)}")
+    if problems:
+        message = f"the change is stored, but was {', and '.join(problems)}"
+        raise NotConfirmedError(message, rejected, names)

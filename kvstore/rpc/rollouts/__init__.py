@@ -1,0 +1,1 @@
+"""The Rollouts service: configuration views, instance reports and staged rollouts."""

@@ -1,0 +1,120 @@
+"""The listing of instances and rollouts, limited to what the caller may read."""
+
+import re
+from typing import Final
+
+import msgspec
+
+from kvstore import types as t
+from kvstore.auth.authorize import Identity, read_coverage
+from kvstore.auth.ranges import Coverage
+from kvstore.errors import Code, KvError
+from kvstore.mvcc.keyrange import prefix_area, prefix_end
+from kvstore.rpc.rollouts.access import SystemAccess
+from kvstore.rpc.rollouts.records import (
+    DRIVERS,
+    REPORTS,
+    RESULTS,
+    ROLLOUTS,
+    StoredRollout,
+    report_in,
+)
+from kvstore.util.time_slicing import Budget, Sliced
+
+HIDDEN: Final = "(hidden: it needs read permission on all prefixes involved)"
+_STEP: Final = 32
+_MAPPING: Final = re.compile(rb"\A\s*\{|:(\s|\Z)")
+"""Matches the start of anything that may be a JSON or YAML mapping."""
+
+
+class StatusReader:
+    """Reads instances and rollouts for one authorized caller."""
+
+    def __init__(self, access: SystemAccess, identity: Identity) -> None:
+        self._access = access
+        self._readable: Coverage = read_coverage(access.backend.machine.auth, identity)
+
+    async def status(self, request: t.RolloutStatusRequest) -> t.RolloutStatusResponse:
+        """List the instances and rollouts under a prefix, at one revision."""
+        access = self._access
+        if len(request.keys) > access.backend.config.max_txn_ops:
+            raise KvError(Code.INVALID_ARGUMENT, "more keys than --max-txn-ops allows")
+        revision = access.store.revision
+        stored = await access.rollouts(ROLLOUTS, [request.prefix], revision)
+        stored += await access.rollouts(RESULTS, [request.prefix], revision)
+        rollouts = [self.describe(each, revision, values=request.values) for each in stored]
+        reports = await access.read(t.RangeRequest(REPORTS, prefix_end(REPORTS), revision=revision))
+        instances = await access.sliced(lambda budget: self._list(request, reports.kvs, budget))
+        visible = [rollout for rollout in rollouts if rollout.changes]
+        return t.RolloutStatusResponse(access.backend.header(revision), instances, visible)
+
+    def describe(
+        self, stored: StoredRollout, revision: int = 0, *, values: bool = False
+    ) -> t.Rollout:
+        """Return a rollout with its current state, and the changes that the caller may read."""
+        store = self._access.store
+        rollout = msgspec.structs.replace(stored.rollout)
+        rollout.time = store.time_of(rollout.revision)
+        rollout.changes = [each for each in rollout.changes if self._readable.covers(each.key)]
+        if rollout.in_progress:
+            is_driven = store.get(DRIVERS + rollout.prefix, revision) is not None
+            rollout.state = t.RolloutState.RUNNING if is_driven else t.RolloutState.PAUSED
+            if values:
+                rollout.changes = [self._with_value(each, revision) for each in rollout.changes]
+        if rollout.reason and not self._may_read([rollout.prefix]):
+            rollout.reason = HIDDEN
+        if rollout.rejection is not None and not self._may_read(rollout.rejection.prefixes):
+            rollout.rejection = msgspec.structs.replace(rollout.rejection, error=HIDDEN)
+        return rollout
+
+    def _with_value(self, change: t.RolloutChange, revision: int) -> t.RolloutChange:
+        candidate = self._access.store.get(t.CANDIDATES_PREFIX + change.key, revision)
+        if candidate is None:
+            return change
+        is_secret = self._access.backend.machine.policies.is_secret(change.key)
+        value = t.MASK if is_secret else candidate.value
+        return msgspec.structs.replace(change, value=value, masked=is_secret)
+
+    def _list(
+        self, request: t.RolloutStatusRequest, records: list[t.KeyValue], budget: Budget
+    ) -> Sliced[list[t.InstanceReport]]:
+        instances = []
+        # Whether instances with these prefixes are listed, fully readable, and affected.
+        known: dict[tuple[bytes, ...], tuple[bool, bool, bool]] = {}
+        for count, record in enumerate(records, 1):
+            if not count % _STEP and budget.spent():
+                yield
+            report = report_in(record)
+            if report is None:
+                continue
+            prefixes = tuple(report.prefixes)
+            if prefixes not in known:
+                is_listed = any(self._shares_keys(request.prefix, each) for each in prefixes)
+                is_affected = is_listed and any(self._sees(prefixes, key) for key in request.keys)
+                known[prefixes] = is_listed, self._may_read(report.prefixes), is_affected
+            is_listed, is_readable, report.affected = known[prefixes]
+            if is_listed:
+                report.error = report.error if is_readable or not report.error else HIDDEN
+                instances.append(report)
+        return sorted(instances, key=lambda report: report.name)
+
+    def _shares_keys(self, first: bytes, second: bytes) -> bool:
+        """Return whether the caller may read any key that is under both prefixes."""
+        shorter, longer = sorted((first, second), key=len)
+        return longer.startswith(shorter) and bool(self._readable.within(prefix_area(longer)))
+
+    def _may_read(self, prefixes: list[bytes]) -> bool:
+        return all(self._readable.covers(each or b"\0", prefix_end(each)) for each in prefixes)
+
+    def _sees(self, prefixes: tuple[bytes, ...], key: bytes) -> bool:
+        """Return whether a key is in a layer, and no later layer overrides it."""
+        return any(
+            not any(self._overrides(later + key[len(prefix) :]) for later in prefixes[position:])
+            for position, prefix in enumerate(prefixes, 1)
+            if key.startswith(prefix)
+        )
+
+    def _overrides(self, key: bytes) -> bool:
+        record = self._access.store.get(key) if key and self._readable.covers(key) else None
+        # A mapping may be merged with the one below it instead of replacing it.
+        return record is not None and not _MAPPING.search(record.value[:4096])
