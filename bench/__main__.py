@@ -24,6 +24,7 @@ from kvstore.errors import KvstoreError
 HERE: Final = Path(__file__).parent
 PAGE: Final = HERE / "RESULTS.md"
 PARTS: Final = {
+    "secure": "throughput and a light client's p99 over gRPC with TLS and authentication",
     "throughput": "requests per second over HTTP/JSON and gRPC, at 1 to 256 connections",
     "relayed": "puts per second with 2 ms between the nodes",
     "latency": "put latency at a fixed rate (open loop)",
@@ -32,7 +33,7 @@ PARTS: Final = {
     "memory": "memory, restart time and snapshot stalls with a million keys",
     "revisions": "memory growth over ten million revisions with compaction",
     "curves": "CPU per put as keys, watchers, leases and connections grow",
-    "kubernetes": "a Kubernetes workload on one and three nodes, compared with etcd 3.7",
+    "kubernetes": "a Kubernetes workload on one and three nodes",
     "lists": "page latency as a list grows",
     "browse": "listing and searching a million keys under write load",
     "failover": "time from killing the leader to the next write",
@@ -41,7 +42,7 @@ PARTS: Final = {
     "gateway": "requests through the gateway, nginx, HAProxy and Envoy",
     "peers": "Redis and PySyncObj as baselines, and the guarantees they lack",
 }
-SELECTIVE: Final = ("throughput", "relayed")
+SELECTIVE: Final = ("throughput", "relayed", "secure")
 """Parts whose workloads can be filtered with --only and --match."""
 
 QUICK_ROUNDS: Final = 1
@@ -50,7 +51,7 @@ QUICK_SECONDS: Final = 1
 
 @click.command(
     epilog="Running all parts takes an hour or more, or a few minutes with --quick. "
-    "Requires wrk, h2load and Go, plus etcd and Redis for comparison (see .ci/packages.txt)."
+    "Requires wrk, h2load and Go, plus Redis for comparison (see .ci/packages.txt)."
 )
 @click.argument("parts", nargs=-1, metavar="[PART]...")
 @click.option("--quick", is_flag=True, help="Run a short smoke test and save no results.")
@@ -92,7 +93,7 @@ def main(
     page: bool,
     list_parts: bool,
 ) -> None:
-    """Compare kvstore with the installed etcd. Runs the given PARTs, or all of them."""
+    """Compare kvstore with etcd 3.7. Runs the given PARTs, or all of them."""
     if list_parts:
         for name, title in PARTS.items():
             print(f"{name:<12} {title}")
@@ -129,7 +130,7 @@ def _choose(names: Sequence[str], *, selective: bool) -> list[str]:
     if unknown:
         raise click.UsageError(f"unknown part {', '.join(unknown)}; choose from {', '.join(PARTS)}")
     if selective and not set(names) <= set(SELECTIVE):
-        raise click.UsageError(f"--only and --match apply only to {' and '.join(SELECTIVE)}")
+        raise click.UsageError(f"--only and --match apply only to {', '.join(SELECTIVE)}")
     default = SELECTIVE[:1] if selective else PARTS
     return [name for name in PARTS if name in (names or default)]
 

@@ -9,7 +9,6 @@ systems under test.
 from __future__ import annotations
 
 import functools
-import shutil
 import statistics
 import subprocess
 import threading
@@ -20,14 +19,13 @@ from urllib.parse import urlsplit
 
 import msgspec
 
+from bench import go
 from bench.figures import BenchError, Series
 from bench.growth import post
 from bench.load import cpu_seconds
 
 SOURCES: Final = Path(__file__).with_name("generator")
 PROGRAM: Final = Path(__file__).parent / ".run" / "generator"
-BUILD_SECONDS_MAX: Final = 600.0
-"""Allows for the first build; later builds take about a second."""
 SETUP_SECONDS_MAX: Final = 90.0
 """Time allowed for creating leases and watchers, and for the last responses."""
 PUTS_OUTSTANDING: Final = 10_000
@@ -252,38 +250,8 @@ def build() -> Path:
     Raises:
         BenchError: Go is not installed, or the build failed.
     """
-    compile_go(SOURCES, ".", PROGRAM)
+    go.build(SOURCES, ".", PROGRAM)
     return PROGRAM
-
-
-def compile_go(sources: Path, package: str, program: Path) -> None:
-    """Compile a Go program.
-
-    Args:
-        sources: The directory that contains ``go.mod``.
-        package: The package to build, from the module or one of its dependencies.
-        program: The output path.
-
-    Raises:
-        BenchError: Go is not installed, or the build failed.
-    """
-    go = shutil.which("go")
-    if go is None:
-        raise BenchError("the load generators require Go: apt-get install golang-go")
-    program.parent.mkdir(parents=True, exist_ok=True)
-    try:
-        response = subprocess.run(
-            [go, "build", "-o", str(program), package],
-            cwd=sources,
-            capture_output=True,
-            text=True,
-            timeout=BUILD_SECONDS_MAX,
-            check=False,
-        )
-    except subprocess.TimeoutExpired as error:
-        raise BenchError(f"go build timed out after {BUILD_SECONDS_MAX:.0f} s") from error
-    if response.returncode != 0:
-        raise BenchError(f"cannot build {program.name}: {response.stderr.strip()}")
 
 
 def parse(text: str, kind: type[_Result]) -> _Result:

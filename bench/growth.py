@@ -16,7 +16,6 @@ from urllib.parse import urlsplit
 
 from bench.figures import BenchError, Figure, Goal, Section, Table
 from bench.machine import machine, measured_on
-from bench.parts import say
 from bench.processes import kill_own
 from bench.systems import System, etcd, ours
 
@@ -33,13 +32,11 @@ def both(
     extra: Sequence[str] = (),
     apart: int = PORTS_APART,
 ) -> list[System]:
-    """Return kvstore and, if it is installed, etcd, both with the same flags."""
-    systems = [ours(first_port, nodes=nodes, extra=extra)]
-    other = etcd(first_port + apart, nodes=nodes, extra=extra)
-    if other is None:
-        say("etcd is not installed (apt-get install etcd-server): running only kvstore")
-        return systems
-    return [*systems, other]
+    """Return kvstore and etcd, both with the same flags."""
+    return [
+        ours(first_port, nodes=nodes, extra=extra),
+        etcd(first_port + apart, nodes=nodes, extra=extra),
+    ]
 
 
 @contextlib.contextmanager

@@ -1,8 +1,4 @@
-"""Runs the Kubernetes load generator, which uses etcd's Go client.
-
-Its Go module (``bench/kubernetes``) also pins the etcd server to compare with, so both are fetched
-and built the same way.
-"""
+"""Runs the Kubernetes load generator, which uses etcd's Go client."""
 
 from __future__ import annotations
 
@@ -13,14 +9,11 @@ from typing import Final
 
 import msgspec
 
-from bench import generator
+from bench import generator, go
 from bench.figures import BenchError
 from bench.generator import CpuMeter
 
-SOURCES: Final = Path(__file__).with_name("kubernetes")
 PROGRAM: Final = Path(__file__).parent / ".run" / "kubernetes"
-ETCD: Final = Path(__file__).parent / ".run" / "etcd"
-ETCD_PACKAGE: Final = "go.etcd.io/etcd/server/v3"
 SECONDS_MAX: Final = 600
 
 
@@ -51,18 +44,7 @@ def build() -> None:
     Raises:
         BenchError: Go is not installed, or the build failed.
     """
-    generator.compile_go(SOURCES, ".", PROGRAM)
-
-
-@functools.cache
-def build_etcd() -> str:
-    """Build the etcd version in ``go.mod`` once per process and return its path.
-
-    Raises:
-        BenchError: Go is not installed, or the build failed.
-    """
-    generator.compile_go(SOURCES, ETCD_PACKAGE, ETCD)
-    return str(ETCD)
+    go.build(go.ETCD_MODULE, ".", PROGRAM)
 
 
 def run(urls: Sequence[str], pids: Sequence[int], objects: int, lists: int) -> dict[str, Phase]:

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from typing import Final
 
-from bench.figures import Section, Table
+from bench.figures import Goal, Section, Table
 
+PEER: Final = "etcd 3.7"
+"""The version in ``bench/kubernetes/go.mod``."""
 INTRODUCTION: Final = """\
 # Benchmark results
 
@@ -33,6 +36,7 @@ def page(sections: Sequence[Section], missing: Sequence[str] = ()) -> str:
         shared = False
     if missing:
         lines += [f"Not measured yet: {', '.join(missing)}.", ""]
+    lines += outdated(sections)
     lines += summary(sections)
     for section in sections:
         lines += chapter(section, with_machine=not shared)
@@ -40,10 +44,30 @@ def page(sections: Sequence[Section], missing: Sequence[str] = ()) -> str:
     return "\n".join(lines).rstrip() + "\n"
 
 
+def outdated(sections: Sequence[Section]) -> list[str]:
+    """Name the sections that were measured against another etcd version than the current peer."""
+    titles = [_link(section) for section in sections if _peer(section) not in {"", PEER}]
+    if not titles:
+        return []
+    note = f"The benchmark now uses {PEER}, but these sections were measured against an older etcd"
+    return [f"{note}: {', '.join(titles)}.", ""]
+
+
+def _peer(section: Section) -> str:
+    """Return the etcd that a section compares with, such as ``etcd 3.7``, or "" if none."""
+    version = re.search(r"\betcd \d+\.\d+", section.measured_on)
+    return version.group() if version else ""
+
+
+def _result(section: Section, goal: Goal) -> str:
+    """Return a goal's result with the etcd version, since summaries mix several runs."""
+    return re.sub(r"\betcd\b", _peer(section) or "etcd", goal.found)
+
+
 def summary(sections: Sequence[Section]) -> list[str]:
     """Render the headline results, each linked to its section."""
     rows = [
-        f"| [{section.title}](#{_anchor(section.title)}) {_row([goal.what, goal.found])}"
+        _row([_link(section), goal.what, _result(section, goal)])
         for section in sections
         for goal in section.goals
     ]
@@ -57,7 +81,7 @@ def summary(sections: Sequence[Section]) -> list[str]:
 def targets(sections: Sequence[Section]) -> list[str]:
     """Render the performance targets and whether each is met."""
     rows = [
-        [goal.what, goal.wanted, goal.found, "yes" if goal.met else "**no**"]
+        [goal.what, goal.wanted, _result(section, goal), "yes" if goal.met else "**no**"]
         for section in sections
         for goal in section.goals
     ]
@@ -92,8 +116,8 @@ def markdown(table: Table) -> list[str]:
     ]
 
 
-def _anchor(title: str) -> str:
-    return title.lower().replace(" ", "-")
+def _link(section: Section) -> str:
+    return f"[{section.title}](#{section.title.lower().replace(' ', '-')})"
 
 
 def _row(cells: Sequence[str]) -> str:

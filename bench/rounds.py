@@ -11,7 +11,7 @@ import msgspec
 
 from bench import grpc_load, load
 from bench.disk import DiskWaiter, sync_seconds
-from bench.figures import BenchError, Figure, Goal, Series, Table
+from bench.figures import Figure, Goal, Series, Table
 from bench.load import Run, cpu_seconds
 from bench.parts import say
 from bench.processes import wait_quiet
@@ -66,21 +66,8 @@ Results = Mapping[T, Mapping[str, Sequence[Run]]]
 
 
 def choose(only: str) -> list[System]:
-    """Return the system named ``only``, or both systems if it is empty.
-
-    Raises:
-        BenchError: The requested system is not installed.
-    """
-    systems = [ours()] if only != "etcd" else []
-    if only != "kvstore":
-        other = etcd()
-        if other is not None:
-            systems.append(other)
-        elif only:
-            raise BenchError("etcd is not installed: apt-get install etcd-server")
-        else:
-            say("etcd is not installed (apt-get install etcd-server): running only kvstore")
-    return systems
+    """Return the system named ``only``, or both systems if it is empty."""
+    return [create() for name, create in (("kvstore", ours), ("etcd", etcd)) if only in {"", name}]
 
 
 def warm(system: System) -> None:

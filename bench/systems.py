@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import shutil
+import random
 import subprocess
 import sys
 import time
@@ -11,10 +11,12 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Final
 
+from bench import go
 from bench.figures import BenchError
 from kvstore.cli.serve.cluster_nodes import HOST, LocalNode, ask, check_ports, plan
-from kvstore.cli.serve.processes import NodeProcess, stop_all
-from kvstore.client import Client
+from kvstore.cli.serve.processes import NodeProcess, port_is_free, stop_all
+from kvstore.client import Client, Tls
+from kvstore.errors import KvstoreError
 from kvstore.types import PutRequest, RequestOp
 from kvstore.version import KVSTORE_VERSION
 
@@ -28,7 +30,11 @@ FILL_CLIENTS: Final = 8
 
 
 class System:
-    """A cluster whose nodes run with default settings plus the ``extra`` flags."""
+    """A cluster whose nodes run with default settings plus the ``extra`` flags.
+
+    With ``ca_file``, all URLs use TLS, and ``extra`` must name the certificates. Such a cluster
+    does not support ``leader``, ``fill`` or ``compact``.
+    """
 
     def __init__(
         self,
@@ -39,9 +45,11 @@ class System:
         *,
         nodes: int = 3,
         extra: Sequence[str] = (),
+        ca_file: str = "",
     ) -> None:
         self.name = name
         self.version = version
+        self.ca_file = ca_file
         self._program = list(program)
         self._extra = list(extra)
         self._client_ports = tuple(range(first_port, first_port + 100 * nodes, 100))
@@ -57,7 +65,7 @@ class System:
     @property
     def urls(self) -> list[str]:
         """The nodes' client URLs."""
-        return [node.client_url for node in self._nodes]
+        return [self._url(node.client_port) for node in self._nodes]
 
     @property
     def pids(self) -> list[int]:
@@ -97,11 +105,21 @@ class System:
             BenchError: A node exited, or the timeout expired.
         """
         deadline = time.monotonic() + seconds
-        while not all(ask(node).has_leader for node in self._nodes):
+        while not all(map(self._has_leader, self._nodes)):
             self.check_alive()
             if time.monotonic() > deadline:
                 raise BenchError(f"{self.name} has no leader after {seconds:.0f} s")
             time.sleep(0.1)
+
+    def _has_leader(self, node: LocalNode) -> bool:
+        if not self.ca_file:
+            return ask(node).has_leader
+        try:
+            tls = Tls(ca_file=self.ca_file)
+            with Client([self._url(node.client_port)], tls=tls, timeout=1) as client:
+                return client.status().leader != 0
+        except KvstoreError:
+            return False
 
     def _child(self, node: LocalNode) -> NodeProcess:
         peers = {one.name: self._peer_url(one) for one in self._nodes}
@@ -109,9 +127,9 @@ class System:
             *self._program,
             f"--name={node.name}",
             f"--data-dir={node.data_dir.absolute()}",
-            f"--listen-client-urls={node.client_url}",
-            f"--advertise-client-urls={node.client_url}",
-            f"--listen-peer-urls={node.peer_url}",
+            f"--listen-client-urls={self._url(node.client_port)}",
+            f"--advertise-client-urls={self._url(node.client_port)}",
+            f"--listen-peer-urls={self._url(node.peer_port)}",
             f"--initial-advertise-peer-urls={peers[node.name]}",
             f"--initial-cluster={','.join(f'{name}={url}' for name, url in peers.items())}",
             "--initial-cluster-state=new",
@@ -120,8 +138,10 @@ class System:
         return NodeProcess(node.name, arguments, node.log_path)
 
     def _peer_url(self, node: LocalNode) -> str:
-        port = self._advertised_ports.get(node.peer_port, node.peer_port)
-        return f"http://{HOST}:{port}"
+        return self._url(self._advertised_ports.get(node.peer_port, node.peer_port))
+
+    def _url(self, port: int) -> str:
+        return f"{'https' if self.ca_file else 'http'}://{HOST}:{port}"
 
     def stop(self) -> None:
         """Stop the nodes."""
@@ -185,25 +205,40 @@ class System:
                 client.compact(header.revision, physical=True)
 
 
-def ours(first_port: int = 12479, *, nodes: int = 3, extra: Sequence[str] = ()) -> System:
+def free_first_port() -> int:
+    """Return a first port for three nodes, so that several benchmarks can run at once.
+
+    Raises:
+        BenchError: All candidates are in use.
+    """
+    candidates = range(20_000, 22_000, 2)
+    for first in random.sample(candidates, len(candidates)):
+        if all(port_is_free(HOST, first + offset) for offset in (0, 1, 100, 101, 200, 201)):
+            return first
+    raise BenchError(f"no free ports between {candidates.start} and {candidates.stop}")
+
+
+def ours(
+    first_port: int = 12479, *, nodes: int = 3, extra: Sequence[str] = (), ca_file: str = ""
+) -> System:
     """Return a kvstore cluster that runs from this source tree."""
     program = [sys.executable, "-m", "kvstore.cli", "serve"]
     version = f"kvstore {KVSTORE_VERSION}"
-    return System("kvstore", version, program, first_port, nodes=nodes, extra=extra)
+    return System(
+        "kvstore", version, program, first_port, nodes=nodes, extra=extra, ca_file=ca_file
+    )
 
 
 def etcd(
-    first_port: int = 13479,
-    *,
-    nodes: int = 3,
-    extra: Sequence[str] = (),
-    program: str | None = None,
-) -> System | None:
-    """Return a cluster of ``program`` or the installed etcd, or None if there is neither."""
-    program = program or shutil.which("etcd")
-    if program is None:
-        return None
+    first_port: int = 13479, *, nodes: int = 3, extra: Sequence[str] = (), ca_file: str = ""
+) -> System:
+    """Return a cluster of the pinned etcd version.
+
+    Raises:
+        BenchError: etcd could not be built.
+    """
+    program = go.etcd()
     response = subprocess.run([program, "--version"], capture_output=True, text=True, check=True)
     version = f"etcd {response.stdout.splitlines()[0].rpartition(' ')[2]}"
     quiet = ["--log-level=error", *extra]
-    return System("etcd", version, [program], first_port, nodes=nodes, extra=quiet)
+    return System("etcd", version, [program], first_port, nodes=nodes, extra=quiet, ca_file=ca_file)

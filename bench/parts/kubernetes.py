@@ -11,12 +11,12 @@ from typing import Final
 import msgspec
 
 from bench import kubernetes_load, rounds
-from bench.figures import BenchError, Goal, Section, Table
-from bench.growth import FIRST_PORT, PORTS_APART, goal_of_ratio, running, section
+from bench.figures import Goal, Section, Table
+from bench.growth import both, goal_of_ratio, running, section
 from bench.kubernetes_load import Phase
 from bench.load import Run
 from bench.parts import Options, say
-from bench.systems import System, etcd, ours
+from bench.systems import System
 
 NODES: Final = (1, 3)
 OBJECTS: Final = 10_000
@@ -43,10 +43,6 @@ order. With three nodes, the client spreads requests round-robin. The targets ap
 
 The first write after startup creates one object over a new connection as soon as the nodes are
 ready. The tables show the slowest of {starts} starts."""
-
-STAND_IN: Final = """
-
-**etcd 3.7 could not be built, so the installed etcd was used instead.**"""
 
 
 class Load(msgspec.Struct, frozen=True):
@@ -79,11 +75,6 @@ def measure(options: Options, base_dir: Path) -> Section:
         BenchError: A system did not start, or a request failed.
     """
     kubernetes_load.build()
-    program = None
-    try:
-        program = kubernetes_load.build_etcd()
-    except BenchError as error:
-        say(f"kubernetes: using the installed etcd instead of 3.7: {error}")
     objects, lists, starts = (
         (OBJECTS_QUICK, LISTS_QUICK, STARTS_QUICK) if options.quick else (OBJECTS, LISTS, STARTS)
     )
@@ -91,8 +82,7 @@ def measure(options: Options, base_dir: Path) -> Section:
     goals: list[Goal] = []
     systems: list[System] = []
     for nodes in NODES:
-        other = etcd(FIRST_PORT + PORTS_APART, nodes=nodes, program=program)
-        systems = [ours(FIRST_PORT, nodes=nodes), *([other] if other is not None else [])]
+        systems = both(nodes=nodes)
         first_writes = _first_writes(systems, starts, base_dir)
         turns = _take_turns(systems, options.rounds, objects, lists, base_dir)
         results = as_runs(turns, objects)
@@ -107,7 +97,6 @@ def measure(options: Options, base_dir: Path) -> Section:
                 *overall_goals(turns, first_writes),
             ]
     text = TEXT.format(objects=objects, rounds=options.rounds, starts=starts)
-    text += STAND_IN if program is None else ""
     return section("kubernetes", "Kubernetes", text, systems, tables, [], goals)
 
 

@@ -161,10 +161,6 @@ def measure(options: Options, base_dir: Path) -> Section:
 def _start_one(stack: contextlib.ExitStack, base_dir: Path, quick: bool) -> Group:
     """Start one node each of kvstore, etcd and Redis."""
     group = Group(systems=both(FIRST_PORT, apart=APART))
-    if len(group.systems) == 1:
-        group.missing.append(
-            "etcd is not installed (apt-get install etcd-server), so it was skipped."
-        )
     for system in group.systems:
         stack.enter_context(running(system, base_dir))
         system.fill()

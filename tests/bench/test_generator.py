@@ -9,7 +9,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from bench import generator, kubernetes_load
+from bench import generator, go
 from bench.figures import BenchError
 from bench.generator import Latency, Leases, Outcome, Puts, Watch
 from bench.parts import latency, leases, watch
@@ -134,21 +134,21 @@ def test_lease_goal_counts_wrong_responses() -> None:
 
 
 @pytest.mark.e2e
-@pytest.mark.parametrize("arguments", [["vet", "."], ["test", "."]])
+@pytest.mark.parametrize("arguments", [["vet", "./..."], ["test", "./..."]])
 @pytest.mark.parametrize(
     "sources",
     [
         pytest.param(generator.SOURCES, id="plain"),
         # The first build of etcd's client takes minutes.
-        pytest.param(kubernetes_load.SOURCES, id="kubernetes", marks=pytest.mark.long),
+        pytest.param(go.ETCD_MODULE, id="kubernetes", marks=pytest.mark.long),
     ],
 )
 def test_go_generator_passes_its_own_checks(sources: Path, arguments: list[str]) -> None:
-    go = shutil.which("go")
-    if go is None:
+    program = shutil.which("go")
+    if program is None:
         pytest.skip("Go is not installed: apt-get install golang-go")
     response = subprocess.run(
-        [go, *arguments],
+        [program, *arguments],
         cwd=sources,
         capture_output=True,
         text=True,

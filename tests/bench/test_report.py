@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import bench.__main__ as harness
-from bench import report
+from bench import go, report
 from bench.figures import Goal, Section, Table, load, save
 
 
@@ -30,3 +30,21 @@ def test_saved_section_renders_with_results_first_and_targets_last(tmp_path) -> 
     assert page.index("| [Watch](#watch) | get | 5.99 times |") < page.index("## Watch")
     assert page.index("## Watch") < page.index("| get | at least 6 times | 5.99 times | **no** |")
     assert r"| a \| b | c |" in page
+
+
+def test_results_name_their_etcd_and_older_versions_are_flagged() -> None:
+    def section(title: str, versions: str) -> Section:
+        goal = Goal(what="get", wanted="2", found="3 times etcd's", met=True)
+        return Section(
+            part="", title=title, text="", measured_on=versions, machine=[], tables=[], goals=[goal]
+        )
+
+    page = report.page([section("Old", "etcd 3.4.23"), section("New", f"{report.PEER}.1")])
+    assert "measured against an older etcd: [Old](#old).\n" in page
+    assert "| [Old](#old) | get | 3 times etcd 3.4's |" in page
+    assert report.outdated([section("Clients", "kvstore 0.1.0 and etcd3gw 2.7.0")]) == []
+
+
+def test_peer_is_the_pinned_etcd() -> None:
+    pinned = f"go.etcd.io/etcd/server/v3 v{report.PEER.removeprefix('etcd ')}."
+    assert pinned in (go.ETCD_MODULE / "go.mod").read_text()
