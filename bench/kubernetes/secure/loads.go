@@ -60,8 +60,9 @@ func (r *recorder) outcome(duration time.Duration) outcome {
 
 // saturate repeats op from each caller. Calls that are in flight at the end are not counted.
 func saturate(clients []*clientv3.Client, callers int, duration time.Duration, op operation) outcome {
-	// A deadline would be sent to the server, which could then fail a call before it expires here.
-	ctx, cancel := context.WithCancel(context.Background())
+	// Each call sends its deadline, as in production. The load is canceled earlier, so that a
+	// server never fails a call because the run is about to end.
+	ctx, cancel := context.WithTimeout(context.Background(), duration+time.Second)
 	defer time.AfterFunc(duration, cancel).Stop()
 	var calls recorder
 	var group sync.WaitGroup
