@@ -60,7 +60,11 @@ HINTS: Final = {
 
 def hint_for(error: Exception) -> str:
     """Return the hint for an error, or an empty string."""
-    return error.hint or HINTS.get(error.message, "") if isinstance(error, KvError) else ""
+    if not isinstance(error, KvError):
+        return ""
+    if ErrorKind.MESSAGE_REQUIRED.matches(error):
+        return "give the reason for the change with -m"
+    return error.hint or HINTS.get(error.message, "")
 
 
 def describe_error(error: Exception) -> str:

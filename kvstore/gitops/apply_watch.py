@@ -8,14 +8,15 @@ import time
 from collections.abc import Callable
 from typing import Final, TypeVar
 
-from kvstore.client import Store
+from kvstore.client import Store, attributed
 from kvstore.client.rpc.kv import KvMethods
 from kvstore.clientutil.hints import describe_error
 from kvstore.clientutil.retry import with_retries
 from kvstore.errors import KvstoreError
-from kvstore.gitops.plan import check_not_emptying, plan_for
+from kvstore.gitops.plan import Plan, check_not_emptying, plan_for
 from kvstore.gitops.plan_writer import PlanWriter
 from kvstore.gitops.sources import SourcePoller, State
+from kvstore.gitops.validation import check_plan
 
 T = TypeVar("T")
 
@@ -25,6 +26,8 @@ EVERY_SECONDS: Final = 5.0
 """The default polling interval."""
 POLL_SHARE_MAX: Final = 0.1
 """The maximum fraction of time spent polling. Large folders are polled less often."""
+SUBJECT_LENGTH_MAX: Final = 200
+"""Longer commit subjects are truncated, to stay within the server's limit for a message."""
 
 
 class ApplyLoop:
@@ -34,6 +37,7 @@ class ApplyLoop:
         store: The store to write to.
         states: The source to poll.
         prune: Delete keys that are not in the source.
+        message: The message for every change; by default the subject of its commit.
         pause: Sleeps for a number of seconds.
         clock: A monotonic clock.
     """
@@ -44,12 +48,14 @@ class ApplyLoop:
         states: SourcePoller,
         *,
         prune: bool,
+        message: str = "",
         pause: Callable[[float], None] = time.sleep,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
         self._store = store
         self._states = states
         self._prune = prune
+        self._message = message
         self._pause = pause
         self._clock = clock
         self._applied: object = None
@@ -99,16 +105,29 @@ class ApplyLoop:
         self._prefix = source.prefix
         self._check_cluster()
         plan = self._retry(lambda: plan_for(self._store, source, prune=self._prune))
-        if (notices := (state.token, plan.notices)) != self._notices:
-            self._notices = notices
-            for notice in plan.notices:
-                log.warning("%s: %s", state.name, notice.removeprefix("warning: "))
-        if not plan.changes:
-            return f"nothing to change at revision {plan.revision}"
-        check_not_emptying(plan)
-        writer = PlanWriter(self._store, self._retry)
-        *_, self._revision = writer.write(writer.split(plan.changes))
+        notices = list(plan.notices)
+        try:
+            if not plan.changes:
+                return f"nothing to change at revision {plan.revision}"
+            check_not_emptying(plan)
+            self._retry(lambda: check_plan(self._store, plan, notices.append))
+        finally:
+            self._log_notices(state, notices)
+        self._write(plan, self._message or state.message()[:SUBJECT_LENGTH_MAX], source.commit)
         return f"{plan.counts()}, revision {self._revision}"
+
+    def _write(self, plan: Plan, message: str, commit: str) -> None:
+        plan.check_message(message)
+        writer = PlanWriter(self._store, self._retry)
+        with attributed(message, commit):
+            *_, self._revision = writer.write(writer.split(plan.changes))
+
+    def _log_notices(self, state: State, notices: list[str]) -> None:
+        """Log a state's notices, unless an earlier attempt to apply it did."""
+        if (state.token, notices) != self._notices:
+            self._notices = state.token, notices
+            for notice in notices:
+                log.warning("%s: %s", state.name, notice.removeprefix("warning: "))
 
     def _check_cluster(self) -> None:
         """Make a linearizable read, and forget the applied state if the cluster was replaced."""

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
 from kvstore.clientutil.quoting import escape_bytes
 from kvstore.gitops.directory import KeyFolder
 from kvstore.gitops.escaping import VALUE, printable
-from kvstore.gitops.export_plan import plan_export, replacing
+from kvstore.gitops.export_plan import plan_export, replacing, with_masks
 from kvstore.gitops.tree import keys_of
 from kvstore.gitops.work_tree import WorkTree
 from kvstore.gitops.yaml_file import Document, read_document, write_document
@@ -45,10 +45,12 @@ def export_files(
     prune: bool,
     dry_run: bool,
     confirm: Callable[[Sequence[str]], None] | None = None,
+    secrets: Collection[bytes] = (),
 ) -> ExportResult:
     """Write one file per key.
 
     ``confirm`` receives the files to be removed before anything is changed, and may raise.
+    The keys in ``secrets`` are masked, unless they already have a file.
     """
     folder = KeyFolder(location)
     existing = folder.read() if location.exists() else {}
@@ -57,7 +59,7 @@ def export_files(
     for path in _excluded(location, existing):
         if keys.get(path) not in document.values:
             del existing[path]
-    plan = plan_export(existing, str(location), document, prune=prune)
+    plan = plan_export(existing, str(location), document, prune=prune, secrets=secrets)
     removed = [printable(path) for path in plan.removed if f"{path}/{VALUE}" not in plan.written]
     ignored = []
     if not dry_run:
@@ -79,15 +81,22 @@ def export_files(
     return ExportResult(summary, removed, list(map(printable, plan.kept)), hint, ignored)
 
 
-def export_yaml(location: Path, document: Document, *, prune: bool, dry_run: bool) -> ExportResult:
-    """Write all keys to one YAML file."""
+def export_yaml(
+    location: Path,
+    document: Document,
+    *,
+    prune: bool,
+    dry_run: bool,
+    secrets: Collection[bytes] = (),
+) -> ExportResult:
+    """Write all keys to one YAML file. The keys in ``secrets`` are masked, unless it has them."""
     # Write through a link rather than replacing it, since the user named it.
     target = location.resolve()
-    others: dict[bytes, bytes] = {}
+    existing = Document(document.prefix, {})
     if target.exists():
         existing = read_document(target.read_bytes(), str(location))
-        document = replacing(existing, str(location), document)
-        others = {k: v for k, v in existing.values.items() if k not in document.values}
+    document = with_masks(replacing(existing, str(location), document), secrets, existing.values)
+    others = {k: v for k, v in existing.values.items() if k not in document.values}
     kept = {} if prune else others
     document = document._replace(values={**document.values, **kept}, is_exact=False)
     if not dry_run:

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
-from kvstore.client import Store
+from kvstore.client import Item, Store
+from kvstore.clientutil.policies import Policies
 from kvstore.clientutil.quoting import escape_bytes, some_of
 from kvstore.errors import ConfigError, KvstoreError
 from kvstore.gitops.apply_plan import PlannedChange, changes_of, values_by_key
@@ -14,6 +15,7 @@ from kvstore.gitops.formats.syntax import syntax_warnings
 from kvstore.gitops.safeguards import SPARSE, beyond_prefix, joins_words, protected_keys
 from kvstore.gitops.sources import SourceKeys
 from kvstore.gitops.yaml_file import Document
+from kvstore.types import MASK, SYSTEM_PREFIX
 
 
 class Plan(NamedTuple):
@@ -26,6 +28,7 @@ class Plan(NamedTuple):
         kept_keys: Keys that are not in the source but are kept.
         is_emptying: Whether all keys would be deleted, and nothing written.
         notices: Skipped files, protected keys and warnings, one per line.
+        policies: The policies of the keys.
     """
 
     prefix: bytes
@@ -34,6 +37,11 @@ class Plan(NamedTuple):
     kept_keys: Sequence[PlannedChange]
     is_emptying: bool
     notices: Sequence[str]
+    policies: Policies = Policies()
+
+    def check_message(self, message: str) -> None:
+        """Raise a ``KvError`` if the message is empty and a policy requires one."""
+        self.policies.check_message((change.key for change in self.changes), message)
 
     def counts(self) -> str:
         """Summarize the changes: ``2 added, 1 changed``."""
@@ -44,6 +52,8 @@ class Plan(NamedTuple):
 
 def plan_for(store: Store, source: SourceKeys, *, prune: bool) -> Plan:
     """Compare the keys of a source with the store, at one revision.
+
+    Masked values and the reserved namespace are neither written nor pruned.
 
     Args:
         store: The store, which is only read.
@@ -56,7 +66,8 @@ def plan_for(store: Store, source: SourceKeys, *, prune: bool) -> Plan:
     prefix = source.prefix
     wanted = values_by_key(Document(prefix, source.values))
     items = store.items(prefix)
-    stored = {item.key_bytes: item for item in items}
+    stored = {i.key_bytes: i for i in items if not i.key_bytes.startswith(SYSTEM_PREFIX)}
+    policies = Policies.read(store.transport, prefix)
     if source.is_prefix_inferred:
         if prune:
             raise ConfigError(
@@ -77,12 +88,20 @@ def plan_for(store: Store, source: SourceKeys, *, prune: bool) -> Plan:
     notices += _check_prefix(source, suspects, is_new=names.isdisjoint(source.values), prune=prune)
     for key in suspects:
         del stored[key]
-    changes = changes_of(wanted, stored)
+    reserved = [key for key in wanted if key.startswith(SYSTEM_PREFIX)]
+    masked = [
+        key
+        for key, value in wanted.items()
+        if value == MASK and (source.has_masks or policies.is_secret(key))
+    ]
+    notices += _omission_notices(reserved, masked, stored)
+    omitted = {*reserved, *masked}
+    changes = [change for change in changes_of(wanted, stored) if change.key not in omitted]
     notices += _syntax_warnings(changes)
     kept_keys = [] if prune else [change for change in changes if change.value is None]
     planned = changes if prune else [change for change in changes if change.value is not None]
-    is_emptying = prune and not wanted and bool(stored)
-    return Plan(prefix, items.revision, planned, kept_keys, is_emptying, notices)
+    is_emptying = prune and len(wanted) == len(reserved) and bool(stored)
+    return Plan(prefix, items.revision, planned, kept_keys, is_emptying, notices, policies)
 
 
 def _source_notices(source: SourceKeys) -> Iterator[str]:
@@ -91,6 +110,20 @@ def _source_notices(source: SourceKeys) -> Iterator[str]:
         if not file.is_metadata:
             slash = "/" if file.may_be_folder and file.reason != SPARSE else ""
             yield f"skipped {printable(file.path)}{slash} ({file.reason})"
+
+
+def _omission_notices(
+    reserved: Sequence[bytes], masked: Sequence[bytes], stored: Mapping[bytes, Item]
+) -> Iterator[str]:
+    if reserved:
+        yield f"skipped the reserved keys {some_of(list(map(escape_bytes, reserved)))}"
+    if kept := [escape_bytes(key) for key in masked if key in stored]:
+        yield f"keeping the stored values of masked keys: {some_of(kept)}"
+    if missing := [escape_bytes(key) for key in masked if key not in stored]:
+        yield (
+            f"warning: not creating masked keys: {some_of(missing)}; store their real values with "
+            "'kvstore put', or export them with --reveal"
+        )
 
 
 def _check_prefix(

@@ -101,7 +101,7 @@ class PlanWriter:
         try:
             self._txn(batch, conditions, writes=True)
         except KvError as error:
-            if error.message in _TOO_LARGE or error.message.startswith(_TOO_LARGE_TO_READ):
+            if is_too_large(error):
                 return error
             raise
         return None
@@ -115,6 +115,11 @@ class PlanWriter:
             raise ConcurrentChangeError(
                 [change.key for change, item in pairs if not change.is_current(item)]
             )
+
+
+def is_too_large(error: KvError) -> bool:
+    """Check whether a request was rejected for its size or its number of operations."""
+    return error.message in _TOO_LARGE or error.message.startswith(_TOO_LARGE_TO_READ)
 
 
 def _size(batch: Sequence[PlannedChange]) -> int:

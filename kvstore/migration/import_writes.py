@@ -21,6 +21,7 @@ from kvstore.migration.import_leases import ImportedLeases
 from kvstore.migration.import_revision import SCRATCH_KEY, DestinationRevision
 from kvstore.migration.replicator import PAGE_KEYS
 from kvstore.types import (
+    SYSTEM_PREFIX,
     Compare,
     CompareTarget,
     DeleteRangeRequest,
@@ -144,7 +145,11 @@ class ImportWriter:
             KvError: Either side rejected a request. An outage is retried instead.
             ImportConflictError: Another import is writing to the destination.
         """
-        pending = [change for change in changes if change.key not in IMPORT_KEYS]
+        pending = [
+            change
+            for change in changes
+            if change.key not in IMPORT_KEYS and not change.key.startswith(SYSTEM_PREFIX)
+        ]
         if not self.started_empty:
             self._load_revisions(pending)
         pending = [change for change in pending if not self._is_lease_expiry(change)]

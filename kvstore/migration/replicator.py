@@ -20,6 +20,7 @@ from kvstore.client.rpc.watch import Watch
 from kvstore.clientutil.retry import is_transient, with_retries
 from kvstore.errors import Code, KvError
 from kvstore.types import (
+    SYSTEM_PREFIX,
     DeleteRangeRequest,
     Event,
     EventType,
@@ -57,7 +58,7 @@ class ClusterReplacedError(KvError):
 
 
 class SourcePrefix:
-    """Reads and watches the keys under a prefix.
+    """Reads and watches the keys under a prefix, except those in the reserved namespace.
 
     Args:
         client: A client for the cluster.
@@ -133,7 +134,7 @@ class SourcePrefix:
                 self._pause,
             )
             self._check_cluster(page.header)
-            yield page.kvs
+            yield [pair for pair in page.kvs if not pair.key.startswith(SYSTEM_PREFIX)]
             if not page.more:
                 return
             start = page.kvs[-1].key + b"\0"
@@ -181,7 +182,7 @@ class SourcePrefix:
                     for response in stream:
                         self._check_cluster(response.header)
                         revision = stream.next_revision
-                        yield response.events, revision
+                        yield list(filter(_is_copied, response.events)), revision
             except KvError as error:
                 if not is_transient(error):
                     raise
@@ -315,6 +316,10 @@ class ClusterMirror:
 
     def _renamed(self, key: bytes) -> bytes:
         return self._new_prefix + key.removeprefix(self._prefix)
+
+
+def _is_copied(event: Event) -> bool:
+    return event.kv is None or not event.kv.key.startswith(SYSTEM_PREFIX)
 
 
 def revision_of(event: Event) -> int:

@@ -5,7 +5,7 @@ A preview fails with the same error as the real command whenever that error is p
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Final, TypeVar
 
 import click
@@ -20,6 +20,7 @@ from kvstore.clientutil.permissions import (
     check_writable,
     describe_range,
 )
+from kvstore.clientutil.policies import Policies
 from kvstore.errors import ErrorKind
 from kvstore.types import DeleteRangeRequest, Member, RangeResponse
 
@@ -35,8 +36,14 @@ def dry_run_option(function: F) -> F:
     return option(function)
 
 
-def preview_deletion(client: Client, request: DeleteRangeRequest) -> None:
-    """Print which keys ``del`` would delete."""
+def check_message(client: Client, keys: Sequence[bytes], message: str) -> None:
+    """Fail as a write to these keys would if a policy requires a message."""
+    if keys and not message:
+        Policies.for_keys(client.transport, keys).check_message(keys, message)
+
+
+def preview_deletion(client: Client, request: DeleteRangeRequest, reason: str = "") -> None:
+    """Print which keys ``del`` would delete, given the ``reason`` from ``--message``."""
     check_deletable(client.transport, [request])
     try:
         response = client.get(request.key, request.range_end, limit=KEYS_LISTED_MAX, keys_only=True)
@@ -49,6 +56,7 @@ def preview_deletion(client: Client, request: DeleteRangeRequest) -> None:
         show(RangeResponse(), lambda: write_lines(message))
         return
     names = [pair.key for pair in response.kvs]
+    check_message(client, names, reason)
     message = f"would delete {counted(response.count, 'key')}"
     show(response, lambda: write_lines(message, *_listed(names, response.count)))
 

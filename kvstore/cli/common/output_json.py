@@ -7,12 +7,15 @@ responses use different field names.
 from __future__ import annotations
 
 import enum
+import json
+import re
 from typing import Any, Final
 
 import msgspec
 
 import kvstore.types as t
 
+_NOT_PLAIN: Final = re.compile(r"[^ -~]")
 _MEMBER_RESPONSES: Final = (
     t.MemberAddResponse,
     t.MemberListResponse,
@@ -28,6 +31,16 @@ def encode(response: t.Record, *, as_hex: bool = False) -> bytes:
     if as_hex and isinstance(response, _MEMBER_RESPONSES):
         _show_ids(fields)
     return msgspec.json.encode(fields)
+
+
+def encode_printable(fields: dict[str, Any]) -> bytes:
+    """Encode an object, escaping the control characters that JSON allows but terminals obey."""
+    text = msgspec.json.encode(fields).decode()
+    if not text.isprintable():
+        text = _NOT_PLAIN.sub(
+            lambda m: m[0] if m[0].isprintable() else json.dumps(m[0])[1:-1], text
+        )
+    return text.encode()
 
 
 def to_object(response: msgspec.Struct) -> dict[str, Any]:

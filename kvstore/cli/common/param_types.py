@@ -47,6 +47,13 @@ LEASE_ID: Final = HexadecimalId("lease", "expected a hexadecimal number")
 MEMBER_ID: Final = HexadecimalId("member", "use an ID from 'kvstore member list'")
 
 
+def reveal_option(function: Callable[P, T]) -> Callable[P, T]:
+    """Add the ``--reveal`` option."""
+    return click.option(
+        "--reveal", is_flag=True, help="Include the values that a policy marks as secret."
+    )(function)
+
+
 def cluster_option(function: Callable[P, T]) -> Callable[P, T]:
     """Add the ``--cluster`` option."""
     return click.option(

@@ -20,6 +20,8 @@ from kvstore.cli.common.global_options import (
     client_command,
     current_options,
 )
+from kvstore.cli.common.message import message_option
+from kvstore.cli.common.param_types import reveal_option
 from kvstore.cli.gitops.common import (
     keys_only_option,
     read_options,
@@ -29,14 +31,15 @@ from kvstore.cli.gitops.common import (
     source_options,
 )
 from kvstore.cli.keys.lock import terminable
-from kvstore.client import Client, Store
+from kvstore.client import Client, Store, attributed
 from kvstore.clientutil.quoting import some_of
 from kvstore.clientutil.retry import print_status, with_retries
 from kvstore.errors import KvstoreError
 from kvstore.gitops.apply_watch import EVERY_SECONDS, ApplyLoop
 from kvstore.gitops.plan import Plan, check_not_emptying, plan_for
 from kvstore.gitops.plan_writer import ConcurrentChangeError, PlanWriter
-from kvstore.gitops.sources import SourcePoller
+from kvstore.gitops.sources import DIRTY, SourcePoller
+from kvstore.gitops.validation import check_plan
 
 RETRY_TIMEOUT_SECONDS: Final = 30.0
 """How long to retry a transaction while no member responds."""
@@ -46,8 +49,10 @@ RETRY_TIMEOUT_SECONDS: Final = 30.0
 @source_options
 @click.option("--prune", is_flag=True, help="Delete keys that are not in DIR.")
 @click.option("--yes", "-y", is_flag=True, help="Skip the confirmation prompt.")
+@message_option
 @dry_run_option
 @keys_only_option
+@reveal_option
 @click.option("--watch", is_flag=True, help="Keep running, and apply each change without a prompt.")
 @click.option(
     "--every",
@@ -68,10 +73,12 @@ def apply(client: Client, location: Path, **options: Any) -> int:
     or an export of Consul or etcdctl. Nested names become keys such as db/port under --prefix.
 
     The changes are shown first, then made in one transaction, or in several if they exceed the
-    server's limits. Nothing is written if any of the keys changed after it was shown.
+    server's limits. Nothing is written if any of the keys changed after it was shown, or if the
+    result would violate a policy's schema. The Git commit of DIR is recorded with the changes.
 
     With --watch, each commit checked out in DIR is applied, or each new commit on --branch. Outside
-    a Git repository, the files are applied once they stop changing.
+    a Git repository, the files are applied once they stop changing. The default message is the
+    subject of the commit.
     """
     if not options["watch"]:
         if options["uncommitted"]:
@@ -92,8 +99,11 @@ def apply(client: Client, location: Path, **options: Any) -> int:
         options=read_options(options),
     )
     logs.set_up("info", "text", sys.stderr)
+    loop = ApplyLoop(
+        Store(client.transport), states, prune=options["prune"], message=options["message"]
+    )
     with terminable():
-        ApplyLoop(Store(client.transport), states, prune=options["prune"]).run(options["every"])
+        loop.run(options["every"])
     return 0
 
 
@@ -102,17 +112,24 @@ def _apply_once(client: Client, location: Path, options: dict[str, Any]) -> int:
     if as_json and not (options["yes"] or options["dry_run"]):
         raise click.UsageError("--write-out=json cannot prompt: pass --yes or --dry-run")
     store = Store(client.transport)
-    plan = plan_for(store, read_source(location, options), prune=options["prune"])
+    source = read_source(location, options)
+    plan = plan_for(store, source, prune=options["prune"])
+    display = {"keys_only": options["keys_only"], "reveal": options["reveal"]}
     if not as_json:
-        show_plan(plan, keys_only=options["keys_only"])
+        show_plan(plan, **display)
     for notice in plan.notices:
         print_status(notice)
     if plan.kept_keys:
         names = some_of([escape_bytes(change.key) for change in plan.kept_keys])
         print_status(f"keeping keys that are not in {location}: {names} (--prune deletes them)")
-    revision = _confirm_and_write(store, plan, options) if plan.changes else None
+    if plan.changes and source.commit.endswith(DIRTY):
+        print_status(
+            f"{location} has uncommitted changes: recording commit {source.commit[:12]}{DIRTY}"
+        )
+    with attributed(commit=source.commit):
+        revision = _confirm_and_write(store, plan, options) if plan.changes else None
     if as_json:
-        show_json(plan, keys_only=options["keys_only"], new_revision=revision)
+        show_json(plan, **display, new_revision=revision)
     elif not plan.changes:
         print("nothing to change")
     elif options["dry_run"]:
@@ -131,12 +148,16 @@ def _confirm_and_write(store: Store, plan: Plan, options: dict[str, Any]) -> int
         click.ClickException: Keys have changed.
         click.exceptions.Exit: The user declined.
         KvError: The user may not write these keys, or a value is too large.
+        PolicyViolationError: The changes violate a schema.
     """
     if options["yes"]:
         check_not_emptying(plan)
     elif not options["dry_run"] and not sys.stdin.isatty():
         raise click.UsageError("cannot prompt without a terminal: pass --yes to apply")
-    writer = PlanWriter(store, partial(with_retries, seconds=RETRY_TIMEOUT_SECONDS))
+    retry = partial(with_retries, seconds=RETRY_TIMEOUT_SECONDS)
+    retry(lambda: check_plan(store, plan))
+    plan.check_message(options["message"])
+    writer = PlanWriter(store, retry)
     batches = writer.split(plan.changes)
     parts = "one transaction"
     if len(batches) > 1:

@@ -9,17 +9,17 @@ from pathlib import Path
 from typing import Any, Final, TypeVar
 
 import click
-import msgspec
 
 from kvstore.cli.common.escaping import escape_bytes, write_lines
 from kvstore.cli.common.output import write_line
-from kvstore.cli.common.output_json import named
+from kvstore.cli.common.output_json import encode_printable, named
 from kvstore.cli.common.param_types import encoded, with_options
 from kvstore.cli.keys.diff import difference, shortened
 from kvstore.gitops.apply_plan import PlannedChange
 from kvstore.gitops.formats.reader import FORMATS
 from kvstore.gitops.plan import Plan
 from kvstore.gitops.sources import ReadOptions, SourceKeys, read_keys
+from kvstore.types import MASK
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -64,14 +64,15 @@ def read_source(location: Path, options: Mapping[str, Any]) -> SourceKeys:
     return read_keys(location, options["branch"], read_options(options))
 
 
-def show_plan(plan: Plan, *, keys_only: bool) -> None:
-    """Print the changes, in color on a terminal."""
+def show_plan(plan: Plan, *, keys_only: bool, reveal: bool = False) -> None:
+    """Print the changes, in color on a terminal. Secrets are masked unless ``reveal`` is set."""
     colors = sys.stdout.isatty() and not os.environ.get("NO_COLOR")
     for change in plan.changes:
         lines = [f"{change.kind} {escape_bytes(change.key)}{_lease_note(change)}"]
         if not keys_only:
             before = None if change.before is None else change.before.value
-            lines += shortened(difference(before, change.value), LINES_MAX)
+            masked = not reveal and plan.policies.is_secret(change.key)
+            lines += shortened(difference(before, change.value, masked=masked), LINES_MAX)
         if colors:
             heading, *rest = lines
             lines = [click.style(heading, bold=True)]
@@ -90,18 +91,25 @@ def _lease_note(change: PlannedChange) -> str:
     return f" (keeps lease {change.before.lease:x}, and expires with it)"
 
 
-def show_json(plan: Plan, *, keys_only: bool, **result: Any) -> None:
+def show_json(plan: Plan, *, keys_only: bool, reveal: bool = False, **result: Any) -> None:
     """Print the changes and their result as one JSON object, with the REST API's field names."""
-    changes = [_to_object(change, keys_only=keys_only) for change in plan.changes]
+    changes = [
+        _to_object(
+            change, keys_only=keys_only, masked=not reveal and plan.policies.is_secret(change.key)
+        )
+        for change in plan.changes
+    ]
     fields = named("prefix", plan.prefix) | {"revision": plan.revision, "changes": changes}
-    write_line(msgspec.json.encode(fields | result))
+    write_line(encode_printable(fields | result))
 
 
-def _to_object(change: PlannedChange, *, keys_only: bool) -> dict[str, Any]:
+def _to_object(change: PlannedChange, *, keys_only: bool, masked: bool) -> dict[str, Any]:
     fields = {"change": change.kind} | named("key", change.key)
     if not keys_only:
         if change.before is not None:
-            fields |= named("old_value", change.before.value)
+            fields |= named("old_value", MASK if masked else change.before.value)
         if change.value is not None:
-            fields |= named("value", change.value)
+            fields |= named("value", MASK if masked else change.value)
+        if masked:
+            fields["masked"] = True
     return fields

@@ -8,6 +8,7 @@ from typing import Any, Final
 import click
 
 from kvstore.cli.common.global_options import ClientCommand, client_command, current_options
+from kvstore.cli.common.param_types import reveal_option
 from kvstore.cli.gitops.common import (
     keys_only_option,
     read_source,
@@ -21,6 +22,7 @@ from kvstore.clientutil.permissions import check_writable
 from kvstore.clientutil.retry import print_status
 from kvstore.errors import KvError, KvstoreError
 from kvstore.gitops.plan import plan_for
+from kvstore.gitops.validation import PolicyViolationError, check_plan
 
 DIFFERENT: Final = 1
 FAILED: Final = 2
@@ -37,6 +39,7 @@ FAILED: Final = 2
     help="Use =false to ignore keys that exist only in the store, as apply does without --prune.",
 )
 @keys_only_option
+@reveal_option
 @client_command
 def diff(client: Client, location: Path, *, prune: bool, keys_only: bool, **options: Any) -> int:
     """Compare a folder or file with the store.
@@ -53,13 +56,14 @@ def diff(client: Client, location: Path, *, prune: bool, keys_only: bool, **opti
         return FAILED
     try:
         check_writable(client.transport, [change.key for change in plan.changes])
-    except KvError as error:
+        check_plan(Store(client.transport), plan)
+    except (KvError, PolicyViolationError) as error:
         # Read-only users can still see the diff.
         print_status(f"not all of this can be applied: {describe_error(error)}")
     if current_options().write_out == "json":
-        show_json(plan, keys_only=keys_only)
+        show_json(plan, keys_only=keys_only, reveal=options["reveal"])
     else:
-        show_plan(plan, keys_only=keys_only)
+        show_plan(plan, keys_only=keys_only, reveal=options["reveal"])
     for notice in plan.notices:
         print_status(notice)
     if plan.is_emptying:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from datetime import datetime
 from pathlib import Path
 from typing import Final
@@ -15,14 +15,16 @@ from kvstore.cli.common.dry_run import dry_run_option
 from kvstore.cli.common.escaping import escape_bytes, write_lines
 from kvstore.cli.common.global_options import ClientCommand, client_command
 from kvstore.cli.common.output import counted
-from kvstore.cli.common.param_types import encoded
+from kvstore.cli.common.param_types import encoded, reveal_option
 from kvstore.cli.common.time_options import revision_at, revision_option
 from kvstore.client import Client, Store
+from kvstore.clientutil.policies import Policies
 from kvstore.clientutil.quoting import some_of
 from kvstore.clientutil.retry import print_status
 from kvstore.gitops.escaping import printable
 from kvstore.gitops.export import export_files, export_yaml
 from kvstore.gitops.yaml_file import Document
+from kvstore.types import SYSTEM_PREFIX
 
 FILES: Final = "files"
 YAML: Final = "yaml"
@@ -46,6 +48,7 @@ YAML_SUFFIXES: Final = (".yaml", ".yml")
     help="Use files byte for byte, including trailing newlines. The setting is saved in DIR.",
 )
 @revision_option
+@reveal_option
 @dry_run_option
 @client_command
 def export(
@@ -59,16 +62,23 @@ def export(
     prune: bool,
     yes: bool,
     exact: bool,
+    reveal: bool,
     dry_run: bool,
 ) -> None:
     """Export the keys under a prefix to a folder or YAML file.
 
     All keys are read at one revision. Use 'kvstore diff DIR' and 'kvstore apply DIR' to bring your
-    edits back. Values, including secrets, are written in plain text.
+    edits back. Values that a policy marks as secret are masked, unless DIR already has them.
     """
     start = encoded(prefix)
     items = Store(client.transport).items(start, revision=revision_at(client, revision, moment))
-    values = {item.key_bytes[len(start) :]: item.value for item in items}
+    values = {
+        item.key_bytes[len(start) :]: item.value
+        for item in items
+        if not item.key_bytes.startswith(SYSTEM_PREFIX)
+    }
+    policies = Policies() if reveal else Policies.read(client.transport, start)
+    secrets = {name for name in values if policies.is_secret(start + name)}
     document = Document(start, values, exact)
     if prune and not values:
         raise click.ClickException(
@@ -77,10 +87,12 @@ def export(
         )
     try:
         if (form or _detect_format(location)) == YAML:
-            result = export_yaml(location, document, prune=prune, dry_run=dry_run)
+            result = export_yaml(location, document, prune=prune, dry_run=dry_run, secrets=secrets)
         else:
             confirm = _confirm_removal if prune and not yes else None
-            result = export_files(location, document, prune=prune, dry_run=dry_run, confirm=confirm)
+            result = export_files(
+                location, document, prune=prune, dry_run=dry_run, confirm=confirm, secrets=secrets
+            )
     except OSError as error:
         name = printable(os.fsdecode(error.filename2 or error.filename or location))
         raise click.ClickException(f"{name}: {error.strerror}") from error
@@ -92,6 +104,14 @@ def export(
         write_lines(*(f"would remove {name}" for name in result.removed))
     if result.kept:
         print_status(f"kept: {some_of(result.kept)} ({result.hint})")
+    if secrets:
+        print_status(f"{counted(len(secrets), 'secret value')} not exported; --reveal exports them")
+    _report_prefix(start, values)
+
+
+def _report_prefix(start: bytes, values: Collection[bytes]) -> None:
+    """Report a prefix that matches nothing, or that lacks its trailing slash."""
+    prefix = escape_bytes(start)
     if not values:
         print_status(f"no key begins with {escape_bytes(start)!r}")
     elif start and all(not key or key.startswith(b"/") for key in values):

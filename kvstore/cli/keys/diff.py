@@ -10,6 +10,7 @@ from typing import Final, NamedTuple
 import msgspec
 
 from kvstore.cli.common.escaping import escape_bytes
+from kvstore.types import MASK
 
 CONTEXT_LINES: Final = 2
 WIDTH_MAX: Final = 1_000
@@ -57,11 +58,15 @@ def is_text(value: bytes) -> bool:
     return b"\0" not in value
 
 
-def difference(before: bytes | None, after: bytes | None) -> list[str]:
+def difference(before: bytes | None, after: bytes | None, *, masked: bool = False) -> list[str]:
     """Return the changed lines with ``-`` and ``+``, and their context. None is a missing value.
 
-    Single-line JSON is pretty-printed first, to show which part changed.
+    Single-line JSON is pretty-printed first, to show which part changed. With ``masked``, each
+    value is replaced with the mask.
     """
+    if masked:
+        sides = (("-", before), ("+", after))
+        return [mark + MASK.decode() for mark, value in sides if value is not None]
     old, new = (_readable(value) for value in (before, after))
     if old == new and before != after:
         old, new = ([] if value is None else value.split(b"\n") for value in (before, after))

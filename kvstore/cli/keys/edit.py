@@ -8,14 +8,17 @@ from typing import Final
 
 import click
 
-from kvstore.cli.common.escaping import escape_bytes, write_lines
+from kvstore.cli.common.escaping import escape_bytes, escape_text, write_lines
 from kvstore.cli.common.global_options import ClientCommand, client_command, current_options
-from kvstore.cli.common.param_types import encoded
+from kvstore.cli.common.message import message_option
+from kvstore.cli.common.param_types import encoded, reveal_option
 from kvstore.cli.keys.compare_and_swap import Saved, save
 from kvstore.cli.keys.diff import difference, is_text, shortened
 from kvstore.cli.keys.editor import Draft
 from kvstore.cli.keys.merge import YOURS, is_marked, merge
-from kvstore.client import Client, Item, Store
+from kvstore.client import Client, Item, Store, attributed
+from kvstore.clientutil.policies import Policies
+from kvstore.errors import ErrorKind, KvError
 
 QUICK_SECONDS: Final = 1.0
 """An editor that exits this quickly may have left a window open."""
@@ -25,29 +28,36 @@ _HEX_LINE_BYTES: Final = 16
 
 @click.command(cls=ClientCommand, forms=("simple",))
 @click.argument("key")
+@message_option
+@reveal_option
 @client_command
-def edit(client: Client, key: str) -> None:
+def edit(client: Client, key: str, message: str, *, reveal: bool) -> None:
     """Edit the value of KEY in an editor.
 
     Uses VISUAL, EDITOR or vi. If KEY changes while you edit, nothing is overwritten: you see both
     changes and can edit a merged version. The key keeps its lease, and is created if it does not
-    exist. An unchanged value is not written.
+    exist. An unchanged value is not written. If a policy requires a message and -m is missing, you
+    are asked for one.
 
     With --hex, edit the bytes in hexadecimal.
     """
-    Editing(Store(client.transport), encoded(key), as_hex=current_options().hex).run()
+    del message
+    store = Store(client.transport)
+    Editing(store, encoded(key), as_hex=current_options().hex, reveal=reveal).run()
 
 
 class Editing:
     """An editing session for one key, optionally in hexadecimal."""
 
-    def __init__(self, store: Store, key: bytes, *, as_hex: bool) -> None:
+    def __init__(self, store: Store, key: bytes, *, as_hex: bool, reveal: bool = False) -> None:
         self._store = store
         self._key = key
         self._name = escape_bytes(key)
         self._as_hex = as_hex
         self._item = store.get(key)
         self._has_marks = False
+        self._reveal = reveal
+        self._prompted_message = ""
 
     def run(self) -> None:
         """Edit until the value is stored or left unchanged.
@@ -85,7 +95,13 @@ class Editing:
                     "closed, such as EDITOR='code --wait'"
                 )
             return True
-        revision, newer = self._save(value)
+        try:
+            revision, newer = self._save_with_message(value)
+        except KvError as error:
+            if not ErrorKind.POLICY_VIOLATION.matches(error):
+                raise
+            _confirm_retry(escape_text(error.message))
+            return False
         if newer is not None and newer.value == value:
             _report(f"{self._name} was already set to this value at revision {newer.revision}")
             _report("nothing to do")
@@ -100,6 +116,19 @@ class Editing:
         self._item = newer
         return False
 
+    def _save_with_message(self, value: bytes) -> Saved:
+        """Store a value, and prompt for a message if a policy requires one."""
+        while True:
+            try:
+                with attributed(self._prompted_message):
+                    return self._save(value)
+            except KvError as error:
+                is_missing = ErrorKind.MESSAGE_REQUIRED.matches(error)
+                if not is_missing or self._prompted_message or not sys.stdin.isatty():
+                    raise
+            _report(f"the policy for {self._name} requires a message")
+            self._prompted_message = click.prompt("Reason for the change", err=True).strip()
+
     def _save(self, value: bytes) -> Saved:
         """Store a value, unless the key's value changed during the edit."""
         while True:
@@ -113,13 +142,16 @@ class Editing:
     def _show_both(self, value: bytes, newer: Item | None) -> None:
         what = f"changed at revision {newer.revision}" if newer is not None else "deleted"
         old = self._item.value if self._item is not None else None
-        theirs = difference(old, newer.value if newer is not None else None)
+        masked = not self._reveal and Policies.read(self._store.transport, self._key).is_secret(
+            self._key
+        )
+        theirs = difference(old, newer.value if newer is not None else None, masked=masked)
         _report(
             f"{self._name} was {what} while you edited it, so nothing was written",
             "their changes:",
             *shortened(theirs, DIFFERENCE_LINES_MAX),
             "your changes:",
-            *shortened(difference(old, value), DIFFERENCE_LINES_MAX),
+            *shortened(difference(old, value, masked=masked), DIFFERENCE_LINES_MAX),
         )
 
     def _merged(self, value: bytes, newer: Item | None) -> bytes:

@@ -2,28 +2,38 @@
 
 from __future__ import annotations
 
+import re
+from collections.abc import Iterator, Sequence
 from datetime import datetime
 from typing import Any, Final
 
 import click
-import msgspec
 
-from kvstore.cli.common.escaping import escape_bytes, escape_truncated, write_lines
+from kvstore.cli.common.escaping import escape_bytes, escape_text, escape_truncated, write_lines
 from kvstore.cli.common.global_options import ClientCommand, client_command, current_options
+from kvstore.cli.common.message import message_option
 from kvstore.cli.common.output import write_line
-from kvstore.cli.common.output_json import named
-from kvstore.cli.common.param_types import encoded
+from kvstore.cli.common.output_json import encode_printable, named
+from kvstore.cli.common.param_types import encoded, reveal_option
 from kvstore.cli.keys.compare_and_swap import save
 from kvstore.cli.keys.diff import difference
-from kvstore.client import Client, KeyVersion, Store
+from kvstore.client import Client, Item, KeyVersion, Store
 from kvstore.clientutil.retry import print_status
+from kvstore.types import MASK
 
 VALUE_WIDTH: Final = 60
+_FULL_HASH: Final = re.compile(r"\A([0-9a-f]{12})[0-9a-f]{28,}")
 
 
 @click.command(cls=ClientCommand, forms=("simple", "json"))
 @click.argument("key")
-@click.option("--diff", "differences", is_flag=True, help="Show the changes between versions.")
+@click.option(
+    "--diff",
+    "differences",
+    type=bool,
+    metavar="",
+    help="Show the changes between versions.  [default: if any has a user, message or commit]",
+)
 @click.option(
     "--restore",
     "revision",
@@ -31,48 +41,102 @@ VALUE_WIDTH: Final = 60
     metavar="REVISION",
     help="Restore the value that KEY had at this revision.",
 )
+@message_option
+@reveal_option
 @client_command
-def history(client: Client, key: str, revision: int | None, *, differences: bool) -> None:
-    """List the earlier values of KEY.
+def history(
+    client: Client,
+    key: str,
+    revision: int | None,
+    message: str,
+    *,
+    differences: bool | None,
+    reveal: bool,
+) -> None:
+    """Show the earlier versions of KEY, and who changed it and why.
 
-    Prints the revision, time and value of each version, oldest first. Compaction discards old
-    versions; the oldest available revision is reported on standard error.
+    Prints the revision, time, user and message of each version, oldest first, with its value or a
+    diff. Compaction discards old versions unless a policy keeps them; the oldest available revision
+    is reported on standard error.
     """
     store = Store(client.transport)
     name = encoded(key)
     if revision is not None:
         _restore(store, name, revision)
         return
-    versions = store.history(name)
+    if message:
+        raise click.UsageError("--message requires --restore")
+    versions = store.history(name, reveal=reveal)
     oldest = store.revisions().oldest
     if oldest.revision > 1:
-        print_status(f"history is available from revision {oldest.revision}: {_time(oldest.time)}")
+        has_retained = len(versions) > 1 and versions[1].revision <= oldest.revision
+        first = versions[0] if has_retained else oldest
+        print_status(f"history is available from revision {first.revision}: {_time(first.time)}")
     if not versions:
         raise click.ClickException(f"no history for the key {escape_bytes(name)}")
+    if differences is None:
+        differences = any(map(_attribution, versions))
     before: bytes | None = None
     for version in versions:
         value = version.item.value if version.item is not None else None
+        masked = version.masked or (value is None and before == MASK)
+        lines = difference(before, value, masked=masked) if differences else None
         if current_options().write_out == "json":
-            write_line(msgspec.json.encode(_to_object(version)))
-        elif differences:
-            title = f"revision {version.revision}, {_time(version.time)}"
-            write_lines(title if value is not None else f"{title}: deleted")
-            write_lines(*difference(before, value), "")
+            write_line(encode_printable(_to_object(version, lines)))
+        elif lines is not None:
+            write_lines(*_heading(version), *lines, "")
         else:
             what = "(deleted)" if value is None else escape_truncated(value, VALUE_WIDTH)
-            write_lines(f"{version.revision}  {_time(version.time)}  {what}")
+            details = [f"{field}: {text}" for field, text in _details(version)]
+            write_lines("  ".join([str(version.revision), _time(version.time), what, *details]))
         before = value
+
+
+def _heading(version: KeyVersion) -> Iterator[str]:
+    title = f"revision {version.revision}, {_time(version.time)}"
+    yield title if version.item is not None else f"{title}: deleted"
+    yield from (f"{field}: {text}" for field, text in _details(version))
+
+
+def _attribution(version: KeyVersion) -> dict[str, str]:
+    fields = {"user": version.user, "message": version.message, "commit": version.commit}
+    return {field: text for field, text in fields.items() if text}
+
+
+def _details(version: KeyVersion) -> Iterator[tuple[str, str]]:
+    for field, text in _attribution(version).items():
+        yield field, escape_text(_FULL_HASH.sub(r"\1", text) if field == "commit" else text)
 
 
 def _time(time: datetime | None) -> str:
     return f"{time.astimezone():%Y-%m-%d %H:%M:%S}" if time is not None else "time unknown"
 
 
-def _to_object(version: KeyVersion) -> dict[str, Any]:
-    """Convert a version to the REST API's format."""
+def _to_object(version: KeyVersion, diff: Sequence[str] | None) -> dict[str, Any]:
+    """Convert a version to the REST API's format, with the lines of its diff if given."""
     item = version.item
-    what = named("value", item.value) if item is not None else {"deleted": True}
-    return {"revision": version.revision, "time": version.time, **what}
+    what: dict[str, Any] = named("value", item.value) if item is not None else {"deleted": True}
+    if version.masked:
+        what["masked"] = True
+    if diff is not None:
+        what["diff"] = diff
+    return {"revision": version.revision, "time": version.time, **_attribution(version), **what}
+
+
+def _item_at(store: Store, key: bytes, revision: int) -> Item | None:
+    """Read a key at a revision, or the version written by it if a policy retains that."""
+    known = store.revisions()
+    first, last = known.oldest.revision, known.current.revision
+    if first <= revision <= last:
+        return store.get(key, revision=revision)
+    for version in store.history(key, reveal=True):
+        if version.revision == revision:
+            return version.item
+    why = "is compacted" if revision < first else "does not exist yet"
+    raise click.ClickException(
+        f"revision {revision} {why}: the oldest available is {first}, the current one is "
+        f"{last}, and 'kvstore history KEY' lists a key's revisions"
+    )
 
 
 def _restore(store: Store, key: bytes, revision: int) -> None:
@@ -84,15 +148,7 @@ def _restore(store: Store, key: bytes, revision: int) -> None:
         KvError: The revision was just compacted.
     """
     name = escape_bytes(key)
-    known = store.revisions()
-    first, last = known.oldest.revision, known.current.revision
-    if not first <= revision <= last:
-        why = "is compacted" if revision < first else "does not exist yet"
-        raise click.ClickException(
-            f"revision {revision} {why}: the oldest available is {first}, the current one is "
-            f"{last}, and 'kvstore history KEY' lists a key's revisions"
-        )
-    old, now = store.get(key, revision=revision), store.get(key)
+    old, now = _item_at(store, key, revision), store.get(key)
     if old is None:
         raise click.ClickException(
             f"at revision {revision} the key {name} did not exist; use 'kvstore del' to delete it"

@@ -12,6 +12,7 @@ import click
 import kvstore.types as t
 from kvstore.cli.common.dry_run import dry_run_option, preview_deletion
 from kvstore.cli.common.global_options import ClientCommand, client_command, current_options
+from kvstore.cli.common.message import message_option
 from kvstore.cli.common.output import show, write_line, write_pair
 from kvstore.cli.common.param_types import LEASE_ID, encoded, key_range, range_options
 from kvstore.cli.common.time_options import revision_at, time_option
@@ -26,6 +27,7 @@ from kvstore.client.transport import json_codec
 @click.option("--prev-kv", is_flag=True, help="Print the previous value.")
 @click.option("--ignore-value", is_flag=True, help="Keep the value, change only the lease.")
 @click.option("--ignore-lease", is_flag=True, help="Keep the lease, change only the value.")
+@message_option
 @client_command
 def put(client: Client, **options: Any) -> None:
     """Store VALUE under KEY.
@@ -187,13 +189,14 @@ def _range(options: Mapping[str, Any]) -> tuple[bytes, bytes]:
 @range_options
 @click.option("--range", "_range", is_flag=True, hidden=True, help="As in etcdctl; not needed.")
 @click.option("--prev-kv", is_flag=True, help="Print the deleted keys and values.")
+@message_option
 @dry_run_option
 @client_command
 def delete(client: Client, *, dry_run: bool, **options: Any) -> None:
     """Delete KEY, or the keys from KEY up to RANGE_END."""
     request = delete_request(options)
     if dry_run:
-        preview_deletion(client, request)
+        preview_deletion(client, request, options["message"])
         return
     response = client.delete(request.key, request.range_end, prev_kv=request.prev_kv)
     show(response, lambda: show_delete(response))

@@ -8,13 +8,12 @@ from datetime import datetime
 from typing import Any, Final, Self
 
 import click
-import msgspec
 
 from kvstore.cli.common.escaping import escape_bytes, write_lines
 from kvstore.cli.common.global_options import ClientCommand, client_command, current_options
 from kvstore.cli.common.output import counted, write_line
-from kvstore.cli.common.output_json import named
-from kvstore.cli.common.param_types import encoded
+from kvstore.cli.common.output_json import encode_printable, named
+from kvstore.cli.common.param_types import encoded, reveal_option
 from kvstore.cli.common.time_options import revision_at, revision_option
 from kvstore.client import Client, Hits, SearchResult
 from kvstore.clientutil.retry import print_status
@@ -40,6 +39,7 @@ _PLACES: Final = {"keys": SearchPlace.KEYS, "values": SearchPlace.VALUES}
     help="Maximum number of keys.",
 )
 @revision_option
+@reveal_option
 @client_command
 def search(
     client: Client,
@@ -51,11 +51,12 @@ def search(
     moment: datetime | None,
     *,
     ignore_case: bool,
+    reveal: bool,
 ) -> None:
     """Search keys and values for TEXT.
 
     Matches are printed as they are found, with an excerpt of a matching value. PREFIX restricts the
-    search to keys with that prefix.
+    search to keys with that prefix. Secret values are searched only with --reveal.
     """
     if not text:
         raise click.UsageError("TEXT must not be empty; 'kvstore get' prints all keys")
@@ -66,6 +67,7 @@ def search(
         ignore_case=ignore_case,
         limit=limit,
         revision=revision_at(client, revision, moment),
+        reveal=reveal,
     ) as hits:
         count = 0
         with _SearchProgress(hits) as progress:
@@ -119,7 +121,7 @@ class _SearchProgress:
 
 def _write(hit: SearchResult) -> None:
     if current_options().write_out == "json":
-        write_line(msgspec.json.encode(_to_object(hit)))
+        write_line(encode_printable(_to_object(hit)))
         return
     excerpt = f"  {escape_bytes(hit.excerpt)}" if hit.excerpt is not None else ""
     write_lines(f"{escape_bytes(hit.key_bytes)}{excerpt}")
@@ -128,6 +130,8 @@ def _write(hit: SearchResult) -> None:
 def _to_object(hit: SearchResult) -> dict[str, Any]:
     """Convert a match to the REST API's format."""
     fields = named("key", hit.key_bytes) | {"mod_revision": hit.revision}
+    if hit.masked:
+        fields["masked"] = True
     if hit.excerpt is None:
         return fields | {"in": "key"}
     return fields | {"in": "value"} | named("excerpt", hit.excerpt)

@@ -8,12 +8,11 @@ from itertools import islice
 from typing import Any, Final, TypeAlias
 
 import click
-import msgspec
 
 from kvstore.cli.common.escaping import escape_bytes, supports_unicode, write_lines
 from kvstore.cli.common.global_options import ClientCommand, client_command, current_options
 from kvstore.cli.common.output import counted, write_line
-from kvstore.cli.common.output_json import named
+from kvstore.cli.common.output_json import encode_printable, named
 from kvstore.cli.common.param_types import encoded
 from kvstore.cli.common.time_options import revision_at, revision_option
 from kvstore.client import Child, Client, Store
@@ -98,7 +97,7 @@ def tree(
 
     grow(root, ask, limit, depth)
     if current_options().write_out == "json":
-        write_line(msgspec.json.encode({"revision": first.revision, **_to_object(root)}))
+        write_line(encode_printable({"revision": first.revision, **_to_object(root)}))
         return
     about = f"{counted(root.keys, 'key')}, revision {first.revision}"
     title = f"{escape_bytes(root.name) or 'all keys'}  ({about})"

@@ -18,9 +18,10 @@ from typing import BinaryIO, Final
 import click
 
 import kvstore.types as t
-from kvstore.cli.common.dry_run import dry_run_option, preview_deletion
+from kvstore.cli.common.dry_run import check_message, dry_run_option, preview_deletion
 from kvstore.cli.common.escaping import escape_bytes, write_lines
 from kvstore.cli.common.global_options import ClientCommand, client_command
+from kvstore.cli.common.message import message_option
 from kvstore.cli.common.output import show, write_line, write_pair
 from kvstore.cli.common.pflag import FlagsCommand
 from kvstore.cli.keys import kv
@@ -68,9 +69,10 @@ Compare version (ver), create (c), mod (m), value (val) or lease using =, !=, < 
 
 @click.command(cls=ClientCommand, epilog=EXAMPLE)
 @click.option("-i", "--interactive", is_flag=True, help="Prompt for each section.")
+@message_option
 @dry_run_option
 @client_command
-def txn(client: Client, *, interactive: bool, dry_run: bool) -> None:
+def txn(client: Client, message: str, *, interactive: bool, dry_run: bool) -> None:
     """Run an atomic transaction from standard input."""
     prompts = (
         "compares:",
@@ -91,13 +93,13 @@ def txn(client: Client, *, interactive: bool, dry_run: bool) -> None:
         [request_of(line) for line in failure],
     )
     if dry_run:
-        _show_dry_run(client, request)
+        _show_dry_run(client, request, message)
         return
     response = client.txn(request.compare, request.success, request.failure)
     show(response, lambda: _show(response))
 
 
-def _show_dry_run(client: Client, request: t.TxnRequest) -> None:
+def _show_dry_run(client: Client, request: t.TxnRequest, message: str) -> None:
     """Print the requests that would run, and the keys that they would delete."""
     for branch in (request.success, request.failure):
         # Check the permissions for each branch by nesting it in a branch that never runs.
@@ -105,12 +107,13 @@ def _show_dry_run(client: Client, request: t.TxnRequest) -> None:
     response = client.txn(request.compare, [])
     branch = request.success if response.succeeded else request.failure
     puts = [one.request_put for one in branch if one.request_put is not None]
+    check_message(client, [put.key for put in puts], message)
     lines = ["SUCCESS" if response.succeeded else "FAILURE"]
     lines += [f"would write {escape_bytes(put.key)}" for put in puts]
     show(response, lambda: write_lines(*lines))
     for one in branch:
         if one.request_delete_range is not None:
-            preview_deletion(client, one.request_delete_range)
+            preview_deletion(client, one.request_delete_range, message)
 
 
 def _read_part(source: BinaryIO) -> bytes:
@@ -183,6 +186,8 @@ def request_of(line: str) -> t.RequestOp:
         raise click.UsageError(f"{name!r} is not get, put or del: {line}")
     try:
         options = FlagsCommand(name, params=command.params).make_context(name, arguments).params
+        if options.get("message"):
+            raise click.UsageError("a transaction has one message: use 'kvstore txn -m'")
         if name == "put":
             return t.RequestOp(request_put=kv.put_request(options))
         if options.get("dry_run") or options.get("moment"):

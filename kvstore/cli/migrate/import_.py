@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextvars
 import threading
 import time
 from typing import Any, Final
@@ -12,6 +13,7 @@ from kvstore.cli.backup.restore import member_options, restore_member
 from kvstore.cli.common.dry_run import dry_run_option
 from kvstore.cli.common.escaping import escape_bytes, write_lines
 from kvstore.cli.common.global_options import FORMS, ClientCommand, connect, current_options
+from kvstore.cli.common.message import message_option
 from kvstore.cli.common.output import counted
 from kvstore.cli.keys.lock import terminable
 from kvstore.cli.migrate.remote_options import connect_remote, describe_not_copied, remote_options
@@ -42,9 +44,16 @@ _POLL_SECONDS: Final = 0.05
     help="With --from, the first revision missing from a cluster that was created from FILE.",
 )
 @remote_options("from")
+@message_option
 @dry_run_option
 def import_(
-    file: str | None, source: str | None, revision: int, *, dry_run: bool, **options: Any
+    file: str | None,
+    source: str | None,
+    revision: int,
+    message: str,
+    *,
+    dry_run: bool,
+    **options: Any,
 ) -> None:
     """Import data from an etcd snapshot or a running etcd.
 
@@ -59,8 +68,8 @@ def import_(
     source_options = {name: options.pop(name) for name in list(options) if name.startswith("from_")}
     if (file is None) is (source is None):
         raise click.UsageError("pass either a FILE or --from")
-    if file is not None and dry_run:
-        raise click.UsageError("--dry-run requires --from")
+    if file is not None and (dry_run or message):
+        raise click.UsageError(f"--{'dry-run' if dry_run else 'message'} requires --from")
     if source is None:
         assert file is not None, "checked above"
         _import_file(file, options)
@@ -155,13 +164,14 @@ class _Worker(threading.Thread):
     def __init__(self, live: LiveImport) -> None:
         super().__init__(name="import", daemon=True)
         self._live = live
+        self._context = contextvars.copy_context()  # Holds the message for the writes.
         self.ended = threading.Event()
         self.error: Exception | None = None
 
     def run(self) -> None:
         """Run the import until it fails."""
         try:
-            self._live.run()
+            self._context.run(self._live.run)
         except Exception as error:  # noqa: BLE001 # the main thread raises it
             self.error = error
         finally:

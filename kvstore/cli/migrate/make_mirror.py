@@ -12,6 +12,7 @@ import click
 from kvstore.cli.common.dry_run import dry_run_option
 from kvstore.cli.common.escaping import write_lines
 from kvstore.cli.common.global_options import FORMS, ClientCommand, client_command
+from kvstore.cli.common.message import message_option
 from kvstore.cli.common.output import counted
 from kvstore.cli.common.param_types import encoded
 from kvstore.cli.keys.lock import terminable
@@ -52,6 +53,7 @@ REPORT_SECONDS: Final = 30.0
     help="Maximum changes per transaction. The destination has its own limit.",
 )
 @remote_options("dest")
+@message_option
 @dry_run_option
 @client_command
 def make_mirror(client: Client, destination: str, *, dry_run: bool, **options: Any) -> None:

@@ -107,6 +107,20 @@ def test_all_keys_are_copied_as_of_one_revision_in_batches(fake, mirror, monkeyp
     assert mirror.next_revision == 8
 
 
+def test_reserved_namespace_is_not_mirrored(fake):
+    client = fake(["a:1"], 1)
+    mirror = ClusterMirror(client, client, b"", b"", 2, print)
+    pairs = [pair(b"__kvstore/reports/a"), pair(b"a")]
+    rejected = ErrorKind.PERMISSION_DENIED.error()
+    changes = WatchResponse(events=[Event(EventType.DELETE, each) for each in pairs])
+    page = RangeResponse(ResponseHeader(revision=4), pairs)
+    fake.responses.update(get=page, watch=Stream([changes], rejected), txn=TxnResponse())
+    mirror.copy()
+    with pytest.raises(type(rejected)):
+        mirror.follow(5)
+    assert written(fake) == [[(b"a", b"v")], [(b"a", None)]]
+
+
 def test_unreachable_side_is_retried(fake, mirror, messages):
     gone = UnreachableError(Code.UNAVAILABLE, "no answer")
     change = WatchResponse(events=[Event(EventType.PUT, pair(b"m/a"))])

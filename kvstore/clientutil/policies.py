@@ -1,0 +1,56 @@
+"""A client's view of the prefix policies, for masking secrets and for checks before a write."""
+
+from __future__ import annotations
+
+import os.path
+from collections.abc import Iterable, Sequence
+from typing import TYPE_CHECKING
+
+from kvstore.client.rpc.policies import PolicyMethods
+from kvstore.clientutil.quoting import escape_bytes
+from kvstore.errors import Code, ErrorKind, KvError
+from kvstore.types import SYSTEM_PREFIX, Policy, real_key
+
+if TYPE_CHECKING:
+    from kvstore.client.transport.sync import Transport
+
+
+class Policies:
+    """The policies that apply to some keys."""
+
+    def __init__(self, policies: Iterable[Policy] = ()) -> None:
+        self._by_prefix = {policy.prefix: policy for policy in policies}
+        self._lengths = sorted(set(map(len, self._by_prefix)), reverse=True)
+
+    @classmethod
+    def read(cls, transport: Transport, prefix: bytes) -> Policies:
+        """Fetch the policies for the keys under a prefix. etcd and older members have none."""
+        try:
+            return cls(PolicyMethods(transport).policy_list(real_key(prefix)).policies)
+        except KvError as error:
+            if error.code in (Code.NOT_FOUND, Code.UNIMPLEMENTED):
+                return cls()
+            raise
+
+    @classmethod
+    def for_keys(cls, transport: Transport, keys: Sequence[bytes]) -> Policies:
+        """Fetch the policies for some keys."""
+        return cls.read(transport, os.path.commonprefix(keys) or b"")  # noqa: RUF071 # keys, not paths
+
+    def match(self, key: bytes) -> Policy:
+        """Return the policy with the longest matching prefix, or else one without rules."""
+        if not key.startswith(SYSTEM_PREFIX):
+            for length in self._lengths:
+                if (policy := self._by_prefix.get(key[:length])) is not None:
+                    return policy
+        return Policy()
+
+    def is_secret(self, key: bytes) -> bool:
+        """Check whether the value of a key, or of a rollout candidate, must be masked."""
+        return self.match(real_key(key)).secret
+
+    def check_message(self, keys: Iterable[bytes], message: str) -> None:
+        """Raise the error that the server would return for writing keys without a message."""
+        for key in () if message else keys:
+            if self.match(key).require_message:
+                raise ErrorKind.MESSAGE_REQUIRED.detailed(f"{escape_bytes(key)} has a policy")

@@ -1,0 +1,232 @@
+"""Messages, schema checks and secrets in the commands that read and write keys."""
+
+from __future__ import annotations
+
+import io
+import json
+import logging
+import sys
+
+import pytest
+
+from kvstore.cli.keys.editor import Draft
+from kvstore.client.rpc.policies import PolicyMethods
+from kvstore.errors import Code, KvError
+from kvstore.gitops.apply_watch import ApplyLoop
+from kvstore.gitops.sources import SourcePoller
+from kvstore.types import Policy
+from tests.kvstore.gitops.repositories import commit, isolate, write
+
+pytest_plugins = ["kvstore.testing.fixtures"]
+
+SETTINGS = {".kvstore.yaml": "prefix: app/\n"}
+
+
+def set_policy(db, prefix=b"app/", **rules):
+    PolicyMethods(db.transport).policy_set(Policy(prefix, **rules))
+
+
+def stored(db) -> dict[str, str]:
+    return {item.key: item.text for item in db.items("")}
+
+
+def feed(monkeypatch, text: bytes, *, terminal: bool = False) -> None:
+    stream = io.TextIOWrapper(io.BytesIO(text))
+    monkeypatch.setattr(stream, "isatty", lambda: terminal)
+    monkeypatch.setattr(sys, "stdin", stream)
+
+
+@pytest.fixture
+def secret(db):
+    set_policy(db, secret=True)
+    set_policy(db, b"app/public/")
+    db.put("app/password", "hunter1")
+    db.put("app/public/port", "80")
+
+
+def test_writes_and_their_dry_runs_need_and_record_a_message(run, db, monkeypatch):
+    set_policy(db, require_message=True)
+    commands = [
+        ("put", "app/a", "1"),
+        ("txn", "--dry-run"),
+        ("txn",),
+        ("del", "app/a", "--dry-run"),
+        ("del", "app/a"),
+        ("revert", "4", "--dry-run"),
+        ("revert", "4"),
+        ("history", "app/a", "--restore=2"),
+    ]
+    for command in commands:
+        feed(monkeypatch, b"\nput app/a 2\n")
+        code, _, err = run(*command)
+        assert (code, err.endswith("with -m\n")) == (1, True), (command, err)
+        feed(monkeypatch, b"\nput app/a 2\n")
+        assert run(*command, "-m", f"é {command[0]}")[0] == 0
+    messages = [version.message for version in db.history("app/a")]
+    assert messages == ["é put", "é txn", "é del", "é revert", "é history"]
+
+
+def test_history_shows_messages_and_diffs_without_control_characters(run, db):
+    message = "why\n\x1b[2J\x9b\u202e"
+    db.put("a", "1")
+    db.put("a", "2", message=message)
+    lines = run("history", "a")[1].decode().splitlines()
+    assert lines[4:] == [r"message: why\n\x1b[2J\u009b\u202e", "-1", "+2", ""]
+    assert run("history", "a", "--diff=false")[1].decode().endswith(f"  2  {lines[4]}\n")
+    line = run("history", "a", "-w", "json")[1].splitlines()[1].decode()
+    assert line.isprintable()
+    assert (json.loads(line)["message"], json.loads(line)["diff"]) == (message, ["-1", "+2"])
+
+
+def test_edit_asks_for_a_message_and_masks_conflicts(run, db, monkeypatch):
+    set_policy(db, require_message=True, secret=True)
+    db.put("app/a", "hunter1", message="first")
+    edits = ["hunter3", "hunter4"]
+
+    def edit(draft):
+        if len(edits) == 2:
+            db.put("app/a", "hunter2", message="concurrent")
+        draft.write(edits.pop(0).encode())
+        return 10
+
+    monkeypatch.setattr(Draft, "edit", edit)
+    monkeypatch.setattr("click.confirm", lambda *_, **__: True)
+    feed(monkeypatch, b"rotate\n", terminal=True)
+    code, _, err = run("edit", "app/a")
+    assert (code, "their changes:\n-********\n+********" in err, "hunter" in err) == (
+        0,
+        True,
+        False,
+    )
+    last = db.history("app/a", reveal=True)[-1]
+    assert (last.item.value, last.message) == (b"hunter4", "rotate")
+
+
+def test_apply_records_the_commit_and_whether_the_files_differ(run, db, tmp_path, monkeypatch):
+    isolate(monkeypatch, tmp_path)
+    folder = tmp_path / "repository"
+    head = commit(folder, {"app.env": "a=1", "other": "x"})
+    write(folder, {"other": "changed"})
+    command = ("apply", "-y", "--prefix=app/", str(folder / "app.env"), "-m", "why")
+    assert run(*command)[::2] == (0, "")
+    write(folder, {"app.env": "a=2"})
+    assert "has uncommitted changes" in run(*command)[2]
+    assert run(*command, "--branch=main")[::2] == (0, "")
+    versions = [(version.message, version.commit) for version in db.history("app/a")]
+    assert versions == [("why", head), ("why", f"{head}-dirty"), ("why", head)]
+    assert f"commit: {head[:12]}-dirty\n".encode() in run("history", "app/a")[1]
+
+
+def test_watch_uses_the_commit_subject_as_its_message(db, tmp_path, monkeypatch, caplog):
+    isolate(monkeypatch, tmp_path)
+    set_policy(db, require_message=True)
+    folder = tmp_path / "repository"
+    head = commit(folder, {**SETTINGS, "a": "1"})
+
+    def follow(*, uncommitted, message=""):
+        states = SourcePoller(folder, "", uncommitted=uncommitted, report=print)
+        loop = ApplyLoop(db, states, prune=False, message=message)
+        for _ in range(3 if uncommitted else 1):
+            loop.poll()
+
+    follow(uncommitted=False)
+    write(folder, {"a": "2"})
+    with caplog.filtering(logging.Filter("kvstore.apply")):
+        follow(uncommitted=True)
+    assert sum("with -m" in message for message in caplog.messages) == 1
+    follow(uncommitted=True, message="why")
+    versions = [(version.message, version.commit) for version in db.history("app/a")]
+    assert versions == [("test", head), ("why", f"{head}-dirty")]
+
+
+def test_apply_checks_all_values_and_rules_that_span_keys_first(run, db, tmp_path):
+    schema = {"required": ["host"], "additionalProperties": {"type": "integer"}}
+    schema["properties"] = {"host": {"type": "string"}}
+    set_policy(db, schema=json.dumps(schema))
+    file = tmp_path / "app.env"
+    many = "".join(f"k{number}=1\n" for number in range(130))
+    for text, problem in (("port=1", "host"), (f"host=a\n{many}port=x", "app/port")):
+        file.write_text(text)
+        for command in (("diff",), ("apply", "--dry-run"), ("apply", "-y")):
+            code, _, err = run(*command, "--prefix=app/", str(file))
+            assert (code, "violate a policy" in err, problem in err) == (1, True, True), err
+    assert stored(db) == {}
+    file.write_text("host=a\nport=1")
+    assert run("apply", "-y", "--prefix=app/", str(file))[0] == 0
+    file.write_text("port=1")
+    assert run("apply", "-y", "--prune", "--prefix=app/", str(file))[0] == 1
+
+
+@pytest.mark.parametrize("code", [Code.NOT_FOUND, Code.UNIMPLEMENTED, Code.INTERNAL])
+def test_only_a_server_without_policies_counts_as_having_none(run, db, tmp_path, monkeypatch, code):
+    def fail(*_):
+        raise KvError(code, "failed")
+
+    monkeypatch.setattr(PolicyMethods, "policy_list", fail)
+    write(tmp_path, {**SETTINGS, "a": "1"})
+    assert run("apply", "-y", str(tmp_path))[0] == (1 if code is Code.INTERNAL else 0)
+
+
+def test_secrets_are_masked_unless_revealed(run, db, secret, tmp_path):
+    revision = db.put("app/password", "hunter2")
+    write(tmp_path, {**SETTINGS, "password": "hunter3", "public/port": "81"})
+    commands = [
+        ("history", "app/password"),
+        ("history", "app/password", "--diff"),
+        ("search", "unter"),
+        ("diff", str(tmp_path)),
+        ("apply", "--dry-run", str(tmp_path)),
+        ("revert", "--dry-run", str(revision)),
+    ]
+    for command in commands:
+        for form in ("-wsimple", "-wjson"):
+            assert "hunter" not in str(run(*command, form)), command
+            assert b"hunter2" in run(*command, form, "--reveal")[1], command
+    assert run("diff", str(tmp_path))[1] == (
+        b"changed app/password\n-********\n+********\nchanged app/public/port\n-80\n+81\n"
+    )
+
+
+@pytest.mark.parametrize("name", ["folder", "keys.yaml"])
+def test_exported_masks_are_neither_applied_nor_pruned(run, db, secret, tmp_path, name):
+    location = str(tmp_path / name)
+    assert "1 secret value not exported" in run("export", "app/", location)[2]
+    assert not any(b"hunter" in p.read_bytes() for p in tmp_path.rglob("*") if p.is_file())
+    assert run("apply", "-y", "--prune", location)[:2] == (0, b"nothing to change\n")
+    assert "not creating masked keys" in run("apply", "-y", "--prefix=copy/", location)[2]
+    assert stored(db) == {
+        "app/password": "hunter1",
+        "app/public/port": "80",
+        "copy/public/port": "80",
+    }
+
+
+def test_mask_is_an_ordinary_value_only_without_a_secret_policy(run, db, secret, tmp_path):
+    write(tmp_path, {**SETTINGS, "password": "********\n", "public/port": "********\n"})
+    assert run("apply", "-y", "--prune", str(tmp_path))[0] == 0
+    assert stored(db) == {"app/password": "hunter1", "app/public/port": "********"}
+
+
+def test_export_keeps_the_secrets_that_files_already_have(run, db, secret, tmp_path):
+    file, folder = tmp_path / "keys.yaml", tmp_path / "folder"
+    for location in (file, folder):
+        assert run("export", "app/", str(location), "--reveal")[::2] == (0, "")
+    (folder / "password").write_text("edited\n")
+    for location in (file, folder):
+        assert run("export", "app/", str(location), "--prune", "-y")[0] == 0
+    assert "password: hunter1" in file.read_text()
+    assert (folder / "password").read_text() == "edited\n"
+    db.put("app/password/old", "hunter0")
+    assert run("export", "app/", str(folder))[0] == 0
+    assert (folder / "password" / "%value").read_text() == "edited"
+
+
+def test_reserved_namespace_is_not_exported_applied_or_pruned(run, db, tmp_path):
+    db.put("__kvstore/reports/a", "x")
+    db.put("a", "1")
+    file = tmp_path / "all.yaml"
+    assert run("export", "", str(file))[0] == 0
+    assert "__kvstore" not in file.read_text()
+    file.write_text(f"{file.read_text()}  __kvstore/new: x\n")
+    assert run("apply", "-y", "--prune", str(file))[0] == 0
+    assert stored(db) == {"__kvstore/reports/a": "x", "a": "1"}
