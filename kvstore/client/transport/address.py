@@ -47,6 +47,8 @@ class Address:
         self.context: ssl.SSLContext | None = None
         """The TLS context, for HTTPS only."""
         self.has_responded = False
+        self.is_message_checked = False
+        """Whether the member was asked if it records the messages of writes."""
         self.unshared_token: str | None = None
         """The token for which stream sharing failed. Some proxies block WebSockets, and etcd 3.4
         ignores a WebSocket's token.

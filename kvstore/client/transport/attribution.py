@@ -8,6 +8,8 @@ from contextvars import ContextVar
 from typing import Final
 from urllib.parse import quote
 
+MESSAGE_HEADER: Final = "X-Kvstore-Message"
+
 _HEADERS: Final[ContextVar[Mapping[str, str]]] = ContextVar("kvstore.attribution")
 
 
@@ -22,7 +24,7 @@ def attributed(message: str = "", commit: str = "") -> Iterator[None]:
         >>> with attributed("raise the limit"):
         ...     revision = db.put("config/shop/rps", "100")
     """
-    fields = {"X-Kvstore-Message": message, "X-Kvstore-Commit": commit}
+    fields = {MESSAGE_HEADER: message, "X-Kvstore-Commit": commit}
     # Command-line arguments that are not valid UTF-8 contain surrogates.
     encoded = {
         name: quote(text, safe="", errors="replace") for name, text in fields.items() if text

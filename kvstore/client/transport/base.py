@@ -18,6 +18,7 @@ from __future__ import annotations
 import contextlib
 import http
 import itertools
+import logging
 import sys
 import threading
 from abc import ABC, abstractmethod
@@ -28,7 +29,7 @@ from typing import Any, ClassVar, Final, Generic, Protocol, TypeVar
 import msgspec
 
 from kvstore.client.transport.address import Address, OpenStream
-from kvstore.client.transport.attribution import attribution_headers
+from kvstore.client.transport.attribution import MESSAGE_HEADER, attribution_headers
 from kvstore.client.transport.error_text import describe_error, is_certificate_alert, is_tls_error
 from kvstore.client.transport.retry import (
     UnreachableError,
@@ -63,6 +64,13 @@ these anonymously even when there is none.
 
 WRITES: Final = frozenset({"/v3/kv/put", "/v3/kv/txn"})
 """Requests whose outcome can be unknown, even when they are safe to retry."""
+
+POLICY_PROBE: Final = (
+    "/v3/policy/list",
+    b'{"prefix": "AA==", "exact": true, "serializable": true}',
+)
+"""A cheap request that only the members that record messages support."""
+PROBE_SECONDS: Final = 1.0
 
 A = TypeVar("A", bound=Address)
 Rest = Callable[[float], Awaitable[bool]]
@@ -402,9 +410,24 @@ class Failover(ABC, Generic[A]):
                 )
         except OSError as error:
             raise _unreached(endpoint.url, error) from error
-        if status == http.HTTPStatus.OK:
-            return response
-        raise error_from_response(status, response, safe=safe)
+        if status != http.HTTPStatus.OK:
+            raise error_from_response(status, response, safe=safe)
+        if MESSAGE_HEADER in fields and not endpoint.is_message_checked:
+            await self._warn_if_message_ignored(endpoint, token)
+        return response
+
+    async def _warn_if_message_ignored(self, endpoint: A, token: str) -> None:
+        """Warn once about etcd or an old member, which ignores the header without an error."""
+        endpoint.is_message_checked = True
+        try:
+            await self._attempt(endpoint, *POLICY_PROBE, token, PROBE_SECONDS, safe=True)
+        except KvError as error:
+            if error.code in (Code.NOT_FOUND, Code.UNIMPLEMENTED):
+                logging.getLogger("kvstore.client").warning(
+                    "the write succeeded, but its message was not recorded: %s is etcd or an "
+                    "older version of kvstore",
+                    endpoint.url,
+                )
 
     async def _exchange(
         self,
