@@ -14,6 +14,7 @@ from kvstore.client.errors import (
     LostError,
     NotAcquiredError,
     NoTaskError,
+    SettingsError,
     TlsError,
     UnknownOutcomeError,
     UnreachableError,
@@ -37,6 +38,7 @@ from kvstore.client.recipes.registry import AsyncRegistration, Instance, Registr
 from kvstore.client.rpc.client import Client
 from kvstore.client.rpc.watch import Watch
 from kvstore.client.search import AsyncSearchResults, SearchResult, SearchResults
+from kvstore.client.settings.live import AsyncLiveSettings, LiveSettings
 from kvstore.client.store import Store
 from kvstore.client.transport.attribution import attributed
 from kvstore.client.transport.tls import Tls
@@ -58,6 +60,7 @@ __all__ = [
     "AsyncHits",
     "AsyncLeadership",
     "AsyncLease",
+    "AsyncLiveSettings",
     "AsyncLock",
     "AsyncMirror",
     "AsyncRegistration",
@@ -85,6 +88,7 @@ __all__ = [
     "Leadership",
     "Lease",
     "LeaseLostError",
+    "LiveSettings",
     "Lock",
     "LostError",
     "Mirror",
@@ -99,6 +103,7 @@ __all__ = [
     "Revisions",
     "SearchResult",
     "SearchResults",
+    "SettingsError",
     "Store",
     "Task",
     "Tls",

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from collections.abc import Awaitable, Callable, Sequence
 from datetime import datetime
-from typing import TYPE_CHECKING, Literal, TypeAlias, overload
+from typing import TYPE_CHECKING, Literal, TypeAlias, TypeVar, overload
 
 from kvstore.client.browse import (
     AsyncChildren,
@@ -23,6 +23,7 @@ from kvstore.client.recipes.mirror import AsyncMirror, OnChange
 from kvstore.client.recipes.queue import AsyncTask, once, push
 from kvstore.client.recipes.registry import AsyncRegistration, Details, Instance, instances
 from kvstore.client.search import AsyncSearchResults
+from kvstore.client.settings.live import AsyncLiveSettings
 from kvstore.client.transport.attribution import attributed
 from kvstore.client.transport.json_codec import Data, as_bytes
 from kvstore.client.transport.sync_bridge import AsyncIteratorBase, AsyncScope
@@ -36,6 +37,7 @@ if TYPE_CHECKING:
     from kvstore.client.transport.aio import AsyncTransport
 
 
+T = TypeVar("T")
 OnLost: TypeAlias = Callable[[], object] | None
 
 
@@ -231,6 +233,26 @@ class AsyncStore(AsyncScope):
         start, end = range_of(prefix)
         return AsyncMirror(
             self._transport, start, end, file=file, on_change=on_change, on_status=on_status
+        )
+
+    def settings(
+        self,
+        model: type[T],
+        *prefixes: Data,
+        instance: str | None = None,
+        ttl: int = TTL_SECONDS,
+        on_change: Callable[[T], object] | None = None,
+        on_status: OnStatus | None = None,
+    ) -> AsyncLiveSettings[T]:
+        """Return live, typed settings, loaded by ``async with``. ``on_change`` may be async."""
+        return AsyncLiveSettings(
+            self._transport,
+            model,
+            prefixes,
+            instance=instance,
+            ttl=ttl,
+            on_change=on_change,
+            on_status=on_status,
         )
 
     def lease(self, ttl: int = TTL_SECONDS, *, on_lost: OnLost = None) -> AsyncLease:

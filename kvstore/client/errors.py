@@ -4,6 +4,7 @@ from kvstore.client.lease import LeaseLostError
 from kvstore.client.models import ConflictError
 from kvstore.client.recipes.lock import NotAcquiredError
 from kvstore.client.recipes.queue import NoTaskError
+from kvstore.client.settings.errors import SettingsError
 from kvstore.client.transport.retry import UnreachableError
 from kvstore.client.transport.tls import TlsError
 from kvstore.client.watch.watcher import ClusterChangedError, WatchCanceledError
@@ -24,6 +25,7 @@ __all__ = [
     "LostError",
     "NoTaskError",
     "NotAcquiredError",
+    "SettingsError",
     "TlsError",
     "UnknownOutcomeError",
     "UnreachableError",

@@ -6,7 +6,7 @@ import inspect
 import os
 from collections.abc import Callable, Sequence
 from datetime import datetime
-from typing import Literal, TypeAlias, Unpack, overload
+from typing import Literal, TypeAlias, TypeVar, Unpack, overload
 
 from kvstore.client.browse import (
     Children,
@@ -24,6 +24,7 @@ from kvstore.client.recipes.mirror import Mirror, OnChange
 from kvstore.client.recipes.queue import Task, once, push
 from kvstore.client.recipes.registry import Details, Instance, Registration, instances
 from kvstore.client.search import SearchResults
+from kvstore.client.settings.live import LiveSettings
 from kvstore.client.transport.attribution import attributed
 from kvstore.client.transport.json_codec import Data, as_bytes
 from kvstore.client.transport.sync import Transport
@@ -32,6 +33,7 @@ from kvstore.client.watch.changes import Changes
 from kvstore.client.watch.status import OnStatus
 from kvstore.types import Compare, RequestOp, SearchPlace
 
+T = TypeVar("T")
 OnLost: TypeAlias = Callable[[], object] | None
 
 
@@ -338,6 +340,48 @@ class Store(BlockingScope):
         start, end = range_of(prefix)
         return Mirror(
             self._transport, start, end, file=file, on_change=on_change, on_status=on_status
+        ).opened()
+
+    def settings(
+        self,
+        model: type[T],
+        *prefixes: Data,
+        instance: str | None = None,
+        ttl: int = TTL_SECONDS,
+        on_change: Callable[[T], object] | None = None,
+        on_status: OnStatus | None = None,
+    ) -> LiveSettings[T]:
+        """Return typed settings that are built from layered prefixes and stay up to date.
+
+        An invalid change is rejected, and the last good value stays in effect.
+
+        Args:
+            model: A pydantic model, a dataclass or a ``msgspec.Struct``. The key ``db/port`` sets
+                the field ``db.port``.
+            prefixes: The layers. Later ones override earlier ones, field by field.
+            instance: A name that is unique among running processes. With it, this process reports
+                each result and takes part in rollouts.
+            ttl: Seconds until the report disappears if this process dies.
+            on_change: Called from a background thread with each new value, before it becomes
+                ``value``. If it raises, the change is rejected. It is not called for the first.
+            on_status: Called with the error when the settings go stale, and with None when they
+                resume.
+
+        Raises:
+            SettingsError: The current values do not fit the model.
+
+        Examples:
+            >>> with db.settings(Shop, "config/base/", "config/prod/") as settings:
+            ...     print(settings.value.limits.rps)
+        """
+        return LiveSettings(
+            self._transport,
+            model,
+            prefixes,
+            instance=instance,
+            ttl=ttl,
+            on_change=on_change,
+            on_status=on_status,
         ).opened()
 
     def lease(self, ttl: int = TTL_SECONDS, *, on_lost: OnLost = None) -> Lease:

@@ -1,0 +1,76 @@
+"""A settings source for pydantic-settings. Importing this module requires that package."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import msgspec
+from pydantic.fields import FieldInfo
+from pydantic_settings import BaseSettings, PydanticBaseSettingsSource
+
+from kvstore.client.factory import connect
+from kvstore.client.recipes.config_feed import BaseConfigFeed, ConfigView
+from kvstore.client.settings.errors import SettingsError
+from kvstore.client.settings.layers import layer_prefix
+from kvstore.client.settings.model import Model
+from kvstore.client.store import Store
+from kvstore.client.transport.json_codec import Data
+from kvstore.client.transport.sync_bridge import run
+
+__all__ = ["KvstoreSettingsSource"]
+
+
+class KvstoreSettingsSource(PydanticBaseSettingsSource):
+    """Reads layered prefixes at one revision each time the settings class is instantiated.
+
+    Values are parsed as in ``Store.settings``. If one is secret, this source enables the class's
+    ``hide_input_in_errors``, because pydantic's errors would quote it.
+
+    Args:
+        settings_cls: The settings class.
+        prefixes: The layers. Later ones override earlier ones.
+        db: The client. Defaults to ``kvstore.connect()``.
+    """
+
+    def __init__(
+        self, settings_cls: type[BaseSettings], *prefixes: Data, db: Store | None = None
+    ) -> None:
+        super().__init__(settings_cls)
+        self._prefixes = [layer_prefix(prefix) for prefix in prefixes]
+        self._db = db
+
+    def get_field_value(self, field: FieldInfo, field_name: str) -> tuple[Any, str, bool]:
+        """Return no value: all fields are read together, so that they share a revision."""
+        del field
+        return None, field_name, False
+
+    def __call__(self) -> dict[str, Any]:
+        """Return the stored values.
+
+        Raises:
+            SettingsError: A value cannot be parsed, or the values violate a policy.
+            KvError: The keys cannot be read.
+        """
+        if self._db is None:
+            with connect() as db:
+                view = run(self._read(db))
+        else:
+            view = run(self._read(self._db))
+        if view.secrets and not self.config.get("hide_input_in_errors"):
+            self.settings_cls.model_config["hide_input_in_errors"] = True
+            self.settings_cls.model_rebuild(force=True)
+        try:
+            document = Model(self.settings_cls).encode(view, self._prefixes)
+            return msgspec.json.decode(document, type=dict[str, Any])
+        except ValueError as error:
+            raise SettingsError(view.revision, view.redact(str(error))) from None
+
+    async def _read(self, db: Store) -> ConfigView:
+        feed = BaseConfigFeed(db.transport, self._prefixes)
+        await feed.open()
+        try:
+            view = await feed.next()
+        finally:
+            await feed.close()
+        assert view is not None, "an open feed has a first view"
+        return view

@@ -1,0 +1,1 @@
+"""Typed settings that follow layered prefixes and report whether they were applied."""

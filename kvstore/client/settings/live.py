@@ -1,0 +1,185 @@
+"""A typed object that follows the cluster and keeps its last good value."""
+
+from __future__ import annotations
+
+import inspect
+import logging
+import traceback
+from collections.abc import Callable, Sequence
+from typing import Any, Final, Generic, Self, TypeVar
+
+from kvstore.client.recipes.config_feed import BaseConfigFeed, ConfigView
+from kvstore.client.settings.errors import SettingsError
+from kvstore.client.settings.layers import layer_prefix
+from kvstore.client.settings.model import Model, describe_failure
+from kvstore.client.transport.base import Failover, Rest
+from kvstore.client.transport.json_codec import Data
+from kvstore.client.transport.sync_bridge import AsyncScope, BlockingScope, run
+from kvstore.client.watch.status import OnStatus
+from kvstore.errors import Code, KvError
+
+T = TypeVar("T")
+
+log: Final = logging.getLogger("kvstore.client")
+
+
+class BaseLiveSettings(Generic[T]):
+    """The base class of live settings. ``Store.settings`` documents the arguments.
+
+    Attributes:
+        rejection: Why the newest values are not in effect, or None if they are.
+    """
+
+    def __init__(
+        self,
+        transport: Failover[Any],
+        model: type[T],
+        prefixes: Sequence[Data],
+        *,
+        instance: str | None,
+        ttl: int,
+        on_change: Callable[[T], object] | None,
+        on_status: OnStatus | None,
+    ) -> None:
+        self._transport = transport
+        self._model = Model(model)
+        self._prefixes = [layer_prefix(prefix) for prefix in prefixes]
+        self._feed = BaseConfigFeed(
+            transport, self._prefixes, instance=instance, ttl=ttl, on_status=on_status
+        )
+        self._on_change = on_change
+        self._good: tuple[T, bytes, ConfigView] | None = None
+        """The value in effect, its JSON document and its view, which are replaced together."""
+        self._pending: ConfigView | None = None
+        self._stop: Callable[[], None] | None = None
+        self.rejection: SettingsError | None = None
+
+    @property
+    def value(self) -> T:
+        """The last good value. A change replaces it, so read it once for a consistent set."""
+        if self._good is None:
+            raise RuntimeError("the settings are not loaded; enter them with 'async with'")
+        return self._good[0]
+
+    @property
+    def revision(self) -> int:
+        """The revision that ``value`` was read at."""
+        return 0 if self._good is None else self._good[2].revision
+
+    @property
+    def error(self) -> KvError | None:
+        """The reason the value may be stale, or None while the cluster is being followed."""
+        if self._feed.closed:
+            return self._feed.error or KvError(Code.CANCELED, "the settings are closed")
+        return self._feed.error
+
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__} at revision {self.revision}>"
+
+    async def _begin(self) -> None:
+        if self._stop is not None:
+            return
+        await self._feed.open()
+        try:
+            view = await self._feed.next()
+            assert view is not None, "an open feed has a first view"
+            await self._apply(view)
+            if self.rejection is not None:
+                raise self.rejection  # noqa: TRY301  # the feed must be closed for it too
+        except BaseException:
+            await self._feed.close()
+            raise
+        self._start()
+        self._transport.fork_handlers[self._after_fork] = None
+
+    def _start(self) -> None:
+        self._stop = self._transport.start(self._follow)
+
+    def _after_fork(self) -> None:
+        """Restart the background thread, which does not survive a fork."""
+        self._stop = None
+        if not self._feed.closed:
+            self._start()
+
+    async def _end(self, error: BaseException | None) -> None:
+        del error
+        self._transport.fork_handlers.pop(self._after_fork, None)
+        stop, self._stop = self._stop, None
+        try:
+            await self._feed.close()
+        finally:
+            if stop is not None:
+                stop()
+
+    async def _follow(self, rest: Rest) -> None:
+        del rest
+        try:
+            # After a fork, the change that the parent was applying is still pending.
+            while view := self._pending or await self._feed.next():
+                self._pending = view
+                await self._apply(view)
+                self._pending = None
+        finally:
+            # If the callback raised SystemExit or was canceled, this instance must not look alive.
+            await self._feed.close()
+
+    async def _apply(self, view: ConfigView) -> None:
+        views = [view] if self._good is None else [view, self._good[2]]
+        in_callback = False
+        try:
+            document = self._model.encode(view, self._prefixes)
+            if self._good is not None and document == self._good[1]:
+                value = self._good[0]
+            else:
+                value = self._model.decode(document)
+                if self._good is not None and self._on_change is not None:
+                    in_callback = True
+                    await self._finish(self._on_change(value))
+        except Exception as error:  # noqa: BLE001  # user code may raise anything
+            reason = describe_failure(error, has_secrets=any(each.secrets for each in views))
+            # The frames without the exception, whose message and causes may quote secrets.
+            stack = traceback.format_tb(error.__traceback__)[1:] if in_callback else []
+        else:
+            self._good, self.rejection = (value, document, view), None
+            await self._feed.applied(view)
+            return
+        for each in views:
+            reason = each.redact(reason)
+        reason = f"on_change failed: {reason}" if in_callback else reason
+        self.rejection = SettingsError(view.revision, reason)
+        if self._good is not None:
+            details = "\n".join([self.rejection.message, "".join(stack)]).rstrip()
+            log.error("keeping the settings of revision %d; %s", self.revision, details)
+            await self._feed.rejected(view, reason)
+
+    async def _finish(self, result: object) -> None:
+        """Wait for the result of ``on_change``."""
+        if inspect.isawaitable(result):
+            await result
+
+
+class LiveSettings(BaseLiveSettings[T], BlockingScope):
+    """Typed settings that a background thread keeps up to date.
+
+    Create them with ``Store.settings``, and use them in a ``with`` block or call ``close``.
+    """
+
+    def opened(self) -> Self:
+        """Load the value, start following the cluster, and return these settings."""
+        if inspect.iscoroutinefunction(self._on_change):
+            raise TypeError("on_change must not be a coroutine function; use aconnect() for it")
+        run(self._begin())
+        return self
+
+    def close(self) -> None:
+        """Stop following the cluster and remove the report. ``value`` stays readable."""
+        run(self._end(None))
+
+    async def _finish(self, result: object) -> None:
+        if inspect.iscoroutine(result):
+            result.close()
+            raise TypeError("it returned a coroutine; use aconnect() for async callbacks")
+
+
+class AsyncLiveSettings(BaseLiveSettings[T], AsyncScope):
+    """The asyncio ``LiveSettings``. They are loaded on entering the ``async with`` block."""

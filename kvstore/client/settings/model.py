@@ -1,0 +1,68 @@
+"""One interface to pydantic models, dataclasses and msgspec structs."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Final, Generic, TypeVar
+
+import msgspec
+
+from kvstore.client.pydantic_types import pydantic_decoder, pydantic_schema, uses_pydantic
+from kvstore.client.recipes.config_feed import ConfigView
+from kvstore.client.settings.shape import Shape
+
+T = TypeVar("T")
+
+ERRORS_MAX: Final = 10
+_FROM_VALIDATORS: Final = ("value_error", "assertion_error")
+"""The pydantic error types whose messages come from the application's own validators."""
+
+
+class Model(Generic[T]):
+    """The type of an application's settings.
+
+    Raises:
+        TypeError: The type does not describe an object, or has a field that cannot be decoded.
+    """
+
+    def __init__(self, kind: type[T]) -> None:
+        self.decode: Callable[[bytes], T]
+        """Validates the result of ``encode``."""
+        if isinstance(kind, str | bytes):
+            raise TypeError("the first argument is the model, and the prefixes follow it")
+        if uses_pydantic(kind):
+            self.decode, schema = pydantic_decoder(kind), pydantic_schema(kind)
+        else:
+            # Imported here, because msgspec.inspect would slow the start of every command.
+            from kvstore.client.settings.msgspec_types import msgspec_decoder, msgspec_schema
+
+            self.decode, schema = msgspec_decoder(kind), msgspec_schema(kind)
+        self._shape = Shape([schema], schema.get("$defs", {}))
+        if "object" not in (self._shape.types or ()):
+            raise TypeError(f"expected a pydantic model, a dataclass or a Struct, got {kind!r}")
+
+    def encode(self, view: ConfigView, prefixes: Sequence[bytes]) -> bytes:
+        """Return a view's layers as one JSON document.
+
+        Raises:
+            ValueError: The view violates a policy, or a value cannot be parsed.
+        """
+        # Imported here because it loads the YAML parser.
+        from kvstore.client.settings.document import document_of
+
+        return msgspec.json.encode(document_of(view, prefixes, self._shape))
+
+
+def describe_failure(error: Exception, *, has_secrets: bool) -> str:
+    """Describe why a model or a callback raised, without the input that pydantic quotes."""
+    if type(error).__module__.startswith("pydantic") and hasattr(error, "errors"):
+        problems = []
+        for each in error.errors()[:ERRORS_MAX]:
+            # A validator may quote a transformed secret, which masking would not recognize.
+            is_withheld = has_secrets and each["type"] in _FROM_VALIDATORS
+            message = "rejected by a validator" if is_withheld else each["msg"]
+            problems.append(f"/{'/'.join(map(str, each['loc']))}: {message}")
+        return "; ".join(problems)
+    if type(error) is ValueError or isinstance(error, msgspec.MsgspecError):
+        return str(error)
+    return f"{type(error).__name__}: {error}"

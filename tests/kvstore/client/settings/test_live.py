@@ -1,0 +1,179 @@
+"""Live settings follow the cluster, keep their last good value and report each result."""
+
+from __future__ import annotations
+
+import asyncio
+import dataclasses
+import traceback
+
+import pydantic
+import pytest
+from pydantic_settings import BaseSettings
+
+import kvstore.types as t
+from kvstore.client import SettingsError, op
+from kvstore.client.pydantic_settings import KvstoreSettingsSource
+from kvstore.client.transport import json_codec
+from kvstore.testing import MemoryServer
+from tests.support.both_shells import Bridged
+
+SECRET = "hunter2-swordfish"
+
+
+@dataclasses.dataclass
+class Shop:
+    rps: int
+    name: str = ""
+
+
+class Login(pydantic.BaseModel):
+    pin: int = 0
+    password: str = ""
+
+    @pydantic.field_validator("password")
+    @classmethod
+    def is_short(cls, password):
+        if len(password) > 8:
+            raise ValueError(f"too long: {password.upper()}")
+        return password
+
+
+@pytest.fixture(scope="module")
+def server():
+    with MemoryServer() as server:
+        set_policy = t.PolicySetRequest(policy=t.Policy(prefix=b"secret/", secret=True))
+        server.connect().transport.call("/v3/policy/set", json_codec.encode(set_policy), safe=False)
+        yield server
+
+
+@pytest.fixture
+def admin(server):
+    store = server.connect()
+    store.txn(
+        then=[op.delete_prefix("prod/"), op.delete_prefix("secret/"), op.put("base/rps", "1")]
+    )
+    return store
+
+
+@pytest.fixture(params=["threads", "asyncio"])
+def db(request, server, admin):
+    return server.aconnect() if request.param == "asyncio" else Bridged(server.connect)
+
+
+def reports(admin) -> list[t.InstanceReport]:
+    body = admin.transport.call("/v3/rollout/status", b"{}", safe=True)
+    return json_codec.decode(t.RolloutStatusResponse, body).instances
+
+
+async def until(condition):
+    async with asyncio.timeout(30):
+        while not (result := condition()):  # noqa: ASYNC110  # other threads change the state
+            await asyncio.sleep(0.002)
+    return result
+
+
+async def verdict(admin, revision) -> str:
+    """Wait for the report on a revision, and return its error."""
+    (report,) = await until(lambda: [each for each in reports(admin) if each.revision >= revision])
+    return report.error
+
+
+async def test_invalid_change_keeps_the_last_good_value(db, admin):
+    seen: list[Shop] = []
+    async with db.settings(Shop, "base", "prod", instance="a", on_change=seen.append) as settings:
+        assert settings.value == Shop(1)
+        good = admin.txn(then=[op.put("prod/rps", "2"), op.put("base/name", "n")]).revision
+        assert await verdict(admin, good) == ""
+        assert (settings.value, settings.revision) == (Shop(2, "n"), good)
+
+        assert "$.rps" in await verdict(admin, admin.put("prod/rps", "many"))
+        assert (settings.value, settings.revision) == (Shop(2, "n"), good)
+        assert "$.rps" in str(settings.rejection)
+
+        assert await verdict(admin, admin.put("prod/rps", "2")) == ""
+        assert (settings.rejection, settings.error, seen) == (None, None, [Shop(2, "n")])
+    assert reports(admin) == []
+    assert "closed" in str(settings.error)
+    admin.delete("base/name")
+
+
+async def test_failing_callback_rejects_the_change(db, admin, caplog):
+    def on_change(shop):
+        raise ConnectionError(f"cannot log in with {shop.name}")
+
+    async with db.settings(Shop, "base/", "secret/", instance="a", on_change=on_change) as settings:
+        error = await verdict(admin, admin.put("secret/name", SECRET))
+        assert error == "on_change failed: ConnectionError: cannot log in with ********"
+        assert settings.value == Shop(1)
+    assert "in on_change" in caplog.text
+    assert SECRET not in caplog.text
+
+
+async def test_change_is_applied_only_after_the_callback_returns(server, admin):
+    entered, release = asyncio.Event(), asyncio.Event()
+
+    async def on_change(shop):
+        entered.set()
+        await release.wait()
+
+    db = server.aconnect()
+    async with db.settings(Shop, "base/", instance="a", on_change=on_change) as settings:
+        assert await verdict(admin, settings.revision) == ""
+        revision = admin.put("base/rps", "2")
+        await entered.wait()
+        assert settings.value == Shop(1)
+        assert reports(admin)[0].revision < revision
+        release.set()
+        assert await verdict(admin, revision) == ""
+        assert settings.value == Shop(2)
+
+
+async def test_history_shows_messages_and_masks_secrets(db):
+    await db.put("secret/name", SECRET, message="größer: 100%")
+    version = (await db.history("secret/name"))[-1]
+    assert (version.message, version.masked, version.item.value) == ("größer: 100%", True, t.MASK)
+    version = (await db.history("secret/name", reveal=True))[-1]
+    assert (version.masked, version.item.text) == (False, SECRET)
+
+
+def test_blocking_client_rejects_an_async_callback(admin):
+    with pytest.raises(TypeError, match="aconnect"):
+        admin.settings(Shop, "base/", on_change=asyncio.sleep)
+
+
+@pytest.mark.parametrize("field", ["pin", "password"])
+async def test_invalid_first_values_raise_without_quoting_secrets(db, admin, field):
+    admin.put(f"secret/{field}", SECRET)
+    with pytest.raises(SettingsError, match=f"/{field}: ") as caught:
+        await db.settings(Login, "secret/", instance="a").__aenter__()
+    assert caught.value.__context__ is None
+    assert "swordfish" not in "".join(traceback.format_exception(caught.value)).lower()
+    assert reports(admin) == []
+
+
+async def test_unreachable_cluster_is_reported():
+    with MemoryServer() as server:
+        statuses: list[object] = []
+        settings = server.connect().settings(Login, "a/", on_status=statuses.append)
+    await until(lambda: statuses)
+    assert (settings.value, settings.error is None) == (Login(), False)
+    settings.close()
+
+
+def test_pydantic_settings_source(admin, monkeypatch):
+    class Settings(BaseSettings):
+        rps: int
+        name: str
+        pin: int = 0
+
+        @classmethod
+        def settings_customise_sources(cls, settings_cls, env_settings, **_):  # type: ignore[override]
+            return env_settings, KvstoreSettingsSource(settings_cls, "base", "secret", db=admin)
+
+    admin.put("secret/name", "007")
+    monkeypatch.setenv("RPS", "9")
+    assert Settings.model_validate({}).model_dump() == {"rps": 9, "name": "007", "pin": 0}
+    admin.put("secret/pin", SECRET)
+    with pytest.raises(pydantic.ValidationError, match="pin") as caught:
+        Settings.model_validate({})
+    assert SECRET not in str(caught.value)
