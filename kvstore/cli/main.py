@@ -46,6 +46,8 @@ SECTIONS: Final = {
     },
     "Configuration": {
         "policy": "kvstore.cli.policy:policy",
+        "run": "kvstore.cli.programs.run:run",
+        "render": "kvstore.cli.programs.render:render",
     },
     "Coordination": {
         "lease": "kvstore.cli.keys.lease:lease",

@@ -1,4 +1,4 @@
-"""The child process that ``lock``, ``watch`` and ``service register`` run."""
+"""The child process that ``lock``, ``watch``, ``run`` and ``service register`` run."""
 
 from __future__ import annotations
 
@@ -50,28 +50,39 @@ def run(command: Sequence[str], before_end: Callable[[], None]) -> int:
     Raises:
         click.ClickException: The command cannot be started.
     """
-    with _signals() as events:
+    with signal_queue() as events:
         process = start(command, {}) if command else None
         if process is not None:
-            threading.Thread(target=_notify_exit, args=(process, events), daemon=True).start()
+            notify_exit(process, events)
         while number := events.get():
             if number in TERMINATING:
                 before_end()
                 if process is None:
                     return 0
-            if process is not None and not _is_from_terminal(number):
-                process.send_signal(number)
+            if process is not None:
+                forward(process, number)
         assert process is not None, "only an exiting process queues 0"
         return exit_code(process)
 
 
-def _notify_exit(process: subprocess.Popen[bytes], events: SimpleQueue[int]) -> None:
-    process.wait()
-    events.put(0)
+def forward(process: subprocess.Popen[bytes], number: int) -> None:
+    """Forward a signal to a process, unless the terminal has sent it there too."""
+    if not _is_from_terminal(number):
+        process.send_signal(number)
+
+
+def notify_exit(process: subprocess.Popen[bytes], events: SimpleQueue[int]) -> None:
+    """Queue 0 when a process exits."""
+
+    def wait() -> None:
+        process.wait()
+        events.put(0)
+
+    threading.Thread(target=wait, daemon=True).start()
 
 
 @contextmanager
-def _signals() -> Iterator[SimpleQueue[int]]:
+def signal_queue() -> Iterator[SimpleQueue[int]]:
     """Divert signals to a queue, in place of their usual handlers."""
     events: SimpleQueue[int] = SimpleQueue()
     # An ignored signal, as under nohup, stays ignored for the child too.

@@ -1,0 +1,1 @@
+"""``kvstore run`` and ``kvstore render``: configuration for programs in any language."""

@@ -1,0 +1,164 @@
+"""The options and the configuration feed that ``run`` and ``render`` share."""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+import os
+import socket
+from collections.abc import Callable, Iterator, Sequence
+from typing import Any, Final, TypeVar
+
+import click
+
+from kvstore.cli.common.escaping import escape_bytes
+from kvstore.cli.common.global_options import DurationType
+from kvstore.client import Client
+from kvstore.client.recipes.config_feed import BaseConfigFeed, ConfigView
+from kvstore.client.settings.layers import describe_violations, is_folder_marker, layer_prefix
+from kvstore.client.transport.sync_bridge import run
+from kvstore.clientutil.retry import print_status, with_retries
+
+F = TypeVar("F", bound=Callable[..., Any])
+
+START_SECONDS: Final = 60.0
+"""How long to wait for a store that is still starting."""
+POLL_SECONDS: Final = 0.1
+"""How often the main thread, which waits for signals, checks for a change."""
+
+
+class Rejected(click.ClickException):
+    """The values cannot be used. This ends the command at startup, and rejects a later change."""
+
+
+class _SecondsType(DurationType):
+    """A duration between zero and one day."""
+
+    def convert(
+        self, value: Any, param: click.Parameter | None, ctx: click.Context | None
+    ) -> float:
+        """Parse a duration into seconds."""
+        seconds = super().convert(value, param, ctx)
+        if not 0 <= seconds <= 24 * 3600:
+            self.fail(f"must be between 0s and 24h, not {value!r}", param, ctx)
+        return seconds
+
+
+SECONDS: Final = _SecondsType()
+
+
+def feed_options(command: F) -> F:
+    """Add ``--prefix``, ``--instance`` and ``--no-report`` to a command."""
+    command = click.option(
+        "--no-report", is_flag=True, help="Do not report results or take part in rollouts."
+    )(command)
+    command = click.option(
+        "--instance", metavar="NAME", help="Unique name in reports.  [default: HOST-PID]"
+    )(command)
+    return click.option(
+        "--prefix",
+        "prefixes",
+        multiple=True,
+        required=True,
+        metavar="PREFIX",
+        callback=lambda _, __, given: [layer_prefix(os.fsencode(each)) for each in given],
+        help="Prefix to read. Repeatable: later prefixes override earlier ones.",
+    )(command)
+
+
+def instance_name(instance: str | None, *, no_report: bool) -> str | None:
+    """Return the name to report under, or None to send no reports."""
+    if no_report:
+        return None
+    return f"{socket.gethostname()[:100]}-{os.getpid()}" if instance is None else instance
+
+
+class Feed:
+    """A blocking configuration feed that prints each result it reports."""
+
+    def __init__(self, feed: BaseConfigFeed) -> None:
+        self._feed = feed
+
+    def poll(self) -> ConfigView | None:
+        """Return the newest view, or None if the values have not changed since the last call."""
+        return run(self._feed.next(0))
+
+    def applied(self, view: ConfigView) -> None:
+        """Report that a view is in effect."""
+        run(self._feed.applied(view))
+
+    def rejected(self, view: ConfigView, reason: str) -> None:
+        """Report that a view cannot be used."""
+        log(f"rejected {describe(view)}: {view.redact(reason)}")
+        run(self._feed.rejected(view, reason))
+
+
+@contextlib.contextmanager
+def open_feed(
+    client: Client,
+    prefixes: Sequence[bytes],
+    instance: str | None,
+    wait_seconds: float = START_SECONDS,
+) -> Iterator[tuple[Feed, ConfigView]]:
+    """Follow prefixes, and yield the feed and its first view.
+
+    Raises:
+        click.UsageError: A prefix or the instance name is invalid.
+        Rejected: The block raised it; secret values are removed from its message.
+        KvError: The keys cannot be read.
+    """
+    try:
+        source = BaseConfigFeed(client.transport, prefixes, instance=instance)
+    except ValueError as error:
+        raise click.UsageError(str(error)) from error
+    with _client_log():
+        with_retries(lambda: run(source.open()), on_wait=log, seconds=wait_seconds)
+        view = run(source.next())
+        assert view is not None, "an open feed has a first view"
+        try:
+            yield Feed(source), view
+        except Rejected as error:
+            raise Rejected(view.redact(error.message)) from None
+        finally:
+            run(source.close())
+
+
+def merged_keys(view: ConfigView, layers: int | None = None) -> dict[bytes, bytes]:
+    """Return the values of the first ``layers`` layers by relative key, in key order.
+
+    Raises:
+        Rejected: The values violate a policy.
+    """
+    if view.violations:
+        raise Rejected(describe_violations(view))
+    merged = {key: value for layer in view.layers[:layers] for key, value in layer.items()}
+    return dict(sorted(item for item in merged.items() if not is_folder_marker(*item)))
+
+
+def describe(view: ConfigView) -> str:
+    """Name a view in a log message."""
+    return f"revision {view.revision}" + (f" (rollout {view.rollout})" if view.rollout else "")
+
+
+def log(message: str) -> None:
+    """Print one line to standard error, marked so that it stands out from a child's output."""
+    print_status(f"kvstore: {escape_bytes(message.encode(errors='backslashreplace'))}")
+
+
+class _LogHandler(logging.Handler):
+    def emit(self, record: logging.LogRecord) -> None:
+        log(record.getMessage())
+
+
+@contextlib.contextmanager
+def _client_log() -> Iterator[None]:
+    """Print the client's messages, which say when the values go stale and when they recover."""
+    logger, handler = logging.getLogger("kvstore.client"), _LogHandler()
+    level = logger.level
+    logger.addHandler(handler)
+    logger.setLevel(logging.INFO)
+    try:
+        yield
+    finally:
+        logger.removeHandler(handler)
+        logger.setLevel(level)

@@ -1,0 +1,72 @@
+"""Atomic file replacement that keeps the mode and owner."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import secrets
+import stat
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+from kvstore.cli.programs.feed import Rejected
+
+
+@contextlib.contextmanager
+def file_errors(path: Path) -> Iterator[None]:
+    """Convert an ``OSError`` to a rejection that names the file."""
+    try:
+        yield
+    except OSError as error:
+        raise Rejected(f"cannot update {path}: {error.strerror}") from error
+
+
+def replace_file(
+    path: Path,
+    content: bytes,
+    *,
+    is_private: bool,
+    before_replace: Callable[[Path], None] | None = None,
+) -> None:
+    """Replace a file, so that readers and a crash see either all of the old or the new content.
+
+    Args:
+        path: The file to replace or create.
+        content: The new content.
+        is_private: Make a new file readable only by its owner. An existing file keeps its mode.
+        before_replace: Called with the complete temporary file. If it raises, nothing changes.
+
+    Raises:
+        Rejected: The file cannot be written.
+    """
+    # Hidden from patterns such as *.conf, but with the suffix that some checkers require.
+    temporary = path.with_name(f".kvstore-{secrets.token_hex(6)}{path.suffix}")
+    with file_errors(path):
+        old = path.stat() if path.exists() else None
+        mode = 0o600 if is_private or old is not None else 0o666
+        descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode)
+        try:
+            with open(descriptor, "wb") as file:
+                file.write(content)
+                file.flush()
+                if old is not None:
+                    _copy_permissions(path, old, descriptor)
+                os.fsync(descriptor)
+            if before_replace is not None:
+                before_replace(temporary)
+            temporary.replace(path)
+        finally:
+            temporary.unlink(missing_ok=True)
+
+
+def _copy_permissions(path: Path, old: os.stat_result, descriptor: int) -> None:
+    new = os.fstat(descriptor)
+    if (new.st_uid, new.st_gid) != (old.st_uid, old.st_gid):
+        try:
+            os.fchown(descriptor, old.st_uid, old.st_gid)
+        except PermissionError as error:
+            raise Rejected(
+                f"cannot keep the owner {old.st_uid}:{old.st_gid} of {path}; "
+                "run as that user and group, or change the file's owner"
+            ) from error
+    os.fchmod(descriptor, stat.S_IMODE(old.st_mode))

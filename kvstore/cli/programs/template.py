@@ -1,0 +1,181 @@
+"""Sandboxed Jinja templates that read keys and service instances."""
+
+from __future__ import annotations
+
+import re
+import time
+import traceback
+from collections.abc import Mapping, Sized
+from pathlib import Path
+from typing import Any, Final
+
+import jinja2
+from jinja2 import nodes
+from jinja2.runtime import Context
+from jinja2.sandbox import ImmutableSandboxedEnvironment
+
+from kvstore.cli.programs.feed import Rejected, log
+from kvstore.client import Instance, Item
+from kvstore.client.models import quote_key
+from kvstore.client.recipes.registry import SERVICES
+from kvstore.util.values import parse_document, without_newline
+
+OUTPUT_BYTES_MAX: Final = 16 * 1024 * 1024
+RENDER_SECONDS_MAX: Final = 10.0
+POWER_BITS_MAX: Final = 4096
+
+_ADDRESS: Final = re.compile(r"[\w.:/\[\]%@+~=?&-]+")
+"""Excludes the spaces, quotes, braces and semicolons that could add directives to a file."""
+_LOADS: Final[tuple[type[nodes.Stmt], ...]] = (
+    nodes.Include,
+    nodes.Extends,
+    nodes.Import,
+    nodes.FromImport,
+)
+_REQUIRED: Final = object()
+
+
+class _Sandbox(ImmutableSandboxedEnvironment):
+    """Jinja's sandbox, with limits on the work that a stored number can cause."""
+
+    intercepted_binops = frozenset({"*", "**"})
+    deadline = 0.0
+
+    def check_deadline(self) -> None:
+        if time.monotonic() > self.deadline:
+            raise ValueError(f"rendering took more than {RENDER_SECONDS_MAX:g}s")
+
+    def call(self, context: Context, function: Any, /, *args: Any, **kwargs: Any) -> Any:
+        self.check_deadline()
+        return super().call(context, function, *args, **kwargs)
+
+    def call_binop(self, context: Context, operator: str, left: Any, right: Any) -> Any:
+        if operator == "**":
+            if isinstance(left, int) and left.bit_length() * right > POWER_BITS_MAX:
+                raise ValueError("the result of ** is too large")
+        else:
+            for items, count in ((left, right), (right, left)):
+                is_repeat = isinstance(items, Sized) and isinstance(count, int)
+                if is_repeat and len(items) * count > OUTPUT_BYTES_MAX:
+                    raise ValueError("the result of * is too large")
+        return super().call_binop(context, operator, left, right)
+
+    def getattr(self, obj: Any, attribute: str) -> Any:
+        # Jinja prefers methods, so a field named "items" or "values" would print as one.
+        if isinstance(obj, dict) and attribute in obj:
+            return obj[attribute]
+        return super().getattr(obj, attribute)
+
+
+class Template:
+    """A compiled template file.
+
+    Attributes:
+        service_prefixes: The prefixes of the services that the template uses.
+
+    Raises:
+        Rejected: The file cannot be read or has a syntax error.
+    """
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+        try:
+            source = path.read_bytes().decode("utf-8-sig")
+        except OSError as error:
+            raise Rejected(f"cannot read {path}: {error.strerror}") from error
+        except UnicodeDecodeError as error:
+            raise Rejected(f"{path} is not UTF-8; save it as UTF-8") from error
+        self._sandbox = _Sandbox(
+            undefined=jinja2.StrictUndefined,
+            keep_trailing_newline=True,
+            newline_sequence="\r\n" if "\r\n" in source else "\n",
+            finalize=_printable,
+        )
+        self._sandbox.filters["parse"] = parse_document
+        try:
+            tree = self._sandbox.parse(source)
+            self.service_prefixes = _service_prefixes(tree)
+            if load := next(tree.find_all(_LOADS), None):
+                raise Rejected(f"{path}:{load.lineno}: a template cannot load other files")
+            self._template = self._sandbox.from_string(tree)
+        except jinja2.TemplateSyntaxError as error:
+            raise Rejected(f"{path}:{error.lineno}: {error.message}") from error
+
+    def render(self, keys: Mapping[bytes, bytes], instances: Mapping[bytes, bytes]) -> bytes:
+        """Return the file's content.
+
+        Args:
+            keys: The values, by relative key.
+            instances: The values under ``service_prefixes``, by full key.
+
+        Raises:
+            Rejected: A key is missing, the template failed, or the output is too large.
+        """
+        data = _Data(keys, instances)
+        output = bytearray()
+        self._sandbox.deadline = time.monotonic() + RENDER_SECONDS_MAX
+        try:
+            for text in self._template.generate(key=data.key, keys=data.keys, service=data.service):
+                self._sandbox.check_deadline()
+                output += text.encode(errors="surrogateescape")
+                if len(output) > OUTPUT_BYTES_MAX:
+                    break
+            else:
+                return bytes(output)
+        except Exception as error:  # a template can raise anything
+            frames = traceback.extract_tb(error.__traceback__)
+            lines = [f":{each.lineno}" for each in frames if each.filename == "<template>"]
+            is_name = isinstance(error, jinja2.UndefinedError) and "is undefined" in str(error)
+            hint = '; read a key with key("NAME")' if is_name else ""
+            raise Rejected(f"{self._path}{''.join(lines[-1:])}: {error}{hint}") from error
+        raise Rejected(f"{self._path}: the output exceeds the limit of 16 MiB")
+
+
+class _Data:
+    """The functions that a template calls."""
+
+    def __init__(self, keys: Mapping[bytes, bytes], instances: Mapping[bytes, bytes]) -> None:
+        self._keys = {_text(key): without_newline(_text(value)) for key, value in keys.items()}
+        self._services: dict[str, list[Instance]] = {}
+        for key, value in sorted(instances.items()):
+            instance = Instance.of(Item(key, value.strip(), 0, 0, 0))
+            if not _ADDRESS.fullmatch(instance.address):
+                log(f"skipping the instance {quote_key(key)}, whose address is invalid")
+            elif not instance.draining:
+                name = _text(key).removeprefix(SERVICES).partition("/")[0]
+                self._services.setdefault(name, []).append(instance)
+
+    def key(self, name: str, default: Any = _REQUIRED) -> Any:
+        value = self._keys.get(name, default)
+        if value is _REQUIRED:
+            raise ValueError(
+                f"key {name!r} does not exist under the prefix; create it, or give key() a default"
+            )
+        return value
+
+    def keys(self, prefix: str = "") -> dict[str, str]:
+        items = self._keys.items()
+        return {key.removeprefix(prefix): value for key, value in items if key.startswith(prefix)}
+
+    def service(self, name: str) -> list[Instance]:
+        return self._services.get(name, [])
+
+
+def _service_prefixes(tree: nodes.Template) -> list[bytes]:
+    """Return one prefix per service, or all of ``services/`` if a name is computed."""
+    uses = [name for name in tree.find_all(nodes.Name) if name.name == "service"]
+    calls = [call for call in tree.find_all(nodes.Call) if call.node in uses and call.args]
+    names = [call.args[0].value for call in calls if isinstance(call.args[0], nodes.Const)]
+    if len(names) < len(uses):
+        return [SERVICES.encode()]
+    return sorted({f"{SERVICES}{name}/".encode() for name in names})
+
+
+def _printable(value: Any) -> Any:
+    if callable(value) and not isinstance(value, jinja2.Undefined):
+        raise TypeError("cannot print a function; call it, or check that the field exists")
+    return value
+
+
+def _text(data: bytes) -> str:
+    return data.decode(errors="surrogateescape")

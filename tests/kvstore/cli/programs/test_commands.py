@@ -1,0 +1,41 @@
+"""``run`` and ``render --once`` against an in-memory server."""
+
+from __future__ import annotations
+
+import pytest
+
+
+@pytest.fixture
+def keys(db, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    for key, value in {"a/db/host": "base", "b/db/host": "größe; $(x)", "a/port": "80"}.items():
+        db.put(key, value)
+    db.put("ab/other", "not under a/")
+    db.put("services/web/1", "w:1")
+    return db
+
+
+def test_run_passes_layers_and_forwards_the_exit_code(keys, run):
+    script = 'echo "$DB_HOST:$PORT:$B_OTHER"; exit 7'
+    code, output, _ = run("run", "--prefix=a", "--prefix=b/", "sh", "-c", script)
+    assert (code, output.decode()) == (7, "größe; $(x):80:\n")
+    keys.put("a/ld/preload", "x.so")
+    code, output, error = run("run", "--prefix=a/", "--", "echo", "started")
+    assert (code, output) == (1, b"")
+    assert "protected variable LD_PRELOAD" in error
+
+
+def test_render_writes_the_file_or_fails_without_touching_it(keys, run, tmp_path):
+    template, dest = tmp_path / "t.j2", tmp_path / "out"
+    template.write_text('{{ key("db/host") }} {{ service("web")[0].address }}\n')
+    arguments = ("render", "t.j2", "out", "--once", "--prefix=a/")
+    assert run(*arguments, "--prefix=b/", "--reload=cp out loaded")[0] == 0
+    assert dest.read_text() == (tmp_path / "loaded").read_text() == "größe; $(x) w:1\n"
+    assert run("render", "t.j2", "-", "--prefix=a/")[:2] == (0, b"base w:1\n")
+    assert run("render", "t.j2", "t.j2", "--prefix=a/")[0] == 2
+
+    for source, message in (('{{ key("x") }}', "'x' does not exist"), ("\n", "output is empty")):
+        template.write_text(source)
+        code, _, error = run(*arguments)
+        assert (code, message in error) == (1, True)
+    assert dest.read_text() == "größe; $(x) w:1\n"

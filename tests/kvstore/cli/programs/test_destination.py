@@ -1,0 +1,95 @@
+"""A generated file is checked, replaced, reloaded and restored in the right order."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+import pytest
+
+from kvstore.cli.programs.destination import Destination
+from kvstore.cli.programs.feed import Rejected
+
+RELOAD = "cat app.conf >> reloads"
+
+
+@pytest.fixture
+def path(tmp_path, monkeypatch):
+    directory = tmp_path / "it's a $dir"
+    directory.mkdir()
+    monkeypatch.chdir(directory)
+    Path("app.conf").write_text("old;")
+    return directory / "app.conf"
+
+
+def files():
+    return {each.name: each.read_text() for each in Path().iterdir()}
+
+
+def test_check_sees_the_new_file_first_and_reload_runs_once_per_change(path):
+    destination = Destination(path, "cat {} app.conf >> checks", RELOAD)
+    assert [destination.update(each) for each in (b"old;", b"new;", b"new;")] == [
+        False,
+        True,
+        False,
+    ]
+    assert files() == {"app.conf": "new;", "checks": "new;old;", "reloads": "new;"}
+
+
+def test_mode_owner_and_symbolic_link_are_kept(path):
+    owner = (12, 34) if os.geteuid() == 0 else (os.geteuid(), os.getegid())
+    os.chown(path, *owner)
+    path.chmod(0o640)
+    Path("link").symlink_to(path)
+    with path.open() as reader:
+        Destination(Path("link")).update(b"new;", is_private=True)
+        assert reader.read() == "old;"
+    status = path.stat()
+    assert (status.st_mode & 0o777, status.st_uid, status.st_gid) == (0o640, *owner)
+    assert (Path("link").is_symlink(), path.read_text()) == (True, "new;")
+
+
+@pytest.mark.parametrize("file", ["{}", "app.conf"])
+def test_failed_check_keeps_the_old_file_and_does_not_reload(path, file):
+    with pytest.raises(Rejected, match="the check command exited with code 2: new;"):
+        Destination(path, f"cat {file}; exit 2", RELOAD).update(b"new;")
+    assert files() == {"app.conf": "old;"}
+
+
+def test_failed_reload_restores_and_reloads_the_old_file(path):
+    with pytest.raises(Rejected, match="the reload command exited with code 1"):
+        Destination(path, reload=f"{RELOAD}; grep -q old app.conf").update(b"new;")
+    assert files() == {"app.conf": "old;", "reloads": "new;old;"}
+
+
+def test_failed_reload_removes_a_new_file(path):
+    path.unlink()
+    with pytest.raises(Rejected):
+        Destination(path, reload="false").update(b"new;")
+    assert files() == {}
+
+
+def test_reload_that_a_crash_prevented_runs_at_the_next_start(path, monkeypatch):
+    def crash(*_):
+        raise SystemExit
+
+    with monkeypatch.context() as patch:
+        patch.setattr(Destination, "_run", crash)
+        with pytest.raises(SystemExit):
+            Destination(path, reload=RELOAD).update(b"new;")
+    assert Destination(path, reload=RELOAD).update(b"new;")
+    assert files() == {"app.conf": "new;", "reloads": "new;"}
+
+
+def test_hanging_command_is_killed(path):
+    with pytest.raises(Rejected, match="did not finish within"):
+        Destination(path, "tail -f {}", timeout_seconds=0.01).update(b"new;")
+    assert files() == {"app.conf": "old;"}
+
+
+@pytest.mark.parametrize(
+    ("name", "message"), [(".", "not a regular file"), ("a/b", "No such file")]
+)
+def test_unusable_destination_is_named(path, name, message):
+    with pytest.raises(Rejected, match=message):
+        Destination(Path(name)).update(b"new;")
