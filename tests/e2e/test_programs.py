@@ -14,7 +14,7 @@ import pytest
 
 import kvstore.types as t
 from bench.proxies import NGINX
-from kvstore.client import Store, connect
+from kvstore.client import KvError, Store, connect
 from kvstore.client.transport import json_codec
 from tests.e2e.cluster import HOST, Cluster, free_ports
 from tests.e2e.commands import Foreground, kvstore
@@ -42,6 +42,13 @@ with db.settings(dict[str, int], "app/", instance="a", on_change=lambda _: chang
 @pytest.fixture
 def db(cluster: Cluster) -> Iterator[Store]:
     with connect(cluster.urls) as store:
+
+        def supports_reports() -> bool:
+            with contextlib.suppress(KvError):
+                return bool(store.transport.call("/v3/rollout/status", b"{}", safe=True))
+            return False
+
+        wait_for("the new cluster enables reports", supports_reports, WAIT_SECONDS)
         yield store
 
 

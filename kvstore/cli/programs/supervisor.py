@@ -26,7 +26,7 @@ ENV_FILE_VARIABLE: Final = "KVSTORE_ENV_FILE"
 
 @dataclass(frozen=True)
 class RunOptions:
-    """How the command is started, stopped and told about a change. See ``kvstore run --help``."""
+    """How the command is started, stopped and notified of a change. See ``kvstore run --help``."""
 
     command: Sequence[str]
     reload_signal: int | None

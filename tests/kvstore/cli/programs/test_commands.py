@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from kvstore.testing.fixtures import kvstore_server  # noqa: F401  # a fixture
+
 
 @pytest.fixture
 def keys(db, tmp_path, monkeypatch):

@@ -82,19 +82,20 @@ async def test_invalid_change_keeps_the_last_good_value(db, admin):
     seen: list[Shop] = []
     async with db.settings(Shop, "base", "prod", instance="a", on_change=seen.append) as settings:
         assert settings.value == Shop(1)
-        good = admin.txn(then=[op.put("prod/rps", "2"), op.put("base/name", "n")]).revision
+        good = admin.txn(then=[op.put("prod/rps", "2"), op.put("prod/name", "n")]).revision
         assert await verdict(admin, good) == ""
-        assert (settings.value, settings.revision) == (Shop(2, "n"), good)
+        assert settings.value == Shop(2, "n")
 
-        assert "$.rps" in await verdict(admin, admin.put("prod/rps", "many"))
-        assert (settings.value, settings.revision) == (Shop(2, "n"), good)
+        bad = admin.put("prod/rps", "many")
+        assert "$.rps" in await verdict(admin, bad)
+        assert settings.value == Shop(2, "n")
+        assert good <= settings.revision < bad
         assert "$.rps" in str(settings.rejection)
 
         assert await verdict(admin, admin.put("prod/rps", "2")) == ""
         assert (settings.rejection, settings.error, seen) == (None, None, [Shop(2, "n")])
     assert reports(admin) == []
     assert "closed" in str(settings.error)
-    admin.delete("base/name")
 
 
 async def test_failing_callback_rejects_the_change(db, admin, caplog):

@@ -154,11 +154,11 @@ def test_values_that_the_server_accepts_are_read_the_same_way():
     limit = TimeLimit(1, clock=lambda: 0.0)
     policy = Policy(prefix=b"p/", schema=json.dumps(PYDANTIC.model_json_schema()))
     validator = PolicyValidator(policy, limit)
-    texts = ["", "null", "~", "1", " 01\n", "1.0", "1e3", "True", "true", "no", '"a"', "a\r\n"]
-    texts += ["[1]", "- 1\n- 2", "{}", "{", "host: a", '{"port": 1}', "a\nb\n"]
+    samples = ["", "null", "~", "1", " 01\n", "1.0", "1e3", "True", "true", "no", '"a"', "a\r\n"]
+    samples += ["[1]", "- 1\n- 2", "{}", "{", "host: a", '{"port": 1}', "a\nb\n"]
     names = ["name", "debug", "count", "either", "mode", "db", "db/port", "labels/a", "ports"]
     accepted = 0
-    for name, text in itertools.product(names, texts):
+    for name, text in itertools.product(names, samples):
         key, data = f"p/{name}".encode(), text.encode()
         if not validator.check_value(key, data, limit):
             accepted += 1
