@@ -8,9 +8,12 @@ import msgspec
 
 from kvstore import types as t
 from kvstore.api.await_reply import response_to
+from kvstore.api.json.encode import SLICE_BYTES, SLICE_RECORDS
 from kvstore.api.response import HttpResponse
+from kvstore.api.rest.errors import JSON_HEAD
 from kvstore.api.rest.request import INT64_MAX, Parameters, RestRequest, bad_request, decode_key
 from kvstore.api.rest.serialize import (
+    as_of,
     format_time,
     joined,
     json_as_of,
@@ -75,7 +78,10 @@ class RestRollouts:
         is_known = view.revision == query.revision and (view.unchanged or not query.digest)
         if query.wait_ms and is_known:
             return unchanged(view.revision)
-        return json_as_of(view.revision, _view(view))
+        if _is_large(view):
+            return json_as_of(view.revision, _view(view))
+        # One write is cheaper than a chunked response, and every instance asks at once.
+        return HttpResponse(b"".join(_view(view)), None, 200, JSON_HEAD + as_of(view.revision))
 
     async def report(self, request: RestRequest, caller: CallContext) -> HttpResponse:
         """Write or renew a report, or remove it."""
@@ -127,6 +133,13 @@ def _text(value: bytes) -> str:
 def _opened(fields: dict[str, Any], *more: bytes) -> bytes:
     """Encode an object without its closing brace, followed by more encoded fields."""
     return b",".join([_json(fields)[:-1], *more])
+
+
+def _is_large(view: t.ConfigViewResponse) -> bool:
+    if sum(len(layer.items) for layer in view.layers) > SLICE_RECORDS:
+        return True
+    items = (item for layer in view.layers for item in layer.items)
+    return sum(len(item.key) + len(item.value) for item in items) > SLICE_BYTES
 
 
 def _view(view: t.ConfigViewResponse) -> Iterator[bytes]:

@@ -20,6 +20,10 @@ from kvstore.util.time_slicing import Budget, Sliced
 
 T = TypeVar("T")
 
+FORMAT_SECONDS: Final = 3.0
+"""How long a member's first calls wait for a new cluster to agree on its state format."""
+FORMAT_POLL_SECONDS: Final = 0.05
+
 _EXEMPT: Final = WriteMetadata(EXEMPT)
 
 
@@ -32,6 +36,7 @@ class SystemAccess:
     def __init__(self, backend: Backend, leases: LeaseManager) -> None:
         self.backend = backend
         self._leases = leases
+        self._waits_until: float | None = None
 
     @property
     def store(self) -> Store:
@@ -59,15 +64,15 @@ class SystemAccess:
         await self.outcome(lambda reply: self.backend.read(caller, reply, partial(reply, None)))
         return self.backend.authorizer.authorize(request, caller)
 
-    @property
-    def is_supported(self) -> bool:
-        """Whether every member supports reports and rollouts."""
-        return self.backend.machine.state_format >= FORMAT_WITH_POLICIES
-
-    def check_supported(self) -> None:
+    async def require_support(self) -> None:
         """Raise UPGRADE_REQUIRED unless every member supports reports and rollouts."""
-        if not self.is_supported:
-            raise ErrorKind.UPGRADE_REQUIRED.error()
+        now = self.backend.loop.time
+        if self._waits_until is None:
+            self._waits_until = now() + FORMAT_SECONDS
+        while self.backend.machine.state_format < FORMAT_WITH_POLICIES:
+            if now() >= self._waits_until:
+                raise ErrorKind.UPGRADE_REQUIRED.error()
+            await asyncio.sleep(FORMAT_POLL_SECONDS)
 
     async def sliced(self, work: Callable[[Budget], Sliced[T]]) -> T:
         """Run long work without stalling the member."""

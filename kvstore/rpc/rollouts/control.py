@@ -113,8 +113,9 @@ class RolloutControl:
 
     async def _admit(self, request: t.Record, caller: CallContext) -> Identity:
         identity = await self._access.admit_current(request, caller)
-        self._access.check_supported()
-        return Identity(identity.user, self._access.backend.machine.auth.revision)
+        revision = self._access.backend.machine.auth.revision
+        await self._access.require_support()
+        return Identity(identity.user, revision)
 
     async def _in_progress(self, prefix: bytes) -> list[StoredRollout]:
         for stored in await self._access.rollouts(ROLLOUTS, [prefix]):

@@ -39,9 +39,9 @@ class Reports:
         access = self._access
         reporter = _checked(request)
         # A stale read of the previous report is corrected by the next renewal.
-        is_urgent = request.remove or not access.is_supported
-        user = (await (access.admit_current if is_urgent else access.admit)(request, caller)).user
-        access.check_supported()
+        admit = access.admit_current if request.remove else access.admit
+        user = (await admit(request, caller)).user
+        await access.require_support()
         key = report_key(user, reporter)
         report = t.InstanceReport(
             instance_id(key, reporter.session), reporter.name, user, reporter.prefixes

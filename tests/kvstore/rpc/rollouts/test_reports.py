@@ -10,7 +10,7 @@ import pytest
 
 from kvstore import types as t
 from kvstore.errors import ErrorKind, KvError
-from kvstore.rpc.rollouts import records, reports, views
+from kvstore.rpc.rollouts import access, records, reports, views
 from kvstore.rpc.rollouts.status import HIDDEN
 from tests.kvstore.api.rest_client import RestClient
 from tests.kvstore.rpc.keyring import READ, add_user, enable, log_in
@@ -206,7 +206,7 @@ async def test_reports_ignore_policies_and_mask_secrets(cluster: Cluster) -> Non
 @scenario(size=1)
 async def test_reports_are_off_until_every_member_supports_them(cluster: Cluster) -> None:
     host = await upgraded(cluster)
-    with mock.patch.object(host.machine, "state_format", 3):
+    with mock.patch.object(access, "FORMAT_WITH_POLICIES", 1000):
         assert (await view(host)).layers == [t.ConfigLayer(b"shop/")]
         for call in (report(host), status(host), start(host, planned(host, {b"shop/a": b""}))):
             with pytest.raises(KvError) as raised:
