@@ -48,6 +48,7 @@ SECTIONS: Final = {
         "policy": "kvstore.cli.policy:policy",
         "run": "kvstore.cli.programs.run:run",
         "render": "kvstore.cli.programs.render:render",
+        "rollout": "kvstore.cli.rollout.command:rollout",
     },
     "Coordination": {
         "lease": "kvstore.cli.keys.lease:lease",

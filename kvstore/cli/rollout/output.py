@@ -1,0 +1,95 @@
+"""Text and JSON output for ``kvstore rollout``."""
+
+from __future__ import annotations
+
+import shlex
+
+import msgspec
+
+import kvstore.types as t
+from kvstore.cli.common.global_options import current_options
+from kvstore.cli.common.output import counted, write_line
+from kvstore.cli.common.output_json import named
+from kvstore.clientutil.quoting import escape_bytes, escape_text, some_of
+from kvstore.runtime.json_log import timestamp
+
+
+def outcome_of(rollout: t.Rollout) -> str:
+    """Describe how a rollout ended."""
+    subject = f"the rollout of '{escape_bytes(rollout.prefix)}'"
+    if rollout.state is t.RolloutState.COMMITTED:
+        return f"{subject} was committed as revision {rollout.revision}"
+    ending = "rolled back" if rollout.state is t.RolloutState.ROLLED_BACK else "aborted"
+    detail = "" if rollout.rejection is None else f": {rollout.rejection.error}"
+    return f"{subject} was {ending}: {escape_text(rollout.reason + detail)}"
+
+
+def resume_hint(rollout: t.Rollout) -> str:
+    """Name the commands that continue or end a paused rollout."""
+    prefix = shlex.quote(escape_bytes(rollout.prefix))
+    return f"run: kvstore rollout resume {prefix}, or: kvstore rollout abort {prefix}"
+
+
+def write_status(status: t.RolloutStatusResponse) -> None:
+    """Print rollouts and instances, without any values."""
+    if current_options().write_out == "json":
+        write_line(msgspec.json.encode(_to_object(status)))
+        return
+    for rollout in status.rollouts:
+        print(*_lines_of(rollout), "", sep="\n")
+    if not status.instances:
+        print("no instance reports")
+        return
+    canaries = {canary.id for rollout in status.rollouts for canary in rollout.canaries}
+    rows = [("INSTANCE", "PREFIXES", "STATUS")]
+    for each in status.instances:
+        state = _state_of(each) + (" (canary)" if each.id in canaries else "")
+        rows.append((escape_text(each.name), ",".join(map(escape_bytes, each.prefixes)), state))
+    names, prefixes = (max(len(row[column]) for row in rows) for column in range(2))
+    for row in rows:
+        print(f"{row[0]:<{names}}  {row[1]:<{prefixes}}  {row[2]}")
+
+
+def _state_of(instance: t.InstanceReport) -> str:
+    if instance.error:
+        return f"rejected revision {instance.revision}: {escape_text(instance.error)}"
+    return f"applied revision {instance.revision}" if instance.revision else "starting"
+
+
+def _lines_of(rollout: t.Rollout) -> list[str]:
+    keys = some_of([escape_bytes(change.key) for change in rollout.changes])
+    details = {
+        "keys": keys,
+        "user": escape_text(rollout.user),
+        "message": escape_text(rollout.message),
+        "commit": escape_text(rollout.commit),
+        "updated": timestamp(rollout.time) if rollout.time else "",
+    }
+    lines = [f"  {name}: {value}" for name, value in details.items() if value]
+    if not rollout.in_progress:
+        return [outcome_of(rollout), *lines]
+    head = (
+        f"the rollout of '{escape_bytes(rollout.prefix)}' is {rollout.state.name.lower()} at step "
+        f"{rollout.step} of {len(rollout.steps)} ({escape_text(','.join(rollout.steps))}), "
+        f"on {counted(len(rollout.canaries), 'instance')}"
+    )
+    is_paused = rollout.state is t.RolloutState.PAUSED
+    return [head, *lines, *([f"  {resume_hint(rollout)}"] if is_paused else [])]
+
+
+def _to_object(status: t.RolloutStatusResponse) -> dict[str, object]:
+    """Convert a status to the REST API's fields."""
+    rollouts = [
+        each.described()
+        | named("prefix", each.prefix)
+        | {
+            "time": timestamp(each.time) if each.time else None,
+            "changes": [named("key", c.key) | {"deleted": c.deleted} for c in each.changes],
+        }
+        for each in status.rollouts
+    ]
+    return {
+        "revision": 0 if status.header is None else status.header.revision,
+        "instances": [instance.described() for instance in status.instances],
+        "rollouts": rollouts,
+    }
