@@ -30,6 +30,7 @@ PARTS: Final = {
     "latency": "put latency at a fixed rate (open loop)",
     "watch": "event rate, delay and CPU cost with 1,000 watchers",
     "leases": "keep-alives per second with 10,000 leases",
+    "confirm": "time for a change to reach 1,000 instances and be confirmed",
     "memory": "memory, restart time and snapshot stalls with a million keys",
     "revisions": "memory growth over ten million revisions with compaction",
     "curves": "CPU per put as keys, watchers, leases and connections grow",

@@ -173,6 +173,17 @@ class Leases(Outcome, frozen=True, kw_only=True):
         return self.refused + self.broken + self.wrong
 
 
+class Confirm(msgspec.Struct, frozen=True, kw_only=True):
+    """The result of changing the configuration of reporting instances."""
+
+    instances: int
+    delivered_us: list[int]
+    """For each change, the time from sending the put until the last instance had the new value."""
+    confirmed_us: list[int]
+    """For each change, the time until a listing showed that every instance had applied it."""
+    cpu_us: list[int] = []
+
+
 _Result = TypeVar("_Result", bound=msgspec.Struct)
 
 
@@ -241,6 +252,15 @@ def leases(
     """
     mode = ["leases", f"-leases={count}", f"-connections={connections}"]
     return _run(Leases, mode, url, seconds, pids)
+
+
+def confirm(url: str, instances: int, changes: int, pids: Sequence[int] = ()) -> Confirm:
+    """Change a key once per second, and wait each time until all instances have confirmed it.
+
+    Raises:
+        BenchError: The generator failed, or a request did.
+    """
+    return _run(Confirm, ["confirm", f"-instances={instances}"], url, changes, pids)
 
 
 @functools.cache

@@ -1,5 +1,5 @@
-// Command generator produces HTTP/JSON workloads that wrk cannot: fixed-rate puts, watchers and
-// leases. It prints START when the load starts, and a RESULT line with JSON when it ends.
+// Command generator produces HTTP/JSON workloads that wrk cannot: fixed-rate puts, watchers,
+// leases and instance reports. It prints START when the load starts, and a RESULT line with JSON when it ends.
 // See ../generator.py, which runs it.
 package main
 
@@ -20,12 +20,14 @@ type options struct {
 	outstanding int
 	watchers    int
 	leases      int
+	instances   int
 }
 
 var modes = map[string]func(*loop, options) (any, error){
-	"puts":   runPuts,
-	"watch":  runWatch,
-	"leases": runLeases,
+	"puts":    runPuts,
+	"watch":   runWatch,
+	"leases":  runLeases,
+	"confirm": runConfirm,
 }
 
 func main() {
@@ -67,12 +69,13 @@ func parse(arguments []string) (func(*loop, options) (any, error), options, erro
 		"limit on in-flight and queued calls (puts, watch)")
 	flags.IntVar(&load.watchers, "watchers", 1_000, "number of streams (watch)")
 	flags.IntVar(&load.leases, "leases", 10_000, "number of leases (leases)")
+	flags.IntVar(&load.instances, "instances", 1_000, "number of reporting instances (confirm)")
 	if len(arguments) == 0 {
-		return nil, load, fmt.Errorf("missing mode; expected puts, watch or leases")
+		return nil, load, fmt.Errorf("missing mode; expected puts, watch, leases or confirm")
 	}
 	mode, known := modes[arguments[0]]
 	if !known {
-		return nil, load, fmt.Errorf("unknown mode %q; expected puts, watch or leases", arguments[0])
+		return nil, load, fmt.Errorf("unknown mode %q; expected puts, watch, leases or confirm", arguments[0])
 	}
 	if err := flags.Parse(arguments[1:]); err != nil {
 		return nil, load, err
@@ -84,6 +87,7 @@ func (o options) check() error {
 	for name, value := range map[string]int{
 		"rate": o.rate, "seconds": o.seconds, "connections": o.connections,
 		"outstanding": o.outstanding, "watchers": o.watchers, "leases": o.leases,
+		"instances": o.instances,
 	} {
 		if value < 1 {
 			return fmt.Errorf("-%s must be at least 1", name)
