@@ -23,6 +23,9 @@ from kvstore.rpc.context import ANONYMOUS_CALLER, CallContext
         ({"Grpc-Timeout": "3M"}, CallContext(timeout_seconds=180.0)),
         ({"Grpc-Timeout": "4S"}, CallContext(timeout_seconds=4.0)),
         ({"Grpc-Timeout": "-5S"}, CallContext(timeout_seconds=0.0)),
+        ({"X-Kvstore-Message": "gr%C3%BCn%0A100% ü"}, CallContext(message="grün\n100% ü")),
+        ({"X-Kvstore-Message": "%20", "X-Kvstore-Commit": "abc"}, CallContext(commit="abc")),
+        ({"X-Kvstore-Message": "%41" * 1024}, CallContext(message="A" * 1024)),
         ({"Authorization": ""}, CallContext("")),
         ({"Grpc-Metadata-Token": "", "Authorization": "t1"}, CallContext("")),
     ],
@@ -56,3 +59,18 @@ def test_malformed_timeout_is_rejected(text):
     with pytest.raises(KvError) as caught:
         caller_of(CIMultiDict({"Grpc-Timeout": text}))
     assert caught.value == KvError(Code.INVALID_ARGUMENT, f"invalid grpc-timeout: {text}")
+
+
+@pytest.mark.parametrize(
+    ("name", "text", "reason"),
+    [
+        ("X-Kvstore-Message", "a" * 1025, "shorten it to 1024"),
+        ("X-Kvstore-Commit", "a" * 129, "shorten it to 128"),
+        ("X-Kvstore-Message", "%ff", "not UTF-8"),
+        ("X-Kvstore-Message", "\udcff", "not UTF-8"),
+    ],
+    ids=["long message", "long commit", "invalid escape", "invalid byte"],
+)
+def test_invalid_message_is_rejected(name, text, reason):
+    with pytest.raises(KvError, match=reason):
+        caller_of(CIMultiDict({name: text}))
