@@ -22,6 +22,7 @@ _DAY_SECONDS: Final = 86_400
 _DAYS: Final = re.compile(r"([0-9]{1,6})d(.*)")
 _COUNT: Final = re.compile(r"[0-9]{1,12}")
 _SIZE: Final = re.compile(r"([0-9]{1,12}(?:\.[0-9]{1,6})?) ?(?:([kmg])(i)?)?b?", re.IGNORECASE)
+_FORMS: Final = ("simple", "json")
 _HEADERS: Final = ("prefix", "values", "history", "message", "secret", "used", "quota")
 
 
@@ -30,7 +31,7 @@ def policy() -> None:
     """Validate, attribute, retain and mask the keys under a prefix."""
 
 
-@policy.command("set")
+@policy.command("set", forms=_FORMS)
 @click.argument("prefix")
 @click.option(
     "--schema",
@@ -93,7 +94,7 @@ def set_(
     show_lines(response, "No existing value violates it" if dry_run else "Policy set")
 
 
-@policy.command()
+@policy.command(forms=_FORMS)
 @click.argument("prefix")
 @click.option("--schema", is_flag=True, help="Print only the schema.")
 @client_command
@@ -112,7 +113,7 @@ def get(client: Client, prefix: str, *, schema: bool) -> None:
     show_lines(response, *lines)
 
 
-@policy.command("list")
+@policy.command("list", forms=_FORMS)
 @click.argument("prefix", default="")
 @client_command
 def list_(client: Client, prefix: str) -> None:
@@ -122,7 +123,7 @@ def list_(client: Client, prefix: str) -> None:
     show(response, lambda: write_table(_HEADERS, rows))
 
 
-@policy.command()
+@policy.command(forms=_FORMS)
 @click.argument("prefix")
 @client_command
 def delete(client: Client, prefix: str) -> None:
@@ -141,10 +142,10 @@ def _read_schema(file: BinaryIO) -> str:
         raise click.ClickException(f"{file.name} is not valid JSON: {error}") from None
 
 
-def _history_limits(texts: tuple[str, ...]) -> tuple[int, int]:
+def _history_limits(options: tuple[str, ...]) -> tuple[int, int]:
     """Return the number of versions and of seconds to keep."""
     versions = seconds = 0
-    for text in texts:
+    for text in options:
         if _COUNT.fullmatch(text):
             versions = int(text)
             continue

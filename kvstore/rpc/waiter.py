@@ -5,13 +5,15 @@ import logging
 import traceback
 from collections.abc import Callable, Coroutine
 from functools import partial
-from typing import Any
+from typing import Any, Final
 
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.rpc.context import CallContext, Reply
 from kvstore.types import Record
 
 log = logging.getLogger("kvstore.service")
+
+STOP_SECONDS: Final = 1.0
 
 
 class Tasks:
@@ -41,7 +43,9 @@ class Tasks:
             reply(KvError(Code.INTERNAL, "kvstore: internal error"))
 
     async def stop(self) -> None:
-        """Cancel all coroutines, and wait until they have replied."""
+        """Give the coroutines a moment to finish, then cancel them."""
+        if self._running:
+            await asyncio.wait(self._running, timeout=STOP_SECONDS)
         for task in self._running:
             task.cancel()
         await asyncio.gather(*self._running, return_exceptions=True)

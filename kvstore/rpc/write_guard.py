@@ -56,9 +56,11 @@ class WriteGuard:
             metadata = self._unattributed
             if metadata.policy_revision != policies.revision:
                 metadata = self._unattributed = WriteMetadata(policies.revision)
-        if len(policies) and (
-            type(request) is not t.PutRequest or policies.match(t.real_key(request.key)) is not None
-        ):
+        if (
+            type(request) is not t.PutRequest
+            # ``real_key``, inlined because every put comes here once a policy exists.
+            or policies.match(request.key.removeprefix(t.CANDIDATES_PREFIX)) is not None
+        ) and len(policies):
             deadline = deadline or self._backend.deadline(caller)
             write = _Write(kind, request, caller, reply, identity, deadline, metadata)
             self._check(write, policies)
@@ -218,7 +220,8 @@ def values_to_validate(
         if full is not None:
             raise ErrorKind.PREFIX_QUOTA_EXCEEDED.detailed(
                 f"{key_text(full.prefix)} uses {policies.size_of(full.prefix)} of "
-                f"{full.quota_bytes} bytes; delete keys and compact, or raise its quota"
+                f"{full.quota_bytes} bytes, and the write needs {cost}; "
+                "delete keys and compact, or raise the quota"
             )
         if checks_values(policy) and not operation.ignore_value:
             values.append(Value(policy, key, operation.value))

@@ -179,7 +179,9 @@ class Application:
         if rejection is not None:
             return self._responses.whole(request, rejection)
         if request.method == "OPTIONS":
-            head = REST_CORS if request.path.startswith(REST_ROOT) else CORS
+            # Under /v3, respond like etcd unless the page asks to send one of kvstore's headers.
+            is_extended = "x-kvstore-" in request.headers.get("Access-Control-Request-Headers", "")
+            head = REST_CORS if is_extended or request.path.startswith(REST_ROOT) else CORS
             return self._responses.whole(request, HttpResponse(b"", None, 200, head))
         return await handler(request)
 

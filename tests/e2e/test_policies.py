@@ -9,6 +9,7 @@ import subprocess
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from typing import Final
+from urllib.request import Request, urlopen
 
 import grpc
 import pytest
@@ -107,3 +108,10 @@ def test_slow_values_time_out_while_other_writes_succeed(new_cluster) -> None:
         with pytest.raises(KvError, match=r"validation took more than 2 s|timed out"):
             slow.result()
         assert not client.get("shop/slow").kvs
+
+
+def test_browsers_may_send_a_message_to_both_http_apis(calm_cluster: Cluster) -> None:
+    for path in ("/v1/kv/key", "/v3/kv/put"):
+        headers = {"Access-Control-Request-Headers": "x-kvstore-message"}
+        with urlopen(Request(calm_cluster.urls[0] + path, None, headers, method="OPTIONS")) as sent:
+            assert "x-kvstore-message" in sent.headers["Access-Control-Allow-Headers"]

@@ -65,7 +65,7 @@ BLOCK: Final = re.compile(
 )
 """Matches commands and their documented output."""
 
-REVISION: Final = re.compile(r'(revision":|^id: )\d+', re.MULTILINE)
+REVISION: Final = re.compile(r'(revision":|^id: |"time":")[\dTZ:.-]+', re.MULTILINE)
 
 CLEAR: Final = """
 curl http://127.0.0.1:2379/v3/kv/deleterange -d '{"key": "AA==", "range_end": "AA=="}'
@@ -210,7 +210,7 @@ def run_page(network: Network, page: str) -> str:
     for block, shown in blocks:
         printed.append(network.run(block))
         if shown:
-            # Revisions carry over between pages.
+            # Revisions carry over between pages, and times differ.
             actual, expected = (REVISION.sub(r"\1N", text.strip()) for text in (printed[-1], shown))
             assert actual == expected, f"{page} documents different output for:\n{block}"
     return "".join(printed)

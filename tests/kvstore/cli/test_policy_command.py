@@ -6,6 +6,8 @@ import pytest
 
 from kvstore.client import KvError
 
+pytest_plugins = ["kvstore.testing.fixtures"]
+
 SCHEMA = {"properties": {"größe": {"type": "integer"}}}
 
 

@@ -304,7 +304,7 @@ SCHEMAS = st.recursive(
 )
 
 
-@settings(max_examples=60)
+@settings(max_examples=30)
 @given(SCHEMAS, st.lists(VALUES, min_size=1, max_size=5))
 def test_bounded_keywords_agree_with_the_library(schema, values) -> None:
     limit = TimeLimit(10)

@@ -15,7 +15,7 @@ from kvstore.policy.workers import Workers
 
 
 class ManualLane:
-    """A thread that runs its jobs when the test says so."""
+    """A thread that runs its jobs only on request."""
 
     def __init__(self) -> None:
         self.jobs: list[tuple[Any, Any]] = []
