@@ -81,11 +81,11 @@ class BadMessage(KvError):
 class _Slot:
     """The field that a tag refers to, and how to decode it."""
 
-    __slots__ = ("action", "index", "is_plain", "message", "others", "repeated")
+    __slots__ = ("action", "index", "is_plain", "item_action", "message", "others", "repeated")
 
     def __init__(self, index: int, field: Field, others: tuple[int, ...]) -> None:
         self.index = index
-        self.action = _ACTIONS[field.kind]
+        self.action = self.item_action = _ACTIONS[field.kind]
         self.repeated = field.repeated is not None
         self.message = field.message
         self.others = others
@@ -242,7 +242,9 @@ def _read(
 
 
 def _number(action: int, number: int) -> int:
-    """Convert a varint for a field that is not an int64."""
+    """Convert a varint to a field's type."""
+    if action == _INT64:
+        return number if number < _SIGN_64 else number - _MASK_64 - 1
     if action == _BOOL:
         return number != 0
     if action == _INT32:
@@ -288,7 +290,7 @@ def _nested(
 
 
 def _unpack(slot: _Slot, values: list[Any], data: bytes, at: int, end: int, work: _Work) -> None:
-    """Decode a packed enum field."""
+    """Decode a packed list of numbers."""
     items = values[slot.index]
     if items is None:
         items = values[slot.index] = []
@@ -300,7 +302,7 @@ def _unpack(slot: _Slot, values: list[Any], data: bytes, at: int, end: int, work
         at += 1
         if number > 127:
             number, at = _read_varint(data, at - 1, 10)
-        items.append(_int32(number))
+        items.append(_number(slot.item_action, number))
     if at != end:
         raise BadMessage
 

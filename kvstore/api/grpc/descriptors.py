@@ -11,11 +11,13 @@ from msgspec import Struct
 
 from kvstore.types import (
     AlarmType,
+    DeleteRangeRequest,
     Event,
     Int64,
     KeyValue,
     Permission,
     PermissionType,
+    PutRequest,
     Record,
     ResponseHeader,
     UserAddOptions,
@@ -26,6 +28,8 @@ from kvstore.types.schema import Field, FieldKind, fields_of, json_name
 
 _SHARED: Final[dict[type[Struct], str]] = {
     ResponseHeader: "etcdserverpb",
+    PutRequest: "etcdserverpb",
+    DeleteRangeRequest: "etcdserverpb",
     KeyValue: "mvccpb",
     Event: "mvccpb",
     Permission: "authpb",

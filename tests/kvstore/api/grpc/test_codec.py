@@ -320,3 +320,8 @@ def test_small_records_share_chunks():
     kvs = [t.KeyValue(b"%d" % n, n, n, 1, bytes(400)) for n in range(1, 1001)]
     chunks = finish(encode_sliced(t.RangeResponse(None, kvs), CountedBudget(1)), CountedBudget(1))
     assert len(chunks) <= 16
+
+
+def test_packed_int64_list_keeps_all_bits():
+    request = t.RevisionsRequest(revisions=[1 << 31, (1 << 63) - 1, -1])
+    assert decode(t.RevisionsRequest, encode(request)) == request
