@@ -28,7 +28,7 @@ class Standing(NamedTuple):
 def choose(rollout: t.Rollout, step: int, instances: Sequence[t.InstanceReport]) -> list[t.Canary]:
     """Return the canaries of a step: the current ones, and enough other affected instances.
 
-    Healthy instances come first, so that a failure says something about the change. The order is
+    Healthy instances come first, so that a failure can be attributed to the change. The order is
     otherwise random for each rollout, so that one instance does not always take the risk.
     """
     chosen = {canary.id for canary in rollout.canaries}

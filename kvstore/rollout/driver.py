@@ -87,7 +87,7 @@ class Driver:
         return self._rollout
 
     async def pause(self) -> None:
-        """Let another command resume at once. Otherwise it must wait for this one's lease."""
+        """Let another command resume without waiting for this one's lease to expire."""
         with contextlib.suppress(KvError):
             await self._api.update(self._request(t.RolloutAction.PAUSE))
 

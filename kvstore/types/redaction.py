@@ -18,7 +18,7 @@ _MARKED: Final = re.compile(rb"\x01+")
 
 
 def redact(text: str, secrets: Iterable[bytes]) -> str:
-    """Mask the secrets in a text, and truncate it to ``REASON_LENGTH_MAX``.
+    """Mask the secrets in a string, and truncate it to ``REASON_LENGTH_MAX``.
 
     Error messages quote values truncated, escaped, or one JSON field at a time. So this masks every
     long fragment of a secret, and each of its short words.

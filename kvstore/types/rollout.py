@@ -265,11 +265,13 @@ class RolloutStatusRequest(Record):
     Attributes:
         keys: Mark the instances that a change to these keys would affect.
         values: Include the candidates' values.
+        reveal: Do not mask secret values.
     """
 
     prefix: bytes = b""
     keys: list[bytes] = []
     values: bool = False
+    reveal: bool = False
 
 
 class RolloutStatusResponse(Record):
@@ -301,7 +303,7 @@ class RolloutStartResponse(Record):
 
 
 class RolloutAction(enum.IntEnum):
-    """What to do with a rollout."""
+    """An action on a rollout."""
 
     DRIVE = 0
     """Become or remain its only driver, for ``DRIVER_TTL_SECONDS``."""

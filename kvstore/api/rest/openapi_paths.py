@@ -19,7 +19,12 @@ from kvstore.api.rest.openapi_schemas import (
 )
 from kvstore.api.rest.policies import POLICIES_PARAMETERS, SET_PARAMETERS
 from kvstore.api.rest.revisions import REVISIONS_PARAMETERS
-from kvstore.api.rest.rollouts import CONFIG_PARAMETERS, REPORT_PARAMETERS, REPORTER_PARAMETERS
+from kvstore.api.rest.rollouts import (
+    CONFIG_PARAMETERS,
+    REPORT_PARAMETERS,
+    REPORTER_PARAMETERS,
+    ROLLOUTS_PARAMETERS,
+)
 from kvstore.api.rest.services import LIST_PARAMETERS, READ_PARAMETERS, WRITE_PARAMETERS
 
 TAG: Final = "REST"
@@ -298,7 +303,7 @@ PATHS: Final[Json] = {
         "get": _operation(
             "get_rollouts",
             "List the instances that read keys under a prefix, and its rollouts.",
-            {},
+            ROLLOUTS_PARAMETERS,
             {200: _response("The instances and rollouts.", json=reference("Rollouts"))},
             path=("prefix",),
         )

@@ -44,6 +44,7 @@ REPORT_PARAMETERS: Final = {
     **REPORTER_PARAMETERS,
     "ttl": "expire the report after this duration (default 10s), unless it is repeated",
 }
+ROLLOUTS_PARAMETERS: Final = {"reveal": "show secret candidates instead of the mask"}
 
 
 class ReportBody(msgspec.Struct, forbid_unknown_fields=True):
@@ -80,7 +81,7 @@ class RestRollouts:
             return unchanged(view.revision)
         if _is_large(view):
             return json_as_of(view.revision, _view(view))
-        # One write is cheaper than a chunked response, and every instance asks at once.
+        # One write is cheaper than a chunked response, and all instances ask together.
         return HttpResponse(b"".join(_view(view)), None, 200, JSON_HEAD + as_of(view.revision))
 
     async def report(self, request: RestRequest, caller: CallContext) -> HttpResponse:
@@ -105,8 +106,8 @@ class RestRollouts:
 
     async def status(self, request: RestRequest, caller: CallContext) -> HttpResponse:
         """List the instances and rollouts under a prefix."""
-        Parameters(request.query, {})
-        query = t.RolloutStatusRequest(decode_key(request.path), values=True)
+        reveal = Parameters(request.query, ROLLOUTS_PARAMETERS).flag("reveal")
+        query = t.RolloutStatusRequest(decode_key(request.path), values=True, reveal=reveal)
         response = await response_to(self._service.rollout_status, query, caller)
         return json_as_of(revision_of(response), _status(response))
 

@@ -58,7 +58,9 @@ class RolloutGroup(ClientGroup):
 def rollout() -> None:
     """Give a change to instances in steps, and roll it back if they reject it.
 
-    'kvstore rollout DIR' is short for 'kvstore rollout start DIR'.
+    'kvstore rollout DIR' is short for 'kvstore rollout start DIR', whose --help lists the options.
+
+    Example: kvstore rollout ./config --steps 1,25%,100% --bake 2m --check ./healthy.sh -m 'why'
     """
 
 

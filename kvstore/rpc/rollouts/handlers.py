@@ -91,7 +91,7 @@ class RolloutHandlers:
         await self._tasks.stop()
 
     def _on_conflict(self, stored: StoredRollout) -> None:
-        # If this fails, views still leave out the candidates, and the next call tries again.
+        # If this fails, views still omit the candidates, and the next call tries again.
         self._tasks.start(self._control.end_conflicted(stored), lambda _: None)
 
     async def _find_violations(

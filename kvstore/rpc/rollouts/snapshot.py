@@ -15,6 +15,7 @@ from kvstore.watch.hub import WatchHub
 TAKE_BYTES_MAX: Final = 1024 * 1024
 TAKES_MAX: Final = 8
 _STEP: Final = 32
+_LARGE_BYTES: Final = 4096
 
 Changes: TypeAlias = dict[bytes, bytes | None]
 """New values by key. None deletes the key."""
@@ -23,7 +24,7 @@ FindViolations: TypeAlias = Callable[[Sequence[bytes], Changes, int], Awaitable[
 
 
 class Values(NamedTuple):
-    """What an instance sees."""
+    """The content of a view."""
 
     digest: str
     layers: list[t.ConfigLayer]
@@ -101,7 +102,7 @@ class Snapshot:
     """The stable values and the rollouts of some prefixes, at the revision of its creation.
 
     Attributes:
-        conflicted: The rollouts whose candidates are left out because of a conflicting write.
+        conflicted: The rollouts whose candidates are omitted because of a conflicting write.
     """
 
     def __init__(self, access: SystemAccess, prefixes: Sequence[bytes]) -> None:
@@ -170,7 +171,7 @@ class Snapshot:
                     digest.update(b"%d %d %d " % (len(key), len(value), item.secret) + key)
                     digest.update(value)
                     layer.items.append(item)
-                if not count % _STEP and budget.spent():
+                if (not count % _STEP or len(value or b"") > _LARGE_BYTES) and budget.spent():
                     yield
             layers.append(layer)
         return Values(digest.hexdigest(), layers, violations)

@@ -42,15 +42,17 @@ class StatusReader:
         revision = access.store.revision
         stored = await access.rollouts(ROLLOUTS, [request.prefix], revision)
         stored += await access.rollouts(RESULTS, [request.prefix], revision)
-        rollouts = [self.describe(each, revision, values=request.values) for each in stored]
+        rollouts = [self.describe(each, revision) for each in stored]
+        for rollout in rollouts:
+            if request.values and rollout.in_progress:
+                changes = rollout.changes
+                rollout.changes = [self._with_value(c, revision, request.reveal) for c in changes]
         reports = await access.read(t.RangeRequest(REPORTS, prefix_end(REPORTS), revision=revision))
         instances = await access.sliced(lambda budget: self._list(request, reports.kvs, budget))
         visible = [rollout for rollout in rollouts if rollout.changes]
         return t.RolloutStatusResponse(access.backend.header(revision), instances, visible)
 
-    def describe(
-        self, stored: StoredRollout, revision: int = 0, *, values: bool = False
-    ) -> t.Rollout:
+    def describe(self, stored: StoredRollout, revision: int = 0) -> t.Rollout:
         """Return a rollout with its current state, and the changes that the caller may read."""
         store = self._access.store
         rollout = msgspec.structs.replace(stored.rollout)
@@ -59,19 +61,17 @@ class StatusReader:
         if rollout.in_progress:
             is_driven = store.get(DRIVERS + rollout.prefix, revision) is not None
             rollout.state = t.RolloutState.RUNNING if is_driven else t.RolloutState.PAUSED
-            if values:
-                rollout.changes = [self._with_value(each, revision) for each in rollout.changes]
         if rollout.reason and not self._may_read([rollout.prefix]):
             rollout.reason = HIDDEN
         if rollout.rejection is not None and not self._may_read(rollout.rejection.prefixes):
             rollout.rejection = msgspec.structs.replace(rollout.rejection, error=HIDDEN)
         return rollout
 
-    def _with_value(self, change: t.RolloutChange, revision: int) -> t.RolloutChange:
+    def _with_value(self, change: t.RolloutChange, revision: int, reveal: bool) -> t.RolloutChange:
         candidate = self._access.store.get(t.CANDIDATES_PREFIX + change.key, revision)
         if candidate is None:
             return change
-        is_secret = self._access.backend.machine.policies.is_secret(change.key)
+        is_secret = not reveal and self._access.backend.machine.policies.is_secret(change.key)
         value = t.MASK if is_secret else candidate.value
         return msgspec.structs.replace(change, value=value, masked=is_secret)
 

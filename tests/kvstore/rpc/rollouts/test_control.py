@@ -146,6 +146,8 @@ async def test_writer_commits_with_attribution_and_reader_sees_candidates(cluste
     assert values_of(canary) == {b"shop/db/password": b"sesame"}
     [seen] = (await status(host, caller=bob, values=True)).rollouts
     assert seen.changes == [t.RolloutChange(b"shop/db/password", value=t.MASK, masked=True)]
+    [seen] = (await status(host, caller=bob, values=True, reveal=True)).rollouts
+    assert seen.changes == [t.RolloutChange(b"shop/db/password", value=b"sesame")]
     with pytest.raises(KvError, match="permission denied"):
         await update(host, Action.ABORT, bob)
 
