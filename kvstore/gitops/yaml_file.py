@@ -110,7 +110,8 @@ def parse_yaml(text: str, source: str, read: Callable[[Events], T]) -> T:
     except yaml.MarkedYAMLError as error:
         line = error.problem_mark.line + 1 if error.problem_mark else 1
         problem = error.problem or error.context or ""
-        hint = _space_hint(text, line) or yaml_hint(problem)
+        # A no-break space after a colon is detected only on the next line.
+        hint = _space_hint(text, line) or _space_hint(text, line - 1) or yaml_hint(problem)
         message = f"{source}, line {line}: invalid YAML: {problem}"
         raise ConfigError(f"{message}: {hint}" if hint else message) from error
     except yaml.reader.ReaderError as error:

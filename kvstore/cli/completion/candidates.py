@@ -19,6 +19,7 @@ _ARGUMENTS: Final = {
     "key": names.keys,
     "range_end": names.keys,
     "prefix": names.keys,
+    "prefixes": names.keys,
     "words": names.keys,
     "role": names.roles,
     "instance": names.instances,

@@ -10,8 +10,9 @@ from typing import Final
 
 import click
 
-from kvstore.cli.common.dry_run import dry_run_option
+from kvstore.cli.common.dry_run import check_message, dry_run_option
 from kvstore.cli.common.global_options import ClientCommand, client_command, current_options
+from kvstore.cli.common.message import message_option
 from kvstore.client import Client, Item, KvError, Store, op
 from kvstore.client.kv import KeyOperations
 from kvstore.client.recipes.gateway_status import gateways, wait_gateways
@@ -53,6 +54,7 @@ wait_option: Final = click.option(
 @click.command(cls=ClientCommand, forms=SIMPLE)
 @files_option
 @wait_option
+@message_option
 @client_command
 def apply(client: Client, paths: tuple[Path, ...], *, wait: bool) -> int:
     """Validate documents and store them atomically.
@@ -111,9 +113,12 @@ def get(client: Client, name: str | None) -> None:
 @click.command(cls=ClientCommand, forms=SIMPLE)
 @click.argument("names", nargs=-1, required=True)
 @wait_option
+@message_option
 @dry_run_option
 @client_command
-def delete(client: Client, names: tuple[str, ...], *, wait: bool, dry_run: bool) -> int:
+def delete(
+    client: Client, names: tuple[str, ...], message: str, *, wait: bool, dry_run: bool
+) -> int:
     """Delete documents atomically; fail if any does not exist.
 
     Warns if deleting a route with allow exposes its service. Use --dry-run to check first.
@@ -124,6 +129,7 @@ def delete(client: Client, names: tuple[str, ...], *, wait: bool, dry_run: bool)
     if dry_run:
         _require_existing(store, keys)
         check_writable(store.transport, map(str.encode, keys))
+        check_message(client, [key.encode() for key in keys], message)
         print(*(f"would delete {name_of(key)}" for key in keys), sep="\n")
         sys.stderr.writelines(warnings)
         return 0

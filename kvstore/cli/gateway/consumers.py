@@ -9,6 +9,7 @@ from typing import Final, TypeVar
 import click
 
 from kvstore.cli.common.global_options import ClientGroup, client_command
+from kvstore.cli.common.message import message_option
 from kvstore.cli.common.passwords import new_password
 from kvstore.cli.gateway.config import wait_option, wait_until_applied
 from kvstore.client import Client, ConflictError, Item, Store
@@ -48,6 +49,7 @@ def _key_options(function: Callable[..., T]) -> Callable[..., T]:
 )
 @_key_options
 @wait_option
+@message_option
 @client_command
 def add(
     client: Client,
@@ -84,6 +86,7 @@ def add(
 @click.argument("name")
 @_key_options
 @wait_option
+@message_option
 @client_command
 def add_key(client: Client, name: str, note: str, expires: str, *, wait: bool) -> int:
     """Add an API key to a consumer; existing keys stay valid."""

@@ -13,7 +13,7 @@ import click
 
 from kvstore.cli.common import logs
 from kvstore.cli.common.dry_run import dry_run_option
-from kvstore.cli.common.escaping import escape_bytes
+from kvstore.cli.common.escaping import escape_bytes, escape_text
 from kvstore.cli.common.global_options import (
     ClientCommand,
     DurationType,
@@ -21,6 +21,7 @@ from kvstore.cli.common.global_options import (
     current_options,
 )
 from kvstore.cli.common.message import message_option
+from kvstore.cli.common.output import counted
 from kvstore.cli.common.param_types import reveal_option
 from kvstore.cli.gitops.common import (
     keys_only_option,
@@ -40,6 +41,7 @@ from kvstore.gitops.plan import Plan, check_not_emptying, plan_for
 from kvstore.gitops.plan_writer import ConcurrentChangeError, PlanWriter
 from kvstore.gitops.sources import DIRTY, SourcePoller
 from kvstore.gitops.validation import check_plan
+from kvstore.rollout.wait import WAIT_SECONDS, require_instances, wait_for_instances
 
 RETRY_TIMEOUT_SECONDS: Final = 30.0
 """How long to retry a transaction while no member responds."""
@@ -53,6 +55,13 @@ RETRY_TIMEOUT_SECONDS: Final = 30.0
 @dry_run_option
 @keys_only_option
 @reveal_option
+@click.option("--wait", is_flag=True, help="Wait until all live instances have applied the change.")
+@click.option(
+    "--wait-timeout",
+    type=DurationType(),
+    default=WAIT_SECONDS,
+    help=f"With --wait, how long to wait for instances that lag.  [default: {WAIT_SECONDS:g}s]",
+)
 @click.option("--watch", is_flag=True, help="Keep running, and apply each change without a prompt.")
 @click.option(
     "--every",
@@ -80,6 +89,8 @@ def apply(client: Client, location: Path, **options: Any) -> int:
     a Git repository, the files are applied once they stop changing. The default message is the
     subject of the commit.
     """
+    if options["wait"] and options["watch"]:
+        raise click.UsageError("--wait and --watch are mutually exclusive")
     if not options["watch"]:
         if options["uncommitted"]:
             raise click.UsageError("--uncommitted requires --watch")
@@ -122,6 +133,8 @@ def _apply_once(client: Client, location: Path, options: dict[str, Any]) -> int:
     if plan.kept_keys:
         names = some_of([escape_bytes(change.key) for change in plan.kept_keys])
         print_status(f"keeping keys that are not in {location}: {names} (--prune deletes them)")
+    if options["wait"]:
+        require_instances(store, plan.prefix)
     if plan.changes and source.commit.endswith(DIRTY):
         print_status(
             f"{location} has uncommitted changes: recording commit {source.commit[:12]}{DIRTY}"
@@ -136,7 +149,22 @@ def _apply_once(client: Client, location: Path, options: dict[str, Any]) -> int:
         print(f"dry run: {plan.counts()}")
     else:
         print(f"{plan.counts()}, revision {revision}")
+    if options["wait"] and not options["dry_run"]:
+        _wait(store, plan, revision or plan.revision, options["wait_timeout"])
     return 0
+
+
+def _wait(store: Store, plan: Plan, revision: int, seconds: float) -> None:
+    """Wait for the instances under a plan's prefix to confirm it.
+
+    Raises:
+        NotConfirmedError: An instance rejected the change or lags.
+    """
+    sys.stdout.flush()
+    keys = [change.key for change in plan.changes]
+    names = wait_for_instances(store, plan.prefix, keys, revision, seconds=seconds)
+    listed = some_of(list(map(escape_text, names)))
+    print_status(f"applied by {counted(len(names), 'instance')}: {listed}")
 
 
 def _confirm_and_write(store: Store, plan: Plan, options: dict[str, Any]) -> int | None:

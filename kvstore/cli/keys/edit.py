@@ -31,7 +31,7 @@ _HEX_LINE_BYTES: Final = 16
 @message_option
 @reveal_option
 @client_command
-def edit(client: Client, key: str, message: str, *, reveal: bool) -> None:
+def edit(client: Client, key: str, *, reveal: bool) -> None:
     """Edit the value of KEY in an editor.
 
     Uses VISUAL, EDITOR or vi. If KEY changes while you edit, nothing is overwritten: you see both
@@ -41,7 +41,6 @@ def edit(client: Client, key: str, message: str, *, reveal: bool) -> None:
 
     With --hex, edit the bytes in hexadecimal.
     """
-    del message
     store = Store(client.transport)
     Editing(store, encoded(key), as_hex=current_options().hex, reveal=reveal).run()
 

@@ -12,6 +12,7 @@ from kvstore.cli.common import child_process
 from kvstore.cli.common.dry_run import dry_run_option
 from kvstore.cli.common.escaping import escape_bytes, write_lines
 from kvstore.cli.common.global_options import ClientGroup, DurationType, client_command
+from kvstore.cli.common.message import message_option
 from kvstore.cli.common.param_types import encoded
 from kvstore.cli.keys.compare_and_swap import save
 from kvstore.cli.keys.lock import terminable
@@ -169,6 +170,7 @@ _drain_timeout: Final = click.option(
 @_drain_timeout
 @click.argument("name")
 @click.argument("instance")
+@message_option
 @dry_run_option
 @client_command
 def leave(client: Client, name: str, instance: str, drain_timeout: float, *, dry_run: bool) -> int:
@@ -187,6 +189,7 @@ def leave(client: Client, name: str, instance: str, drain_timeout: float, *, dry
 @click.option("--undo", is_flag=True, help="Resume sending requests to the instance.")
 @click.argument("name")
 @click.argument("instance")
+@message_option
 @dry_run_option
 @client_command
 def drain(

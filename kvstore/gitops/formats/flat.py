@@ -18,6 +18,7 @@ CONTINUED_LINES_MAX: Final = 1_000
 """The libraries' cost is quadratic in consecutive spaces and in continued lines."""
 
 _MANY_SPACES: Final = re.compile(rf"(?<![^\S\n])[^\S\n]{{{SPACES_MAX + 1}}}")
+_QUOTED: Final = re.compile(r'"[^"]*"')
 _VARIABLE: Final = re.compile(r"\$\{\w")
 
 
@@ -45,7 +46,7 @@ def read_env(text: str, warn: Callable[[str], None]) -> Table:
     return Table(entries)
 
 
-def read_properties(text: str) -> Table:
+def read_properties(text: str, warn: Callable[[str], None]) -> Table:
     """Parse a Java ``.properties`` file.
 
     Raises:
@@ -57,13 +58,18 @@ def read_properties(text: str) -> Table:
         if continued > CONTINUED_LINES_MAX:
             raise FormatError(f"a value continues for over {CONTINUED_LINES_MAX:,} lines", number)
     entries = []
+    quoted = []
     line = 1
     try:
         for element in javaproperties.parse(text):
             if isinstance(element, javaproperties.KeyValue):
                 value = Scalar(utf8(element.value, line))
                 entries.append(Entry(utf8(element.key, line), value, line))
+                if _QUOTED.fullmatch(element.value):
+                    quoted.append(escape_text(element.key))
             line += element.source.count("\n")
     except javaproperties.InvalidUEscapeError:
         raise FormatError(r"invalid \u escape sequence: write a backslash as \\", line) from None
+    if quoted:
+        warn(f"the quotes are part of the value, as in Java, in {some_of(quoted)}")
     return Table(entries)

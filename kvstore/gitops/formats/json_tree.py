@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from typing import Any
+from typing import Any, NoReturn
 
 from kvstore.gitops.formats.nested import (
     Entry,
@@ -30,7 +30,7 @@ def read_json(text: str) -> Node:
                 object_pairs_hook=_table,
                 parse_int=unquoted,
                 parse_float=unquoted,
-                parse_constant=unquoted,
+                parse_constant=_reject_constant,
             )
         )
     except json.JSONDecodeError as error:
@@ -38,6 +38,10 @@ def read_json(text: str) -> Node:
         raise FormatError(problem, error.lineno) from None
     except RecursionError:
         raise too_deep() from None
+
+
+def _reject_constant(name: str) -> NoReturn:
+    raise FormatError(f"invalid JSON: {name} is not allowed; quote it to store it as text")
 
 
 def _table(pairs: list[tuple[str, Any]]) -> Table:

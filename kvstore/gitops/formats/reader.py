@@ -82,6 +82,8 @@ def read_file(
         values = flatten(_mapping(root))
     except FormatError as error:
         raise error.in_file(source) from None
+    if not values:
+        warnings.append("the file has no keys")
     if prefix is None:
         raise MissingPrefixError(
             f"{source} does not name a prefix for its keys: pass one, such as --prefix config/app/"
@@ -130,6 +132,8 @@ def _parse(text: str, source: str, file_format: str, warn: Callable[[str], None]
     if conflict := _CONFLICT.search(text):
         line = text.count("\n", 0, conflict.start()) + 1
         raise FormatError("unresolved merge conflict: resolve it and remove the markers", line)
+    if text.startswith("```"):
+        raise FormatError("remove the Markdown code fence (```)", 1)
     if file_format == "json" or (not file_format and text.lstrip().startswith(("{", "["))):
         return read_json(text)
     if file_format in ("", "yaml"):
@@ -144,7 +148,7 @@ def _parse(text: str, source: str, file_format: str, warn: Callable[[str], None]
 
     if file_format == "toml":
         return read_toml(text)
-    return read_env(text, warn) if file_format == "env" else read_properties(text)
+    return read_env(text, warn) if file_format == "env" else read_properties(text, warn)
 
 
 def _mapping(root: Node) -> Table:

@@ -45,6 +45,8 @@ def read_toml(text: str) -> Node:
         return _node(tomllib.loads(text), tomllib.loads(_quote_values(text)))
     except ValueError as error:
         problem = str(error).replace("Cannot overwrite a value", "duplicate key")
+        if "\u00a0" in re.sub(_STRING_OR_COMMENT, "", text):
+            problem += ": replace no-break spaces with regular spaces"
         raise FormatError(f"invalid TOML: {problem}") from None
     except RecursionError:
         raise too_deep() from None

@@ -26,6 +26,7 @@ ALIAS_BYTES_MAX: Final = 16 * 1024 * 1024
 _NODE_BYTES: Final = 64
 """The size charged per node in addition to its text, so that empty nodes count too."""
 
+_NO_BREAK_SPACE: Final = "\u00a0".encode()
 _STANDARD: Final = "tag:yaml.org,2002:"
 _TYPED: Final = frozenset(_STANDARD + name for name in ("int", "float", "bool", "null"))
 _UNTYPED: Final = frozenset(
@@ -123,6 +124,8 @@ class _Composer:
                 raise FormatError(
                     "a name must be a string: quote a value that starts with {{", _line(event)
                 )
+            if name.text.startswith(_NO_BREAK_SPACE):
+                raise FormatError("indent with regular spaces, not no-break spaces", _line(event))
             value = self._node(next(self._events), depth)
             if name.text == b"<<" and isinstance(event, yaml.ScalarEvent) and not event.style:
                 for table in value if isinstance(value, list) else [value]:

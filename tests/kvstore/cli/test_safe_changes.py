@@ -11,10 +11,11 @@ import pytest
 
 from kvstore.cli.keys.editor import Draft
 from kvstore.client.rpc.policies import PolicyMethods
+from kvstore.client.transport import json_codec
 from kvstore.errors import Code, KvError
 from kvstore.gitops.apply_watch import ApplyLoop
 from kvstore.gitops.sources import SourcePoller
-from kvstore.types import Policy
+from kvstore.types import ConfigReportRequest, Policy, Reporter
 from tests.kvstore.gitops.repositories import commit, isolate, write
 
 pytest_plugins = ["kvstore.testing.fixtures"]
@@ -155,6 +156,37 @@ def test_apply_checks_all_values_and_rules_that_span_keys_first(run, db, tmp_pat
     assert run("apply", "-y", "--prefix=app/", str(file))[0] == 0
     file.write_text("port=1")
     assert run("apply", "-y", "--prune", "--prefix=app/", str(file))[0] == 1
+
+
+def test_wait_needs_every_instance_to_confirm(run, db, tmp_path):
+    def report(name, revision, error=""):
+        reporter = Reporter(name=name, session=name, prefixes=[b"app/"])
+        request = ConfigReportRequest(reporter, revision, error=error)
+        db.transport.call("/v3/config/report", json_codec.encode(request), safe=True)
+
+    write(tmp_path, {**SETTINGS, "a": "1"})
+    command = ("apply", "-y", "--wait", "--wait-timeout=0", str(tmp_path))
+    code, _, err = run(*command)
+    assert (code, "no instance reports" in err, stored(db)) == (1, True, {})
+    report("one", 1)
+    code, _, err = run(*command)
+    assert (code, "not applied within 0s by one" in err) == (1, True)
+    revision = db.get("app/a").revision
+    report("one", revision, "too low")
+    assert "rejected by one (too low)" in run(*command)[2]
+    report("one", revision)
+    assert run(*command) == (0, b"nothing to change\n", "applied by 1 instance: one\n")
+
+
+def test_gateway_documents_take_a_message(run, db):
+    set_policy(db, b"gateway/", require_message=True)
+    for command in (
+        ("consumer", "add", "a"),
+        ("consumer", "add-key", "a"),
+        ("delete", "consumers/a"),
+    ):
+        assert "with -m" in run("gateway", *command)[2]
+        assert run("gateway", *command, "-m", "why")[0] == 0
 
 
 @pytest.mark.parametrize("code", [Code.NOT_FOUND, Code.UNIMPLEMENTED, Code.INTERNAL])

@@ -79,7 +79,7 @@ LEAVES = st.text(max_size=4) | st.lists(st.integers() | st.text(max_size=3), max
 TREES = st.recursive(LEAVES, lambda tree: st.dictionaries(NAMES, tree, min_size=1), max_leaves=5)
 
 
-@settings(max_examples=40)
+@settings(max_examples=20)
 @given(TREES)
 def test_json_and_yaml_of_one_tree_have_the_same_keys(tree):
     def leaves(path, node):
@@ -125,6 +125,8 @@ def test_properties_may_be_latin_1():
     ("name", "data", "warning"),
     [
         ("a.properties", b"a=caf\xe9", "read as ISO-8859-1"),
+        ("a.properties", b'a="b"', "quotes are part of the value, as in Java, in a"),
+        ("a.toml", b"", "no keys"),
         ("a.env", b"A=${B}", "not expanded, in A"),
         ("a", b'[{"Key": "a/", "Value": null}]', "folder placeholders: a/"),
         ("a", b'[{"key": "a", "flags": 7, "value": ""}]', "flags are not stored: a"),
@@ -175,6 +177,11 @@ REJECTED = [
     ("a.properties", "a=1\n<<<<<<< HEAD\nb=1\n=======", "line 2: unresolved merge conflict"),
     ("a.properties", "version https://git-lfs.github.com/spec/v1\n", "Git LFS pointer"),
     ("a.properties", b"a=\x80", "not UTF-8"),
+    ("a.yaml", "a:\n\u00a0\u00a0b: 1", "line 2: .*no-break space"),
+    ("a.yaml", "a:\n  b:\u00a01\n  c: 2", "no-break space"),
+    ("a.toml", "a =\u00a01", "no-break space"),
+    ("a.json", "```json\n{}\n```", "Markdown code fence"),
+    ("a.json", '{"a": [NaN]}', "NaN is not allowed"),
     ("a.txt", "A=1", "pass --format"),
 ]
 

@@ -64,6 +64,14 @@ def test_keys_level_by_level(tab, filled):
     assert tab("edit nothing") == []
 
 
+def test_configuration_commands(tab, filled):
+    assert tab("rev") == ["=revert"]
+    assert tab("policy s") == ["=set"]
+    assert tab("apply --format t") == ["=toml"]
+    for line in ("policy set", "apply --prefix", "run --prefix", "render --prefix"):
+        assert tab(f"{line} conf") == ["-nospace", "=config/"]
+
+
 def test_keys_in_quotes_and_after_colons(tab, filled):
     assert tab("get a") == [r"=a\ key:1", r"=a\ key:2"]
     assert tab(r"get a\ key:") == ["=1", "=2"]
