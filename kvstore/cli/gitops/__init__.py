@@ -1,1 +1,1 @@
-"""The export, diff and apply commands."""
+"""The export, diff, apply and revert commands."""
