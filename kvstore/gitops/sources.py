@@ -25,7 +25,7 @@ DIRTY: Final = "-dirty"
 
 
 class ReadOptions(NamedTuple):
-    """Overrides for what a source says about itself.
+    """Overrides for a source's own prefix and format.
 
     Attributes:
         prefix: The target prefix.

@@ -130,7 +130,8 @@ def test_guide_commands_print_documented_output(
         timeout=SECONDS,
         check=False,
     )
-    assert (done.returncode, done.stderr) == (0, "")
+    assert done.returncode == 0, done.stderr
+    assert re.fullmatch(r"\. has uncommitted changes: recording commit \w+-dirty\n", done.stderr)
     revision = re.compile(r"revision \d+")
     printed = revision.sub("revision N", done.stdout).split("----\n")
     for (_, shown), actual in zip(blocks, printed, strict=True):

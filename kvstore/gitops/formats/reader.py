@@ -42,7 +42,7 @@ class ConvertedFile(NamedTuple):
         document: The keys and their prefix.
         warnings: Information in the file that the keys do not preserve.
         is_prefix_inferred: Whether the prefix is only what the keys have in common, so that the
-            file says nothing about other keys under it.
+            file does not describe other keys under it.
     """
 
     document: Document
