@@ -56,7 +56,7 @@ FORMAT_WITH_POLICIES: Final = 4
 
 
 class WriteMetadata(msgspec.Struct, frozen=True, gc=False):
-    """What a write was validated against, and why it is made.
+    """The policy revision and the attribution that accompany a write.
 
     Attributes:
         policy_revision: A put, delete or transaction is rejected with POLICY_CHANGED unless this

@@ -1,7 +1,7 @@
 """The policy table: longest-prefix lookup, and the space used under each prefix."""
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator, Sequence
 from typing import Final
 
 import msgspec
@@ -72,11 +72,16 @@ class PolicyTable:
         size_bytes: The size of the policies themselves.
     """
 
-    __slots__ = ("_entries", "_prefixes", "revision", "size_bytes")
+    __slots__ = ("_bounds", "_entries", "_prefixes", "revision", "size_bytes")
 
     def __init__(self) -> None:
         self._prefixes: list[bytes] = []
         self._entries: list[_Entry] = []
+        self._bounds: list[bytes] | None = None
+        """The starts and ends of the outermost prefixes, or None after a change.
+
+        A key without a policy sorts after an even number of them.
+        """
         self.revision = 0
         self.size_bytes = 0
 
@@ -95,6 +100,8 @@ class PolicyTable:
 
     def match(self, key: bytes) -> Policy | None:
         """Return the policy with the longest prefix of a key. Reserved keys have none."""
+        if self._bounds is not None and not bisect_right(self._bounds, key) & 1:
+            return None
         entry = self._find(key)
         return None if entry is None else entry.policy
 
@@ -153,14 +160,26 @@ class PolicyTable:
             entry = entry.parent
         return None
 
-    def charge(self, records: Iterable[KeyValue]) -> bool:
+    def charge(self, records: Sequence[KeyValue]) -> bool:
         """Count new versions, and return whether a policy applies to any of them."""
+        bounds = self._bounds
+        if bounds is None:
+            bounds = self._bounds = self._outermost_bounds()
+        # This runs for every write on every member. A batch usually falls into a single gap.
+        keys = [record.key for record in records]
+        gap = bisect_right(bounds, min(keys, default=b""))
+        if not gap & 1 and (gap == len(bounds) or max(keys, default=b"") < bounds[gap]):
+            return False
         matched = False
         for record in records:
-            if self._find(record.key) is not None:
+            if bisect_right(bounds, record.key) & 1 and self._find(record.key) is not None:
                 self.add_bytes(record.key, version_bytes(record))
                 matched = True
         return matched
+
+    def _outermost_bounds(self) -> list[bytes]:
+        areas = [prefix_area(each.policy.prefix) for each in self._entries if each.parent is None]
+        return [bound for area in areas for bound in area if bound is not None]
 
     def release(self, record: KeyValue) -> None:
         """Stop counting a version that was swept."""
@@ -185,6 +204,7 @@ class PolicyTable:
         self._relink(position, policy.prefix, entry.parent, entry)
         self._prefixes.insert(position, policy.prefix)
         self._entries.insert(position, entry)
+        self._bounds = None
         self.size_bytes += _policy_bytes(policy)
 
     def remove(self, prefix: bytes) -> None:
@@ -193,6 +213,7 @@ class PolicyTable:
         del self._prefixes[position]
         entry = self._entries.pop(position)
         self._relink(position, prefix, entry, entry.parent)
+        self._bounds = None
         self.size_bytes -= _policy_bytes(entry.policy)
 
     def _relink(self, start: int, prefix: bytes, old: _Entry | None, new: _Entry | None) -> None:

@@ -1,7 +1,7 @@
 """The steps that move versions into retained history, and that apply a policy change.
 
 They run as part of the command that causes them, unlike the sweep, so every member has the same
-retained history after each entry. The sweep must be paused meanwhile.
+retained history after each entry. The sweep must be paused while they run.
 """
 
 from collections.abc import Iterator

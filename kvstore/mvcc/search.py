@@ -133,7 +133,7 @@ class Search:
         for strings in (keys, values):
             for record in (yield from self._matcher.among(records, strings, budget)):
                 masked = not self._request.reveal and self._policies.is_secret(record.key)
-                # Even without an excerpt, a match would reveal a secret piece by piece.
+                # Even without an excerpt, matches would let a caller guess a secret.
                 if not (masked and strings is values) and self._is_visible(record):
                     hit = SearchHit(record.key, record.mod_revision, masked=masked)
                     if strings is values:

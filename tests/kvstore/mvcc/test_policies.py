@@ -7,8 +7,17 @@ from hypothesis import strategies as st
 
 from kvstore.mvcc.keyrange import prefix_area, upper_bound
 from kvstore.mvcc.policies import PolicyTable
+from kvstore.mvcc.revision_log import version_bytes
 from kvstore.mvcc.store import Store
-from kvstore.types import CANDIDATES_PREFIX, MASK, OPEN_END, ChildrenRequest, Policy, SearchRequest
+from kvstore.types import (
+    CANDIDATES_PREFIX,
+    MASK,
+    OPEN_END,
+    ChildrenRequest,
+    KeyValue,
+    Policy,
+    SearchRequest,
+)
 from kvstore.util.time_slicing import CountedBudget, finish
 from tests.kvstore.mvcc.test_search import run
 
@@ -35,6 +44,12 @@ def test_lookups_match_a_scan(
         longest = max(filter(key.startswith, prefixes), default=None)
         assert table.match(key) == (None if longest is None else Policy(longest))
         assert table.get(key) == (Policy(key) if key in prefixes else None)
+    matched = [key for key in keys if key.startswith(tuple(prefixes))]
+    assert table.charge([KeyValue(key) for key in keys]) == bool(matched)
+    assert [key for key in keys if table.match(key)] == matched
+    for prefix in prefixes:
+        sizes = [version_bytes(KeyValue(key)) for key in keys if key.startswith(prefix)]
+        assert table.size_of(prefix) == sum(sizes)
     low, high = keys[0], upper_bound(keys[0], end)
     inside = [key for key in keys + prefixes if low <= key and (high is None or key < high)]
     overlapping = table.overlapping(low, end)
