@@ -85,9 +85,9 @@ class Connection(ABC):
         "_block", "_block_flags", "_block_frames", "_block_stream", "_blocks", "_deferred",
         "_drained_at", "_granted_in", "_has_preface", "_held", "_idle_since", "_incomplete_since",
         "_is_client_closing", "_is_spent", "_keepalive", "_kept", "_last_id", "_late", "_limits",
-        "_memo", "_need", "_only", "_spare_updates", "_updates", "_window_in", "counters", "fault",
-        "grants", "has_more", "held_bytes", "is_awake", "is_behind", "is_draining", "is_over",
-        "now", "outbox", "slots", "streams",
+        "_memo", "_need", "_only", "_ping_ack", "_ping_ack_at", "_spare_updates", "_updates",
+        "_window_in", "counters", "fault", "grants", "has_more", "held_bytes", "is_awake",
+        "is_behind", "is_draining", "is_over", "now", "outbox", "slots", "streams",
     )  # fmt: skip
 
     def __init__(
@@ -141,6 +141,9 @@ class Connection(ABC):
         self._is_spent = is_spent
         self._held = bytearray()
         """The start of an incomplete frame."""
+        self._ping_ack = b""
+        """A delayed PING acknowledgment. It follows queued DATA, or any frame once it is due."""
+        self._ping_ack_at = 0.0
         self._kept = b""
         """The unprocessed input while the connection is behind."""
         self._need = HEADER_BYTES
@@ -181,10 +184,17 @@ class Connection(ABC):
         frames = outbox.frames
         if not frames:
             return b""
+        if self._ping_ack and (now >= self._ping_ack_at or outbox.moved_at == now):
+            self._send_ping_ack()
         data = bytes(frames[0]) if len(frames) == 1 else b"".join(frames)
         frames.clear()
         outbox.unwritten_bytes = 0
         return data
+
+    def _send_ping_ack(self) -> None:
+        if self._ping_ack:
+            self.outbox.frames.append(self._ping_ack)
+            self._ping_ack = b""
 
     @property
     def received_bytes(self) -> int:

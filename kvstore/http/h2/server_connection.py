@@ -39,7 +39,16 @@ from kvstore.http.h2.rate_limits import TokenBucket
 H = TypeVar("H")
 
 DRAIN_PING: Final = b"kvdrain\0"
+BDP_PING: Final = bytes((2, 4, 16, 16, 9, 14, 7, 7))
+"""The PING with which grpc-go estimates the bandwidth-delay product.
+
+It sends one on receiving DATA unless one is outstanding, and never times out on it. An immediate
+acknowledgment would cost both sides another write and read for nearly every small response, so it
+waits for a later write. The estimate matters only for DATA that had to queue, which ends the wait.
+"""
+BDP_ACK_DELAY_SECONDS: Final = 0.1
 _DRAIN_SECONDS: Final = 1.0
+_BDP_ACK: Final = frame(PING, ACK, 0, BDP_PING)
 _NOT_REQUESTS: Final = (MalformedHeaders, bytes)
 
 
@@ -95,6 +104,7 @@ class Http2Connection(Connection, Generic[H]):
     def tick(self, now: float) -> None:
         """Check the timeouts."""
         limits = self._limits
+        self._send_ping_ack()
         drained_at = self._drained_at
         if drained_at is not None and now >= drained_at + _DRAIN_SECONDS and not self.is_behind:
             self._send_final_goaway()
@@ -180,7 +190,12 @@ class Http2Connection(Connection, Generic[H]):
             return
         outbox = self.outbox
         was_served, outbox.was_served = outbox.was_served, False
-        outbox.frames.append(frame(PING, ACK, 0, payload))
+        self._send_ping_ack()
+        if payload == BDP_PING:
+            self._ping_ack = _BDP_ACK
+            self._ping_ack_at = self.now + BDP_ACK_DELAY_SECONDS
+        else:
+            outbox.frames.append(frame(PING, ACK, 0, payload))
         has_streams = bool(self.streams)
         heard_at = self._keepalive.heard_at
         if not self._keepalive.on_ping(heard_at, has_streams=has_streams, was_served=was_served):

@@ -30,6 +30,7 @@ from kvstore.http.h2.frames import (
     frame,
 )
 from kvstore.http.h2.limits import WINDOW_IN_BYTES
+from kvstore.http.h2.server_connection import BDP_ACK_DELAY_SECONDS, BDP_PING
 from tests.kvstore.http.h2.raw import (
     REQUEST,
     Wire,
@@ -359,3 +360,42 @@ def test_header_block_cannot_be_interleaved(kind):
     wire.open(1)
     wire.say(frame(HEADERS, 0, 3, wire.block()) + frame(kind, 4, 1, bytes(4)))
     assert wire.fault is ErrorCode.PROTOCOL_ERROR
+
+
+BDP_ACK = (PING, ACK, 0, BDP_PING)
+
+
+def _respond(wire, stream_id):
+    """Send a frame that needs no queueing, as for a small response."""
+    wire.connection.outbox.frames.append(data(stream_id, b"x"))
+    return wire.take()
+
+
+def test_bandwidth_ping_is_acknowledged_after_a_later_response():
+    wire = Wire()
+    wire.open(1)
+    assert wire.exchange(frame(PING, 0, 0, BDP_PING)) == []
+    assert _respond(wire, 1) == [(DATA, 0, 1, b"x")]
+    wire.now += BDP_ACK_DELAY_SECONDS
+    assert _respond(wire, 1) == [(DATA, 0, 1, b"x"), BDP_ACK]
+    assert _respond(wire, 1) == [(DATA, 0, 1, b"x")]
+
+
+def test_bandwidth_ping_is_not_delayed_by_a_large_response():
+    wire = Wire()
+    stream = wire.open(1)
+    wire.connection.outbox.send(stream, [bytes(100_000)], 100_000, wire.now)
+    wire.take()
+    frames = wire.exchange(update(0, 65_535) + update(1, 65_535) + frame(PING, 0, 0, BDP_PING))
+    assert frames[-1] == BDP_ACK
+
+
+def test_every_bandwidth_ping_is_acknowledged_in_order():
+    wire = Wire()
+    wire.open(1)
+    wire.say(frame(PING, 0, 0, BDP_PING))
+    assert wire.exchange(frame(PING, 0, 0, bytes(8))) == [BDP_ACK, (PING, ACK, 0, bytes(8))]
+    _respond(wire, 1)
+    assert wire.exchange(frame(PING, 0, 0, BDP_PING)) == []
+    wire.connection.tick(wire.now)
+    assert wire.take() == [BDP_ACK]
