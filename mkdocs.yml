@@ -36,6 +36,11 @@ nav:
       - Differences: docs/concepts/differences.md
       - Glossary: docs/concepts/glossary.md
   - Guides:
+      - Safe changes:
+          - Overview: docs/guides/safe-changes.md
+          - docs/guides/policies.md
+          - docs/guides/settings.md
+          - docs/guides/rollouts.md
       - Python client: docs/guides/python-client.md
       - Service discovery: docs/guides/service-discovery.md
       - Gateway:
