@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import ssl
+import sys
 import warnings
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import NamedTuple
 
 from kvstore.errors import ConfigError
@@ -53,3 +54,19 @@ def select_by_name(default: ssl.SSLContext, by_name: Mapping[str, ssl.SSLContext
             connection.context = context
 
     default.sni_callback = select
+    if not isinstance(sys.unraisablehook, _InvalidNameFilter):
+        sys.unraisablehook = _InvalidNameFilter(sys.unraisablehook)
+
+
+class _InvalidNameFilter:
+    """Drops the traceback that ``ssl`` prints for each server name that is not ASCII.
+
+    Any client could fill the log with them. The failed handshake is still counted.
+    """
+
+    def __init__(self, previous: Callable[[sys.UnraisableHookArgs], object]) -> None:
+        self._previous = previous
+
+    def __call__(self, args: sys.UnraisableHookArgs) -> None:
+        if not (args.exc_type is UnicodeDecodeError and isinstance(args.object, bytes)):
+            self._previous(args)

@@ -6,6 +6,7 @@ import logging
 import os
 import ssl
 import subprocess
+import sys
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -358,6 +359,25 @@ def test_certificate_is_selected_by_server_name(
         "127.0.0.1": "server",
     }
     assert {host: served_name(context, host) for host in expected} == expected
+
+
+def test_non_ascii_server_name_prints_no_traceback(
+    authority: Authority, settings: TlsSettings, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    reported: list[object] = []
+    monkeypatch.setattr(sys, "unraisablehook", reported.append)
+    more = (authority.pair("shop", hosts=("shop.test",)),)
+    context = server_context(but(settings, more_certificates=more))
+    hello, incoming = ssl.MemoryBIO(), ssl.MemoryBIO()
+    client = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).wrap_bio(incoming, hello, False, "shop.test")
+    with pytest.raises(ssl.SSLWantReadError):
+        client.do_handshake()
+    incoming.write(hello.read().replace(b"shop.test", "shö.test".encode()))
+    with pytest.raises(ssl.SSLError, match="CALLBACK_FAILED"):
+        context.wrap_bio(incoming, ssl.MemoryBIO(), server_side=True).do_handshake()
+    other: Any = SimpleNamespace(exc_type=OSError, object=None)
+    sys.unraisablehook(other)
+    assert reported == [other]
 
 
 def test_every_certificate_requires_the_client_certificate(
