@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import socket
 import struct
+from collections.abc import Iterable
 from typing import Final, NamedTuple
 
 import dns.name
@@ -41,58 +42,91 @@ class Record(NamedTuple):
     additional: bytes = b""
 
 
+class _Endpoint(NamedTuple):
+    """The encoded records of one ``host:port``.
+
+    Attributes:
+        kind: A or AAAA, or CNAME for a host name.
+        label: Identifies the host. For an IP address, it is the SRV target's first label.
+        node: The host's record, by ``kind``.
+        srv: The SRV record, or None if its target's name would be too long.
+    """
+
+    kind: RdataType
+    label: bytes
+    node: dict[RdataType, list[Record]]
+    srv: Record | None
+
+
 class ServiceRecords:
     """The records of a service's healthy instances.
 
     Args:
         name: The service's domain name.
-        instances: The instances to publish.
 
     Attributes:
         by_type: The records at the service's name.
         targets: The records at each SRV target, by its first label: the IP address in hexadecimal.
     """
 
-    def __init__(self, name: dns.name.Name, instances: list[ServiceInstance]) -> None:
-        self.instances = instances
+    def __init__(self, name: dns.name.Name) -> None:
         self._name = name.to_digestable()
+        self._instances: list[ServiceInstance] = []
+        self._endpoints: dict[tuple[str, int], _Endpoint] = {}
+        """By address and SRV weight."""
         self.targets: dict[bytes, dict[RdataType, list[Record]]] = {}
-        self.by_type: dict[RdataType, list[Record]] = {A: [], AAAA: [], SRV: []}
-        self._aliases: dict[bytes, Record] = {}
-        weights: dict[str, int] = {}
-        for instance in instances:
-            weights[instance.address] = weights.get(instance.address, 0) + instance.weight
-        scale = min(1.0, _SRV_WEIGHT_MAX / max(weights.values(), default=1))
-        for address, weight in weights.items():
-            host, _, port = address.rpartition(":")
-            target, additional = self._add_host(host.strip("[]"))
-            if target:
-                data = struct.pack("!HHH", 0, max(1, round(weight * scale)), int(port)) + target
-                self.by_type[SRV].append(Record(_encode(_QUESTION, SRV, data), additional))
-        if not self.targets:
-            # The gateway never resolves host names, so it refers the client to one of them.
-            self.by_type[CNAME] = list(self._aliases.values())
+        self.by_type: dict[RdataType, list[Record]] = {A: [], AAAA: [], SRV: [], CNAME: []}
 
-    def _add_host(self, host: str) -> tuple[bytes, bytes]:
-        """Add a host, and return its SRV target (empty if too long) and that name's address record.
+    def publish(self, instances: list[ServiceInstance]) -> None:
+        """Replace the instances. Only new ones are encoded, because proxied requests wait."""
+        if instances == self._instances:
+            return
+        self._instances = instances
+        known = self._endpoints
+        self._endpoints = {
+            key: known.get(key) or self._encoded(*key) for key in _weights(instances)
+        }
+        endpoints = self._endpoints.values()
+        hosts = {each.label: each for each in endpoints}.values()
+        self.targets = {each.label: each.node for each in hosts if each.kind is not CNAME}
+        self.by_type = {
+            A: [],
+            AAAA: [],
+            SRV: [each.srv for each in endpoints if each.srv],
+            CNAME: [],
+        }
+        for kind, _, node, _ in hosts:
+            self.by_type[kind] += node[kind]
+        if self.targets:
+            # The gateway never resolves host names. It refers to one only if it has no address.
+            self.by_type[CNAME] = []
 
-        Targets are not compressed (RFC 2782), because Go's resolver used to reject that.
-        """
-        packed = _packed(host)
-        if not packed:
-            target = dns.name.from_text(host).to_digestable()
-            self._aliases[target] = Record(_encode(_QUESTION, CNAME, target))
-            return target, b""
-        kind = A if len(packed) == _IPV4_BYTES else AAAA
-        label = packed.hex().encode()
-        if label not in self.targets:
-            record = Record(_encode(_QUESTION, kind, packed))
-            self.by_type[kind].append(record)
-            self.targets[label] = {kind: [record]}
-        target = bytes([len(label)]) + label + self._name
-        if len(target) > _NAME_BYTES_MAX:
-            return b"", b""
-        return target, _encode(target, kind, packed)
+    def _encoded(self, address: str, weight: int) -> _Endpoint:
+        # Targets are not compressed (RFC 2782), because Go's resolver used to reject that.
+        host, _, port = address.rpartition(":")
+        if data := _packed(host.strip("[]")):
+            kind, label = A if len(data) == _IPV4_BYTES else AAAA, data.hex().encode()
+            target = bytes([len(label)]) + label + self._name
+            additional = _encode(target, kind, data)
+        else:
+            labels = host.lower().removesuffix(".").encode().split(b".")
+            data = label = target = b"".join(bytes([len(each)]) + each for each in (*labels, b""))
+            kind, additional = CNAME, b""
+        node = {kind: [Record(_encode(_QUESTION, kind, data))]}
+        srv = _encode(_QUESTION, SRV, struct.pack("!HHH", 0, weight, int(port)) + target)
+        fits = len(target) <= _NAME_BYTES_MAX
+        return _Endpoint(kind, label, node, Record(srv, additional) if fits else None)
+
+
+def _weights(instances: list[ServiceInstance]) -> Iterable[tuple[str, int]]:
+    """Return each address with its SRV weight."""
+    weights: dict[str, int] = {}
+    for instance in instances:
+        weights[instance.address] = weights.get(instance.address, 0) + instance.weight
+    scale = _SRV_WEIGHT_MAX / max(weights.values(), default=1)
+    if scale >= 1:
+        return weights.items()
+    return [(address, max(1, round(weight * scale))) for address, weight in weights.items()]
 
 
 def published_instances(service: KnownService, health: HealthResults) -> list[ServiceInstance]:

@@ -165,11 +165,10 @@ class ServiceZone:
             return None
         if service.name not in self._current:
             self._current.add(service.name)
-            instances = published_instances(service, self._health)
-            cached = self._records.get(service.name)
-            if cached is None or cached.instances != instances:
+            if service.name not in self._records:
                 name = dns.name.Name((*labels, *origin.labels))
-                self._records[service.name] = ServiceRecords(name, instances)
+                self._records[service.name] = ServiceRecords(name)
+            self._records[service.name].publish(published_instances(service, self._health))
         return self._records[service.name]
 
     def _parent_names(self) -> frozenset[bytes]:

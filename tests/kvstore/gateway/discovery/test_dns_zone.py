@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import random
+import socket
 from typing import Any
+from unittest.mock import Mock
 
 import dns.edns
 import dns.exception
@@ -236,3 +238,18 @@ def test_any_packet_is_dropped_rejected_or_served(
 )
 def test_malformed_query_gets_only_a_header(packet: bytes):
     assert ZONE.respond(packet, is_udp=True) == bytes.fromhex("0007 8101") + bytes(8)
+
+
+def test_change_encodes_only_the_changed_instances(monkeypatch: pytest.MonkeyPatch):
+    zone = Zone(web=addresses(3))
+    zone.resolve("web.internal")
+    encoded = Mock(wraps=socket.inet_pton)
+    zone.register("web", ["10.9.9.9:80", '{"address":"10.0.0.1:80","weight":2}'])
+    monkeypatch.setattr(socket, "inet_pton", encoded)
+    assert zone.resolve("web.internal", "SRV") == [
+        "0 1 80 0a000002.web.internal.",
+        "0 1 80 0a090909.web.internal.",
+        "0 2 80 0a000001.web.internal.",
+    ]
+    assert [call.args[1] for call in encoded.call_args_list] == ["10.9.9.9", "10.0.0.1"]
+    assert zone.query("0a000000.web.internal", "A").rcode() == dns.rcode.NXDOMAIN
