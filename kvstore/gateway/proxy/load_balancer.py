@@ -241,11 +241,10 @@ class LoadBalancer:
 
     def ejected_keys(self, now: float) -> list[str]:
         """Return the keys of the ejected instances."""
-        return sorted(
-            key.decode(errors="replace")
-            for key, state in self._by_key.items()
-            if state.ejected_until > now
-        )
+        keys = {key for key, state in self._by_key.items() if state.ejected_until > now}
+        # A worker has no state for an instance that it has neither checked nor chosen.
+        keys.update(SERVICES + f"{each[0]}/{each[1]}".encode() for each in self.health.unhealthy)
+        return sorted(key.decode(errors="replace") for key in keys)
 
     def faults(self) -> dict[str, str]:
         """Return the last failure of each failing instance, by key."""

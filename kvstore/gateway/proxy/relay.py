@@ -518,5 +518,6 @@ class Relay:
             (self.origin or peer).address.decode(),
             peer.is_tls,
             grpc_status.name_of(self._grpc_code, self.status) if self.request.is_grpc else "",
+            b"" if self.origin is None else self.origin.request_id,
         )
         self._dispatcher.on_ended(self, outcome)

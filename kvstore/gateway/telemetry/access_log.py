@@ -25,6 +25,7 @@ class AccessLine(msgspec.Struct, frozen=True, gc=False, omit_defaults=True):
     client: str
     host: str
     grpc_status: str = ""
+    request_id: str = ""
 
 
 def line(outcome: RequestOutcome) -> AccessLine:
@@ -47,6 +48,7 @@ def line(outcome: RequestOutcome) -> AccessLine:
         outcome.client,
         as_text(head.first(b"host") or b""),
         outcome.grpc_status,
+        outcome.request_id.decode(),
     )
 
 

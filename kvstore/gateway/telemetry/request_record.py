@@ -70,6 +70,7 @@ class RequestOutcome(msgspec.Struct, frozen=True, gc=False):
         error: A short label for a failure that the status does not show.
         client: The client's address, without the port.
         grpc_status: The gRPC status name, or empty if the request is not gRPC.
+        request_id: A trusted proxy's ``X-Request-Id``, or empty.
     """
 
     head: RequestHead
@@ -89,6 +90,7 @@ class RequestOutcome(msgspec.Struct, frozen=True, gc=False):
     client: str = ""
     is_tls: bool = False
     grpc_status: str = ""
+    request_id: bytes = b""
 
     @property
     def has_failed(self) -> bool:

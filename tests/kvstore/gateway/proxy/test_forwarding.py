@@ -8,6 +8,8 @@ from kvstore.gateway.config.route_parser import read_route
 from kvstore.gateway.discovery.instances import ServiceInstance
 from kvstore.gateway.proxy.client_ip import read_networks
 from kvstore.gateway.proxy.relay import INTERIM_RESPONSES_MAX
+from kvstore.gateway.telemetry.access_log import AccessLine, line
+from kvstore.gateway.telemetry.recorder import Recorder
 from tests.kvstore.gateway.messages import Fields, Message, RecordingInstance, call
 from tests.kvstore.gateway.support import Gateway, gateway
 
@@ -174,3 +176,15 @@ async def test_rate_limit_ignores_the_port_of_a_forwarded_address():
             for address in (b"192.0.2.7:1", b"192.0.2.7:2", b"192.0.2.8:1")
         ]
     assert statuses == [b"200", b"429", b"200"]
+
+
+@pytest.mark.parametrize(("network", "logged"), [("127.0.0.1", "Root=1-abc"), ("10.0.0.0/8", "")])
+async def test_access_log_has_only_a_trusted_request_id(
+    monkeypatch: pytest.MonkeyPatch, network: str, logged: str
+):
+    lines: list[AccessLine] = []
+    monkeypatch.setattr(Recorder, "end", lambda _, outcome: lines.append(line(outcome)))
+    async with gateway(await RecordingInstance().start()) as front:
+        front.proxy.trusted_proxies = read_networks([network])
+        await call(front, "http", Message(b"GET /", [(b"x-request-id", b"Root=1-abc")]))
+    assert [each.request_id for each in lines] == [logged]

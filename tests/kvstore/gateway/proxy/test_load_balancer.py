@@ -117,3 +117,10 @@ async def test_tcp_instances_are_never_proxied():
     pool.change({TWO: ServiceInstance("web", "2", "10.0.0.1:80", "tcp")})
     assert pool.table.services.instances("web") == (instance("1"),)
     assert pool.balancer.group(before).choose(0.0, 0.9, ()) is pool.balancer.of(instance("1"))
+
+
+async def test_unhealthy_instance_is_reported_by_a_worker_that_never_used_it():
+    pool = Instances()
+    pool.change({ONE: instance("1"), TWO: instance("2")})
+    pool.balancer.set_health(HealthResults(unhealthy=frozenset({instance_id(instance("2"))})))
+    assert pool.balancer.ejected_keys(0.0) == [TWO.decode()]
