@@ -11,6 +11,7 @@ from typing import Final
 
 import msgspec
 
+from kvstore.client.recipes.registry import TCP
 from kvstore.gateway.auth.authenticator import access_error
 from kvstore.gateway.auth.consumer import Consumer
 from kvstore.gateway.auth.headers import ReservedHeaders
@@ -280,6 +281,8 @@ def _instances(
             why_not = "it is draining"
         elif not entry.weight:
             why_not = "its weight is 0"
+        elif entry.protocol == TCP:
+            why_not = "its protocol is tcp, which the gateway does not proxy"
         elif chosen and entry not in chosen:
             why_not = f"its version is {entry.version or 'unknown'}, not {chosen[0].version}"
         elif entry.address in ejected:

@@ -22,7 +22,7 @@ _NORMAL: Final = re.compile(
 )
 
 ENCODED_SLASH: Final = b"%2F"
-"""Preserved within a segment of the normalized path. Only some routes forward it."""
+"""Preserved within a segment of the normalized path. A route can reject it."""
 ENCODED_BACKSLASH: Final = b"%5C"
 """Also preserved. Servers on Windows treat it as a slash."""
 _SEPARATOR: Final = re.compile(rb"%2F|%5C")

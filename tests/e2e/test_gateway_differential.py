@@ -137,7 +137,7 @@ async def test_requests_arrive_as_through_nginx(tmp_path: Path, seed: int, count
     instance = await RecordingInstance().start()
     nginx = Proxy(tmp_path, f"http://127.0.0.1:{instance.port}", SETTINGS)
     async with gateway(instance) as front:
-        route = read_route("all", b"path: /*\nservice: web\nencoded_slashes: keep")
+        route = read_route("all", b"path: /*\nservice: web")
         front.proxy.table = front.proxy.table.with_routes({"all": route})
 
         async def forward(port: int, request: Message) -> Message | None:

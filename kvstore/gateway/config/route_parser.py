@@ -250,17 +250,16 @@ def read_rewrite(text: str, pattern: PathPattern) -> Rewrite:
     return Rewrite(text, tuple(chunks), len(pattern.parts) if template.is_open else None)
 
 
-def _keeps_slashes(document: Section, path: PathPattern, rewrite: Rewrite | None) -> bool:
-    text = document.text("encoded_slashes") or "reject"
-    if text not in ("keep", "reject", "refuse"):  # "refuse" is an alias of "reject".
+def _keeps_slashes(document: Section, path: PathPattern, rewrite: Rewrite | None) -> bool | None:
+    text = document.text("encoded_slashes")
+    if text not in ("", "keep", "reject", "refuse"):  # "refuse" is an alias of "reject".
         document.reject("encoded_slashes", f"expected keep or reject, not {text!r}")
-    keeps_slashes = text == "keep"
     for name, chunks in (("path", path.parts), ("rewrite", rewrite.chunks if rewrite else ())):
-        if not keeps_slashes and any(
-            isinstance(chunk, bytes) and ENCODED_SLASH in chunk for chunk in chunks
-        ):
-            document.reject(name, "a path with %2F requires encoded_slashes: keep")
-    return keeps_slashes
+        if any(isinstance(chunk, bytes) and ENCODED_SLASH in chunk for chunk in chunks):
+            if text not in ("", "keep"):
+                document.reject(name, "a path with %2F requires encoded_slashes: keep")
+            return True
+    return text == "keep" if text else None
 
 
 def _timeouts(document: Section) -> Timeouts:

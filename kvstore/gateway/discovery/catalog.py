@@ -11,6 +11,7 @@ from typing import Final
 
 import msgspec
 
+from kvstore.client.recipes.registry import TCP
 from kvstore.gateway.discovery.instances import (
     InvalidInstance,
     ServiceInstance,
@@ -31,11 +32,13 @@ class KnownService(msgspec.Struct, frozen=True, gc=False, eq=False):
         entries: The parsed value of each key, in key order.
         versions: The available instances by version, and all of them under ``""``. The tuples keep
             their identity until the service changes.
+        is_tcp_only: Whether it has instances, all of which have the protocol ``tcp``.
     """
 
     name: str
     entries: Mapping[bytes, ServiceInstance | InvalidInstance]
     versions: Mapping[str, tuple[ServiceInstance, ...]]
+    is_tcp_only: bool = False
 
 
 class KnownServices:
@@ -77,7 +80,7 @@ class KnownServices:
             merged = {**(before.entries if before else {}), **entries}
             kept = {key: entry for key, entry in sorted(merged.items()) if entry is not None}
             if kept or before:
-                catalog.add(KnownService(name, kept, _versions(kept)))
+                catalog.add(KnownService(name, kept, _versions(kept), _is_tcp_only(kept)))
         if None in changes.values():
             return catalog.pruned()
         return catalog
@@ -86,6 +89,10 @@ class KnownServices:
         """Return a service's available instances, or none if the service is unknown."""
         catalog = self.by_name.get(service)
         return catalog.versions.get(version, ()) if catalog else ()
+
+    def is_tcp_only(self, service: str) -> bool:
+        """Return whether a service exists and all of its instances have the protocol ``tcp``."""
+        return service in self.by_name and self.by_name[service].is_tcp_only
 
     def all_instances(self) -> Iterator[ServiceInstance]:
         """Yield every instance, available or not."""
@@ -138,6 +145,12 @@ def _service_of(key: bytes) -> str:
         return names_of(key)[0]
     except ValueError:
         return ""
+
+
+def _is_tcp_only(entries: Mapping[bytes, ServiceInstance | InvalidInstance]) -> bool:
+    return bool(entries) and all(
+        isinstance(entry, ServiceInstance) and entry.protocol == TCP for entry in entries.values()
+    )
 
 
 def _versions(

@@ -69,7 +69,8 @@ class GatewayRoute(msgspec.Struct, frozen=True, gc=False):
         sticky: ``header:NAME`` or ``cookie:NAME``, to send requests with the same value to the same
             target. If empty, targets are chosen at random.
         policy: The settings for matching requests.
-        keeps_slashes: Whether paths with ``%2F`` are forwarded.
+        keeps_slashes: Whether paths with ``%2F`` are forwarded. With None, the default, they are
+            forwarded unless decoding would lead to a path that clients cannot otherwise reach.
     """
 
     name: str
@@ -78,7 +79,12 @@ class GatewayRoute(msgspec.Struct, frozen=True, gc=False):
     sticky: str = ""
     rewrite: Rewrite | None = None
     policy: Policy = Policy()
-    keeps_slashes: bool = False
+    keeps_slashes: bool | None = None
+
+    @property
+    def services(self) -> frozenset[str]:
+        """The services of the targets."""
+        return frozenset(target.service for target in self.targets)
 
     def is_internal_host(self, host: bytes, suffix: str) -> bool:
         """Return whether the route matches this host as a name by which services call it."""
@@ -87,7 +93,10 @@ class GatewayRoute(msgspec.Struct, frozen=True, gc=False):
         name = host.decode("latin-1")
         if "." in name:
             return name.endswith(f".{suffix}")
-        return any(target.service.lower() == name for target in self.targets)
+        # The route may send calls to orders on to other services, such as orders-v2.
+        return b"%b.%b" % (host, suffix.encode()) in self.conditions.hosts or any(
+            target.service.lower() == name for target in self.targets
+        )
 
 
 class _PathNode:

@@ -114,15 +114,16 @@ class RoutingTable:
         if self.routes.closed and (rejection := self._check_case(route, host, parts, head)):
             return rejection
         if ENCODED_SLASH in path or ENCODED_BACKSLASH in path:
-            rejection = self._check_encoded_slash(route, host, path, head)
-            if rejection is not None:
-                return rejection
+            # Java servers drop ;parameters before they decode, and other servers afterward.
+            for spelling in (path, b"/" + b"/".join(parts)) if b";" in path else (path,):
+                if rejection := self._check_encoded_slash(route, host, spelling, head, is_public):
+                    return rejection
         if route is None:
             return self._by_name(host, parts, path, query, head)
         chosen = _choose(route, self.services, head, draw)
         if chosen is None:
             names = dict.fromkeys(target.service for target in route.targets)
-            return _no_instances_error(" or ".join(names), next(iter(names)), route.name)
+            return self._unavailable(list(names), next(iter(names)), route.name)
         prefix = base = b""
         if route.rewrite:
             prefix, base = route.rewrite.prefixes(path)
@@ -163,8 +164,8 @@ class RoutingTable:
             return None
         return GatewayError(
             400,
-            "The request path differs from a protected path only in case",
-            f"Ignoring case, it matches route {other.name}, which restricts its clients. Spell it "
+            "The request path differs from a protected path only in case or escaping",
+            f"Ignoring both, it matches route {other.name}, which restricts its clients. Spell it "
             f"as in {other.conditions.path.text}.",
             route=route.name if route else "",
         )
@@ -184,35 +185,42 @@ class RoutingTable:
         return None
 
     def _check_encoded_slash(
-        self, route: GatewayRoute | None, host: bytes, path: bytes, head: RequestHead
+        self,
+        route: GatewayRoute | None,
+        host: bytes,
+        path: bytes,
+        head: RequestHead,
+        is_public: bool,
     ) -> GatewayError | None:
-        """Return the error for a path with ``%2F`` or ``%5C``, or None if the route forwards it.
+        """Return the error for a path with ``%2F`` or ``%5C``, or None if it may be forwarded.
 
         The instance may still decode it as a slash, so it must not bypass the access rules or rate
         limit of the decoded path.
         """
-        parts = parts_of(with_slashes(path))
+        decoded = with_slashes(path)
+        parts = parts_of(decoded)
         other = self.routes.find(host, parts, head)
         if rejection := self._blocked(host, parts, other):
             return rejection
         if self.routes.closed and (rejection := self._check_case(route, host, parts, head)):
             return rejection
-        if other is route and ENCODED_SLASH not in path:
-            # A backslash needs no setting if it cannot change the route.
-            return None
-        if route is None:
-            return _encoded_slash_error("add a route with encoded_slashes: keep")
-        if not route.keeps_slashes:
-            return _encoded_slash_error(
-                f"set encoded_slashes: keep on route {route.name}", route.name
-            )
-        if other is None or other is route:
-            return None
-        rules = other.policy.rules
-        if other.policy.rate_limit or (rules and rules != route.policy.rules):
-            hint = f"make route {route.name} match the decoded path too"
+        name, policy = (route.name, route.policy) if route else ("", _BY_NAME)
+        theirs = other.policy if other else policy
+        is_restricted = theirs.rate_limit or theirs.rules not in (None, policy.rules)
+        if other and other is not route and is_restricted:
             reason = f"Decoded, it matches route {other.name}, which restricts its clients"
-            return _encoded_slash_error(hint, route.name, reason)
+            hint = f"make route {name} match" if route else "add a route that matches"
+            return _encoded_slash_error(reason, f"{hint} the decoded path too", name)
+        if route is None or route.keeps_slashes:
+            return None
+        hint = f"set encoded_slashes: keep on route {name}"
+        # A backslash needs no setting if it cannot change the route.
+        if route.keeps_slashes is False and (other is not route or ENCODED_SLASH in path):
+            return _encoded_slash_error("Servers interpret it inconsistently", hint, name)
+        # Where a service cannot be called by name, its routes define which paths clients reach.
+        is_confined = is_public or any(each in self.routes.closed for each in route.services)
+        if is_confined and not (other and _forwards_alike(route, path, other, decoded)):
+            return _encoded_slash_error("Decoded, it is a path that no route exposes", hint, name)
         return None
 
     def _by_name(
@@ -228,7 +236,7 @@ class RoutingTable:
                 return _invalid_route_error(name, route)
         instances = self.services.instances(name)
         if not instances:
-            return _no_instances_error(name, name if name in self.services.by_name else "")
+            return self._unavailable([name], name if name in self.services.by_name else "")
         prefix = b""
         if not is_host:
             part, slash, rest = path[1:].partition(b"/")
@@ -237,24 +245,32 @@ class RoutingTable:
             prefix, path = b"/" + part, b"/" + rest
         return Decision("", name, instances, path + query, _BY_NAME, prefix)
 
+    def _unavailable(self, names: Sequence[str], service: str, route: str = "") -> GatewayError:
+        """Return the error for a request whose services have no instance to proxy to."""
+        name = " or ".join(names)
+        title = f"Service {name} has no available instances"
+        detail = f"Start an instance and register it under services/{name}/."
+        if all(self.services.is_tcp_only(each) for each in names):
+            title = f"Service {name} has only TCP instances"
+            detail = (
+                "The gateway does not proxy to instances with the protocol tcp. Look up their "
+                "addresses in DNS (--listen-dns), or register them with http, h2c or grpc."
+            )
+        return GatewayError(503, title, detail, service=service, route=route)
 
-def _encoded_slash_error(
-    hint: str, route: str = "", reason: str = "Servers interpret it inconsistently"
-) -> GatewayError:
+
+def _forwards_alike(route: GatewayRoute, path: bytes, other: GatewayRoute, decoded: bytes) -> bool:
+    """Return whether a decoding instance sees the same request for both spellings of a path."""
+    sent = route.rewrite.path(path) if route.rewrite else path
+    expected = other.rewrite.path(decoded) if other.rewrite else decoded
+    return route.services <= other.services and with_slashes(sent) == with_slashes(expected)
+
+
+def _encoded_slash_error(reason: str, hint: str, route: str) -> GatewayError:
     return GatewayError(
         400,
         "The request path has an escaped slash (%2F) or a backslash",
         f"{reason}. Send it in the query, or {hint}.",
-        route=route,
-    )
-
-
-def _no_instances_error(name: str, service: str, route: str = "") -> GatewayError:
-    return GatewayError(
-        503,
-        f"Service {name} has no available instances",
-        f"Start an instance and register it under services/{name}/.",
-        service=service,
         route=route,
     )
 

@@ -152,8 +152,16 @@ def test_misspelled_field_gets_a_suggestion() -> None:
         ("service: shop\npath: '/{a}/{a}'", 2, "duplicate path parameter"),
         ("service: shop\npath: /a/../b", 2, "/.."),
         ("service: shop\npath: /a/./b", 2, "must not contain"),
-        ("service: shop\npath: /a%2Fb", 2, "requires encoded_slashes: keep"),
-        ("service: shop\nrewrite: {path: /a%2Fb}", 2, "requires encoded_slashes: keep"),
+        (
+            "service: shop\npath: /a%2Fb\nencoded_slashes: reject",
+            2,
+            "requires encoded_slashes: keep",
+        ),
+        (
+            "service: shop\nrewrite: {path: /a%2Fb}\nencoded_slashes: reject",
+            2,
+            "requires encoded_slashes: keep",
+        ),
         ("service: shop\nencoded_slashes: yes", 2, "expected keep or reject"),
         ("service: shop\npath: /a?b", 2, "unescaped ?"),
         ("service: shop\nmethods: GTE", 2, 'did you mean "GET"?'),

@@ -20,7 +20,7 @@ EXPOSES = "deleting route admin exposes service web: any client can then "
         ("http://shop/", 200, 404),
         ("http://a.test/web/", 403, 404),
         ("http://gone.internal/", 503, 404),
-        ("http://a.test/shop/a%2Fb", 400, 404),
+        ("http://a.test/shop/a%2Fb", 200, 404),
         # This route reopens web to other services, not to the internet.
         ("http://web/admin", 200, 404),
         ("http://Web.internal./admin", 200, 404),
@@ -66,3 +66,10 @@ def test_open_route_that_takes_over_is_named(conditions: str, takes_over: bool) 
 def test_deleting_an_invalid_protected_route_warns() -> None:
     (warning,) = deletion_warnings(table_of(admin=f"servce: web\n{ALLOW}"), ["admin"])
     assert warning.startswith("route admin is invalid but has allow")
+
+
+def test_bare_name_of_an_internal_host_is_not_public() -> None:
+    table = table_of(alias="host: [orders, orders.internal, localhost]\nservice: shop")
+    assert status_of(table, "GET http://orders/") == 200
+    assert status_of(table, "GET http://orders/", is_public=True) == 404
+    assert status_of(table, "GET http://localhost/", is_public=True) == 200

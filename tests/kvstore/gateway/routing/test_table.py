@@ -37,6 +37,8 @@ def _table(**values: str) -> RoutingTable:
         ("web.internal", "/shop", "web", b"/shop"),
         ("[::1]:8080", "/shop/a", "shop", b"/a"),
         ("", "/shop/a", "shop", b"/a"),
+        ("localhost", "/shop/%2F", "shop", b"/%2F"),
+        ("shop", "/a%2fb", "shop", b"/a%2Fb"),
     ],
 )
 def test_service_is_routed_by_name(host: str, target: str, service: str, sent: bytes) -> None:
@@ -50,8 +52,8 @@ def test_service_is_routed_by_name(host: str, target: str, service: str, sent: b
     [
         ("localhost", "/nothing/a", 404, "no service localhost or nothing"),
         ("localhost", "/", 404, "no service localhost."),
-        ("localhost", "/shop/%2F", 400, "add a route with encoded_slashes: keep"),
-        ("shop", "/a%2fb", 400, "add a route with encoded_slashes: keep"),
+        ("localhost", "/shop%2Fa", 404, "no service localhost or shop%2Fa"),
+        ("db", "/a", 503, "Service db has only TCP instances"),
         # The service is down, and the call must not fall through to shop by its path.
         ("other.internal", "/shop/a", 503, "other"),
         ("localhost", "/leaving/a", 503, "leaving"),
@@ -67,6 +69,7 @@ def test_unroutable_request_error_names_the_service(
         leaving='{"address":"a:1","draining":true}',
         idle='{"address":"a:1","weight":0}',
         broken="?",
+        db="tcp://a:1",
     )
     decision = table.decide(_head(target, host), 0)
     assert isinstance(decision, GatewayError)
@@ -118,3 +121,8 @@ def test_arbitrary_requests_never_raise(target: bytes, host: bytes) -> None:
         head = RequestHead(b"GET", path, ((b"host", host),))
         assert isinstance(table.decide(head, 0), Decision | GatewayError)
         assert as_text(explain(table, head)).replace("\n", "").isprintable()
+
+
+def test_explanation_names_the_tcp_protocol() -> None:
+    text = as_text(explain(_table(db="tcp://a:1"), _head("/db/")))
+    assert "1 (a:1): no, its protocol is tcp" in text
