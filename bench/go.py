@@ -51,10 +51,13 @@ def build(sources: Path, package: str, program: Path) -> None:
 
 @functools.cache
 def etcd() -> str:
-    """Build the etcd server once per process and return its path.
-
-    Raises:
-        BenchError: Go is not installed, or the build failed.
-    """
+    """Build the etcd server once per process and return its path."""
     build(ETCD_MODULE, "go.etcd.io/etcd/server/v3", PROGRAMS / "etcd")
     return str(PROGRAMS / "etcd")
+
+
+@functools.cache
+def etcdctl() -> str:
+    """Build etcdctl once per process and return its path."""
+    build(ETCD_MODULE, "go.etcd.io/etcd/etcdctl/v3", PROGRAMS / "etcdctl")
+    return str(PROGRAMS / "etcdctl")

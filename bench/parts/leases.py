@@ -26,9 +26,9 @@ to the leader. Each connection has one `POST /v3/lease/keepalive` in flight, wit
 the body. Both systems respond with one line and keep the connection open. A renewal succeeds if
 it returns the full TTL; any other response, or a broken connection, counts as an error.
 
-An etcd 3.4 leader renews a lease only in memory. A kvstore leader responds after a quorum round
-that started after the renewal arrived, and which all waiting renewals share. Without that round,
-a deposed leader could confirm leases that its successor lets expire.
+An etcd leader renews a lease in memory, unless its Raft loop has stalled. A kvstore leader responds
+after a quorum round that started after the renewal arrived, and which all waiting renewals share.
+Without that round, a deposed leader could confirm leases that its successor lets expire.
 
 Both systems stay running and are loaded in alternating order. Values are medians of {rounds}
 rounds of {seconds} s."""

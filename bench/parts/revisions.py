@@ -38,8 +38,8 @@ SAMPLE_SECONDS: Final = 1.0
 SAMPLE_SECONDS_QUICK: Final = 0.1
 RETENTION: Final = "2s"
 SNAPSHOT_ENTRIES: Final = 5_000
-"""etcd keeps its log in memory between snapshots. The default of 100,000 entries with 100 puts each
-would take gigabytes, and log size is not what this part measures.
+"""etcd keeps its log in memory between snapshots. The default of 10,000 entries with 100 puts each
+would take more memory, and log size is not what this part measures.
 """
 QUOTA_BYTES: Final = 8 * 1024**3
 GROWTH_MAX: Final = 0.02
@@ -53,7 +53,7 @@ memory would grow by {revisions:,} versions.
 Both systems run with `--auto-compaction-mode=periodic --auto-compaction-retention={retention}`.
 In `revision` mode, etcd checks only every five minutes, so a run would include just one or two
 compactions. Both take a snapshot every {entries:,} log entries, because etcd keeps its log in
-memory between snapshots, which would take gigabytes at its default of 100,000 such transactions.
+memory between snapshots, and the size of that log is not what this part measures.
 The quota is 8 GiB, and all other settings are defaults. The load is limited to {rate:,}
 revisions per second; history is retained by time, so memory would otherwise follow the speed of
 the host.

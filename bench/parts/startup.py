@@ -16,6 +16,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
+from bench import go
 from bench.figures import BenchError, Goal, Section, Table
 from bench.growth import both, post_until_ok, running, section
 from bench.parts import Options, say
@@ -52,12 +53,10 @@ def measure(options: Options, base_dir: Path) -> Section:
         for system in systems if number % 2 == 0 else systems[::-1]:
             with running(system, base_dir):
                 serve[system.name].append(_time_fresh_start(system))
-                command = _get_command(system)
-                if command is not None:
-                    get[system.name].append(_run(command))
+                get[system.name].append(_run(_get_command(system)))
             say(
                 f"startup: round {number + 1}: {system.name}: serve "
-                f"{serve[system.name][-1]:.2f} s, get {_last(get[system.name])}"
+                f"{serve[system.name][-1]:.2f} s, get {get[system.name][-1]:.2f} s"
             )
     table = Table(
         header=["from start to", *(f"{system.name}, s" for system in systems)],
@@ -84,19 +83,10 @@ def _time_fresh_start(system: System) -> float:
     return time.monotonic() - start
 
 
-def _get_command(system: System) -> Sequence[str] | None:
-    """Return the system's CLI command for a get, or None if the CLI is not installed."""
-    if system.name == "kvstore":
-        return [sys.executable, "-m", "kvstore.cli", "get", KEY, f"--endpoints={system.urls[0]}"]
-    program = shutil.which("etcdctl")
-    return program and [
-        "env",
-        "ETCDCTL_API=3",
-        program,
-        f"--endpoints={system.urls[0]}",
-        "get",
-        KEY,
-    ]
+def _get_command(system: System) -> Sequence[str]:
+    """Return the system's CLI command for a get."""
+    program = [sys.executable, "-m", "kvstore.cli"] if system.name == "kvstore" else [go.etcdctl()]
+    return [*program, "get", KEY, f"--endpoints={system.urls[0]}"]
 
 
 def _run(command: Sequence[str]) -> float:
@@ -112,13 +102,7 @@ def _run(command: Sequence[str]) -> float:
     return took
 
 
-def _last(values: Sequence[float]) -> str:
-    return f"{values[-1]:.2f} s" if values else "not installed"
-
-
 def _spread(values: Sequence[float]) -> str:
-    if not values:
-        return "not installed"
     return f"{statistics.median(values):.2f} ({min(values):.2f} to {max(values):.2f})"
 
 
