@@ -71,6 +71,13 @@ _pack_after_crc = _AFTER_CRC.pack
 _pack_crc = _CRC.pack
 _unpack_header = _HEADER.unpack_from
 _crc32c: Callable[[bytes], int] = google_crc32c.value
+_extend: Callable[[int, bytes], int] = google_crc32c.extend
+_SKIP_FOUR_BYTES: Final = 0x9BE09BAB
+"""The CRC that four zero bytes extend to 0, the initial value.
+
+XORed with the first four bytes of any data, it makes the CRC skip them. The C implementation
+accepts only bytes, so slicing them off would copy the entry.
+"""
 
 
 class _AppendEntriesFrame(Envelope, frozen=True, array_like=True, tag=3):
@@ -112,8 +119,8 @@ _decode_configuration = msgspec.msgpack.Decoder(Configuration).decode
 
 def encode_entry(index: Index, term: Term, kind: EntryKind, data: bytes) -> Entry:
     """Create an entry with its encoding and checksum. Indexes start at 1."""
-    body = _pack_after_crc(kind, term, index) + data
-    return Entry(index, term, kind, _pack_crc(_crc32c(body)) + body)
+    head = _pack_after_crc(kind, term, index)
+    return Entry(index, term, kind, _pack_crc(_extend(_crc32c(head), data)) + head + data)
 
 
 def decode_entry(encoded: bytes) -> Entry:
@@ -125,8 +132,7 @@ def decode_entry(encoded: bytes) -> Entry:
     if len(encoded) < ENTRY_HEADER_BYTES:
         raise CodecError(f"entry too short: {len(encoded)} of at least {ENTRY_HEADER_BYTES} bytes")
     crc, kind, padding, term, index = _unpack_header(encoded)
-    # The C implementation accepts only bytes, not a memoryview.
-    if _crc32c(encoded[4:]) != crc:
+    if _extend(crc ^ _SKIP_FOUR_BYTES, encoded) != crc:
         raise CodecError(f"checksum mismatch in the entry with index {index}")
     if kind >= len(_KINDS) or padding != _PADDING:
         raise CodecError(f"entry {index} has unknown kind {kind} or padding {padding!r}")
@@ -180,7 +186,7 @@ def encode_message(message: Message) -> bytes:
     return _encode(message)
 
 
-def decode_message(data: bytes) -> Message:
+def decode_message(data: bytes | memoryview) -> Message:
     """Decode a peer's message and perform all stateless validation.
 
     Handlers rely on the entries of an ``AppendEntries`` being contiguous after ``prev_index``, with

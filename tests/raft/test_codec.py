@@ -3,6 +3,7 @@
 # These tests use plain integers for IDs, terms and indexes.
 # mypy: disable-error-code="arg-type,assignment"
 
+import google_crc32c
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -242,3 +243,10 @@ def test_a_forwarded_proposal_is_always_a_command():
     arrived = decode_message(encode_message(forged))
     assert isinstance(arrived, ForwardProposals)
     assert arrived.proposals[0].kind is EntryKind.COMMAND
+
+
+@given(st.binary(max_size=100))
+def test_checksum_is_the_crc32c_of_the_rest_of_the_entry(data):
+    entry = encode_entry(1, 2, EntryKind.COMMAND, data)
+    assert int.from_bytes(entry.encoded[:4], "little") == google_crc32c.value(entry.encoded[4:])
+    assert decode_entry(entry.encoded) == entry

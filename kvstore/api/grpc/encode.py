@@ -120,6 +120,9 @@ _CONTENT: Final[dict[FieldKind, _Write]] = {
 
 def encode_sliced(message: Struct, budget: Budget) -> Sliced[list[bytes]]:
     """Encode a message in time slices, and return non-empty chunks."""
+    if type(message) is RangeResponse and len(message.kvs) <= SLICE_RECORDS:
+        # One slice, such as a get of a large value.
+        return [chunk for chunk in encode_chunks(message) if chunk]
     chunks: list[bytes] = []
     kind = type(message)
     for field in fields_of(kind):

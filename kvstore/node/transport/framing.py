@@ -20,6 +20,8 @@ log = logging.getLogger("kvstore.peers")
 
 _LENGTH = struct.Struct("<I")
 _ALIVE = _LENGTH.pack(0)
+_MERGED_BYTES_MAX = 4096
+"""Smaller pieces of a frame are merged, so that they take little more memory than their data."""
 
 FRAME_BYTES_MAX = 64 * 1024 * 1024
 UNSENT_BYTES_MAX = 4 * 1024 * 1024
@@ -49,7 +51,11 @@ class FrameLink(asyncio.Protocol):
         self._on_lost = on_lost
         self._clock = clock
         self._transport: Any = None
-        self._buffer = bytearray()
+        self._prefix = b""
+        """The start of an incomplete length."""
+        self._parts: list[bytes | memoryview] = []
+        """The pieces of an incomplete payload. Joining them at the end copies it only once."""
+        self._missing_bytes = 0
         self._lost = False
         self._reason = ""
         self._logged_oversize = False
@@ -61,28 +67,45 @@ class FrameLink(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         """Split the stream into frames."""
+        if self._reason:
+            return
         self.heard_at = self._clock()
-        buffer = self._buffer
-        buffer += data
-        start = 0
-        have = len(buffer)
         try:
+            start = self._continue_frame(data) if self._missing_bytes else 0
+            if self._prefix:
+                data, self._prefix = self._prefix + data, b""
+            have = len(data)
             while have - start >= 4:
-                (length,) = _LENGTH.unpack_from(buffer, start)
+                (length,) = _LENGTH.unpack_from(data, start)
                 if length > FRAME_BYTES_MAX:
                     self.close(f"frame of {length} bytes exceeds the limit of {FRAME_BYTES_MAX}")
                     return
-                end = start + 4 + length
+                start += 4
+                end = start + length
                 if end > have:
-                    break
+                    self._parts = [memoryview(data)[start:]]
+                    self._missing_bytes = end - have
+                    return
                 if length:
-                    self._on_frame(bytes(buffer[start + 4 : end]))
+                    self._on_frame(data[start:end])
                 start = end
+            self._prefix = data[start:]
         except FrameError as error:
             self.close(str(error))
-            return
-        if start:
-            del buffer[:start]
+
+    def _continue_frame(self, data: bytes) -> int:
+        """Add data to the incomplete frame, deliver it if complete, and return the bytes used."""
+        parts = self._parts
+        part = memoryview(data)[: self._missing_bytes]
+        if len(parts[-1]) + len(part) <= _MERGED_BYTES_MAX:
+            parts[-1] = b"".join((parts[-1], part))
+        else:
+            parts.append(part)
+        self._missing_bytes -= len(part)
+        if not self._missing_bytes:
+            self._parts = []
+            self._on_frame(b"".join(parts))
+        return len(part)
 
     def send(self, frame: bytes) -> bool:
         """Queue a frame.

@@ -108,7 +108,7 @@ class Peers:
         kind = frame[0]
         if kind == _RAFT:
             try:
-                message = decode_message(frame[1:])
+                message = decode_message(memoryview(frame)[1:])
             except CodecError as error:
                 raise self._fault(member, str(error)) from error
             if message.sender != member or message.receiver != self._member_id:

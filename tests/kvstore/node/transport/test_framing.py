@@ -74,6 +74,17 @@ def test_any_split_of_the_stream_yields_the_same_frames(
     assert wire.lost == []
 
 
+@pytest.mark.parametrize("step", [1, 4095, 5001])
+def test_long_frames_are_reassembled_from_small_and_large_pieces(step: int) -> None:
+    frames = [bytes(range(256)) * 40, b"short", bytes(range(255)) * 20]
+    stream = framed(*frames)
+    wire = Wire()
+    for start in range(0, len(stream), step):
+        wire.link.data_received(stream[start : start + step])
+    assert wire.frames == frames
+    assert {type(frame) for frame in wire.frames} == {bytes}
+
+
 def test_frames_are_independent_bytes_objects() -> None:
     wire = Wire()
     wire.link.data_received(framed(b"abc"))
