@@ -27,7 +27,7 @@ from kvstore.apply.rolling_hash import (
 from kvstore.apply.snapshot_format import FORMAT_WITHOUT_TIMES
 from kvstore.apply.snapshot_writer import Capture
 from kvstore.apply.state import ReplicatedState
-from kvstore.auth.authorize import authorize
+from kvstore.auth.authorize import authorize, permits_plain_puts
 from kvstore.auth.identity import Identity
 from kvstore.commands import (
     RUN_FORMAT,
@@ -224,8 +224,8 @@ class StateMachine(ReplicatedState):
         verdicts = self.origins.admit_run(
             *origin, command.sequence, len(bodies), command.low_watermark
         )
-        may_put = not (self._puts_blocked or self.auth.enabled or self._is_outdated)
-        if verdicts is None and may_put and are_plain(bodies):
+        may_put = not (self._puts_blocked or self._is_outdated)
+        if verdicts is None and may_put and are_plain(bodies) and self._permits(command, bodies):
             written, responses = put_each(self.store, self.lessor, bodies)
             self.effects_hash = extend_by_versions(self.effects_hash, written)
             if self._attributed is not None:
@@ -242,6 +242,13 @@ class StateMachine(ReplicatedState):
             outcome: RunOutcome = stop.value
             return outcome
         return work
+
+    def _permits(self, command: Command, puts: Sequence[PutRequest]) -> bool:
+        """Return whether all puts of a run are authorized. Puts cannot change the permissions."""
+        auth = self.auth
+        return not auth.enabled or permits_plain_puts(
+            auth, Identity(command.user, command.auth_revision), puts
+        )
 
     def _apply_each(
         self,

@@ -9,7 +9,7 @@ from typing import Any, Final, Protocol, TypeAlias
 
 from kvstore.auth.identity import ANONYMOUS, SYSTEM, Identity, delegated
 from kvstore.auth.ranges import Coverage
-from kvstore.auth.store import Access, AuthStore
+from kvstore.auth.store import ROOT, Access, AuthStore
 from kvstore.commands import (
     SYSTEM_AUTH_REVISION,
     AuthToken,
@@ -18,7 +18,7 @@ from kvstore.commands import (
     LeaseExpire,
     PublishMember,
 )
-from kvstore.errors import ErrorKind
+from kvstore.errors import ErrorKind, KvError
 from kvstore.mvcc.keyrange import Area, prefix_area, prefix_end
 from kvstore.types import (
     OPEN_END,
@@ -70,7 +70,9 @@ __all__ = [
     "Identity",
     "LeaseKeys",
     "authorize",
+    "authorize_get",
     "authorize_lease_list",
+    "permits_plain_puts",
     "read_coverage",
     "readable_below",
 ]
@@ -110,6 +112,34 @@ def authorize(auth: AuthStore, identity: Identity, request: Record, leases: Leas
         _access(auth, delegated(identity))
         return
     _RULES.get(type(request), _only_root)(auth, identity, request, leases)
+
+
+def authorize_get(auth: AuthStore, identity: Identity, key: bytes) -> None:
+    """Check a read of one key for an identified client, as ``authorize`` would.
+
+    Raises:
+        KvError: As for ``authorize``.
+    """
+    access = _access(auth, identity)
+    if access is not None and not access.read.covers_key(key):
+        raise ErrorKind.PERMISSION_DENIED.error()
+
+
+def permits_plain_puts(auth: AuthStore, identity: Identity, puts: Sequence[PutRequest]) -> bool:
+    """Return True only if ``authorize`` would allow each of these puts, which have no lease.
+
+    The user's permissions are looked up once. After False, call ``authorize`` for each put.
+    """
+    try:
+        access = _access(auth, identity)
+    except KvError:
+        return False
+    if access is not None:
+        may_write = access.write.covers_key
+        for put in puts:
+            if not may_write(put.key) or (put.prev_kv and not access.read.covers_key(put.key)):
+                return False
+    return True
 
 
 def read_coverage(auth: AuthStore, identity: Identity) -> Coverage:
@@ -178,8 +208,10 @@ def _access(auth: AuthStore, identity: Identity) -> Access | None:
         raise ErrorKind.USER_EMPTY.error()
     if identity.revision < auth.revision:
         raise ErrorKind.AUTH_OLD_REVISION.error()
-    _user(auth, identity)
-    return None if auth.is_root(identity.user) else auth.access(identity.user)
+    user = auth.user(identity.user)
+    if user is None:
+        raise ErrorKind.PERMISSION_DENIED.error()
+    return None if ROOT in user.roles else auth.access(identity.user)
 
 
 def _require(permitted: bool) -> None:
@@ -291,12 +323,12 @@ def _write(access: Access | None, key: bytes, range_end: bytes = b"") -> None:
 def _require_put(access: Access | None, request: PutRequest, leases: LeaseKeys) -> None:
     if access is None:
         return
-    _require(access.write.covers(request.key))
+    _require(access.write.covers_key(request.key))
     if request.lease:
         # Attaching a key requires the same permission as revoking the lease.
         _require(access.write.covers_all(leases.attached(LeaseId(request.lease))))
     if request.prev_kv:
-        _require(access.read.covers(request.key))
+        _require(access.read.covers_key(request.key))
 
 
 def _require_delete(access: Access | None, request: DeleteRangeRequest) -> None:

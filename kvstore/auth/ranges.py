@@ -57,6 +57,14 @@ class Coverage:
             return top is None
         return top is None or (key < top and high <= top)
 
+    def covers_key(self, key: bytes) -> bool:
+        """Return whether one key is covered. This is the common case of ``covers``."""
+        position = bisect_right(self._lows, key) - 1
+        if position < 0:
+            return False
+        top = self._highs[position]
+        return top is None or key < top
+
     def within(self, area: Area) -> list[Area]:
         """Return the covered parts of an area, in order."""
         low, high = area

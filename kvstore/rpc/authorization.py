@@ -1,6 +1,7 @@
 """Authentication and authorization of callers."""
 
 from collections.abc import Callable
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from kvstore.auth.authorize import ANONYMOUS, SYSTEM, Identity, authorize
@@ -108,22 +109,30 @@ class Authorizer:
         then: Callable[[Identity], None],
     ) -> None:
         """Call ``then`` with the caller's identity if authorized, or ``reply`` with the error."""
-
-        def settled(error: KvError | None) -> None:
-            if error is not None:
-                reply(error)
-                return
-            try:
-                identity = self.authorize(request, caller)
-            except KvError as rejection:
-                self.recheck(rejection, request, caller, deadline, reply, then)
-                return
-            then(identity)
-
         if self.revocations.pending and not isinstance(request, StatusRequest):
+            settled = partial(self._admit_settled, request, caller, deadline, reply, then)
             self.revocations.wait(settled, deadline)
         else:
-            settled(None)
+            self._admit_settled(request, caller, deadline, reply, then, None)
+
+    def _admit_settled(
+        self,
+        request: Record,
+        caller: CallContext,
+        deadline: float,
+        reply: Reply[Any],
+        then: Callable[[Identity], None],
+        error: KvError | None,
+    ) -> None:
+        if error is not None:
+            reply(error)
+            return
+        try:
+            identity = self.authorize(request, caller)
+        except KvError as rejection:
+            self.recheck(rejection, request, caller, deadline, reply, then)
+            return
+        then(identity)
 
     def recheck(
         self,

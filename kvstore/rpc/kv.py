@@ -5,7 +5,7 @@ from functools import partial
 from typing import Any
 
 from kvstore import types as t
-from kvstore.auth.authorize import ANONYMOUS, Identity
+from kvstore.auth.authorize import ANONYMOUS, Identity, authorize_get
 from kvstore.commands import Body, Kind
 from kvstore.errors import ErrorKind, KvError
 from kvstore.mvcc.txn import compare_and_set, failing, read_txn
@@ -52,6 +52,7 @@ class KvHandlers:
         self._config = backend.config
         self._applier = backend.applier
         self._reads = backend.reads
+        self._authorizer = backend.authorizer
         self._next_warning = 0.0
         self.range_stream = RangeStreamer(backend).stream
 
@@ -100,17 +101,15 @@ class KvHandlers:
         *,
         is_serializable: bool,
     ) -> None:
-        """Read one non-empty key. This is the common case of ``range``, in half the steps.
-
-        It falls back to the general path when authorization is needed.
-        """
+        """Read one non-empty key. This is the common case of ``range``, in half the steps."""
         if not is_serializable:
             if not self._backend.reject_if_unavailable(caller, reply):
                 # ``Backend.read``, inlined to avoid creating closures for every get.
                 deadline = self._backend.deadline(caller)
                 self._reads.submit(partial(self._get_here, key, caller, reply, deadline), deadline)
-        elif self._applier.machine.auth.enabled or self._backend.authorizer.revocations.pending:
-            self.range(t.RangeRequest(key, serializable=True), caller, reply)
+        elif self._applier.machine.auth.enabled or self._authorizer.revocations.pending:
+            request = t.RangeRequest(key, serializable=True)
+            self._backend.admit(request, caller, reply, partial(self._serve_get, key, reply))
         else:
             self._get_here(key, caller, reply)
 
@@ -123,16 +122,23 @@ class KvHandlers:
         error: KvError | None = None,
     ) -> None:
         """Serve a get from the local store, unless the read barrier failed."""
-        machine = self._applier.machine
         if error is not None:
             reply(self._backend.error_for(caller, deadline, error))
-        elif machine.auth.enabled:
-            self._range_here(t.RangeRequest(key), caller, reply)
-        else:
-            store = machine.store
-            record = store.get(key)
-            kvs = [] if record is None else [record]
-            reply(t.RangeResponse(self._backend.header(), kvs, more=False, count=len(kvs)))
+            return
+        auth = self._applier.machine.auth
+        if auth.enabled:
+            try:
+                authorize_get(auth, self._authorizer.identify(caller, auth.revision), key)
+            except KvError as rejection:
+                reply(rejection)
+                return
+        self._serve_get(key, reply)
+
+    def _serve_get(self, key: bytes, reply: Reply[Any], _: Identity = ANONYMOUS) -> None:
+        """Serve a get that was just authorized against the current state."""
+        record = self._applier.machine.store.get(key)
+        kvs = [] if record is None else [record]
+        reply(t.RangeResponse(self._backend.header(), kvs, more=False, count=len(kvs)))
 
     def put(self, request: t.PutRequest, caller: CallContext, reply: Reply[t.PutResponse]) -> None:
         """Write one key."""

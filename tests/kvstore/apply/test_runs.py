@@ -30,6 +30,7 @@ from raft.types import Entry, EntryKind, Index, Term
 from tests.kvstore.apply.strategies import deletes, keys, puts, txns
 from tests.kvstore.apply.support import KINDS, Rig, command
 from tests.kvstore.apply.test_model import proposable, surface
+from tests.kvstore.auth.support import ENABLE, READ, WRITE, user
 
 GRANTS = [LeaseGrantRequest(60, 1), LeaseGrantRequest(60, 2)]
 many_bodies = st.lists(st.one_of(puts, puts, deletes, txns.filter(proposable)), max_size=30)
@@ -179,6 +180,26 @@ def test_run_is_authorized():
     rejected = ErrorKind.PERMISSION_DENIED.error()
     assert [response for response, _ in result.results] == [rejected] * 2
     assert rig.machine.store.key_count == 0
+
+
+@given(plain_runs, st.sampled_from(["", "gone", "partial", "root"]), st.sampled_from([0, 0, 1]))
+def test_batched_puts_are_authorized_like_individual_puts(runs, name, age):
+    single, joined = Rig(), Rig()
+    setup = [*user("partial", (WRITE, b"a", b"d"), (READ, b"b", b"\0")), *ENABLE]
+    for rig in (single, joined):
+        for body in setup:
+            rig.run(body, low=1)
+    identity = Identity(name, single.machine.auth.revision - age)
+    sequence = len(setup) + 1
+    for run in runs:
+        entry = run_entry(joined.next_index, run, sequence=sequence, identity=identity)
+        result = joined.machine.apply(entry, 0.0)
+        assert isinstance(result, RunOutcome)
+        alone = [single.run(body, identity=identity) for body in run]
+        assert list(result.results) == [(each.response, each.revision) for each in alone]
+        sequence += len(run)
+    assert single.machine.effects_hash == joined.machine.effects_hash
+    assert single.hub.published == joined.hub.published
 
 
 def test_run_of_large_commands_is_sliced_but_completes_as_one_entry():

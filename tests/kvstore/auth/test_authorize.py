@@ -1,5 +1,9 @@
 """Tests for the permissions of every request and command, for each kind of user."""
 
+from collections.abc import Callable
+from itertools import product
+from typing import Any
+
 import pytest
 
 from kvstore import commands
@@ -9,7 +13,9 @@ from kvstore.auth.authorize import (
     SYSTEM,
     Identity,
     authorize,
+    authorize_get,
     authorize_lease_list,
+    permits_plain_puts,
 )
 from kvstore.auth.identity import delegated
 from kvstore.auth.store import AuthStore
@@ -496,3 +502,23 @@ def test_large_lease_list_is_checked_in_slices():
     assert (
         auth_error(auth, current(auth, "partial"), LeaseLeasesRequest(), lessor) == DENIED.error()
     )
+
+
+def _rejection(check: Callable[..., None], *arguments: Any) -> KvError | None:
+    try:
+        check(*arguments)
+    except KvError as error:
+        return error
+    return None
+
+
+@pytest.mark.parametrize("name", ["", "gone", *ASKING[1:]])
+def test_fast_paths_decide_like_the_general_check(name: str) -> None:
+    auth, lessor = everything(), leases()
+    for age, key in product((0, 1), (b"A", b"a", b"az", b"b", b"c")):
+        identity = Identity(name, auth.revision - age)
+        expected = _rejection(authorize, auth, identity, RangeRequest(key), lessor)
+        assert _rejection(authorize_get, auth, identity, key) == expected
+        puts = [PutRequest(b"a"), PutRequest(key, prev_kv=True)]
+        rejections = [_rejection(authorize, auth, identity, put, lessor) for put in puts]
+        assert permits_plain_puts(auth, identity, puts) == (rejections == [None, None])

@@ -44,6 +44,7 @@ def test_a_range_is_covered_if_each_of_its_keys_is(union, wanted):
 def test_all_keys_are_covered_if_each_one_is(union, wanted):
     coverage = Coverage(union)
     each = all(coverage.covers(key) for key in wanted)
+    assert all(map(coverage.covers_key, wanted)) == each
     assert coverage.covers_all(sorted(wanted)) == each
     assert coverage.covers_all(SortedSet(wanted)) == each
 
