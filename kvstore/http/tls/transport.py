@@ -18,7 +18,9 @@ P = TypeVar("P", bound=asyncio.Protocol)
 HANDSHAKE_SECONDS_MAX: Final = 5.0
 """Enough for several round trips on a slow network."""
 SHUTDOWN_SECONDS_MAX: Final = 10.0
-"""How long a closed connection waits for the peer to read the remaining data and close its side."""
+"""How long a closed connection that has sent everything waits for the peer to close its side."""
+STALL_SECONDS_MAX: Final = 60.0
+"""How long a closed connection waits for the peer to read some of the remaining data."""
 
 PLAIN_HTTP: Final = (
     b"HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\nConnection: close\r\n\r\n"
@@ -170,7 +172,8 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
                     break
                 records.append(record)
         except ssl.SSLWantReadError:
-            pass
+            # The peer may be waiting for the response to a renegotiation request.
+            self._flush()
         except ssl.SSLError as error:
             failure = error.with_traceback(None)
         if records:
@@ -232,11 +235,20 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         with contextlib.suppress(ssl.SSLError):
             self._ssl.unwrap()
         self._flush()
-        self._shutdown_timer = self._loop.call_later(SHUTDOWN_SECONDS_MAX, self.abort)
         if not self._plain.is_closing():
+            self._await_shutdown()
             self._plain.resume_reading()
             with contextlib.suppress(OSError):
                 self._plain.write_eof()
+
+    def _await_shutdown(self, unsent_before: int | None = None) -> None:
+        """Abort the connection unless the peer is still reading, so a slow one gets everything."""
+        unsent = self.get_write_buffer_size()
+        if unsent_before is not None and unsent >= unsent_before:
+            self.abort()
+        else:
+            seconds = STALL_SECONDS_MAX if unsent else SHUTDOWN_SECONDS_MAX
+            self._shutdown_timer = self._loop.call_later(seconds, self._await_shutdown, unsent)
 
     def abort(self) -> None:
         """Close immediately, without ``close_notify``."""

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from kvstore.client import Tls
 from kvstore.http.tls.contexts import server_context
 from kvstore.http.tls.settings import TlsSettings
-from kvstore.http.tls.transport import TlsTransport
+from kvstore.http.tls.transport import STALL_SECONDS_MAX, TlsTransport
 from tests.support.certificates import Authority
 
 
@@ -25,6 +25,9 @@ class Wire(asyncio.Transport):
 
     def write(self, data):
         self.sent += data
+
+    def get_write_buffer_size(self):
+        return len(self.sent)
 
     def write_eof(self):
         self.state = "half closed"
@@ -114,6 +117,20 @@ async def test_close_follows_the_data_and_waits_for_the_peer(connect):
     assert server.wire.state == "closed"
     server.deliver(client)
     assert client.events == []
+
+
+async def test_close_waits_while_a_slow_peer_reads(connect, monkeypatch):
+    _, server = connect()
+    timers = []
+    with monkeypatch.context() as patch:
+        patch.setattr(asyncio.get_running_loop(), "call_later", lambda *args: timers.append(args))
+        server.tls.write(b"x" * 1000)
+        server.tls.close()
+        for read_bytes, state in ((100, "half closed"), (1, "half closed"), (0, "aborted")):
+            del server.wire.sent[:read_bytes]
+            seconds, callback, *args = timers.pop()
+            callback(*args)
+            assert (seconds, server.wire.state) == (STALL_SECONDS_MAX, state)
 
 
 async def test_paused_protocol_gets_nothing_until_it_resumes(connect):
