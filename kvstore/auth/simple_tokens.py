@@ -5,8 +5,11 @@ unique. Tokens are not replicated state; each member expires them by its own clo
 """
 
 import string
+from collections import OrderedDict
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
+
+import msgspec
 
 from kvstore.auth.identity import Identity
 from kvstore.errors import ErrorKind
@@ -16,7 +19,25 @@ if TYPE_CHECKING:
 
 PREFIX_LETTERS: Final = 16
 TOKENS_MAX: Final = 100_000
-"""Beyond this many tokens, the least recently used one is evicted."""
+"""Beyond this many tokens, the user with the most loses one, preferably one never reused."""
+REUSE_SECONDS: Final = 1.0
+"""A token counts as reused if it is used this long after login. A login loop's tokens are not."""
+
+
+class _Token(msgspec.Struct, gc=False):
+    user: str
+    issued_at: float
+    deadline: float
+
+
+class _UserTokens(msgspec.Struct):
+    """One user's tokens, each group in eviction order."""
+
+    new: OrderedDict[str, None] = msgspec.field(default_factory=OrderedDict)
+    reused: OrderedDict[str, None] = msgspec.field(default_factory=OrderedDict)
+
+    def __len__(self) -> int:
+        return len(self.new) + len(self.reused)
 
 
 class SimpleTokens:
@@ -36,11 +57,10 @@ class SimpleTokens:
         "_by_user",
         "_clock",
         "_count_max",
-        "_deadlines",
         "_replayed_index",
         "_rng",
+        "_tokens",
         "_ttl_seconds",
-        "_users",
         "dropped_total",
     )
 
@@ -55,15 +75,14 @@ class SimpleTokens:
         self._ttl_seconds = ttl_seconds
         self._rng = rng
         self._count_max = count_max
-        self._users: dict[str, str] = {}
         # Ordered by last use, and therefore by deadline, since all tokens have the same TTL.
-        self._deadlines: dict[str, float] = {}
-        self._by_user: dict[str, dict[str, None]] = {}
+        self._tokens: OrderedDict[str, _Token] = OrderedDict()
+        self._by_user: dict[str, _UserTokens] = {}
         self.dropped_total = 0
         self._replayed_index = 0
 
     def __len__(self) -> int:
-        return len(self._users)
+        return len(self._tokens)
 
     def new_prefix(self) -> str:
         """Return the random part of a new token."""
@@ -75,13 +94,19 @@ class SimpleTokens:
         Raises:
             KvError: INVALID_AUTH_TOKEN if the token is unknown or expired.
         """
-        self._remove_expired()
-        user = self._users.get(token)
-        if user is None:
+        now = self._clock()
+        record = self._tokens.get(token)
+        if record is None or record.deadline <= now:
+            self._remove_expired()
             raise ErrorKind.INVALID_AUTH_TOKEN.error()
-        del self._deadlines[token]
-        self._deadlines[token] = self._clock() + self._ttl_seconds
-        return Identity(user, auth_revision)
+        record.deadline = now + self._ttl_seconds
+        self._tokens.move_to_end(token)
+        owned = self._by_user[record.user]
+        if token in owned.reused:
+            owned.reused.move_to_end(token)
+        elif now >= record.issued_at + REUSE_SECONDS:
+            owned.reused[token] = owned.new.pop(token)
+        return Identity(record.user, auth_revision)
 
     def outlive(self, index: int) -> None:
         """Ignore tokens issued by entries up to ``index``, the end of the log at startup."""
@@ -95,37 +120,37 @@ class SimpleTokens:
         if int(index) <= self._replayed_index:
             return
         self._remove_expired()
-        if len(self._users) >= self._count_max:
+        if len(self._tokens) >= self._count_max:
             self.dropped_total += 1
-            self._remove(next(iter(self._deadlines)))
-        self._users[token] = user
-        self._deadlines[token] = self._clock() + self._ttl_seconds
-        self._by_user.setdefault(user, {})[token] = None
+            heaviest = max(self._by_user.values(), key=len)
+            self._remove(next(iter(heaviest.new or heaviest.reused)))
+        now = self._clock()
+        self._tokens[token] = _Token(user, now, now + self._ttl_seconds)
+        self._by_user.setdefault(user, _UserTokens()).new[token] = None
 
     def forget_user(self, user: str) -> None:
         """Revoke all of a user's tokens."""
-        for token in self._by_user.pop(user, ()):
-            del self._users[token]
-            del self._deadlines[token]
+        owned = self._by_user.pop(user, _UserTokens())
+        for token in (*owned.new, *owned.reused):
+            del self._tokens[token]
 
     def clear(self) -> None:
         """Revoke all tokens."""
-        self._users.clear()
-        self._deadlines.clear()
+        self._tokens.clear()
         self._by_user.clear()
 
     def _remove_expired(self) -> None:
         now = self._clock()
-        while self._deadlines:
-            token, deadline = next(iter(self._deadlines.items()))
-            if deadline > now:
+        while self._tokens:
+            token = next(iter(self._tokens))
+            if self._tokens[token].deadline > now:
                 return
             self._remove(token)
 
     def _remove(self, token: str) -> None:
-        user = self._users.pop(token)
-        del self._deadlines[token]
-        tokens = self._by_user[user]
-        del tokens[token]
-        if not tokens:
+        user = self._tokens.pop(token).user
+        owned = self._by_user[user]
+        owned.new.pop(token, None)
+        owned.reused.pop(token, None)
+        if not owned:
             del self._by_user[user]

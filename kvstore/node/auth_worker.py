@@ -9,6 +9,8 @@ from kvstore.auth.passwords import SALT_BYTES, check_password, check_password_le
 from kvstore.auth.simple_tokens import SimpleTokens
 from kvstore.auth.token_config import FLAG, parse
 from kvstore.errors import Code, ErrorKind, KvError
+from kvstore.node.login_queue import Login, LoginQueue
+from kvstore.node.sliced_task import deliver
 
 if TYPE_CHECKING:
     from kvstore.auth.jwt import JwtTokens
@@ -17,24 +19,21 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("kvstore.auth")
 
-JOBS_MAX = 64
-"""The job queue limit. At the default bcrypt cost, 64 jobs take several seconds."""
-
-JOBS_PER_NAME_MAX = 8
-"""Password checks that may be queued per user name, so that one name cannot starve the others."""
+HASHES_MAX = 64
+"""The limit on queued password changes. At the default bcrypt cost, 64 take several seconds."""
 
 
 class AuthWorker:
     """Hashes passwords, checks them and signs tokens on a single background thread.
 
-    Jobs beyond ``jobs_max``, or beyond ``JOBS_PER_NAME_MAX`` for one user name, are rejected with a
-    retryable error before anything is proposed. A login flood therefore uses one core, never blocks
-    the event loop, and cannot lock out other users by targeting one name.
+    A login flood therefore uses one core and never blocks the event loop. Logins wait in a
+    ``LoginQueue``, and only one check at a time reaches the thread, so other jobs overtake them.
 
     Args:
         new_lane: Starts the thread on first use.
         rng: The source of salts. It must be unpredictable.
         cost: The bcrypt cost of new hashes.
+        clock: Returns monotonic time in seconds.
     """
 
     def __init__(
@@ -42,16 +41,17 @@ class AuthWorker:
         new_lane: Callable[[], "Lane"],
         rng: random.Random,
         cost: int,
-        jobs_max: int = JOBS_MAX,
+        clock: Callable[[], float],
     ) -> None:
         self._new_lane = new_lane
         self._lane: Lane | None = None
         self._rng = rng
         self._cost = cost
-        self._jobs_max = jobs_max
+        self._clock = clock
         self._decoy = ""
-        self._checks: dict[str, int] = {}
-        self.jobs = 0
+        self._hashes = 0
+        self._is_checking = False
+        self.logins = LoginQueue()
         self.rejected_total = 0
 
     def hash(self, password: str, reply: Callable[[str | KvError], None]) -> None:
@@ -61,22 +61,44 @@ class AuthWorker:
         except KvError as error:
             reply(error)
             return
+        if self._hashes >= HASHES_MAX:
+            self._reject(reply)
+            return
+        self._hashes += 1
         salt = self._rng.randbytes(SALT_BYTES)
-        self.run(lambda: hash_password(password, salt, self._cost), reply)
 
-    def check(
-        self, name: str, password: str, hashed: str | None, reply: Callable[[bool | KvError], None]
-    ) -> None:
+        def hashed(result: str | KvError) -> None:
+            self._hashes -= 1
+            reply(result)
+
+        self.run(lambda: hash_password(password, salt, self._cost), hashed)
+
+    def check(self, login: Login) -> None:
         """Check a user's password against its hash.
 
-        ``hashed`` is None for an unknown user. The check then fails, but takes as long as usual and
-        counts toward that name's limit, so neither timing nor rejections reveal which users exist.
+        The check of an unknown user fails, but is queued as usual and takes as long, so neither
+        timing nor rejections reveal which users exist.
         """
-        waiting = self._checks.get(name, 0)
-        if waiting >= JOBS_PER_NAME_MAX:
-            self.rejected_total += 1
-            reply(ErrorKind.TOO_MANY_REQUESTS.error())
-            return
+        rejected = self.logins.add(login)
+        if rejected is not None:
+            self._reject(rejected.reply)
+        self._check_next()
+
+    def _reject(self, reply: Callable[[KvError], None]) -> None:
+        self.rejected_total += 1
+        deliver(reply, ErrorKind.TOO_MANY_REQUESTS.error())
+
+    def _check_next(self) -> None:
+        while self.logins and not self._is_checking:
+            batch = self.logins.take()
+            if self._clock() < batch[-1].deadline:
+                self._check_batch(batch)
+            else:
+                for login in batch:
+                    self._reject(login.reply)
+
+    def _check_batch(self, batch: list[Login]) -> None:
+        password, hashed = batch[0].password, batch[0].hashed
         salt = self._rng.randbytes(SALT_BYTES)
 
         def job() -> bool:
@@ -90,24 +112,21 @@ class AuthWorker:
             return False
 
         def checked(is_valid: bool | KvError) -> None:
-            remaining = self._checks.pop(name) - 1
-            if remaining:
-                self._checks[name] = remaining
-            reply(is_valid)
+            for login in batch:
+                deliver(login.reply, is_valid)
+            self._is_checking = False
+            self._check_next()
 
-        self._checks[name] = waiting + 1
+        self._is_checking = True
         self.run(job, checked)
 
     def run(self, job: Callable[[], Any], reply: Callable[[Any], None]) -> None:
-        """Queue a job, and call ``reply`` with its result or a ``KvError``."""
-        if self.jobs >= self._jobs_max:
-            self.rejected_total += 1
-            reply(ErrorKind.TOO_MANY_REQUESTS.error())
-            return
-        self.jobs += 1
+        """Queue a job, and call ``reply`` with its result or a ``KvError``.
+
+        The caller limits the number of jobs.
+        """
 
         def done(result: Any) -> None:
-            self.jobs -= 1
             if isinstance(result, BaseException):
                 # Log only the exception type, because the message may contain secrets.
                 log.error("failed to process a password or token: %s", type(result).__name__)

@@ -165,7 +165,7 @@ class Node:
         wall_clock = environment.wall_clock or loop.time
         self.tokens = new_tokens(config, environment.read_file, loop.time, wall_clock, rng)
         self.auth_worker = AuthWorker(
-            partial(environment.disk.lane, "passwords"), rng, config.bcrypt_cost
+            partial(environment.disk.lane, "passwords"), rng, config.bcrypt_cost, loop.time
         )
 
     def _add_replication(self, recovery: bootstrap.Recovery, environment: Environment) -> None:

@@ -9,6 +9,7 @@ from kvstore.auth.simple_tokens import SimpleTokens
 from kvstore.commands import AuthToken, Body, Kind
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.node.auth_worker import AuthWorker
+from kvstore.node.login_queue import Login
 from kvstore.rpc.backend import Backend
 from kvstore.rpc.context import CallContext, Reply
 
@@ -117,7 +118,10 @@ class AuthHandlers:
                 self._issue_token(Identity(request.name, revision), caller, reply, retry)
 
         hashed = None if user is None else user.hashed_password
-        self._worker.check(request.name, request.password, hashed, checked)
+        # Not the caller's deadline: a short one would cycle guesses through the queue for free.
+        deadline = self._backend.loop.time() + self._backend.view.timeout_seconds
+        login = Login(caller.address, request.name, request.password, hashed, deadline, checked)
+        self._worker.check(login)
 
     def _issue_token(
         self, identity: Identity, caller: CallContext, reply: Reply[Any], retry: Callable[[], None]

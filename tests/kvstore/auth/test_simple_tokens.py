@@ -87,6 +87,21 @@ def test_least_recently_used_token_is_evicted() -> None:
     assert table.dropped_total == 1
 
 
+def test_login_loop_evicts_only_its_own_tokens() -> None:
+    clock = Clock()
+    table = tokens(clock, count_max=10)
+    table.assign("bob", "idle.1")
+    table.assign("alice", "steady.2")
+    clock.now = 2.0
+    assert is_known(table, "steady.2")
+    for index in range(3, 100):
+        table.assign("alice", f"loop.{index}")
+        assert is_known(table, f"loop.{index}")
+    assert len(table) == 10
+    assert is_known(table, "idle.1")
+    assert is_known(table, "steady.2")
+
+
 def test_log_replay_does_not_revive_tokens() -> None:
     table = tokens(Clock())
     table.outlive(7)

@@ -8,7 +8,8 @@ import pytest
 
 from kvstore.auth.passwords import SALT_BYTES, hash_password
 from kvstore.errors import ErrorKind
-from kvstore.node.auth_worker import JOBS_MAX, JOBS_PER_NAME_MAX, AuthWorker
+from kvstore.node.auth_worker import HASHES_MAX, AuthWorker
+from kvstore.node.login_queue import BATCH_MAX, LOGINS_MAX, Login
 from wal.interfaces import Lane
 
 
@@ -36,47 +37,96 @@ def test_failed_login_costs_the_same_for_unknown_users(
     count("hashpw")
     count("checkpw")
     hashed = hash_password("right", b"s" * SALT_BYTES, 4)
-    work = AuthWorker(lambda: cast("Lane", ImmediateLane()), random.Random(1), 4)
+    work = AuthWorker(lambda: cast("Lane", ImmediateLane()), random.Random(1), 4, lambda: 0.0)
     for kept in (None, None, hashed, "", hashed):
         rounds.clear()
         responses: list[Any] = []
-        work.check("alice", "wrong", kept, responses.append)
+        work.check(Login("", "alice", "wrong", kept, 1.0, responses.append))
         assert responses == [False]
         assert len(rounds) == 1
 
 
-class DeferredLane:
-    """Holds jobs until ``do_all`` is called."""
+HASHED = hash_password("right", b"s" * SALT_BYTES, 4)
+REJECTED = ErrorKind.TOO_MANY_REQUESTS.error()
+
+
+class Rig:
+    """A worker whose thread runs one job per ``step``."""
 
     def __init__(self) -> None:
         self.jobs: list[tuple[Any, Any]] = []
+        self.now = 0.0
+        self.worker = AuthWorker(lambda: cast("Lane", self), random.Random(1), 4, lambda: self.now)
 
     def submit(self, job: Any, done: Any) -> None:
         self.jobs.append((job, done))
 
-    def do_all(self) -> None:
-        jobs, self.jobs = self.jobs, []
-        for job, done in jobs:
+    def step(self, count: int) -> None:
+        for _ in range(count):
+            job, done = self.jobs.pop(0)
             done(job())
 
+    def log_in(self, address: str, name: str, password: str) -> list[Any]:
+        results: list[Any] = []
+        self.worker.check(Login(address, name, password, HASHED, self.now + 5, results.append))
+        return results
 
-def test_login_flood_on_one_name_does_not_lock_out_others() -> None:
-    hashed = hash_password("right", b"s" * SALT_BYTES, 4)
-    lane = DeferredLane()
-    work = AuthWorker(lambda: cast("Lane", lane), random.Random(1), 4)
-    flood: list[Any] = []
-    others: list[Any] = []
-    for _ in range(JOBS_MAX):
-        work.check("mallory", "wrong", hashed, flood.append)
-    work.check("alice", "right", hashed, others.append)
-    rejected = JOBS_MAX - JOBS_PER_NAME_MAX
-    assert flood == [ErrorKind.TOO_MANY_REQUESTS.error()] * rejected
-    assert work.rejected_total == rejected
-    lane.do_all()
-    assert flood[rejected:] == [False] * JOBS_PER_NAME_MAX
-    assert others == [True]
-    # The flooded name works again once the queue drains.
-    work.check("mallory", "right", hashed, others.append)
-    lane.do_all()
-    assert others == [True, True]
-    assert work.jobs == 0
+
+@pytest.mark.parametrize(
+    ("address", "name", "password", "count"),
+    [
+        ("here", "alice", "right", BATCH_MAX),
+        ("here", "alice", "outdated", BATCH_MAX),
+        ("here", "bob", "guess{}", 2 * LOGINS_MAX),
+        ("there", "alice", "guess{}", 2 * LOGINS_MAX),
+        ("there", "user{}", "guess", LOGINS_MAX + 10),
+    ],
+)
+def test_login_loop_delays_another_client_by_two_checks(
+    address: str, name: str, password: str, count: int
+) -> None:
+    rig = Rig()
+    loop = [rig.log_in(address, name.format(n), password.format(n)) for n in range(count)]
+    other = rig.log_in("here", "alice", "right")
+    assert rig.worker.rejected_total == loop.count([REJECTED]) == max(0, count - LOGINS_MAX)
+    rig.step(2 if password == "right" else 3)
+    assert other == [True]
+    assert ([True] in loop) == (password == "right")
+
+
+def test_shared_check_is_bounded() -> None:
+    rig = Rig()
+    logins = [rig.log_in("", "alice", "right") for _ in range(BATCH_MAX + 2)]
+    rig.step(2)
+    assert logins == [[True]] * (BATCH_MAX + 1) + [[]]
+
+
+def test_check_is_not_shared_across_a_password_change() -> None:
+    rig = Rig()
+    before = [rig.log_in("", "alice", "right") for _ in range(2)]
+    after: list[Any] = []
+    changed = hash_password("new", b"s" * SALT_BYTES, 4)
+    rig.worker.check(Login("", "alice", "right", changed, 5.0, after.append))
+    rig.step(3)
+    assert (before, after) == ([[True], [True]], [False])
+
+
+def test_overdue_logins_are_rejected_without_a_check() -> None:
+    rig = Rig()
+    logins = [rig.log_in("", "alice", f"guess{number}") for number in range(3)]
+    rig.now = 5.0
+    rig.step(1)
+    assert logins == [[False], [REJECTED], [REJECTED]]
+    assert not rig.jobs
+
+
+def test_password_changes_are_bounded_and_overtake_logins() -> None:
+    rig = Rig()
+    for number in range(100):
+        rig.log_in("", "alice", f"guess{number}")
+    hashes: list[Any] = []
+    for _ in range(HASHES_MAX + 1):
+        rig.worker.hash("new", hashes.append)
+    assert hashes == [REJECTED]
+    rig.step(2)
+    assert hashes[1].startswith("$2b$04$")

@@ -9,7 +9,6 @@ import pytest
 
 from kvstore import types as t
 from kvstore.errors import ErrorKind, KvError
-from kvstore.node.auth_worker import JOBS_MAX, JOBS_PER_NAME_MAX
 from kvstore.rpc.context import CallContext
 from tests.kvstore.rpc.keyring import READWRITE, add_user, enable, log_in, password_of
 from tests.support.cluster import Cluster
@@ -341,29 +340,19 @@ async def test_passwords_never_reach_logs_or_disk(cluster: Cluster) -> None:
 
 
 @scenario(1, size=1)
-async def test_excess_concurrent_logins_are_rejected(cluster: Cluster) -> None:
+async def test_concurrent_logins_of_one_user_all_get_a_token(cluster: Cluster) -> None:
     host = cluster[0]
     await prepared(cluster)
     resume = host.disk.hang("passwords")
     request = t.AuthenticateRequest("alice", password_of("alice"))
-    waiting = [host.begin("authenticate", request) for _ in range(JOBS_PER_NAME_MAX)]
-    strangers = [
-        host.begin("authenticate", t.AuthenticateRequest(f"stranger{place}", "guess"))
-        for place in range(JOBS_MAX - JOBS_PER_NAME_MAX)
-    ]
-    await cluster.wait(lambda: host.node.auth_worker.jobs == JOBS_MAX)
-    for name in ("alice", "root"):
-        asked = t.AuthenticateRequest(name, password_of(name))
-        assert await error_of(host, "authenticate", asked, CallContext()) == (
-            ErrorKind.TOO_MANY_REQUESTS.error()
-        )
+    waiting = [host.begin("authenticate", request) for _ in range(100)]
+    wrong = host.begin("authenticate", t.AuthenticateRequest("alice", "guess"))
+    await cluster.wait(lambda: len(host.node.auth_worker.logins) == 100)
     resume()
-    tokens = {(await response).token for response in waiting}
-    assert len(tokens) == JOBS_PER_NAME_MAX
-    for stranger in strangers:
-        with pytest.raises(KvError) as raised:
-            await stranger
-        assert raised.value == ErrorKind.AUTH_FAILED.error()
+    assert len({(await response).token for response in waiting}) == 100
+    with pytest.raises(KvError) as raised:
+        await wrong
+    assert raised.value == ErrorKind.AUTH_FAILED.error()
 
 
 @scenario(1)
