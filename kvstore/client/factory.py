@@ -12,9 +12,11 @@ from kvstore.client.store import Store
 from kvstore.client.transport.base import TIMEOUT_SECONDS
 from kvstore.client.transport.sync import Transport
 from kvstore.client.transport.tls import Tls
-from kvstore.client.transport.token import Login
+from kvstore.client.transport.token import Login, credentials
 
 ENDPOINTS_VARIABLE: Final = "KVSTORE_ENDPOINTS"
+TOKEN_VARIABLE: Final = "KVSTORE_TOKEN"  # noqa: S105 - a variable name
+TOKEN_FILE_VARIABLE: Final = "KVSTORE_TOKEN_FILE"  # noqa: S105
 
 
 def connect(
@@ -22,6 +24,8 @@ def connect(
     *,
     user: str = "",
     password: str = "",
+    token: str = "",
+    token_file: str | os.PathLike[str] = "",
     tls: Tls | None = None,
     timeout: float = TIMEOUT_SECONDS,
 ) -> Store:
@@ -35,11 +39,14 @@ def connect(
             ``http://127.0.0.1:2379`` if that is not set.
         user: The user name, if authentication is enabled.
         password: The user's password.
+        token: A service token or a JWT from a trusted issuer, instead of ``user``. Without any
+            credentials, ``$KVSTORE_TOKEN`` or else ``$KVSTORE_TOKEN_FILE`` is used.
+        token_file: A file with the token. It is read again every minute and after a rejection.
         tls: The trusted CAs and the client certificate for HTTPS endpoints.
         timeout: The total time limit for each request in seconds, including failover.
 
     Raises:
-        ValueError: An endpoint is not a valid URL, or a password is given without a user.
+        ValueError: An endpoint is not a valid URL, or the credentials conflict or are unusable.
         TlsError: A certificate or key file cannot be loaded.
 
     Examples:
@@ -48,7 +55,7 @@ def connect(
         ...     db.get("greeting").text
         'hello'
     """
-    login, urls = _login(user, password), _resolve_endpoints(endpoints)
+    login, urls = _login(user, password, token, token_file), _resolve_endpoints(endpoints)
     return Store(Transport(urls, _validate_timeout(timeout), login, tls, clock=since_boot))
 
 
@@ -57,6 +64,8 @@ def aconnect(
     *,
     user: str = "",
     password: str = "",
+    token: str = "",
+    token_file: str | os.PathLike[str] = "",
     tls: Tls | None = None,
     timeout: float = TIMEOUT_SECONDS,
 ) -> AsyncStore:
@@ -64,16 +73,19 @@ def aconnect(
     # Imported here so that synchronous programs do not load asyncio.
     from kvstore.client.transport.aio import AsyncTransport
 
-    login, urls = _login(user, password), _resolve_endpoints(endpoints)
+    login, urls = _login(user, password, token, token_file), _resolve_endpoints(endpoints)
     return AsyncStore(
         AsyncTransport(urls, _validate_timeout(timeout), login, tls, clock=since_boot)
     )
 
 
-def _login(user: str, password: str) -> Login | None:
+def _login(user: str, password: str, token: str, file: str | os.PathLike[str]) -> Login | None:
     if password and not user:
         raise ValueError("password requires user")
-    return Login(user, password) if user else None
+    if not (user or token or file):
+        token = os.environ.get(TOKEN_VARIABLE, "")
+        file = "" if token else os.environ.get(TOKEN_FILE_VARIABLE, "")
+    return credentials(user, password, token, file)
 
 
 def _resolve_endpoints(endpoints: str | Sequence[str] | None) -> str | Sequence[str] | None:

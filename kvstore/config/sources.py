@@ -36,6 +36,8 @@ CLIENT_VARIABLES: Final = frozenset(
         "INSECURE_TRANSPORT",
         "INSECURE_DISCOVERY",
         "AUTH_JWT_TOKEN",
+        "TOKEN",
+        "TOKEN_FILE",
         "COMMAND_TIMEOUT",
         "DEBUG",
         "DIAL_TIMEOUT",

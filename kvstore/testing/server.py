@@ -5,7 +5,7 @@ from __future__ import annotations
 from kvstore.client.async_store import AsyncStore
 from kvstore.client.store import Store
 from kvstore.client.transport.base import TIMEOUT_SECONDS
-from kvstore.client.transport.token import Login
+from kvstore.client.transport.token import credentials
 from kvstore.testing.node import MemoryMember
 from kvstore.testing.transports import AsyncMemoryTransport, MemoryTransport
 
@@ -21,12 +21,12 @@ class MemoryServer(MemoryMember):
         1
     """
 
-    def connect(self, *, user: str = "", password: str = "") -> Store:
+    def connect(self, *, user: str = "", password: str = "", token: str = "") -> Store:
         """Return a synchronous client for this server, like ``kvstore.connect``."""
-        login = Login(user, password) if user else None
+        login = credentials(user, password, token)
         return Store(MemoryTransport(self, TIMEOUT_SECONDS, login))
 
-    def aconnect(self, *, user: str = "", password: str = "") -> AsyncStore:
+    def aconnect(self, *, user: str = "", password: str = "", token: str = "") -> AsyncStore:
         """Return an asyncio client for this server, like ``kvstore.aconnect``."""
-        login = Login(user, password) if user else None
+        login = credentials(user, password, token)
         return AsyncStore(AsyncMemoryTransport(self, TIMEOUT_SECONDS, login))

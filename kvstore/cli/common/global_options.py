@@ -15,6 +15,7 @@ import click
 
 from kvstore.cli.common import passwords, pflag
 from kvstore.client import Client, Tls, TlsError
+from kvstore.client.transport.token import Bearer
 from kvstore.errors import ConfigError
 
 T = TypeVar("T")
@@ -36,7 +37,8 @@ class GlobalOptions(NamedTuple):
     command_timeout: float
     user: str | None
     password: str | None
-    auth_jwt_token: str | None
+    token: str | None
+    token_file: str | None
     cacert: str | None
     cert: str | None
     tls_key: str | None
@@ -108,7 +110,19 @@ OPTIONS: Final = (
         "--password",
         help="The user's password. Prefer KVSTORE_PASSWORD: other processes can see arguments.",
     ),
-    _option("--auth-jwt-token", metavar="TOKEN", help="Authenticate with a token instead."),
+    _option(
+        "--token",
+        "--auth-jwt-token",
+        metavar="TOKEN",
+        envvar=["KVSTORE_TOKEN", "KVSTORE_AUTH_JWT_TOKEN", "ETCDCTL_AUTH_JWT_TOKEN"],
+        help="A service token or JWT, instead of --user. Prefer KVSTORE_TOKEN.",
+    ),
+    _option(
+        "--token-file",
+        metavar="FILE",
+        envvar="KVSTORE_TOKEN_FILE",
+        help="Read the token from a file, and again when it is replaced.",
+    ),
     _option("--cacert", metavar="FILE", help="Trusted CA bundle.  [default: the system's]"),
     _option("--cert", metavar="FILE", help="Client certificate (PEM)."),
     _option("--key", "tls_key", metavar="FILE", help="Private key for --cert (PEM)."),
@@ -191,6 +205,7 @@ class ClientCommand(pflag.FlagsCommand):
         Raises:
             click.UsageError: The command does not support the output format.
         """
+        _prefer_credential_flags(ctx)
         options = shared_values(ctx.params)
         if options.write_out not in self.forms:
             raise click.UsageError(
@@ -201,6 +216,17 @@ class ClientCommand(pflag.FlagsCommand):
             _print_options(options)
         ctx.obj = options
         return super().invoke(ctx)
+
+
+def _prefer_credential_flags(ctx: click.Context) -> None:
+    """Ignore a token in the environment if a flag gives other credentials."""
+    is_flag = {
+        name: ctx.get_parameter_source(name) is click.core.ParameterSource.COMMANDLINE
+        for name in ("user", "token", "token_file")
+    }
+    for name in ("token", "token_file"):
+        if any(is_flag.values()) and not is_flag[name]:
+            ctx.params[name] = None
 
 
 def shared_values(params: dict[str, Any]) -> GlobalOptions:
@@ -218,9 +244,11 @@ def _print_options(options: GlobalOptions) -> None:
     """Print the options as etcdctl does, but with secrets hidden."""
     for option in OPTIONS:
         value = getattr(options, option.name or "")
-        name = option.opts[0].removeprefix("--").replace("-", "_").upper()
+        flag = "--auth-jwt-token" if option.name == "token" else option.opts[0]
+        name = flag.removeprefix("--").replace("-", "_").upper()
+        prefix = PREFIXES[0] if option.name == "token_file" else PREFIXES[1]
         secret = name in ("PASSWORD", "AUTH_JWT_TOKEN", "USER") and value
-        print(f"{PREFIXES[1]}{name}={'…' if secret else _as_typed(value)}", file=sys.stderr)
+        print(f"{prefix}{name}={'…' if secret else _as_typed(value)}", file=sys.stderr)
 
 
 def _as_typed(value: object) -> str:
@@ -256,7 +284,7 @@ def connect(options: GlobalOptions) -> Client:
     """Create a client from the global options.
 
     Raises:
-        click.UsageError: An endpoint is not a valid URL, or a TLS file is unusable.
+        click.UsageError: An endpoint is not a valid URL, or a token or TLS file is unusable.
     """
     if options.discovery_srv:
         raise click.UsageError("--discovery-srv is not supported: list the members in --endpoints")
@@ -267,8 +295,12 @@ def connect(options: GlobalOptions) -> Client:
         skip_verification=options.insecure_skip_tls_verify,
     )
     settings: dict[str, Any] = {}
-    if options.auth_jwt_token:
-        settings["token"] = options.auth_jwt_token
+    if options.token or options.token_file:
+        try:
+            file = "" if options.token else options.token_file or ""
+            settings |= Bearer(options.token or "", file).arguments()
+        except ValueError as error:
+            raise click.UsageError(str(error)) from error
     elif options.user:
         settings["user"], settings["password"] = passwords.parse_login(
             options.user, options.password
@@ -294,31 +326,9 @@ def open_client(
                 "the node's --listen-client-urls, or use etcdctl or curl --unix-socket"
             )
     try:
-        if "token" in settings:
-            return _TokenClient(urls, seconds, **settings)
         return Client(urls, seconds, **settings)
     except TlsError as error:
         options = ", ".join(f"{prefix}{name}" for name in ("cacert", "cert", "key"))
         raise click.UsageError(f"{error} ({options})") from error
     except ValueError as error:
         raise click.UsageError(f"--endpoints: {error}") from error
-
-
-class _TokenClient(Client):
-    """A client with a fixed token that it cannot renew."""
-
-    __slots__ = ("_token",)
-
-    def __init__(
-        self, endpoints: Sequence[str], timeout: float, *, token: str, tls: Tls | None = None
-    ) -> None:
-        super().__init__(endpoints, timeout, user="the bearer of the token", tls=tls)
-        self._token = token
-        assert self.transport.login is not None, "there is a user"
-        self.transport.login.token = token
-
-    def clone(self, endpoints: Sequence[str] = ()) -> Client:
-        """Create a client with the same token."""
-        transport = self.transport
-        urls = endpoints or [endpoint.url for endpoint in transport.endpoints]
-        return _TokenClient(urls, transport.timeout_seconds, token=self._token, tls=transport.tls)

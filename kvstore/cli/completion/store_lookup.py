@@ -44,7 +44,7 @@ def names(
     """Return the names with a prefix, or none if the store is slow or needs a password prompt."""
     if (
         options.user
-        and not options.auth_jwt_token
+        and not (options.token or options.token_file)
         and options.password is None
         and ":" not in options.user
     ):

@@ -275,20 +275,11 @@ def _check_writable(access_log: str, data_dir: Path | None) -> None:
 
 
 def _store_factory() -> Callable[[], AsyncStore]:
-    options = current_options()
-    if options.auth_jwt_token:
-        raise click.UsageError(
-            "--auth-jwt-token is not supported because tokens expire; use --user and --password"
-        )
-    with connect(options) as client:
+    with connect(current_options()) as client:
         transport = client.transport
-    login = transport.login
-    return lambda: aconnect(
-        [endpoint.url for endpoint in transport.endpoints],
-        user=login.name if login else "",
-        password=login.password if login else "",
-        tls=transport.tls,
-    )
+    login = transport.login.arguments() if transport.login else {}
+    urls = [endpoint.url for endpoint in transport.endpoints]
+    return lambda: aconnect(urls, tls=transport.tls, **login)
 
 
 def _run_worker(

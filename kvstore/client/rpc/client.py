@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Sequence
 from typing import Self
 
@@ -16,7 +17,7 @@ from kvstore.client.rpc.policies import PolicyMethods
 from kvstore.client.transport.base import TIMEOUT_SECONDS
 from kvstore.client.transport.sync import Transport
 from kvstore.client.transport.tls import Tls
-from kvstore.client.transport.token import Login
+from kvstore.client.transport.token import credentials
 
 
 class Client(
@@ -46,10 +47,12 @@ class Client(
         timeout: The total time limit for each request in seconds, including failover.
         user: The user name, if authentication is enabled. Tokens are refreshed automatically.
         password: The user's password.
+        token: A service token or a JWT from a trusted issuer, instead of ``user``.
+        token_file: A file with the token. It is read again every minute and after a rejection.
         tls: The trusted CAs and the client certificate for HTTPS endpoints, read once.
 
     Raises:
-        ValueError: An endpoint is not a valid URL.
+        ValueError: An endpoint is not a valid URL, or the credentials conflict or are unusable.
         TlsError: A certificate or key file cannot be loaded.
     """
 
@@ -60,23 +63,19 @@ class Client(
         *,
         user: str = "",
         password: str = "",
+        token: str = "",
+        token_file: str | os.PathLike[str] = "",
         tls: Tls | None = None,
     ) -> None:
-        login = Login(user, password) if user else None
+        login = credentials(user, password, token, token_file)
         super().__init__(Transport(endpoints, timeout, login, tls))
 
     def clone(self, endpoints: Sequence[str] = ()) -> Client:
         """Return a copy with its own connections, to ``endpoints`` if given."""
         transport = self.transport
         urls = endpoints or [endpoint.url for endpoint in transport.endpoints]
-        login = transport.login or Login("", "")
-        return Client(
-            urls,
-            transport.timeout_seconds,
-            user=login.name,
-            password=login.password,
-            tls=transport.tls,
-        )
+        login = transport.login.arguments() if transport.login else {}
+        return Client(urls, transport.timeout_seconds, tls=transport.tls, **login)
 
     another = clone
     """An alias of ``clone``."""

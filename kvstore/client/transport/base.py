@@ -38,7 +38,7 @@ from kvstore.client.transport.retry import (
     is_stale_token,
 )
 from kvstore.client.transport.tls import Tls
-from kvstore.client.transport.token import Login
+from kvstore.client.transport.token import Bearer, Login
 from kvstore.client.transport.tracing import add_trace
 from kvstore.errors import Code, ErrorKind, KvError, UnknownOutcomeError
 
@@ -326,6 +326,8 @@ class Failover(ABC, Generic[A]):
         login = self.login
         if login is None:
             return ""
+        if isinstance(login, Bearer):
+            return login.current(stale)
 
         async def authenticate() -> str:
             # A member accepts a token only after applying it. A request pinned to one member also

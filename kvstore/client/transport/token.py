@@ -2,14 +2,21 @@
 
 from __future__ import annotations
 
+import os
 import threading
 import time
 from collections.abc import Callable
+from pathlib import Path
+from typing import Any, Final
 
 from kvstore.client.transport.json_codec import encode
 from kvstore.client.transport.retry import UnreachableError
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.types import AuthenticateRequest
+
+REREAD_SECONDS: Final = 60.0
+"""How often a token file is read again. It is also read again when its token is rejected."""
+TOKEN_BYTES_MAX: Final = 16 * 1024
 
 
 class _LoginAttempt:
@@ -34,6 +41,10 @@ class Login:
         self.request = encode(AuthenticateRequest(name, password))
         self.token: str | None = None
         self.forget()
+
+    def arguments(self) -> dict[str, Any]:
+        """Return the keyword arguments that give another client these credentials."""
+        return {"user": self.name, "password": self.password}
 
     def forget(self) -> None:
         """Discard any login in progress, whose thread does not survive a fork."""
@@ -82,3 +93,74 @@ class Login:
             with self._lock:
                 self._pending = None
             attempt.done.set()
+
+
+class Bearer(Login):
+    """A service token or JWT, which is sent as it is instead of logging in.
+
+    Raises:
+        ValueError: The token is malformed, or the file is unreadable.
+    """
+
+    def __init__(self, token: str = "", file: str = "") -> None:
+        super().__init__("", "")
+        # Absolute, because the process may change its directory before the next read.
+        self._file = file and str(Path(file).absolute())
+        self._read_at = time.monotonic()
+        self._current = self.token = _read(file) if file else _checked(token, "the token")
+
+    def arguments(self) -> dict[str, Any]:
+        """Return the keyword arguments that give another client these credentials."""
+        return {"token_file": self._file} if self._file else {"token": self._current}
+
+    def current(self, stale: str | None = None) -> str:
+        """Return the token, reading its file again if that is due or ``stale`` was rejected.
+
+        Raises:
+            KvError: The token was rejected, and its file is no longer readable.
+        """
+        is_rejected = stale == self._current
+        if self._file and (is_rejected or time.monotonic() - self._read_at >= REREAD_SECONDS):
+            self._read_at = time.monotonic()
+            try:
+                self._current = self.token = _read(self._file)
+            except ValueError as error:
+                # The file may be in the middle of a replacement.
+                if is_rejected:
+                    raise KvError(Code.UNAUTHENTICATED, str(error)) from None
+        return self._current
+
+
+def credentials(
+    user: str = "", password: str = "", token: str = "", token_file: str | os.PathLike[str] = ""
+) -> Login | None:
+    """Return the credentials that a client's arguments describe, or None if there are none.
+
+    Raises:
+        ValueError: The arguments conflict, or the token is unusable.
+    """
+    if sum(map(bool, (user, token, token_file))) > 1:
+        raise ValueError("use only one of user, token and token_file")
+    if token or token_file:
+        return Bearer(token, os.fspath(token_file))
+    return Login(user, password) if user else None
+
+
+def _read(file: str) -> str:
+    try:
+        with Path(file).open("rb") as stream:
+            data = stream.read(TOKEN_BYTES_MAX + 1)
+    except OSError as error:
+        raise ValueError(f"cannot read the token file {file}: {error.strerror}") from None
+    return _checked(data.decode("utf-8-sig", "replace"), f"the token in {file}")
+
+
+def _checked(text: str, what: str) -> str:
+    token = text.strip()
+    is_one_word = token.isascii() and token.isprintable() and " " not in token
+    if not (token and is_one_word and len(text) <= TOKEN_BYTES_MAX):
+        raise ValueError(
+            f"{what} is empty or malformed; expected one ASCII word of at most "
+            f"{TOKEN_BYTES_MAX} bytes"
+        )
+    return token

@@ -228,3 +228,22 @@ def test_credentials_come_from_option_variable_or_prompt(fake, run, monkeypatch,
     run("get", "k")
     assert login() == ("bob", "typed")
     assert len(asked) == 1
+
+
+def test_credential_flags_take_precedence_over_a_token_variable(fake, run, monkeypatch, tmp_path):
+    def credentials(*flags):
+        fake.calls.clear()
+        assert run("get", "k", *flags)[0] == 0
+        return fake.calls[0][3:]
+
+    fake.responses["get"] = fake.responses["range"] = RangeResponse(ResponseHeader())
+    file = tmp_path / "token"
+    file.write_text("kvs_file")
+    monkeypatch.setenv("KVSTORE_TOKEN", "kvs_variable")
+    assert credentials() == ("kvs_variable",)
+    assert credentials("--user=ann:pw") == ("ann", "pw")
+    assert credentials("--auth-jwt-token=a.b.c") == ("a.b.c",)
+    assert credentials("--token-file", str(file)) == (str(file),)
+    assert "kvs_variable" not in run("get", "k", "--debug")[2]
+    code, _, error = run("get", "k", "--token-file", str(tmp_path / "missing"))
+    assert (code, "cannot read the token file" in error) == (2, True)

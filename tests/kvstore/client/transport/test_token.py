@@ -5,8 +5,9 @@ from __future__ import annotations
 import msgspec
 import pytest
 
+import kvstore
 from kvstore.client import Client, WatchCanceledError
-from kvstore.client.transport.token import Login
+from kvstore.client.transport.token import Bearer, Login
 from kvstore.errors import ErrorKind, KvError
 from kvstore.types import Permission, PermissionType
 
@@ -229,3 +230,50 @@ def test_permissions_are_decoded(script, http_response):
             Permission(PermissionType.READ, b"a"),
             Permission(PermissionType.WRITE, b"b"),
         ]
+
+
+def test_bearer_token_is_sent_without_logging_in(script, http_response):
+    script.on(A, http_response(OK))
+    with Client([A], token="kvs_a") as client, client.clone() as clone:
+        clone.put(b"k", b"1")
+    assert sent(script) == [(PUT, "kvs_a")]
+
+
+def test_connect_reads_the_token_variable(script, http_response, monkeypatch):
+    monkeypatch.setenv("KVSTORE_TOKEN", "kvs_a")
+    script.on(A, http_response(OK))
+    with kvstore.connect(A) as db:
+        db.put("k", "1")
+    assert sent(script) == [(PUT, "kvs_a")]
+
+
+def test_token_file_is_read_again_after_a_rejection(script, http_response, tmp_path):
+    file = tmp_path / "token"
+    file.write_text("old\n")
+    rejection = http_response(error_body(ErrorKind.INVALID_AUTH_TOKEN), 401)
+    script.on(A, rejection, http_response(OK))
+    with Client([A], token_file=file) as client:
+        file.write_text("new\n")
+        client.put(b"k", b"1")
+    assert sent(script) == [(PUT, "old"), (PUT, "new")]
+
+
+def test_token_file_is_read_periodically_and_may_be_briefly_missing(tmp_path, monkeypatch):
+    monkeypatch.setattr("kvstore.client.transport.token.REREAD_SECONDS", 0)
+    file = tmp_path / "token"
+    file.write_text("old")
+    bearer = Bearer(file=str(file))
+    file.unlink()
+    assert bearer.current() == "old"
+    with pytest.raises(KvError, match="cannot read the token file"):
+        bearer.current(stale="old")
+    file.write_text("new")
+    assert bearer.current() == "new"
+
+
+@pytest.mark.parametrize(
+    "arguments", [{"token": "a\r\nb: c"}, {"token": " "}, {"token": "a", "user": "ann"}]
+)
+def test_unusable_token_arguments_are_rejected(arguments):
+    with pytest.raises(ValueError, match="token"):
+        Client([A], **arguments)
