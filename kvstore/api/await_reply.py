@@ -8,14 +8,16 @@ from typing import Any, Final
 
 from kvstore.api.response import HttpResponse, Leave, Outcome, PendingCall, Reply
 from kvstore.errors import KvError
-from kvstore.rpc.context import CallContext, nothing
+from kvstore.rpc.context import CallContext
 
 _NOTHING: Final = object()
 
-ON_REPLY: Final[ContextVar[Callable[[], None]]] = ContextVar("on_reply", default=nothing)
-"""A hook that runs as soon as the reply arrives, several loop iterations before the task
+ON_REPLY: Final[ContextVar[Reply | None]] = ContextVar("on_reply", default=None)
+"""A hook that gets the outcome as soon as it arrives, several loop iterations before the task
 resumes.
 """
+LOGGED_IN: Final[ContextVar[CallContext | None]] = ContextVar("logged_in", default=None)
+"""The task's caller, after any Basic credentials were exchanged for a token."""
 
 
 class Waiter:
@@ -34,7 +36,8 @@ class Waiter:
     def __call__(self, outcome: Outcome) -> None:
         """Store the reply and wake the waiting task."""
         assert self._outcome is _NOTHING, "a call replies only once"
-        self._on_reply()
+        if self._on_reply is not None:
+            self._on_reply(outcome)
         self._outcome = outcome
         future = self._future
         if future is not None and not future.done():

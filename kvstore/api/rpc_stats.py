@@ -7,9 +7,11 @@ from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Callable
 from math import inf
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple, Protocol, TypeAlias
 
 from kvstore.errors import Code
+from kvstore.rpc.context import CallContext
+from kvstore.types import Record
 from kvstore.types.calls import CALLS, Shape
 
 SECONDS_BOUNDS: Final = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0)
@@ -27,6 +29,21 @@ _HEALTH: Final = {
     "/grpc.health.v1.Health/Check": "unary",
     "/grpc.health.v1.Health/Watch": "server_stream",
 }
+
+
+class CallDetails(Protocol):
+    """A finished call, as the slow request log sees it."""
+
+    @property
+    def caller(self) -> CallContext:
+        """Who made the call."""
+
+    @property
+    def response_bytes(self) -> int:
+        """The size of the response."""
+
+    def decode(self, request_type: type[Record]) -> object:
+        """Decode the request again, or raise KvError. Only slow calls pay for this."""
 
 
 class CallCounts:
@@ -64,20 +81,20 @@ class CallCounts:
         """JSON response body bytes."""
         self.limit_seconds = inf
         """The threshold for calling ``on_slow``. It must exceed ``QUICK_SECONDS``."""
-        self.on_slow: Callable[[int, float], None] | None = None
+        self.on_slow: Callable[[int, float, CallDetails | None], None] | None = None
 
-    def end(self, code: int, seconds: float) -> None:
+    def end(self, code: int, seconds: float, call: CallDetails | None = None) -> None:
         """Record a finished call with its gRPC code and duration."""
         self.handled[code] += 1
         self.seconds += seconds
         if seconds > QUICK_SECONDS:
-            self.count_slow(code, seconds)
+            self.count_slow(code, seconds, call)
 
-    def count_slow(self, code: int, seconds: float) -> None:
+    def count_slow(self, code: int, seconds: float, call: CallDetails | None = None) -> None:
         """Record a call that took longer than ``QUICK_SECONDS``."""
         self.slow[bisect_left(SECONDS_BOUNDS, seconds)] += 1
         if seconds > self.limit_seconds and self.on_slow is not None:
-            self.on_slow(code, seconds)
+            self.on_slow(code, seconds, call)
 
 
 CountedCalls: TypeAlias = defaultdict[str, CallCounts]

@@ -33,6 +33,7 @@ from kvstore.types import (
     SearchRequest,
     SnapshotRequest,
     StatusRequest,
+    TopRequest,
 )
 from kvstore.util.time_slicing import Budget, RoundRobin, Sliced
 from raft.types import Role
@@ -365,4 +366,4 @@ def _is_for_learners(request: Record) -> bool:
     """Return whether a learner may serve a request: local operations and stale reads."""
     if isinstance(request, AnyRead):
         return request.serializable
-    return isinstance(request, StatusRequest | SnapshotRequest | LogLevelRequest)
+    return isinstance(request, StatusRequest | SnapshotRequest | LogLevelRequest | TopRequest)

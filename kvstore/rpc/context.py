@@ -23,7 +23,7 @@ class CallContext(msgspec.Struct, frozen=True, gc=False):
         timeout_seconds: The caller's timeout. None means the server's, and 0 means expired.
         has_leader: Whether to fail immediately instead of waiting when there is no leader.
         common_name: The name in a verified client certificate, on protocols that accept it.
-        address: The client's address, or empty for a Unix socket. Needs ``Service.needs_details``.
+        address: The client's address, or empty for a Unix socket.
         trace: The trace that the request belongs to. Needs ``Service.needs_details``.
         message: Why the caller writes.
         commit: The Git commit that the write comes from.
@@ -44,6 +44,15 @@ class CallContext(msgspec.Struct, frozen=True, gc=False):
 
 ANONYMOUS_CALLER = CallContext()
 """A caller without credentials or options."""
+
+
+Sending: TypeAlias = Callable[[CallContext, object], Callable[[], None]]
+"""Accounts for a caller's large response, and returns the function to call once it is sent."""
+
+
+def unaccounted(_caller: CallContext, _response: object) -> Callable[[], None]:
+    """Do not account for a response. This is the default ``Sending``."""
+    return nothing
 
 
 def nothing() -> None:

@@ -10,6 +10,8 @@ from kvstore.rpc.authorization import Authorizer
 from kvstore.rpc.backend import Backend
 from kvstore.rpc.cluster import ClusterHandlers
 from kvstore.rpc.election import ElectionHandlers
+from kvstore.rpc.fairness.scheduler import Scheduler
+from kvstore.rpc.fairness.top import TopHandlers
 from kvstore.rpc.health import HealthHandlers
 from kvstore.rpc.history import HistoryHandlers
 from kvstore.rpc.kv import KvHandlers
@@ -44,6 +46,8 @@ class ServiceHandlers(NamedTuple):
     lock: LockHandlers
     election: ElectionHandlers
     health: HealthHandlers
+    scheduler: Scheduler
+    top: TopHandlers
 
 
 def create_handlers(node: Node, formats: Formats) -> ServiceHandlers:
@@ -85,6 +89,8 @@ def create_handlers(node: Node, formats: Formats) -> ServiceHandlers:
     node.before_stop.append(waiters.stop)
     rollouts = RolloutHandlers(SystemAccess(backend, node.leases), node.hub, watch, kv, policies)
     node.before_stop.append(rollouts.stop)
+    scheduler = Scheduler(backend)
+    node.before_stop.append(scheduler.stop)
     return ServiceHandlers(
         backend,
         waiters,
@@ -101,4 +107,6 @@ def create_handlers(node: Node, formats: Formats) -> ServiceHandlers:
         LockHandlers(backend, kv, waiters),
         ElectionHandlers(backend, kv, lease, waiters),
         HealthHandlers(backend, node.reachability),
+        scheduler,
+        TopHandlers(backend, scheduler),
     )

@@ -30,7 +30,7 @@ class Interceptor(Protocol):
     """
 
     needs_details: bool
-    """Whether the interceptor reads ``CallContext.address`` or ``CallContext.trace``."""
+    """Whether the interceptor reads ``CallContext.trace``, or must see only client requests."""
 
     def wrap(self, row: Row, handler: Handler) -> Handler:
         """Return the handler to use for an RPC."""

@@ -7,6 +7,7 @@ from kvstore.errors import KvError
 from kvstore.node.node import Node
 from kvstore.policy.checker import Formats
 from kvstore.rpc.context import CallContext
+from kvstore.rpc.fairness.interceptor import FairInterceptor
 from kvstore.rpc.handlers import ServiceHandlers, create_handlers
 from kvstore.rpc.interceptor import Interceptor, InterceptorChain
 from kvstore.version import VERSION
@@ -18,7 +19,7 @@ class Service:
     ``reply`` is called exactly once, on the event loop, possibly before the handler returns. It
     receives a response with its header set, or a ``KvError``. Unary RPCs never raise client errors.
 
-    Interceptors are applied once, here. Without any, each attribute is the handler's bound method.
+    Interceptors are applied once, here. The innermost one is always the fair scheduler's.
 
     Args:
         handlers: The node's handler objects.
@@ -26,11 +27,12 @@ class Service:
 
     Attributes:
         version: The etcd version that this server reports, strictly numeric.
-        needs_details: Whether listeners must set ``CallContext.address`` and ``trace``.
+        needs_details: Whether listeners must set ``CallContext.trace``.
     """
 
     def __init__(self, handlers: ServiceHandlers, interceptors: Sequence[Interceptor] = ()) -> None:
-        chain = InterceptorChain(interceptors)
+        fair = FairInterceptor(handlers.backend, handlers.scheduler)
+        chain = InterceptorChain([*interceptors, fair])
         self.handlers = handlers
         self._backend = backend = handlers.backend
         self._authorizer = backend.authorizer
@@ -88,6 +90,7 @@ class Service:
         self.downgrade = wrap("downgrade", handlers.maintenance.downgrade)
         self.snapshot = wrap("snapshot", handlers.maintenance.snapshot)
         self.log_level = wrap("log_level", handlers.maintenance.log_level)
+        self.top = wrap("top", handlers.top.top)
 
         self.auth_enable = wrap("auth_enable", auth.auth_enable)
         self.auth_disable = wrap("auth_disable", auth.auth_disable)
@@ -118,6 +121,8 @@ class Service:
 
         # These are not RPCs, so interceptors do not see them.
         self.header = backend.header
+        self.lanes = handlers.scheduler.lanes
+        self.sending = handlers.scheduler.sending
         self.health = handlers.health.health
         self.checks = handlers.health.checks
         self.cluster_health = handlers.cluster.cluster_health

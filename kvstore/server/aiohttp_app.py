@@ -10,12 +10,13 @@ import re
 from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Final
+from urllib.parse import unquote_to_bytes
 
 import msgspec
 from aiohttp import web
 from aiohttp.typedefs import Handler
 
-from kvstore.api.await_reply import await_response
+from kvstore.api.await_reply import LOGGED_IN, await_response
 from kvstore.api.caller_headers import check_deadline
 from kvstore.api.error_map import http_status, stream_error_line
 from kvstore.api.health import CHECK_PATHS, checks, health, unknown_path, version, wrong_method
@@ -26,16 +27,18 @@ from kvstore.api.json.unary import UnaryCall
 from kvstore.api.limits import ApiLimits
 from kvstore.api.openapi import document
 from kvstore.api.response import CORS, JSON_HEAD, V3_HEAD, HttpResponse, error_response
+from kvstore.api.rest import txn
 from kvstore.api.rest.errors import CORS as REST_CORS
 from kvstore.api.rest.errors import rest_error
 from kvstore.api.rest.request import PATH as KEYS_PATH
 from kvstore.api.rest.request import RestRequest
 from kvstore.api.rest.router import ROOT as REST_ROOT
-from kvstore.api.rest.router import RestRouter
+from kvstore.api.rest.router import TXN, RestRouter
 from kvstore.api.rest.watch import Streaming
 from kvstore.console.convert import FILE_BYTES_MAX
 from kvstore.console.session import ConsoleSettings
 from kvstore.errors import Code, KvError
+from kvstore.mvcc.keyrange import prefix_end
 from kvstore.rpc.service import Service
 from kvstore.server.aiohttp_responses import ResponseExchange, Responses
 from kvstore.server.authentication import RequestCallers
@@ -44,8 +47,9 @@ from kvstore.server.cors import AccessRules
 from kvstore.server.counters import Counters, timed
 from kvstore.server.errors import ClosingError, message_too_large, too_large, too_slow
 from kvstore.server.inflight import InflightRequests, idle_timeout
-from kvstore.server.slow_requests import SlowRequests
+from kvstore.server.slow_requests import SlowRequests, TaskRequest
 from kvstore.server.websocket import Websockets, wants_websocket
+from kvstore.types import RangeRequest
 from kvstore.types.calls import PREFIXES
 from kvstore.util.time_slicing import Budget
 
@@ -55,6 +59,7 @@ METRICS_HEAD: Final = b"Content-Type: text/plain; version=0.0.4; charset=utf-8\r
 _SAMPLE: Final = re.compile(rb"^([a-zA-Z_:][^ ]*) (\S+)$", re.MULTILINE)
 _WAITS: Final = re.compile(r"(?:^|&)(?:wait|watch)(?:=|&|$)")
 """Matches the query of a request that waits for a change."""
+_LISTS: Final = re.compile(r"(?:^|&)(?:prefix|children|search)(?:=|&|$)")
 _REST_ERROR_PATHS: Final = (REST_ROOT, UI)
 """Errors under these paths include a human-readable title and detail."""
 _CONTINUE: Final = b"HTTP/1.1 100 Continue\r\n\r\n"
@@ -115,7 +120,15 @@ class Application:
         )
         streams = Streams(service, stream_limits, new_budget).by_path()
         self._streams = counted(streams, counters.json_calls)
-        self._sockets = Websockets(calls, self._streams, limits, self.running, self._callers.of)
+        self._sockets = Websockets(
+            calls,
+            self._streams,
+            limits,
+            self.running,
+            self._callers.of,
+            slow_requests,
+            service.sending,
+        )
         self.monitoring = web.Application(middlewares=[self._recover])
         self.monitoring.add_routes(self._monitoring_routes())
         self.clients = web.Application(middlewares=[self._recover, self._check_access])
@@ -237,11 +250,25 @@ class Application:
 
     async def _call(self, call: UnaryCall, request: web.Request) -> web.StreamResponse:
         began = self._now()
-        self._slow_requests.begin()
-        with timed(call.counts):
-            body = await self._body(request, message_too_large)
-            caller = self._callers.of(request, self._now() - began)
+        details = self._slow_requests.begin()
+        with timed(call.counts, details):
+            # A slow upload is logged with its client, too.
+            details.caller = self._callers.nameless(request)
+            details.body = body = await self._body(request, message_too_large)
+            details.caller = caller = self._callers.of(request, self._now() - began)
             response = await self.running.call(call, body, caller)
+        return self._whole(request, response, details)
+
+    def _whole(
+        self, request: web.Request, response: HttpResponse, details: TaskRequest
+    ) -> web.Response:
+        """Convert a response. A long one counts against its client until it is sent."""
+        task = asyncio.current_task()
+        if response.slices is not None and task is not None:
+            # aiohttp handles each request and sends its response in a task of its own.
+            release = self._service.sending(details.caller, details.outcome)
+            task.add_done_callback(lambda _: release())
+        details.outcome, details.body = None, b""
         return self._responses.whole(request, response)
 
     async def _stream(self, stream: Stream, request: web.Request) -> web.StreamResponse:
@@ -274,7 +301,7 @@ class Application:
 
     async def _rest(self, request: web.Request) -> web.StreamResponse:
         began = self._now()
-        self._slow_requests.begin()
+        details = self._slow_requests.begin()
         path, _, query = request.raw_path.partition("?")
         route = self._rest_calls.route(request.method, path)
         body = await self._body(request) if request.method in ("PUT", "POST") else b""
@@ -283,10 +310,13 @@ class Application:
         caller = check_deadline(self._callers.of(request, self._now() - began))
         name = f"{request.method} {path.removesuffix(route.rest)}"
         waits = _WAITS.search(query) is not None
-        with contextlib.nullcontext() if waits else self._slow_requests.timed(name, began):
+        details.caller, details.keys = caller, partial(_rest_keys, path, rest_request)
+        slow = self._slow_requests
+        with contextlib.nullcontext() if waits else slow.timed(name, began, details):
             response = await self._rest_calls.respond(route, rest_request, caller)
+        details.caller = LOGGED_IN.get() or caller
         if isinstance(response, HttpResponse):
-            return self._responses.whole(request, response)
+            return self._whole(request, response, details)
         exchange = self._responses.exchange(request, response.head)
         async with contextlib.aclosing(response.chunks):
             try:
@@ -354,6 +384,16 @@ async def _end(
     if exchange.is_within_message:
         raise ConnectionResetError("the stream ended in the middle of a message")
     await exchange.send([format_error(error)])
+
+
+def _rest_keys(path: str, request: RestRequest) -> object:
+    """Return a request with the keys that a REST request names, or None."""
+    if path == TXN:
+        return txn.parse(request.body)
+    if not path.startswith(KEYS_PATH):
+        return None
+    key = unquote_to_bytes(path[len(KEYS_PATH) :].encode(errors="surrogateescape"))
+    return RangeRequest(key, prefix_end(key) if _LISTS.search(request.query) else b"")
 
 
 async def _hide_versions(_: web.Request, response: web.StreamResponse) -> None:

@@ -43,8 +43,10 @@ class RequestCallers:
         return self._detailed(ANONYMOUS_CALLER, request)
 
     def _detailed(self, caller: CallContext, request: web.BaseRequest) -> CallContext:
-        if not self._service.needs_details or request.transport is None:
+        if request.transport is None:
             return caller
         address = peer_of(request.transport).address.decode()
+        if not self._service.needs_details:
+            return msgspec.structs.replace(caller, address=address)
         trace = read([(name.lower(), value) for name, value in request.raw_headers])
         return msgspec.structs.replace(caller, address=address, trace=trace)

@@ -1,7 +1,7 @@
 """Metrics for client connections and gRPC methods."""
 
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from itertools import accumulate
 from typing import Final, NamedTuple
 
@@ -9,6 +9,7 @@ from kvstore.api.rpc_stats import MethodTotals
 from kvstore.errors import Code
 from kvstore.http.connection_limit import ConnectionLimit
 from kvstore.metrics.definition import Metric, Samples
+from kvstore.rpc.fairness.lane import Lane
 from kvstore.server.counters import Counters
 from kvstore.util.prometheus import buckets, labels
 
@@ -25,15 +26,16 @@ class Clients(NamedTuple):
     connections: ConnectionLimit
     methods: list[tuple[str, MethodTotals]]
     """Each method's label pairs (without braces) and totals."""
+    lanes: Sequence[Lane]
 
 
-def clients(counts: Counters, connections: ConnectionLimit) -> Clients:
+def clients(counts: Counters, connections: ConnectionLimit, lanes: Sequence[Lane] = ()) -> Clients:
     """Total the calls of each method."""
     methods = [
         (f'grpc_method="{row.method}",grpc_service="{row.service}",grpc_type="{row.kind}"', row)
         for row in counts.methods
     ]
-    return Clients(counts, connections, methods)
+    return Clients(counts, connections, methods, lanes)
 
 
 # --- Calls ----------------------------------------------------------------------------------------
@@ -325,4 +327,51 @@ CONNECTIONS: Final[tuple[Metric[Clients], ...]] = (
         lambda stats: stats.counts.http2.untaken,
     ),
 )
-METRICS: Final = (*CALLS, *HEALTH, *CONNECTIONS)
+
+
+# --- Fair scheduling ------------------------------------------------------------------------------
+
+
+def _per_lane(read: Callable[[Lane], float]) -> Callable[[Clients], Samples]:
+    return lambda stats: [(labels(lane=lane.name), read(lane)) for lane in stats.lanes]
+
+
+QUEUES: Final[tuple[Metric[Clients], ...]] = (
+    Metric(
+        "kvstore_queue_waiting",
+        "gauge",
+        "Calls waiting for their client's turn",
+        _per_lane(lambda lane: lane.waiting),
+    ),
+    Metric(
+        "kvstore_queue_calls_total",
+        "counter",
+        "Calls that had to wait",
+        _per_lane(lambda lane: lane.queued_total),
+    ),
+    Metric(
+        "kvstore_queue_wait_seconds_total",
+        "counter",
+        "Time that calls waited before they started",
+        _per_lane(lambda lane: lane.waited_seconds),
+    ),
+    Metric(
+        "kvstore_queue_rejected_total",
+        "counter",
+        "Calls rejected because the queue was full",
+        _per_lane(lambda lane: lane.rejected_total),
+    ),
+    Metric(
+        "kvstore_queue_expired_total",
+        "counter",
+        "Calls whose deadline passed in the queue",
+        _per_lane(lambda lane: lane.expired_total),
+    ),
+    Metric(
+        "kvstore_responses_held_bytes",
+        "gauge",
+        "Estimated memory of the large responses that are being sent",
+        lambda stats: sum(lane.held_bytes for lane in stats.lanes),
+    ),
+)
+METRICS: Final = (*CALLS, *HEALTH, *CONNECTIONS, *QUEUES)

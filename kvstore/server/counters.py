@@ -5,23 +5,23 @@ from collections import defaultdict
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from kvstore.api.rpc_stats import CallCounts, CountedCalls, MethodTotals, totals
+from kvstore.api.rpc_stats import CallCounts, CallDetails, CountedCalls, MethodTotals, totals
 from kvstore.errors import Code, KvError
 from kvstore.http.h2.connection import Connection
 from kvstore.http.h2.limits import StreamCounters
 
 
 @contextmanager
-def timed(counts: CallCounts) -> Iterator[None]:
+def timed(counts: CallCounts, call: CallDetails) -> Iterator[None]:
     """Record the status code and duration of a unary call."""
     now = asyncio.get_running_loop().time
     began = now()
     try:
         yield
     except KvError as error:
-        counts.end(error.code, now() - began)
+        counts.end(error.code, now() - began, call)
         raise
-    counts.end(Code.OK, now() - began)
+    counts.end(Code.OK, now() - began, call)
 
 
 class Http2Counters(StreamCounters):

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from multidict import CIMultiDict
 
 from kvstore.api.caller_headers import caller_of
+from kvstore.api.json.decode import decode
 from kvstore.api.json.keep_alive import NotSingleError
 from kvstore.api.response import HttpResponse, Outcome, Reply, error_response
 from kvstore.api.rpc_stats import CallCounts
@@ -22,11 +23,13 @@ from kvstore.http.interfaces import Exchange, Receiver
 from kvstore.http.server_connection import ServerConnection
 from kvstore.http.status import status_line
 from kvstore.http.timeouts import LATE_HEAD
-from kvstore.rpc.context import CallContext
+from kvstore.rpc.context import CallContext, Sending, unaccounted
+from kvstore.rpc.fairness.costs import response_size
 from kvstore.server.cors import AccessRules
 from kvstore.server.counters import Counters
 from kvstore.server.errors import closing_response
 from kvstore.tracing.propagation import read
+from kvstore.types import Record
 
 log = logging.getLogger("kvstore.api")
 
@@ -70,7 +73,11 @@ class FastPath:
     """The ``Handler`` for calls that need only a path and a body."""
 
     def __init__(
-        self, calls: Mapping[str, FastCall], counters: Counters, access: AccessRules
+        self,
+        calls: Mapping[str, FastCall],
+        counters: Counters,
+        access: AccessRules,
+        sending: Sending = unaccounted,
     ) -> None:
         self._calls = {path.encode(): call for path, call in calls.items()}
         self._access = access
@@ -79,6 +86,7 @@ class FastPath:
         self._heads: dict[tuple[int, bytes], bytes] = {}
         loop = asyncio.get_running_loop()
         self.counters = counters
+        self.sending = sending
         self.now = loop.time
         self.new_future: Callable[[], asyncio.Future[None]] = loop.create_future
 
@@ -119,7 +127,14 @@ class FastPath:
     def on_request(self, exchange: Exchange, request: Request) -> Receiver | None:
         """Start a call, and return the receiver of its body."""
         self.counters.requests += 1
-        call = InflightCall(self, exchange, request.note)
+        parsed: FastRequest = request.note
+        # Parsed requests are cached across connections, so each keeps a copy with its address.
+        peer = exchange.peer
+        callers: tuple[CallContext, CallContext] | None = peer.note
+        if callers is None or callers[0] is not parsed.caller:
+            own = replace(parsed.caller, address=peer.address.decode())
+            callers = peer.note = (parsed.caller, own)
+        call = InflightCall(self, exchange, parsed, callers[1])
         if not request.length:
             call.on_body(b"", is_last=True)
         return call
@@ -147,13 +162,12 @@ class FastPath:
 
 
 class DetailedFastPath(FastPath):
-    """A fast path that adds the client's address and trace to the call context."""
+    """A fast path that adds the client's trace to the call context."""
 
     def on_request(self, exchange: Exchange, request: Request) -> Receiver | None:
         """Start a call with a detailed call context."""
         parsed: FastRequest = request.note
-        address, trace = exchange.peer.address.decode(), read(request.head.headers)
-        caller = replace(parsed.caller, address=address, trace=trace)
+        caller = replace(parsed.caller, trace=read(request.head.headers))
         # Parsed requests are cached across connections, so modify a copy.
         return super().on_request(exchange, replace(request, note=replace(parsed, caller=caller)))
 
@@ -161,9 +175,23 @@ class DetailedFastPath(FastPath):
 class InflightCall:
     """One fast-path call in flight. The object itself is the reply callback."""
 
-    __slots__ = ("_began", "_body", "_exchange", "_path", "_request", "_sending", "_writable")
+    __slots__ = (
+        "_began",
+        "_body",
+        "_data",
+        "_exchange",
+        "_outcome",
+        "_path",
+        "_request",
+        "_sending",
+        "_writable",
+        "caller",
+    )
 
-    def __init__(self, path: FastPath, exchange: Exchange, parsed: FastRequest) -> None:
+    def __init__(
+        self, path: FastPath, exchange: Exchange, parsed: FastRequest, caller: CallContext
+    ) -> None:
+        self.caller = caller
         self._path = path
         self._exchange: Exchange | None = exchange
         self._request = parsed
@@ -186,8 +214,9 @@ class InflightCall:
         if not is_last:
             return
         parsed = self._request
+        self._data = data
         try:
-            parsed.call.begin(data, parsed.caller, self)
+            parsed.call.begin(data, self.caller, self)
         except NotSingleError:
             assert isinstance(self._exchange, ServerConnection), "the fast path serves only HTTP/1"
             self._path.counters.requests -= 1
@@ -225,13 +254,26 @@ class InflightCall:
             response = error_response(path.counters.internal_error())
         path.counters.responses[response.status] += 1
         now = path.now()
-        parsed.call.counts.end(response.code, now - self._began)
+        self._outcome = outcome
+        parsed.call.counts.end(response.code, now - self._began, self)
         head = path.head(response, parsed.headers, now)
         if response.slices is None:
             exchange.respond(head, response.body)
         else:
             exchange.begin_response(head, CHUNKED)
             self._sending = asyncio.create_task(self._send(exchange, response.slices))
+            release = path.sending(self.caller, outcome)
+            self._sending.add_done_callback(lambda _: release())
+            self._outcome = None
+
+    @property
+    def response_bytes(self) -> int:
+        """The size of the keys and values in the response."""
+        return response_size(self._outcome)[1]
+
+    def decode(self, request_type: type[Record]) -> object:
+        """Decode the request again."""
+        return decode(request_type, self._data)
 
     async def _send(self, exchange: Exchange, chunks: Iterator[bytes]) -> None:
         """Encode and write one chunk at a time, as the client accepts them."""

@@ -94,6 +94,7 @@ class ClientServer:
     ) -> None:
         self.counters = counters = Counters()
         self._limits = limits
+        self._lanes = service.lanes
         self.connection_limit = ClientConnectionLimit(limits.max_connections)
         loop = asyncio.get_running_loop()
         calls = unary_calls(service, limits.json_values_max, counters.json_calls)
@@ -102,7 +103,7 @@ class ClientServer:
             **single_calls(service, counters.json_calls),
         }
         new_fast_path = DetailedFastPath if service.needs_details else FastPath
-        self._fast_path = new_fast_path(fast_calls, counters, access)
+        self._fast_path = new_fast_path(fast_calls, counters, access, service.sending)
         self._application = Application(
             service,
             calls,
@@ -114,6 +115,7 @@ class ClientServer:
             slow_requests,
             console,
         )
+        slow_requests.user_of = service.user_of
         for counted in (counters.json_calls, counters.http2.calls):
             slow_requests.watch(counted)
         self._grpc: GrpcServer | None = None
@@ -129,6 +131,7 @@ class ClientServer:
                 on_lost,
                 budget,
                 needs_details=service.needs_details,
+                sending=service.sending,
             )
         self._servers: list[Server | Http1Server] = []
         self._listeners: list[Listener] = []
@@ -146,7 +149,7 @@ class ClientServer:
 
     def counted(self) -> Clients:
         """Return the client counters for ``/metrics``."""
-        return clients(self.counters, self.connection_limit)
+        return clients(self.counters, self.connection_limit, self._lanes)
 
     def figures(self) -> ClientStats:
         """Return the client statistics for this member's health report."""

@@ -1,18 +1,24 @@
-"""The slow request log, with a breakdown of time by stage."""
+"""The slow request log, which names the client and keys and breaks the time down by stage."""
 
 import asyncio
 import logging
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from functools import partial
 from typing import Final
 
-from kvstore.api.await_reply import ON_REPLY
-from kvstore.api.rpc_stats import CountedCalls
+from kvstore.api.await_reply import LOGGED_IN, ON_REPLY
+from kvstore.api.json.decode import decode
+from kvstore.api.rpc_stats import CallDetails, CountedCalls
 from kvstore.errors import Code, KvError
+from kvstore.mvcc.keyrange import prefix_end
 from kvstore.node.replication.latency_trace import EntryTimes
-from kvstore.types.calls import CALLS, Shape
+from kvstore.policy.checker import key_text
+from kvstore.rpc.context import ANONYMOUS_CALLER, CallContext, nothing
+from kvstore.rpc.fairness.costs import key_range, response_size
+from kvstore.types import Record
+from kvstore.types.calls import CALLS, Row, Shape
 
 log = logging.getLogger("kvstore.api")
 
@@ -21,21 +27,42 @@ LINES_MAX: Final = 10
 LINES_SECONDS: Final = 1.0
 
 
-class _Reply:
-    """The log index that completed a task's request, saved because the task resumes later."""
+class TaskRequest:
+    """The ``CallDetails`` of a request that a task serves. It is filled in as the request proceeds.
 
-    __slots__ = ("_times", "index")
+    Attributes:
+        index: The log index that completed the request, saved because the task resumes later.
+        body: The JSON request.
+        keys: The keys of a REST request, for the log.
+        outcome: The service's last reply.
+    """
+
+    __slots__ = ("_times", "body", "caller", "index", "keys", "outcome")
 
     def __init__(self, times: EntryTimes) -> None:
         self._times = times
         self.index = 0
+        self.caller = ANONYMOUS_CALLER
+        self.body = b""
+        self.keys: Callable[[], object] = nothing
+        self.outcome: object = None
 
-    def __call__(self) -> None:
-        """Record the index when the service replies."""
+    def __call__(self, outcome: object) -> None:
+        """Record the service's reply."""
         self.index = self._times.responding_index
+        self.outcome = outcome
+
+    @property
+    def response_bytes(self) -> int:
+        """The size of the keys and values in the response."""
+        return response_size(self.outcome)[1]
+
+    def decode(self, request_type: type[Record]) -> object:
+        """Decode the JSON request."""
+        return decode(request_type, self.body)
 
 
-_REPLY: Final[ContextVar[_Reply | None]] = ContextVar("reply", default=None)
+_REPLY: Final[ContextVar[TaskRequest | None]] = ContextVar("reply", default=None)
 
 
 class SlowRequests:
@@ -54,6 +81,8 @@ class SlowRequests:
         self._until = 0.0
         self._lines = 0
         self._suppressed = 0
+        self.user_of: Callable[[CallContext], str] = lambda _: ""
+        """Returns a caller's verified user. The server sets it."""
 
     def watch(self, calls: CountedCalls) -> None:
         """Subscribe to the slow calls of all non-blocking unary RPCs."""
@@ -61,21 +90,23 @@ class SlowRequests:
             if row.shape is Shape.UNARY:
                 counts = calls[row.rpc]
                 counts.limit_seconds = self._limit_seconds
-                counts.on_slow = partial(self._log, row.rpc[1:])
+                counts.on_slow = partial(self._log_call, row)
 
-    def begin(self) -> None:
+    def begin(self) -> TaskRequest:
         """Start tracking the current task's request."""
-        reply = _Reply(self._times)
+        reply = TaskRequest(self._times)
         _REPLY.set(reply)
         ON_REPLY.set(reply)
+        return reply
 
     @contextmanager
-    def timed(self, name: str, began: float) -> Iterator[None]:
+    def timed(self, name: str, began: float, request: TaskRequest) -> Iterator[None]:
         """Log the current task's request if it is slow. For requests without RPC counters.
 
         Args:
             name: The request's name in the log.
             began: Its arrival time, on the event loop's clock.
+            request: The result of ``begin``.
         """
         code = Code.OK
         try:
@@ -86,9 +117,23 @@ class SlowRequests:
         finally:
             seconds = asyncio.get_running_loop().time() - began
             if seconds > self._limit_seconds:
-                self._log(name, code, seconds)
+                request.caller = LOGGED_IN.get() or request.caller
+                self._log(name, code, seconds, partial(self._describe, request, request.keys))
 
-    def _log(self, name: str, code: int, seconds: float) -> None:
+    def _log_call(self, row: Row, code: int, seconds: float, call: CallDetails | None) -> None:
+        def describe() -> str:
+            return "" if call is None else self._describe(call, partial(call.decode, row.request))
+
+        self._log(row.rpc[1:], code, seconds, describe)
+
+    def _describe(self, call: CallDetails, decode_request: Callable[[], object]) -> str:
+        user = self.user_of(call.caller)
+        client = f"client {call.caller.address or 'unix'}"
+        if user:
+            client += f", user {_quoted(user.encode(errors='replace'))}"
+        return f"; {client}{_keys(decode_request)}, response {call.response_bytes} bytes"
+
+    def _log(self, name: str, code: int, seconds: float, describe: Callable[[], str]) -> None:
         times = self._times
         now = times.clock()
         if now >= self._until:
@@ -100,11 +145,12 @@ class SlowRequests:
             return
         suppressed, self._suppressed = self._suppressed, 0
         log.warning(
-            "slow request: %s took %.0f ms%s%s%s",
+            "slow request: %s took %.0f ms%s%s%s%s",
             name,
             seconds * 1000,
             f" and failed ({Code(code).name})" if code else "",
             self._stages(now - seconds, now),
+            describe(),
             f"; {suppressed} earlier ones were not logged" if suppressed else "",
         )
 
@@ -120,3 +166,21 @@ class SlowRequests:
         stages = self._times.stages(index, began, ended)
         parts = [f"{each.name} {(each.ended - each.began) * 1000:.1f}" for each in stages]
         return f": {', '.join(parts)} (entry {index})" if parts else f" (entry {index})"
+
+
+def _keys(decode_request: Callable[[], object]) -> str:
+    """Describe the first key or range of a request. Values are never logged."""
+    try:
+        found = key_range(decode_request())
+    except KvError:
+        found = None
+    if found is None:
+        return ""
+    key, end = found
+    if end and end == prefix_end(key):
+        return f", prefix {_quoted(key)}"
+    return f", range {_quoted(key)} to {_quoted(end)}" if end else f", key {_quoted(key)}"
+
+
+def _quoted(text: bytes) -> str:
+    return '"{}"'.format(key_text(text).replace('"', '\\"'))

@@ -8,6 +8,7 @@ frame.
 """
 
 import asyncio
+import struct
 from collections.abc import Callable, Iterable, Mapping
 from typing import Final
 
@@ -20,10 +21,12 @@ from kvstore.api.json.streams import Stream
 from kvstore.api.json.unary import UnaryCall
 from kvstore.api.limits import ApiLimits
 from kvstore.errors import Code, KvError
-from kvstore.rpc.context import CallContext
+from kvstore.rpc.context import CallContext, Sending
 from kvstore.server.counters import timed
 from kvstore.server.inflight import InflightRequests
+from kvstore.server.slow_requests import SlowRequests
 
+_FINAL: Final = 0x80
 _BEARER: Final = "Bearer"
 _WAITING_MAX: Final = 16
 """Maximum queued client messages before backpressure applies."""
@@ -54,6 +57,8 @@ class Websockets:
         limits: Request limits.
         running: The long-running requests.
         caller_of: Builds a call context from a request's standard headers.
+        slow_requests: The slow request log.
+        sending: Accounts for large responses.
     """
 
     def __init__(
@@ -63,7 +68,11 @@ class Websockets:
         limits: ApiLimits,
         running: InflightRequests,
         caller_of: Callable[[web.BaseRequest], CallContext],
+        slow_requests: SlowRequests,
+        sending: Sending,
     ) -> None:
+        self._slow_requests = slow_requests
+        self._sending = sending
         self._caller_of = caller_of
         self._unary = unary
         self._streams = streams
@@ -90,7 +99,7 @@ class Websockets:
         )
         await socket.prepare(request)
         exchange = SocketExchange(socket, is_stream=request.path in self._streams)
-        work = self._converse(exchange, request.path, caller)
+        work = self._converse(exchange, request, caller)
         conversation = asyncio.ensure_future(self._running.guarded(work))
         reading = asyncio.ensure_future(exchange.read())
         try:
@@ -104,7 +113,10 @@ class Websockets:
             request.transport.close()
         return socket
 
-    async def _converse(self, exchange: "SocketExchange", path: str, caller: CallContext) -> None:
+    async def _converse(
+        self, exchange: "SocketExchange", request: web.Request, caller: CallContext
+    ) -> None:
+        path = request.path
         stream = self._streams.get(path)
         call = self._unary.get(path)
         if stream is None and call is None:
@@ -114,10 +126,18 @@ class Websockets:
             if stream is not None:
                 await self._running.stream(stream(exchange, caller), caller.timeout_seconds)
             elif call is not None:
-                body = await exchange.receive()
-                with timed(call.counts):
-                    response = await self._running.call(call, body, caller)
-                await exchange.send([response.body or await _joined(response.slices or ())])
+                details = self._slow_requests.begin()
+                details.caller, details.body = caller, await exchange.receive()
+                with timed(call.counts, details):
+                    response = await self._running.call(call, details.body, caller)
+                if response.slices is None:
+                    await exchange.send([response.body])
+                    return
+                release = self._sending(caller, details.outcome)
+                try:
+                    await _send_fragments(request, response.slices)
+                finally:
+                    release()
         except KvError as error:
             if exchange.is_within_message:
                 return
@@ -127,13 +147,24 @@ class Websockets:
                 await exchange.send([stream_error_line(error)])
 
 
-async def _joined(slices: Iterable[bytes]) -> bytes:
-    """Join the slices of a long response, letting other tasks run in between."""
-    parts: list[bytes] = []
+def _fragment(data: bytes, first_byte: int) -> bytes:
+    """Encode an unmasked frame with the shortest length field (RFC 6455 §5.2)."""
+    size = len(data)
+    if size < 126:
+        return struct.pack("!BB", first_byte, size) + data
+    if size < 1 << 16:
+        return struct.pack("!BBH", first_byte, 126, size) + data
+    return struct.pack("!BBQ", first_byte, 127, size) + data
+
+
+async def _send_fragments(request: web.Request, slices: Iterable[bytes]) -> None:
+    """Send one text message as the client accepts it. aiohttp can only send whole messages."""
+    opcode = WSMsgType.TEXT
     for part in slices:
-        parts.append(part)
+        await request.writer.write(_fragment(part, opcode))
+        opcode = WSMsgType.CONTINUATION
         await asyncio.sleep(0)
-    return b"".join(parts)
+    await request.writer.write(_fragment(b"", _FINAL | opcode))
 
 
 class SocketExchange:

@@ -19,4 +19,5 @@ from kvstore.types.maintenance import *
 from kvstore.types.policy import *
 from kvstore.types.redaction import *
 from kvstore.types.rollout import *
+from kvstore.types.usage import *
 from kvstore.types.watch import *

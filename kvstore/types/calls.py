@@ -178,8 +178,9 @@ CALLS: Final = (
         t.SnapshotRequest,
         shape=Shape.SERVER_STREAM,
     ),
-    # An extension to etcd's API.
+    # Extensions to etcd's API.
     _call("/maintenance/log-level", "kvstorepb.Log/Level", "log_level", t.LogLevelRequest),
+    _read("/maintenance/top", "kvstorepb.Usage/Top", "top", t.TopRequest),
     # Auth
     _call("/auth/enable", "Auth/AuthEnable", "auth_enable", t.AuthEnableRequest),
     _call("/auth/disable", "Auth/AuthDisable", "auth_disable", t.AuthDisableRequest),

@@ -37,6 +37,7 @@ SECTIONS: dict[str, Iterable[Metric[Any]]] = {
     "Calls": (*client_metrics.CALLS, *audit.METRICS, *traces.METRICS),
     "Watches, leases and users": watches.METRICS,
     "Client connections": client_metrics.CONNECTIONS,
+    "Fair scheduling": client_metrics.QUEUES,
     "Certificates": certificates.METRICS,
     "Peer connections": peers.METRICS,
     "Snapshots and backups": snapshots.METRICS,

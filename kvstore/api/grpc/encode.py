@@ -7,13 +7,15 @@ reference, so they are copied only once, when sent.
 """
 
 from collections.abc import Callable
-from functools import cache
-from typing import Any, Final
+from functools import cache, partial
+from math import inf
+from typing import Any, Final, cast
 
 from msgspec import Struct
 
 from kvstore.api.grpc.c_codec import codec
 from kvstore.api.large_responses import is_long
+from kvstore.http.h2.send_queue import Deferred, Part
 from kvstore.types import (
     DeleteRangeResponse,
     RangeResponse,
@@ -28,6 +30,10 @@ SLICE_RECORDS: Final = 512 if codec else 64
 
 SLICE_BYTES: Final = 64 * 1024
 """Bytes encoded without a budget check. Each nested message adds 128."""
+
+KEPT_BYTES: Final = 1024 * 1024
+PIECE_BYTES: Final = 128 * 1024
+"""The approximate size of the deferred records that are encoded together."""
 
 _LONG: Final = (RangeResponse, DeleteRangeResponse, TxnResponse)
 """Nested message types that may need sliced encoding."""
@@ -120,42 +126,80 @@ _CONTENT: Final[dict[FieldKind, _Write]] = {
 
 def encode_sliced(message: Struct, budget: Budget) -> Sliced[list[bytes]]:
     """Encode a message in time slices, and return non-empty chunks."""
-    if type(message) is RangeResponse and len(message.kvs) <= SLICE_RECORDS:
-        # One slice, such as a get of a large value.
-        return [chunk for chunk in encode_chunks(message) if chunk]
-    chunks: list[bytes] = []
-    kind = type(message)
-    for field in fields_of(kind):
-        value = getattr(message, field.name)
-        if isinstance(value, _LONG):
-            yield from _nested(chunks, field, value, budget)
-        elif not isinstance(value, list):
-            chunk = encode(kind(**{field.name: value}))
-            if chunk:
-                chunks.append(chunk)
-        elif value and isinstance(value[0], ResponseOp):
-            for op in value:
-                if budget.spent():
-                    yield
-                short = encode_short(op)
-                if short is None:
-                    yield from _nested(chunks, field, op, budget)
-                else:
-                    chunks.append(delimited(_tag(field), short))
-        else:
-            for start in range(0, len(value), SLICE_RECORDS):
-                items = value[start : start + SLICE_RECORDS]
-                # A field is encoded exactly like a message that has only that field.
-                chunks += encode_chunks(kind(**{field.name: items}))
-                if budget.spent():
-                    yield
-    return chunks
+    parts = yield from _SlicedEncoder(budget, inf).message(message)
+    return cast("list[bytes]", parts)
 
 
-def _nested(chunks: list[bytes], field: Field, message: Struct, budget: Budget) -> Sliced[None]:
-    content = yield from encode_sliced(message, budget)
-    chunks.append(_tag(field) + varint(sum(map(len, content))))
-    chunks += content
+def encode_bounded(message: Struct, budget: Budget) -> Sliced[list[Part]]:
+    """Like ``encode_sliced``, but keep only about ``KEPT_BYTES`` of the result.
+
+    gRPC sends a message's length first, so the remaining records are encoded only to measure them,
+    and again when the client can receive them.
+    """
+    return _SlicedEncoder(budget, KEPT_BYTES).message(message)
+
+
+class _SlicedEncoder:
+    """Encodes one message, and defers its records beyond ``kept_bytes``."""
+
+    def __init__(self, budget: Budget, kept_bytes: float) -> None:
+        self._budget = budget
+        self._bytes_left = kept_bytes
+
+    def message(self, message: Struct) -> Sliced[list[Part]]:
+        parts: list[Part] = []
+        kind = type(message)
+        for field in fields_of(kind):
+            value = getattr(message, field.name)
+            if isinstance(value, _LONG):
+                yield from self._nested(parts, field, value)
+            elif not isinstance(value, list):
+                chunk = encode(kind(**{field.name: value}))
+                if chunk:
+                    parts.append(chunk)
+            elif value and isinstance(value[0], ResponseOp):
+                for op in value:
+                    if self._budget.spent():
+                        yield
+                    short = encode_short(op) if self._bytes_left > 0 else None
+                    if short is None:
+                        yield from self._nested(parts, field, op)
+                    else:
+                        self._bytes_left -= len(short)
+                        parts.append(delimited(_tag(field), short))
+            else:
+                yield from self._items(parts, kind, field.name, value)
+        return parts
+
+    def _nested(self, parts: list[Part], field: Field, message: Struct) -> Sliced[None]:
+        content = yield from self.message(message)
+        parts.append(_tag(field) + varint(sum(map(len, content))))
+        parts += content
+
+    def _items(
+        self, parts: list[Part], kind: type[Struct], name: str, items: list[Any]
+    ) -> Sliced[None]:
+        start, count = 0, SLICE_RECORDS
+        while start < len(items):
+            # A field is encoded exactly like a message that has only that field.
+            piece = kind(**{name: items[start : start + count]})
+            start += count
+            chunks = encode_chunks(piece)
+            size = sum(map(len, chunks))
+            if self._bytes_left > 0:
+                parts += chunks
+            else:
+                parts.append(Deferred(size, partial(_encode_piece, piece, size)))
+            self._bytes_left -= size
+            if self._bytes_left <= 0:
+                count = min(count * PIECE_BYTES // size + 1, SLICE_RECORDS)
+            if self._budget.spent():
+                yield
+
+
+def _encode_piece(piece: Struct, size: int) -> list[bytes]:
+    """Encode deferred records. One chunk is cheaper to send, but large values are not copied."""
+    return [encode(piece)] if size <= 2 * PIECE_BYTES else encode_chunks(piece)
 
 
 def encode_chunks(message: Struct) -> list[bytes]:

@@ -4,10 +4,11 @@
 They exchange whole encoded messages, without the five-byte gRPC prefix.
 """
 
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Sequence
 from typing import Any, NamedTuple, Protocol, TypeAlias
 
 from kvstore.api.response import Leave, Outcome, Reply
+from kvstore.http.h2.send_queue import Part
 from kvstore.rpc.context import CallContext
 from kvstore.util.time_slicing import Budget, Sliced
 
@@ -18,7 +19,7 @@ class Long(NamedTuple):
     ``work`` returns the message as non-empty chunks. Call ``then`` after the call has finished.
     """
 
-    work: Sliced[list[bytes]]
+    work: Sliced[Sequence[Part]]
     budget: Budget
     then: Callable[[], None] | None = None
 

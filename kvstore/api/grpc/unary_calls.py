@@ -8,7 +8,7 @@ from msgspec import Struct
 
 from kvstore.api.grpc.c_codec import codec
 from kvstore.api.grpc.decode import decode
-from kvstore.api.grpc.encode import encode, encode_short, encode_sliced
+from kvstore.api.grpc.encode import encode, encode_bounded, encode_short
 from kvstore.api.grpc.interfaces import Long, Unary
 from kvstore.api.grpc.page_prefetch import Page, PagePrefetcher
 from kvstore.api.response import Leave, Reply
@@ -69,7 +69,7 @@ def _encode_any(new_budget: Callable[[], Budget], response: Struct) -> bytes | L
     if message is not None:
         return message
     budget = new_budget()
-    return Long(encode_sliced(response, budget), budget)
+    return Long(encode_bounded(response, budget), budget)
 
 
 def _encode_range(new_budget: Callable[[], Budget], response: RangeResponse | Page) -> bytes | Long:

@@ -26,6 +26,7 @@ from kvstore.api.rest.rollouts import (
     ROLLOUTS_PARAMETERS,
 )
 from kvstore.api.rest.services import LIST_PARAMETERS, READ_PARAMETERS, WRITE_PARAMETERS
+from kvstore.api.rest.top import TOP_PARAMETERS
 
 TAG: Final = "REST"
 
@@ -54,6 +55,8 @@ _PARAMETERS: Final = {
     "revisions": {"type": "string", "pattern": "^[1-9][0-9]{0,8}(,[1-9][0-9]{0,8}){0,9}$"},
     "format": {"type": "string", "enum": ["prometheus"]},
     "skip": NUMBER,
+    "depth": NUMBER,
+    "sizes": FLAG,
     "ids": {"type": "string", "pattern": "^[0-9]{1,18}(,[0-9]{1,18}){0,9}$"},
 }
 _HEADERS: Final = {
@@ -353,6 +356,14 @@ PATHS: Final[Json] = {
             "Get the health of all members, with any problems and their fixes.",
             {},
             {200: _response("All members.", json=reference("ClusterHealth"))},
+        )
+    },
+    "/v1/top": {
+        "get": _operation(
+            "get_top",
+            "List this member's heaviest clients, and its busiest and largest prefixes.",
+            TOP_PARAMETERS,
+            {200: _response("The report.", json=reference("Top"))},
         )
     },
     "/v1/gateway/routes": {

@@ -41,6 +41,7 @@ def reference(name: str) -> Json:
     return {"$ref": f"#/components/schemas/{name}"}
 
 
+_USAGE: Final = dict.fromkeys(("reads", "writes", "bytes", "cost_us"), NUMBER)
 _REVISIONS: Final = {"version": NUMBER, "create_revision": NUMBER, "mod_revision": NUMBER}
 
 _WRITTEN: Final[Json] = {"revision": NUMBER, "time": {"anyOf": [MOMENT, {"type": "null"}]}}
@@ -277,6 +278,15 @@ SCHEMAS: Final[Json] = {
         }
     ),
     **HEALTH_SCHEMAS,
+    "Top": _object(
+        {
+            "window_ms": NUMBER,
+            "clients": _list(_object({"user": TEXT, "address": TEXT, **_USAGE, "queued": NUMBER})),
+            "busiest": _list(_object(_USAGE, _named("prefix"))),
+            "largest": _list(_object({"keys": NUMBER, "bytes": NUMBER}, _named("prefix"))),
+            "sampled": FLAG,
+        }
+    ),
     "Leases": _object(
         {
             "count": NUMBER,

@@ -4,7 +4,7 @@ from collections.abc import Callable, Coroutine, Mapping
 from functools import partial
 from typing import Any, Final, NamedTuple, TypeAlias
 
-from kvstore.api.await_reply import await_response
+from kvstore.api.await_reply import LOGGED_IN, await_response
 from kvstore.api.response import HttpResponse, HttpStatusError, PendingCall
 from kvstore.api.rest import txn
 from kvstore.api.rest.basic_auth import TokenCache, is_basic
@@ -26,6 +26,7 @@ from kvstore.api.rest.rollouts import CONFIG_PATH, INSTANCES_PATH, ROLLOUTS_PATH
 from kvstore.api.rest.search import children, search
 from kvstore.api.rest.services import PATH as SERVICES_PATH
 from kvstore.api.rest.services import RestServices
+from kvstore.api.rest.top import TOP_PATH, top
 from kvstore.api.rest.ttl import put_for
 from kvstore.api.rest.watch import (
     WAIT_SECONDS_MAX,
@@ -120,6 +121,7 @@ class RestRouter:
             REVISIONS_PATH: {"GET": revisions, "HEAD": revisions},
             CLUSTER_PATH: {"GET": state.cluster, "HEAD": state.cluster},
             HEALTH_PATH: {"GET": state.health, "HEAD": state.health},
+            TOP_PATH: dict.fromkeys(("GET", "HEAD"), partial(top, service)),
             ROUTES_PATH: {"GET": gateway.routes, "HEAD": gateway.routes},
             EXPLAIN_PATH: {"POST": gateway.explain},
             LEASES_PATH: {"GET": state.leases, "HEAD": state.leases},
@@ -173,6 +175,7 @@ class RestRouter:
         self, route: RestRoute, request: RestRequest, caller: CallContext
     ) -> Response:
         resolved = await self._logins.resolve(caller)
+        LOGGED_IN.set(resolved)
         try:
             return await _primed(await route.handle(request, resolved))
         except KvError as error:

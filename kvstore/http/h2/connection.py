@@ -64,7 +64,7 @@ from kvstore.http.h2.limits import (
 )
 from kvstore.http.h2.rate_limits import Grants, TokenBucket
 from kvstore.http.h2.read_scheduler import BUDGET_CHECK_BYTES
-from kvstore.http.h2.send_queue import NOTHING, Chunk, FrameOutbox
+from kvstore.http.h2.send_queue import NOTHING, FrameOutbox, Part
 from kvstore.http.h2.stream_slots import StreamSlots
 
 KEEPALIVE_PING: Final = b"kvalive\0"
@@ -677,7 +677,7 @@ class Stream:
         self.granted_bytes = 0
         """The remaining bytes of a granted large message."""
         self.has_requested_grant = False
-        self.pending: deque[Chunk] = NOTHING
+        self.pending: deque[Part] = NOTHING
         self.pending_bytes = 0
         self.ending: bytes | None = None
         self.moved_at = 0.0

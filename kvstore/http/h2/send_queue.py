@@ -5,8 +5,10 @@ connection window and the socket. Ready streams take turns, one frame each.
 """
 
 from collections import OrderedDict, deque
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Final, Protocol, TypeAlias
+
+import msgspec
 
 from kvstore.http.h2.frames import (
     DATA,
@@ -32,7 +34,20 @@ STREAM_BYTES_MAX: Final = 32 * 1024 * 1024
 Chunk: TypeAlias = bytes | memoryview
 
 
-NOTHING: Final[deque[Chunk]] = deque(maxlen=0)
+class Deferred(msgspec.Struct):
+    """DATA that is produced only when it can be sent, so that a slow reader holds no copy."""
+
+    size_bytes: int
+    produce: Callable[[], list[bytes]]
+    """Returns non-empty chunks that total ``size_bytes``."""
+
+    def __len__(self) -> int:
+        return self.size_bytes
+
+
+Part: TypeAlias = Chunk | Deferred
+
+NOTHING: Final[deque[Part]] = deque(maxlen=0)
 """The shared empty queue. Most streams never wait, and need no queue of their own."""
 
 
@@ -41,7 +56,7 @@ class Sender(Protocol):
 
     id: int
     window_out: int
-    pending: deque[Chunk]
+    pending: deque[Part]
     pending_bytes: int
     ending: bytes | None
     moved_at: float
@@ -101,7 +116,7 @@ class FrameOutbox:
         self.was_served = True
         return True
 
-    def send(self, stream: Sender, chunks: Sequence[Chunk], size: int, now: float) -> None:
+    def send(self, stream: Sender, chunks: Sequence[Part], size: int, now: float) -> None:
         """Queue nonempty chunks of DATA that total ``size`` bytes."""
         if not stream.pending:
             stream.moved_at = now
@@ -250,12 +265,15 @@ class FrameOutbox:
             self.call_next()
         return size
 
-    def _cut_frame(self, stream_id: int, pending: deque[Chunk], left: int) -> None:
+    def _cut_frame(self, stream_id: int, pending: deque[Part], left: int) -> None:
         frames = self.frames
         frames.append(HEADER.pack(left << 8 | DATA, 0, stream_id))
         self.data_frames += 1
         while left:
             chunk = pending.popleft()
+            if isinstance(chunk, Deferred):
+                pending.extendleft(reversed(chunk.produce()))
+                continue
             if len(chunk) > left:
                 # Use a view, so that the rest of a large response is not copied for each frame.
                 view = memoryview(chunk)

@@ -39,8 +39,13 @@ class CallStream(Stream):
         """Record the end of the call. Called exactly once."""
         self._head.counts.end(code, self._shared.now() - self._began_at)
 
-    def gather(self, data: bytes, start: int, end: int) -> MessageBuffer:
+    def gather(
+        self, data: bytes, start: int, end: int, *, keeps_grant: bool = False
+    ) -> MessageBuffer:
         """Buffer DATA, and request a larger window if the message needs one.
+
+        With ``keeps_grant``, the message counts against the connection's limit on large messages
+        until the call ends. A client whose calls are queued is then told to stop sending.
 
         Raises:
             KvError: The message is malformed or too large.
@@ -51,7 +56,8 @@ class CallStream(Stream):
         self.unconsumed_bytes += end - start
         if assembly.feed(data, start, end):
             self._granted_at = None
-            self.connection.received(self)
+            if not keeps_grant:
+                self.connection.received(self)
         if assembly.wanted_bytes > WINDOW_BYTES_DEFAULT and not self.has_requested_grant:
             self.connection.ask(self, assembly.wanted_bytes)
         return assembly

@@ -7,6 +7,7 @@ from kvstore.api.grpc.interfaces import Long
 from kvstore.api.limits import ApiLimits
 from kvstore.http.h2.connection import Connection
 from kvstore.http.h2.protocol import Connections, Http2Protocol
+from kvstore.rpc.context import Sending
 from kvstore.server.counters import Counters, Http2Counters
 from kvstore.server.grpc.large_responses import LargeResponses, LongCall
 from kvstore.util.time_slicing import Budget, RoundRobin
@@ -27,6 +28,7 @@ class GrpcConnections(Connections):
         counters: The server's counters.
         loop: The event loop.
         budget: The budget for reading client data in one loop iteration.
+        sending: Accounts for large responses.
 
     Attributes:
         long_running: The long-running calls in flight.
@@ -41,8 +43,10 @@ class GrpcConnections(Connections):
         counters: Counters,
         loop: asyncio.AbstractEventLoop,
         budget: Budget,
+        sending: Sending,
     ) -> None:
         super().__init__(limits, counters.http2, loop, budget)
+        self.sending = sending
         self.message_bytes_max = limits.raw_body_bytes_max
         self.long_running: dict[LongRunningCall, None] = {}
         self.new_future = loop.create_future

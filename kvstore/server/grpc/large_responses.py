@@ -7,11 +7,12 @@ first one finished and the limit on unread responses could apply.
 
 import logging
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Protocol
 
 from kvstore.api.grpc.interfaces import Long
 from kvstore.errors import KvError
+from kvstore.http.h2.send_queue import Part
 
 log = logging.getLogger("kvstore.api")
 
@@ -23,7 +24,7 @@ class LongCall(Protocol):
     def is_awaited(self) -> bool:
         """Whether the client is still waiting for the response."""
 
-    def send(self, chunks: list[bytes]) -> None:
+    def send(self, chunks: Sequence[Part]) -> None:
         """Send the response, given as chunks."""
 
     def fail(self, error: KvError) -> None:

@@ -65,10 +65,9 @@ class CallHead(msgspec.Struct):
         """The caller's timeout."""
         return self.caller.timeout_seconds
 
-    def with_timeout(self, seconds: float) -> "CallHead":
-        """Return a copy with the given timeout."""
-        caller = self.caller
-        caller = replace(caller, timeout_seconds=seconds)
+    def for_call(self, seconds: float | None, address: str) -> "CallHead":
+        """Return a copy with a call's timeout and its client's address."""
+        caller = replace(self.caller, timeout_seconds=seconds, address=address)
         return CallHead(
             self.counts, self.call, self.error, caller, self.is_gzip, self.content_length
         )
@@ -98,7 +97,7 @@ class HeaderParser:
         self._cache: dict[tuple[str | None, tuple[Field, ...]], CallHead | MalformedHeaders] = {}
 
     def read(
-        self, fields: list[Field], common_name: str | None = None
+        self, fields: list[Field], common_name: str | None = None, address: str = ""
     ) -> CallHead | MalformedHeaders:
         """Parse request headers. If a header is repeated, the first value wins."""
         seconds: float | None = None
@@ -110,11 +109,9 @@ class HeaderParser:
         head = self._cache.get((common_name, tuple(fields)))
         if head is None:
             head = self._parse(fields, common_name)
-        return (
-            head
-            if seconds is None or isinstance(head, MalformedHeaders)
-            else head.with_timeout(seconds)
-        )
+        if isinstance(head, MalformedHeaders) or (seconds is None and not address):
+            return head
+        return head.for_call(seconds, address)
 
     def _parse(self, fields: list[Field], common_name: str | None) -> CallHead | MalformedHeaders:
         """Validate and parse headers that missed the cache."""

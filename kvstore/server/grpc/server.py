@@ -14,6 +14,7 @@ from kvstore.http.h2.protocol import Http2Protocol
 from kvstore.http.h2.server_connection import Http2Connection
 from kvstore.http.peer import peer_of
 from kvstore.http.tls.hostnames import common_name
+from kvstore.rpc.context import Sending, unaccounted
 from kvstore.server.counters import Counters
 from kvstore.server.grpc.call_stream import CallStream, RejectedCall
 from kvstore.server.grpc.connections import GrpcConnections
@@ -36,7 +37,8 @@ class GrpcServer:
         loop: The event loop.
         on_lost: Called when a connection closes.
         budget: The budget for reading client data in one loop iteration.
-        needs_details: Whether call contexts need the client's address and trace.
+        needs_details: Whether call contexts need the client's trace.
+        sending: Accounts for large responses.
     """
 
     def __init__(
@@ -49,12 +51,13 @@ class GrpcServer:
         budget: Budget,
         *,
         needs_details: bool = False,
+        sending: Sending = unaccounted,
     ) -> None:
         self._new_protocol = DetailedGrpcProtocol if needs_details else GrpcProtocol
         self._heads = HeaderParser(calls, counters.http2.calls)
         self._on_lost = on_lost
         self._emptied = asyncio.Event()
-        self.connections = GrpcConnections(limits, counters, loop, budget)
+        self.connections = GrpcConnections(limits, counters, loop, budget, sending)
 
     def __call__(self) -> "GrpcProtocol":
         """Create the protocol for a new connection."""
@@ -96,6 +99,7 @@ class GrpcProtocol(Http2Protocol):
         self._heads = heads
         self._shared = shared
         self._common_name: str | None = None
+        self._address = ""
         connection = Http2Connection(
             self._read_head,
             self._open_stream,
@@ -107,13 +111,14 @@ class GrpcProtocol(Http2Protocol):
         super().__init__(shared, connection, on_lost)
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Record the common name of the client's certificate."""
+        """Record the client's address and the common name of its certificate."""
+        self._address = peer_of(transport).address.decode()
         # The certificate is verified. The service decides whether it identifies a user.
         self._common_name = common_name(transport.get_extra_info("peercert"))
         super().connection_made(transport)
 
     def _read_head(self, fields: list[Field]) -> CallHead | MalformedHeaders:
-        return self._heads.read(fields, self._common_name)
+        return self._heads.read(fields, self._common_name, self._address)
 
     def _open_stream(
         self, connection: Http2Connection[CallHead], stream_id: int, head: CallHead
@@ -128,14 +133,7 @@ class GrpcProtocol(Http2Protocol):
 
 
 class DetailedGrpcProtocol(GrpcProtocol):
-    """A protocol that adds the client's address and trace to each call context."""
-
-    _address = ""
-
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Record the client's address."""
-        self._address = peer_of(transport).address.decode()
-        super().connection_made(transport)
+    """A protocol that adds the client's trace to each call context."""
 
     def _read_head(self, fields: list[Field]) -> CallHead | MalformedHeaders:
         trace = read(fields)
@@ -143,4 +141,4 @@ class DetailedGrpcProtocol(GrpcProtocol):
         if isinstance(head, MalformedHeaders):
             return head
         # Parsed headers are cached across connections, so modify a copy.
-        return replace(head, caller=replace(head.caller, address=self._address, trace=trace))
+        return replace(head, caller=replace(head.caller, trace=trace))

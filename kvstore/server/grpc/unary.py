@@ -2,15 +2,19 @@
 
 import logging
 from asyncio import TimerHandle
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Final
 
+from kvstore.api.grpc.decode import decode
 from kvstore.api.grpc.interfaces import Long, Unary
+from kvstore.api.grpc.page_prefetch import Page
 from kvstore.api.response import Leave, Outcome
 from kvstore.errors import Code, ErrorKind, KvError, UnknownOutcomeError
 from kvstore.http.h2.connection import Connection
 from kvstore.http.h2.frames import ErrorCode
+from kvstore.http.h2.send_queue import Part
 from kvstore.http.write_coalescing import RESPONSES_HELD_MAX
+from kvstore.rpc.context import CallContext
 from kvstore.server.grpc import responses
 from kvstore.server.grpc.call_stream import (
     CallStream,
@@ -21,6 +25,7 @@ from kvstore.server.grpc.call_stream import (
 from kvstore.server.grpc.connections import GrpcConnections
 from kvstore.server.grpc.metadata import CallHead
 from kvstore.server.grpc.responses import PREFIX, PREFIX_BYTES
+from kvstore.types import Record
 
 log = logging.getLogger("kvstore.api")
 
@@ -33,7 +38,16 @@ SMALL_RESPONSE_BYTES: Final = 64 * 1024
 class UnaryStream(CallStream):
     """One unary call."""
 
-    __slots__ = ("_call", "_has_begun", "_leave", "_then", "_timer")
+    __slots__ = (
+        "_call",
+        "_has_begun",
+        "_leave",
+        "_message",
+        "_release",
+        "_then",
+        "_timer",
+        "response_bytes",
+    )
 
     def __init__(
         self,
@@ -49,6 +63,25 @@ class UnaryStream(CallStream):
         self._leave: Leave | None = None
         self._timer: TimerHandle | None = None
         self._then: Callable[[], None] | None = None
+        self._release: Callable[[], None] | None = None
+        self._message = b""
+        self.response_bytes = 0
+
+    # --- CallDetails ------------------------------------------------------------------------------
+
+    @property
+    def caller(self) -> CallContext:
+        """Who made the call."""
+        return self._head.caller
+
+    def decode(self, request_type: type[Record]) -> object:
+        """Decode the request again."""
+        return decode(request_type, self._message)
+
+    def count(self, code: Code) -> None:
+        """Record the end of the call. Called exactly once."""
+        self._head.counts.end(code, self._shared.now() - self._began_at, self)
+        self._message = b""
 
     # --- Request ----------------------------------------------------------------------------------
 
@@ -66,7 +99,7 @@ class UnaryStream(CallStream):
         if self.is_responded:
             return
         try:
-            assembly = self.gather(data, start, end)
+            assembly = self.gather(data, start, end, keeps_grant=not self._call.is_blocking)
             if len(assembly.messages) > 1 or (assembly.messages and assembly.part_bytes):
                 raise _message_count_error("several")
             if not is_last:
@@ -101,6 +134,7 @@ class UnaryStream(CallStream):
 
     def _begin(self, message: bytes) -> None:
         self._has_begun = True
+        self._message = message
         self._assembly = None
         head = self._head
         caller = head.caller
@@ -154,6 +188,8 @@ class UnaryStream(CallStream):
             return
         if isinstance(message, Long):
             self._then = message.then
+            response = outcome.response if isinstance(outcome, Page) else outcome
+            self._release = self._shared.sending(self._head.caller, response)
             self._shared.encode_long(self.connection, self, message)
         else:
             self._respond(message)
@@ -163,23 +199,25 @@ class UnaryStream(CallStream):
         connection = self.connection
         outbox = connection.outbox
         shared = self._shared
-        if outbox.take_room(self, len(message) + PREFIX_BYTES):
-            self._head.counts.end(Code.OK, shared.now() - self._began_at)
+        self.response_bytes = length = len(message)
+        if outbox.take_room(self, length + PREFIX_BYTES):
+            self._head.counts.end(Code.OK, shared.now() - self._began_at, self)
             outbox.frames.append(responses.whole(self.id, message))
             connection.close(self)
         else:
-            self._queue([message] if message else [], len(message))
+            self._queue([message] if message else [], length)
         if not connection.is_awake:
             shared.wake(connection)
         elif len(outbox.frames) >= RESPONSES_HELD_MAX or outbox.unwritten_bytes >= HELD_BYTES_MAX:
             shared.write(connection)
 
-    def send(self, chunks: list[bytes]) -> None:
+    def send(self, chunks: Sequence[Part]) -> None:
         """Send a response that was encoded in slices, unless the client has disconnected."""
         if not self.is_awaited:
             return
         self.is_responded = True
-        self._queue(chunks, sum(map(len, chunks)))
+        self.response_bytes = sum(map(len, chunks))
+        self._queue(chunks, self.response_bytes)
         self._shared.wake(self.connection)
 
     @property
@@ -187,7 +225,7 @@ class UnaryStream(CallStream):
         """Whether the client is still waiting for the response."""
         return not (self.is_over or self.is_responded)
 
-    def _queue(self, chunks: list[bytes], length: int) -> None:
+    def _queue(self, chunks: Sequence[Part], length: int) -> None:
         """Queue a message until the window opens, unless too much is queued already."""
         outbox = self.connection.outbox
         size = length + PREFIX_BYTES
@@ -206,14 +244,21 @@ class UnaryStream(CallStream):
     def on_sent(self) -> None:
         """Schedule the follow-up work once everything has been sent."""
         super().on_sent()
+        self._end_sending()
         if self._then is not None:
             self._shared.call_soon(self._then)
+
+    def _end_sending(self) -> None:
+        release, self._release = self._release, None
+        if release is not None:
+            release()
 
     # --- Cancellation and timeouts ----------------------------------------------------------------
 
     def on_abort(self) -> None:
         """Cancel the call after the client disconnects or resets the stream."""
         self._assembly = None
+        self._end_sending()
         if not self.is_responded:
             self.count(Code.CANCELED)
         self._cancel()

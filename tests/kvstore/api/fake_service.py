@@ -6,6 +6,7 @@ from typing import Any
 
 from kvstore.auth.store import AuthStore
 from kvstore.errors import ErrorKind, KvError
+from kvstore.rpc.context import unaccounted
 from kvstore.types import (
     AlarmMember,
     AlarmResponse,
@@ -102,6 +103,9 @@ class FakeService(Any):  # type: ignore[misc]  # it stands for the real service
         self.version = "3.7.1"
         self.cluster_version = "3.7.0"
         self.needs_details = False
+        self.sending = unaccounted
+        self.lanes = ()
+        self.user_of = lambda _: ""
         self.revision = 1
         self.items = {}
         self.callers = []

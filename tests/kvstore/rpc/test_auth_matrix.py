@@ -96,6 +96,7 @@ ROWS: list[tuple[str, Any, Iterable[str]]] = [
     ("alarm", t.AlarmRequest(t.AlarmAction.DEACTIVATE, 5, t.AlarmType.CORRUPT), ROOT),
     ("status", t.StatusRequest(), USERS),
     ("defragment", t.DefragmentRequest(), ROOT),
+    ("top", t.TopRequest(sizes=True), ROOT),
     ("log_level", t.LogLevelRequest(), ROOT),
     ("log_level", t.LogLevelRequest("unheard"), ROOT),
     ("hash", t.HashRequest(), ROOT),

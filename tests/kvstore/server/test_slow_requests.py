@@ -76,8 +76,7 @@ async def test_blocking_calls_are_not_logged(slow_requests, calls, caplog):
 
 async def test_deferred_reply_remembers_its_entry(slow_requests, times, caplog):
     began = asyncio.get_running_loop().time() - 0.5
-    slow_requests.begin()
-    with slow_requests.timed("PUT /v1/kv/", began):
+    with slow_requests.timed("PUT /v1/kv/", began, slow_requests.begin()):
         waiter = Waiter()
         times.responding_index = 5
         waiter("a response")
@@ -108,9 +107,9 @@ async def test_driver_run_in_one_requests_context_can_complete_others(
 async def test_failed_slow_request_logs_its_code(slow_requests, calls, caplog):
     calls[PUT].end(Code.UNAVAILABLE, 7.0)
     began = asyncio.get_running_loop().time() - 7.0
-    with pytest.raises(KvError), slow_requests.timed("PUT /v1/kv/", began):
+    with pytest.raises(KvError), slow_requests.timed("PUT /v1/kv/", began, slow_requests.begin()):
         raise ErrorKind.TIMEOUT.error()
-    assert all(text.endswith("took 7000 ms and failed (UNAVAILABLE)") for text in caplog.messages)
+    assert all("took 7000 ms and failed (UNAVAILABLE)" in text for text in caplog.messages)
     assert len(caplog.messages) == 2
 
 

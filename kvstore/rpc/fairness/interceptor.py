@@ -1,0 +1,206 @@
+"""The interceptor that sorts client calls into the scheduler's lanes."""
+
+import asyncio
+from collections.abc import AsyncGenerator
+from contextlib import aclosing
+from functools import partial
+from typing import Any, Final
+
+import msgspec
+
+from kvstore import types as t
+from kvstore.errors import KvError
+from kvstore.mvcc.keyrange import upper_bound
+from kvstore.rpc.backend import Backend
+from kvstore.rpc.context import CallContext, Reply
+from kvstore.rpc.fairness import costs
+from kvstore.rpc.fairness.clients import LISTS, READS, WRITES
+from kvstore.rpc.fairness.costs import READ_SECONDS, WRITE_BYTE_SECONDS, WRITE_SECONDS
+from kvstore.rpc.fairness.scheduler import Scheduler
+from kvstore.rpc.interceptor import GetHandler, Handler
+from kvstore.types.calls import Row
+
+LIST_KEYS_MIN: Final = 256
+"""A range of at least this many keys is a list."""
+SMALL_VALUE_BYTES: Final = 16 * 1024
+
+_OTHER_LANES: Final = {
+    **dict.fromkeys(("delete_range", "compact", "lease_grant", "lease_revoke"), WRITES),
+    **dict.fromkeys(("unlock", "proclaim", "resign"), WRITES),
+    **dict.fromkeys(("leader", "lease_time_to_live"), READS),
+    **dict.fromkeys(("children", "history", "revisions", "lease_leases"), LISTS),
+}
+"""Calls that are not listed here or in ``wrap`` never wait: keep-alives, watches, calls that block,
+logins, and those that an operator needs to diagnose and repair an overloaded cluster.
+"""
+
+
+class FairInterceptor:
+    """Passes calls through the scheduler.
+
+    The wrappers of the most frequent calls first test whether the caller is the lone client. That
+    test is inlined, because a function call would cost as much again.
+    """
+
+    needs_details = False
+
+    def __init__(self, backend: Backend, scheduler: Scheduler) -> None:
+        self._backend = backend
+        self._scheduler = scheduler
+
+    def wrap(self, row: Row, handler: Handler) -> Handler:
+        """Return a handler that waits for its client's turn, unless the RPC is exempt."""
+        if row.method == "put":
+            return self._wrap_put(handler)
+        special = {"range": self._range, "txn": self._txn, "range_stream": self._range_stream}
+        if row.method in special:
+            return partial(special[row.method], handler)
+        if row.method in _OTHER_LANES:
+            return partial(self._other, _OTHER_LANES[row.method], handler)
+        return handler
+
+    def wrap_get(self, get: GetHandler) -> GetHandler:
+        """Return a single-key read handler that waits for its client's turn."""
+        scheduler = self._scheduler
+        by_token, by_address = scheduler.clients.by_token, scheduler.clients.by_address
+        linearizable = partial(get, is_serializable=False)
+
+        def stale(request: t.RangeRequest, caller: CallContext, reply: Reply[Any]) -> None:
+            get(request.key, caller, reply, is_serializable=True)
+
+        def fair_get(
+            key: bytes, caller: CallContext, reply: Reply[Any], *, is_serializable: bool
+        ) -> None:
+            token = caller.token
+            if scheduler.skip and (scheduler.lone or False) is (
+                by_token.get(token)
+                if token
+                else caller.common_name or by_address.get(caller.address)
+            ):
+                scheduler.skip -= 1
+                get(key, caller, reply, is_serializable=is_serializable)
+            elif is_serializable:
+                request = t.RangeRequest(key, serializable=True)
+                scheduler.submit(READS, READ_SECONDS, 0, stale, request, caller, reply)
+            else:
+                scheduler.submit(READS, READ_SECONDS, 0, linearizable, key, caller, reply)
+
+        return fair_get
+
+    def _wrap_put(self, put: Handler) -> Handler:
+        scheduler = self._scheduler
+        by_token, by_address = scheduler.clients.by_token, scheduler.clients.by_address
+
+        def fair_put(request: t.PutRequest, caller: CallContext, reply: Reply[Any]) -> None:
+            token, size = caller.token, len(request.value)
+            if (
+                size < SMALL_VALUE_BYTES
+                and scheduler.skip
+                and (scheduler.lone or False)
+                is (
+                    by_token.get(token)
+                    if token
+                    else caller.common_name or by_address.get(caller.address)
+                )
+            ):
+                scheduler.skip -= 1
+                put(request, caller, reply)
+            else:
+                size += len(request.key)
+                cost = WRITE_SECONDS + size * WRITE_BYTE_SECONDS
+                scheduler.submit(WRITES, cost, size, put, request, caller, reply)
+
+        return fair_put
+
+    def _range(
+        self, handler: Handler, request: t.RangeRequest, caller: CallContext, reply: Reply[Any]
+    ) -> None:
+        kind = LISTS if self._is_list(request) else READS
+        self._scheduler.submit(kind, READ_SECONDS, 0, handler, request, caller, reply)
+
+    def _txn(
+        self, handler: Handler, request: t.TxnRequest, caller: CallContext, reply: Reply[Any]
+    ) -> None:
+        scheduler, success = self._scheduler, request.success
+        # A compare-and-set, which is how Kubernetes writes.
+        put = success[0].request_put if len(success) == 1 else None
+        is_small = put is not None and len(put.value) < SMALL_VALUE_BYTES
+        if is_small and scheduler.skip and scheduler.clients.of(caller) is scheduler.lone:
+            scheduler.skip -= 1
+            handler(request, caller, reply)
+            return
+        kind, count, size = READS, len(request.compare), 0
+        for operation in costs.operations(request):
+            count += 1
+            if isinstance(operation, t.RangeRequest):
+                size += len(operation.key) + len(operation.range_end)
+                kind = LISTS if kind == READS and self._is_list(operation) else kind
+            else:
+                kind = WRITES
+                size += _request_bytes(operation)
+        cost = WRITE_SECONDS if kind == WRITES else READ_SECONDS
+        cost += count * costs.OPERATION_SECONDS + size * WRITE_BYTE_SECONDS
+        scheduler.submit(kind, cost, size, handler, request, caller, reply)
+
+    def _other(
+        self, kind: int, handler: Handler, request: t.Record, caller: CallContext, reply: Reply[Any]
+    ) -> None:
+        size = _request_bytes(request)
+        cost = WRITE_SECONDS + size * WRITE_BYTE_SECONDS if kind == WRITES else READ_SECONDS
+        self._scheduler.submit(kind, cost, size, handler, request, caller, reply)
+
+    async def _range_stream(
+        self, handler: Handler, request: t.RangeRequest, caller: CallContext
+    ) -> AsyncGenerator[t.RangeStreamResponse, None]:
+        """Schedule each chunk as a list of its own."""
+        async with aclosing(handler(request, caller)) as chunks:
+            chunk = None
+            while chunk is None or chunk.range_response.header is None:
+                done = await self._turn(request, caller)
+                chunk = None
+                try:
+                    chunk = await anext(chunks)
+                finally:
+                    done(chunk)
+                yield chunk
+
+    async def _turn(self, request: t.RangeRequest, caller: CallContext) -> Reply[Any]:
+        """Wait for a turn in the list lane, and return the function that ends it.
+
+        Raises:
+            KvError: The queue is full, or the wait timed out.
+        """
+        turn: asyncio.Future[Reply[Any]] = self._backend.loop.create_future()
+
+        def begin(_request: t.RangeRequest, _caller: CallContext, done: Reply[Any]) -> None:
+            if turn.cancelled():
+                done(None)
+            else:
+                turn.set_result(done)
+
+        def end(outcome: object) -> None:
+            if isinstance(outcome, KvError) and not turn.done():
+                turn.set_exception(outcome)
+
+        self._scheduler.submit(LISTS, READ_SECONDS, 0, begin, request, caller, end)
+        try:
+            return await turn
+        except asyncio.CancelledError:
+            if turn.done() and not turn.cancelled() and turn.exception() is None:
+                turn.result()(None)
+            raise
+
+    def _is_list(self, request: t.RangeRequest) -> bool:
+        if not request.range_end or request.count_only:
+            return False
+        if 0 < request.limit < LIST_KEYS_MIN and not (request.sort_order or request.sort_target):
+            return False
+        end = upper_bound(request.key, request.range_end)
+        keys = self._backend.machine.store.known_keys(request.key, True, end, LIST_KEYS_MIN)
+        return len(keys) == LIST_KEYS_MIN
+
+
+def _request_bytes(request: t.Record) -> int:
+    """Return the size of a request's keys and value, which it holds while it waits."""
+    fields = msgspec.structs.astuple(request)
+    return sum([len(field) for field in fields if isinstance(field, bytes)])
