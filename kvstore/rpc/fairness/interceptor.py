@@ -52,7 +52,11 @@ class FairInterceptor:
         """Return a handler that waits for its client's turn, unless the RPC is exempt."""
         if row.method == "put":
             return self._wrap_put(handler)
-        special = {"range": self._range, "txn": self._txn, "range_stream": self._range_stream}
+        special: dict[str, Handler] = {
+            "range": self._range,
+            "txn": self._txn,
+            "range_stream": self._range_stream,
+        }
         if row.method in special:
             return partial(special[row.method], handler)
         if row.method in _OTHER_LANES:
@@ -154,15 +158,18 @@ class FairInterceptor:
     ) -> AsyncGenerator[t.RangeStreamResponse, None]:
         """Schedule each chunk as a list of its own."""
         async with aclosing(handler(request, caller)) as chunks:
-            chunk = None
-            while chunk is None or chunk.range_response.header is None:
+            while True:
                 done = await self._turn(request, caller)
                 chunk = None
                 try:
                     chunk = await anext(chunks)
                 finally:
                     done(chunk)
+                assert chunk is not None
                 yield chunk
+                # Only the last chunk has a header.
+                if chunk.range_response.header is not None:
+                    return
 
     async def _turn(self, request: t.RangeRequest, caller: CallContext) -> Reply[Any]:
         """Wait for a turn in the list lane, and return the function that ends it.

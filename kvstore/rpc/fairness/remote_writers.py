@@ -4,8 +4,9 @@ from collections import Counter
 from typing import Final
 
 from kvstore import commands
+from kvstore.errors import CommandError
 from raft.node import RaftNode
-from raft.types import EntryKind
+from raft.types import EntryKind, Index
 
 ENTRIES_MAX: Final = 64
 """The entries examined per check."""
@@ -32,13 +33,13 @@ class RemoteWriters:
         after = max(self._index, raft.stable_index - ENTRIES_MAX, raft.first_index - 1)
         sizes = Counter[int]()
         self._index = raft.stable_index
-        entries = raft.written_after(after) or ()
+        entries = raft.written_after(Index(after)) or ()
         for entry in entries:
             if entry.kind != EntryKind.COMMAND:
                 continue
             try:
                 command = commands.decode(entry.data)
-            except commands.CommandError:
+            except CommandError:
                 # The applier reports it.
                 continue
             if command.kind in _CLIENT_KINDS and command.auth_revision >= 0:

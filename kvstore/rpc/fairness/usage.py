@@ -102,8 +102,10 @@ class Usage:
         if periods:
             self._began += periods * PERIOD_SECONDS
             self.since = self._began - PERIOD_SECONDS
-            for table in [self.clients, *self.prefixes] * min(periods, 2):
-                table.rotate()
+            for _ in range(min(periods, 2)):
+                self.clients.rotate()
+                for table in self.prefixes:
+                    table.rotate()
 
 
 def prefix_of(key: bytes, depth: int) -> bytes:

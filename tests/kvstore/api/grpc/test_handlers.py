@@ -4,7 +4,7 @@ import re
 import subprocess
 import sys
 from pathlib import Path
-from typing import Any
+from typing import Any, cast
 
 import pytest
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
@@ -277,7 +277,7 @@ def test_large_response_is_returned_as_sliced_work():
     for _ in range(3):
         budget.renew()
         next(work)
-    raw = b"".join(finish(work, budget))
+    raw = b"".join(cast("list[bytes]", finish(work, budget)))
     result = read("/etcdserverpb.KV/Range", raw)
     assert [len(result.kvs), result.count] == [many, many]
 
