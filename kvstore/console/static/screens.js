@@ -8,6 +8,8 @@ export const SCREENS = {
   changes: { title: "Changes", shortcut: "f" },
   past: { title: "History", shortcut: "p" },
   bulk: { within: "keys" },
+  instances: { title: "Instances", shortcut: "i" },
+  policies: { title: "Policies", shortcut: "o" },
   leases: { title: "Leases", shortcut: "l" },
   services: { title: "Services", shortcut: "v" },
   gateway: { title: "Gateway", shortcut: "w" },

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator
 from typing import Any, Final
 
 import pytest
-from playwright.sync_api import Browser, Page, expect, sync_playwright
+from playwright.sync_api import Browser, FilePayload, Page, expect, sync_playwright
 
 from kvstore.client import Store, connect
 from kvstore.console.static_files import DIRECTORY
@@ -87,6 +87,17 @@ def db(calm_cluster: Cluster) -> Iterator[Store]:
         clear()  # The previous test's page may have written after its cleanup.
         yield db
         clear()
+
+
+def go(page: Page, place: str) -> None:
+    """Open a screen, such as ``keys/config/``."""
+    page.goto(f"{page.url.partition('#')[0]}#/{place}")
+
+
+def choose_file(page: Page, name: str, text: str) -> None:
+    """Choose a file on the Import tab."""
+    file = FilePayload(name=name, mimeType="application/octet-stream", buffer=text.encode())
+    page.get_by_label("Choose files").set_input_files(file)
 
 
 def wait_for_preload(page: Page) -> None:

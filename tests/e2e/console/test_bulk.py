@@ -82,7 +82,7 @@ def test_delete_previews_keys_and_requires_typing_the_prefix(page: Page, db: Sto
     dialog = page.get_by_role("dialog")
     dialog.get_by_role("button", name="Delete 20 keys").click()
     expect(dialog).to_be_visible()
-    dialog.get_by_role("textbox").fill("bulk/")
+    dialog.get_by_label("To confirm").fill("bulk/")
     dialog.get_by_role("button", name="Delete 20 keys").click()
     expect(page.get_by_text("Deleted 20 keys")).to_be_visible()
     assert values(db, "bulk/") == {}
@@ -450,7 +450,7 @@ def test_prune_is_labeled_and_keeps_the_keys_of_skipped_files(
     expect(page.get_by_text("Nothing to do.")).to_be_visible()
     page.get_by_label(PRUNE).check()
     confirm_action(page, "Delete 11 keys")
-    page.get_by_role("dialog").get_by_role("textbox").fill("bulk/")
+    page.get_by_role("dialog").get_by_label("To confirm").fill("bulk/")
     page.get_by_role("dialog").get_by_role("button", name="Delete 11 keys").click()
     expect(page.get_by_text("Done: 11 keys (11 deleted)")).to_be_visible()
     assert values(db, "bulk/") == kept

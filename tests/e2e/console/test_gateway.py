@@ -90,3 +90,14 @@ def test_running_gateway_reports_its_status(
         expect(page.get_by_role("link", name="late")).to_be_visible()
     finally:
         gateway.discard()
+
+
+@pytest.mark.long
+def test_public_listener_is_explained(page: Page, db: Store) -> None:
+    show(page, "?url=http%3A%2F%2Fshop.test%2Fapi%2Fx&consumer=ada")
+    expect(page.locator(".explanation > .warning")).to_contain_text("shop")
+    page.get_by_label("Public listener").check()
+    with page.expect_request("**/v1/gateway/explain") as sent:
+        page.get_by_role("button", name="Explain").click()
+    assert '"public":true' in (sent.value.post_data or "")
+    expect(page.locator(".verdict")).to_contain_text("Routed to shop")

@@ -96,7 +96,7 @@ def test_restore_warns_if_it_needs_several_transactions(page: Page, db: Store) -
     expect(page.get_by_text("Too large for one transaction: at least 2")).to_be_visible()
     expect(page.get_by_text("--max-txn-ops=128")).to_be_visible()
     page.get_by_role("button", name="Delete 200 keys…").click()
-    page.get_by_role("dialog").get_by_role("textbox").fill("past/")
+    page.get_by_role("dialog").get_by_label("To confirm").fill("past/")
     page.get_by_role("dialog").get_by_role("button", name="Delete 200 keys").click()
     expect(page.get_by_text("Done: 200 keys")).to_be_visible()
     assert values(db) == {"000": "1"}

@@ -95,3 +95,27 @@ def test_merge_diff_line_endings_and_format_detection(page: Page) -> None:
         "a\0b": "hex", "": "text",
     }  # fmt: skip
     assert page.evaluate(FORMATS, list(formats)) == list(formats.values())
+
+
+@pytest.mark.long
+def test_short_diff_names_what_changed(page: Page) -> None:
+    long = "word " * 40
+    cases = [
+        ('{"a": 1, "b": 2}', '{"a": 1, "b": 3}', '"b": 2 → 3'),
+        ('{"a": 1}', '{"a": 1, "b": 12345678901234567891}', '"b": 12345678901234567891'),
+        ('{"a": 1}', '{\n  "a": 1\n}', "only formatting changed"),
+        ("a: 1\nb: 1\nc: 1\n", "a: 2\nb: 2\nc: 2\n", "a: 1 → 2 b: 1 → 2 and 1 more line"),
+        ("a:\n  b: 1\n", "a:\nb: 1\n", "b: 1 (whitespace)"),
+        (f"{long}x", f"{long}y", "…word word word word x → …word word word word y"),
+        ("", "x", "(empty) → x"),
+        (None, "a:\n  b: 1\n", "a: b: 1"),
+        ("x", "x", "same value"),
+        ("\0", "\0\0", "binary, 1 byte → 2 bytes"),
+        ("x", "x" * 100_000, "1 byte → 98 KiB"),
+    ]
+    script = """async (cases) => {
+      const { shortDiff } = await import("/ui/parts/short_diff.js");
+      const bytes = (text) => (text === null ? null : new TextEncoder().encode(text));
+      return cases.map((values) => shortDiff(...values.slice(0, 2).map(bytes)).textContent.trim());
+    }"""
+    assert page.evaluate(script, [list(case) for case in cases]) == [case[2] for case in cases]

@@ -13,15 +13,15 @@ const UNKNOWN = [0, 502, 503, 504];
 /**
  * Apply the operations atomically if no key has changed. An unknown outcome is retried, which the conditions make safe.
  * @param {Array<{key, revision}>} conditions one per operation; see `change`
- * @param {object} options `signal`; `onWait` is called before each retry
+ * @param {object} options `signal`; `message`; `onWait` is called before each retry
  * @returns {Promise<{revision: number, conflicts: Array<Uint8Array>}>} `conflicts` lists keys that were modified
  *     concurrently; if there are any, nothing was written
  */
-export async function write(conditions, operations, { signal, onWait } = {}) {
+export async function write(conditions, operations, { signal, message, onWait } = {}) {
   const until = Date.now() + RETRY_TIMEOUT_MS;
   for (;;) {
     try {
-      const { succeeded, revision } = await change(conditions, operations, { signal });
+      const { succeeded, revision } = await change(conditions, operations, { signal, message });
       if (succeeded) return { revision, conflicts: [] };
       const now = await getMany(conditions.map(({ key }) => ({ key, revision: 0 })), { signal });
       // A retry fails its conditions if the first attempt succeeded.
@@ -51,5 +51,5 @@ export const leaseOf = (item) => (item && item.lease !== "0" ? item.lease : unde
 export async function replace(key, value, previous, options) {
   const operation = value ? { put: key, value, lease: leaseOf(previous) } : { delete: key };
   const { conflicts } = await write([{ key, revision: previous?.modRevision ?? 0 }], [operation], options);
-  return { isDone: !conflicts.length, item: await get(key, options) };
+  return { isDone: !conflicts.length, item: await get(key, { signal: options.signal }) };
 }

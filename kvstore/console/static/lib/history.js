@@ -15,8 +15,8 @@ const GROWTH = 8;
  * Return the newest versions before a revision.
  * @param {object} options `oldest`: the oldest readable revision; `spacing`: the typical number of revisions between
  *     versions, if known; `signal`
- * @returns {Promise<{versions: Array<{revision, time, value}>, isAll: boolean}>} `value` is null for a deletion, and
- *     `time` if unknown; `isAll` means that no older versions exist
+ * @returns {Promise<{versions: Array<{revision, time, value, user, message, commit}>, isAll: boolean}>} `value` is
+ *     null for a deletion, and `time` if unknown; `isAll` means that no older versions exist. Secrets are not masked.
  */
 export async function versionsBefore(key, before, { oldest, spacing, signal }) {
   let width = spacing ? Math.ceil(PAGE * spacing) : REVISIONS_FIRST;
@@ -24,10 +24,11 @@ export async function versionsBefore(key, before, { oldest, spacing, signal }) {
   let tooWide = Infinity;
   for (;;) {
     const start = before - 1 - width;
-    const after = start <= oldest ? 0 : start;
+    // A policy can retain any number of versions from before the oldest revision.
+    const after = start <= oldest && tooWide === Infinity ? 0 : Math.max(0, start);
     const collected = await between(key, after, before, signal);
     if (!collected) {
-      tooWide = Math.min(width, before);
+      tooWide = before - 1 - after;
       width = Math.max(tooNarrow + 1, Math.floor(tooWide / GROWTH));
     } else if (!after || collected.length >= PAGE || (collected.length && tooWide < Infinity)) {
       return { versions: collected.reverse(), isAll: !after };
@@ -36,6 +37,11 @@ export async function versionsBefore(key, before, { oldest, spacing, signal }) {
       width = Math.min(width * GROWTH, Math.ceil((width + tooWide) / 2));
     }
   }
+}
+
+/** Return a key's last version up to a revision; undefined if there is none. */
+export async function lastVersion(key, revision, { oldest, signal }) {
+  return (await versionsBefore(key, revision + 1, { oldest, signal })).versions[0];
 }
 
 /** Return all versions strictly between two revisions; null if there are too many. */
@@ -52,7 +58,7 @@ async function between(key, after, before, signal) {
 }
 
 async function read(key, after, signal) {
-  const path = kvPath(key, { history: true, revision: after, limit: RESPONSE_LIMIT });
+  const path = kvPath(key, { history: true, reveal: true, revision: after, limit: RESPONSE_LIMIT });
   try {
     const { versions, more } = await fetchJson("GET", path, { signal });
     const read = versions.map((version) => ({ ...version, value: version.deleted ? null : bytesField(version, "value") }));

@@ -54,9 +54,9 @@ export const login = { renew: null };
 
 /**
  * Send a request and return the response.
- * @param {object} options `json` or `body`, `headers`, `signal`; `reads`: this POST is safe to retry; `isLogin`: do not
- *     prompt for a login on 401; `waits`: marks a long poll, and is the non-blocking path to retry with; `timeoutMs`:
- *     how long each attempt waits for the response headers
+ * @param {object} options `json` or `body`, `headers`, `signal`; `message`: why a write is made;
+ *     `reads`: this POST is safe to retry; `isLogin`: do not prompt for a login on 401; `waits`: marks a long poll, and
+ *     is the non-blocking path to retry with; `timeoutMs`: how long each attempt waits for the response headers
  */
 export async function call(method, path, options = {}) {
   for (;;) {
@@ -133,7 +133,7 @@ function clearUnreachable() {
 }
 
 /** Return the response; a network error yields status 0. */
-async function send(method, path, { json, body, headers, signal, timeoutMs }, repeats) {
+async function send(method, path, { json, body, headers, message, signal, timeoutMs }, repeats) {
   const connection = new AbortController();
   const timer = timeoutMs && setTimeout(() => connection.abort(), timeoutMs);
   if (repeats) restartable.add(connection);
@@ -141,7 +141,12 @@ async function send(method, path, { json, body, headers, signal, timeoutMs }, re
     return await fetch(path, {
       method,
       signal: signal ? AbortSignal.any([signal, connection.signal]) : connection.signal,
-      headers: { "X-Kvstore-Console": "1", ...(json && { "Content-Type": "application/json" }), ...headers },
+      headers: {
+        "X-Kvstore-Console": "1",
+        ...(json && { "Content-Type": "application/json" }),
+        ...(message && { "X-Kvstore-Message": encodeURIComponent(message) }),
+        ...headers,
+      },
       body: json ? JSON.stringify(json) : body,
       credentials: "same-origin",
       cache: "no-store",

@@ -7,8 +7,9 @@ import { kvPath } from "./store.js";
 export const PAGE = 1000;
 
 /**
- * Children are `{name, keys, modRevision, valueBytes, below, changedAt}`. `keys` is 0 for a key and the key count for a
- * prefix; `below` is the level of an expanded prefix; `changedAt` is when a change was last seen, if ever.
+ * Children are `{name, keys, modRevision, valueBytes, time, preview, isMasked, below, changedAt}`. `keys` is 0 for a key
+ * and the key count for a prefix; `preview` is the start of the value; `below` is the level of an expanded prefix;
+ * `changedAt` is when a change was last seen, if ever.
  */
 export class Level {
   constructor(prefix) {
@@ -78,6 +79,9 @@ function child(record) {
     keys,
     modRevision: record.mod_revision,
     valueBytes: record.value_bytes,
+    time: record.time,
+    preview: bytesField(record, "preview"),
+    isMasked: Boolean(record.masked),
     below: null,
     changedAt: false,
   };

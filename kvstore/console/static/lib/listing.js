@@ -3,6 +3,7 @@
 import { bytesField, printable } from "./bytes.js";
 import { count } from "./format.js";
 import { ApiError, fetchJson, streamLines } from "./http.js";
+import { isReserved } from "./policies.js";
 import { session } from "./session.js";
 import { getMany, kvPath } from "./store.js";
 
@@ -41,6 +42,13 @@ export async function listPrefix(prefix, { revision, signal } = {}) {
     keys.set(nameOf(key), { key, revision: line.mod_revision });
   }
   return { revision: total.revision, keys };
+}
+
+/** Like `listPrefix`, without the keys that hold instance reports and rollouts. */
+export async function listUserKeys(prefix, options) {
+  const listing = await listPrefix(prefix, options);
+  for (const [name, { key }] of listing.keys) if (isReserved(key)) listing.keys.delete(name);
+  return listing;
 }
 
 /** Yield the results of `getMany` for any number of keys. */

@@ -6,6 +6,7 @@
 
 import { call } from "./http.js";
 import { leaseOf, write } from "./guarded_write.js";
+import { validate } from "./policies.js";
 import { session } from "./session.js";
 import { getMany } from "./store.js";
 
@@ -47,11 +48,11 @@ export const isRunning = () => running > 0 && "Completed changes are kept, and t
 /**
  * Apply a plan one transaction at a time, stopping at the first conflict.
  * @param {object} options `signal` prevents further transactions; `progress` receives the number of completed entries;
- *     `whole` forces a single transaction
+ *     `whole` forces a single transaction; `message` is recorded with each
  * @returns {Promise<{done, revision, conflicts, canceled, error, withoutLease}>} `conflicts` lists keys that were
  *     modified concurrently; `withoutLease` lists keys whose lease has expired
  */
-export async function executePlan(entries, { signal, progress, whole }) {
+export async function executePlan(entries, { signal, progress, whole, message }) {
   const result = { done: 0, revision: null, conflicts: [], canceled: false, error: null, withoutLease: [] };
   const leases = new Map();
   running += 1;
@@ -61,7 +62,7 @@ export async function executePlan(entries, { signal, progress, whole }) {
       // With its values loaded, the batch may exceed the size limit.
       for (const part of whole ? [ready] : transactions(ready)) {
         signal.throwIfAborted();
-        Object.assign(result, await write(...transactionOf(part)));
+        Object.assign(result, await write(...transactionOf(part), { message }));
         if (result.conflicts.length) return result;
         result.done += part.length;
         progress(result.done);
@@ -74,6 +75,29 @@ export async function executePlan(entries, { signal, progress, whole }) {
     running -= 1;
   }
   return result;
+}
+
+/**
+ * Validate a plan's values, so that it does not stop at an invalid one after writing others.
+ * @returns {Promise<{violations, more, writes}>} see `validate`; `writes` is null if they exceed one request
+ */
+export async function validatePlan(entries, policies, signal) {
+  const deletions = entries.flatMap(({ key, after, removes }) => (after ? (removes ? [removes.key] : []) : [key]));
+  const writes = deletions.filter((key) => policies.checksValue(key)).map((key) => ({ key, value: null }));
+  let bytes = writes.reduce((sum, { key }) => sum + key.length + PART_BYTES, 0);
+  const fits = () => bytes <= session.current.limits.request_bytes;
+  const checked = entries.filter(({ key, after }) => after && policies.checksValue(key));
+  for (const planned of transactions(checked)) {
+    const ready = await loaded(planned, { leases: new Map(), signal, result: { withoutLease: [] } });
+    for (const part of transactions(ready)) {
+      const puts = part.map(({ key, after }) => ({ key, value: after.value }));
+      const report = await validate(puts, { signal });
+      if (report.violations.length) return { ...report, writes: null };
+      bytes += puts.reduce((sum, { key, value }) => sum + key.length + value.length + PART_BYTES, 0);
+      if (fits()) writes.push(...puts);
+    }
+  }
+  return { violations: [], more: false, writes: fits() ? writes : null };
 }
 
 /** Load the values of a batch, and drop leases that have expired. */

@@ -66,7 +66,7 @@ export async function getMany(requested, { signal, keysOnly = false } = {}) {
  * @param {Array<object>} operations `{put, value, lease}` or `{delete, prefix}`, with byte values
  * @returns {Promise<{succeeded: boolean, revision: number, results: Array}>}
  */
-export function change(conditions, operations, { signal } = {}) {
+export function change(conditions, operations, { signal, message } = {}) {
   const json = {
     if: conditions.map(({ key, revision }) => ({ key: toJsonBytes(key), revision })),
     then: operations.map((operation) => {
@@ -75,7 +75,7 @@ export function change(conditions, operations, { signal } = {}) {
       return created;
     }),
   };
-  return fetchJson("POST", "/v1/txn", { json, signal });
+  return fetchJson("POST", "/v1/txn", { json, signal, message });
 }
 
 /** JSON escapes can make a string six times longer, whereas base64 has a fixed overhead. */

@@ -8,13 +8,13 @@ const EDITS_MAX = 500;
 const CONTEXT_LINES = 3;
 
 /**
- * Diff two lists of lines with Myers' algorithm (1986), whose cost grows with the number of edits. Beyond EDITS_MAX
+ * Diff two lists of lines with Myers' algorithm (1986), whose cost grows with the number of edits. Beyond `editsMax`
  * edits, the differing region is shown as a single replacement.
  * @param {string[]} before
  * @param {string[]} after
  * @returns {Array<{kind: "same"|"removed"|"added", text: string}>}
  */
-export function diffLines(before, after) {
+export function diffLines(before, after, editsMax = EDITS_MAX) {
   let start = 0;
   while (start < before.length && start < after.length && before[start] === after[start]) start += 1;
   let end = 0;
@@ -22,15 +22,15 @@ export function diffLines(before, after) {
   const line = (kind) => (text) => ({ kind, text });
   return [
     ...before.slice(0, start).map(line("same")),
-    ...middle(before.slice(start, before.length - end), after.slice(start, after.length - end)),
+    ...middle(before.slice(start, before.length - end), after.slice(start, after.length - end), editsMax),
     ...before.slice(before.length - end).map(line("same")),
   ];
 }
 
-function middle(a, b) {
+function middle(a, b, editsMax) {
   const reached = new Map([[1, 0]]);
   const trace = [];
-  for (let edits = 0; edits <= Math.min(a.length + b.length, EDITS_MAX); edits += 1) {
+  for (let edits = 0; edits <= Math.min(a.length + b.length, editsMax); edits += 1) {
     trace.push(new Map(reached));
     for (let diagonal = -edits; diagonal <= edits; diagonal += 2) {
       const down = diagonal === -edits || (diagonal !== edits && reached.get(diagonal - 1) < reached.get(diagonal + 1));
@@ -102,7 +102,7 @@ function linesOf(...strings) {
 }
 
 /** Group lines into runs of changed and unchanged lines. */
-function runsOf(lines) {
+export function runsOf(lines) {
   const runs = [];
   for (const line of lines) {
     const isSame = line.kind === "same";
@@ -162,7 +162,7 @@ function highlightChange(text, other) {
 }
 
 /** Return the lengths of the common prefix and suffix. */
-function commonEnds(text, other) {
+export function commonEnds(text, other) {
   const shorter = Math.min(text.length, other.length);
   let start = 0;
   while (start < shorter && text[start] === other[start]) start += 1;

@@ -3,12 +3,17 @@
 import { printable } from "../lib/bytes.js";
 import { fill, h } from "../lib/dom.js";
 import { plural } from "../lib/format.js";
-import { kindOf } from "../lib/plan.js";
+import { kindOf, validatePlan } from "../lib/plan.js";
 import { confirm } from "./dialog.js";
+import { messageField } from "./message_field.js";
+import { attempt } from "./notice.js";
 import { fitsOneTransaction, runPlan, splitWarning } from "./plan_run.js";
 import { planView } from "./plan_view.js";
+import { spanningWarning, violationList } from "./violations.js";
 
 const UNCONFIRMED_DELETIONS_MAX = 10;
+const ATOMIC = "The changes are applied atomically. If any of these keys has changed since the preview, nothing is written.";
+const IN_PARTS = "This takes several transactions, and stops at the first key that has changed since the preview.";
 
 /** A field in which the prefix must be typed before many keys are deleted; null for a few. */
 export function typedConfirmation(prefix, deletions) {
@@ -33,14 +38,15 @@ function labelOf(verb, entries) {
  * @param {Array<object>} entries at least one; see lib/plan.js
  * @param {object} options `verb` labels the button; `prefix` must be typed to confirm many deletions; `about`
  *     summarizes the selected entries; `refresh` rebuilds the plan; `runAll`, if given, applies the whole plan in one
- *     request and reports into the element it receives
+ *     request and receives the element to report into and the message; `policies` covers all keys of the plan; for
+ *     `detail`, see `planView`
  * @returns {Array<Element>}
  */
-export function planForm(entries, { signal, verb, prefix, about, refresh, runAll }) {
+export function planForm(entries, { signal, verb, prefix, about, refresh, runAll, policies, detail }) {
   const outcome = h("div", { "aria-live": "polite" });
   const warning = h("div");
-  const button = h("button", { type: "button", on: { click: () => write() } });
-  const view = planView(entries, { signal, onChoice: () => showChoice() });
+  const button = h("button", { type: "button", on: { click: () => attempt(outcome, write) } });
+  const view = planView(entries, { signal, policies, detail, onChoice: () => showChoice() });
   const isAll = (chosen) => Boolean(runAll) && chosen.length === entries.length;
   const isWhole = (chosen) => isAll(chosen) || fitsOneTransaction(chosen);
 
@@ -55,16 +61,25 @@ export function planForm(entries, { signal, verb, prefix, about, refresh, runAll
   async function write() {
     const chosen = view.chosen();
     const whole = isWhole(chosen);
-    const how = whole
-      ? "The changes are applied atomically. If any of these keys has changed since the preview, nothing is written."
-      : "This takes several transactions, and stops at the first key that has changed since the preview.";
+    button.disabled = true;
+    const report = await policies.refresh().then(() => validatePlan(chosen, policies, signal)).finally(showChoice);
+    // Editing the form above discards the plan.
+    if (!button.isConnected) return;
+    button.focus();
+    if (report.violations.length) {
+      fill(outcome, violationList("Nothing was written: fix or deselect the values that violate a policy", report));
+      return;
+    }
+    const needsMessage = ({ key, removes }) => policies.requiresMessage(key) || (removes && policies.requiresMessage(removes.key));
+    const message = messageField(isAll(chosen) ? policies.requiresMessageUnder(prefix) : chosen.some(needsMessage));
+    const spanning = report.writes ? spanningWarning(report.writes, policies, signal) : h("p.quiet", {}, "The change is too large to check the rules that span keys.");
     const [label, deletions] = [labelOf(verb, chosen), deletionsIn(chosen)];
-    const content = [about(chosen), typedConfirmation(prefix, deletions), h("p", {}, how)];
+    const content = [about(chosen), spanning, typedConfirmation(prefix, deletions), message.element, h("p", {}, whole ? ATOMIC : IN_PARTS)];
     if (!(await confirm(`${label}?`, content, label, { danger: deletions > 0 }))) return;
     button.disabled = true;
     fill(warning);
     // The button stays disabled: the plan is outdated whether or not it completes.
-    await (isAll(chosen) ? runAll(outcome) : runPlan(outcome, chosen, { signal, whole, refresh }));
+    await (isAll(chosen) ? runAll(outcome, message.value()) : runPlan(outcome, chosen, { signal, whole, message: message.value(), refresh }));
   }
 
   showChoice();

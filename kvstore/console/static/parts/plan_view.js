@@ -8,6 +8,7 @@ import { link } from "../lib/router.js";
 import { get } from "../lib/store.js";
 import { pagedList } from "./paged_list.js";
 import { expandButton } from "./disclosure.js";
+import { maskIfSecret } from "./secret.js";
 import { valueDiff } from "./value_diff.js";
 
 const TONES = { new: "good", changed: "warning", deleted: "bad" };
@@ -27,13 +28,14 @@ export function tally(entries, labels = WORDS) {
 /**
  * Render a plan as a list.
  * @param {Array<object>} entries see lib/plan.js
- * @param {object} options `chooses`: show checkboxes; `onChoice` is called when the selection changes
+ * @param {object} options `policies`; `chooses`: show checkboxes; `onChoice` is called when the selection changes;
+ *     `detail` builds an extra line for an entry
  * @returns {{element: Element, chosen: function(): Array<object>}}
  */
-export function planView(entries, { signal, chooses = true, onChoice = () => {} }) {
+export function planView(entries, { signal, policies, detail, chooses = true, onChoice = () => {} }) {
   const deselected = new Set();
   const boxes = new WeakMap();
-  const list = pagedList((entry) => planRow(entry, { signal, box: chooses ? box(entry) : null }), "Planned changes");
+  const list = pagedList((entry) => planRow(entry, { signal, policies, detail, box: chooses ? box(entry) : null }), "Planned changes");
   const number = h("span.quiet", { role: "status" });
   const filter = h("input", { type: "search", "aria-label": "Filter keys", placeholder: "Filter keys", on: { input: () => draw() } });
 
@@ -79,23 +81,24 @@ export function planView(entries, { signal, chooses = true, onChoice = () => {} 
   };
 }
 
-function planRow(entry, { signal, box }) {
+function planRow(entry, { signal, policies, detail, box }) {
   const kind = kindOf(entry);
   const source = entry.after?.source;
   const from = source && printable(source.key) !== printable(entry.key) ? [h("span.quiet", {}, " from "), h("span.mono.name", {}, printable(source.key))] : null;
-  const { button, body } = expandButton(kind === "changed" ? "Diff" : "Value", () => difference(entry, signal));
+  const { button, body } = expandButton(kind === "changed" ? "Diff" : "Value", () => difference(entry, policies, signal));
   const name = h("a.mono.name", { href: link("key", entry.key) }, printable(entry.key));
   return h(
     "li",
     {},
     h("span", {}, box, box ? " " : null, badge(kind, WORDS[kind]), " ", name, from),
     h("span.quiet.aside", {}, entry.note, entry.note ? " " : null, button),
+    detail ? h("div.whole", {}, detail(entry)) : null,
     body,
   );
 }
 
-async function difference({ key, before, after }, signal) {
+async function difference({ key, before, after }, policies, signal) {
   const now = before && (await get(key, { signal }));
   const then = after?.source ? await get(after.source.key, { ...after.source, signal }) : after;
-  return valueDiff(now?.value ?? null, then?.value ?? null);
+  return maskIfSecret(policies, [key, after?.source?.key ?? key], valueDiff(now?.value ?? null, then?.value ?? null));
 }

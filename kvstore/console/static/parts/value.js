@@ -1,6 +1,6 @@
 // The value viewer, which detects text, JSON, YAML and binary content.
 
-import { hex, printable, textOf } from "../lib/bytes.js";
+import { hex, textOf } from "../lib/bytes.js";
 import { fill, h } from "../lib/dom.js";
 import { count, plural, size } from "../lib/format.js";
 import { formatJson } from "../lib/json.js";
@@ -13,15 +13,6 @@ const CHUNK_LENGTH = 8192;
 const HIGHLIGHT_LENGTH_MAX = 256 * 1024;
 const HEX_CHUNK_BYTES = 32 * 1024;
 const YAML_LINES_READ = 40;
-
-/** Return the start of a value as one line, with "…" if it is truncated. */
-export function excerpt(bytes, length = 120) {
-  if (bytes.length <= length) return printable(bytes);
-  let end = length;
-  // Do not cut inside a character: UTF-8 continuation bytes start with the bits 10.
-  while (end > length - 3 && (bytes[end] & 0xc0) === 0x80) end -= 1;
-  return `${printable(bytes.subarray(0, end))}…`;
-}
 
 /** Guess a value's format; return a key of FORMATS. */
 export function formatOf(bytes) {

@@ -28,7 +28,8 @@ const note = (text) => h("p.quiet", {}, text);
 
 const isOneLongLine = (text) => text.length > LINE_LENGTH_MAX && !text.trimEnd().includes("\n");
 
-function asLines(text) {
+/** Format a JSON object or array with one value per line; null for other text. */
+export function asLines(text) {
   // Scalars are valid JSON but need no formatting.
   if (text && !/^\s*[[{]/.test(text)) return null;
   try {

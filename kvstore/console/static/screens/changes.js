@@ -2,26 +2,29 @@
 
 import { bytesField, printable } from "../lib/bytes.js";
 import { fill, h } from "../lib/dom.js";
-import { count, formatTime, plural, size } from "../lib/format.js";
+import { count, formatTime, plural } from "../lib/format.js";
 import { LATE, lateCalls, watch } from "../lib/http.js";
+import { Policies, isReserved } from "../lib/policies.js";
 import { link, navigate } from "../lib/router.js";
 import { command, curl, program, python } from "../lib/snippets.js";
-import { revisions, timeOf } from "../lib/revisions.js";
+import { describeRevision, revisions, timeOf } from "../lib/revisions.js";
 import { get, kvPath } from "../lib/store.js";
 import { prefixField, requireReadAccess } from "../parts/prefix.js";
+import { changeSummaries } from "../parts/change_summary.js";
 import { copyAs } from "../parts/copy_as.js";
 import { attempt, errorBox } from "../parts/notice.js";
 import { pagedList } from "../parts/paged_list.js";
 import { badge } from "../parts/plan_view.js";
 import { lazyDetails } from "../parts/disclosure.js";
-import { excerpt } from "../parts/value.js";
+import { maskIfSecret } from "../parts/secret.js";
 import { valueDiff } from "../parts/value_diff.js";
 
 export const styles = ["parts/rows.css", "screens/changes.css"];
 
 const KEPT = 1000;
 const DRAW_MS = 200;
-const EXCERPT = 160;
+/** Larger values are read again when their row is shown. */
+const KEPT_BYTES_MAX = 4096;
 const RECENT_REVISIONS = 1000;
 
 /** Starting points for the feed: [label, minutes ago]. */
@@ -94,7 +97,9 @@ class Feed {
     this.timer = null;
     this.pauseMs = DRAW_MS;
     this.filter = h("input", { type: "search", name: "filter", autocomplete: "off", spellcheck: "false", on: { input: () => this.draw() } });
-    this.list = pagedList((change) => (change.gap ? gapRow(change) : changeRow(change, signal)), "Changes, newest first");
+    const policies = new Policies(route.key, signal);
+    const context = { policies, summarize: changeSummaries(policies, signal), signal };
+    this.list = pagedList((change) => (change.gap ? gapRow(change) : changeRow(change, context)), "Changes, newest first");
     this.state = h("span.live", { role: "status" }, "Connecting");
     this.number = h("span.quiet");
     this.button = h("button.small", { type: "button", on: { click: () => this.pause() } }, "Pause");
@@ -155,15 +160,17 @@ class Feed {
   }
 
   add(data, kind) {
+    const key = bytesField(data, "key");
+    // Every instance reports every change, which would bury the changes themselves.
+    if (isReserved(key) && !isReserved(this.prefix)) return;
     this.received += 1;
     const value = kind === "put" ? bytesField(data, "value") : null;
     this.keep({
-      key: bytesField(data, "key"),
+      key,
       kind: kind === "delete" ? "deleted" : data.version === 1 ? "new" : "changed",
       revision: data.mod_revision,
       arrived: new Date().toISOString(),
-      excerpt: value && excerpt(value, EXCERPT),
-      bytes: value?.length,
+      after: value?.length > KEPT_BYTES_MAX ? data.mod_revision : value,
     });
   }
 
@@ -212,16 +219,17 @@ class Feed {
   }
 }
 
-function changeRow(change, signal) {
-  const { key, kind, revision, arrived, past, bytes } = change;
+function changeRow(change, { policies, summarize, signal }) {
+  const { key, kind, revision, arrived, past, after } = change;
+  const summary = summarize({ key, before: kind === "new" ? null : revision - 1, after, describe: () => describeRevision(revision) });
   const time = h("time.quiet", {}, past ? "…" : formatTime(arrived));
   if (past) timeOf(revision).then((timestamp) => fill(time, formatTime(timestamp)));
   return h(
     "li",
     {},
     h("span", {}, badge(kind), " ", h("a.mono.name", { href: link("key", key) }, printable(key))),
-    h("span.quiet.aside", {}, time, ` · revision ${revision}`, bytes === undefined ? "" : ` · ${size(bytes)}`),
-    lazyDetails(h("span.mono", {}, change.excerpt ?? "(deleted)"), () => difference(change, signal)),
+    h("span.quiet.aside", {}, time, ` · revision ${revision}`),
+    lazyDetails(summary, async () => maskIfSecret(policies, [key], await difference(change, signal))),
   );
 }
 

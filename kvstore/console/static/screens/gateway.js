@@ -47,14 +47,15 @@ function explainForm(query, signal) {
   const url = h("input.mono", { name: "url", value: query.get("url") ?? "", required: true, placeholder: "http://shop.example.com/api/orders" });
   const headers = h("textarea", { name: "headers", rows: 2, placeholder: "X-Tenant: acme" });
   const consumer = h("input", { name: "consumer", value: query.get("consumer") ?? "", placeholder: "detect from headers" });
+  const isPublic = h("input", { type: "checkbox", name: "public", checked: query.has("public") });
   const output = h("div");
 
   const explain = async () => {
     const lines = headers.value.split("\n").map((line) => line.trim()).filter(Boolean);
     const name = consumer.value.trim();
-    const json = { method: method.value, url: url.value.trim(), headers: lines, ...(name ? { consumer: name } : {}) };
+    const json = { method: method.value, url: url.value.trim(), headers: lines, ...(name ? { consumer: name } : {}), ...(isPublic.checked ? { public: true } : {}) };
     // Keep headers out of the URL: they may hold credentials, and links get shared.
-    history.replaceState(null, "", link("gateway", undefined, { method: json.method, url: json.url, consumer: name }));
+    history.replaceState(null, "", link("gateway", undefined, { method: json.method, url: json.url, consumer: name, public: json.public }));
     await attempt(output, async () => {
       const result = await fetchJson("POST", "/v1/gateway/explain", { json, signal, reads: true });
       fill(output, renderExplanation(result), h("div.buttons", {}, copyAs(snippetsOf(json))));
@@ -72,13 +73,14 @@ function explainForm(query, signal) {
     h("label.url", {}, "Request URL", url),
     h("label.headers", {}, "Headers, one per line", headers),
     h("label.consumer", {}, "Consumer", consumer),
-    h("div.buttons", {}, h("button.primary", {}, "Explain"), h("span.quiet", {}, "No request is sent to the service.")),
+    h("div.buttons", {}, h("button.primary", {}, "Explain"), h("label.inline", {}, isPublic, "Public listener"), h("span.quiet", {}, "No request is sent to the service.")),
   );
   return { element: h("div.card", {}, form, output), first: url, read: async () => (url.value ? explain() : undefined) };
 }
 
 function snippetsOf(json) {
   const options = [...json.headers.map((header) => `-H ${shell(header)}`), ...(json.consumer ? [`--consumer=${shell(json.consumer)}`] : [])];
+  if (json.public) options.push("--public");
   return {
     curl: curl("POST", "/v1/gateway/explain", { body: JSON.stringify(json) }),
     kvstore: command("gateway explain", options, json.method, json.url),

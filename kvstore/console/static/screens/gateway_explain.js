@@ -15,7 +15,7 @@ export function renderExplanation(explanation) {
     "div.explanation",
     {},
     verdict(explanation),
-    explanation.problems.map((problem) => h("p.warning", {}, problem)),
+    [...explanation.problems, ...explanation.warnings].map((problem) => h("p.warning", {}, problem)),
     h(
       "div.reasons",
       {},
@@ -23,6 +23,7 @@ export function renderExplanation(explanation) {
       reasons("Instances", explanation.instances, "eligible", ({ name, address }) => [printable(name), " ", h("span.mono.quiet", {}, address)]),
       explanation.shares.length > 1 ? shares(explanation.shares) : null,
       explanation.sent ? sent(explanation.sent) : null,
+      responseHeaders(explanation.response),
     ),
   );
 }
@@ -32,7 +33,8 @@ function verdict(explanation) {
   const callers = explanation.callers.length ? h("p.quiet", {}, `The route allows ${explanation.callers.join(" or ")}.`) : null;
   if (explanation.refusal) {
     const { status, title, detail } = explanation.refusal;
-    return h("div.verdict.no", { tabindex: "-1" }, h("p.first", {}, h("strong", {}, `${status} `), title), h("p", {}, detail), caller, callers);
+    // Preflight responses and redirects are not errors.
+    return h(`div.verdict.${status < 400 ? "yes" : "no"}`, { tabindex: "-1" }, h("p.first", {}, h("strong", {}, `${status} `), title), h("p", {}, detail), caller, callers);
   }
   const ready = explanation.instances.filter((instance) => !instance.why_not);
   const way = explanation.route ? ["via route ", routeLink(explanation.route)] : "by service name";
@@ -78,6 +80,17 @@ function shares(list) {
     ),
   );
   return h("section", {}, h("h3", {}, "Traffic split"), h("ul", {}, rows));
+}
+
+function responseHeaders({ headers, without }) {
+  if (!headers.length && !without.length) return null;
+  return h(
+    "section.sent",
+    {},
+    h("h3", {}, "Response headers"),
+    headers.length ? h("pre", {}, headers.map(printable).join("\n")) : null,
+    without.length ? h("p.quiet", {}, `Removed headers: ${without.join(", ")}`) : null,
+  );
 }
 
 function sent({ method, target, host, headers, without }) {

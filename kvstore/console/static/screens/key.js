@@ -5,6 +5,7 @@ import { fill, h } from "../lib/dom.js";
 import { count } from "../lib/format.js";
 import { ApiError } from "../lib/http.js";
 import { pathTo } from "../lib/level.js";
+import { Policies } from "../lib/policies.js";
 import { link, navigate } from "../lib/router.js";
 import { revisions } from "../lib/revisions.js";
 import { replace } from "../lib/guarded_write.js";
@@ -15,12 +16,15 @@ import { copyAs } from "../parts/copy_as.js";
 import { breadcrumbs } from "../parts/breadcrumbs.js";
 import { denied, readOnly } from "../parts/denied.js";
 import { confirm } from "../parts/dialog.js";
+import { messageField } from "../parts/message_field.js";
 import { attempt, errorBox, notify } from "../parts/notice.js";
 import { updateCountdowns } from "../parts/countdown.js";
 import { updateRelativeTimes } from "../parts/relative_time.js";
 import { revisionError } from "../parts/revision_error.js";
+import { mask, revealable } from "../parts/secret.js";
 import { download, showValue } from "../parts/value.js";
 import { valueDiff } from "../parts/value_diff.js";
+import { spanningWarning } from "../parts/violations.js";
 import { Editor } from "./key_editor.js";
 import { keyMetadata, snippets } from "./key_metadata.js";
 import { KeyHistory } from "./key_history.js";
@@ -41,16 +45,24 @@ class KeyScreen {
     this.item = null;
     this.editor = null;
     this.format = undefined;
+    this.policies = new Policies(this.key, signal);
+    this.isRevealed = false;
     this.mayWrite = !this.revision && can("write", this.key);
     this.banner = h("div", { role: "status" });
     this.facts = h("div");
     this.buttons = h("div.buttons");
     this.content = h("div");
-    this.history = new KeyHistory(this.key, { signal, current: () => this.item, restore: this.mayWrite ? (value) => this.#restore(value) : null });
+    this.history = new KeyHistory(this.key, {
+      signal,
+      current: () => this.item,
+      isMasked: () => this.#isMasked(),
+      restore: this.mayWrite ? (value) => this.#restore(value) : null,
+    });
     this.below = h("div", {}, this.history.element);
     title(printable(this.key));
     guard(() => this.editor?.hasChanges() ?? false);
-    if (this.mayWrite) shortcut("e", "edit the value", () => this.edit());
+    // A stray key press must not reveal a secret.
+    if (this.mayWrite) shortcut("e", "edit the value", () => (this.item && this.#isMasked() ? this.buttons.querySelector("button")?.focus() : this.edit()));
     shortcut("Backspace", "go to the parent prefix", () => navigate(link("keys", pathTo(this.key, bytesOf(separator())).at(-1))));
   }
 
@@ -84,6 +96,7 @@ class KeyScreen {
     if (!blocker) {
       try {
         this.item = await get(key, { revision, signal });
+        await this.policies.refresh();
       } catch (error) {
         if (!/permission denied/.test(error.serverMessage)) throw error;
         blocker = denied("read", key);
@@ -104,13 +117,30 @@ class KeyScreen {
 
   show() {
     const { item } = this;
-    fill(this.facts, item ? keyMetadata(item) : null);
+    fill(this.facts, item ? keyMetadata(item, this.policies.match(this.key)) : null);
     if (item && item.lease !== "0") this.times.refresh().catch(() => {});
     fill(this.buttons, item ? this.#actions() : null);
     fill(this.content, item ? this.#value() : this.#missing());
   }
 
+  #isMasked() {
+    return !this.isRevealed && this.policies.isSecret(this.key);
+  }
+
+  #toggleSecret() {
+    this.isRevealed = !this.isRevealed;
+    fill(this.banner);
+    this.show();
+    this.history.render();
+    this.buttons.querySelector(".reveal").focus();
+  }
+
+  #diff(before, after) {
+    return this.#isMasked() ? revealable(() => valueDiff(before, after)) : valueDiff(before, after);
+  }
+
   #value() {
+    if (this.#isMasked()) return h("div.value", {}, h("p.content", {}, mask()));
     const onFormat = (name) => {
       this.format = name;
     };
@@ -119,11 +149,13 @@ class KeyScreen {
 
   #actions() {
     const name = printable(this.key).split("/").at(-1) || "value";
+    const isMasked = this.#isMasked();
     const button = (text, run, kind = "") => h(`button${kind}`, { type: "button", on: { click: run } }, text);
     return [
-      this.mayWrite ? button("Edit", () => this.edit(), ".primary") : null,
+      this.mayWrite ? button(isMasked ? "Reveal and edit" : "Edit", () => this.edit(), ".primary") : null,
+      this.policies.isSecret(this.key) ? button(isMasked ? "Reveal" : "Hide", () => this.#toggleSecret(), ".reveal") : null,
       copyAs(snippets(this.item, this.revision)),
-      button("Download", () => download(new Blob([this.item.value]), name)),
+      isMasked ? null : button("Download", () => download(new Blob([this.item.value]), name)),
       this.mayWrite ? button("Delete", () => this.#remove(), ".danger") : null,
       this.mayWrite || this.revision ? null : session.current.read_only ? readOnly() : h("span.quiet", {}, "You have read-only access to this key."),
     ];
@@ -143,7 +175,10 @@ class KeyScreen {
 
   async #refresh() {
     try {
-      await this.#onRemoteChange(await get(this.key, { signal: this.signal }));
+      const item = await get(this.key, { signal: this.signal });
+      await this.policies.refresh();
+      // The user's own write may have completed in the meantime.
+      if (!item || item.revision >= (this.item?.revision ?? 0)) await this.#onRemoteChange(item);
     } catch (error) {
       if (!this.signal.aborted) fill(this.banner, errorBox(error));
     }
@@ -160,7 +195,7 @@ class KeyScreen {
     this.show();
     const what = item ? `${before ? "Changed" : "Created"} at revision ${count(item.modRevision)}` : "The key was deleted";
     const isOther = !before || !item || !equal(before.value, item.value);
-    const difference = isOther ? h("details", {}, h("summary", {}, "Show diff"), valueDiff(before?.value ?? null, item?.value ?? null)) : null;
+    const difference = isOther ? h("details", {}, h("summary", {}, "Show diff"), this.#diff(before?.value ?? null, item?.value ?? null)) : null;
     fill(this.banner, h("div.news", {}, `${what} since you opened this page.`, difference));
     await this.history.show();
   }
@@ -169,7 +204,7 @@ class KeyScreen {
 
   edit() {
     if (this.editor || !this.mayWrite) return;
-    this.editor = new Editor(this.key, this.item, { signal: this.signal, done: (item) => this.#edited(item) });
+    this.editor = new Editor(this.key, this.item, { signal: this.signal, policies: this.policies, done: (item) => this.#edited(item) });
     fill(this.banner);
     fill(this.buttons);
     fill(this.content, this.editor.element);
@@ -189,21 +224,32 @@ class KeyScreen {
 
   async #remove() {
     const { item } = this;
-    const text = h("p", {}, "You can restore the value from its history until the next compaction.");
-    if (!(await confirm(`Delete ${printable(this.key)}?`, text, "Delete", { danger: true }))) return;
-    await this.#write(null, item, "Deleted");
+    const { keepVersions, keepSeconds } = this.policies.match(this.key) ?? {};
+    const until = keepVersions || keepSeconds ? "for as long as the policy retains it" : "until the next compaction";
+    const text = h("p", {}, `You can restore the value from its history ${until}.`);
+    const message = await this.#confirm(`Delete ${printable(this.key)}?`, text, "Delete", null);
+    if (message !== null) await this.#write(null, item, message, "Deleted");
   }
 
   async #restore(value) {
     const { item } = this;
-    const content = h("div", {}, valueDiff(item?.value ?? null, value));
-    if (await confirm("Restore this value?", content, "Restore")) await this.#write(value, item, "Restored");
+    const message = await this.#confirm("Restore this value?", this.#diff(item?.value ?? null, value), "Restore", value);
+    if (message !== null) await this.#write(value, item, message, "Restored");
+  }
+
+  /** Confirm writing a value, or deleting the key if it is null. Return the message; null if canceled. */
+  async #confirm(title, content, action, value) {
+    const { key, policies, signal } = this;
+    const message = messageField(policies.requiresMessage(key));
+    const parts = [content, spanningWarning([{ key, value }], policies, signal), message.element];
+    return (await confirm(title, parts, action, { danger: !value })) ? message.value() : null;
   }
 
   /** Write only if the key still matches what the user saw. */
-  async #write(value, previous, done) {
+  async #write(value, previous, message, done) {
     try {
-      const { isDone, item } = await replace(this.key, value, previous, { signal: this.signal });
+      const { isDone, item } = await replace(this.key, value, previous, { signal: this.signal, message });
+      await this.policies.refresh();
       if (isDone) {
         fill(this.banner);
         this.item = item;

@@ -7,11 +7,15 @@ import { formatJson } from "../lib/json.js";
 import { replace } from "../lib/guarded_write.js";
 import { confirm } from "../parts/dialog.js";
 import { restoreLineEndings, toLf } from "../parts/line_endings.js";
+import { messageField } from "../parts/message_field.js";
 import { errorBox, notify } from "../parts/notice.js";
+import { revealable } from "../parts/secret.js";
 import { TextField } from "../parts/text_field.js";
 import { describeValue, formatOf, fromHex, hexText, showValue } from "../parts/value.js";
 import { valueDiff } from "../parts/value_diff.js";
+import { spanningWarning } from "../parts/violations.js";
 import { conflictView } from "./key_conflict.js";
+import { Validation } from "./key_validation.js";
 
 const DEBOUNCE_MS = 250;
 const HEX_BYTES_MAX = 64 * 1024;
@@ -20,15 +24,20 @@ export class Editor {
   /**
    * @param {Uint8Array} key
    * @param {object|null} item the item to edit; null for a new key
-   * @param {object} options `signal`; `done` receives the current item when the editor closes
+   * @param {object} options `signal`; `policies`; `done` receives the current item when the editor closes
    */
-  constructor(key, item, { signal, done }) {
+  constructor(key, item, { signal, policies, done }) {
     this.key = key;
     /** The item that saving replaces. */
     this.item = item;
     this.newest = item;
     this.signal = signal;
+    this.policies = policies;
     this.done = done;
+    this.validation = new Validation(key, policies, signal);
+    /** A new key has no diff to confirm, so its message is entered here instead of in a dialog. */
+    this.message = messageField(policies.requiresMessage(key));
+    this.messageSlot = h("div");
     this.isStoring = false;
     this.isJson = Boolean(item) && formatOf(item.value) === "json";
     this.banner = h("div", { role: "status" });
@@ -36,6 +45,7 @@ export class Editor {
     this.state = h("span.quiet", { id: "to-be-stored" });
     this.input = h("div");
     this.field = new TextField(() => this.#typed());
+    this.field.area.setAttribute("aria-describedby", "validation");
     this.layOut = this.#button("Format JSON", () => this.#layOut());
     this.save = h("button.primary", { "aria-describedby": "to-be-stored" });
     const file = h("input", { type: "file", "aria-label": "Load the value from a file", on: { change: () => this.#takeFile(file) } });
@@ -45,10 +55,12 @@ export class Editor {
     };
     const form = h(
       "form.editor",
-      { on: { submit, keydown: (event) => this.#press(event) } },
+      { novalidate: true, on: { submit, keydown: (event) => this.#press(event) } },
       this.input,
       this.note,
+      this.validation.element,
       h("p", {}, this.state),
+      this.messageSlot,
       h(
         "div.buttons",
         {},
@@ -132,6 +144,10 @@ export class Editor {
     fill(this.save, this.item ? "Save" : "Create");
     this.layOut.hidden = !isJson || Boolean(this.merging);
     fill(this.note);
+    if (!this.item && !this.messageSlot.contains(this.message.element)) fill(this.messageSlot, this.message.element);
+    this.messageSlot.hidden = Boolean(this.item);
+    // The empty field of a new key is not a mistake yet.
+    this.validation.show(this.item || value?.length ? value : null);
     if (open) {
       fill(this.state, `Resolve all conflicts to save: ${plural(open, "conflict")} left.`);
       return;
@@ -186,6 +202,7 @@ export class Editor {
 
   async #save() {
     const value = this.#value();
+    clearTimeout(this.timer);
     this.#updateStatus();
     if (!value || this.isStoring) return;
     if (this.item && equal(value, this.item.value)) {
@@ -193,25 +210,31 @@ export class Editor {
       this.done(this.newest);
     } else if ((this.newest?.modRevision ?? 0) !== (this.item?.modRevision ?? 0)) {
       this.#compare();
-    } else if (!this.item || (await this.#confirmSave(value))) {
+    } else if ((await this.validation.check(value)) && (await this.#confirmSave(value))) {
       await this.#store(value);
     }
   }
 
-  /** Show the diff and ask for confirmation. */
+  /** Show the diff, and ask for a message and confirmation. */
   #confirmSave(value) {
-    const lease = this.item.lease === "0" ? null : h("p.quiet", {}, "The key stays attached to its lease and expires with it.");
-    const confirmed = confirm(`Save ${printable(this.key)}?`, [valueDiff(this.item.value, value), lease], "Save");
-    document.querySelector("dialog[open] [type=submit]")?.focus();
+    const { key, item, policies, signal } = this;
+    if (!item) return this.message.input.reportValidity();
+    const lease = item.lease === "0" ? null : h("p.quiet", {}, "The key stays attached to its lease and expires with it.");
+    const content = [valueDiff(item.value, value), lease, spanningWarning([{ key, value }], policies, signal), this.message.element];
+    const confirmed = confirm(`Save ${printable(key)}?`, content, "Save");
+    this.message.input.focus();
     return confirmed;
   }
 
   async #store(value) {
+    if (this.isStoring) return;
     this.isStoring = true;
     this.#updateStatus();
     const onWait = () => fill(this.banner, h("p.warning", {}, "No response yet; the cluster may be electing a leader. Your edits are kept, and the save is being retried."));
     try {
-      const { isDone, item } = await replace(this.key, value, this.item, { signal: this.signal, onWait });
+      const { isDone, item } = await replace(this.key, value, this.item, { signal: this.signal, message: this.message.value(), onWait });
+      // A concurrent write may have followed a new policy.
+      await this.policies.refresh();
       fill(this.banner);
       if (isDone) {
         notify(item ? `Saved as revision ${count(item.modRevision)}` : "Saved, then deleted by another client");
@@ -248,7 +271,9 @@ export class Editor {
     this.merging = { former: previous, mine, ...both };
     this.item = this.newest;
     fill(this.banner);
-    fill(this.input, both.element, h("div.buttons", {}, edit, this.#button("Back to your edits", back)));
+    // The user asked to create this key, not to reveal another client's secret.
+    const isMasked = !previous && this.newest && this.policies.isSecret(this.key);
+    fill(this.input, isMasked ? [h("p", {}, "Another client created this secret. Reveal it to compare."), revealable(() => both.element)] : both.element, h("div.buttons", {}, edit, this.#button("Back to your edits", back)));
     decided();
     (this.input.querySelector("input") ?? this.save).focus();
   }

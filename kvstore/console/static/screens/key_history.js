@@ -5,26 +5,29 @@ import { fill, h } from "../lib/dom.js";
 import { count, formatTime, size } from "../lib/format.js";
 import { versionsBefore } from "../lib/history.js";
 import { revisions } from "../lib/revisions.js";
+import { author } from "../parts/author.js";
 import { attempt } from "../parts/notice.js";
 import { lazyDetails } from "../parts/disclosure.js";
 import { relativeTime } from "../parts/relative_time.js";
-import { excerpt, showValue } from "../parts/value.js";
+import { mask, revealable } from "../parts/secret.js";
+import { shortDiff } from "../parts/short_diff.js";
+import { showValue } from "../parts/value.js";
 import { valueDiff } from "../parts/value_diff.js";
 
-const EXCERPT_LENGTH = 80;
 /** Versions include their values, so the history of a larger value loads only on request. */
 const AUTOLOAD_BYTES_MAX = 256 * 1024;
 
 export class KeyHistory {
   /**
    * @param {Uint8Array} key
-   * @param {object} options `signal`; `current` returns the current item; `restore` receives
-   *     a value, and is null if the user cannot write
+   * @param {object} options `signal`; `current` returns the current item; `isMasked` returns whether to mask the
+   *     values; `restore` receives a value, and is null if the user cannot write
    */
-  constructor(key, { signal, current, restore }) {
+  constructor(key, { signal, current, isMasked, restore }) {
     this.key = key;
     this.signal = signal;
     this.current = current;
+    this.isMasked = isMasked;
     this.restore = restore;
     this.versions = [];
     this.list = h("ol.versions");
@@ -47,15 +50,20 @@ export class KeyHistory {
       this.oldest = oldest;
       const newest = this.current()?.modRevision ?? current.revision;
       const { versions, isAll } = await this.#before(newest + 1);
-      const open = new Set(Array.from(this.list.querySelectorAll("details[open]"), ({ dataset }) => Number(dataset.revision)));
       // Keep older versions that are already loaded, unless that leaves a gap.
       const known = this.versions.findIndex(({ revision }) => revision === versions.at(-1)?.revision);
       this.isAll = known < 0 ? isAll : this.isAll;
       this.versions = known < 0 ? versions : [...versions, ...this.versions.slice(known + 1)];
-      fill(this.list, this.versions.map((version, index) => this.#row(version, index, open.has(version.revision))));
+      this.render();
       this.#renderFooter();
     });
     this.element.hidden = !this.versions.length && !this.problem.firstChild;
+  }
+
+  /** Render the loaded versions, keeping expanded ones open. */
+  render() {
+    const open = new Set(Array.from(this.list.querySelectorAll("details[open]"), ({ dataset }) => Number(dataset.revision)));
+    fill(this.list, this.versions.map((version, index) => this.#row(version, index, open.has(version.revision))));
   }
 
   #before(revision) {
@@ -91,19 +99,25 @@ export class KeyHistory {
     const { revision, time } = this.oldest;
     const when = time ? ` (${formatTime(time)})` : "";
     const isCompacted = revision > 1;
-    fill(this.end, isCompacted ? h("p.quiet", {}, `History before revision ${count(revision)}${when} was compacted; only the last value before it remains.`) : null);
+    const remains = this.versions.filter((version) => version.revision < revision).length > 1 ? "a policy retains the versions shown" : "only the last value before it remains";
+    fill(this.end, isCompacted ? h("p.quiet", {}, `History before revision ${count(revision)}${when} was compacted; ${remains}.`) : null);
   }
 
   #row(version, index, isOpen) {
     const { revision, time, value } = version;
     const isNow = this.current()?.modRevision === revision;
     const when = relativeTime(time);
-    const preview = value ? h("span.mono.excerpt", {}, excerpt(value, EXCERPT_LENGTH)) : h("strong", {}, "Deleted");
-    const summary = [h("span.revision", {}, `Revision ${count(revision)}`), when, preview, isNow ? h("span.now", {}, "current") : null];
+    const what = h("span.what", {}, this.#summary(value, this.versions[index + 1]), " ", author(version));
+    const summary = [h("span.revision", {}, `Revision ${count(revision)}`), when, what, isNow ? h("span.now", {}, "current") : null];
     const details = lazyDetails(summary, async () => this.#opened(version, index));
     details.dataset.revision = revision;
     details.open = isOpen;
     return h("li", {}, details);
+  }
+
+  #summary(value, before) {
+    if (!value) return h("strong", {}, "Deleted");
+    return this.isMasked() ? mask() : shortDiff(before?.value ?? null, value);
   }
 
   /** Show a version alone, or diff it against the previous or current one. */
@@ -112,14 +126,15 @@ export class KeyHistory {
     const before = this.versions[index + 1];
     const views = { before: ["Diff", () => this.#change(before, value)] };
     if (now?.modRevision !== revision) views.now = ["Compare with current", () => valueDiff(value, now?.value ?? null)];
-    if (value) views.value = [`Value (${size(value.length)})`, () => showValue(value, { label: `Value at revision ${revision}` })];
+    if (value) views.value = [this.isMasked() ? "Value" : `Value (${size(value.length)})`, () => showValue(value, { label: `Value at revision ${revision}` })];
     const content = h("div");
     const buttons = Object.entries(views).map(([name, [text]]) =>
       h("button.small", { type: "button", data: { view: name }, on: { click: () => choose(name) } }, text),
     );
     const choose = (name) => {
       for (const button of buttons) button.setAttribute("aria-pressed", String(button.dataset.view === name));
-      fill(content, views[name][1]());
+      const [, view] = views[name];
+      fill(content, this.isMasked() ? revealable(view) : view());
     };
     const canRestore = this.restore && value && !(now && equal(now.value, value));
     const restore = canRestore ? h("button.small", { type: "button", on: { click: () => this.restore(value) } }, "Restore…") : null;

@@ -5,15 +5,19 @@ import { fill, h } from "../lib/dom.js";
 import { count } from "../lib/format.js";
 import { link } from "../lib/router.js";
 import { command, curl, program, python } from "../lib/snippets.js";
-import { timeOf } from "../lib/revisions.js";
+import { describeRevision, timeOf } from "../lib/revisions.js";
 import { kvPath } from "../lib/store.js";
+import { author } from "../parts/author.js";
 import { countdown } from "../parts/countdown.js";
+import { policyLink, rulesOf } from "../parts/policy_summary.js";
 import { relativeTime } from "../parts/relative_time.js";
 
-/** Render the metadata. Timestamps load asynchronously. */
-export function keyMetadata(item) {
+/** Render the metadata. Timestamps and the author load asynchronously. */
+export function keyMetadata(item, policy) {
   const fact = (name, ...content) => h("div", {}, h("dt", {}, name), h("dd", {}, content));
   const lease = () => [h("a.mono", { href: link("leases", bytesOf(item.lease)) }, `0x${BigInt(item.lease).toString(16)}`), " ", countdown(item.lease)];
+  const lastChange = h("div", { hidden: true });
+  describeRevision(item.modRevision).then(author).then((who) => who && lastChange.replaceWith(fact("Last change", who)));
   return h(
     "dl.key-facts",
     {},
@@ -21,6 +25,8 @@ export function keyMetadata(item) {
     item.modRevision === item.createRevision ? null : fact("Created", atRevision(item.createRevision)),
     fact("Version", count(item.version)),
     item.lease === "0" ? null : fact("Lease", lease()),
+    lastChange,
+    policy ? fact("Policy", policyLink(policy), " ", h("span.quiet", {}, rulesOf(policy).join(", "))) : null,
   );
 }
 

@@ -18,6 +18,7 @@ import { denied } from "../parts/denied.js";
 import { showDialog } from "../parts/dialog.js";
 import { menu } from "../parts/menu.js";
 import { errorBox } from "../parts/notice.js";
+import { updateRelativeTimes } from "../parts/relative_time.js";
 import { KeyTree } from "./keys_tree.js";
 
 export const styles = ["screens/keys.css"];
@@ -56,6 +57,7 @@ export async function open(context) {
   shortcut("Backspace", "go up one level", () => base.length && navigate(link("keys", pathTo(base, where.separator).at(-2), parameters(where))));
   shortcut("ArrowDown", "focus the list; arrows expand and collapse, Enter opens a key", () => screen.tree.focus());
   if (mayCreate) shortcut("n", "new key", () => newKey(screen));
+  updateRelativeTimes(list, context.signal);
   await show(screen);
 }
 
@@ -198,6 +200,8 @@ function actions(screen) {
       item("Search", "search", past),
       item("Watch changes", "changes"),
       item("History", "past", past),
+      item("Instances", "instances"),
+      item("Policies", "policies"),
       bulk("Export", "export"),
       canWrite ? [bulk("Import", "import"), bulk("Copy", "copy"), bulk("Rename", "rename"), bulk(`Delete ${what}`, "delete")] : null,
     ),

@@ -2,8 +2,10 @@
 
 import { equal, pathOf, printable } from "../lib/bytes.js";
 import { h, reconcile } from "../lib/dom.js";
-import { count, plural, size } from "../lib/format.js";
+import { ago, count, formatTime, plural, size } from "../lib/format.js";
 import { Level, PAGE, nameWithin } from "../lib/level.js";
+import { mask } from "../parts/secret.js";
+import { oneLine } from "../parts/short_diff.js";
 
 const MARGIN_ROWS = 12;
 const SETTLED_MS = 250;
@@ -189,9 +191,7 @@ export class KeyTree {
       },
       h("span.expander", { "aria-hidden": "true" }, isPrefix ? (child.below ? "▾" : "▸") : ""),
       h("span.name", {}, nameShown(name, separator)),
-      isPrefix
-        ? h("span.about", {}, plural(child.keys, "key"))
-        : [h("span.about", {}, size(child.valueBytes)), h("span.about.revision", {}, `revision ${count(child.modRevision)}`)],
+      isPrefix ? h("span.about", {}, plural(child.keys, "key")) : keyColumns(child),
     );
   }
 
@@ -260,6 +260,17 @@ export class KeyTree {
     if (child.below) this.#read(child.below, null, PAGE);
     else this.#arrange();
   }
+}
+
+function keyColumns({ preview, isMasked, valueBytes, time, modRevision }) {
+  const revision = `revision ${count(modRevision)}`;
+  const text = oneLine(preview);
+  const value = text ? `${text}${valueBytes > preview.length ? "…" : ""}` : h("i", {}, text === null ? "binary" : valueBytes ? "whitespace" : "empty");
+  return [
+    h("span.preview", {}, isMasked ? mask() : value),
+    h("span.about.size", {}, isMasked ? "" : size(valueBytes)),
+    h("span.about.modified", { title: `${formatTime(time)}, ${revision}` }, time ? h("time.since", { datetime: time }, ago(time)) : revision),
+  ];
 }
 
 /** Render a name, with a label if it is empty or only the separator. */

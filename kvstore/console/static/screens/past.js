@@ -3,16 +3,20 @@
 import { equal, printable } from "../lib/bytes.js";
 import { fill, h } from "../lib/dom.js";
 import { ago, count, formatTime, plural } from "../lib/format.js";
+import { lastVersion } from "../lib/history.js";
 import { sleep } from "../lib/http.js";
 import { itemsOf, listPrefix } from "../lib/listing.js";
 import { link } from "../lib/router.js";
 import { isRunning, leaseExists } from "../lib/plan.js";
+import { Policies, isReserved } from "../lib/policies.js";
 import { command, curl, program, python } from "../lib/snippets.js";
-import { revisions } from "../lib/revisions.js";
+import { describeRevision, revisions } from "../lib/revisions.js";
 import { leaseOf } from "../lib/guarded_write.js";
 import { changedSince } from "../lib/changed_keys.js";
 import { get, kvPath } from "../lib/store.js";
 import { canAccessPrefix, prefixForm, requireReadAccess } from "../parts/prefix.js";
+import { author } from "../parts/author.js";
+import { changeSummaries } from "../parts/change_summary.js";
 import { copyAs } from "../parts/copy_as.js";
 import { attempt } from "../parts/notice.js";
 import { pagedList } from "../parts/paged_list.js";
@@ -21,6 +25,7 @@ import { planView, tally } from "../parts/plan_view.js";
 import { lazyDetails } from "../parts/disclosure.js";
 import { Timeline } from "../parts/timeline.js";
 import { revisionError } from "../parts/revision_error.js";
+import { maskIfSecret } from "../parts/secret.js";
 import { valueDiff } from "../parts/value_diff.js";
 
 export const styles = ["parts/rows.css", "screens/past.css"];
@@ -36,6 +41,8 @@ export async function open({ view, route, signal, title, shortcut, moved, guard 
   if (!requireReadAccess(view, route)) return;
   const known = await revisions({ signal });
   const content = h("div", { "aria-live": "polite" });
+  const policies = new Policies(route.key, signal);
+  const summarize = changeSummaries(policies, signal);
   let latest = null;
 
   /** Show a revision once the slider settles. */
@@ -49,7 +56,7 @@ export async function open({ view, route, signal, title, shortcut, moved, guard 
       fill(content, h("p.quiet", {}, "Comparing with the current revision"));
       const state = await stateAt(route.key, revision, both);
       both.throwIfAborted();
-      fill(content, differences(state, { prefix: route.key, signal, refresh: () => show(revision) }));
+      fill(content, differences(state, { prefix: route.key, policies, summarize, signal, refresh: () => show(revision) }));
     });
   }
 
@@ -68,13 +75,13 @@ export async function open({ view, route, signal, title, shortcut, moved, guard 
 /** Return the state at a revision and the plan that restores it. */
 async function stateAt(prefix, revision, signal) {
   const { now, count: number, keys } = await changedSince(prefix, revision, signal);
-  const entries = keys.map(({ key, was, is }) => ({
+  const entries = keys.filter(({ key }) => !isReserved(key)).map(({ key, was, is }) => ({
     key,
     before: is ? { revision: is } : null,
     after: was ? { source: { key, revision }, keepsLease: true } : null,
   }));
   const { asked: requested } = await revisions({ revision, signal });
-  return { revision, time: requested.time, now, number, ...(await compared(entries, signal)) };
+  return { revision, time: requested.time, written: requested, now, number, ...(await compared(entries, signal)) };
 }
 
 /** Drop keys that were rewritten with their old value, and flag expired leases. */
@@ -99,21 +106,26 @@ async function compared(entries, signal) {
   return { entries: [...differing, ...entries.slice(COMPARED_MAX)], withoutLease };
 }
 
-function differences(state, { prefix, signal, refresh }) {
+function differences(state, { prefix, policies, summarize, signal, refresh }) {
   const { revision, time, now, entries, number } = state;
+  const detail = ({ key, before, after }) => {
+    const describe = async () => (before ? describeRevision(before.revision) : ((await lastVersion(key, now, { oldest: revision, signal })) ?? {}));
+    return [h("span.quiet", {}, "Later change: "), summarize({ key, before: after && revision, after: before && now, describe })];
+  };
   const when = `Revision ${revision}, ${formatTime(time)}${time ? `, ${ago(time)}` : ""}`;
+  const written = author(state.written);
   const copy = copyAs(snippets(prefix, revision));
   const save = link("bulk", prefix, { do: "export", revision });
-  const heading = h("div.buttons", {}, h("strong", {}, when), copy, number ? h("a.button", { href: save }, "Export this revision") : null);
-  const all = number ? allKeys(prefix, { number, revision, signal }) : null;
+  const heading = h("div.buttons", {}, h("strong", {}, when), written && h("span", {}, "· ", written), copy, number ? h("a.button", { href: save }, "Export this revision") : null);
+  const all = number ? allKeys(prefix, { number, revision, policies, signal }) : null;
   if (!entries.length) {
     const label = revision >= now ? "This is the current revision. Choose an earlier revision or time." : "No changes since this revision.";
     return [heading, h("p", {}, label), all];
   }
   const about = (chosen) => h("p", {}, `Restore to revision ${revision}: ${tally(chosen)}.`);
   const plan = canAccessPrefix("write", prefix)
-    ? [h("h2", {}, "Restore preview"), planForm(entries, { signal, verb: "Restore", prefix, about, refresh })]
-    : [h("h2", {}, "Differences"), planView(entries, { signal, chooses: false }).element];
+    ? [h("h2", {}, "Restore preview"), planForm(entries, { signal, verb: "Restore", prefix, about, refresh, policies, detail })]
+    : [h("h2", {}, "Differences"), planView(entries, { signal, policies, detail, chooses: false }).element];
   return [heading, h("p", {}, `Since then: ${tally(entries, SINCE)}.`), leaseWarning(state.withoutLease), plan, all];
 }
 
@@ -128,10 +140,10 @@ function leaseWarning(keys) {
 }
 
 /** List all keys at the revision, loading values on demand. */
-function allKeys(prefix, { number, revision, signal }) {
+function allKeys(prefix, { number, revision, policies, signal }) {
   const value = async (key) => {
     const item = await get(key, { revision, signal });
-    return h("div", {}, valueDiff(null, item.value), h("a", { href: link("key", key, { revision }) }, "Open the key"));
+    return h("div", {}, await maskIfSecret(policies, [key], valueDiff(null, item.value)), h("a", { href: link("key", key, { revision }) }, "Open the key"));
   };
   const title = number === 1 ? "1 key at this revision" : `All ${count(number)} keys at this revision`;
   const all = lazyDetails(title, async () => {

@@ -4,6 +4,7 @@ import { bytesField, bytesOf, printable, textOf } from "../lib/bytes.js";
 import { fill, h } from "../lib/dom.js";
 import { count, plural } from "../lib/format.js";
 import { streamLines } from "../lib/http.js";
+import { readPolicies } from "../lib/policies.js";
 import { link, navigate } from "../lib/router.js";
 import { command, curl, program, python } from "../lib/snippets.js";
 import { kvPath } from "../lib/store.js";
@@ -89,6 +90,9 @@ function results(search, signal) {
   const button = h("button.small", { type: "button", on: { click: () => cancel() } }, "Cancel");
   const state = h("span", { role: "status" });
   const end = h("div");
+  // This is not part of the URL, so that a shared link reveals nothing.
+  const reveal = h("input", { type: "checkbox", on: { change: () => run() } });
+  const revealField = h("label.inline", { hidden: true }, reveal, "Search and reveal secret values");
   let running = null;
 
   const cancel = () => running?.abort();
@@ -105,7 +109,7 @@ function results(search, signal) {
     const reached = { searched: 0, of: 0 };
     fill(state, "Searching");
     try {
-      await collect(search, AbortSignal.any([signal, mine.signal]), hits, (line) => {
+      await collect(search, AbortSignal.any([signal, mine.signal]), hits, reveal.checked, (line) => {
         Object.assign(reached, line);
         progress.max = Math.max(line.of, 1);
         progress.value = line.searched;
@@ -125,14 +129,21 @@ function results(search, signal) {
   }
 
   addEventListener("search-again", run, { signal });
-  const bar = h("div.buttons.search-state", {}, progress, state, button, copyAs(snippets(search)));
+  const bar = h("div.buttons.search-state", {}, progress, state, button, copyAs(snippets(search)), revealField);
+  showIfSecrets(revealField, search.prefix, signal);
   return { element: h("div", {}, bar, hits.element, end), run, cancel };
+}
+
+async function showIfSecrets(element, prefix, signal) {
+  // The search itself reports a failure.
+  const policies = await readPolicies(prefix, signal).catch(() => null);
+  element.hidden = !policies?.list.some(({ secret }) => secret);
 }
 
 const resultCount = (number) => (number ? plural(number, "result") : "No results");
 
-async function collect(search, signal, hits, onProgress) {
-  for await (const line of streamLines(pathOfSearch(search), { signal })) {
+async function collect(search, signal, hits, reveal, onProgress) {
+  for await (const line of streamLines(pathOfSearch(search, reveal), { signal })) {
     if (line.in === undefined) {
       onProgress(line);
       continue;
@@ -141,8 +152,8 @@ async function collect(search, signal, hits, onProgress) {
   }
 }
 
-function pathOfSearch({ text, prefix, in: where, exact, revision, limit }) {
-  return kvPath(prefix, { search: text, in: where, ignore_case: !exact, revision, limit });
+function pathOfSearch({ text, prefix, in: where, exact, revision, limit }, reveal = false) {
+  return kvPath(prefix, { search: text, in: where, ignore_case: !exact, revision, limit, reveal });
 }
 
 /** Build the pattern that highlights matches. */

@@ -2,13 +2,14 @@
 
 import { size } from "../format.js";
 import { readArchive } from "./archive.js";
-import { decodeText } from "./normalize.js";
 import { FileError, SETTINGS, readDocument, readTree } from "./document.js";
 import { isIgnored } from "./escaping.js";
 import { isGitmodules, missingSubmodules, skippedIn } from "./safeguards.js";
 
 const BYTES_MAX = 128 * 1024 * 1024;
 const FILES_MAX = 100000;
+/** Names such as app.toml and .env.local; see `_format_of` in kvstore/gitops/formats/reader.py. */
+const CONFIGURATION = /\.(ya?ml|json|toml|env|properties)(\.[^/]*)?$/i;
 
 /** Return dropped files as [path, File], descending into folders. */
 export async function droppedFiles(transfer) {
@@ -35,14 +36,15 @@ export async function droppedFiles(transfer) {
 export const selectedFiles = (input) => Array.from(input.files, (file) => [file.webkitRelativePath || file.name, file]);
 
 /**
- * Read keys from files, unpacking archives. A single YAML or JSON file can list keys.
+ * Read keys from files, unpacking archives. A single configuration file is split into keys.
  * @param {Array<[string, File]>} files
  * @param {Uint8Array} prefix the default if the files specify none
- * @returns {Promise<{prefix, items, isExact, skipped, note: ?string}>} see `readDocument` and `skippedIn`
+ * @param {string} format of a single file: one that the node parses, "value" for one key, or empty to detect it
+ * @returns {Promise<{prefix, items, isExact, skipped}>} see `readDocument` and `skippedIn`
  * @throws {FileError}
  */
-export async function readKeys(files, prefix) {
-  if (files.length === 1) return keysInOne(...files[0], prefix);
+export async function readKeys(files, prefix, format = "") {
+  if (files.length === 1) return keysInOne(...files[0], prefix, format);
   // Avoid reading a large .git folder.
   const requested = files.filter(([path]) => path.endsWith(SETTINGS) || isGitmodules(path) || !isIgnored(path.slice(path.indexOf("/") + 1)));
   checkSize(requested.reduce((sum, [, file]) => sum + file.size, 0));
@@ -56,22 +58,17 @@ function checkSize(bytes) {
   if (bytes > BYTES_MAX) throw new FileError([`the files total ${size(bytes)}, but the limit is ${size(BYTES_MAX)}; use “kvstore apply”`]);
 }
 
-async function keysInOne(path, file, prefix) {
+async function keysInOne(path, file, prefix, format) {
   checkSize(file.size);
   const data = new Uint8Array(await file.arrayBuffer());
-  const archive = await readArchive(data, BYTES_MAX).catch((error) => {
+  const archive = !format && await readArchive(data, BYTES_MAX).catch((error) => {
     throw new FileError([`${path}: ${error.message}`]);
   });
   if (archive) return keysInFolder(archive, prefix);
-  const asValue = async (note) => ({ ...(await keysInFolder(new Map([[path, data]]), prefix)), note });
-  if (!/\.(ya?ml|json)$/i.test(path)) return asValue(null);
-  try {
-    return { ...(await readDocument(data, path)), skipped: [] };
-  } catch (error) {
-    const isDocument = path.endsWith(SETTINGS) || /^\W*(prefix|keys)\W*:/m.test(decodeText(data) ?? "");
-    if (!error.problems || isDocument) throw error;
-    return asValue(`${path} does not list keys, so it is imported as a single value.`);
-  }
+  // A file in a chosen folder is one value, even if it is the only file.
+  const isValue = format ? format === "value" : !CONFIGURATION.test(path) || (path.includes("/") && !path.endsWith(SETTINGS));
+  if (isValue) return keysInFolder(new Map([[path, data]]), prefix);
+  return { ...(await readDocument(data, path, { format, needsPrefix: false })), skipped: [] };
 }
 
 /** Read a tree whose root is the folder with the settings file, or else the single top-level folder. */
@@ -94,5 +91,5 @@ async function keysInFolder(files, prefix) {
   // The settings are read wherever they are, but the files next to them may have been skipped.
   const unread = Array.from(inside).filter(([path, content]) => !content && !isIgnored(path));
   if (unread.length) throw new FileError([`${folder} is, or is inside, a hidden or backup folder; choose ${folder} directly`]);
-  return { ...(await readTree(inside, prefix)), skipped, note: null };
+  return { ...(await readTree(inside, prefix)), skipped };
 }

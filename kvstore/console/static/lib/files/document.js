@@ -16,6 +16,8 @@ const ATTRIBUTES = [".gitattributes", "# These files are values: do not convert 
 const KEYS_LINE = "\nkeys:\n";
 /** The brackets, quotes and commas around a key and its value in a request. */
 const PAIR_OVERHEAD_BYTES = 8;
+/** The default prefix sent to the node. It comes back only if the file names none. */
+const NO_PREFIX = "\0";
 const PROBLEMS_MAX = 20;
 /** The first bytes of a file that was checked out without its Git filter, and the fix. */
 const PLACEHOLDERS = [
@@ -36,17 +38,17 @@ export class FileError extends Error {
   }
 }
 
-/** The largest YAML or JSON file that the node parses (FILE_BYTES_MAX in convert.py). */
+/** The largest file that the node parses (FILE_BYTES_MAX in convert.py). */
 export const DOCUMENT_BYTES_MAX = 32 * 1024 * 1024;
 
 /**
  * Have the node render a document as YAML, and return its parts for a Blob.
- * @param {{prefix: Uint8Array, items: Array<{name, value}>}} document names exclude the prefix
+ * @param {{prefix: Uint8Array, items: Array<{name, value}>, hasMasks: boolean}} document names exclude the prefix
  */
-export async function writeYaml({ prefix, items }, signal) {
+export async function writeYaml({ prefix, items, hasMasks = false }, signal) {
   const parts = [];
   for (const keys of batches(items.toSorted((first, second) => compare(first.name, second.name)))) {
-    const response = await call("POST", "/ui/convert/render", { json: { prefix: toBase64(prefix), keys }, reads: true, signal });
+    const response = await call("POST", "/ui/convert/render", { json: { prefix: toBase64(prefix), keys, masked: hasMasks }, reads: true, signal });
     const text = await response.text();
     // Every batch comes back as a complete document; only the first keeps its header.
     parts.push(parts.length ? text.slice(text.indexOf(KEYS_LINE) + KEYS_LINE.length) : text);
@@ -70,14 +72,14 @@ function* batches(items) {
 }
 
 /** Render a document as JSON; null if a key or value is not valid UTF-8. */
-export function writeJson({ prefix, items }) {
+export function writeJson({ prefix, items, hasMasks }) {
   if ([prefix, ...items.flatMap(({ name, value }) => [name, value])].some((bytes) => textOf(bytes) === null)) return null;
   const keys = items.map(({ name, value }) => `    ${JSON.stringify(textOf(name))}: ${JSON.stringify(textOf(value))}`);
-  return `{\n  "prefix": ${JSON.stringify(textOf(prefix))},\n  "keys": {\n${keys.join(",\n")}\n  }\n}\n`;
+  return `{\n  "prefix": ${JSON.stringify(textOf(prefix))},\n${hasMasks ? '  "masked": true,\n' : ""}  "keys": {\n${keys.join(",\n")}\n  }\n}\n`;
 }
 
 /** Return the file contents of an exported folder, by path. */
-export async function filesOf({ prefix, items }, signal) {
+export async function filesOf({ prefix, items, hasMasks }, signal) {
   const files = new Map();
   const rest = [];
   const values = new Map(items.map(({ name, value }) => [name, value]));
@@ -86,26 +88,35 @@ export async function filesOf({ prefix, items }, signal) {
     if (path === null) rest.push({ name, value });
     else files.set(needsExactness(value) || placeholderProblem(value) ? path + EXACT : path, value);
   }
-  files.set(SETTINGS, bytesOf((await writeYaml({ prefix, items: rest }, signal)).join("")));
+  files.set(SETTINGS, bytesOf((await writeYaml({ prefix, items: rest, hasMasks }, signal)).join("")));
   files.set(ATTRIBUTES[0], bytesOf(ATTRIBUTES[1]));
   return files;
 }
 
 /**
- * Have the node parse a YAML or JSON document.
+ * Have the node parse a document.
  * @param {Uint8Array} data
- * @param {string} source the file name, for error messages
- * @returns {Promise<{prefix, items: Array<{name, value}>, isExact}>}
+ * @param {string} source the file name, which selects the format and appears in error messages
+ * @param {object} options `format` overrides the name; `needsPrefix` rejects a file that does not name its prefix
+ * @returns {Promise<{prefix, items: Array<{name, value}>, isExact, hasMasks, isPrefixInferred, warnings}>} `prefix` is
+ *     null if the file names none; an inferred one is only what the keys have in common
  * @throws {FileError}
  */
-export async function readDocument(data, source) {
+export async function readDocument(data, source, { format = "", needsPrefix = true } = {}) {
   if (data.length > DOCUMENT_BYTES_MAX) {
-    throw new FileError([`${source} exceeds the limit of ${size(DOCUMENT_BYTES_MAX)} for a YAML or JSON file; use “kvstore apply”`]);
+    throw new FileError([`${source} exceeds the limit of ${size(DOCUMENT_BYTES_MAX)} for a single file; use “kvstore apply”`]);
   }
   try {
-    const { prefix, keys, exact } = await fetchJson("POST", `/ui/convert/parse?${new URLSearchParams({ name: source })}`, { body: data, reads: true });
-    const items = keys.map(([name, value]) => ({ name: fromBase64(name), value: fromBase64(value) }));
-    return { prefix: fromBase64(prefix), items, isExact: exact };
+    const query = new URLSearchParams({ name: source, format, ...(needsPrefix ? {} : { default_prefix: NO_PREFIX }) });
+    const parsed = await fetchJson("POST", `/ui/convert/parse?${query}`, { body: data, reads: true });
+    return {
+      prefix: !needsPrefix && parsed.prefix === btoa(NO_PREFIX) ? null : fromBase64(parsed.prefix),
+      items: parsed.keys.map(([name, value]) => ({ name: fromBase64(name), value: fromBase64(value) })),
+      isExact: parsed.exact,
+      hasMasks: Boolean(parsed.masked),
+      isPrefixInferred: Boolean(parsed.prefix_inferred),
+      warnings: parsed.warnings ?? [],
+    };
   } catch (error) {
     throw error.status === 400 && error.serverMessage ? new FileError([error.serverMessage]) : error;
   }

@@ -73,6 +73,9 @@ export function beyondPrefix(prefix, requested, stored) {
   return WORD.includes(kindOf(prefix.at(-1))) ? suspects : suspects.filter(([first]) => first === SLASH);
 }
 
+/** Add a slash to a prefix that ends in a letter or digit. */
+export const withSlash = (prefix) => (WORD.includes(kindOf(prefix.at(-1))) ? Uint8Array.of(...prefix, SLASH) : prefix);
+
 /** Check whether no separator stands between a prefix and the rest of a key: "appport". */
 export const joinsWords = (prefix, name) => [prefix.at(-1), name[0]].every((byte) => WORD.includes(kindOf(byte)));
 

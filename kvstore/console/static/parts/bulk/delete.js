@@ -5,10 +5,12 @@ import { fill, h } from "../../lib/dom.js";
 import { count, plural } from "../../lib/format.js";
 import { call, fetchJson } from "../../lib/http.js";
 import { KEYS_MAX, countPrefix, listPrefix } from "../../lib/listing.js";
+import { readPolicies } from "../../lib/policies.js";
 import { command, curl, program, python } from "../../lib/snippets.js";
 import { kvPath } from "../../lib/store.js";
 import { copyAs } from "../copy_as.js";
 import { confirm } from "../dialog.js";
+import { messageField } from "../message_field.js";
 import { attempt, errorBox } from "../notice.js";
 import { planForm, typedConfirmation } from "../plan_form.js";
 
@@ -21,26 +23,29 @@ export async function deleteKeys({ view, prefix, signal }) {
     return;
   }
   const refresh = () => attempt(view, () => deleteKeys({ view, prefix, signal }));
-  const runAll = (container) => deleteAll(container, { prefix, revision, signal, refresh });
+  const runAll = (container, message) => deleteAll(container, { prefix, revision, message, signal, refresh });
+  const policies = await readPolicies(prefix, signal);
   const show = number > KEYS_MAX ? showSample : showAll;
-  fill(view, copyAs(snippets(prefix, revision)), await show(prefix, { number, revision, signal, refresh, runAll }));
+  fill(view, copyAs(snippets(prefix, revision)), await show(prefix, { number, revision, policies, signal, refresh, runAll }));
 }
 
-async function showAll(prefix, { revision, signal, refresh, runAll }) {
+async function showAll(prefix, { revision, policies, signal, refresh, runAll }) {
   const { keys } = await listPrefix(prefix, { revision, signal });
   const entries = Array.from(keys.values(), ({ key, revision: changed }) => ({ key, before: { revision: changed }, after: null }));
   const about = (chosen) => deletionSummary(prefix, chosen.length);
-  return planForm(entries, { signal, verb: "Delete", prefix, about, refresh, runAll });
+  return planForm(entries, { signal, verb: "Delete", prefix, about, refresh, runAll, policies });
 }
 
 /** Show a sample of a range that is too large to list, and can only be deleted as a whole. */
-async function showSample(prefix, { number, revision, signal, runAll }) {
+async function showSample(prefix, { number, revision, policies, signal, runAll }) {
   const outcome = h("div", { "aria-live": "polite" });
   const first = await fetchJson("GET", kvPath(prefix, { prefix: true, keys_only: true, limit: SAMPLE, revision }), { signal });
   const remove = async () => {
-    if (!(await confirm("Delete these keys?", [deletionSummary(prefix, number), typedConfirmation(prefix, number)], `Delete ${plural(number, "key")}`, { danger: true }))) return;
+    const message = messageField(policies.requiresMessageUnder(prefix));
+    const content = [deletionSummary(prefix, number), typedConfirmation(prefix, number), message.element];
+    if (!(await confirm("Delete these keys?", content, `Delete ${plural(number, "key")}`, { danger: true }))) return;
     button.disabled = true;
-    await runAll(outcome);
+    await runAll(outcome, message.value());
   };
   const button = h("button.danger", { type: "button", on: { click: remove } }, `Delete all ${count(number)} keys…`);
   return [
@@ -56,10 +61,10 @@ function deletionSummary(prefix, number) {
 }
 
 /** Delete the whole range atomically, unless a key in it was written since the preview. */
-async function deleteAll(container, { prefix, revision, signal, refresh }) {
+async function deleteAll(container, { prefix, revision, message, signal, refresh }) {
   fill(container, h("div.buttons", {}, h("progress", { "aria-label": "Deleting" }), "Deleting"));
   try {
-    const response = await call("DELETE", kvPath(prefix, { prefix: true }), { headers: { "If-Match": `"${revision}"` }, signal });
+    const response = await call("DELETE", kvPath(prefix, { prefix: true }), { headers: { "If-Match": `"${revision}"` }, message, signal });
     const { deleted, revision: done } = await response.json();
     const title = h("strong", {}, `Deleted ${plural(deleted, "key")} at revision ${done}`);
     fill(container, h("div.problem.done", {}, title, h("p", {}, "You can restore them from the History screen until the next compaction.")));

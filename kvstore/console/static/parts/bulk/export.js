@@ -1,13 +1,14 @@
 // Export of the keys under a prefix, for Git or another store.
 
-import { bytesField, printable } from "../../lib/bytes.js";
+import { bytesField, bytesOf, concat, printable } from "../../lib/bytes.js";
 import { fill, h } from "../../lib/dom.js";
 import { writeTar, writeZip } from "../../lib/files/archive.js";
 import { DOCUMENT_BYTES_MAX, filesOf, writeJson, writeYaml } from "../../lib/files/document.js";
 import { pathsOf } from "../../lib/files/layout.js";
 import { count, docsReference, plural, size } from "../../lib/format.js";
 import { ApiError, streamLines } from "../../lib/http.js";
-import { listPrefix } from "../../lib/listing.js";
+import { listUserKeys } from "../../lib/listing.js";
+import { MASK, isReserved, readPolicies } from "../../lib/policies.js";
 import { command, curl, program, python, shell } from "../../lib/snippets.js";
 import { kvPath } from "../../lib/store.js";
 import { copyAs } from "../copy_as.js";
@@ -31,7 +32,11 @@ const FORMATS = {
 
 export async function exportKeys({ view, prefix, signal, query }) {
   const revision = Number(query.get("revision")) || undefined;
-  const listing = await listPrefix(prefix, { revision, signal });
+  const listing = await listUserKeys(prefix, { revision, signal });
+  const policies = await readPolicies(prefix, signal);
+  const secrets = Array.from(listing.keys.values()).filter(({ key }) => policies.isSecret(key)).length;
+  const reveal = h("input", { type: "checkbox", name: "reveal" });
+  const revealField = secrets ? h("label.inline", {}, reveal, `Reveal ${plural(secrets, "secret")}`) : null;
   const outcome = h("div", { "aria-live": "polite" });
   const options = Object.entries(FORMATS).map(([value, { title, most = Infinity }]) => {
     const fits = listing.keys.size <= most;
@@ -43,13 +48,18 @@ export async function exportKeys({ view, prefix, signal, query }) {
   form.addEventListener("change", showNames);
   const submit = async (event) => {
     event.preventDefault();
-    await attempt(outcome, () => save(outcome, { prefix, revision: listing.revision, number: listing.keys.size, form: form.value, signal }));
+    const isRevealed = reveal.checked;
+    const isSecret = (key) => !isRevealed && policies.isSecret(key);
+    await attempt(outcome, async () => {
+      await policies.refresh();
+      await save(outcome, { prefix, revision: listing.revision, number: listing.keys.size, form: form.value, isSecret, signal });
+    });
   };
   showNames();
   fill(
     view,
     h("p", {}, `${plural(listing.keys.size, "key")} at revision ${listing.revision}. Load the exported file with `, h("code", {}, "kvstore apply"), " or the Import tab."),
-    h("form.line-form", { on: { submit } }, h("label", {}, "Format", form), h("button.primary", { disabled: !listing.keys.size }, "Save")),
+    h("form.line-form", { on: { submit } }, h("label", {}, "Format", form), revealField, h("button.primary", { disabled: !listing.keys.size }, "Save")),
     outcome,
     copyAs(snippets(prefix, revision)),
     names,
@@ -75,7 +85,7 @@ function fileList(prefix, keys) {
   return [h("h2", {}, "File names"), marks, list.element];
 }
 
-async function save(container, { prefix, revision, number, form, signal }) {
+async function save(container, { prefix, revision, number, form, isSecret, signal }) {
   const cancel = new AbortController();
   const progress = h("progress", { max: number, value: 0, "aria-label": "Keys read" });
   const status = h("span", {}, "Reading");
@@ -86,11 +96,14 @@ async function save(container, { prefix, revision, number, form, signal }) {
       progress.value = done;
       fill(status, `${count(done)} of ${plural(number, "key")}`);
     });
+    const masked = items.filter((item) => isSecret(concat(prefix, item.name)));
+    for (const item of masked) item.value = bytesOf(MASK);
     const name = `${printable(prefix).replace(/[^A-Za-z0-9._-]+/g, "-").replace(/^[-.]+|-+$/g, "") || "keys"}.${form}`;
-    const file = new Blob(await FORMATS[form].make({ prefix, items }, both));
+    const file = new Blob(await FORMATS[form].make({ prefix, items, hasMasks: masked.length > 0 }, both));
     both.throwIfAborted();
     download(file, name);
     const notes = [
+      masked.length && `${plural(masked.length, "secret is", "secrets are")} masked. Importing this file keeps the stored values.`,
       leases && `${plural(leases, "key has a lease", "keys have leases")}. Leases are not exported.`,
       FORMATS[form].isDocument && file.size > DOCUMENT_BYTES_MAX && "This file is too large to import in the console. Use “kvstore apply”, or export as ZIP or TAR.",
     ];
@@ -105,8 +118,9 @@ async function save(container, { prefix, revision, number, form, signal }) {
 async function readAll(prefix, revision, signal, progress) {
   const result = { items: [], leases: 0, bytes: 0 };
   for await (const line of streamLines(kvPath(prefix, { prefix: true, revision }), { signal })) {
-    const value = bytesField(line, "value");
-    result.items.push({ name: bytesField(line, "key").subarray(prefix.length), value });
+    const [key, value] = [bytesField(line, "key"), bytesField(line, "value")];
+    if (isReserved(key)) continue;
+    result.items.push({ name: key.subarray(prefix.length), value });
     result.bytes += value.length;
     if (line.lease) result.leases += 1;
     if (result.bytes > BYTES_MAX) {

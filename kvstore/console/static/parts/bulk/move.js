@@ -4,7 +4,8 @@ import { bytesOf, concat, equal, printable } from "../../lib/bytes.js";
 import { fill, h } from "../../lib/dom.js";
 import { plural } from "../../lib/format.js";
 import { ApiError } from "../../lib/http.js";
-import { itemsOf, listPrefix, nameOf } from "../../lib/listing.js";
+import { itemsOf, listUserKeys, nameOf } from "../../lib/listing.js";
+import { readPolicies } from "../../lib/policies.js";
 import { canAccessPrefix, prefixField } from "../prefix.js";
 import { planForm } from "../plan_form.js";
 import { tally } from "../plan_view.js";
@@ -31,7 +32,7 @@ async function planned({ prefix, target, overwrite, isRename, signal, refresh })
   if (!canAccessPrefix("write", target)) {
     throw new ApiError(403, { title: `No write permission for keys under ${printable(target)}`, detail: "A user with the root role can grant it." });
   }
-  const { revision, keys } = await listPrefix(prefix, { signal });
+  const { revision, keys } = await listUserKeys(prefix, { signal });
   if (!keys.size) return h("p", {}, "No keys found.");
   const moves = Array.from(keys.values(), ({ key, revision: changed }) => ({ from: { key, revision: changed }, key: concat(target, key.subarray(prefix.length)) }));
   const crossing = moves.find(({ key }) => keys.has(nameOf(key)));
@@ -57,13 +58,21 @@ async function planned({ prefix, target, overwrite, isRename, signal, refresh })
     h("p", {}, h("span.mono", {}, printable(prefix) || "all keys"), " → ", h("span.mono", {}, `${printable(target)}…`)),
     h("p", {}, `${tally(chosen)}.`),
   ];
-  const form = entries.length ? planForm(entries, { signal, verb: isRename ? "Rename" : "Copy", about, refresh }) : null;
+  const policies = await readPolicies(new Uint8Array(), signal);
+  const form = entries.length ? planForm(entries, { signal, verb: isRename ? "Rename" : "Copy", about, refresh, policies }) : null;
   return [
     prefix.at(-1) === SLASH ? slashWarning(target, entries.map(({ key }) => key.subarray(target.length))) : null,
+    exposureWarning(entries.filter(({ key, after }) => policies.isSecret(after.source.key) && !policies.isSecret(key)).length),
     skippedList(`${plural(skipped.length, "key")} skipped because the new name exists`, skipped),
     summary(entries, isRename),
     form,
   ];
+}
+
+function exposureWarning(number) {
+  if (!number) return null;
+  const advice = "The target has no secret policy. Create one first to keep the values masked.";
+  return h("div.problem.warning", {}, h("strong", {}, `${plural(number, "secret")} will not be masked under the new name`), h("p", {}, advice));
 }
 
 function summary(entries, isRename) {

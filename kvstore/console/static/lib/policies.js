@@ -1,0 +1,142 @@
+// Prefix policies: lookup, changes and validation. The JSON API is used because it keeps a schema's text as written.
+
+import { bytesOf, equal, fromBase64, startsWith, toBase64 } from "./bytes.js";
+import { batched } from "./batch.js";
+import { fetchJson } from "./http.js";
+import { can } from "./session.js";
+
+export const MASK = "********";
+const MASK_BYTES = bytesOf(MASK);
+const RESERVED = bytesOf("__kvstore/");
+const CANDIDATES = bytesOf("__kvstore/candidates/");
+
+export const isMask = (value) => equal(value, MASK_BYTES);
+
+/** Check whether a key is in the namespace of instance reports and rollouts. */
+export const isReserved = (key) => startsWith(key, RESERVED);
+
+const policyCall = (name, json, options) => fetchJson("POST", `/v3/policy/${name}`, { json, ...options });
+
+/** The policies of the keys under a prefix, as of the last `refresh`. */
+export class Policies {
+  #byName = new Map();
+  #lengths = [];
+  #revision = null;
+
+  constructor(prefix, signal) {
+    /** Sorted by prefix; see `policyOf`. */
+    this.list = [];
+    /** Load the policies if they have changed. Calling this after reading a value never misses that it is secret. */
+    this.refresh = batched(Infinity, async (calls) => {
+      // A rollout candidate has the policy of its real key, which can be anywhere.
+      await this.#load(isReserved(prefix) || startsWith(RESERVED, prefix) ? new Uint8Array() : prefix, signal);
+      return calls.map(() => this);
+    });
+  }
+
+  async #load(prefix, signal) {
+    const list = (json) => policyCall("list", json, { signal, reads: true });
+    if (this.#revision !== null) {
+      // This prefix has no policy, so the response holds only the revision.
+      const { policy_revision: revision = "0" } = await list({ prefix: toBase64(RESERVED), exact: true });
+      if (revision === this.#revision) return;
+    }
+    const { policy_revision: revision = "0", policies = [], used_bytes: used } = await list({ prefix: toBase64(prefix) });
+    this.#revision = revision;
+    this.list = policies.map((policy, index) => policyOf(policy, used[index]));
+    this.#byName = new Map(this.list.map((policy) => [toBase64(policy.prefix), policy]));
+    this.#lengths = Array.from(new Set(this.list.map((policy) => policy.prefix.length))).sort((first, second) => second - first);
+  }
+
+  /** Return the policy of exactly this prefix; undefined if there is none. */
+  get(prefix) {
+    return this.#byName.get(toBase64(prefix));
+  }
+
+  /** Return the policy with the longest prefix of a key or of a candidate's real key; undefined if there is none. */
+  match(key) {
+    const real = realKey(key);
+    if (isReserved(real)) return undefined;
+    for (const length of this.#lengths) {
+      const policy = length <= real.length && this.get(real.subarray(0, length));
+      if (policy) return policy;
+    }
+    return undefined;
+  }
+
+  isSecret(key) {
+    // The policy of a key that the user cannot read is not listed.
+    if (startsWith(key, CANDIDATES) && !can("read", realKey(key))) return true;
+    return Boolean(this.match(key)?.secret);
+  }
+
+  requiresMessage(key) {
+    return Boolean(this.match(key)?.requireMessage);
+  }
+
+  /** Check whether deleting a whole prefix requires a message. */
+  requiresMessageUnder(prefix) {
+    return this.requiresMessage(prefix) || this.list.some((policy) => policy.requireMessage && startsWith(policy.prefix, prefix));
+  }
+
+  checksValue(key) {
+    const policy = this.match(key);
+    return Boolean(policy?.schema || policy?.format);
+  }
+}
+
+const realKey = (key) => (startsWith(key, CANDIDATES) ? key.subarray(CANDIDATES.length) : key);
+
+export const readPolicies = (prefix, signal) => new Policies(prefix, signal).refresh();
+
+/** Convert a policy from the API, which omits default values. */
+export function policyOf(fields, usedBytes = 0) {
+  return {
+    prefix: fromBase64(fields.prefix ?? ""),
+    schema: fields.schema ?? "",
+    format: fields.format ?? "",
+    keepVersions: Number(fields.keep_versions ?? 0),
+    keepSeconds: Number(fields.keep_seconds ?? 0),
+    requireMessage: Boolean(fields.require_message),
+    secret: Boolean(fields.secret),
+    quotaBytes: Number(fields.quota_bytes ?? 0),
+    usedBytes: Number(usedBytes),
+  };
+}
+
+/** Convert a policy for the API. */
+export function fieldsOf(policy) {
+  return {
+    prefix: toBase64(policy.prefix),
+    schema: policy.schema,
+    format: policy.format,
+    keep_versions: String(policy.keepVersions),
+    keep_seconds: String(policy.keepSeconds),
+    require_message: policy.requireMessage,
+    secret: policy.secret,
+    quota_bytes: String(policy.quotaBytes),
+  };
+}
+
+/** Create or replace a policy, and return the violations by existing values; see `validate`. */
+export async function setPolicy(policy, { dryRun = false, force = false, signal }) {
+  return reportOf(await policyCall("set", { policy: fieldsOf(policy), dry_run: dryRun, force }, { signal }));
+}
+
+export const deletePolicy = (prefix, signal) => policyCall("delete", { prefix: toBase64(prefix) }, { signal });
+
+/**
+ * Check writes without applying them.
+ * @param {Array<{key, value}>} writes `value` is null for a deletion
+ * @param {object} options `signal`; `whole` also checks the rules that span keys
+ * @returns {Promise<{violations: Array<{key, location, rule, message}>, more: boolean}>}
+ */
+export async function validate(writes, { whole = false, signal }) {
+  const puts = writes.filter(({ value }) => value).map(({ key, value }) => ({ key: toBase64(key), value: toBase64(value) }));
+  const deletes = writes.filter(({ value }) => !value).map(({ key }) => ({ key: toBase64(key) }));
+  return reportOf(await policyCall("validate", { puts, deletes, whole }, { signal, reads: true }));
+}
+
+function reportOf({ violations = [], more = false }) {
+  return { violations: violations.map((violation) => ({ ...violation, key: fromBase64(violation.key ?? "") })), more };
+}

@@ -1,0 +1,29 @@
+// Masks for secret values.
+
+import { fill, h } from "../lib/dom.js";
+import { MASK } from "../lib/policies.js";
+import { attempt } from "./notice.js";
+
+export const mask = () => h("span.mono.mask", { role: "img", "aria-label": "Secret value" }, MASK);
+
+/** Show a mask and a button that reveals the result of `load`. Nothing secret is in the DOM while it is hidden. */
+export function revealable(load) {
+  const content = h("div");
+  const hidden = mask();
+  const toggle = () => {
+    hidden.hidden = !hidden.hidden;
+    fill(button, hidden.hidden ? "Hide" : "Reveal");
+    // A load that ends after Hide writes to an element that is no longer on the page.
+    const container = h("div");
+    fill(content, container);
+    if (hidden.hidden) attempt(container, async () => fill(container, await load()));
+  };
+  const button = h("button.small", { type: "button", on: { click: toggle } }, "Reveal");
+  return h("div", {}, h("div.buttons.secret", {}, hidden, button), content);
+}
+
+/** Return `content`, behind a mask if any of the keys is secret. Read the values before calling this. */
+export async function maskIfSecret(policies, keys, content) {
+  await policies.refresh();
+  return keys.some((key) => policies.isSecret(key)) ? revealable(() => content) : content;
+}

@@ -1,0 +1,114 @@
+// The Instances screen: the processes that report which configuration they run, and the rollouts that change it.
+
+import { bytesField, bytesOf, pathOf, printable } from "../lib/bytes.js";
+import { fill, h, reconcile, setText } from "../lib/dom.js";
+import { count, plural } from "../lib/format.js";
+import { fetchJson } from "../lib/http.js";
+import { link } from "../lib/router.js";
+import { command, curl } from "../lib/snippets.js";
+import { copyAs } from "../parts/copy_as.js";
+import { poll } from "../parts/poll.js";
+import { prefixForm } from "../parts/prefix.js";
+import { updateRelativeTimes } from "../parts/relative_time.js";
+import { emptyState, table } from "../parts/table.js";
+import { RolloutCard, endedRow, isInProgress, progressOf } from "./instances_rollout.js";
+
+export const styles = ["parts/rows.css", "parts/table.css", "screens/instances.css"];
+
+const POLL_MS = 1500;
+const SHOWN = 200;
+const ENDED_SHOWN = 20;
+const TONES = { rejected: "bad", starting: "warning", applied: "good" };
+
+export async function open({ view, route, signal, title, shortcut }) {
+  title(route.key.length ? `Instances that read ${printable(route.key)}` : "Instances");
+  const path = `/v1/rollouts/${pathOf(route.key)}`;
+  const cards = rolloutCards(signal);
+  const instances = instanceList();
+  const ended = table("Finished rollouts", ["Prefix", "Result", "Author and message", "Time"]);
+  const endedSection = h("section", { hidden: true }, h("h2", {}, "Finished rollouts"), ended.element);
+  const poller = poll(POLL_MS, signal, async () => {
+    const status = await fetchJson("GET", path, { signal });
+    const running = status.rollouts.filter(isInProgress);
+    cards.show(running, status.instances);
+    instances.show(status.instances, running);
+    const finished = status.rollouts.filter((rollout) => !isInProgress(rollout)).sort((first, second) => second.revision - first.revision);
+    ended.show(finished.slice(0, ENDED_SHOWN).map(endedRow));
+    endedSection.hidden = !finished.length;
+  });
+  shortcut("i", "find an instance", () => instances.filter.focus());
+  const snippets = { curl: curl("GET", path), kvstore: command("rollout status", [], route.key) };
+  const form = prefixForm(route.key, (prefix) => link("instances", prefix));
+  const toolbar = h("div.toolbar", {}, h("label", {}, "Find ", instances.filter), instances.summary, poller.element, h("div.end", {}, copyAs(snippets)));
+  fill(view, form, cards.element, h("h2", {}, "Live instances"), toolbar, instances.element, endedSection);
+  updateRelativeTimes(view, signal);
+  await poller.refresh();
+}
+
+/** Keep one card per rollout, so that opened diffs stay open. */
+function rolloutCards(signal) {
+  const element = h("div");
+  let cards = new Map();
+  const show = (rollouts, instances) => {
+    const previous = cards;
+    cards = new Map();
+    for (const rollout of rollouts) {
+      const id = `${rollout.id} ${pathOf(bytesField(rollout, "prefix"))}`;
+      const card = previous.get(id) ?? new RolloutCard(rollout, signal);
+      card.update(rollout, instances);
+      cards.set(id, card);
+    }
+    reconcile(element, Array.from(cards.values(), (card) => card.element));
+  };
+  return { element, show };
+}
+
+function instanceList() {
+  const rows = table("Instances", ["Instance", "Prefixes", "Status", "Runs revision", "Rollout"]);
+  const filter = h("input", { type: "search", name: "filter", placeholder: "Filter by name", on: { input: () => draw() } });
+  const summary = h("p.quiet");
+  const further = h("div.quiet");
+  const empty = emptyState(
+    h("p", {}, "No instance reports. Python services report through db.settings(…, instance=NAME), and any other program through:"),
+    h("pre", {}, `${command("run", ["--prefix=config/shop/"])} -- ./server`),
+  );
+  empty.hidden = true;
+  let all = [];
+
+  function draw() {
+    const matching = all.filter(({ name }) => name.toLowerCase().includes(filter.value.toLowerCase()));
+    rows.show(matching.slice(0, SHOWN).map(instanceRow));
+    setText(further, matching.length > SHOWN ? `${count(matching.length - SHOWN)} more; filter by name to see them` : "");
+  }
+
+  function show(instances, rollouts) {
+    const canaries = new Map(rollouts.flatMap((rollout) => rollout.canaries.map(({ id }) => [id, rollout])));
+    all = instances.map((instance) => ({ ...instance, canary: canaries.has(instance.id) ? progressOf(instance, canaries.get(instance.id)) : null }));
+    // Rejections and canaries come first, so that they are visible among thousands.
+    const rank = ({ state, canary }) => (state === "rejected" ? 0 : canary ? 1 : 2);
+    all.sort((first, second) => rank(first) - rank(second));
+    const states = Object.keys(TONES).map((state) => [all.filter((instance) => instance.state === state).length, state]);
+    const parts = states.filter(([number]) => number).map(([number, state]) => `${count(number)} ${state}`);
+    setText(summary, all.length ? `${plural(all.length, "instance")}: ${parts.join(", ")}` : "");
+    empty.hidden = all.length > 0;
+    draw();
+  }
+
+  return { element: h("div", {}, rows.element, further, empty), filter, summary, show };
+}
+
+function instanceRow(instance) {
+  const { id, name, user, prefixes, state, revision, applied_revision: applied, error, canary } = instance;
+  const status = state === "rejected" ? `rejected revision ${count(revision)}` : state;
+  return {
+    id,
+    signature: JSON.stringify(instance),
+    cells: () => [
+      [printable(name), user ? h("span.quiet", {}, ` as ${printable(user)}`) : null],
+      prefixes.map((prefix) => h("div", {}, h("a.mono", { href: link("keys", bytesOf(prefix)) }, printable(prefix) || "all keys"))),
+      [h(`span.lamp.${TONES[state]}`, {}, h("span", {}, status)), error ? h("pre.reason", {}, error) : null],
+      applied ? count(applied) : h("span.quiet", {}, "none yet"),
+      canary ? h("span.tag", {}, `canary, ${canary}`) : null,
+    ],
+  };
+}

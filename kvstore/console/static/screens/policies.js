@@ -1,0 +1,99 @@
+// The Policies screen: #/policies/PREFIX lists them, and ?do=show, edit or new opens one.
+
+import { bytesOf, pathOf, toBase64 } from "../lib/bytes.js";
+import { fill, h } from "../lib/dom.js";
+import { plural, size } from "../lib/format.js";
+import { deletePolicy, readPolicies } from "../lib/policies.js";
+import { link, navigate } from "../lib/router.js";
+import { isRoot, session } from "../lib/session.js";
+import { command, curl } from "../lib/snippets.js";
+import { copyAs } from "../parts/copy_as.js";
+import { readOnly } from "../parts/denied.js";
+import { confirm } from "../parts/dialog.js";
+import { attempt, notify } from "../parts/notice.js";
+import { policyLink, prefixName, rulesOf } from "../parts/policy_summary.js";
+import { emptyState, table } from "../parts/table.js";
+import { showValue } from "../parts/value.js";
+import { PolicyForm } from "./policies_form.js";
+
+export const styles = ["parts/table.css", "screens/policies.css"];
+
+export async function open(context) {
+  const { view, route, signal, title, guard } = context;
+  const action = route.query.get("do");
+  const policies = await readPolicies(route.key, signal);
+  const policy = policies.get(route.key);
+  if (isRoot() && (action === "new" || (action === "edit" && policy))) {
+    title(policy ? `Edit the policy of ${prefixName(route.key)}` : "New policy");
+    const form = new PolicyForm(route.key, policy, signal);
+    guard(() => form.hasChanges());
+    fill(view, form.element);
+    form.focus();
+  } else if (action && policy) {
+    showPolicy(context, policy);
+  } else {
+    showList(context, policies.list);
+  }
+}
+
+function showList({ view, route, title, shortcut }, policies) {
+  title(route.key.length ? `Policies for ${prefixName(route.key)}` : "Policies");
+  const create = () => navigate(link("policies", route.key, { do: "new" }));
+  if (isRoot()) shortcut("n", "new policy", create);
+  const rows = table("Policies", ["Prefix", "Rules", "Size with history"]);
+  rows.show(policies.map((policy) => ({ id: toBase64(policy.prefix), cells: () => [policyLink(policy), tags(policy), size(policy.usedBytes)], signature: "" })));
+  const snippets = { curl: curl("GET", `/v1/policies?under=${pathOf(route.key)}`), kvstore: command("policy list", [], route.key) };
+  const button = isRoot() ? h("button.primary", { type: "button", on: { click: create } }, "New policy") : null;
+  const about = "A policy validates the values under a prefix, requires messages, keeps history or masks secrets.";
+  fill(
+    view,
+    h("div.toolbar", {}, h("p.quiet", {}, `${plural(policies.length, "policy", "policies")}. The longest matching prefix wins.`), h("div.end", {}, button, copyAs(snippets))),
+    rows.element,
+    policies.length ? null : emptyState(h("p", {}, `No policies. ${about}`)),
+    whyReadOnly(),
+  );
+}
+
+const tags = (policy) => rulesOf(policy).map((rule) => h("span.tag", {}, rule));
+
+function whyReadOnly() {
+  if (isRoot()) return null;
+  return session.current.read_only ? readOnly() : h("p.quiet", {}, "Only users with the root role can change policies.");
+}
+
+function showPolicy({ view, signal, title, shortcut }, policy) {
+  const { prefix, schema } = policy;
+  title(`Policy of ${prefixName(prefix)}`);
+  const failure = h("div");
+  const edit = () => navigate(link("policies", prefix, { do: "edit" }));
+  if (isRoot()) shortcut("e", "edit the policy", edit);
+  const button = (kind, text, click) => (isRoot() ? h(`button.${kind}`, { type: "button", on: { click } }, text) : null);
+  fill(
+    view,
+    h("p", {}, tags(policy)),
+    h("p", {}, h("a", { href: link("keys", prefix) }, "The keys"), ` use ${size(policy.usedBytes)}, including their history.`),
+    h(
+      "div.buttons",
+      {},
+      button("primary", "Edit", edit),
+      copyAs({ curl: curl("GET", `/v1/policies/${pathOf(prefix)}`), kvstore: command("policy get", [], prefix) }),
+      button("danger", "Delete", () => attempt(failure, () => remove(policy, signal))),
+    ),
+    whyReadOnly(),
+    failure,
+    schema ? [h("h2", {}, "Schema"), showValue(bytesOf(schema), { format: "json", label: "Schema" })] : null,
+  );
+}
+
+async function remove(policy, signal) {
+  const consequences = [
+    "The keys are kept, and follow the policy of a shorter prefix if there is one.",
+    policy.secret && "Their values are no longer masked by this policy.",
+    (policy.keepVersions || policy.keepSeconds) && "History that only this policy retains is deleted permanently.",
+  ];
+  const content = consequences.filter(Boolean).map((text) => h("p", {}, text));
+  if (!(await confirm(`Delete the policy of ${prefixName(policy.prefix)}?`, content, "Delete", { danger: true }))) return;
+  await deletePolicy(policy.prefix, signal);
+  notify("Policy deleted");
+  navigate(link("policies"));
+}
