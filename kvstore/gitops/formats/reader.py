@@ -112,8 +112,10 @@ def _is_key_file(text: str, *, has_target: bool) -> bool:
     """Check whether the text is meant to have the ``prefix:`` and ``keys:`` of an export."""
     names: set[str] = set()
     depth = position = 0
+    # JSON allows tabs and escaped surrogate pairs, at which libyaml would stop.
+    text = text.replace("\t", " ").replace("\\ud", "\\u0").replace("\\uD", "\\u0")
     with suppress(yaml.YAMLError):
-        for event in yaml_events(text.replace("\t", " ")):
+        for event in yaml_events(text):
             if depth == 1 and isinstance(event, yaml.NodeEvent):
                 if position % 2 == 0 and isinstance(event, yaml.ScalarEvent):
                     names.add(event.value)

@@ -10,10 +10,11 @@ import pytest
 from playwright.sync_api import Page
 
 from kvstore.errors import ConfigError
+from kvstore.gitops.formats.reader import read_file
 from kvstore.gitops.normalize import value_of
 from kvstore.gitops.safeguards import beyond_prefix
 from kvstore.gitops.tree import files_of
-from kvstore.gitops.yaml_file import Document, read_document, write_document
+from kvstore.gitops.yaml_file import Document, write_document
 
 pytestmark = pytest.mark.e2e
 
@@ -145,7 +146,7 @@ def read(page: Page, strings: list[bytes]) -> list[Any]:
 
 def parse_in_python(text: bytes) -> Document | str:
     try:
-        return read_document(text, "a.yaml")
+        return read_file(text, "a.yaml").document
     except ConfigError as error:
         return str(error)
 
@@ -162,7 +163,7 @@ def test_invalid_documents_fail_as_in_the_cli(page: Page) -> None:
     for text, actual in zip(INVALID, read(page, strings), strict=True):
         assert actual == parse_in_python(text.encode()), text
         assert isinstance(actual, str), text
-        assert actual.startswith("a.yaml, line "), text
+        assert actual.startswith("a.yaml, line " if "prefix" in text else "a.yaml"), text
 
 
 def unusual_bytes(rng: random.Random) -> bytes:

@@ -207,3 +207,10 @@ def test_values_named_json_or_yaml_are_checked_without_quoting_them():
     warnings = list(syntax_warnings(invalid))
     assert [warning.split()[0].encode() for warning in warnings] == list(invalid)
     assert "hunter2" not in "".join(warnings)
+
+
+@pytest.mark.parametrize("prefix", [None, b"x/"])
+def test_key_file_with_escaped_surrogates_is_recognized(prefix: bytes | None) -> None:
+    data = rb'{"prefix": "x/", "keys": {"a": "\ud83d\ude00"}}'
+    document = read_file(data, "keys.json", prefix=prefix).document
+    assert (document.prefix, document.values) == (b"x/", {b"a": "😀".encode()})
