@@ -15,6 +15,7 @@ from wal.errors import NoLogError, disk_error
 from wal.format import Mark, Metadata, encode_hard_state, encode_mark, encode_metadata
 from wal.interfaces import Disk, write_and_sync
 from wal.recovery import Found, Recovered, SegmentInfo, recover, remove_clean
+from wal.replay import Consumer
 from wal.segment import (
     TEMPORARY_SUFFIX,
     Ready,
@@ -44,6 +45,7 @@ def open_log(
     segment_bytes: int,
     metadata_if_new: Metadata | None,
     judge: Callable[[Recovered], None],
+    consumer: Consumer | None = None,
 ) -> Opened:
     """Open the log in an existing, locked directory. See ``Wal.open``."""
     numbers = segment_numbers(disk, directory)
@@ -52,7 +54,7 @@ def open_log(
             with suppress(FileNotFoundError):
                 disk.remove(f"{directory}/{name}")
     if numbers:
-        scan = recover(disk, directory, numbers)
+        scan = recover(disk, directory, numbers, consumer=consumer)
         judge(scan.recovered)
         return _reopen(disk, directory, segment_bytes, scan)
     if metadata_if_new is None:

@@ -16,8 +16,8 @@ latest term, vote and highest acknowledged index are all known. There are two ca
 from __future__ import annotations
 
 import struct
-from contextlib import suppress
-from typing import Final
+from contextlib import closing, suppress
+from typing import Final, cast
 
 import google_crc32c
 import msgspec
@@ -35,14 +35,15 @@ from wal.format import (
     find_batch,
     peek_place,
 )
-from wal.interfaces import SECTOR_BYTES, Disk
-from wal.replay import Fallback, Replay
+from wal.interfaces import SECTOR_BYTES, Disk, File
+from wal.replay import HELD_BYTES, Consumer, Fallback, Replay
 from wal.segment import is_zero, segment_path, segment_size
 
 CLEAN_NAME: Final = "clean"
 _CLEAN: Final = struct.Struct("<4sIQQQI")
 _CLEAN_MAGIC: Final = b"KCLN"
 _CLEAN_FORMAT: Final = 1
+_WINDOW_BYTES: Final = 64 << 10
 
 
 class InvalidBatchError(CorruptError):
@@ -52,7 +53,8 @@ class InvalidBatchError(CorruptError):
 class Recovered(msgspec.Struct, frozen=True):
     """The durable contents of a log. ``entries`` run from ``snapshot_mark`` to ``last_index``.
     ``clean`` is true after a proper close. ``fallback`` is an older starting point, if the log
-    reaches back far enough.
+    reaches back far enough. If a consumer took over the older entries, ``entries`` start later.
+    Of those that follow the mark, ``consumed`` is the last and ``skipped_bytes`` the size.
 
     ``damage`` is any corruption found before an intact tail. If the log is not ``complete``,
     ``entries`` is empty and ``last_index`` is the highest index that may have been acknowledged.
@@ -67,6 +69,8 @@ class Recovered(msgspec.Struct, frozen=True):
     fallback: Fallback | None = None
     damage: CorruptError | None = None
     complete: bool = True
+    consumed: Entry | None = None
+    skipped_bytes: int = 0
 
 
 class SegmentInfo(msgspec.Struct):
@@ -91,20 +95,30 @@ class Found(msgspec.Struct, frozen=True):
     last_size: int
 
 
-def recover(disk: Disk, directory: str, numbers: list[int], *, keep_covered: bool = False) -> Found:
-    """Read and verify the entire log.
+def recover(
+    disk: Disk,
+    directory: str,
+    numbers: list[int],
+    *,
+    keep_covered: bool = False,
+    consumer: Consumer | None = None,
+) -> Found:
+    """Read and verify the log, except for what the consumer does not need.
 
     Args:
         disk: The disk that holds the log.
         directory: The log's directory.
         numbers: The segment numbers in ascending order; at least one.
         keep_covered: Whether to include entries that a snapshot already covers.
+        consumer: See ``Replay``. It gets no entries that follow corruption.
 
     Raises:
         CorruptError: The log is corrupt, and the term, vote or last index is in doubt.
         FormatError: The format version is unsupported.
     """
-    reader = _LogReader(disk, directory, numbers, Replay(keep_covered=keep_covered), None)
+    replay = Replay(keep_covered=keep_covered, consumer=consumer)
+    skipped = 0 if consumer is None else _skip_covered(disk, directory, numbers, consumer)
+    reader = _LogReader(disk, directory, numbers[skipped:], replay, None)
     damage: CorruptError | None = None
     while True:
         try:
@@ -140,6 +154,40 @@ def recover(disk: Disk, directory: str, numbers: list[int], *, keep_covered: boo
     )
 
 
+def _skip_covered(disk: Disk, directory: str, numbers: list[int], consumer: Consumer) -> int:
+    """Return how many leading segments to leave unread, as if they had been released.
+
+    A segment that starts with a covered entry supersedes all later entries in earlier segments.
+    Those are only a fallback, which the scrubber checks.
+    """
+    index = consumer.skip_index()
+    count = size_bytes = skipped_bytes = 0
+    for position, number in enumerate(numbers if index else ()):
+        path = segment_path(directory, number)
+        try:
+            with closing(disk.open_to_read(path)) as file:
+                data = cast("bytes", _SegmentView(file, path))
+                first = _first_index(data, number, path)
+        except (CorruptError, FormatError, RecordError):
+            break
+        if first > index:
+            break
+        if first:
+            count, skipped_bytes = position, size_bytes
+        size_bytes += len(data)
+    if skipped_bytes < HELD_BYTES:
+        return 0
+    consumer.on_skipped()
+    return count
+
+
+def _first_index(data: bytes, number: int, path: str) -> int:
+    """Return the index of the first entry in a segment's first batch, or 0 if it has none."""
+    batch = decode_batch(data, Place(number, len(data), 0, *peek_place(data[:SECTOR_BYTES])), path)
+    records = () if isinstance(batch, Unwritten) else decode_records(batch.payload)
+    return next((run[0].index for run in records if isinstance(run, list) and run), 0)
+
+
 def write_clean(disk: Disk, directory: str, end: Place) -> None:
     """Record a clean shutdown at ``end``, so that a missing tail is detected as corruption."""
     path = f"{directory}/{CLEAN_NAME}"
@@ -170,6 +218,46 @@ def _read_segment(disk: Disk, path: str) -> bytes:
         file.close()
 
 
+class _SegmentView:
+    """An open segment that is sliced like ``bytes``, but read on demand."""
+
+    def __init__(self, file: File, path: str) -> None:
+        self._file = file
+        self._size = segment_size(file, path)
+        self._start = 0
+        self._window = b""
+
+    def __len__(self) -> int:
+        return self._size
+
+    def __getitem__(self, where: int | slice) -> int | bytes:
+        if isinstance(where, int):
+            return self._read(where, where + 1)[0]
+        start, stop, step = where.indices(self._size)
+        if step == 1:
+            return self._read(start, stop)
+        stride = step * (_WINDOW_BYTES // step)
+        return b"".join(
+            [self._read(at, min(at + stride, stop))[::step] for at in range(start, stop, stride)]
+        )
+
+    def written_end(self, start: int) -> int:
+        """Return the offset after the last nonzero byte, or ``start`` if none follows it."""
+        zeros = bytes(_WINDOW_BYTES)
+        for at in reversed(range(start, self._size, _WINDOW_BYTES)):
+            chunk = self._read(at, min(at + _WINDOW_BYTES, self._size))
+            if not zeros.startswith(chunk):
+                return at + len(chunk.rstrip(b"\0"))
+        return start
+
+    def _read(self, start: int, stop: int) -> bytes:
+        if stop - start >= _WINDOW_BYTES:
+            return self._file.read(stop - start, start)
+        if not self._start <= start <= stop <= self._start + len(self._window):
+            self._start, self._window = start, self._file.read(_WINDOW_BYTES, start)
+        return self._window[start - self._start : stop - self._start]
+
+
 class _LogReader:
     """Reads a log to its end, from the start or from a given batch.
 
@@ -185,8 +273,9 @@ class _LogReader:
         self._directory = directory
         self._numbers = numbers
         self._place = start
-        self._data = b""
         self.replay = replay
+        self.grown_bytes = 0
+        """The size of the batches since the newest snapshot mark."""
         self.number = numbers[0] if start is None else start.segment
         self.next_batch = 1 if start is None else start.batch
         """The number of the first batch not yet read intact."""
@@ -213,8 +302,6 @@ class _LogReader:
         """
         while not self._read_segment():
             self.number += 1
-        self.remnant_end = len(self._data.rstrip(b"\0"))
-        self._data = b""
         later = range(self.number + 1, self._numbers[-1] + 1)
         self.spares = _spares(self._disk, self._directory, later, self.end)
         self.clean = _read_clean(self._disk, self._directory, self.end)
@@ -227,30 +314,35 @@ class _LogReader:
         if place is not None and place.segment == self.number:
             offset = place.offset + SECTOR_BYTES
         for number in range(self.number, self._numbers[-1] + 1):
-            if number != self.number:
-                self._data, offset = b"", 0
-            if not self._data:
-                with suppress(CorruptError):
-                    self._data = _read_segment(self._disk, segment_path(self._directory, number))
-            batch = find_batch(self._data, offset, number, newer_than)
+            data = b""
+            with suppress(CorruptError):
+                data = _read_segment(self._disk, segment_path(self._directory, number))
+            batch = find_batch(data, offset if number == self.number else 0, number, newer_than)
             if batch is not None:
                 return batch
         return None
 
     def _read_segment(self) -> bool:
         """Read the next segment; return whether the log ends in it."""
-        number, place = self.number, self._place
-        path = segment_path(self._directory, number)
-        self._data = b""
-        if number > self._numbers[-1]:
+        path = segment_path(self._directory, self.number)
+        if self.number > self._numbers[-1]:
             reason = "the segment is missing, but the previous one is sealed"
             raise CorruptError(path, 0, reason)
-        self._data = data = _read_segment(self._disk, path)
+        with closing(self._disk.open_to_read(path)) as file:
+            view = _SegmentView(file, path)
+            # The decoders only slice it.
+            is_last = self._read_batches(cast("bytes", view), path)
+            if is_last:
+                self.remnant_end = view.written_end(self.end.offset)
+            return is_last
+
+    def _read_batches(self, data: bytes, path: str) -> bool:
+        number, place = self.number, self._place
         info = SegmentInfo(number, len(data))
         self.segments.append(info)
         if place is None:
             # Earlier segments may have been removed, so take the chain from the first header.
-            batch, chain = (1, 0) if number == 1 else peek_place(data)
+            batch, chain = (1, 0) if number == 1 else peek_place(data[:SECTOR_BYTES])
             self._is_confirmed = number == 1
             self._place = Place(number, len(data), 0, batch, chain)
         elif place.segment != number:
@@ -275,6 +367,7 @@ class _LogReader:
         raise CorruptError(path, self.end.offset, "the segment is full but not sealed")
 
     def _feed(self, payload: bytes, place: Place, path: str, info: SegmentInfo) -> None:
+        mark = self.replay.mark
         try:
             for record in decode_records(payload):
                 self.replay.feed(record)
@@ -283,12 +376,14 @@ class _LogReader:
         except RecordError as error:
             reason = f"batch {place.batch} has invalid contents: {error}"
             raise InvalidBatchError(path, place.offset, reason) from error
+        self.grown_bytes = len(payload) + (self.grown_bytes if self.replay.mark is mark else 0)
+        self.replay.end_batch()
 
 
 def _segments_before(
     disk: Disk, directory: str, first: int, reader: _LogReader
 ) -> list[SegmentInfo]:
-    """Return the segments before the intact tail, which are corrupt or precede corruption."""
+    """Return the segments before the intact tail, which are skipped or not trusted."""
     mark = reader.replay.mark
     segments = []
     for number in range(first, reader.segments[0].number):
@@ -362,6 +457,10 @@ def _finish(reader: _LogReader, first_path: str, damage: CorruptError | None) ->
         # A commit index is never written before the entries that it covers.
         reason = f"the log ends at {last_index}, but its commit index is {commit_index}"
         raise damage or CorruptError(first_path, 0, reason)
+    consumed, skipped_bytes = None, 0
+    if replay.base_index > after:
+        held_bytes = sum([len(entry.encoded) for entry in replay.entries])
+        consumed, skipped_bytes = replay.consumed, max(0, reader.grown_bytes - held_bytes)
     return Recovered(
         metadata,
         replay.hard_state,
@@ -372,4 +471,6 @@ def _finish(reader: _LogReader, first_path: str, damage: CorruptError | None) ->
         replay.fallback if complete else None,
         damage,
         complete,
+        consumed,
+        skipped_bytes,
     )

@@ -2,10 +2,29 @@
 
 from __future__ import annotations
 
+from typing import Final, Protocol
+
 import msgspec
 
 from raft.types import Entry, HardState, Index, NodeId, SnapshotMeta, Term
 from wal.format import Mark, Metadata, Record, RecordError
+
+HELD_BYTES: Final = 16 << 20
+"""With a consumer, a replay holds one to two times this much of the committed log."""
+_ENTRY_MEMORY_BYTES: Final = 160
+
+
+class Consumer(Protocol):
+    """Takes over the older part of a long log, so that recovery need not hold it."""
+
+    def skip_index(self) -> int:
+        """Return the index of the consumer's snapshot, up to which the log need not be read."""
+
+    def on_skipped(self) -> None:
+        """Note that the recovery will lack segments before that index."""
+
+    def consume(self, metadata: Metadata, entries: list[Entry]) -> None:
+        """Take consecutive committed entries, which the snapshot may cover."""
 
 
 class Fallback(msgspec.Struct, frozen=True):
@@ -24,6 +43,8 @@ class Replay:
         metadata: The log's metadata, if known from earlier batches.
         mark: The newest snapshot mark in those batches.
         keep_covered: Whether to keep entries that a later snapshot covers. Disables the fallback.
+        consumer: Takes over the older entries of a long log. They are then missing from ``entries``
+            and the fallback, and the consumer must check that they continue its snapshot.
 
     ``state_known`` and ``end_known`` are true once the records alone determine the latest hard
     state and the end of the log. A run of entries determines the end, as does a mark that discards
@@ -31,8 +52,13 @@ class Replay:
     """
 
     __slots__ = (
+        "_consumed_index",
+        "_consumer",
+        "_held_index",
         "_keep_covered",
+        "_new_bytes",
         "_opening",
+        "consumed",
         "end_known",
         "entries",
         "fallback",
@@ -48,7 +74,15 @@ class Replay:
         mark: SnapshotMeta | None = None,
         *,
         keep_covered: bool = False,
+        consumer: Consumer | None = None,
     ) -> None:
+        self._consumer = consumer
+        self.consumed: Entry | None = None
+        """The last entry that was passed on."""
+        self._consumed_index = 0
+        self._held_index = 0
+        """The end of the log when entries were last passed on."""
+        self._new_bytes = 0
         self._keep_covered = keep_covered
         self.metadata = metadata
         self.hard_state = HardState(Term(0), NodeId(0), Index(0))
@@ -72,6 +106,26 @@ class Replay:
             self.metadata = record
             self._opening = True
 
+    def end_batch(self) -> None:
+        """Pass older entries to the consumer. The commit index is valid only between batches."""
+        entries = self.entries
+        if self._new_bytes < HELD_BYTES or not (self._consumer and self.metadata and entries):
+            return
+        # Keep the last entry, which later runs are checked against.
+        upto = min(self._held_index, self.hard_state.commit_index, entries[-1].index - 1)
+        self._new_bytes, self._held_index = 0, entries[-1].index
+        count = upto - entries[0].index + 1
+        if count > 0:
+            self.consumed, self._consumed_index = entries[count - 1], upto
+            self._consumer.consume(self.metadata, entries[:count])
+            del entries[:count]
+            self.fallback = None
+
+    @property
+    def base_index(self) -> int:
+        """The index up to which a snapshot or the consumer has the entries."""
+        return max(self._consumed_index, self.mark.index if self.mark is not None else 0)
+
     def behind(self, lost_batches: int) -> Replay:
         """Return a replay for the records after a gap of ``lost_batches``.
 
@@ -92,8 +146,7 @@ class Replay:
     @property
     def gapless(self) -> bool:
         """Whether the entries follow the snapshot without a gap."""
-        after = self.mark.index if self.mark is not None else 0
-        return not self.entries or self.entries[0].index <= after + 1
+        return not self.entries or self.entries[0].index <= self.base_index + 1
 
     def _append(self, run: list[Entry]) -> None:
         if not run:
@@ -104,6 +157,11 @@ class Replay:
             raise RecordError(
                 f"entry {first} was written after a snapshot that covers {self.mark.index}"
             )
+        if first <= self._consumed_index:
+            # Committed entries can only be rewritten unchanged.
+            self._append(run[self._consumed_index - first + 1 :])
+            return
+        self._new_bytes += sum([len(entry.encoded) + _ENTRY_MEMORY_BYTES for entry in run])
         entries = self.entries
         if entries:
             if first > entries[-1].index + 1:

@@ -63,6 +63,7 @@ _SECTION: Final = struct.Struct("<II")
 _FOOT: Final = struct.Struct("<IQI")
 _CRC: Final = struct.Struct("<I")
 FOOT_BYTES: Final = _FOOT.size + _CRC.size
+SECTION_HEADER_BYTES: Final = _SECTION.size
 _CONFIGURATION_BYTES_MAX: Final = 1 << 16
 _SYNC_EVERY_BYTES: Final = 1 << 18
 """The sync interval, kept small because the log's syncs queue behind it. Their 99th percentile was
@@ -82,6 +83,35 @@ class SnapshotFile(msgspec.Struct, frozen=True):
     crc: int
 
 
+class SnapshotEncoder:
+    """Frames a snapshot file in order: ``head``, then any sections, then the footer.
+
+    Attributes:
+        crc: The checksum of everything before the footer.
+    """
+
+    __slots__ = ("_sections", "crc", "head")
+
+    def __init__(self, meta: SnapshotMeta) -> None:
+        self.head = _encode_head(meta)
+        self.crc: int = _crc32c(self.head)
+        self._sections = 0
+
+    def section(self, chunk: bytes) -> tuple[bytes, bytes]:
+        """Return the parts of a section of 1 to ``SECTION_BYTES_MAX`` bytes."""
+        assert 0 < len(chunk) <= SECTION_BYTES_MAX, "a section holds 1 byte to 1 MiB"
+        length = _CRC.pack(len(chunk))
+        header = length + _CRC.pack(_extend(_crc32c(length), chunk))
+        self.crc = _extend(_extend(self.crc, header), chunk)
+        self._sections += 1
+        return header, chunk
+
+    def foot(self) -> bytes:
+        """Return the footer."""
+        foot = _FOOT.pack(0, self._sections, self.crc)
+        return foot + _CRC.pack(_crc32c(foot))
+
+
 class _NewFile:
     """A file that is written under a temporary name and renamed when complete."""
 
@@ -91,7 +121,7 @@ class _NewFile:
         self._disk = disk
         self._directory = directory
         self._unsynced = 0
-        self.path = f"{directory}/{meta.index:016x}-{meta.term:016x}{SUFFIX}"
+        self.path = f"{directory}/{snapshot_name(meta)}"
         self._temporary = self.path + suffix
         self.size = 0
         with _disk_errors():
@@ -149,19 +179,17 @@ class SnapshotWriter:
         DiskError: A disk operation failed, here or in ``append`` or ``finish``.
     """
 
-    __slots__ = ("_crc", "_meta", "_new", "_sections")
+    __slots__ = ("_encoder", "_meta", "_new")
 
     def __init__(self, disk: Disk, directory: str, meta: SnapshotMeta) -> None:
         self._meta = meta
-        self._sections = 0
+        self._encoder = SnapshotEncoder(meta)
         self._new = _NewFile(disk, directory, meta, _WRITING_SUFFIX)
         if self._new.size:
             # Left over from an interrupted writer. Only receivers resume partial files.
             self._new.abort()
             self._new = _NewFile(disk, directory, meta, _WRITING_SUFFIX)
-        head = _encode_head(meta)
-        self._crc = _crc32c(head)
-        self._new.append(head)
+        self._new.append(self._encoder.head)
 
     @property
     def size_bytes(self) -> int:
@@ -170,22 +198,13 @@ class SnapshotWriter:
 
     def append(self, *chunks: bytes) -> None:
         """Add sections of 1 to ``SECTION_BYTES_MAX`` bytes each, in one write."""
-        parts: list[bytes] = []
-        for chunk in chunks:
-            assert 0 < len(chunk) <= SECTION_BYTES_MAX, "a section holds 1 byte to 1 MiB"
-            length = _CRC.pack(len(chunk))
-            header = length + _CRC.pack(_extend(_crc32c(length), chunk))
-            self._crc = _extend(_extend(self._crc, header), chunk)
-            parts += header, chunk
-        self._new.append(*parts)
-        self._sections += len(chunks)
+        self._new.append(*[part for chunk in chunks for part in self._encoder.section(chunk)])
 
     def finish(self) -> SnapshotFile:
         """Write the footer and durably publish the snapshot."""
-        foot = _FOOT.pack(0, self._sections, self._crc)
-        self._new.append(foot, _CRC.pack(_crc32c(foot)))
+        self._new.append(self._encoder.foot())
         self._new.publish()
-        return SnapshotFile(self._new.path, self._meta, self._new.size, self._crc)
+        return SnapshotFile(self._new.path, self._meta, self._new.size, self._encoder.crc)
 
     def abort(self) -> None:
         """Discard the partial snapshot."""
@@ -301,6 +320,19 @@ class SnapshotReceiver:
     def abort(self) -> None:
         """Discard the partial snapshot."""
         self._new.abort()
+
+
+def snapshot_name(meta: SnapshotMeta) -> str:
+    """Return the file name of a snapshot."""
+    return f"{meta.index:016x}-{meta.term:016x}{SUFFIX}"
+
+
+def snapshot_index(name: str) -> int:
+    """Return the index in a snapshot's file name, or 0 if it is named differently."""
+    try:
+        return int(name.partition("-")[0], 16)
+    except ValueError:
+        return 0
 
 
 def snapshot_names(disk: Disk, directory: str) -> list[str]:
@@ -475,11 +507,18 @@ def walk(
     return SnapshotFile(path, meta, size, crc)
 
 
-def _verify(file: File, path: str) -> SnapshotFile:
-    sections = walk(file, path)
+def read_sections(
+    file: ReadableFile, path: str, feed: Callable[[bytes], object], *, alone: bool = True
+) -> SnapshotFile:
+    """Pass each verified section to ``feed``, and describe the verified file. See ``walk``."""
+    sections = walk(file, path, alone=alone)
     while True:
         try:
-            next(sections)
+            feed(next(sections))
         except StopIteration as stop:
             verified: SnapshotFile = stop.value
             return verified
+
+
+def _verify(file: File, path: str) -> SnapshotFile:
+    return read_sections(file, path, lambda _: None)

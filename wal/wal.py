@@ -29,6 +29,7 @@ from wal.open import Opened, open_log, opening_records, reject_gaps
 from wal.options import WalOptions
 from wal.preallocation import SegmentPool
 from wal.recovery import Recovered, SegmentInfo, write_clean
+from wal.replay import Consumer
 from wal.scrub import Written
 from wal.segment import Ready, Tail, segment_numbers, segment_path
 from wal.write_queue import ITEM_OVERHEAD_BYTES, LogShape, Outgoing, WriteQueue
@@ -122,7 +123,12 @@ class Wal:
             self._on_filled,
             self._on_fill_failed,
         )
-        self._shape = LogShape(mark, entries)
+        self._shape = LogShape(mark, ())
+        if entries:
+            # A consumer may have taken earlier entries. A snapshot may end at the last of them.
+            known = entries if recovered.consumed is None else [recovered.consumed, *entries]
+            self._shape.last_index = known[0].index - 1
+            self._shape.append(known)
         self._hard_state = recovered.hard_state
         self._mark = None if mark is None else Mark(mark, log_kept=True)
         self._mark_durable: int = 0 if mark is None else mark.index
@@ -143,6 +149,7 @@ class Wal:
         self.write_started: float | None = None
         self.queued_bytes = 0
         self.grown_bytes = sum([len(entry.encoded) + ENTRY_OVERHEAD_BYTES for entry in entries])
+        self.grown_bytes += recovered.skipped_bytes
         self._prepare()
 
     @classmethod
@@ -157,6 +164,7 @@ class Wal:
         on_failed: Callable[[WalError], None],
         clock: Callable[[], float],
         judge: Callable[[Recovered], None] = reject_gaps,
+        consumer: Consumer | None = None,
     ) -> tuple[Wal, Recovered]:
         """Open or create the log in ``directory``. This blocks, so call it only at startup.
 
@@ -171,6 +179,7 @@ class Wal:
             clock: Returns monotonic time in seconds, for the metrics.
             judge: Inspects the recovered state before anything is written, and raises to abort. The
                 default rejects a log with missing entries.
+            consumer: Takes over the older committed entries of a long log, to save memory.
 
         Returns:
             The writable log and its recovered state. The incarnation is durably incremented; a new
@@ -188,7 +197,7 @@ class Wal:
             lock = disk.lock(directory)
             try:
                 size = options.segment_bytes_for(disk.free_bytes(directory))
-                opened = open_log(disk, directory, size, metadata_if_new, judge)
+                opened = open_log(disk, directory, size, metadata_if_new, judge, consumer)
             except BaseException:
                 lock.release()
                 raise

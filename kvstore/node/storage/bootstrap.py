@@ -6,6 +6,7 @@ data-dir/member/snap/    snapshots
     data-dir/member.restoring  a restore in progress (``backup/restore.py``)
 """
 
+import gc
 import logging
 import os
 import random
@@ -20,11 +21,13 @@ from kvstore.errors import ConfigError, StateError
 from kvstore.node.formatting import AS_ROOT
 from kvstore.node.identity import BootstrapInfo, MemberIdentity
 from kvstore.node.storage import quarantine
+from kvstore.node.storage.early_replay import EarlyReplay, marked_name, newest_name
 from kvstore.node.storage.rebuild import Start, choose_start
 from kvstore.node.storage.state_factory import StateFactory
 from kvstore.types import MemberId
 from kvstore.util.time_slicing import finish
 from raft.types import Configuration, Index, NodeId, SnapshotMeta, Term
+from wal.errors import disk_error
 from wal.format import Metadata
 from wal.interfaces import SECTOR_BYTES, Disk
 from wal.options import WalOptions
@@ -71,6 +74,13 @@ class Recovery(msgspec.Struct, frozen=True):
     recovered: Recovered
     start: Start
     machine: StateMachine
+
+
+class _StartOverError(Exception):
+    """The log must be read again, with the named snapshot or, if None, entirely into memory."""
+
+    def __init__(self, name: str | None) -> None:
+        self.name = name
 
 
 class LogEvents(msgspec.Struct, frozen=True):
@@ -126,13 +136,44 @@ def recover(
             valid checksums is inconsistent.
     """
     quarantine.check(disk, layout(config.data_dir).member)
-    starts: list[Start] = []
+    directory = layout(config.data_dir).snapshots
+    try:
+        name: str | None = newest_name(disk, directory)
+    except OSError as error:
+        raise disk_error(error) from error
+    while True:
+        try:
+            return _recover(config, disk, events, fresh, states, name)
+        except _StartOverError as error:
+            name = error.name
+        # Free the state of the failed attempt before building another.
+        gc.collect()
+
+
+def _recover(
+    config: ServerConfig,
+    disk: Disk,
+    events: LogEvents,
+    fresh: Metadata | None,
+    states: StateFactory,
+    name: str | None,
+) -> Recovery:
+    """Make one attempt, which replays the log onto the named snapshot unless that is None."""
+    directory = layout(config.data_dir).snapshots
+    early = None if name is None else EarlyReplay(disk, directory, name, states)
+    starts: list[tuple[Start, StateMachine | None]] = []
 
     def judge(recovered: Recovered) -> None:
+        if early is not None:
+            if (start := early.start(recovered)) is not None:
+                starts.append((start, early.machine))
+                return
+            if early.has_consumed:
+                marked = marked_name(recovered)
+                raise _StartOverError(None if marked == name or recovered.damage else marked)
         _, identity = _read_identity(recovered)
         origin = SnapshotMeta(Index(0), Term(0), initial_configuration(identity))
-        directory = layout(config.data_dir).snapshots
-        starts.append(choose_start(disk, directory, origin, recovered))
+        starts.append((choose_start(disk, directory, origin, recovered), None))
 
     wal, recovered = Wal.open(
         disk,
@@ -142,14 +183,14 @@ def recover(
         on_failed=events.on_failed,
         clock=events.clock,
         judge=judge,
+        consumer=early,
     )
-    assert len(starts) == 1, "the log is checked once"
-    start = starts[0]
+    [(start, machine)] = starts
     try:
         bootstrap_info, identity = _read_identity(recovered)
-        founders = bootstrap_info.founders
-        file = start.file
-        machine = states.empty(founders) if file is None else _load(disk, file, states.loader())
+        if machine is None:
+            file, founders = start.file, bootstrap_info.founders
+            machine = states.empty(founders) if file is None else _load(disk, file, states.loader())
         if _is_unnamed_restore(bootstrap_info, machine):
             _adopt_restore(config, identity, bootstrap_info, recovered)
         else:

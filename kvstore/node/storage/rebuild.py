@@ -31,9 +31,10 @@ WARNING_SECONDS = 10.0
 
 
 class Start(msgspec.Struct, frozen=True):
-    """A snapshot and the entries after it.
+    """The state that Raft starts from, and the entries after it.
 
     Attributes:
+        snapshot: The state's position, which is later than ``file`` after an early replay.
         file: The snapshot file, or None for the state before the first entry.
         required_index: For a mute start, the index that a new snapshot must cover; otherwise 0.
     """

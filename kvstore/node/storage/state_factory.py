@@ -34,6 +34,10 @@ class StateFactory:
             tokens=self._tokens,
         )
 
+    def revoke_tokens(self) -> None:
+        """Revoke the tokens that replayed logins have issued, which may have expired long ago."""
+        self._tokens.clear()
+
     def loader(self) -> SnapshotLoader:
         """Return a loader that builds a new state from a snapshot."""
         lessor = Lessor(min_ttl_seconds=1)
