@@ -47,6 +47,7 @@ from kvstore.rpc.service import Service
 from kvstore.rpc.tracing import TracingInterceptor
 from kvstore.runtime.fd_limits import FdShares, raise_fd_limit, shares
 from kvstore.runtime.gc_tuning import tune_gc
+from kvstore.runtime.memory_limit import memory_limit
 from kvstore.runtime.sd_notify import READY, STOPPING, notify
 from kvstore.server import client_metrics
 from kvstore.server.cors import AccessRules
@@ -104,6 +105,7 @@ def real_environment(
         read_file=lambda path: Path(path).read_bytes(),
         # Clients compare a signed token's expiry with this clock.
         wall_clock=time.time,  # noqa: TID251
+        memory_limit=memory_limit(),
     )
 
 

@@ -285,9 +285,10 @@ class Core:
         if keep <= base:
             return
         target = keep - config.tail_entries_max
-        if self.leadership is not None and target > base:
-            target = min(target, self.leadership.hold_index())
         target = Index(max(target, log.oldest_within(keep, config.tail_bytes_max)))
+        if self.leadership is not None and target > base:
+            oldest = log.oldest_within(keep, max(config.tail_bytes_max, config.catch_up_bytes))
+            target = max(min(target, self.leadership.hold_index()), oldest)
         if target > base and (
             exactly
             or target - base >= config.tail_entries_max // 8

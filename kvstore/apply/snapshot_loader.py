@@ -9,6 +9,7 @@ from msgpack.exceptions import UnpackException
 
 from kvstore.apply.dedup import OriginRow
 from kvstore.apply.publisher import Publisher
+from kvstore.apply.snapshot_counter import VersionCounter
 from kvstore.apply.snapshot_format import FORMAT, FORMAT_WITHOUT_TIMES, TAG_ORDER, Tag
 from kvstore.apply.snapshot_sections import SECTIONS
 from kvstore.apply.state_machine import StateLimits, StateMachine
@@ -19,6 +20,7 @@ from kvstore.errors import StateError
 from kvstore.lease.lessor import Lessor
 from kvstore.mvcc.restore import Restoration
 from kvstore.mvcc.revision_log import Attribution
+from kvstore.mvcc.store import Store
 from kvstore.types import AlarmMember, KeyValue, LeaseId, Member, MemberId
 from kvstore.util.time_slicing import Budget, Sliced
 
@@ -81,6 +83,7 @@ class SnapshotLoader:
 
     __slots__ = (
         "_consumed_bytes",
+        "_counter",
         "_counts",
         "_dangling",
         "_end",
@@ -89,6 +92,7 @@ class SnapshotLoader:
         "_machine",
         "_position",
         "_section_counts",
+        "_shared",
         "_unpacker",
         "_versions",
         "budget",
@@ -112,9 +116,23 @@ class SnapshotLoader:
         self._position = 0
         self._section_counts: dict[str, int] = {}
         self._versions = Restoration()
+        self._shared: Store | None = None
+        self._counter: VersionCounter | None = None
         self._counts = dict.fromkeys((Tag.USERS, Tag.ROLES, Tag.LEASES, Tag.VERSIONS), 0)
         # Keys whose latest version so far refers to a missing lease and must be superseded.
         self._dangling: set[bytes] = set()
+
+    def share_with(self, store: Store) -> None:
+        """Reuse the versions that a live store already has, so that memory does not double."""
+        self._shared = store
+
+    def count_only(self) -> VersionCounter:
+        """Discard versions, leases and retained history, so that memory use stays constant.
+
+        ``finish`` then checks the stream, and returns a state without them.
+        """
+        self._counter = VersionCounter()
+        return self._counter
 
     def feed(self, chunk: bytes) -> None:
         """Parse the next chunk.
@@ -187,7 +205,7 @@ class SnapshotLoader:
         match tag:
             case Tag.VERSIONS:
                 self._load_versions(msgspec.convert(row, _VersionsRow))
-            case Tag.LEASES:
+            case Tag.LEASES if self._counter is None:
                 machine.lessor.import_(msgspec.convert(row[1], list[tuple[int, int, int, int]]))
             case Tag.USERS:
                 for user in msgspec.convert(row[1], list[UserRow]):
@@ -229,7 +247,8 @@ class SnapshotLoader:
             raise StateError(
                 f"snapshot has an unknown section {name!r}; use the version that wrote it, or newer"
             )
-        section.load(self._machine, rows)
+        if self._counter is None or name != "retained":
+            section.load(self._machine, rows)
         self._section_counts[name] = self._section_counts.get(name, 0) + len(rows)
 
     def _load_head(self, row: tuple[Any, ...]) -> None:
@@ -263,13 +282,20 @@ class SnapshotLoader:
         times = list(accumulate(row.time_steps))
         if len(times) != (len(row.records) if self._head.format > FORMAT_WITHOUT_TIMES else 0):
             raise StateError("snapshot does not have exactly one timestamp per version")
+        if self._counter is None:
+            self._keep_versions(row, times)
+        else:
+            self._counter.take(row.records, self._head.compacted_revision)
+        revision = (self._counter or self._versions).revision
+        if revision > self._head.revision:
+            raise StateError(f"snapshot has an out-of-order version at revision {revision}")
+
+    def _keep_versions(self, row: _VersionsRow, times: list[int]) -> None:
+        if self._shared is not None:
+            row.records = self._shared.reuse(row.records)
         moved = self._versions.take(row.records, times, row.attributions)
         if self._machine.policies:
             self._machine.policies.charge(row.records)
-        if self._versions.revision > self._head.revision:
-            raise StateError(
-                f"snapshot has an out-of-order version at revision {self._versions.revision}"
-            )
         if self._versions.index.versions(b"") is not None:
             raise StateError("snapshot has a version without a key")
         lessor = self._machine.lessor

@@ -32,6 +32,7 @@ class Capture:
     Attributes:
         index: The index of the last included entry.
         term: The term of that entry.
+        is_abandoned: Whether ``abandon`` was called.
     """
 
     __slots__ = (
@@ -48,6 +49,7 @@ class Capture:
         "_store",
         "_users",
         "index",
+        "is_abandoned",
         "term",
     )
 
@@ -97,7 +99,7 @@ class Capture:
             self._rows.append((int(Tag.ALARM), (alarm.memberID, int(alarm.alarm))))
         for origin in state.origins.rows():
             self._rows.append((int(Tag.ORIGIN), origin))
-        self._closed = False
+        self._closed = self.is_abandoned = False
         self._pin = store.pin()
 
     def chunks(self) -> Iterator[bytes]:
@@ -118,6 +120,11 @@ class Capture:
             self._closed = True
             self._sections = {}
             self._store.unpin(self._pin)
+
+    def abandon(self) -> None:
+        """Close the capture on behalf of its reader, which must then stop reading."""
+        self.is_abandoned = True
+        self.close()
 
     def _groups(self) -> Iterator[bytes]:
         pack = Packer().pack

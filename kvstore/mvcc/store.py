@@ -307,6 +307,14 @@ class Store:
             return records
         return [record for record in records if self._survives(record, compacted_revision)]
 
+    def reuse(self, records: list[KeyValue]) -> list[KeyValue]:
+        """Return equal records, using this store's objects for the versions that it has."""
+        reused = []
+        for record in records:
+            own = self._index.at(record.key, record.mod_revision)
+            reused.append(own if own is not None and own == record else record)
+        return reused
+
     def _survives(self, record: KeyValue, compacted_revision: int) -> bool:
         if record.mod_revision >= compacted_revision:
             return True

@@ -28,6 +28,7 @@ from kvstore.node.maintenance.corruption import CorruptionCheck
 from kvstore.node.maintenance.disk_monitor import DiskMonitor, warn_of_small_volume
 from kvstore.node.maintenance.disk_space import DiskSpace
 from kvstore.node.maintenance.member_health import MemberHealthSampler
+from kvstore.node.maintenance.memory_budget import catch_up_bytes, fit_quota, tail_bytes
 from kvstore.node.maintenance.memory_sweeper import MemorySweeper
 from kvstore.node.membership.changes import MembershipChanges
 from kvstore.node.membership.cluster_version import VersionNegotiator
@@ -58,6 +59,7 @@ from kvstore.node.storage.state_factory import StateFactory
 from kvstore.node.transport.framing import UNSENT_BYTES_MAX
 from kvstore.node.transport.interfaces import Network
 from kvstore.node.transport.peers import Peers
+from kvstore.runtime.memory_limit import MemoryLimit
 from kvstore.util.time_slicing import ClockBudget, RoundRobin
 from kvstore.watch.hub import WatchHub
 from kvstore.watch.limits import WatchLimits
@@ -101,6 +103,7 @@ class Environment(msgspec.Struct, frozen=True):
     """Reads the key files named in the configuration."""
     wall_clock: Callable[[], float] | None = None
     """Returns the Unix time. Defaults to the event loop's clock."""
+    memory_limit: MemoryLimit | None = None
 
 
 class Node:
@@ -120,7 +123,9 @@ class Node:
     def __init__(
         self, config: ServerConfig, environment: Environment, joining: MemberIdentity | None = None
     ) -> None:
-        self.config = config
+        fitted = fit_quota(config, environment.memory_limit)
+        self._binding_limit = None if fitted is config else environment.memory_limit
+        self.config = config = fitted
         self.loop = loop = asyncio.get_running_loop()
         self.rng = environment.rng
         self.new_lane = environment.disk.lane
@@ -261,7 +266,7 @@ class Node:
             rebuild=self.rebuild,
             scrub=self.scrub,
         )
-        self.exports = SnapshotExports(self.snapshots, disk, lane)
+        self.exports = SnapshotExports(self.snapshots, self.clock)
         self.health_sampler = MemberHealthSampler(
             self.config,
             self.view,
@@ -336,7 +341,12 @@ class Node:
             config, view, self.wal, self.proposals, self.transfer, self.clock
         )
         self.alarms = Alarms(
-            config.quota_bytes, view, self.wal, self.internal_proposals, self.ready
+            config.quota_bytes,
+            view,
+            self.wal,
+            self.internal_proposals,
+            self.ready,
+            self._binding_limit,
         )
         self.disk_space = DiskSpace(
             view,
@@ -491,6 +501,8 @@ def _new_raft(
             election_ticks=max(2, config.election_timeout_ms // config.heartbeat_interval_ms),
             heartbeat_ticks=1,
             tail_entries_max=config.snapshot_catchup_entries,
+            tail_bytes_max=tail_bytes(environment.memory_limit),
+            catch_up_bytes=catch_up_bytes(config),
             inflight_bytes_max=UNSENT_BYTES_MAX // 2,
             check_invariants=environment.check_invariants,
         ),

@@ -338,6 +338,23 @@ def test_retained_log_is_still_bounded_by_bytes():
     assert lab.node._core.log.size_bytes <= 1000
 
 
+def test_more_log_is_retained_only_while_a_follower_catches_up():
+    lab = Lab(tail_bytes_max=1000, catch_up_bytes=3000)
+    lab.lead_and_commit()
+    for _ in range(40):
+        lab.propose(b"x" * 76)
+        lab.take()
+        lab.hear(lab.ack(2), lab.alive(3))
+        lab.take()
+    assert 2900 <= lab.node._core.log.size_bytes <= 3125
+    for _ in range(2):
+        lab.propose(b"x" * 76)
+        lab.take()
+        lab.hear(lab.ack(2), lab.ack(3))
+        lab.take()
+    assert lab.node._core.log.size_bytes <= 1125
+
+
 # ------------------------------------------------------------------------------------ a cluster
 
 

@@ -18,6 +18,7 @@ from kvstore.node.auto_replace import NodeOpener
 from kvstore.node.node import Environment, Node
 from kvstore.rpc.context import ANONYMOUS_CALLER, CallContext
 from kvstore.rpc.service import Service, of_node
+from kvstore.runtime.memory_limit import MemoryLimit
 from kvstore.types import (
     DeleteRangeRequest,
     DeleteRangeResponse,
@@ -68,6 +69,7 @@ class Host:
         """The rate of this machine's clock relative to the loop's."""
         self.disk_seconds = DISK_SECONDS
         """The minimum and maximum duration of a disk job."""
+        self.memory_limit: MemoryLimit | None = None
         self.wall_offset_seconds = 0.0
         """The offset of this machine's wall clock."""
         self.process: Process | None = None
@@ -185,6 +187,7 @@ class Host:
             node_rng,
             check_invariants=True,
             read_file=FILES.__getitem__,
+            memory_limit=self.memory_limit,
             wall_clock=lambda: EPOCH_SECONDS + loop.now + self.wall_offset_seconds,
         )
         self._opening = NodeOpener(self.config, environment, ask_members)

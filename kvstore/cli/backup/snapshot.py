@@ -69,19 +69,18 @@ def status(file: str) -> None:
     s3://bucket/path/name.
     """
     # Imported here because `kvstore snapshot save` does not need the server's modules.
-    from kvstore.node.backup.destinations import read_path_or_url
+    from kvstore.node.backup.destinations import summarize_path_or_url
     from wal.disk import OsDisk
 
     with disk_errors(file):
-        backup = read_path_or_url(OsDisk(no_loop), file)
-    store = backup.machine.store
-    version = backup.machine.cluster_version
+        backup = summarize_path_or_url(OsDisk(no_loop), file)
+    version = backup.cluster_version
     form = current_options().write_out
     if form == "json":
         fields = {
             "hash": backup.state_hash,
-            "revision": store.revision,
-            "totalKey": store.key_count,
+            "revision": backup.revision,
+            "totalKey": backup.key_count,
             "totalSize": backup.size_bytes,
             "version": version,
         }
@@ -89,8 +88,8 @@ def status(file: str) -> None:
         return
     row = (
         f"{backup.state_hash:x}",
-        str(store.revision),
-        str(store.key_count),
+        str(backup.revision),
+        str(backup.key_count),
         size_text(backup.size_bytes),
         version,
     )

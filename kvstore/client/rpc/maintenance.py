@@ -15,7 +15,7 @@ from kvstore.errors import Code, ErrorKind, KvError
 
 SNAPSHOT = "/v3/maintenance/snapshot"
 SNAPSHOT_SILENCE_SECONDS: Final = 300.0
-"""A member writes the whole snapshot to disk before it sends the first byte."""
+"""A member measures the whole snapshot before it sends the first byte."""
 
 
 class SavedSnapshot(NamedTuple):

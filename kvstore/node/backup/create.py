@@ -17,7 +17,9 @@ from datetime import UTC, datetime
 from typing import Final, NamedTuple
 
 from kvstore.errors import Code, KvError
-from kvstore.node.backup.destinations import BackupDestination, Fetch
+from kvstore.node.backup.destinations import BackupDestination
+from kvstore.node.backup.file import summarize
+from kvstore.node.backup.streams import Fetch
 from wal.errors import disk_error
 
 log = logging.getLogger("kvstore.backup")
@@ -64,8 +66,8 @@ def take(
     _remove_unfinished(destination, source.cluster_id)
     part = stem + _PART_SUFFIX
     try:
-        destination.write(part, source.fetch)
-        revision = _verify(destination, part, source.revision)
+        revision = _write(destination, part, source.fetch)
+        _check_revision(revision, source.revision)
         name = f"{stem}-r{revision}.backup"
         destination.rename(part, name)
     except BaseException:
@@ -83,9 +85,15 @@ def name_prefix(cluster_id: int, now: datetime) -> str:
     return f"kvstore-{now.astimezone(UTC):{_TIME_FORMAT}}-{cluster_id:016x}"
 
 
-def _verify(destination: BackupDestination, name: str, revision_min: int) -> int:
-    """Verify a whole backup file and return its revision."""
-    revision = destination.read(name).machine.store.revision
+def _write(destination: BackupDestination, name: str, fetch: Fetch) -> int:
+    """Write a backup, verify the stored file, and return its revision."""
+    destination.write(name, fetch)
+    with destination.open(name) as read:
+        # The download has verified and removed the SHA-256.
+        return summarize(read, destination.location(name), check_hash=False).revision
+
+
+def _check_revision(revision: int, revision_min: int) -> None:
     if revision < revision_min:
         raise KvError(
             Code.UNAVAILABLE,
@@ -93,7 +101,6 @@ def _verify(destination: BackupDestination, name: str, revision_min: int) -> int
             "try again",
             retryable=True,
         )
-    return revision
 
 
 def newest(destination: BackupDestination, cluster_id: int) -> BackupInfo | None:

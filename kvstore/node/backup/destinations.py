@@ -8,21 +8,19 @@ from __future__ import annotations
 import logging
 import os
 import re
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
-from typing import Any, Final, Protocol, TypeAlias
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, contextmanager, suppress
+from typing import Any, Final, Protocol
 
 from kvstore.errors import ConfigError, KvstoreError
-from kvstore.node.backup.file import Backup, read_backup, read_open_backup
+from kvstore.node.backup.file import Backup, Read, Summary, load, open_backup, summarize
+from kvstore.node.backup.streams import Fetch
 from wal.errors import ForeignError, WalError, disk_error
 from wal.interfaces import Disk
 
 log = logging.getLogger("kvstore.backup")
 
 _MISTYPED_URL: Final = re.compile(r"(s3|gcs|gs|abfs|az|sftp)(?::/?(?!/)|//)")
-
-Fetch: TypeAlias = Callable[[Callable[[bytes], object]], object]
-"""Streams a file in chunks to the given function."""
 
 
 class BackupDestination(Protocol):
@@ -34,8 +32,11 @@ class BackupDestination(Protocol):
     def write(self, name: str, fetch: Fetch) -> None:
         """Write a new file durably."""
 
-    def read(self, name: str) -> Backup:
-        """Read and verify a whole file. Raises the same errors as ``read_backup``."""
+    def open(self, name: str) -> AbstractContextManager[Read]:
+        """Open a backup for reading."""
+
+    def location(self, name: str) -> str:
+        """Return a file's path or URL, for messages."""
 
     def size_bytes(self, name: str) -> int:
         """Return the size of a file."""
@@ -75,9 +76,13 @@ class BackupDirectory:
         finally:
             file.close()
 
-    def read(self, name: str) -> Backup:
-        """Read and verify a whole file."""
-        return read_backup(self._disk, self._path_of(name))
+    def open(self, name: str) -> AbstractContextManager[Read]:
+        """Open a backup for reading."""
+        return open_backup(self._disk, self._path_of(name))
+
+    def location(self, name: str) -> str:
+        """Return a file's path."""
+        return self._path_of(name)
 
     def size_bytes(self, name: str) -> int:
         """Return the size of a file."""
@@ -151,9 +156,13 @@ class ObjectStore:
             with self._files.open(path, "wb") as file:
                 fetch(file.write)
 
-    def read(self, name: str) -> Backup:
-        """Read and verify a whole file."""
-        return _read_object(self._files, self._path_of(name), check_hash=True)
+    def open(self, name: str) -> AbstractContextManager[Read]:
+        """Open a backup for reading."""
+        return _open_object(self._files, self._path_of(name))
+
+    def location(self, name: str) -> str:
+        """Return a file's URL."""
+        return str(self._files.unstrip_protocol(self._path_of(name)))
 
     def size_bytes(self, name: str) -> int:
         """Return the size of a file."""
@@ -206,31 +215,14 @@ def _request(files: Any, path: str, action: str, s3_permission: str) -> Iterator
         raise OSError(None, f"cannot {action}: {reason}", url) from error
 
 
-def _read_object(files: Any, path: str, *, check_hash: bool) -> Backup:
-    url = files.unstrip_protocol(path)
+@contextmanager
+def _open_object(files: Any, path: str) -> Iterator[Read]:
     with _request(files, path, "read", "s3:GetObject"):
-        info = files.info(path)
-        if info["type"] == "directory":
+        if files.info(path)["type"] == "directory":
+            url = files.unstrip_protocol(path)
             raise ForeignError(f"{url} is a directory; add the name of a backup in it")
         with files.open(path, "rb") as file:
-            return read_open_backup(_ObjectFile(file, info["size"]), url, check_hash=check_hash)
-
-
-class _ObjectFile:
-    """Random access to an open fsspec file."""
-
-    def __init__(self, file: Any, size_bytes: int) -> None:
-        self._file = file
-        self._size_bytes = size_bytes
-
-    def read(self, length: int, offset: int) -> bytes:
-        """Return ``length`` bytes from ``offset``, or fewer at the end of the file."""
-        self._file.seek(offset)
-        return bytes(self._file.read(length))
-
-    def size(self) -> int:
-        """Return the length of the file in bytes."""
-        return self._size_bytes
+            yield file.read
 
 
 def open_destination(disk: Disk, location: str) -> BackupDestination:
@@ -245,16 +237,26 @@ def open_destination(disk: Disk, location: str) -> BackupDestination:
     )
 
 
-def read_path_or_url(disk: Disk, path: str, *, check_hash: bool = True) -> Backup:
-    """Read and verify a backup on a disk or in an object store.
+def open_path_or_url(disk: Disk, path: str) -> AbstractContextManager[Read]:
+    """Open a backup on a disk or in an object store.
 
     Raises:
         ConfigError: See ``open_destination``. See ``read_backup`` for other errors.
     """
     path = path.removeprefix("file://")
-    if _is_url(path):
-        return _read_object(*_open_url(path), check_hash=check_hash)
-    return read_backup(disk, path, check_hash=check_hash)
+    return _open_object(*_open_url(path)) if _is_url(path) else open_backup(disk, path)
+
+
+def read_path_or_url(disk: Disk, path: str, *, check_hash: bool = True) -> Backup:
+    """Load and verify a backup. See ``open_path_or_url``."""
+    with open_path_or_url(disk, path) as read:
+        return load(read, path, check_hash=check_hash)
+
+
+def summarize_path_or_url(disk: Disk, path: str) -> Summary:
+    """Verify a backup in constant memory. See ``open_path_or_url``."""
+    with open_path_or_url(disk, path) as read:
+        return summarize(read, path)
 
 
 def _is_url(location: str) -> bool:

@@ -10,14 +10,14 @@
 Members send the padding because etcdctl detects the SHA-256 from the file's length. A file copied
 from a data directory has neither.
 
-These functions block and hold the whole state in memory. They are for offline commands.
+These functions block, and read a file once from start to end. They are for offline commands.
 """
 
 import hashlib
 import os
-from collections.abc import Iterator, Sequence
-from contextlib import closing
-from typing import Final
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import closing, contextmanager
+from typing import Final, TypeAlias
 
 import google_crc32c
 import msgspec
@@ -26,17 +26,31 @@ from kvstore.apply import SnapshotLoader, StateLimits, StateMachine
 from kvstore.auth.tokens import NoTokens
 from kvstore.errors import StateError
 from kvstore.lease.lessor import Lessor
+from kvstore.node.backup.streams import ForwardFile
 from kvstore.node.storage.data_dir import check_not_foreign, how_to_import
 from kvstore.types import KeyValue, Member
 from kvstore.util.time_slicing import CountedBudget, finish
 from wal.errors import CorruptError, ForeignError
 from wal.etcd_files import HEAD_BYTES, is_etcd_database, is_etcd_segment, is_etcd_snapshot
 from wal.interfaces import SECTOR_BYTES, Disk, File, ReadableFile
-from wal.snapshot_file import MAGIC, SnapshotFile, walk
+from wal.snapshot_file import MAGIC, read_sections
 
 DIGEST_BYTES: Final = 32
 _READ_BYTES: Final = 1 << 20
 _HINT: Final = "a corrupt backup cannot be used; choose another one"
+
+Read: TypeAlias = Callable[[int], bytes]
+"""Returns up to this many bytes of a stream, or none at its end."""
+
+
+class Summary(msgspec.Struct, frozen=True):
+    """The description of a verified backup file. See ``Backup``."""
+
+    revision: int
+    key_count: int
+    size_bytes: int
+    state_hash: int
+    cluster_version: str
 
 
 class Backup(msgspec.Struct, frozen=True):
@@ -99,7 +113,7 @@ def new_machine(founders: Sequence[Member]) -> StateMachine:
 
 
 def read_backup(disk: Disk, path: str, *, check_hash: bool = True) -> Backup:
-    """Read and verify a whole backup file.
+    """Load and verify a whole backup file.
 
     Args:
         disk: The disk that holds the backup.
@@ -114,27 +128,68 @@ def read_backup(disk: Disk, path: str, *, check_hash: bool = True) -> Backup:
         StateError: The file is intact, but its state is inconsistent.
         OSError: The file is missing or unreadable.
     """
+    with open_backup(disk, path) as read:
+        return load(read, path, check_hash=check_hash)
+
+
+@contextmanager
+def open_backup(disk: Disk, path: str) -> Iterator[Read]:
+    """Open a file for sequential reading, unless it is clearly not a backup."""
     with closing(disk.open_to_read(path)) as file:
         _check_file_type(disk, file, path)
-        return read_open_backup(file, path, check_hash=check_hash)
+        offset = 0
+
+        def read(length: int) -> bytes:
+            nonlocal offset
+            chunk = file.read(length, offset)
+            offset += len(chunk)
+            return chunk
+
+        yield read
 
 
-def read_open_backup(file: ReadableFile, path: str, *, check_hash: bool = True) -> Backup:
-    """Read and verify an open backup file. See ``read_backup``."""
-    loader = new_loader()
-    crc = 0
+def load(read: Read, path: str, *, check_hash: bool = True) -> Backup:
+    """Load and verify a stream. See ``read_backup``."""
     sha = hashlib.sha256()
+    machine, size_bytes, crc = _parse(read, path, new_loader(), sha.update, check_hash=check_hash)
+    return Backup(machine, size_bytes, crc, sha.digest())
+
+
+def summarize(read: Read, path: str, *, check_hash: bool = True) -> Summary:
+    """Verify a stream in constant memory. Raises the same errors as ``read_backup``."""
+    loader = new_loader()
+    counter = loader.count_only()
+    machine, size_bytes, crc = _parse(read, path, loader, lambda _: None, check_hash=check_hash)
+    revision = machine.store.revision
+    return Summary(revision, counter.key_count, size_bytes, crc, machine.cluster_version)
+
+
+def _parse(
+    read: Read,
+    path: str,
+    loader: SnapshotLoader,
+    observe: Callable[[bytes], None],
+    *,
+    check_hash: bool,
+) -> tuple[StateMachine, int, int]:
+    """Return the loader's state, the size of the file, and the CRC32C of its sections."""
+    file = ForwardFile(read, hashes=check_hash)
+    crc = 0
+
+    def feed(chunk: bytes) -> None:
+        nonlocal crc
+        crc = google_crc32c.extend(crc, chunk)
+        observe(chunk)
+        loader.feed(chunk)
+
     try:
-        for chunk in _sections(file, path, check_hash=check_hash):
-            crc = google_crc32c.extend(crc, chunk)
-            sha.update(chunk)
-            loader.feed(chunk)
-        machine = finish(loader.finish(), loader.budget)
+        end = read_sections(file, path, feed, alone=False).size_bytes
+        _check_trailer(file, path, end, check_hash=check_hash)
+        return finish(loader.finish(), loader.budget), file.size(), crc
     except CorruptError as error:
         raise CorruptError(path, error.offset, error.reason, _HINT) from error
     except StateError as error:
         raise StateError(f"{path}: {error}") from error
-    return Backup(machine, file.size(), crc, sha.digest())
 
 
 def _check_file_type(disk: Disk, file: File, path: str) -> None:
@@ -159,17 +214,13 @@ def _check_file_type(disk: Disk, file: File, path: str) -> None:
     raise CorruptError(path, 0, "not a kvstore snapshot", _HINT)
 
 
-def _sections(file: ReadableFile, path: str, *, check_hash: bool) -> Iterator[bytes]:
-    snapshot: SnapshotFile = yield from walk(file, path, alone=False)
-    _check_trailer(file, path, snapshot.size_bytes, check_hash=check_hash)
-
-
-def _check_trailer(file: ReadableFile, path: str, end: int, *, check_hash: bool) -> None:
+def _check_trailer(file: ForwardFile, path: str, end: int, *, check_hash: bool) -> None:
     """Check the padding and checksum after the footer, which ends at ``end``."""
-    size, full = file.size(), padded(end)
-    if size == end:
+    full = padded(end)
+    trailer = file.read(full - end + DIGEST_BYTES + 1, end)
+    if not trailer:
         return
-    padding = file.read(min(size, full) - end, end)
+    size, padding = end + len(trailer), trailer[: full - end]
     zeros = len(padding) - len(padding.lstrip(b"\0"))
     if zeros < len(padding):
         raise CorruptError(path, end + zeros, "unexpected data after the footer", _HINT)
@@ -182,7 +233,7 @@ def _check_trailer(file: ReadableFile, path: str, end: int, *, check_hash: bool)
     if size > full + DIGEST_BYTES:
         offset = full + DIGEST_BYTES
         raise CorruptError(path, offset, "unexpected data after the SHA-256", _HINT)
-    if check_hash and digest_of(file, full) != file.read(DIGEST_BYTES, full):
+    if check_hash and file.digest(full) != trailer[full - end :]:
         raise CorruptError(path, full, "SHA-256 mismatch", _HINT)
 
 

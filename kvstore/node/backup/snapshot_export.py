@@ -1,42 +1,40 @@
-"""Streams a snapshot of the current state to a client.
+"""Streams a snapshot of the current state to a client, from memory.
 
-An export reads one of the member's regular snapshot files. It leaves nothing extra on disk, and a
-slow client never delays pruning, because an open file stays readable after it is deleted.
+An export writes nothing to disk. It pins the versions that it has not sent yet, so a compaction
+frees them only afterward. The state is encoded twice, because each response includes the number of
+remaining bytes.
 
 The file is padded with zeros to whole sectors (``file.py``), because etcdctl accepts only that
 length plus a SHA-256.
 """
 
 import asyncio
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Callable
+from contextlib import aclosing, closing
 from typing import Final
 
-import google_crc32c
-
+from kvstore.apply import Capture
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.node.backup.file import padded
-from kvstore.node.sliced_task import in_lane
+from kvstore.node.sliced_task import PAUSE_SECONDS
 from kvstore.node.snapshots.manager import SnapshotManager
-from wal.errors import WalError
-from wal.interfaces import Disk, Lane
-from wal.snapshot_file import FOOT_BYTES, SnapshotFile, SnapshotReader
+from kvstore.util.time_slicing import ClockBudget
+from wal.snapshot_file import FOOT_BYTES, SECTION_HEADER_BYTES, SnapshotEncoder
 
 EXPORTS_MAX: Final = 4
-"""The limit on concurrent exports; further requests get a retryable error.
-
-Each export holds a file open, which keeps its disk space from being freed.
-"""
-
+"""The limit on concurrent exports; further requests get a retryable error."""
+STALL_SECONDS_MAX: Final = 120.0
+"""An export ends if its client reads nothing for this long, because it blocks compaction."""
 CHUNK_BYTES: Final = 256 * 1024
+SLICE_SECONDS: Final = 0.001
 
 
 class SnapshotExports:
     """Serves and counts snapshot downloads."""
 
-    def __init__(self, snapshots: SnapshotManager, disk: Disk, lane: Lane) -> None:
+    def __init__(self, snapshots: SnapshotManager, clock: Callable[[], float]) -> None:
         self._snapshots = snapshots
-        self._disk = disk
-        self._lane = lane
+        self._clock = clock
         self.open = 0
         self.exported_total = 0
         self.rejected_total = 0
@@ -45,58 +43,69 @@ class SnapshotExports:
         """Yield a current snapshot in chunks, each with the number of bytes remaining.
 
         Raises:
-            KvError: There are too many exports, the file is unreadable or corrupt, or the member is
-                stopping.
+            KvError: There are too many exports, or the client stopped reading.
         """
         if self.open >= EXPORTS_MAX:
             self.rejected_total += 1
             raise ErrorKind.TOO_MANY_REQUESTS.error()
         self.open += 1
-        reader: SnapshotReader | None = None
+        loop = asyncio.get_running_loop()
         try:
-            file = await self._snapshots.current()
-            reader = await self._open_reader(file)
-            offset = crc = 0
-            total = padded(file.size_bytes)
-            while offset < file.size_bytes:
-                chunk = await self._read_chunk(reader, offset)
-                body = chunk[: max(0, file.size_bytes - FOOT_BYTES - offset)]
-                crc = google_crc32c.extend(crc, body)
-                if offset + len(chunk) == file.size_bytes:
-                    if crc != file.crc:
-                        # etcdctl checks only the stream's digest, which would be valid.
-                        raise KvError(
-                            Code.UNAVAILABLE,
-                            f"kvstore: {file.path} is corrupt; take the backup from another member",
-                            retryable=True,
-                        )
-                    chunk += bytes(total - file.size_bytes)
-                offset += len(chunk)
-                yield chunk, total - offset
+            machine, meta = await self._snapshots.settled_state()
+            encoder = SnapshotEncoder(meta)
+            with closing(machine.capture()) as measured, closing(machine.capture()) as capture:
+                size = len(encoder.head) + await self._size(measured) + FOOT_BYTES
+                remaining = padded(size)
+                async with aclosing(self._file(capture, encoder, remaining - size)) as chunks:
+                    async for chunk in chunks:
+                        remaining -= len(chunk)
+                        timer = loop.call_later(STALL_SECONDS_MAX, capture.abandon)
+                        try:
+                            yield chunk, remaining
+                        finally:
+                            timer.cancel()
+            assert not remaining, "equal states produce equal streams"
             self.exported_total += 1
-        except (OSError, WalError) as error:
-            raise KvError(
-                Code.UNAVAILABLE, f"kvstore: cannot read a snapshot: {error}", retryable=True
-            ) from error
         finally:
             self.open -= 1
-            if reader is not None:
-                self._lane.submit(reader.close, lambda _: None)
 
-    async def _open_reader(self, file: SnapshotFile) -> SnapshotReader:
-        opening = asyncio.ensure_future(
-            in_lane(self._lane, lambda: SnapshotReader(self._disk, file))
-        )
-        try:
-            return await asyncio.shield(opening)
-        except asyncio.CancelledError:
-            # The thread still opens the file, so close it afterward.
-            opening.add_done_callback(self._close_unwanted)
-            raise
+    async def _size(self, capture: Capture) -> int:
+        size = 0
+        async with aclosing(self._sections(capture)) as sections:
+            async for section in sections:
+                size += SECTION_HEADER_BYTES + len(section)
+        return size
 
-    def _close_unwanted(self, opening: "asyncio.Future[SnapshotReader]") -> None:
-        if not opening.cancelled() and opening.exception() is None:
-            self._lane.submit(opening.result().close, lambda _: None)
+    async def _file(
+        self, capture: Capture, encoder: SnapshotEncoder, padding_bytes: int
+    ) -> AsyncGenerator[bytes, None]:
+        """Yield the padded file in chunks of ``CHUNK_BYTES``, except for the last."""
+        parts, size = [encoder.head], len(encoder.head)
+        async with aclosing(self._sections(capture)) as sections:
+            async for section in sections:
+                parts += encoder.section(section)
+                size += SECTION_HEADER_BYTES + len(section)
+                while size >= CHUNK_BYTES:
+                    data = b"".join(parts)
+                    parts, size = [data[CHUNK_BYTES:]], size - CHUNK_BYTES
+                    yield data[:CHUNK_BYTES]
+        yield b"".join([*parts, encoder.foot(), bytes(padding_bytes)])
 
-    async def _read_chunk(self, reader: SnapshotReader, offset: int) -> bytes:
-        return await in_lane(self._lane, lambda: reader.read_raw(offset, CHUNK_BYTES))
+    async def _sections(self, capture: Capture) -> AsyncGenerator[bytes, None]:
+        """Yield the captured state, pausing so that other requests are served."""
+        budget = ClockBudget(self._clock, SLICE_SECONDS)
+        commands = self._snapshots.commands_total
+        for chunk in capture.chunks():
+            if chunk:
+                yield chunk
+            if budget.spent():
+                # Only writes need the I/O threads, which a pause lets run.
+                before, commands = commands, self._snapshots.commands_total
+                await asyncio.sleep(0 if commands == before else PAUSE_SECONDS)
+                budget.renew()
+            if capture.is_abandoned:
+                raise KvError(
+                    Code.UNAVAILABLE,
+                    f"kvstore: the snapshot was not read for {STALL_SECONDS_MAX:.0f} s; try again",
+                    retryable=True,
+                )

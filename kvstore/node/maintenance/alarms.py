@@ -1,7 +1,7 @@
 """Quota warnings, and raising and clearing this member's alarms.
 
-A member raises NOSPACE when its quota or disk is full, which blocks growing writes on all members.
-It clears the alarm automatically once it has had space for a while. Hysteresis prevents flapping::
+A member raises NOSPACE when its quota, memory or disk is full, which blocks growing writes on all
+members. It clears the alarm once it has had space for a while. Hysteresis prevents flapping::
 
     warning   logged at 80 % of the quota; rearmed below 75 %
     alarm     raised when a write is rejected at 90 % or more; cleared after 5 s below 90 %
@@ -20,6 +20,7 @@ from kvstore.commands import Kind
 from kvstore.node.formatting import mib, named
 from kvstore.node.internal_proposals import InternalProposals
 from kvstore.node.status import NodeStatus
+from kvstore.runtime.memory_limit import MemoryLimit
 from kvstore.types import AlarmAction, AlarmMember, AlarmRequest, AlarmType
 from wal.wal import Wal
 
@@ -39,6 +40,7 @@ class Alarms:
     Args:
         quota_bytes: The storage quota, or None.
         ready: Set once this member has applied everything committed before it started.
+        memory_limit: The limit that has lowered the quota, if any (``memory_budget.py``).
 
     Attributes:
         warning: Whether usage reached ``WARN_FRACTION`` and has stayed above ``REARM_FRACTION``.
@@ -51,7 +53,9 @@ class Alarms:
         wal: Wal,
         proposals: InternalProposals,
         ready: asyncio.Event,
+        memory_limit: MemoryLimit | None = None,
     ) -> None:
+        self._memory_limit = memory_limit
         self._view = view
         self._quota_bytes = quota_bytes
         self._wal = wal
@@ -73,6 +77,9 @@ class Alarms:
 
     def _tick(self, now: float) -> None:
         self._warn()
+        if self._memory_limit is not None and self._used(1.0):
+            # Other members may have more memory, and would keep accepting writes.
+            self.raise_own(AlarmType.NOSPACE)
         self._report()
         self._clear_if_resolved(now)
         self._clear_for_removed()
@@ -96,9 +103,10 @@ class Alarms:
             self.warnings_total += 1
             log.warning(
                 "%s of the %s quota is used; at the quota, writes that grow the store are "
-                "rejected. Delete keys and compact, or raise --quota-backend-bytes",
+                "rejected. Delete keys and compact, or raise %s",
                 mib(self._machine.size_bytes),
                 mib(self._quota_bytes or 0),
+                "--quota-backend-bytes" if self._memory_limit is None else "the memory limit",
             )
 
     def _report(self) -> None:
@@ -124,6 +132,12 @@ class Alarms:
             )
         if not self._used(CLEAR_FRACTION):
             return ""
+        if (limit := self._memory_limit) is not None:
+            return (
+                f"{mib(self._machine.size_bytes)} is used of the {mib(self._quota_bytes or 0)} "
+                f"that fit the memory limit of {mib(limit.size_bytes)} ({limit.source}). Delete "
+                f"keys and compact, or raise the limit and restart{self._describe_retained()}"
+            )
         return (
             f"{mib(self._machine.size_bytes)} of the {mib(self._quota_bytes or 0)} quota "
             "(--quota-backend-bytes) is used. Delete keys and compact, or raise the quota on every "

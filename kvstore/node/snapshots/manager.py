@@ -1,6 +1,7 @@
 """Takes, sends, installs and prunes snapshots.
 
-A snapshot is taken when the log has grown, and is sent to followers that fall behind the log.
+A snapshot is taken when the log has grown or the state has shrunk, and is sent to followers that
+fall behind the log.
 
 Taking a snapshot blocks the event loop for half a millisecond at a time: the revision log's prefix
 is immutable, so a state captured in one step can be written out while writes continue. The file
@@ -19,6 +20,7 @@ from kvstore.errors import ErrorKind
 from kvstore.node.replication.applier import Applier
 from kvstore.node.replication.driver import Driver
 from kvstore.node.sliced_task import PAUSE_SECONDS, in_lane, run_sliced
+from kvstore.node.snapshots.schedule import has_grown, has_shrunk
 from kvstore.node.snapshots.sink import ReceivedSnapshot
 from kvstore.node.snapshots.stats import Transfers
 from kvstore.node.status import NodeStatus
@@ -39,11 +41,6 @@ from wal.wal import Wal
 
 log = logging.getLogger("kvstore.snapshot")
 
-GROWN_BYTES_MIN = 64 * 1024 * 1024
-GROWN_BYTES_SCARCE = 4 * 1024 * 1024
-"""The minimum log growth between snapshots when disk space is low."""
-GROWN_COMMANDS_MAX = 500_000
-"""The maximum number of commands that a restart has to replay."""
 RETRY_SECONDS = 1.0
 """The delay after a failure to take or send a snapshot, to avoid a busy loop."""
 WRITE_BYTES = 256 * 1024
@@ -63,9 +60,7 @@ class SnapshotManager:
     """Manages one member's snapshots.
 
     Args:
-        snapshot_count: The number of commands between snapshots. If 0, one is taken when the log
-            has grown by the size of the last snapshot (at least 64 MiB) or by 500,000 commands. Low
-            disk space triggers one sooner.
+        snapshot_count: The number of commands between snapshots, or 0 (see ``schedule.py``).
         new_loader: Creates a loader for a received snapshot.
         on_replaced: Called with the old and new state when a snapshot is installed.
         latest: The newest file found at startup.
@@ -106,18 +101,21 @@ class SnapshotManager:
         self.reserve_bytes_max = sys.maxsize
         self._taking: asyncio.Task[SnapshotFile] | None = None
         self._awaited = 0
-        """The number of followers and exports waiting for the snapshot in progress."""
+        """The number of callers waiting for the snapshot in progress."""
         self._sending: dict[NodeId, asyncio.Task[None]] = {}
         self._sink: ReceivedSnapshot | None = None
         self._ready: tuple[SnapshotMeta, SnapshotFile, StateMachine] | None = None
         self._retry_at = 0.0
         self._last_error = ""
         self._awaits_mark = False
-        self._is_scarce = False
-        """Whether disk space was low when the last snapshot was taken."""
+        self._frees_space = False
+        """Whether the last snapshot replaces all older files, to free disk space."""
+        self._peak_bytes = latest.size_bytes if latest else 0
+        """The largest size of the state that the files on disk may still reflect."""
         self._wanted = False
         self._marked_index = latest.meta.index if latest else 0
-        self._covered_commands = 0
+        # Entries that were applied during recovery count as one command each.
+        self._covered_commands = self._marked_index - applier.machine.applied_index
         """The applier's command count at the newest snapshot."""
         self._rebuilding = view.raft.required_index > 0
         self._stopped = False
@@ -137,29 +135,32 @@ class SnapshotManager:
 
     # --- taking -----------------------------------------------------------------------------------
 
-    def _grown(self) -> bool:
+    def _has_grown(self) -> bool:
         spares = self._wal.spares
-        # Use half of the unreserved space; the log needs the rest while the snapshot is written.
-        room_bytes = (spares.free_bytes - spares.reserve_bytes) // 2
-        if self._wal.grown_bytes >= max(GROWN_BYTES_SCARCE, room_bytes):
-            return True
-        commands = self._applier.commands_total - self._covered_commands
-        if self._snapshot_count:
-            return commands >= self._snapshot_count
-        size = self.latest.size_bytes if self.latest else 0
-        grown_bytes = self._wal.grown_bytes
-        return grown_bytes >= max(GROWN_BYTES_MIN, size) or commands >= GROWN_COMMANDS_MAX
+        return has_grown(
+            log_bytes=self._wal.grown_bytes,
+            commands=self._applier.commands_total - self._covered_commands,
+            snapshot_bytes=self.latest.size_bytes if self.latest else 0,
+            room_bytes=spares.free_bytes - spares.reserve_bytes,
+            snapshot_count=self._snapshot_count,
+        )
+
+    def _has_shrunk(self) -> bool:
+        machine = self._applier.machine
+        is_swept = machine.store.swept_revision >= machine.store.compacted_revision
+        return is_swept and has_shrunk(machine.size_bytes, self._peak_bytes)
 
     def _tick(self, now: float) -> None:
         latest = self.latest
         size_bytes = self._applier.machine.size_bytes
         self._wal.spares.reserve_bytes = min(size_bytes, self.reserve_bytes_max)
+        self._peak_bytes = max(self._peak_bytes, size_bytes)
         if self._awaits_mark and latest and self.has_durable():
             self._adopt(latest)
         if self._taking is not None or now < self._retry_at:
             return
         full = self._wal.disk_full
-        if not full and not self._wanted and not self._grown():
+        if not full and not self._wanted and not self._has_grown() and not self._has_shrunk():
             return
         if full:
             # Only a snapshot lets the log shrink. Segment preallocation waits, so that it does not
@@ -173,6 +174,10 @@ class SnapshotManager:
             self.take()
         elif full:
             self._wal.retry_space()
+        elif latest is not None and not self._rebuilding and self._has_shrunk():
+            # The newest snapshot already has the smaller state.
+            self._frees_space = self._awaits_mark = True
+            self._peak_bytes = size_bytes
 
     def take(self) -> "asyncio.Task[SnapshotFile]":
         """Start taking a snapshot, or return the task that is already doing so."""
@@ -217,21 +222,6 @@ class SnapshotManager:
             self._marked_index = file.meta.index
         return is_started
 
-    async def current(self) -> SnapshotFile:
-        """Return a snapshot that covers everything applied so far, taking one if necessary.
-
-        Raises:
-            WalError: A disk operation failed.
-            KvError: The member is stopping.
-        """
-        if self._taking is not None:
-            # The snapshot in progress may predate this call.
-            await self._wait_for(self._taking)
-        latest = self.latest
-        if latest is not None and latest.meta.index >= self._applier.machine.applied_index:
-            return latest
-        return await self._take_and_wait()
-
     async def _take_and_wait(self) -> SnapshotFile:
         """Take a snapshot and return it. Canceling this call does not cancel the snapshot."""
         if self._stopped:
@@ -262,15 +252,25 @@ class SnapshotManager:
                 log.error("failed to take a snapshot, will retry: %s", error)
             self._wal.retry_space()
 
-    async def _take(self) -> SnapshotFile:
+    @property
+    def commands_total(self) -> int:
+        """The number of applied commands, which shows whether the member is under write load."""
+        return self._applier.commands_total
+
+    async def settled_state(self) -> tuple[StateMachine, SnapshotMeta]:
+        """Wait until no entry is partially applied. Capture the state before the next ``await``."""
         while self._applier.busy:  # noqa: ASYNC110 - slices alternate with this
-            # A snapshot must not capture a partially applied entry.
             await asyncio.sleep(0)
-        applier = self._applier
-        covered = applier.commands_total
-        capture = applier.machine.capture()
-        meta = self._view.raft.snapshot_meta(Index(capture.index))
-        assert meta.term == capture.term, "Raft and the state disagree on the applied entry"
+        machine = self._applier.machine
+        meta = self._view.raft.snapshot_meta(Index(machine.applied_index))
+        assert meta.term == machine.applied_term, "Raft and the state disagree on the applied entry"
+        return machine, meta
+
+    async def _take(self) -> SnapshotFile:
+        machine, meta = await self.settled_state()
+        covered = self._applier.commands_total
+        is_smaller, size_bytes = self._has_shrunk(), machine.size_bytes
+        capture = machine.capture()
         try:
             writer = await in_lane(
                 self._lane, lambda: SnapshotWriter(self._disk, self._directory, meta)
@@ -286,7 +286,9 @@ class SnapshotManager:
                 raise
         finally:
             capture.close()
-        self._is_scarce = free_bytes < 2 * file.size_bytes + ROOM_BYTES
+        self._frees_space = is_smaller or free_bytes < 2 * file.size_bytes + ROOM_BYTES
+        if is_smaller:
+            self._peak_bytes = size_bytes
         # The mark is queued after all entries that it covers, so it becomes durable after them.
         self._wal.persist(self._driver.queued_seq, None, [], meta)
         self._covered_commands = max(self._covered_commands, covered)
@@ -329,8 +331,8 @@ class SnapshotManager:
         """Release old segments and snapshots, now that the mark of ``file`` is durable."""
         self._awaits_mark = False
         self._driver.step(LogCompacted())
-        # When space is low, freeing it matters more than keeping a fallback.
-        scarce = self._wal.disk_full or self._is_scarce
+        # When space is low or mostly holds compacted data, freeing it matters more than a fallback.
+        scarce = self._wal.disk_full or self._frees_space
         self._wal.release(file.meta.index if scarce else self._marked_index)
         self._marked_index = file.meta.index
         self._lane.submit(
@@ -442,6 +444,7 @@ class SnapshotManager:
     async def _load(self, file: SnapshotFile) -> StateMachine:
         """Load a file into a new state machine, in slices, while the current one keeps serving."""
         loader = self._new_loader()
+        loader.share_with(self._applier.machine.store)
         reader = await in_lane(self._lane, lambda: SnapshotReader(self._disk, file))
         chunks = reader.chunks()
         try:

@@ -11,7 +11,9 @@ from fsspec.implementations.memory import MemoryFileSystem
 
 from kvstore.errors import ConfigError, KvError
 from kvstore.node.backup.create import BackupSource, newest, take
-from kvstore.node.backup.destinations import BackupDestination, Fetch, open_destination
+from kvstore.node.backup.destinations import BackupDestination, open_destination
+from kvstore.node.backup.file import summarize
+from kvstore.node.backup.streams import Fetch
 from kvstore.types import PutRequest
 from tests.kvstore.apply.support import captured
 from tests.kvstore.node.test_backup import PLAIN, SENT, rig, snapshot_file
@@ -50,7 +52,8 @@ def test_backup_is_named_by_time_cluster_and_revision(destination: BackupDestina
     assert (taken.name, taken.time, taken.revision) == (FIRST, NOW, 3)
     assert destination.names() == [FIRST]
     assert destination.size_bytes(FIRST) == len(SENT)
-    assert destination.read(FIRST).machine.store.key_count == 2
+    with destination.open(FIRST) as read:
+        assert summarize(read, FIRST).key_count == 2
 
 
 def test_retention_deletes_only_this_clusters_oldest_backups(

@@ -2,13 +2,16 @@
 
 import asyncio
 import hashlib
+from collections.abc import AsyncGenerator
 from contextlib import aclosing
 from typing import Any
+from unittest import mock
 
 import pytest
 
 from kvstore import types as t
 from kvstore.errors import ErrorKind, KvError
+from kvstore.node.backup import snapshot_export
 from kvstore.node.backup.file import read_backup
 from kvstore.node.backup.snapshot_export import EXPORTS_MAX
 from kvstore.rpc.context import ANONYMOUS_CALLER, CallContext
@@ -16,6 +19,7 @@ from kvstore.rpc.maintenance import HASHES_MAX, SNAPSHOT_CHUNK_BYTES
 from tests.support.cluster import Cluster
 from tests.support.host import Host
 from tests.support.scenario import run_scenario, scenario
+from wal.snapshot_file import SnapshotFile
 
 CHECKS = ("data_corruption", "serializable_read", "linearizable_read", "non_learner")
 MIB = 1024 * 1024
@@ -233,9 +237,9 @@ async def test_snapshot_is_chunked_checksummed_and_loadable(
     assert left == 0
     assert {len(chunk.blob) for chunk in chunks[:-1]} == {SNAPSHOT_CHUNK_BYTES}
     assert (last.blob, last.remaining_bytes) == (hashlib.sha256(blob).digest(), 0)
-    latest = host.node.snapshots.latest
-    assert latest is not None
-    content = host.disk.content(latest.path)
+    assert host.node.snapshots.taken_total == 0, "a backup writes nothing to the data disk"
+    file = await host.running.spawn(_take(host))
+    content = host.disk.content(file.path)
     # etcdctl accepts a snapshot only if it is whole sectors followed by the digest.
     assert len(blob) % 512 == 0
     assert 0 <= len(blob) - len(content) < 512
@@ -246,42 +250,54 @@ async def test_snapshot_is_chunked_checksummed_and_loadable(
     assert loaded.store.revision == 21
 
 
-@scenario(1, snapshot_count=0)
-async def test_corrupt_snapshot_is_never_delivered_in_full(
-    cluster: Cluster,
-) -> None:
-    host = (await cluster.followers())[0]
-    await host.put(b"k", cluster.rng.randbytes(20_000))
-    await snapshot(host)
-    latest = host.node.snapshots.latest
-    assert latest is not None
-    host.disk.flip(latest.path, latest.size_bytes // 2, 1)
-    with pytest.raises(KvError) as raised:
-        await snapshot(host)
-    assert raised.value.retryable
-    assert "is corrupt" in raised.value.message
+async def _take(host: Host) -> SnapshotFile:
+    return await host.node.snapshots.take()
 
 
-@scenario(1, snapshot_count=0)
-async def test_snapshot_includes_writes_made_during_an_earlier_one(
+async def _start_download(host: Host) -> tuple[AsyncGenerator[t.SnapshotResponse, None], bytes]:
+    """Write more than one chunk, and read the start of a snapshot."""
+    for number in range(20):
+        await host.put(b"k%02d" % number, bytes([number]) * 40_000)
+    stream = host.service.snapshot(t.SnapshotRequest(), ANONYMOUS_CALLER)
+
+    async def first() -> bytes:
+        return (await anext(stream)).blob
+
+    return stream, await host.running.spawn(first())
+
+
+async def _rest(stream: AsyncGenerator[t.SnapshotResponse, None]) -> bytes:
+    return b"".join([chunk.blob async for chunk in stream])
+
+
+@scenario(1, size=1, snapshot_count=0)
+async def test_snapshot_ignores_writes_and_compactions_during_the_download(
     cluster: Cluster,
 ) -> None:
-    host = await cluster.wait_leader()
-    await host.put(b"k", b"v")
-    resume = host.disk.hang("snapshots")
-    host.run(host.node.snapshots.take)
-    await asyncio.sleep(0.5)
+    host = cluster[0]
+    stream, start = await _start_download(host)
+    await host.call("delete_range", t.DeleteRangeRequest(b"k", b"l"))
     await host.put(b"late", b"v")
-    assert host.process is not None
-    asked = host.process.spawn(_collect(host))
-    resume()
-    await asked
-    latest = host.node.snapshots.latest
-    assert latest is not None
-    assert latest.meta.index == host.machine.applied_index
-    again = host.node.snapshots.taken_total
-    await snapshot(host)
-    assert host.node.snapshots.taken_total == again, "nothing has changed since"
+    await host.call("compact", t.CompactionRequest(host.machine.store.revision))
+    await asyncio.sleep(1.0)
+    host.disk.create("/data/backup").write([start, await host.running.spawn(_rest(stream))], 0)
+    store = read_backup(host.disk, "/data/backup").machine.store
+    assert (store.revision, store.key_count) == (21, 20)
+    await cluster.wait(lambda: host.machine.size_bytes < 1000)
+
+
+@scenario(1, size=1, snapshot_count=0)
+async def test_stalled_download_stops_blocking_compaction(cluster: Cluster) -> None:
+    host = cluster[0]
+    with mock.patch.object(snapshot_export, "STALL_SECONDS_MAX", 2.0):
+        stream, _ = await _start_download(host)
+        assert host.machine.store.pins == 1
+        await asyncio.sleep(2.5)
+        assert host.machine.store.pins == 0
+        with pytest.raises(KvError, match="not read for 2 s") as raised:
+            await host.running.spawn(_rest(stream))
+    assert raised.value.retryable
+    assert host.node.exports.open == 0
 
 
 @scenario(1, size=1, snapshot_count=0)

@@ -1,0 +1,54 @@
+"""A memory limit lowers the quota, so that writes stop before memory runs out."""
+
+import pytest
+
+from kvstore import types as t
+from kvstore.config.server import ServerConfig
+from kvstore.errors import ErrorKind, KvError
+from kvstore.node.maintenance.memory_budget import MIB, fit_quota, needed_bytes
+from kvstore.runtime.memory_limit import MemoryLimit
+from tests.support.cluster import Cluster
+from tests.support.scenario import scenario
+
+
+@pytest.mark.parametrize(
+    ("quota", "limit_mib", "expected_mib"),
+    [(0, 1024, 512), (-1, 1024, 512), (0, 2943, 2047), (0, 256, 61), (0, 1, 1)],
+)
+def test_quota_is_lowered_with_a_warning(
+    quota: int, limit_mib: int, expected_mib: int, caplog: pytest.LogCaptureFixture
+) -> None:
+    config = ServerConfig(quota_backend_bytes=quota)
+    fitted = fit_quota(config, MemoryLimit(limit_mib * MIB, "cgroup memory.max"))
+    assert fitted.quota_bytes == expected_mib * MIB
+    assert f"memory limit of {limit_mib}.0 MiB (cgroup memory.max)" in caplog.text
+
+
+def test_advised_limit_keeps_the_quota(caplog: pytest.LogCaptureFixture) -> None:
+    config = ServerConfig()
+    assert fit_quota(config, MemoryLimit(needed_bytes(2 << 30), "test")) is config
+    assert fit_quota(config, None) is config
+    assert not caplog.text
+
+
+@scenario(1)
+async def test_smallest_member_stops_writes_through_others_and_recovers(cluster: Cluster) -> None:
+    leader = await cluster.wait_leader()
+    small = (await cluster.followers())[0]
+    small.crash()
+    small.memory_limit = MemoryLimit(MIB, "test")
+    await small.start()
+    for _ in range(3):
+        await leader.put(b"k", bytes(400_000))
+    await cluster.wait(lambda: leader.machine.alarms)
+    assert leader.machine.alarms == (t.AlarmMember(small.member_id, t.AlarmType.NOSPACE),)
+    assert "memory limit of 1.0 MiB (test)" in small.node.alarms.describe_no_space()
+    with pytest.raises(KvError) as raised:
+        await leader.put(b"k", b"v")
+    assert raised.value == ErrorKind.NO_SPACE.error()
+
+    small.crash()
+    await small.start()
+    await leader.call("compact", t.CompactionRequest(leader.machine.store.revision))
+    await cluster.wait(lambda: not leader.machine.alarms)
+    await leader.put(b"k", b"v")
