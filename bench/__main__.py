@@ -32,6 +32,7 @@ PARTS: Final = {
     "leases": "keep-alives per second with 10,000 leases",
     "confirm": "time for a change to reach 1,000 instances and be confirmed",
     "memory": "memory, restart time and snapshot stalls with a million keys",
+    "gigabytes": "restart, disk writes, backup and catching up with 1 to 8 GB (needs 16 GB of RAM)",
     "revisions": "memory growth over ten million revisions with compaction",
     "curves": "CPU per put as keys, watchers, leases and connections grow",
     "kubernetes": "a Kubernetes workload on one and three nodes",
