@@ -219,6 +219,12 @@ class RaftNode:
         return read_index.is_current(self._core)
 
     @property
+    def confirmed_context(self) -> int:
+        """The context of the latest read that only waits for its index to be applied, or 0."""
+        confirmed = self._core.pending_reads.confirmed
+        return confirmed[-1][1][-1] if confirmed else 0
+
+    @property
     def required_index(self) -> Index:
         """The index that a snapshot must cover before this node rejoins; 0 unless it is mute."""
         return self._core.required_index

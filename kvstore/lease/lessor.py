@@ -264,8 +264,10 @@ class Lessor:
             return False
         return self._clock.hold_back_checkpoint(lease)
 
-    def renew(self, lease_id: LeaseId, now: float) -> int | None:
+    def renew(self, lease_id: LeaseId, now: float, *, is_held: bool = False) -> int | None:
         """Reset a lease's deadline.
+
+        ``is_held`` permits a late renewal. The caller must not have proposed the lease's expiry.
 
         Returns:
             The TTL, or None if the lease is unknown or expired or this member is not the leader. An
@@ -273,7 +275,7 @@ class Lessor:
         """
         lease = self.leases.get(lease_id)
         clock = self._clock
-        if lease is None or clock is None or clock.deadline(lease) <= now:
+        if lease is None or clock is None or (not is_held and clock.deadline(lease) <= now):
             return None
         assert not lease.remaining_seconds, "lease renewed without clearing its checkpoint"
         clock.start(lease, now)

@@ -4,6 +4,9 @@ Expiry is a replicated command that the leader proposes for its own term, so all
 when a lease ended. Keep-alive and TTL requests go to the leader, which first confirms its
 leadership with a round that starts after the request arrives. Otherwise, a deposed leader could
 renew a lease that its successor has expired.
+
+A keep-alive does not wait for committed entries to be applied, unless they concern its lease or
+its permissions (``lease_backlog.py``). While it waits, it *holds* the lease, which cannot expire.
 """
 
 import logging
@@ -15,12 +18,16 @@ from typing import Any
 
 import msgspec
 
+from kvstore.apply import CommandOutcome
 from kvstore.auth.authorize import ANONYMOUS, SYSTEM, Identity, authorize, authorize_lease_list
 from kvstore.commands import Kind, LeaseCheckpoint, LeaseExpire
 from kvstore.errors import ErrorKind, KvError
+from kvstore.lease.horizon import ExpiryHorizon
 from kvstore.lease.lessor import Lessor
+from kvstore.node.lease_backlog import LeaseBacklog
 from kvstore.node.replication.proposals import Proposals
 from kvstore.node.replication.reads import Reads
+from kvstore.node.revocations import Revocations
 from kvstore.node.sliced_task import SlicedTask, deliver
 from kvstore.node.status import NodeStatus
 from kvstore.node.transport.peers import CallReply, Peers
@@ -31,12 +38,16 @@ from raft.types import NO_NODE, Role
 
 log = logging.getLogger("kvstore.lease")
 
-CHECK_SECONDS = 0.5
-EXPIRED_MAX = 500
-"""The maximum number of leases that one command expires; the next check handles the rest."""
+EXPIRED_MAX = 1000
+"""The maximum number of leases that one command expires. Other writes run between commands."""
+EXPIRIES_IN_FLIGHT_MAX = 2
+"""One command is replicated while the previous one is applied."""
+CHECKPOINT_POLL_SECONDS = 0.5
 CHECKPOINTS_MAX = 1000
 WAIT_FOR_EXPIRY_SECONDS = 0.05
 RETRY_SECONDS = 0.05
+HOLD_FOR_RETRY_SECONDS = 2.0
+"""How long a lease stays held after its keep-alive timed out or must be authorized again."""
 PENDING_MAX = 20_000
 """The limit on pending lease requests; further requests get a retryable error."""
 
@@ -46,6 +57,7 @@ TTL_ELECTIONS = 1.5
 NO_LEADER = ErrorKind.NO_LEADER.error()
 CONNECTION_LOST = ErrorKind.TIMEOUT_CONNECTION_LOST.error()
 TIMED_OUT = ErrorKind.TIMEOUT.error()
+OLD_REVISION = ErrorKind.AUTH_OLD_REVISION.error()
 
 _encode = msgspec.msgpack.Encoder().encode
 _decode_seconds = msgspec.msgpack.Decoder(int).decode
@@ -66,6 +78,20 @@ class TimeLeft(msgspec.Struct, array_like=True):
 _decode_time_left = msgspec.msgpack.Decoder(TimeLeft).decode
 
 
+class _KeepAlive(msgspec.Struct):
+    """A keep-alive that arrived at the leader of ``term``. Calling ``reply`` ends its hold."""
+
+    identity: Identity
+    is_strict: bool
+    reply: Callable[[int | KvError], None]
+    deadline: float
+    term: int
+
+
+def _ignore(_: KvError) -> None:
+    pass
+
+
 class LeaseManager:
     """Serves lease requests, and expires leases while this member is the leader.
 
@@ -81,6 +107,7 @@ class LeaseManager:
         peers: Peers,
         proposals: Proposals,
         reads: Reads,
+        revocations: Revocations,
         rng: random.Random,
         extend_seconds: float,
     ) -> None:
@@ -89,10 +116,17 @@ class LeaseManager:
         self._loop = view.loop
         self._proposals = proposals
         self._reads = reads
+        self._revocations = revocations
+        self._backlog = LeaseBacklog(view)
         self._rng = rng
         self._extend_seconds = extend_seconds
         self._served_term = 0
-        self._next_check = 0.0
+        self._next_checkpoints = 0.0
+        self._horizon = ExpiryHorizon(view.timeout_seconds)
+        self._expiries_in_flight = 0
+        self._held: dict[LeaseId, int] = {}
+        """The number of waiting keep-alives per lease. No expiry is in flight for these leases."""
+        self._keep_alives = 0
         self._pending: dict[int, Callable[[Any], None]] = {}
         self._last_request = 0
         self.expired_total = 0
@@ -100,6 +134,7 @@ class LeaseManager:
         view.on_tick(self._tick)
         view.on_role(self._on_role)
         peers.serve("lease.keep_alive", self._on_keep_alive)
+        peers.serve("lease.keep_alive_strict", self._on_strict_keep_alive)
         peers.serve("lease.time_to_live", self._on_time_to_live)
         peers.serve("lease.leases", self._on_leases)
 
@@ -136,6 +171,7 @@ class LeaseManager:
 
     def _tick(self, now: float) -> None:
         view = self._view
+        self._horizon.tick(now, view.machine.applied_index + 1 if view.is_applying else 0)
         if not view.leads:
             return
         if not self._serving:
@@ -145,26 +181,37 @@ class LeaseManager:
                 return
             self._served_term = view.raft.term
             self._lessor.promote(now, self._extend_seconds)
-        if now >= self._next_check and not view.is_applying:
-            self._next_check = now + CHECK_SECONDS
-            self._expire(now)
+        self._expire()
+        if now >= self._next_checkpoints:
+            self._next_checkpoints = now + CHECKPOINT_POLL_SECONDS
+            self._checkpoint(now)
 
-    def _expire(self, now: float) -> None:
-        lessor = self._lessor
-        term = self._served_term
-        deadline = now + self._view.timeout_seconds
-        ids = lessor.expired(now, EXPIRED_MAX)
-        if ids:
-            self.expired_total += len(ids)
-            expiry = LeaseExpire(term, list(ids), self._grants(ids))
-            self._propose(Kind.LEASE_EXPIRE, expiry, deadline)
-        due = lessor.due_checkpoints(now, CHECKPOINTS_MAX)
+    def _expire(self) -> None:
+        """Propose the expiry of due leases. This runs on every tick and after every expiry."""
+        while self._serving and self._expiries_in_flight < EXPIRIES_IN_FLIGHT_MAX:
+            due = self._lessor.expired(self._horizon.time, EXPIRED_MAX)
+            ids = [lease for lease in due if lease not in self._held]
+            if ids:
+                self.expired_total += len(ids)
+                self._expiries_in_flight += 1
+                body = LeaseExpire(self._served_term, list(ids), self._grants(ids))
+                self._propose(Kind.LEASE_EXPIRE, body, self._expiry_ended)
+            if len(due) < EXPIRED_MAX:
+                return
+
+    def _expiry_ended(self, is_applied: bool) -> None:
+        self._expiries_in_flight -= 1
+        if is_applied:
+            self._expire()
+
+    def _checkpoint(self, now: float) -> None:
+        due = self._lessor.due_checkpoints(now, CHECKPOINTS_MAX)
         if due:
             leases = [lease for lease, _ in due]
             remaining = [seconds for _, seconds in due]
-            body = LeaseCheckpoint(term, list(leases), remaining, self._grants(leases))
+            body = LeaseCheckpoint(self._served_term, list(leases), remaining, self._grants(leases))
             # If resent after a renewal, the checkpoint would be stale.
-            self._propose(Kind.LEASE_CHECKPOINT, body, deadline, once=True)
+            self._propose(Kind.LEASE_CHECKPOINT, body, once=True)
 
     def _grants(self, leases: list[LeaseId]) -> list[int]:
         """Return the log index of each lease's grant, which distinguishes reused IDs."""
@@ -175,14 +222,17 @@ class LeaseManager:
         self,
         kind: Kind,
         body: LeaseExpire | LeaseCheckpoint,
-        deadline: float,
+        then: Callable[[bool], None] | None = None,
         *,
         once: bool = False,
     ) -> None:
-        def done(result: object) -> None:
+        def done(result: CommandOutcome | KvError) -> None:
             if isinstance(result, KvError):
                 log.warning("%s was not committed in time: %s", kind.name.lower(), result.message)
+            if then is not None:
+                then(not isinstance(result, KvError) and result.response is None)
 
+        deadline = self._loop.time() + self._view.timeout_seconds
         self._proposals.submit(kind, body, done, deadline, internal=True, once=once)
 
     # --- requests ---------------------------------------------------------------------------------
@@ -196,37 +246,32 @@ class LeaseManager:
         reply: Callable[[int | KvError], None],
         timeout_seconds: float | None = None,
         identity: Identity = ANONYMOUS,
+        *,
+        is_strict: bool = False,
     ) -> None:
-        """Renew a lease, and call ``reply`` with its TTL, or 0 if it does not exist."""
-        if timeout_seconds is None and self._view.leads:
-            self._keep_alive_here(LeaseId(lease), identity, reply)
-        else:
-            self._forward_keep_alive(lease, identity, reply, timeout_seconds)
+        """Renew a lease, and call ``reply`` with its TTL, or 0 if it does not exist.
 
-    def _keep_alive_here(
-        self, lease: LeaseId, identity: Identity, reply: Callable[[int | KvError], None]
-    ) -> None:
-        """Renew a lease on the leader. This needs no timer, because the read round has one."""
+        With ``is_strict``, the leader rejects any identity that lacks its auth revision. This is
+        for a member that may have missed a revocation. Older leaders respond with UNIMPLEMENTED.
+        """
+
+        def forward() -> None:
+            method = "lease.keep_alive_strict" if is_strict else "lease.keep_alive"
+            body = _encode((lease, identity.user, identity.revision))
+            self._call_leader(method, body, _decode_seconds, reply, timeout_seconds)
 
         def settle(result: int | KvError) -> None:
             if isinstance(result, KvError) and result == NO_LEADER:
                 # Leadership was lost after the request arrived, so retry on the new leader.
-                self._forward_keep_alive(lease, identity, reply, None)
+                forward()
             else:
                 reply(result)
 
-        deadline = self._loop.time() + self._view.timeout_seconds
-        self._confirmed(settle, partial(self._renew, lease, identity, settle, deadline))
-
-    def _forward_keep_alive(
-        self,
-        lease: int,
-        identity: Identity,
-        reply: Callable[[int | KvError], None],
-        timeout_seconds: float | None,
-    ) -> None:
-        body = _encode((lease, identity.user, identity.revision))
-        self._call_leader("lease.keep_alive", body, _decode_seconds, reply, timeout_seconds)
+        if timeout_seconds is None and self._view.leads:
+            # This needs no timer, because the read round has one.
+            self._keep_alive_here(LeaseId(lease), identity, settle, is_strict=is_strict)
+        else:
+            forward()
 
     def time_to_live(
         self,
@@ -312,32 +357,113 @@ class LeaseManager:
         for reply in waiting.values():
             deliver(reply, kind.error())
 
-    def _confirmed(self, reply: Callable[[Any], None], then: Callable[[], None]) -> None:
-        """Call ``then`` after confirming that this member is still the leader."""
+    def _confirmed(
+        self, reply: Callable[[Any], None], then: Callable[[], None], *, early: bool = False
+    ) -> None:
+        """Call ``then`` after confirming that this member is still the leader.
+
+        Unless ``early`` is set, everything committed until now is applied by then.
+        """
+        view = self._view
+        term = view.raft.term
 
         def confirmed(error: KvError | None) -> None:
             if error is not None:
                 reply(error)
-            elif not self._serving:
-                reply(ErrorKind.NO_LEADER.error())
-            else:
+            elif (view.leads and view.raft.term == term) if early else self._serving:
                 then()
+            else:
+                reply(ErrorKind.NO_LEADER.error())
 
-        if not self._view.leads:
+        if not view.leads:
             reply(ErrorKind.NO_LEADER.error())
             return
-        self._reads.submit(confirmed, self._loop.time() + self._view.timeout_seconds)
+        submit = self._reads.submit_early if early else self._reads.submit
+        submit(confirmed, self._loop.time() + view.timeout_seconds)
 
-    def _on_keep_alive(self, body: bytes, reply: CallReply) -> None:
+    # --- keep-alives on the leader ----------------------------------------------------------------
+
+    def _on_keep_alive(self, body: bytes, reply: CallReply, *, is_strict: bool = False) -> None:
         number, user, revision = _decode_lease(body)
-        lease = LeaseId(number)
-        identity = Identity(user, revision)
-        deadline = self._loop.time() + self._view.timeout_seconds
 
         def renewed(result: int | KvError) -> None:
             reply(result if isinstance(result, KvError) else _encode(result))
 
-        self._confirmed(renewed, partial(self._renew, lease, identity, renewed, deadline))
+        identity = Identity(user, revision)
+        self._keep_alive_here(LeaseId(number), identity, renewed, is_strict=is_strict)
+
+    def _on_strict_keep_alive(self, body: bytes, reply: CallReply) -> None:
+        self._on_keep_alive(body, reply, is_strict=True)
+
+    def _keep_alive_here(
+        self,
+        lease: LeaseId,
+        identity: Identity,
+        reply: Callable[[int | KvError], None],
+        *,
+        is_strict: bool,
+    ) -> None:
+        if self._keep_alives >= PENDING_MAX:
+            reply(ErrorKind.TOO_MANY_REQUESTS.error())
+            return
+        self._keep_alives += 1
+        holds = self._hold(lease, identity)
+
+        def done(result: int | KvError) -> None:
+            self._keep_alives -= 1
+            if holds and isinstance(result, KvError) and result in (OLD_REVISION, TIMED_OUT):
+                self._loop.call_later(HOLD_FOR_RETRY_SECONDS, self._release, lease)
+            elif holds:
+                self._release(lease)
+            reply(result)
+
+        deadline = self._loop.time() + self._view.timeout_seconds
+        request = _KeepAlive(identity, is_strict, done, deadline, self._view.raft.term)
+        self._confirmed(done, partial(self._renew_early, lease, request), early=True)
+
+    def _hold(self, lease: LeaseId, identity: Identity) -> bool:
+        """Keep a lease from expiring, unless it is too late or the user may not renew it."""
+        machine = self._view.machine
+        count = self._held.get(lease, 0)
+        if not count and machine.lessor.remaining(lease, self._horizon.time) == 0:
+            return False
+        if machine.auth.enabled:
+            # An outdated identity is authorized again later. Internal ones have negative revisions.
+            revision = machine.auth.revision if identity.revision >= 0 else identity.revision
+            current = Identity(identity.user, revision)
+            if not self._is_permitted(current, LeaseKeepAliveRequest(lease), _ignore):
+                return False
+        self._held[lease] = count + 1
+        return True
+
+    def _release(self, lease: LeaseId) -> None:
+        count = self._held.pop(lease) - 1
+        if count:
+            self._held[lease] = count
+
+    def _renew_early(self, lease: LeaseId, request: _KeepAlive) -> None:
+        """Renew a lease now, unless committed entries that are not yet applied could matter."""
+        backlog = self._backlog
+        if not backlog.refresh() or not (
+            backlog.concerns(lease)
+            # Without a pending revocation, no change to permissions has been acknowledged.
+            or (backlog.changes_auth and self._revocations.pending)
+            or not self._may_renew(lease, request, _ignore)
+        ):
+            self._renew(lease, request)
+        else:
+            self._confirmed(request.reply, partial(self._renew, lease, request))
+
+    def _may_renew(
+        self, lease: LeaseId, request: _KeepAlive, reply: Callable[[KvError], None]
+    ) -> bool:
+        auth = self._view.machine.auth
+        if not auth.enabled:
+            return True
+        if request.is_strict and request.identity.revision != auth.revision:
+            reply(ErrorKind.AUTH_OLD_REVISION.error())
+            return False
+        return self._is_permitted(request.identity, LeaseKeepAliveRequest(lease), reply)
 
     def _is_permitted(
         self, identity: Identity, request: Record, reply: Callable[[KvError], None]
@@ -352,42 +478,33 @@ class LeaseManager:
                 return False
         return True
 
-    def _renew(
-        self,
-        lease: LeaseId,
-        identity: Identity,
-        reply: Callable[[int | KvError], None],
-        deadline: float,
-    ) -> None:
-        machine = self._view.machine
-        lessor = machine.lessor
-        now = self._loop.time()
-        if machine.auth.enabled and not self._is_permitted(
-            identity, LeaseKeepAliveRequest(lease), reply
-        ):
+    def _renew(self, lease: LeaseId, request: _KeepAlive) -> None:
+        reply = request.reply
+        if not self._may_renew(lease, request, reply):
             return
-        if not lessor.exists(lease):
+        lessor = self._lessor
+        record = lessor.get(lease)
+        now = self._loop.time()
+        is_held = lease in self._held
+        if record is None:
             reply(0)
-        elif not self._serving or now >= deadline:
+        elif now >= request.deadline or self._view.raft.term != request.term:
             reply(ErrorKind.NO_LEADER.error())
-        elif lessor.remaining(lease, now) <= 0:
+        elif not self._serving:
+            # This term's clock has yet to start, and will give the lease its full TTL unless the
+            # lease has a checkpoint.
+            is_safe = self._view.leads and not record.remaining_seconds
+            reply(record.ttl_seconds if is_safe else ErrorKind.NO_LEADER.error())
+        elif not is_held and lessor.remaining(lease, now) <= 0:
             # Expired but not yet revoked: wait for the outcome of the revocation.
-            self._loop.call_later(
-                WAIT_FOR_EXPIRY_SECONDS, self._renew, lease, identity, reply, deadline
-            )
+            self._loop.call_later(WAIT_FOR_EXPIRY_SECONDS, self._renew_early, lease, request)
         elif lessor.needs_checkpoint_clear(lease):
-            self._clear_checkpoint(lease, identity, reply, deadline)
+            self._clear_checkpoint(lease, request)
         else:
             self.renewed_total += 1
-            reply(lessor.renew(lease, now) or 0)
+            reply(lessor.renew(lease, now, is_held=is_held) or 0)
 
-    def _clear_checkpoint(
-        self,
-        lease: LeaseId,
-        identity: Identity,
-        reply: Callable[[int | KvError], None],
-        deadline: float,
-    ) -> None:
+    def _clear_checkpoint(self, lease: LeaseId, request: _KeepAlive) -> None:
         """Clear a lease's checkpoint before renewing it.
 
         Otherwise, a new leader would restore only the time that remained at the checkpoint.
@@ -395,12 +512,16 @@ class LeaseManager:
 
         def cleared(result: object) -> None:
             if isinstance(result, KvError):
-                reply(result)
+                request.reply(result)
             else:
-                self._confirmed(reply, lambda: self._renew(lease, identity, reply, deadline))
+                self._confirmed(request.reply, partial(self._renew, lease, request))
 
         body = LeaseCheckpoint(self._served_term, [lease], [0], self._grants([lease]))
-        self._proposals.submit(Kind.LEASE_CHECKPOINT, body, cleared, deadline, internal=True)
+        self._proposals.submit(
+            Kind.LEASE_CHECKPOINT, body, cleared, request.deadline, internal=True
+        )
+
+    # --- queries on the leader --------------------------------------------------------------------
 
     def _on_time_to_live(self, body: bytes, reply: CallReply) -> None:
         number, keys, user, revision = _decode_ttl_request(body)
@@ -456,6 +577,7 @@ class LeaseManager:
 
     _local_handlers = {  # noqa: RUF012 - a constant table of methods
         "lease.keep_alive": _on_keep_alive,
+        "lease.keep_alive_strict": _on_strict_keep_alive,
         "lease.time_to_live": _on_time_to_live,
         "lease.leases": _on_leases,
     }

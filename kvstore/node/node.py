@@ -297,10 +297,10 @@ class Node:
     ) -> None:
         config, view, peers = self.config, self.view, self.peers
         election_seconds = config.election_timeout_ms / 1000
-        self.leases = LeaseManager(
-            view, peers, self.proposals, self.reads, self.rng, election_seconds
-        )
         self.revocations = Revocations(view, peers, self.reads, self.rebuild, election_seconds)
+        self.leases = LeaseManager(
+            view, peers, self.proposals, self.reads, self.revocations, self.rng, election_seconds
+        )
         self.transfer = LeadershipTransfer(view, self.driver)
         self.lost_members = LostMembers(view, may_replace=config.replace_damaged_member)
         self.reconfig_check = ReconfigCheck(config, view, self.lost_members, wall_clock)

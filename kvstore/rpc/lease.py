@@ -93,12 +93,36 @@ class LeaseHandlers:
 
         timeout = caller.timeout_seconds
         leases = self._leases
-        self._call_leader(
-            request,
-            caller,
-            done,
-            lambda user, then: leases.keep_alive(request.ID, then, timeout, user),
-        )
+
+        def admit() -> None:
+            self._call_leader(
+                request,
+                caller,
+                done,
+                lambda user, then: leases.keep_alive(request.ID, then, timeout, user),
+            )
+
+        authorizer = self._backend.authorizer
+        if not (authorizer.revocations.pending and self._backend.machine.auth.enabled):
+            admit()
+            return
+
+        # Admission would wait for this member to catch up, perhaps behind a large command. Let the
+        # leader verify instead that this member's users and permissions are current.
+        def verified(result: int | KvError) -> None:
+            if isinstance(result, KvError) and (
+                result in STALE or result.code == Code.UNIMPLEMENTED
+            ):
+                admit()
+            else:
+                done(result)
+
+        try:
+            identity = authorizer.authorize(request, caller)
+        except KvError:
+            admit()
+        else:
+            leases.keep_alive(request.ID, verified, timeout, identity, is_strict=True)
 
     def lease_time_to_live(
         self,

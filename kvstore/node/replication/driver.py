@@ -252,6 +252,8 @@ class Driver:
             self._step_all()
             self._drain()
             self._apply()
+            if self._reads.early:
+                self._reads.confirm_early(self.raft.confirmed_context)
             if self.raft.has_unannounced_commit:
                 self._commit_notification.schedule()
             self._batches.on_outcomes()

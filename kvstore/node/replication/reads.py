@@ -6,6 +6,7 @@ deadline.
 """
 
 from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 from kvstore.errors import ErrorKind, KvError
@@ -30,6 +31,7 @@ class Reads:
 
     Attributes:
         unsent: The reads that have not been submitted to Raft.
+        early: The callers of ``submit_early``, by the first context that can confirm them.
     """
 
     def __init__(
@@ -47,6 +49,7 @@ class Reads:
         self._count_max = count_max
         self._context = 0
         self.unsent: list[tuple[ReadReply, float]] = []
+        self.early: dict[int, list[ReadReply]] = {}
         self._rounds: dict[int, list[tuple[ReadReply, float]]] = {}
         self._sent_tick: dict[int, int] = {}
         self._batch = Batch(DELIVERIES_MAX, ITERATIONS_MAX, clock)
@@ -75,6 +78,30 @@ class Reads:
         if not self.unsent:
             self._wake()
         self.unsent.append((reply, deadline))
+
+    def submit_early(self, reply: ReadReply, deadline: float) -> None:
+        """Like ``submit``, but do not wait for committed entries to be applied.
+
+        All such callers share one read per context, which is exempt from ``count_max``.
+        """
+        if self._is_current():
+            reply(None)
+            return
+        context = self._context + 1
+        if context not in self.early:
+            self.early[context] = []
+            self._count += 1
+            self.unsent.append((partial(self._release_early, context), deadline))
+            self._wake()
+        self.early[context].append(reply)
+
+    def confirm_early(self, confirmed: int) -> None:
+        """Complete the ``submit_early`` calls that preceded a context with a completed round."""
+        for context in [context for context in self.early if context <= confirmed]:
+            self._release_early(context, None)
+
+    def _release_early(self, context: int, error: KvError | None) -> None:
+        deliver_all([(reply, error) for reply in self.early.pop(context, ())])
 
     def take_context(self) -> int | None:
         """Return the context to submit to Raft in this iteration, or None.

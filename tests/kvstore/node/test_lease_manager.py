@@ -16,7 +16,7 @@ from tests.support.host import Host
 from tests.support.scenario import run_scenario, scenario
 
 SLACK_SECONDS = 2.0
-"""Expiry is checked twice per second, and then has to commit."""
+"""Expiry is checked on every tick, and then has to commit."""
 """A new leader extends leases by one election timeout."""
 
 

@@ -31,6 +31,23 @@ class Rig:
         self.reads.submit(lambda error: self.responses.append((number, error)), deadline)
 
 
+def test_early_reads_ignore_the_limit_and_need_a_later_round() -> None:
+    reads = Reads(
+        is_current=lambda: False, wake=lambda: None, election_ticks=10, count_max=0, clock=float
+    )
+    first: list[object] = []
+    second: list[object] = []
+    reads.submit_early(first.append, 1.0)
+    reads.submit_early(first.append, 1.0)
+    assert reads.take_context() == 1
+    reads.submit_early(second.append, 1.0)
+    reads.confirm_early(1)
+    assert (first, second) == ([None, None], [])
+    reads.confirm(1)
+    reads.tick(1.0)
+    assert (first, second, len(reads)) == ([None, None], [ErrorKind.TIMEOUT.error()], 0)
+
+
 def test_reads_of_one_iteration_share_a_context() -> None:
     rig = Rig()
     rig.submit(1)

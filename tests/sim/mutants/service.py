@@ -119,7 +119,7 @@ def expiry_of_a_former_leader_counts(
 
 @mutant("lease", LeaseManager._confirmed)
 def stale_leader_renews_leases(
-    original: Original, self: LeaseManager, reply: Any, then: Any
+    original: Original, self: LeaseManager, reply: Any, then: Any, **options: Any
 ) -> None:
     """A leader with several pending reads renews a lease without confirming its leadership (etcd
     issue 15247: a deposed leader keeps renewing leases).
@@ -127,7 +127,7 @@ def stale_leader_renews_leases(
     if self._serving and len(self._reads) > 1:
         then()
     else:
-        original(self, reply, then)
+        original(self, reply, then, **options)
 
 
 @mutant("lease", Node.__init__)
