@@ -105,14 +105,11 @@ class ApplyLoop:
         self._prefix = source.prefix
         self._check_cluster()
         plan = self._retry(lambda: plan_for(self._store, source, prune=self._prune))
-        notices = list(plan.notices)
-        try:
-            if not plan.changes:
-                return f"nothing to change at revision {plan.revision}"
-            check_not_emptying(plan)
-            self._retry(lambda: check_plan(self._store, plan, notices.append))
-        finally:
-            self._log_notices(state, notices)
+        self._log_notices(state, list(plan.notices))
+        if not plan.changes:
+            return f"nothing to change at revision {plan.revision}"
+        check_not_emptying(plan)
+        self._retry(lambda: check_plan(self._store, plan))
         self._write(plan, self._message or state.message()[:SUBJECT_LENGTH_MAX], source.commit)
         return f"{plan.counts()}, revision {self._revision}"
 

@@ -18,6 +18,7 @@ from kvstore.rpc.lock_waiters import (
     first_of,
     wrap_error,
 )
+from kvstore.rpc.write_guard import ElectionContext
 
 
 class ElectionHandlers:
@@ -55,7 +56,7 @@ class ElectionHandlers:
             request.lease,
             request.value,
             ErrorKind.ELECTION_NOT_LEADER,
-            caller,
+            ElectionContext.of(caller),
             done,
         )
         return self._waiters.begin(candidate, caller.timeout_seconds)
@@ -82,7 +83,8 @@ class ElectionHandlers:
         def put(lease: int) -> None:
             operation = t.RequestOp(request_put=t.PutRequest(leader.key, request.value, lease))
             compare = created_at(leader.key, leader.rev)
-            self._kv.txn(t.TxnRequest(compare=[compare], success=[operation]), caller, done)
+            txn = t.TxnRequest(compare=[compare], success=[operation])
+            self._kv.txn(txn, ElectionContext.of(caller), done)
 
         def granted(result: t.LeaseGrantResponse | KvError) -> None:
             if isinstance(result, KvError):

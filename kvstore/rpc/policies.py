@@ -15,10 +15,10 @@ from kvstore.mvcc.keyrange import KeyRanges, prefix_area, prefix_end, upper_boun
 from kvstore.mvcc.policies import check_policy
 from kvstore.node.sliced_task import run_sliced
 from kvstore.policy.checker import VIOLATIONS_MAX, Checker, Value, ViolationError, checks_values
+from kvstore.policy.scope import PrefixValues, is_lock_key
 from kvstore.rpc.backend import Backend
 from kvstore.rpc.context import CallContext, Reply
 from kvstore.rpc.waiter import Tasks, call_async
-from kvstore.rpc.write_guard import is_lock_key
 
 PREFIX_KEYS_MAX: Final = 50_000
 PREFIX_BYTES_MAX: Final = 32 * 1024 * 1024
@@ -135,17 +135,21 @@ class PolicyHandlers:
                 )
                 return [t.Violation(policy.prefix, "", "size", message)]
         values.update((put.key, put.value) for put in puts if not put.ignore_value)
-        own: dict[bytes, bytes] = {}
-        nested: dict[bytes, None] = {}
+        scope = PrefixValues(policy)
         for position, (key, value) in enumerate(values.items(), 1):
-            owner = self._backend.machine.policies.match(key)
-            if owner is not None and owner.prefix == policy.prefix:
-                own[key] = value
-            elif owner is not None and owner.prefix.startswith(policy.prefix):
-                nested[owner.prefix if owner.prefix.endswith(b"/") else key] = None
+            scope.add(key, value, self._backend.machine.policies.match(key))
             if not position % _CHUNK_KEYS:
                 await asyncio.sleep(0)
-        return await self._checker.check_prefix(client, policy, own, list(nested))
+        return await self._checker.check_prefix(client, policy, scope.own, list(scope.nested))
+
+    def subject_of(self, violation: t.Violation, revision: int = 0) -> bytes:
+        """Return the key whose readers may see a violation of the rules that span keys.
+
+        A level that holds no value itself, such as ``config/shop``, belongs to the keys below it.
+        """
+        key = violation.key
+        is_key = key.endswith(b"/") or self._backend.machine.store.get(key, revision) is not None
+        return key if is_key else key + b"/"
 
     async def _validate(
         self, request: t.PolicyValidateRequest, caller: CallContext, identity: Identity
@@ -162,7 +166,7 @@ class PolicyHandlers:
         violations = await self._checker.check_values(client, values)
         if request.whole:
             spanning = await self.spanning_violations((), request.puts, request.deletes, client)
-            violations += [each for each in spanning if _may_see(access, each)]
+            violations += [each for each in spanning if self._may_see(access, each)]
         more = len(violations) > VIOLATIONS_MAX
         return t.PolicyValidateResponse(header, violations[:VIOLATIONS_MAX], more)
 
@@ -267,6 +271,13 @@ class PolicyHandlers:
             lambda user: self._backend.propose(kind, request, caller, reply, identity=user),
         )
 
+    def _may_see(self, access: Access | None, violation: t.Violation) -> bool:
+        """Return whether a user may learn of a violation, which can quote a stored value."""
+        keys = (violation.key, self.subject_of(violation))
+        if access is None or any(map(access.read.covers, keys)):
+            return True
+        return violation.rule == "required" and any(map(access.write.covers, keys))
+
     def _access(self, identity: Identity) -> Access | None:
         """Return an admitted user's key permissions, or None if they are unrestricted."""
         auth = self._backend.machine.auth
@@ -281,10 +292,3 @@ def _range_of(prefix: bytes) -> tuple[bytes, bytes]:
 def _overlaps(access: Access | None, prefix: bytes) -> bool:
     area = prefix_area(prefix)
     return access is None or bool(access.read.within(area) or access.write.within(area))
-
-
-def _may_see(access: Access | None, violation: t.Violation) -> bool:
-    """Return whether a user may learn of a violation, which can quote a stored value."""
-    if access is None or access.read.covers(violation.key):
-        return True
-    return violation.rule == "required" and access.write.covers(violation.key)

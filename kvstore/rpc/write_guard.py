@@ -9,6 +9,8 @@ import re
 from collections.abc import Iterable, Iterator
 from typing import Any, Final, NamedTuple, TypeAlias
 
+import msgspec
+
 from kvstore import types as t
 from kvstore.auth.identity import Identity
 from kvstore.commands import NO_METADATA, Body, Kind, WriteMetadata
@@ -17,6 +19,7 @@ from kvstore.mvcc.policies import PolicyTable
 from kvstore.mvcc.store import Store
 from kvstore.mvcc.validation import request_cost
 from kvstore.policy.checker import Checker, Value, ViolationError, checks_values, key_text
+from kvstore.policy.scope import is_lock_key
 from kvstore.rpc.backend import Backend, PendingProposal
 from kvstore.rpc.context import CallContext, Reply
 from kvstore.rpc.waiter import Tasks
@@ -25,6 +28,15 @@ _Operation: TypeAlias = t.PutRequest | t.DeleteRangeRequest
 _GATEWAY_STATUS: Final = b"gateway/members/"
 """Running gateways publish their status here, without messages."""
 _GENERATED_LEASE: Final = re.compile(rb"[0-9a-f]{8,16}")
+
+
+class ElectionContext(CallContext, frozen=True, gc=False):
+    """A call that the Election service makes for a client, whose value no policy restricts."""
+
+    @classmethod
+    def of(cls, caller: CallContext) -> "ElectionContext":
+        """Mark a client's call."""
+        return cls(*msgspec.structs.astuple(caller))
 
 
 class WriteGuard:
@@ -86,7 +98,7 @@ class WriteGuard:
 
     def _check(self, write: "_Write", policies: PolicyTable) -> None:
         try:
-            operations = _operations(self._applier.machine.store, write.body)
+            operations = _operations(self._applier.machine.store, write.body, write.caller)
             values = values_to_validate(policies, operations, write.caller)
         except KvError as error:
             self._reject(write, error)
@@ -152,20 +164,15 @@ class _Write(NamedTuple):
     metadata: WriteMetadata
 
 
-def is_lock_key(key: bytes, lease: int) -> bool:
-    """Return whether a key is named after its lease, like those of locks and elections."""
-    return bool(lease) and key.endswith(b"/%x" % lease)
-
-
-def _operations(store: Store, request: Body) -> Iterator[_Operation]:
+def _operations(store: Store, request: Body, caller: CallContext) -> Iterator[_Operation]:
     """Yield the writes of all branches, since the one that will run is not known yet.
 
-    Locks and elections are exempt. They are recognized by their requests, because most clients
-    implement them with transactions instead of calling the lock and election services.
+    Locks and elections are exempt. Most clients implement locks with transactions, so those are
+    recognized too, but only the Election service can store a value in such a key.
     """
-    if isinstance(request, t.PutRequest) or (
-        isinstance(request, t.DeleteRangeRequest) and not _releases_lock(store, request)
-    ):
+    if isinstance(request, t.PutRequest):
+        yield _with_kept_value(store, request)
+    elif isinstance(request, t.DeleteRangeRequest) and not _releases_lock(store, request):
         yield request
     pending = [request] if isinstance(request, t.TxnRequest) else []
     while pending:
@@ -174,12 +181,34 @@ def _operations(store: Store, request: Body) -> Iterator[_Operation]:
         # Without compares, the failure branch cannot run. Dry runs probe permissions with it.
         for operation in (*txn.success, *(txn.failure if txn.compare else ())):
             put, delete = operation.request_put, operation.request_delete_range
-            if put is not None and not (put.key in guarded and is_lock_key(put.key, put.lease)):
-                yield put
+            if put is not None and not (put.key in guarded and _joins_queue(store, put, caller)):
+                yield _with_kept_value(store, put)
             if delete is not None and not _releases_lock(store, delete):
                 yield delete
             if operation.request_txn is not None:
                 pending.append(operation.request_txn)
+
+
+def _joins_queue(store: Store, put: t.PutRequest, caller: CallContext) -> bool:
+    """Return whether a put writes the key of a lock or election, and replaces no other key."""
+    has_value = bool(put.value) or put.ignore_value
+    if not is_lock_key(put.key, put.lease) or (has_value and type(caller) is not ElectionContext):
+        return False
+    record = store.get(put.key)
+    return record is None or is_lock_key(record.key, record.lease)
+
+
+def _with_kept_value(store: Store, put: t.PutRequest) -> t.PutRequest:
+    """Return a put with the value that it keeps, if that value was exempt from validation.
+
+    Otherwise, removing its lease would turn an election's key into an ordinary one.
+    """
+    if not put.ignore_value or not _GENERATED_LEASE.fullmatch(put.key.rpartition(b"/")[2]):
+        return put
+    record = store.get(put.key)
+    if record is not None and not is_lock_key(record.key, record.lease):
+        return put
+    return t.PutRequest(put.key, b"" if record is None else record.value)
 
 
 def _releases_lock(store: Store, delete: t.DeleteRangeRequest) -> bool:

@@ -12,6 +12,7 @@ from kvstore.commands import Kind
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.mvcc.validation import check_txn, request_cost
 from kvstore.policy.checker import ViolationError
+from kvstore.rpc.authorization import STALE
 from kvstore.rpc.context import CallContext
 from kvstore.rpc.kv import KvHandlers
 from kvstore.rpc.policies import PolicyHandlers
@@ -36,6 +37,8 @@ ATTEMPTS_MAX: Final = 8
 STEPS_MAX: Final = 100
 
 _TOKEN: Final = re.compile(r"[0-9a-f]{8,32}")
+_NOT_AUTHORIZED: Final = (*STALE, ErrorKind.PERMISSION_DENIED.error())
+"""The backend retries a stale write as the caller, who has no permission on reserved keys."""
 _ENDINGS: Final = {
     t.RolloutAction.ROLL_BACK: t.RolloutState.ROLLED_BACK,
     t.RolloutAction.ABORT: t.RolloutState.ABORTED,
@@ -208,22 +211,34 @@ class RolloutControl:
         removal = transactions.removal(stored.rollout)
         txn = t.TxnRequest(conditions, [*removal, transactions.put_result(result)])
         self._check_bytes(t.TxnRequest(success=txn.success[-1:]))
-        identity = identity if identity is SYSTEM else delegated(identity)
+        author = identity if identity is SYSTEM else delegated(identity)
         try:
-            response = await self._access.propose(Kind.TXN, txn, identity)
+            response = await self._access.propose(Kind.TXN, txn, author)
         except KvError as error:
+            if self._is_outdated(identity, error):
+                return False
             if error != ErrorKind.NO_SPACE.error():
                 raise
             # Canaries must get the stable values back even if the result cannot be recorded.
             response = await self._access.propose(
-                Kind.TXN, t.TxnRequest(conditions, removal), identity
+                Kind.TXN, t.TxnRequest(conditions, removal), author
             )
         return bool(response.succeeded)
 
     async def _write(self, txn: t.TxnRequest, caller: CallContext, identity: Identity) -> bool:
         write = partial(self._kv.write, Kind.TXN, txn, request_cost(txn), caller)
-        response = await self._access.outcome(lambda reply: write(reply, delegated(identity)))
+        try:
+            response = await self._access.outcome(lambda reply: write(reply, delegated(identity)))
+        except KvError as error:
+            if self._is_outdated(identity, error):
+                return False
+            raise
         return bool(response.succeeded)
+
+    def _is_outdated(self, identity: Identity, error: KvError) -> bool:
+        """Return whether a write had no effect, and must be authorized again as users changed."""
+        revision = self._access.backend.machine.auth.revision
+        return identity is not SYSTEM and identity.revision != revision and error in _NOT_AUTHORIZED
 
     def _check_size(self, rollout: t.Rollout) -> None:
         """Check that the change would be accepted as one ordinary transaction."""

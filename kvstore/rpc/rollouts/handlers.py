@@ -103,4 +103,9 @@ class RolloutHandlers:
             prefixes, puts, deletes, tuple(prefixes), revision
         )
         # A policy may cover more than the instance may read.
-        return [each for each in violations if each.key.startswith(tuple(prefixes))]
+        subject_of, own = self._policies.subject_of, tuple(prefixes)
+        return [
+            each
+            for each in violations
+            if (each.key if changes.get(each.key) else subject_of(each, revision)).startswith(own)
+        ]

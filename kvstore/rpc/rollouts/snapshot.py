@@ -7,6 +7,8 @@ from typing import Final, NamedTuple, TypeAlias
 from kvstore import types as t
 from kvstore.errors import ErrorKind
 from kvstore.mvcc.keyrange import prefix_end
+from kvstore.policy.checker import checks_values
+from kvstore.policy.scope import is_lock_key
 from kvstore.rpc.rollouts.access import SystemAccess
 from kvstore.rpc.rollouts.records import ROLLOUTS, StoredRollout, encode, overlaps, ranges_of
 from kvstore.util.time_slicing import Budget, Sliced
@@ -157,17 +159,23 @@ class Snapshot:
     def _merge(
         self, changes: Changes, violations: list[t.Violation], budget: Budget
     ) -> Sliced[Values]:
-        is_secret = self._access.backend.machine.policies.is_secret
+        policies = self._access.backend.machine.policies
         digest = hashlib.blake2b(encode(violations), digest_size=16)
         layers = []
         for prefix, records in zip(self._prefixes, self._records, strict=True):
-            values: Changes = {record.key: record.value for record in records}
+            values: Changes = {
+                record.key: record.value
+                for record in records
+                # Locks and elections are exempt from validation, so instances must not get them.
+                if not is_lock_key(record.key, record.lease)
+                or not checks_values(policies.match(record.key))
+            }
             values |= {key: value for key, value in changes.items() if key.startswith(prefix)}
             layer = t.ConfigLayer(prefix)
             digest.update(b"layer")
             for count, key in enumerate(sorted(values), 1):
                 if (value := values[key]) is not None:
-                    item = t.ConfigItem(key[len(prefix) :], value, is_secret(key))
+                    item = t.ConfigItem(key[len(prefix) :], value, policies.is_secret(key))
                     digest.update(b"%d %d %d " % (len(key), len(value), item.secret) + key)
                     digest.update(value)
                     layer.items.append(item)

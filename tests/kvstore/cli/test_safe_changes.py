@@ -12,7 +12,7 @@ import pytest
 from kvstore.cli.keys.editor import Draft
 from kvstore.client.rpc.policies import PolicyMethods
 from kvstore.client.transport import json_codec
-from kvstore.errors import Code, KvError
+from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.gitops.apply_watch import ApplyLoop
 from kvstore.gitops.sources import SourcePoller
 from kvstore.types import ConfigReportRequest, Policy, Reporter
@@ -156,6 +156,26 @@ def test_apply_checks_all_values_and_rules_that_span_keys_first(run, db, tmp_pat
     assert run("apply", "-y", "--prefix=app/", str(file))[0] == 0
     file.write_text("port=1")
     assert run("apply", "-y", "--prune", "--prefix=app/", str(file))[0] == 1
+
+
+def test_apply_checks_rules_that_span_keys_beyond_the_request_limit(run, db, tmp_path, monkeypatch):
+    validate = PolicyMethods.policy_validate
+
+    def validate_one(self, puts, deletes, *, whole):
+        if len(puts) + len(deletes) > 1:
+            raise ErrorKind.REQUEST_TOO_LARGE.error()
+        return validate(self, puts, deletes, whole=whole)
+
+    monkeypatch.setattr(PolicyMethods, "policy_validate", validate_one)
+    set_policy(db, schema=json.dumps({"required": ["host", "port", "tls"]}))
+    set_policy(db, b"app/tls/")
+    db.put("app/port", "1")
+    write(tmp_path, {**SETTINGS, "a": "1", "b": "2", "tls/key": "k"})
+    code, _, err = run("apply", "-y", str(tmp_path))
+    assert (code, "app/host: this required" in err, stored(db)) == (1, True, {"app/port": "1"})
+    write(tmp_path, {"host": "h"})
+    assert "app/port: this required" in run("apply", "-y", "--prune", str(tmp_path))[2]
+    assert run("apply", "-y", str(tmp_path))[0] == 0
 
 
 def test_wait_needs_every_instance_to_confirm(run, db, tmp_path):

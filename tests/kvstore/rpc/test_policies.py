@@ -15,6 +15,7 @@ from kvstore.rpc.audit_record import line
 from kvstore.rpc.context import ANONYMOUS_CALLER, CallContext
 from tests.kvstore.api.rest_client import RestClient
 from tests.kvstore.rpc.keyring import READWRITE, WRITE, add_user, enable, log_in
+from tests.kvstore.rpc.rollouts.support import values_of, view
 from tests.support.cluster import Cluster
 from tests.support.host import Host
 from tests.support.scenario import scenario
@@ -153,6 +154,55 @@ async def test_message_is_required_except_from_locks_and_leases(cluster: Cluster
         ("raise limit", False),
         ("", True),
     ]
+
+
+@scenario(size=1)
+async def test_lock_exemption_stores_no_value_that_instances_read(cluster: Cluster) -> None:
+    host = await cluster.wait_leader()
+    await set_policy(host, SHOP)
+    lease = (await host.grant(60)).ID
+    for chosen in (0xDB, 0x12345678):
+        await host.call("lease_grant", t.LeaseGrantRequest(60, chosen))
+    await host.put(b"shop/port", b"80")
+    await host.put(b"shop/12345678", b"1")
+
+    def guarded(put: t.PutRequest) -> t.TxnRequest:
+        always = t.Compare(
+            t.CompareResult.GREATER, t.CompareTarget.CREATE, put.key, create_revision=-1
+        )
+        return t.TxnRequest([always], [t.RequestOp(request_put=put)])
+
+    await host.call("txn", guarded(t.PutRequest(b"shop/lock/%x" % lease, b"", lease)))
+    leader = (await host.call("campaign", t.CampaignRequest(b"shop/vote", lease, b"me"))).leader
+    for method, request in (
+        ("txn", guarded(t.PutRequest(b"shop/%x" % lease, b"many", lease))),
+        ("txn", guarded(t.PutRequest(b"shop/db", b"", 0xDB))),
+        ("txn", guarded(t.PutRequest(b"shop/12345678", b"", 0x12345678))),
+        ("campaign", t.CampaignRequest(b"shop", 0xDB, b"many")),
+        ("put", t.PutRequest(leader.key, ignore_value=True)),
+        ("txn", guarded(t.PutRequest(leader.key, ignore_value=True))),
+    ):
+        assert "policy violation" in (await rejection(host, method, request)).message, request
+    seen = await view(host)
+    assert (values_of(seen), seen.violations) == ({b"shop/12345678": b"1", b"shop/port": b"80"}, [])
+
+
+@scenario(size=1)
+async def test_violation_of_a_level_reaches_the_users_of_its_keys(cluster: Cluster) -> None:
+    host = await cluster.wait_leader()
+    rules = {"additionalProperties": {"dependentRequired": {"user": ["password"]}}}
+    await set_policy(host, t.Policy(b"", json.dumps(rules)))
+    await host.put(b"shop/user", b"ada")
+    await host.put(b"bank/user", b"bob")
+    await add_user(host, "ada", (READWRITE, b"shop/", b"shop0"))
+    await enable(host)
+    ada = await log_in(host, "ada")
+    request = t.PolicyValidateRequest([t.PutRequest(b"shop/size", b"1")], whole=True)
+    for response in (
+        await host.call("policy_validate", request, ada),
+        await view(host, caller=ada),
+    ):
+        assert [(v.key, v.rule) for v in response.violations] == [(b"shop", "dependentRequired")]
 
 
 @scenario()

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import json
+from typing import Any
 
 import msgspec
 import pytest
 
 from kvstore import types as t
 from kvstore.errors import KvError
+from kvstore.node.replication.proposals import Proposals
 from kvstore.rpc.context import CallContext
 from kvstore.rpc.rollouts.records import DRIVERS, RESULTS, ROLLOUTS, encode
 from tests.kvstore.rpc.keyring import READ, READWRITE, add_user, enable, log_in
@@ -158,6 +160,30 @@ async def test_writer_commits_with_attribution_and_reader_sees_candidates(cluste
         assert (last.user, last.message, last.commit) == ("ann", "rotate", "abc123")
     assert (await view(host, database, bob)).digest == canary.digest
     assert await update(host, Action.COMMIT, ann) == done
+
+
+@scenario()
+async def test_update_that_races_a_change_to_users_is_authorized_again(cluster: Cluster) -> None:
+    host = await upgraded(cluster)
+    await add_user(host, "ann", (READWRITE, b"shop/", b"shop0"))
+    root = await enable(host)
+    ann = await log_in(host, "ann")
+
+    async def racing(action: Action, name: str, **fields: int) -> t.Rollout:
+        submit = Proposals.submit
+
+        def after_role_add(*arguments: Any, **options: Any) -> None:
+            patch.undo()
+            host.service.role_add(t.AuthRoleAddRequest(name), root, lambda _: None)
+            submit(*arguments, **options)
+
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(Proposals, "submit", after_role_add)
+            return await update(host, action, ann, **fields)
+
+    await start(host, planned(host, {b"shop/a": b"1"}), ann)
+    assert (await racing(Action.STEP, "first", step=1)).step == 1
+    assert (await racing(Action.ROLL_BACK, "second")).state is State.ROLLED_BACK
 
 
 @scenario(size=1)

@@ -1,0 +1,36 @@
+"""The keys that a policy's schema describes: all under its prefix but locks and nested policies."""
+
+from typing import Final
+
+from kvstore.types import Policy
+
+LOCK_LEASE_MIN: Final = 0x1000_0000
+"""Clients can choose lease IDs, and a short one spells an ordinary name: 0xdb is ``db``."""
+
+
+def is_lock_key(key: bytes, lease: int) -> bool:
+    """Return whether a key is named after its lease, like those of locks and elections."""
+    return lease >= LOCK_LEASE_MIN and key.endswith(b"/%x" % lease)
+
+
+class PrefixValues:
+    """The input for checking a policy's rules that span keys.
+
+    Attributes:
+        own: The values that the policy governs.
+        nested: The keys and prefixes under longer policies, which only count as present.
+    """
+
+    def __init__(self, policy: Policy) -> None:
+        self._prefix = policy.prefix
+        self.own: dict[bytes, bytes] = {}
+        self.nested: dict[bytes, None] = {}
+
+    def add(self, key: bytes, value: bytes, owner: Policy | None) -> None:
+        """Add a key with the policy that matches it. Keys outside the prefix are ignored."""
+        if owner is None or not owner.prefix.startswith(self._prefix):
+            return
+        if owner.prefix == self._prefix:
+            self.own[key] = value
+        else:
+            self.nested[owner.prefix if owner.prefix.endswith(b"/") else key] = None
