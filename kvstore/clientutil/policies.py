@@ -37,6 +37,11 @@ class Policies:
         """Fetch the policies for some keys."""
         return cls.read(transport, os.path.commonprefix(keys) or b"")  # noqa: RUF071 # keys, not paths
 
+    @property
+    def has_secrets(self) -> bool:
+        """Whether any of the policies masks values."""
+        return any(policy.secret for policy in self._by_prefix.values())
+
     def match(self, key: bytes) -> Policy:
         """Return the policy with the longest matching prefix, or else one without rules."""
         if not key.startswith(SYSTEM_PREFIX):

@@ -28,6 +28,7 @@ from kvstore.cli.gitops.common import (
     read_options,
     read_source,
     show_json,
+    show_notices,
     show_plan,
     source_options,
 )
@@ -128,11 +129,7 @@ def _apply_once(client: Client, location: Path, options: dict[str, Any]) -> int:
     display = {"keys_only": options["keys_only"], "reveal": options["reveal"]}
     if not as_json:
         show_plan(plan, **display)
-    for notice in plan.notices:
-        print_status(notice)
-    if plan.kept_keys:
-        names = some_of([escape_bytes(change.key) for change in plan.kept_keys])
-        print_status(f"keeping keys that are not in {location}: {names} (--prune deletes them)")
+    show_notices(plan, location)
     if options["wait"]:
         require_instances(store, plan.prefix)
     if plan.changes and source.commit.endswith(DIRTY):

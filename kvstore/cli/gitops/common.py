@@ -15,6 +15,8 @@ from kvstore.cli.common.output import write_line
 from kvstore.cli.common.output_json import encode_printable, named
 from kvstore.cli.common.param_types import encoded, with_options
 from kvstore.cli.keys.diff import difference, shortened
+from kvstore.clientutil.quoting import some_of
+from kvstore.clientutil.retry import print_status
 from kvstore.gitops.apply_plan import PlannedChange
 from kvstore.gitops.formats.reader import FORMATS
 from kvstore.gitops.plan import Plan
@@ -81,6 +83,15 @@ def show_plan(plan: Plan, *, keys_only: bool, reveal: bool = False) -> None:
                 for line in rest
             ]
         write_lines(*lines)
+
+
+def show_notices(plan: Plan, location: Path) -> None:
+    """Print a plan's warnings, and the keys that it keeps, to standard error."""
+    for notice in plan.notices:
+        print_status(notice)
+    if plan.kept_keys:
+        names = some_of([escape_bytes(change.key) for change in plan.kept_keys])
+        print_status(f"keeping keys that are not in {location}: {names} (--prune deletes them)")
 
 
 def _lease_note(change: PlannedChange) -> str:

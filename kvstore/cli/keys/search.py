@@ -16,6 +16,7 @@ from kvstore.cli.common.output_json import encode_printable, named
 from kvstore.cli.common.param_types import encoded, reveal_option
 from kvstore.cli.common.time_options import revision_at, revision_option
 from kvstore.client import Client, Hits, SearchResult
+from kvstore.clientutil.policies import Policies
 from kvstore.clientutil.retry import print_status
 from kvstore.types import SearchPlace
 
@@ -80,6 +81,9 @@ def search(
     print_status(
         f"{count:,} found in {counted(hits.total, 'key')}, at revision {hits.revision}{more}"
     )
+    may_miss = not (count or reveal or place == "keys")
+    if may_miss and Policies.read(client.transport, encoded(prefix)).has_secrets:
+        print_status("secret values were not searched; --reveal includes them")
 
 
 class _SearchProgress:

@@ -15,14 +15,20 @@ import kvstore.types as t
 from kvstore.cli.common.dry_run import dry_run_option
 from kvstore.cli.common.global_options import ClientGroup, DurationType, client_command
 from kvstore.cli.common.message import message_option
-from kvstore.cli.gitops.common import keys_only_option, read_source, show_plan, source_options
+from kvstore.cli.gitops.common import (
+    keys_only_option,
+    read_source,
+    show_notices,
+    show_plan,
+    source_options,
+)
 from kvstore.cli.rollout.output import outcome_of, resume_hint, write_status
 from kvstore.client import Client, Store, attributed
 from kvstore.client.transport.sync_bridge import run
 from kvstore.clientutil.quoting import escape_bytes, some_of
 from kvstore.clientutil.retry import print_status, with_retries
 from kvstore.errors import ErrorKind, KvError
-from kvstore.gitops.plan import Plan, check_not_emptying, plan_for
+from kvstore.gitops.plan import check_not_emptying, plan_for
 from kvstore.rollout.api import RolloutApi
 from kvstore.rollout.check import ShellCheck
 from kvstore.rollout.driver import Driver
@@ -100,7 +106,8 @@ def start(client: Client, location: Path, **options: Any) -> int:
     record = _settings(options)
     source = read_source(location, options)
     plan = plan_for(Store(client.transport), source, prune=options["prune"])
-    _show(plan, location, keys_only=options["keys_only"])
+    show_plan(plan, keys_only=options["keys_only"])
+    show_notices(plan, location)
     if not plan.changes:
         print("nothing to change")
         return 0
@@ -200,15 +207,6 @@ def _settings(options: dict[str, Any]) -> t.Rollout:
         timeout_ms=math.ceil(options["timeout"] * 1000),
         has_check=bool(options["check"]),
     )
-
-
-def _show(plan: Plan, location: Path, *, keys_only: bool) -> None:
-    show_plan(plan, keys_only=keys_only)
-    for notice in plan.notices:
-        print_status(notice)
-    if plan.kept_keys:
-        names = some_of([escape_bytes(change.key) for change in plan.kept_keys])
-        print_status(f"keeping keys that are not in {location}: {names} (--prune deletes them)")
 
 
 def _in_progress(api: RolloutApi, prefix: str) -> t.Rollout:

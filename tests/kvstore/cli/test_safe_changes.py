@@ -234,6 +234,8 @@ def test_secrets_are_masked_unless_revealed(run, db, secret, tmp_path):
         for form in ("-wsimple", "-wjson"):
             assert "hunter" not in str(run(*command, form)), command
             assert b"hunter2" in run(*command, form, "--reveal")[1], command
+    assert "secret values were not searched" in run("search", "unter")[2]
+    assert "secret" not in run("search", "unter", "other/")[2]
     assert run("diff", str(tmp_path))[1] == (
         b"changed app/password\n-********\n+********\nchanged app/public/port\n-80\n+81\n"
     )
