@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from fractions import Fraction
+from functools import lru_cache
 from typing import Final
 
 _UNITS: Final = {
@@ -26,9 +27,15 @@ NANOSECONDS_MAX: Final = 2**63 - 1
 
 def nanoseconds(text: str) -> int | None:
     """Parse a duration into nanoseconds, or return None if it is invalid or too long."""
+    return _parse(text) if len(text) <= _CHARACTERS_MAX else None
+
+
+@lru_cache(maxsize=128)
+def _parse(text: str) -> int | None:
+    # Cached because exact arithmetic is slow, and every long poll and report has a duration.
     if text == "0":
         return 0
-    parts = _PART.findall(text) if len(text) <= _CHARACTERS_MAX else []
+    parts = _PART.findall(text)
     if not parts or "".join(number + unit for number, unit in parts) != text:
         return None
     total = int(sum(Fraction(number.rstrip(".")) * _UNITS[unit] for number, unit in parts))

@@ -32,7 +32,8 @@ class SharedResult(Generic[T]):
 
     async def get(self) -> T:
         """Wait for the result, or raise the ``KvError``."""
-        result = await asyncio.shield(self._future)
+        future = self._future
+        result = future.result() if future.done() else await asyncio.shield(future)
         if isinstance(result, KvError):
             raise result
         return result
@@ -141,7 +142,7 @@ class ConfigViews:
             raise KvError(Code.INVALID_ARGUMENT, f"wait_ms must be 0 to {WAIT_MS_MAX}")
         user = (await self.access.admit_current(request, caller)).user
         shared = await self._current(reporter.prefixes)
-        response = await self._respond(shared, request, user)
+        response = await self._respond(shared, request, reporter, user)
         is_known = response.unchanged or not request.digest
         if request.wait_ms and is_known and response.revision == request.revision:
             seconds = min(request.wait_ms / 1000, caller.timeout_seconds or WAIT_MS_MAX)
@@ -149,7 +150,7 @@ class ConfigViews:
                 # "Nothing has changed" must be as fresh as any other read.
                 await self.access.admit_current(request, caller)
             shared = await self._current(reporter.prefixes)
-            response = await self._respond(shared, request, user)
+            response = await self._respond(shared, request, reporter, user)
         # Permissions may have been revoked during the wait.
         await self.access.admit(request, caller)
         return response
@@ -185,9 +186,9 @@ class ConfigViews:
             idle.tripwire.trip()
 
     async def _respond(
-        self, shared: SharedView, request: t.ConfigViewRequest, user: str
+        self, shared: SharedView, request: t.ConfigViewRequest, reporter: t.Reporter, user: str
     ) -> t.ConfigViewResponse:
-        snapshot, reporter = shared.snapshot, checked(request.reporter)
+        snapshot = shared.snapshot
         rollouts = []
         if snapshot.rollouts and reporter.name:
             instance = instance_id(report_key(user, reporter), reporter.session)
