@@ -13,6 +13,7 @@ from kvstore.errors import ErrorKind
 from kvstore.mvcc.policies import POLICIES_MAX, check_policy
 from kvstore.mvcc.revision_log import Attribution
 from kvstore.types import (
+    SYSTEM_PREFIX,
     KeyValue,
     PolicyDeleteRequest,
     PolicyDeleteResponse,
@@ -73,7 +74,7 @@ def attribute_each(state: "ReplicatedState", command: Command, records: Sequence
     if state.policies.charge(records) or has_text:
         for ordinal, record in enumerate(records, state.store.log_end - len(records)):
             if has_text or state.policies.match(record.key) is not None:
-                _attribute(state, command, ordinal, 1)
+                _attribute(state, command, ordinal, 1, _count_unreserved([record]))
 
 
 def attribute_unpublished(
@@ -84,16 +85,25 @@ def attribute_unpublished(
     is_attributed = bool(command.message or command.commit)
     ordinal = store.log_end
     end = ordinal + store.unpublished_count
+    unreserved = 0
     while ordinal < end:
         records, ordinal = store.log_unpublished(ordinal, _STEP)
         is_attributed |= state.policies.charge(records)
+        unreserved += _count_unreserved(records)
         if ordinal < end and budget.spent():
             yield
     if is_attributed:
-        _attribute(state, command, store.log_end, store.unpublished_count)
+        _attribute(state, command, store.log_end, store.unpublished_count, unreserved)
 
 
-def _attribute(state: "ReplicatedState", command: Command, ordinal: int, count: int) -> None:
-    attribution = Attribution(command.user, command.message, command.commit, count)
+def _count_unreserved(records: Sequence[KeyValue]) -> int:
+    """Count the versions that a policy can retain, so that a rollout's commit stays revertible."""
+    return len([record for record in records if not record.key.startswith(SYSTEM_PREFIX)])
+
+
+def _attribute(
+    state: "ReplicatedState", command: Command, ordinal: int, count: int, unreserved: int
+) -> None:
+    attribution = Attribution(command.user, command.message, command.commit, unreserved)
     state.store.attribute(ordinal, count, attribution)
     state.effects_hash = extend_by_attribution(state.effects_hash, attribution)

@@ -149,10 +149,13 @@ class _RevisionLookup:
     ) -> None:
         store = self._store
         changes, response.more = changes_at(store, revision, VERSIONS_MAX)
-        if not all(self._may_read(written) for written, _ in changes):
+        readable = [change for change in changes if self._may_read(change[0])]
+        hidden = [written.record.key for written, _ in changes if not self._may_read(written)]
+        # A rollout's commit also writes reserved keys, on which its author has no permission.
+        if hidden and not (readable and all(key.startswith(t.SYSTEM_PREFIX) for key in hidden)):
             raise ErrorKind.PERMISSION_DENIED.error()
         size = 0
-        for written, previous in changes:
+        for written, previous in readable:
             new = _version(store, written, reveal=reveal)
             old = None if previous is None else _version(store, previous, reveal=reveal)
             size += len(written.record.key) + _size_of(new) + (_size_of(old) if old else 0)

@@ -187,6 +187,28 @@ async def test_update_that_races_a_change_to_users_is_authorized_again(cluster: 
 
 
 @scenario(size=1)
+async def test_author_can_list_the_changes_of_a_commit_to_revert_it(cluster: Cluster) -> None:
+    host = await upgraded(cluster)
+    await host.call("policy_set", t.PolicySetRequest(t.Policy(b"shop/", keep_versions=5)))
+    await host.put(b"shop/a", b"old")
+    await add_user(host, "ann", (READWRITE, b"shop/", b"shop0"))
+    root = await enable(host)
+    ann = await log_in(host, "ann")
+    started = await start(host, planned(host, {b"shop/a": b"new", b"shop/b": b"added"}), ann)
+    with pytest.raises(KvError, match="permission denied"):
+        await host.call("revisions", t.RevisionsRequest(0, started.revision, changes=True), ann)
+    revision = (await update(host, Action.COMMIT, ann)).revision
+    for _ in ("before compaction", "after it"):
+        response = await host.call("revisions", t.RevisionsRequest(0, revision, changes=True), ann)
+        assert [(c.key, c.previous and c.previous.value) for c in response.changes] == [
+            (b"shop/a", b"old"),
+            (b"shop/b", None),
+        ]
+        later = (await host.call("put", t.PutRequest(b"other"), root)).header.revision
+        await host.call("compact", t.CompactionRequest(later, physical=True), root)
+
+
+@scenario(size=1)
 async def test_invalid_records_are_ignored(cluster: Cluster) -> None:
     host = await upgraded(cluster)
     await host.put(ROLLOUTS + b"shop/", encode(planned(host, {b"elsewhere": None})))
