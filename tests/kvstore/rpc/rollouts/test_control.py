@@ -169,7 +169,7 @@ async def test_update_that_races_a_change_to_users_is_authorized_again(cluster: 
     root = await enable(host)
     ann = await log_in(host, "ann")
 
-    async def racing(action: Action, name: str, **fields: int) -> t.Rollout:
+    async def racing(action: t.RolloutAction, name: str, **fields: int) -> t.Rollout:
         submit = Proposals.submit
 
         def after_role_add(*arguments: Any, **options: Any) -> None:
