@@ -3,7 +3,7 @@
 from kvstore.errors import ErrorKind
 from kvstore.mvcc.retained import PastVersion
 from kvstore.mvcc.store import Store
-from kvstore.types import KeyValue
+from kvstore.types import SYSTEM_PREFIX, KeyValue
 
 
 def versions_of(store: Store, key: bytes, first: int, count: int) -> list[PastVersion]:
@@ -57,6 +57,8 @@ def changes_at(
             record = store.get(version.record.key, revision - 1)
             changes.append((version, None if record is None else _with_details(store, record)))
         return changes, store.log_position(revision + 1) - store.log_position(revision) > count
+    # Reserved keys are never retained, so the attribution does not count them.
+    written = [each for each in written if not each.record.key.startswith(SYSTEM_PREFIX)]
     attribution = written[0].attribution if written else None
     if attribution is None or len(written) < min(attribution.versions, count):
         raise ErrorKind.COMPACTED.error()

@@ -50,8 +50,8 @@ class Attribution(msgspec.Struct, array_like=True, frozen=True, gc=False):
     """Who wrote a revision, and why.
 
     Attributes:
-        versions: The number of versions in the revision. After a compaction, it shows whether all
-            of them are still known.
+        versions: The number of versions in the revision, without those of reserved keys. After a
+            compaction, it shows whether all of them are still known.
     """
 
     user: str
