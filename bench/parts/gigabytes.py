@@ -285,7 +285,7 @@ def _new_member(base_dir: Path, size_bytes: int) -> list[list[str]]:
         snapshots = node.log_path.read_text().count("installed the snapshot")
         title = f"new member catches up (snapshots: {snapshots}, failed writes: {len(errors)})"
         sent = Usage(seconds, cpu_seconds([leader]) - before, memory(leader).peak)
-        return [*rows, joined.row(title), sent.row("the leader meanwhile")]
+        return [*rows, joined.row(title), sent.row("the leader during that time")]
 
 
 def _wait_caught_up(cluster: Client, url: str, node: NodeProcess) -> None:

@@ -5,9 +5,10 @@ from __future__ import annotations
 import logging
 import sys
 import time
+from collections.abc import Sequence
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 from urllib.parse import urlsplit
 
 import click
@@ -22,9 +23,10 @@ from kvstore.cli.keys.lock import terminable
 from kvstore.client import Client
 from kvstore.clientutil.hints import describe_error
 from kvstore.clientutil.permissions import check_root
-from kvstore.errors import KvstoreError
+from kvstore.errors import ConfigError, KvstoreError
 from kvstore.node.backup.create import BackupSource, name_prefix, newest, outdated, take
 from kvstore.node.backup.destinations import BackupDestination, open_destination
+from kvstore.node.backup.encryption import parse_recipient
 from kvstore.node.backup.metrics import BackupMetrics
 from kvstore.types import ResponseHeader
 from wal.disk import OsDisk
@@ -57,6 +59,14 @@ _DISK_FULL_HINT: Final = "free some space, or keep fewer backups (--keep)"
     help="Number of this cluster's backups to keep. [default: all]",
 )
 @click.option(
+    "--encrypt-to",
+    "recipients",
+    metavar="RECIPIENT",
+    multiple=True,
+    callback=lambda _context, _option, keys: _parse_recipients(keys),
+    help="Encrypt in the age format to this public key (age1… or SSH). Repeatable.",
+)
+@click.option(
     "--listen-metrics-urls",
     metavar="URL,…",
     default="",
@@ -76,6 +86,7 @@ def backup(
     *,
     every: float | None,
     keep: int | None,
+    recipients: Sequence[Any],
     listen_metrics_urls: str,
     metrics_file: Path | None,
     dry_run: bool,
@@ -97,7 +108,7 @@ def backup(
     metrics = BackupMetrics()
     if metrics_file is not None:
         metrics.resume(metrics_file)
-    job = Job(client, place, keep or 0, metrics, metrics_file)
+    job = Job(client, place, keep or 0, metrics, metrics_file, recipients)
     logs.set_up("info", "text", sys.stderr)
     with terminable():
         if every is None:
@@ -108,6 +119,13 @@ def backup(
             job.run_every(every)
         except KeyboardInterrupt:
             log.info("stopped by a signal")
+
+
+def _parse_recipients(keys: Sequence[str]) -> list[Any]:
+    try:
+        return [parse_recipient(text) for text in keys]
+    except ConfigError as error:
+        raise click.BadParameter(str(error)) from error
 
 
 def _preview(client: Client, place: BackupDestination, keep: int) -> None:
@@ -139,6 +157,7 @@ class Job(NamedTuple):
     keep: int
     metrics: BackupMetrics
     metrics_file: Path | None
+    recipients: Sequence[Any] = ()
 
     def run_once(self) -> None:
         """Take a backup.
@@ -181,7 +200,7 @@ class Job(NamedTuple):
         latest = newest(self.place, header.cluster_id)
         if latest is None or every is None or not timedelta() <= now - latest.time < every:
             source = BackupSource(header.cluster_id, header.revision, self.client.save_snapshot)
-            latest = take(self.place, source, now, self.keep)
+            latest = take(self.place, source, now, self.keep, self.recipients)
             log.info("saved %s", latest.name)
         self.metrics.last_success = latest.time.timestamp()
         self.metrics.size_bytes = self.place.size_bytes(latest.name)

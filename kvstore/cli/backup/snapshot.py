@@ -9,6 +9,7 @@ import contextlib
 import os
 import sys
 from datetime import datetime
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -56,12 +57,33 @@ def save(client: Client, file: str) -> None:
         print(f"Server version {saved.version}", file=sys.stderr)
 
 
+def _read_identities(_context: object, _option: object, paths: tuple[str, ...]) -> list[Any]:
+    from kvstore.node.backup.encryption import read_identities
+
+    identities = []
+    for path in paths:
+        with disk_errors(path):
+            identities += read_identities(path)
+    return identities
+
+
+_identity_option = click.option(
+    "--identity",
+    "identities",
+    metavar="FILE",
+    type=click.Path(dir_okay=False),
+    multiple=True,
+    callback=_read_identities,
+    help="Decrypt with the age or SSH private key in this file. Repeatable.",
+)
+
 STATUS_HEADERS = ("hash", "revision", "total keys", "total size", "version")
 
 
 @snapshot.command(forms=("simple", "json", "table"))
 @click.argument("file", type=click.Path())
-def status(file: str) -> None:
+@_identity_option
+def status(file: str, identities: list[Any]) -> None:
     """Verify a snapshot, and print a summary.
 
     The columns are: state hash, revision, number of keys, file size, and cluster version. A corrupt
@@ -73,7 +95,7 @@ def status(file: str) -> None:
     from wal.disk import OsDisk
 
     with disk_errors(file):
-        backup = summarize_path_or_url(OsDisk(no_loop), file)
+        backup = summarize_path_or_url(OsDisk(no_loop), file, identities)
     version = backup.cluster_version
     form = current_options().write_out
     if form == "json":
@@ -102,6 +124,7 @@ def status(file: str) -> None:
 @snapshot.command()
 @click.argument("file", type=click.Path())
 @member_options
+@_identity_option
 @click.option(
     "--log",
     "log_of",
@@ -123,7 +146,13 @@ def status(file: str) -> None:
     help="With --log, stop at this time, such as 2026-12-21T23:00:00Z.",
 )
 def restore(
-    file: str, *, log_of: str, revision: int | None, moment: str | None, **current_options: Any
+    file: str,
+    *,
+    identities: list[Any],
+    log_of: str,
+    revision: int | None,
+    moment: str | None,
+    **current_options: Any,
 ) -> None:
     """Create a member's data directory from a snapshot.
 
@@ -133,14 +162,14 @@ def restore(
     from kvstore.node.backup.destinations import read_path_or_url
 
     if not log_of and revision is None and moment is None:
-        restore_member(file, read_path_or_url, **current_options)
+        restore_member(file, partial(read_path_or_url, identities=identities), **current_options)
         return
     from kvstore.node.backup.point_in_time import PointInTimeReader
     from kvstore.node.backup.replay import ReplayBound
     from wal.lock import lock_to_read
 
     until = ReplayBound(revision or 0, 0 if moment is None else _milliseconds(moment))
-    read = PointInTimeReader(log_of, until)
+    read = PointInTimeReader(log_of, until, identities)
     with contextlib.ExitStack() as stack:
         if log_of:
             with disk_errors(Path(log_of)):

@@ -3,30 +3,36 @@
     kvstore-20261221T230000Z-cdf818194e3a8c32-r1042.backup    time, cluster id, revision
     kvstore-20261221T230000Z-cdf818194e3a8c32.part            not verified yet
 
+An encrypted backup's name ends in ``.backup.age``.
+
 Names sort by time. Several clusters can share a destination; retention applies to each cluster
 separately.
 """
 
 from __future__ import annotations
 
+import hashlib
 import logging
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
-from typing import Final, NamedTuple
+from functools import partial
+from typing import Any, Final, NamedTuple
 
 from kvstore.errors import Code, KvError
 from kvstore.node.backup.destinations import BackupDestination
+from kvstore.node.backup.encryption import encrypt
 from kvstore.node.backup.file import summarize
-from kvstore.node.backup.streams import Fetch
-from wal.errors import disk_error
+from kvstore.node.backup.streams import Fetch, pipe
+from wal.errors import CorruptError, disk_error
 
 log = logging.getLogger("kvstore.backup")
 
 _TIME_FORMAT: Final = "%Y%m%dT%H%M%SZ"
-_NAME: Final = re.compile(r"kvstore-(\d{8}T\d{6}Z)-([0-9a-f]{16})-r(\d+)\.backup")
+_NAME: Final = re.compile(r"kvstore-(\d{8}T\d{6}Z)-([0-9a-f]{16})-r(\d+)\.backup(?:\.age)?")
 _PART_SUFFIX: Final = ".part"
+_READ_BYTES: Final = 1 << 20
 
 
 class BackupSource(NamedTuple):
@@ -52,9 +58,15 @@ class BackupInfo(NamedTuple):
 
 
 def take(
-    destination: BackupDestination, source: BackupSource, now: datetime, keep: int
+    destination: BackupDestination,
+    source: BackupSource,
+    now: datetime,
+    keep: int,
+    recipients: Sequence[Any] = (),
 ) -> BackupInfo:
     """Take a backup, and delete all but the newest ``keep`` backups (0 keeps all).
+
+    With ``recipients`` (see ``parse_recipient``), only encrypted data is written.
 
     Raises:
         KvError: The request failed, or the member that served it is behind.
@@ -66,9 +78,12 @@ def take(
     _remove_unfinished(destination, source.cluster_id)
     part = stem + _PART_SUFFIX
     try:
-        revision = _write(destination, part, source.fetch)
+        if recipients:
+            revision = _write_encrypted(destination, part, source.fetch, recipients)
+        else:
+            revision = _write(destination, part, source.fetch)
         _check_revision(revision, source.revision)
-        name = f"{stem}-r{revision}.backup"
+        name = f"{stem}-r{revision}.backup{'.age' if recipients else ''}"
         destination.rename(part, name)
     except BaseException:
         with suppress(OSError):
@@ -91,6 +106,39 @@ def _write(destination: BackupDestination, name: str, fetch: Fetch) -> int:
     with destination.open(name) as read:
         # The download has verified and removed the SHA-256.
         return summarize(read, destination.location(name), check_hash=False).revision
+
+
+def _write_encrypted(
+    destination: BackupDestination, name: str, fetch: Fetch, recipients: Sequence[Any]
+) -> int:
+    """Write an encrypted backup, and return its revision.
+
+    The file cannot be decrypted here. So the plaintext is verified in transit, and the stored file
+    is compared with what was written.
+    """
+    location, written, revision = destination.location(name), hashlib.sha256(), 0
+
+    def fetch_verified(write: Callable[[bytes], object]) -> None:
+        nonlocal revision
+        verify = partial(summarize, path="the downloaded snapshot", check_hash=False)
+        revision = pipe(lambda also: fetch(_both(write, also)), verify).revision
+
+    destination.write(
+        name, lambda write: encrypt(fetch_verified, recipients, _both(write, written.update))
+    )
+    stored = hashlib.sha256()
+    with destination.open(name) as read:
+        while chunk := read(_READ_BYTES):
+            stored.update(chunk)
+    if stored.digest() != written.digest():
+        raise CorruptError(location, 0, "the file differs from what was written", "try again")
+    return revision
+
+
+def _both(
+    first: Callable[[bytes], object], second: Callable[[bytes], object]
+) -> Callable[[bytes], object]:
+    return lambda chunk: (first(chunk), second(chunk))
 
 
 def _check_revision(revision: int, revision_min: int) -> None:

@@ -8,13 +8,15 @@ from __future__ import annotations
 import logging
 import os
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, suppress
+from functools import partial
 from typing import Any, Final, Protocol
 
 from kvstore.errors import ConfigError, KvstoreError
-from kvstore.node.backup.file import Backup, Read, Summary, load, open_backup, summarize
-from kvstore.node.backup.streams import Fetch
+from kvstore.node.backup.encryption import decrypting
+from kvstore.node.backup.file import Backup, Summary, load, open_backup, summarize
+from kvstore.node.backup.streams import Fetch, Read
 from wal.errors import ForeignError, WalError, disk_error
 from wal.interfaces import Disk
 
@@ -247,16 +249,18 @@ def open_path_or_url(disk: Disk, path: str) -> AbstractContextManager[Read]:
     return _open_object(*_open_url(path)) if _is_url(path) else open_backup(disk, path)
 
 
-def read_path_or_url(disk: Disk, path: str, *, check_hash: bool = True) -> Backup:
-    """Load and verify a backup. See ``open_path_or_url``."""
+def read_path_or_url(
+    disk: Disk, path: str, *, check_hash: bool = True, identities: Sequence[Any] = ()
+) -> Backup:
+    """Load and verify a backup. See ``open_path_or_url`` and ``decrypting``."""
     with open_path_or_url(disk, path) as read:
-        return load(read, path, check_hash=check_hash)
+        return decrypting(read, path, identities, partial(load, path=path, check_hash=check_hash))
 
 
-def summarize_path_or_url(disk: Disk, path: str) -> Summary:
-    """Verify a backup in constant memory. See ``open_path_or_url``."""
+def summarize_path_or_url(disk: Disk, path: str, identities: Sequence[Any] = ()) -> Summary:
+    """Verify a backup in constant memory. See ``open_path_or_url`` and ``decrypting``."""
     with open_path_or_url(disk, path) as read:
-        return summarize(read, path)
+        return decrypting(read, path, identities, partial(summarize, path=path))
 
 
 def _is_url(location: str) -> bool:

@@ -17,7 +17,7 @@ import hashlib
 import os
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager
-from typing import Final, TypeAlias
+from typing import Final
 
 import google_crc32c
 import msgspec
@@ -26,7 +26,8 @@ from kvstore.apply import SnapshotLoader, StateLimits, StateMachine
 from kvstore.auth.tokens import NoTokens
 from kvstore.errors import StateError
 from kvstore.lease.lessor import Lessor
-from kvstore.node.backup.streams import ForwardFile
+from kvstore.node.backup import encryption
+from kvstore.node.backup.streams import ForwardFile, Read
 from kvstore.node.storage.data_dir import check_not_foreign, how_to_import
 from kvstore.types import KeyValue, Member
 from kvstore.util.time_slicing import CountedBudget, finish
@@ -38,9 +39,6 @@ from wal.snapshot_file import MAGIC, read_sections
 DIGEST_BYTES: Final = 32
 _READ_BYTES: Final = 1 << 20
 _HINT: Final = "a corrupt backup cannot be used; choose another one"
-
-Read: TypeAlias = Callable[[int], bytes]
-"""Returns up to this many bytes of a stream, or none at its end."""
 
 
 class Summary(msgspec.Struct, frozen=True):
@@ -200,7 +198,7 @@ def _check_file_type(disk: Disk, file: File, path: str) -> None:
         raise ForeignError(
             f"{path} is a directory; expected a file written by 'kvstore snapshot save'"
         ) from None
-    if MAGIC.startswith(head[: len(MAGIC)]):
+    if MAGIC.startswith(head[: len(MAGIC)]) or head.startswith(encryption.MAGIC):
         return
     if is_etcd_database(head):
         raise ForeignError(

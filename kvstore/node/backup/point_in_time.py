@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from datetime import UTC, datetime
+from typing import Any
 
 import msgspec
 
@@ -27,12 +29,14 @@ class PointInTimeReader:
     Args:
         log_of: The data directory of a stopped member, or "". It is not modified.
         until: The revision or time to stop at.
+        identities: The keys for an encrypted backup.
 
     Attributes:
         notes: Messages for the operator about where the restored state ends.
     """
 
-    def __init__(self, log_of: str, until: ReplayBound) -> None:
+    def __init__(self, log_of: str, until: ReplayBound, identities: Sequence[Any] = ()) -> None:
+        self._identities = identities
         self._log_of = log_of
         self._until = until
         self.notes: list[str] = []
@@ -45,7 +49,7 @@ class PointInTimeReader:
             StateError: A log entry has no timestamp.
             CommandError: A newer version wrote an entry.
         """
-        backup = read_path_or_url(disk, path, check_hash=check_hash)
+        backup = read_path_or_url(disk, path, check_hash=check_hash, identities=self._identities)
         machine = backup.machine
         self._check_not_newer(machine, path)
         reached = machine.store.revision == self._until.revision

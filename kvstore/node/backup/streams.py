@@ -5,12 +5,14 @@ import os
 import threading
 from collections.abc import Callable
 from contextlib import suppress
-from typing import BinaryIO, Final, TypeAlias, TypeVar
+from typing import Final, TypeAlias, TypeVar
 
 T = TypeVar("T")
 
 Fetch: TypeAlias = Callable[[Callable[[bytes], object]], object]
 """Streams a file in chunks to the given function."""
+Read: TypeAlias = Callable[[int], bytes]
+"""Returns up to this many bytes of a stream, or none at its end."""
 
 _BUFFER_BYTES: Final = 256 * 1024
 
@@ -22,7 +24,7 @@ class ForwardFile:
         hashes: Whether ``digest`` will be needed.
     """
 
-    def __init__(self, read: Callable[[int], bytes], *, hashes: bool) -> None:
+    def __init__(self, read: Read, *, hashes: bool) -> None:
         self._hashes = hashes
         self._read = read
         self._offset = 0
@@ -50,7 +52,7 @@ class ForwardFile:
         return self._sha.digest()
 
 
-def pipe(fetch: Fetch, consume: Callable[[BinaryIO], T]) -> T:
+def pipe(fetch: Fetch, consume: Callable[[Read], T]) -> T:
     """Run ``consume`` in a thread, on a stream of what ``fetch`` writes, and return its result.
 
     If one side fails, the other one stops, and the original error is raised.
@@ -62,7 +64,7 @@ def pipe(fetch: Fetch, consume: Callable[[BinaryIO], T]) -> T:
     def run() -> None:
         with open(reading, "rb", _BUFFER_BYTES) as source:
             try:
-                results.append(consume(source))
+                results.append(consume(source.read))
             except BaseException as error:  # noqa: BLE001 - raised in the calling thread
                 errors.append(error)
 
