@@ -165,3 +165,23 @@ tests:
     - {labels: '{alertname="etcdMemberCommunicationSlow", severity="warning"}', value: 1}
     - {labels: '{alertname="etcdMembersDown", severity="warning"}', value: 2}
     - {labels: '{alertname="etcdNoLeader", severity="critical"}', value: 1}
+
+- name: Read replicas neither cost nor make a quorum
+  interval: 1m
+  input_series:
+  - {series: 'up{job="etcd-kept", instance="voter"}', values: 1x20}
+  - {series: 'up{job="etcd-kept", instance="a"}', values: 1x3 0x17}
+  - {series: 'kvstore_is_replica{job="etcd-kept", instance="a"}', values: 1x3 stale}
+  - {series: 'up{job="etcd-lost", instance="voter"}', values: 0x20}
+  - {series: 'up{job="etcd-lost", instance="a"}', values: 1x20}
+  - {series: 'up{job="etcd-lost", instance="b"}', values: 1x20}
+  - {series: 'kvstore_is_replica{job="etcd-lost", instance="a"}', values: 1x20}
+  - {series: 'kvstore_is_replica{job="etcd-lost", instance="b"}', values: 1x20}
+  - {series: 'etcd_server_has_leader{job="etcd-lost", instance="a"}', values: 0x20}
+  - {series: 'kvstore_replica_stale{job="etcd-lost", instance="a"}', values: 1x20}
+  promql_expr_test:
+  - expr: count by (alertname, job) (ALERTS{alertstate="firing", alertname!="etcdMembersDown"})
+    eval_time: 15m
+    exp_samples:
+    - {labels: '{alertname="etcdInsufficientMembers", job="etcd-lost"}', value: 1}
+    - {labels: '{alertname="KvstoreReplicaStale", job="etcd-lost"}', value: 1}

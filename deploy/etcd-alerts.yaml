@@ -19,10 +19,12 @@ groups:
         cluster stays available while it has a majority. Restart the member before another one fails.
       runbook_url: docs/runbooks/members.md#etcdmembersdown
 
-  - alert: etcdInsufficientMembers
+  - alert: etcdInsufficientMembers # Read replicas do not count, even after they go down.
     expr: |
-      sum without (instance, pod) (up{job=~".*etcd.*"})
-        <= floor(count without (instance, pod) (up{job=~".*etcd.*"}) / 2)
+      sum without (instance, pod) (up{job=~".*etcd.*"} unless last_over_time(kvstore_is_replica[7d]) == 1)
+        <= floor(
+          count without (instance, pod) (up{job=~".*etcd.*"} unless last_over_time(kvstore_is_replica[7d]) == 1) / 2
+        )
     for: 1m
     labels: {severity: critical}
     annotations:
@@ -33,7 +35,7 @@ groups:
       runbook_url: docs/runbooks/members.md#etcdinsufficientmembers
 
   - alert: etcdNoLeader
-    expr: etcd_server_has_leader{job=~".*etcd.*"} == 0
+    expr: etcd_server_has_leader{job=~".*etcd.*"} == 0 unless kvstore_is_replica == 1
     for: 1m
     labels: {severity: critical}
     annotations:
@@ -46,7 +48,7 @@ groups:
   - alert: etcdHighNumberOfLeaderChanges
     expr: |
       max without (instance, pod) (
-        increase(etcd_server_leader_changes_seen_total{job=~".*etcd.*"}[15m])
+        increase(etcd_server_leader_changes_seen_total{job=~".*etcd.*"}[15m]) unless kvstore_is_replica == 1
       ) >= 4
     for: 5m
     labels: {severity: warning}

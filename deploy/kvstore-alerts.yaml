@@ -139,6 +139,17 @@ groups:
         tolerates fewer failures.
       runbook_url: docs/runbooks/damage.md#kvstorelearnerwaits
 
+  - alert: KvstoreReplicaStale
+    expr: kvstore_replica_stale == 1
+    for: 5m
+    labels: {severity: warning}
+    annotations:
+      summary: Read replica {{ $labels.instance }} is stale.
+      description: >-
+        {{ $labels.instance }} has not caught up with a leader for 5 minutes (kvstore_replica_stale is
+        {{ $value }}), and rejects reads and watches. The voters are not affected.
+      runbook_url: docs/runbooks/members.md#kvstorereplicastale
+
   - alert: KvstoreMembersDiffer
     expr: increase(kvstore_corruption_differences_total[1d]) > 0
     labels: {severity: critical}

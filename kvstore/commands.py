@@ -53,6 +53,8 @@ EXEMPT: Final = -1
 
 FORMAT_WITH_POLICIES: Final = 4
 """The state format (``kvstore/apply/snapshot_format.py``) that policies and messages need."""
+FORMAT_WITH_REPLICAS: Final = 4
+"""The state format that ``MembershipAction.ADD_REPLICA`` needs."""
 
 
 class WriteMetadata(msgspec.Struct, frozen=True, gc=False):
@@ -166,6 +168,7 @@ class MembershipAction(enum.IntEnum):
     UPDATE = 3
     PROMOTE = 4
     REPLACE = 5
+    ADD_REPLICA = 6
 
 
 class MembershipChange(t.Record):

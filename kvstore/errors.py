@@ -158,6 +158,14 @@ class ErrorKind(enum.Enum):
         Code.FAILED_PRECONDITION,
         "etcdserver: too many learner members in cluster",
     )
+    TOO_MANY_REPLICAS = (
+        Code.FAILED_PRECONDITION,
+        "kvstore: the cluster has the maximum number of replicas; remove one first",
+    )
+    REPLICA_NOT_PROMOTABLE = (
+        Code.FAILED_PRECONDITION,
+        "kvstore: a replica cannot be promoted; remove it, and add it again as a learner",
+    )
     CLUSTER_ID_MISMATCH = (Code.FAILED_PRECONDITION, "etcdserver: cluster ID mismatch")
     ROOT_USER_NOT_EXIST = (Code.FAILED_PRECONDITION, "etcdserver: root user does not exist")
     ROOT_ROLE_NOT_EXIST = (
@@ -224,6 +232,10 @@ class ErrorKind(enum.Enum):
         "kvstore: this member is rebuilding its state from the leader's, ask another",
     )
     DISK_FULL = (Code.UNAVAILABLE, "kvstore: this member's disk is full; use another member")
+    NOT_CAUGHT_UP = (
+        Code.UNAVAILABLE,
+        "kvstore: this member has not caught up with a leader; use another member",
+    )
     RIGHTS_UNKNOWN = (
         Code.UNAVAILABLE,
         "kvstore: rights may have changed, and this member has not caught up yet, ask another",

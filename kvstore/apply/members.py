@@ -4,9 +4,23 @@ The leader reconciles the Raft configuration with this list. A membership change
 as soon as it commits: whichever member leads next completes it.
 """
 
+from msgspec.structs import replace
+
 from kvstore.commands import MembershipAction, MembershipChange, PublishMember
 from kvstore.errors import ErrorKind
 from kvstore.types import Member, MemberId
+
+
+def check_promotable(member: Member) -> None:
+    """Check that a member is an ordinary learner.
+
+    Raises:
+        KvError: MEMBER_NOT_LEARNER or REPLICA_NOT_PROMOTABLE.
+    """
+    if not member.isLearner:
+        raise ErrorKind.MEMBER_NOT_LEARNER.error()
+    if member.isReplica:
+        raise ErrorKind.REPLICA_NOT_PROMOTABLE.error()
 
 
 class MemberList:
@@ -36,6 +50,11 @@ class MemberList:
         """Return all members, sorted by ID."""
         return [self.members[key] for key in sorted(self.members)]
 
+    def is_replica(self, member_id: int) -> bool:
+        """Return whether a member is a read replica."""
+        member = self.members.get(MemberId(member_id))
+        return member is not None and member.isReplica
+
     def urls_of(self, member_id: MemberId) -> tuple[str, ...]:
         """Return the peer URLs of a current or removed member."""
         member = self.members.get(member_id)
@@ -47,25 +66,25 @@ class MemberList:
         Raises:
             KvError: UNHEALTHY if the list changed after the request was validated (validate it
                 again); TOO_MANY_LEARNERS if another voter is being replaced; or MEMBER_EXIST,
-                MEMBER_NOT_FOUND, PEER_URL_EXIST, MEMBER_NOT_LEARNER, MEMBER_BAD_URLS.
+                MEMBER_NOT_FOUND, PEER_URL_EXIST, MEMBER_NOT_LEARNER, REPLICA_NOT_PROMOTABLE,
+                MEMBER_BAD_URLS.
         """
         if change.based_on != self.version:
             raise ErrorKind.UNHEALTHY.error()
         member_id = MemberId(change.member_id)
         match change.action:
-            case MembershipAction.ADD:
+            case MembershipAction.ADD | MembershipAction.ADD_REPLICA:
                 self._add(member_id, change)
             case MembershipAction.REMOVE:
                 self._remove(self._require(member_id))
             case MembershipAction.UPDATE:
                 member = self._require(member_id)
                 urls = self._unique_urls(change.peer_urls, exclude=member_id)
-                self._put(member, peer_urls=urls)
+                self.members[member_id] = replace(member, peerURLs=urls)
             case MembershipAction.PROMOTE:
                 member = self._require(member_id)
-                if not member.isLearner:
-                    raise ErrorKind.MEMBER_NOT_LEARNER.error()
-                self._put(member, is_learner=False)
+                check_promotable(member)
+                self.members[member_id] = replace(member, isLearner=False)
                 self.successors.pop(member_id, None)
             case MembershipAction.REPLACE:
                 self._replace(self._require(MemberId(change.replaces)), change)
@@ -78,12 +97,8 @@ class MemberList:
             KvError: MEMBER_NOT_FOUND.
         """
         member = self._require(MemberId(published.member_id))
-        self.members[MemberId(member.ID)] = Member(
-            member.ID,
-            published.name,
-            member.peerURLs,
-            tuple(published.client_urls),
-            member.isLearner,
+        self.members[MemberId(member.ID)] = replace(
+            member, name=published.name, clientURLs=tuple(published.client_urls)
         )
         if published.log_id:
             self.log_ids[MemberId(member.ID)] = published.log_id
@@ -91,7 +106,9 @@ class MemberList:
     def _add(self, member_id: MemberId, change: MembershipChange) -> None:
         self._check_new(member_id)
         urls = self._unique_urls(change.peer_urls)
-        self.members[member_id] = Member(member_id, "", urls, (), change.is_learner)
+        is_replica = change.action == MembershipAction.ADD_REPLICA
+        is_learner = change.is_learner or is_replica
+        self.members[member_id] = Member(member_id, "", urls, (), is_learner, is_replica)
 
     def _check_new(self, member_id: MemberId) -> None:
         if member_id in self.members:
@@ -113,24 +130,11 @@ class MemberList:
             raise ErrorKind.TOO_MANY_LEARNERS.error()
         self._check_new(member_id)
         self._remove(lost)
-        self.members[member_id] = Member(member_id, "", lost.peerURLs, (), isLearner=True)
+        self.members[member_id] = Member(
+            member_id, "", lost.peerURLs, (), isLearner=True, isReplica=lost.isReplica
+        )
         if voter:
             self.successors[member_id] = MemberId(voter)
-
-    def _put(
-        self,
-        member: Member,
-        *,
-        peer_urls: tuple[str, ...] | None = None,
-        is_learner: bool | None = None,
-    ) -> None:
-        self.members[MemberId(member.ID)] = Member(
-            member.ID,
-            member.name,
-            member.peerURLs if peer_urls is None else peer_urls,
-            member.clientURLs,
-            member.isLearner if is_learner is None else is_learner,
-        )
 
     def _require(self, member_id: MemberId) -> Member:
         member = self.members.get(member_id)

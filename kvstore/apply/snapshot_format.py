@@ -18,6 +18,7 @@ order. The stream may be split into chunks anywhere; files and transfers add che
       "policies"          [prefix, schema, keep_versions, keep_seconds, require_message, secret,
                            quota_bytes, format], by prefix
       "retained"          [version, time, attribution or nil, time replaced], by key and revision
+      "replicas"          [ID], by ID
     VERSIONS, as written  [8, [[key, create_revision, mod_revision, version, value, lease], ...],
                            [time, milliseconds, ...] (, [[revision, attribution], ...])]
     END, once             [9, users, roles, leases, versions (, {name: rows})]: row counts

@@ -12,7 +12,7 @@ import msgspec
 from kvstore.errors import StateError
 from kvstore.mvcc.retained import PastVersion
 from kvstore.mvcc.revision_log import Attribution
-from kvstore.types import KeyValue, Policy
+from kvstore.types import KeyValue, MemberId, Policy
 
 if TYPE_CHECKING:
     from kvstore.apply.state import ReplicatedState
@@ -77,8 +77,22 @@ def _load_retained(state: "ReplicatedState", rows: Sequence[Any]) -> None:
         retained.add(PastVersion(*row), policy)
 
 
+def _export_replicas(state: "ReplicatedState") -> list[Row]:
+    return [(member.ID,) for member in state.roster.listed() if member.isReplica]
+
+
+def _load_replicas(state: "ReplicatedState", rows: Sequence[Any]) -> None:
+    members = state.roster.members
+    for (member_id,) in msgspec.convert(rows, list[tuple[MemberId]]):
+        member = members.get(member_id)
+        if member is None or not member.isLearner:
+            raise StateError("snapshot has a replica that is not a non-voting member")
+        members[member_id] = msgspec.structs.replace(member, isReplica=True)
+
+
 SECTIONS: Final = {
     "policy_revision": Section(_export_policy_revision, _load_policy_revision),
     "policies": Section(_export_policies, _load_policies),
     "retained": Section(_export_retained, _load_retained),
+    "replicas": Section(_export_replicas, _load_replicas),
 }

@@ -183,7 +183,8 @@ def _backups(cluster: ClusterHealth) -> Iterator[Problem]:
 
 
 def _elections(cluster: ClusterHealth) -> Iterator[Problem]:
-    changes = max([member.leader_changes for member in cluster.members], default=0)
+    # A replica also counts each time that it reconnects to the same leader.
+    changes = max([each.leader_changes for each in cluster.members if each.votes], default=0)
     if changes > LEADER_CHANGES_MAX:
         yield Problem(
             id="leader-changes",
@@ -198,7 +199,7 @@ def _elections(cluster: ClusterHealth) -> Iterator[Problem]:
 
 def _voters(cluster: ClusterHealth) -> Iterator[Problem]:
     voters = sum(member.votes for member in cluster.members)
-    if voters % 2 or voters < len(cluster.members):
+    if voters % 2 or any(member.role == "learner" for member in cluster.members):
         # A learner will make the count odd when it is promoted.
         return
     yield Problem(

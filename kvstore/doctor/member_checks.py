@@ -39,7 +39,7 @@ def check_member(cluster: ClusterHealth, member: MemberHealth) -> Iterator[Probl
 
 
 def _leader(cluster: ClusterHealth, member: MemberHealth) -> Iterator[Problem]:
-    is_explained = member.rebuilding or member.disk_full_error
+    is_explained = member.rebuilding or member.disk_full_error or member.stale
     if cluster.leader and not member.has_leader and not is_explained:
         yield Problem(
             id="member-without-leader",
@@ -54,15 +54,27 @@ def _leader(cluster: ClusterHealth, member: MemberHealth) -> Iterator[Problem]:
 
 
 def _lag(_: ClusterHealth, member: MemberHealth) -> Iterator[Problem]:
-    if (member.lag or 0) > LAG_ENTRIES_MAX and not (member.rebuilding or member.disk_full_error):
+    if member.stale:
+        yield Problem(
+            id="replica-stale",
+            severity="warning",
+            member=member.display_name,
+            title=f"The replica {member.display_name} has not caught up, and rejects reads",
+            advice="It recovers automatically once it reaches a leader and catches up. If it has "
+            "just started, wait. Otherwise check its connection to the voters, its disk and its "
+            "CPU.",
+            command="kvstore top",
+            runbook="docs/runbooks/members.md#kvstorereplicastale",
+        )
+    elif (member.lag or 0) > LAG_ENTRIES_MAX and not (member.rebuilding or member.disk_full_error):
         yield Problem(
             id="member-lags",
             severity="warning",
             member=member.display_name,
             title=f"{member.display_name} is {member.lag} entries behind the leader",
-            advice="Linearizable reads on it are slow, and it cannot become leader. If it has "
-            "just started, let it catch up. Otherwise its disk, its CPU or the network is too "
-            "slow.",
+            advice="Linearizable reads on it are slow"
+            f"{', and it cannot become leader' if member.votes else ''}. If it has just started, "
+            "let it catch up. Otherwise its disk, its CPU or the network is too slow.",
             command="kvstore top",
             runbook="docs/runbooks/slow.md#etcdmembercommunicationslow",
         )
@@ -259,7 +271,7 @@ def check_certificate_expiry(
 
 def _learner(_: ClusterHealth, member: MemberHealth) -> Iterator[Problem]:
     seconds = member.learner_seconds or 0.0
-    if not member.votes and seconds > LEARNER_SECONDS:
+    if member.role == "learner" and seconds > LEARNER_SECONDS:
         yield Problem(
             id="learner-waits",
             severity="warning",

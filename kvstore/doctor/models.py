@@ -61,7 +61,7 @@ class MemberHealth(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         id: The member ID, in hexadecimal.
         name: Empty until the member has started.
-        role: ``leader``, ``follower`` or ``learner``.
+        role: ``leader``, ``follower``, ``learner`` or ``replica``.
         reachable: Whether it responds to the reporting member.
         unreachable_seconds: How long it has been unreachable.
         version: Its kvstore version. Empty if it is reachable but too old to report one.
@@ -83,6 +83,7 @@ class MemberHealth(msgspec.Struct, frozen=True, kw_only=True):
         learner_seconds: How long it has been known as a learner.
         leader_changes: Leader changes in the last 15 minutes.
         rebuilding: Whether it is waiting for a snapshot to replace corrupt files.
+        stale: Whether it is a replica that rejects reads because it has not caught up.
         damaged_files: Corrupt files that it has not been able to rewrite yet.
         not_linked: The IDs of the members that it has no connection to.
         connection_errors: Why those connections fail.
@@ -123,6 +124,7 @@ class MemberHealth(msgspec.Struct, frozen=True, kw_only=True):
     learner_seconds: float | None = None
     leader_changes: int = 0
     rebuilding: bool = False
+    stale: bool = False
     damaged_files: int = 0
     not_linked: tuple[str, ...] = ()
     connection_errors: tuple[ConnectionFailure, ...] = ()
@@ -146,7 +148,7 @@ class MemberHealth(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def votes(self) -> bool:
         """Whether the member counts toward the quorum."""
-        return self.role != "learner"
+        return self.role not in ("learner", "replica")
 
 
 class Problem(msgspec.Struct, frozen=True, kw_only=True):

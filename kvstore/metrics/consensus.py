@@ -35,8 +35,11 @@ def _cluster_version(parts: Parts) -> Samples:
 
 
 def _members(parts: Parts) -> Samples:
-    roles = Counter(member.isLearner for member in parts.view.roster.members.values())
-    return [(labels(role="voter"), roles[False]), (labels(role="learner"), roles[True])]
+    roles = Counter(
+        "replica" if member.isReplica else "learner" if member.isLearner else "voter"
+        for member in parts.view.roster.members.values()
+    )
+    return [(labels(role=role), roles[role]) for role in ("voter", "learner", "replica")]
 
 
 METRICS: Final[tuple[Metric[Parts], ...]] = (
@@ -56,8 +59,21 @@ METRICS: Final[tuple[Metric[Parts], ...]] = (
     Metric(
         "etcd_server_is_learner",
         "gauge",
-        "1 if this member is a learner",
+        "1 if this member is a learner, but not a replica",
         lambda parts: parts.view.is_learner,
+    ),
+    Metric(
+        "kvstore_is_replica",
+        "gauge",
+        "1 if this member is a read replica",
+        lambda parts: parts.view.is_replica,
+    ),
+    Metric(
+        "kvstore_replica_stale",
+        "gauge",
+        "1 if this member is a replica that rejects reads because it has not caught up",
+        lambda parts: parts.view.is_replica and parts.view.is_stale,
+        alert="1 for five minutes",
     ),
     Metric(
         "etcd_server_leader_changes_seen_total",
@@ -201,7 +217,7 @@ METRICS: Final[tuple[Metric[Parts], ...]] = (
     Metric(
         "kvstore_members",
         "gauge",
-        "Cluster members, by `role` (`voter`, `learner`)",
+        "Cluster members, by `role` (`voter`, `learner`, `replica`)",
         _members,
     ),
     Metric(

@@ -55,10 +55,11 @@ class BootstrapInfo(msgspec.Struct, frozen=True, array_like=True):
 
     def encode(self) -> bytes:
         """Encode the record."""
-        rows = msgspec.structs.astuple(self)
+        members = member_rows(self.founders), member_rows(self.contacts)
+        rows = (self.log_id, self.name, self.peer_urls, *members)
         if self.restored == (0, 0):
-            return msgspec.msgpack.encode((BEGINNING_FORMAT, *rows[:-1]))
-        return msgspec.msgpack.encode((RESTORED_FORMAT, *rows))
+            return msgspec.msgpack.encode((BEGINNING_FORMAT, *rows))
+        return msgspec.msgpack.encode((RESTORED_FORMAT, *rows, self.restored))
 
     @classmethod
     def read(cls, data: bytes, own_id: int) -> "BootstrapInfo":
@@ -82,6 +83,11 @@ class BootstrapInfo(msgspec.Struct, frozen=True, array_like=True):
         own = [member for member in founders if own_id == member.ID]
         name, urls = (own[0].name, own[0].peerURLs) if own else ("", ())
         return cls(0, name, urls, founders)
+
+
+def member_rows(members: Sequence[Member]) -> list[tuple[object, ...]]:
+    """Return the stored form of founders or contacts, which is the same in all versions."""
+    return [(row.ID, row.name, row.peerURLs, row.clientURLs, row.isLearner) for row in members]
 
 
 def _first_eight_bytes(data: bytes) -> int:

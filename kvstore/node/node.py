@@ -33,6 +33,7 @@ from kvstore.node.maintenance.memory_sweeper import MemorySweeper
 from kvstore.node.membership.changes import MembershipChanges
 from kvstore.node.membership.cluster_version import VersionNegotiator
 from kvstore.node.membership.data_loss import LostMembers
+from kvstore.node.membership.freshness import Freshness
 from kvstore.node.membership.leader_transfer import LeadershipTransfer
 from kvstore.node.membership.peer_handler import PeerHandler
 from kvstore.node.membership.peer_set import PeerSet
@@ -301,6 +302,7 @@ class Node:
         self.leases = LeaseManager(
             view, peers, self.proposals, self.reads, self.revocations, self.rng, election_seconds
         )
+        self.freshness = Freshness(view, self.reads, election_seconds)
         self.transfer = LeadershipTransfer(view, self.driver)
         self.lost_members = LostMembers(view, may_replace=config.replace_damaged_member)
         self.reconfig_check = ReconfigCheck(config, view, self.lost_members, wall_clock)
@@ -402,6 +404,7 @@ class Node:
         # The committed entries determine which peers to reject, so apply them first.
         while not self.failed.done() and not self._has_caught_up():  # noqa: ASYNC110
             await asyncio.sleep(0)
+        self.freshness.check(self.loop.time())
         if self.driver.raft.configuration.is_only_voter(NodeId(self.member_id)):
             # No peer is needed, so finish initializing the cluster before serving clients.
             await self._wait(self._has_version, ALONE_SECONDS_MAX)
@@ -427,10 +430,11 @@ class Node:
         return self.failed.done() or bool(self.applier.machine.cluster_version)
 
     async def _publish(self) -> None:
-        log_id = self.peer_handler.log_id
+        log_id, started = self.peer_handler.log_id, self.loop.time()
         if await publish_member(self.config, self.member_id, log_id, self.internal_proposals):
             # The applied state now shows whether this member is a learner; clients depend on that.
             self.links.refresh()
+            self.freshness.confirm(started)
             self.ready.set()
 
     def fail(self, error: BaseException) -> None:

@@ -25,6 +25,7 @@ class NodeStatus:
         link_error: Returns the last connection error for a member, or "" if it is linked.
         rejected_connection: Returns why an incoming peer connection was recently rejected, or "".
         peer_url_error: Why peers cannot reach this member at its registered URL; "" if they can.
+        fresh_until: The time at which a replica becomes stale; None on voters and learners.
         failed: Completes when this member fails.
         timeout_seconds: The server's request timeout.
     """
@@ -50,6 +51,7 @@ class NodeStatus:
         self.link_error = network.link_error
         self.rejected_connection = network.rejected_connection
         self.peer_url_error = ""
+        self.fresh_until: float | None = None
         self.failed = failed
         self.timeout_seconds = timeout_seconds
         self._driver = driver
@@ -97,10 +99,35 @@ class NodeStatus:
 
     @property
     def is_learner(self) -> bool:
-        """Whether this member is a learner, which serves few requests."""
+        """Whether this member is a learner, which serves few requests. A replica is not."""
         # Every request checks this, so bypass the properties above.
         own = self._applier.machine.roster.members.get(MemberId(self.member_id))
-        return own is not None and own.isLearner
+        return own is not None and own.isLearner and not own.isReplica
+
+    @property
+    def is_replica(self) -> bool:
+        """Whether this member is a read replica, which serves all requests but never votes."""
+        return self.roster.is_replica(self.member_id)
+
+    @property
+    def is_joining(self) -> bool:
+        """Whether this member has not applied its own addition yet."""
+        own, roster = MemberId(self.member_id), self.roster
+        return own not in roster.members and own not in roster.removed
+
+    @property
+    def is_stale(self) -> bool:
+        """Whether this member is too far behind to serve reads (``membership/freshness.py``)."""
+        if self.fresh_until is None or self.now() <= self.fresh_until:
+            return False
+        return self.is_replica or self.is_joining
+
+    @property
+    def role_name(self) -> str:
+        """This member's role, as shown to operators."""
+        if self.is_replica:
+            return "replica"
+        return "leader" if self.leads else "learner" if self.is_learner else "follower"
 
     def named(self, member_id: int) -> str:
         """Format a member for logs."""

@@ -34,6 +34,7 @@ from kvstore.types import (
     SnapshotRequest,
     StatusRequest,
     TopRequest,
+    TxnRequest,
 )
 from kvstore.util.time_slicing import Budget, RoundRobin, Sliced
 from raft.types import Role
@@ -217,6 +218,8 @@ class Backend:
             reply(ErrorKind.REBUILDING.error())
         elif self.view.is_learner and not _is_for_learners(request):
             reply(ErrorKind.NOT_SUPPORTED_FOR_LEARNER.error())
+        elif self.view.is_stale and isinstance(request, AnyRead | TxnRequest):
+            reply(ErrorKind.NOT_CAUGHT_UP.error())
         elif self.authorizer.is_active:
             self.authorizer.admit(request, caller, self.deadline(caller), reply, then)
         else:

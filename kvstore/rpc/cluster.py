@@ -61,13 +61,14 @@ class ClusterHandlers:
     def member_add(
         self, request: t.MemberAddRequest, caller: CallContext, reply: Reply[t.MemberAddResponse]
     ) -> None:
-        """Add a voter or a learner. The operator then starts it."""
+        """Add a voter, a learner or a replica. The operator then starts it."""
 
         def done(changed: ChangeResult) -> None:
             added = next((row for row in changed.members if changed.member_id == row.ID), None)
             reply(t.MemberAddResponse(self._backend.header(0), added, changed.members))
 
-        change = self._validated(MembershipAction.ADD, 0, request.peerURLs, reply)
+        action = MembershipAction.ADD_REPLICA if request.isReplica else MembershipAction.ADD
+        change = self._validated(action, 0, request.peerURLs, reply)
         if change is not None:
             change = ChangeRequest(change.action, 0, change.peer_urls, request.isLearner)
             self._change(request, change, caller, reply, done)

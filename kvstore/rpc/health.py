@@ -97,6 +97,8 @@ class HealthHandlers:
 
     def _learner(self) -> str:
         configuration = self._backend.raft.configuration
+        if self._backend.view.is_replica:
+            return ""
         if self._backend.view.is_learner or self._backend.member_id in configuration.learners:
             return "not supported for learner"
         is_voter = configuration.is_voter(NodeId(self._backend.member_id))
@@ -121,7 +123,9 @@ class HealthHandlers:
 
         def current() -> None:
             # The entries that the read waited for may have shown that this member is a learner.
-            if not self._backend.reject_if_unavailable(
+            if self._backend.view.is_stale:
+                reply(ErrorKind.NOT_CAUGHT_UP.error().message)
+            elif not self._backend.reject_if_unavailable(
                 ANONYMOUS_CALLER, lambda error: reply(error.message)
             ):
                 reply(self._local_read())

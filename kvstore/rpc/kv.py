@@ -107,7 +107,11 @@ class KvHandlers:
                 # ``Backend.read``, inlined to avoid creating closures for every get.
                 deadline = self._backend.deadline(caller)
                 self._reads.submit(partial(self._get_here, key, caller, reply, deadline), deadline)
-        elif self._applier.machine.auth.enabled or self._authorizer.revocations.pending:
+        elif (
+            self._applier.machine.auth.enabled
+            or self._authorizer.revocations.pending
+            or self._backend.view.is_stale
+        ):
             request = t.RangeRequest(key, serializable=True)
             self._backend.admit(request, caller, reply, partial(self._serve_get, key, reply))
         else:

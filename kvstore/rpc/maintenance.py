@@ -93,6 +93,8 @@ class MaintenanceHandlers:
             errors.append(
                 f"kvstore: this member's disk is full: {self._alarms.describe_no_space()}"
             )
+        if self._backend.view.is_stale:
+            errors.append(ErrorKind.NOT_CAUGHT_UP.error().message)
         errors += filter(None, [self._backend.view.peer_url_error])
         for raised in machine.alarms:
             member = f"memberID:{raised.memberID} " if raised.memberID else ""
@@ -116,6 +118,7 @@ class MaintenanceHandlers:
             downgradeInfo=t.DowngradeInfo(
                 machine.downgrade.enabled, machine.downgrade.target_version
             ),
+            isReplica=self._backend.view.is_replica,
         )
 
     def defragment(

@@ -329,6 +329,8 @@ class WatchGuard:
         if self._view.is_out_of_space:
             # This member has a leader but is not applying entries, so streams would go stale.
             self._end_streams(list(self._open), ErrorKind.DISK_FULL)
+        elif self._view.is_stale:
+            self._end_streams(list(self._open), ErrorKind.NOT_CAUGHT_UP)
         if self._view.leader != NO_NODE:
             self._leaderless_since = None
             return
@@ -384,6 +386,8 @@ class WatchHandlers:
         rejection: list[KvError] = []
         if self._backend.reject_if_unavailable(caller, rejection.append):
             raise rejection[0]
+        if self._backend.view.is_stale:
+            raise ErrorKind.NOT_CAUGHT_UP.error()
 
         def admit(
             request: WatchCreateRequest,

@@ -1,16 +1,25 @@
 """Messages of the Cluster service, which manages membership."""
 
-from kvstore.types.base import FrozenRecord, Record, ResponseHeader, Uint64
+from typing import Annotated, TypeAlias
+
+from kvstore.types.base import FrozenRecord, Record, ResponseHeader, Uint64, numbered
+
+ReplicaFlag: TypeAlias = Annotated[bool, numbered(100)]
+"""An extension to etcd's messages, numbered far from etcd's own fields."""
 
 
 class Member(FrozenRecord, frozen=True):
-    """A cluster member. Its name and client URLs are empty until it has started."""
+    """A cluster member. Its name and client URLs are empty until it has started.
+
+    A read replica also has ``isLearner`` set, so that etcd clients do not count it as a voter.
+    """
 
     ID: Uint64 = 0
     name: str = ""
     peerURLs: tuple[str, ...] = ()
     clientURLs: tuple[str, ...] = ()
     isLearner: bool = False
+    isReplica: ReplicaFlag = False
 
 
 class MemberListRequest(Record):
@@ -27,10 +36,11 @@ class MemberListResponse(Record):
 
 
 class MemberAddRequest(Record):
-    """Add a voter or learner. The cluster assigns its ID."""
+    """Add a voter, learner or read replica. The cluster assigns its ID."""
 
     peerURLs: list[str] = []
     isLearner: bool = False
+    isReplica: ReplicaFlag = False
 
 
 class MemberAddResponse(Record):

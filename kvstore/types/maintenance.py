@@ -14,6 +14,7 @@ from kvstore.types.base import (
     Uint32,
     Uint64,
 )
+from kvstore.types.cluster import ReplicaFlag
 
 
 class AlarmType(ResponseEnum):
@@ -86,6 +87,7 @@ class StatusResponse(Record):
     storageVersion: str = ""
     dbSizeQuota: Int64 = 0
     downgradeInfo: DowngradeInfo | None = None
+    isReplica: ReplicaFlag = False
 
 
 class DefragmentRequest(Record):

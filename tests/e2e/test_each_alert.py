@@ -26,6 +26,7 @@ from tests.e2e.commands import Foreground
 from tests.e2e.conftest import ClusterMaker
 from tests.e2e.processes import wait_for
 from tests.e2e.prometheus import Prometheus, needs_prometheus
+from tests.e2e.test_replicas import add_replica
 from tests.support.certificates import Authority
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long, needs_prometheus]
@@ -219,6 +220,16 @@ def test_alerts_on_member_data_loss(
             # Rejected while the earlier replacement is still a learner, or if this member is up.
             lambda: _try_to(lambda: client.member_add([url], learner=True)),
         )
+
+
+def test_alerts_on_stale_replica(
+    new_cluster: ClusterMaker, new_prometheus: PrometheusFactory, tmp_path: Path
+) -> None:
+    cluster = new_cluster(size=1)
+    add_replica(cluster, tmp_path)
+    prometheus = new_prometheus(cluster)
+    cluster.members[0].kill()
+    prometheus.wait_firing({"KvstoreReplicaStale", "etcdInsufficientMembers"}, SECONDS)
 
 
 def test_alerts_on_member_crash(cluster: Cluster, new_prometheus: PrometheusFactory) -> None:

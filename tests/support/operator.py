@@ -84,10 +84,10 @@ class Operator:
         if disturbance is not None:
             await disturbance
 
-    async def add(self, host: Host, *, learner: bool = False) -> None:
+    async def add(self, host: Host, *, learner: bool = False, replica: bool = False) -> None:
         """Add a new machine and start it."""
         urls = host.config.initial_advertise_peer_urls
-        request = MemberAddRequest(list(urls), learner)
+        request = MemberAddRequest(list(urls), learner, replica)
         await self._step(
             "member_add",
             request,

@@ -63,6 +63,7 @@ class RestClusterHandlers:
                     "peer_urls": member.peerURLs,
                     "client_urls": member.clientURLs,
                     "is_learner": member.isLearner,
+                    "is_replica": member.isReplica,
                     "is_leader": status.leader == member.ID,
                 }
                 for member in listed.members

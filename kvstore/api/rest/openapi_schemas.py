@@ -186,7 +186,7 @@ SCHEMAS: Final[Json] = {
                     {
                         **dict.fromkeys(("id", "name"), TEXT),
                         **dict.fromkeys(("peer_urls", "client_urls"), _list(TEXT)),
-                        **dict.fromkeys(("is_learner", "is_leader"), FLAG),
+                        **dict.fromkeys(("is_learner", "is_replica", "is_leader"), FLAG),
                     }
                 )
             ),

@@ -199,9 +199,9 @@ def _query_each(
 
 def _summary(url: str, response: StatusResponse) -> Sequence[str]:
     member = response.header.member_id if response.header is not None else 0
-    role = (
-        "leader" if member == response.leader else "learner" if response.isLearner else "follower"
-    )
+    role = "leader" if member == response.leader else "follower"
+    if response.isLearner:
+        role = "replica" if response.isReplica else "learner"
     columns = (
         url,
         f"{member:x}",

@@ -36,7 +36,8 @@ def member() -> None:
 def list_(client: Client, consistency: str) -> None:
     """List the members of the cluster.
 
-    The columns are: ID, status, name, peer URLs, client URLs, and is learner.
+    The columns are: ID, status, name, peer URLs, client URLs, and is learner. The line of a read
+    replica ends with "replica".
     """
     response = client.member_list(linearizable=consistency == "l")
     rows = [
@@ -47,11 +48,15 @@ def list_(client: Client, consistency: str) -> None:
             ",".join(row.peerURLs),
             ",".join(row.clientURLs),
             str(row.isLearner).lower(),
+            *(["replica"] if row.isReplica else []),
         )
         for row in response.members
     ]
     if current_options().write_out == "table":
-        headers = ("ID", "status", "name", "peer addrs", "client addrs", "is learner")
+        headers = ["ID", "status", "name", "peer addrs", "client addrs", "is learner"]
+        if any(row.isReplica for row in response.members):
+            rows = [(*row[: len(headers)], str(len(row) > len(headers)).lower()) for row in rows]
+            headers.append("is replica")
         write_table(headers, rows)
         return
     show_lines(response, *(", ".join(row) for row in rows))
@@ -80,6 +85,7 @@ _wait_option = click.option(
 @click.option("--peer-urls", required=True, help="Peer URLs of the new member.")
 @click.option("--learner", is_flag=True, help="Add it as a non-voting learner.")
 @click.option("--promote", is_flag=True, help="Add it as a learner, and promote it when ready.")
+@click.option("--replica", is_flag=True, help="Add it as a read replica, which never votes.")
 @_wait_option
 @client_command
 def add(
@@ -89,6 +95,7 @@ def add(
     *,
     learner: bool,
     promote: bool,
+    replica: bool,
     wait_seconds: float,
 ) -> None:
     """Add a member, and print the command that starts it.
@@ -96,10 +103,12 @@ def add(
     With --promote, the command waits until the new member can vote. If it is interrupted, run it
     again.
     """
+    if replica and (learner or promote):
+        raise click.UsageError("--replica cannot be combined with --learner or --promote")
     if promote:
         Addition(client, name, _peer_urls(peer_urls), wait_seconds).run()
         return
-    response = client.member_add(_peer_urls(peer_urls), learner=learner)
+    response = client.member_add(_peer_urls(peer_urls), learner=learner, replica=replica)
     assert response.member is not None, "the response names the new member"
     show_lines(
         response,
@@ -140,7 +149,7 @@ def update(client: Client, member_id: int, peer_urls: str) -> None:
 def promote(client: Client, member_id: int) -> None:
     """Promote a learner to a voting member.
 
-    The learner must have caught up with the leader.
+    The learner must have caught up with the leader. A read replica cannot be promoted.
     """
     response = client.member_promote(member_id)
     show_lines(response, f"Member {member_id:x} promoted in cluster {_cluster(response.header)}")
@@ -149,21 +158,28 @@ def promote(client: Client, member_id: int) -> None:
 @member.command()
 @click.argument("member", metavar="NAME|MEMBER_ID")
 @click.option("--peer-urls", help="Peer URLs of the new member. [default: the old member's]")
+@click.option("--replica", is_flag=True, help="Resume replacing a replica that is already removed.")
 @_wait_option
 @dry_run_option
 @client_command
 def replace(
-    client: Client, member: str, peer_urls: str | None, wait_seconds: float, *, dry_run: bool
+    client: Client,
+    member: str,
+    peer_urls: str | None,
+    wait_seconds: float,
+    *,
+    replica: bool,
+    dry_run: bool,
 ) -> None:
     """Replace a member that has lost its data or its machine.
 
     Removes the old member, adds a learner with the same peer URLs (or --peer-urls), prints the
     command that starts it, waits for it to catch up, and promotes it. If the command is
     interrupted, run it again to resume. Once the old member has been removed, --peer-urls is needed
-    to identify the replacement.
+    to identify the replacement. A read replica is replaced by a replica, which is not promoted.
     """
     urls = _peer_urls(peer_urls) if peer_urls else []
-    replacement = Replacement(client, member, urls, wait_seconds)
+    replacement = Replacement(client, member, urls, wait_seconds, is_replica=replica)
     if dry_run:
         check_root(client)
         replacement.preview()

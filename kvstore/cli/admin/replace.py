@@ -2,7 +2,8 @@
 
 Each step is derived from the current member list. The command can therefore be interrupted at any
 point and run again, and a step with an unknown outcome is not repeated. Between the removal and the
-new member's start, the member list has no name for it, so its peer URLs identify it.
+new member's start, the member list has no name for it, so its peer URLs identify it. A replica
+is replaced by a replica.
 """
 
 from __future__ import annotations
@@ -57,6 +58,7 @@ class Replacement:
         wait_seconds: How long the new member may take to start and catch up.
         sleep: Sleeps for a number of seconds.
         clock: A monotonic clock.
+        is_replica: Whether the old member was a replica, in case it is no longer listed.
     """
 
     def __init__(
@@ -67,7 +69,10 @@ class Replacement:
         wait_seconds: float,
         sleep: Callable[[float], None] = time.sleep,
         clock: Callable[[], float] = time.monotonic,
+        *,
+        is_replica: bool = False,
     ) -> None:
+        self._is_replica = is_replica
         self._client = client
         self._member = member
         self._peer_urls = tuple(sorted(peer_urls))
@@ -75,6 +80,7 @@ class Replacement:
         self._clock = clock
         self._deadline = clock() + wait_seconds
         self._last_message = ""
+        self._added_id = 0
         self._new_member_id = 0
         self._removed: set[int] = set()
         self.name = member
@@ -108,8 +114,10 @@ class Replacement:
         """
         members = self._client.member_list(linearizable=True).members
         new, old = self._find_new(members), self._find_old(members)
+        self._note_role(new or old)
         if new is not None:
-            self._report(f"would wait for member {new.ID:x} to catch up, and promote it")
+            promotion = "" if self._is_replica else ", and promote it"
+            self._report(f"would wait for member {new.ID:x} to catch up{promotion}")
             return
         if old is not None:
             self._check_not_alive(old)
@@ -117,8 +125,23 @@ class Replacement:
         elif not self._peer_urls:
             raise self._unknown_member(members)
         urls = self._peer_urls or (old.peerURLs if old is not None else ())
-        self._report(f"would add a learner with the peer URLs {','.join(urls)}")
-        self._report("would wait for you to start it, and promote it once it has caught up")
+        self._report(f"would add a {self._role} with the peer URLs {','.join(urls)}")
+        promotion = "" if self._is_replica else ", and promote it once it has caught up"
+        self._report(f"would wait for you to start it{promotion}")
+
+    @property
+    def _role(self) -> str:
+        return "replica" if self._is_replica else "learner"
+
+    def _note_role(self, member: Member | None) -> None:
+        """Adopt the role of the old or the new member."""
+        if member is None:
+            return
+        if self._is_replica and not member.isReplica:
+            raise click.ClickException(
+                f"member {member.ID:x} ({member.name}) is not a replica: omit --replica"
+            )
+        self._is_replica = member.isReplica
 
     def _report(self, message: str) -> None:
         if message != self._last_message:
@@ -127,24 +150,32 @@ class Replacement:
 
     def _step(self, members: list[Member]) -> bool:
         """Perform one step, and return whether the replacement is complete."""
-        new = self._find_new(members)
+        new, old = self._find_new(members), self._find_old(members)
+        self._note_role(new or old)
         if new is not None:
             return self._promote(new, members)
-        old = self._find_old(members)
         if old is not None:
             self._remove(old)
+            if self._is_replica:
+                # Do not pause: until the addition, only this process knows the role.
+                self._add()
         elif self._peer_urls:
-            added = self._client.member_add(self._peer_urls, learner=True)
-            if added.member is not None:
-                self._report(f"added member {added.member.ID:x} as a learner")
+            self._add()
         else:
             raise self._unknown_member(members)
         return False
 
+    def _add(self) -> None:
+        added = self._client.member_add(self._peer_urls, learner=True, replica=self._is_replica)
+        if added.member is not None:
+            self._added_id = added.member.ID
+            self._report(f"added member {added.member.ID:x} as a {self._role}")
+
     def _resume_command(self, peer_urls: Sequence[str]) -> str:
         member = shlex.quote(self.name)
         urls = ",".join(peer_urls) or "http://HOST:2380"
-        return f"kvstore member replace {member} --peer-urls={urls}"
+        flag = " --replica" if self._is_replica else ""
+        return f"kvstore member replace {member} --peer-urls={urls}{flag}"
 
     def _unknown_member(self, members: list[Member]) -> click.ClickException:
         """Build the error. Unnamed learners are only suggested: they may replace other members."""
@@ -154,8 +185,8 @@ class Replacement:
         urls = [url for row in members if row.isLearner and not row.name for url in row.peerURLs]
         return click.ClickException(
             f"no member {self._member}; the members are {', '.join(rows)}. Nothing was changed. "
-            "If an interrupted replacement already removed it, pass the new peer URLs: "
-            + self._resume_command(urls)
+            "If an interrupted replacement already removed it, pass the new peer URLs (and "
+            "--replica if it was a replica): " + self._resume_command(urls)
         )
 
     def _find_old(self, members: list[Member]) -> Member | None:
@@ -170,7 +201,13 @@ class Replacement:
         An unstarted learner has no name and matches only by ID. Otherwise a mistyped name could
         claim a learner that replaces another member.
         """
-        learners = [row for row in members if row.isLearner]
+        old = self._find_old(members)
+        for row in members:
+            # A started replica is the old member, unless this process has seen it before.
+            is_new = self._is_known(row) or (not row.name and old in (None, row))
+            if row.isReplica and is_new and (row is old or row.peerURLs == self._peer_urls):
+                return row
+        learners = [row for row in members if row.isLearner and not row.isReplica]
         for row in learners:
             if self._peer_urls and row.peerURLs == self._peer_urls:
                 return row
@@ -188,7 +225,7 @@ class Replacement:
 
     def _is_known(self, row: Member) -> bool:
         """Check whether this is the new member, rather than the old one with the same URLs."""
-        return self._new_member_id == row.ID
+        return row.ID in (self._added_id, self._new_member_id)
 
     def _remove(self, old: Member) -> None:
         if not self._peer_urls:
@@ -199,6 +236,8 @@ class Replacement:
             f"removing member {old.ID:x} ({old.name}), which had the peer URLs "
             f"{','.join(old.peerURLs)}"
         )
+        if self._is_replica:
+            self._report(f"if interrupted, resume with: {self._resume_command(self._peer_urls)}")
         self._client.member_remove(old.ID)
         self._removed.add(old.ID)
 
@@ -233,6 +272,9 @@ class Replacement:
                 print(f"\n{start_instructions(self.name, new, members)}", flush=True)
             self._report(f"waiting for member {new.ID:x} to start")
             return False
+        if new.isReplica:
+            self._report(f"member {new.ID:x} ({new.name}) has started as a replica")
+            return True
         if self._new_member_id != new.ID and not self._is_alive(new):
             # Once promoted, it would count toward the quorum even though it is down.
             raise click.ClickException(
@@ -269,6 +311,10 @@ class Addition(Replacement):
     def _resume_command(self, peer_urls: Sequence[str]) -> str:
         urls = ",".join(peer_urls)
         return f"kvstore member add {shlex.quote(self.name)} --promote --peer-urls={urls}"
+
+    def _note_role(self, member: Member | None) -> None:
+        if member is not None and member.isReplica and self._is_known(member):
+            raise ErrorKind.REPLICA_NOT_PROMOTABLE.error()
 
     def _is_known(self, row: Member) -> bool:
         """Treat a voter with these URLs as the new member, added by an earlier run."""

@@ -126,6 +126,12 @@ def _report_members(client: Client) -> None:
                 "members with 'kvstore member replace NAME'"
             )
         print(f"{endpoint.url}: no leader, index {status.raftIndex} is committed", file=sys.stderr)
+        if status.isReplica:
+            print(
+                f"{endpoint.url} is a read replica: make sure that the voters are lost, and not "
+                "only unreachable from it",
+                file=sys.stderr,
+            )
         indexes.append((status.raftIndex, endpoint.url))
     if not indexes:
         raise click.ClickException("no member responds: pass the --data-dir of each survivor")
@@ -189,6 +195,11 @@ def _explain(
         lines.append(
             "These members form a majority, so no write is lost. You do not need a new cluster: "
             "restart them."
+        )
+    elif machine.roster.is_replica(recovered.metadata.member_id):
+        lines.append(
+            "This member is a read replica, and becomes a voter. No write waited for it, so the "
+            "latest acknowledged writes may be missing."
         )
     else:
         lines.append("Writes that were acknowledged without this member are lost.")

@@ -43,6 +43,8 @@ def _status(response: t.StatusResponse, endpoint: str) -> Lines:
     yield f'"DBSizeQuota" : {response.dbSizeQuota}'
     yield f'"Leader" : {response.leader}'
     yield f'"IsLearner" : {_boolean(response.isLearner)}'
+    if response.isReplica:
+        yield '"IsReplica" : true'
     yield f'"RaftIndex" : {response.raftIndex}'
     yield f'"RaftAppliedIndex" : {response.raftAppliedIndex}'
     yield f'"Errors" : [{" ".join(response.errors)}]'
@@ -144,6 +146,8 @@ def _members(response: t.MemberListResponse, as_hex: bool) -> Lines:
         yield from (f'"PeerURL" : {quoted(url.encode())}' for url in member.peerURLs)
         yield from (f'"ClientURL" : {quoted(url.encode())}' for url in member.clientURLs)
         yield f'"IsLearner" : {_boolean(member.isLearner)}'
+        if member.isReplica:
+            yield '"IsReplica" : true'
         yield ""
 
 

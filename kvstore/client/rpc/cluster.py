@@ -6,6 +6,7 @@ from collections.abc import Sequence
 
 import kvstore.types as t
 from kvstore.client.base import ClientMethods
+from kvstore.errors import ErrorKind
 
 
 class ClusterMethods(ClientMethods):
@@ -16,10 +17,24 @@ class ClusterMethods(ClientMethods):
         request = t.MemberListRequest(linearizable=linearizable)
         return self._read("/v3/cluster/member/list", request, t.MemberListResponse)
 
-    def member_add(self, peer_urls: Sequence[str], *, learner: bool = False) -> t.MemberAddResponse:
-        """Add a member with these peer URLs. Start the new member afterward."""
-        request = t.MemberAddRequest(list(peer_urls), learner)
-        return self._write("/v3/cluster/member/add", request, t.MemberAddResponse)
+    def member_add(
+        self, peer_urls: Sequence[str], *, learner: bool = False, replica: bool = False
+    ) -> t.MemberAddResponse:
+        """Add a member with these peer URLs. Start the new member afterward.
+
+        A ``learner`` does not vote until it is promoted. A ``replica`` serves clients, and never
+        votes.
+
+        Raises:
+            KvError: UPGRADE_REQUIRED if some member does not support replicas.
+        """
+        # etcd and older versions ignore isReplica, and must not add a voter instead.
+        request = t.MemberAddRequest(list(peer_urls), learner or replica, replica)
+        response = self._write("/v3/cluster/member/add", request, t.MemberAddResponse)
+        if replica and response.member is not None and not response.member.isReplica:
+            self.member_remove(response.member.ID)
+            raise ErrorKind.UPGRADE_REQUIRED.error()
+        return response
 
     def member_remove(self, member_id: int) -> t.MemberRemoveResponse:
         """Remove a member permanently. The member then shuts down."""

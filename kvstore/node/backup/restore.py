@@ -23,7 +23,7 @@ from kvstore.apply import StateMachine, convert_to_new_cluster
 from kvstore.config.server import ServerConfig
 from kvstore.errors import ConfigError
 from kvstore.node.backup.file import Backup, read_backup
-from kvstore.node.identity import MemberIdentity, derive
+from kvstore.node.identity import MemberIdentity, derive, member_rows
 from kvstore.node.storage.archive import archive_member
 from kvstore.node.storage.bootstrap import (
     RESTORING,
@@ -132,7 +132,7 @@ def check_unused(disk: Disk, data_dir: str) -> None:
 
 def _log_ids(backup: Backup, identity: MemberIdentity, bump_revision: int) -> dict[MemberId, int]:
     """Derive each member's log ID from the state, the cluster and the revision bump."""
-    fields = (backup.digest, bump_revision, identity.cluster_id, identity.members)
+    fields = (backup.digest, bump_revision, identity.cluster_id, member_rows(identity.members))
     seed = hashlib.sha256(msgspec.msgpack.encode(fields)).digest()
     log_ids = {}
     for member in identity.members:

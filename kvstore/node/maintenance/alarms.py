@@ -21,7 +21,7 @@ from kvstore.node.formatting import mib, named
 from kvstore.node.internal_proposals import InternalProposals
 from kvstore.node.status import NodeStatus
 from kvstore.runtime.memory_limit import MemoryLimit
-from kvstore.types import AlarmAction, AlarmMember, AlarmRequest, AlarmType
+from kvstore.types import AlarmAction, AlarmMember, AlarmRequest, AlarmType, MemberId
 from wal.wal import Wal
 
 log = logging.getLogger("kvstore.server")
@@ -166,6 +166,10 @@ class Alarms:
 
     def raise_for(self, member_id: int, alarm: AlarmType) -> None:
         """Raise an alarm for a member, or for the whole cluster if ``member_id`` is 0."""
+        member = self._machine.roster.members.get(MemberId(member_id))
+        if member_id and (member is None or member.isReplica):
+            # A replica must not block writes, and a joining member may turn out to be one.
+            return
         raised = AlarmMember(member_id, alarm)
         if raised in self._machine.alarms or alarm in self._proposing:
             return

@@ -214,13 +214,13 @@ class ClusterHealthCollector:
             name=row.name,
             peer_urls=tuple(row.peerURLs),
             client_urls=tuple(row.clientURLs),
-            role="learner" if row.isLearner else health.role,
+            role="replica" if row.isReplica else "learner" if row.isLearner else health.role,
             reachable=is_reachable,
             unreachable_seconds=None if silent is None else round(silent, 1),
             lag=lag,
             alarms=tuple(map(_name, alarms)),
             clock_seconds=0.0 if member == self._view.member_id else self._clocks.get(member),
-            learner_seconds=round(now - since, 1) if row.isLearner else None,
+            learner_seconds=round(now - since, 1) if row.isLearner and not row.isReplica else None,
             series=msgspec.structs.replace(health.series, lag=lags),
         )
 

@@ -9,6 +9,8 @@ indicates a bit flip, a faulty disk or a bug.
 - Otherwise the correct state is unknown. CORRUPT is raised for the whole cluster (member 0, as in
   etcd), which blocks all writes.
 
+Replicas have no say in this. One that differs from the state that the others agree on stops.
+
 A member checks its own recorded hash before it stops; the leader supplies only the index and the
 majority's hash.
 """
@@ -150,9 +152,28 @@ class CorruptionCheck:
                 except msgspec.DecodeError as error:
                     name = self._view.named(member)
                     log.warning("%s sent malformed state hashes: %s", name, error)
-        verdict = judge(notes, len(self._view.roster.members))
-        if not verdict.index or not self._view.leads:
+        if not self._view.leads:
             return
+        roster = self._view.roster
+        replicas = {each: notes.pop(each) for each in sorted(notes) if roster.is_replica(each)}
+        members_total = sum(not member.isReplica for member in roster.members.values())
+        verdict = judge(notes, members_total)
+        if verdict.index:
+            self._enforce(verdict)
+        if members_total == 1:
+            self._check_replicas(replicas, own_notes)
+        elif verdict.index in own_notes and own_notes[verdict.index] == verdict.majority_hash:
+            # The hash is cumulative, so the verdict also confirms the earlier ones.
+            confirmed = {index: own for index, own in own_notes.items() if index <= verdict.index}
+            self._check_replicas(replicas, confirmed)
+
+    def _check_replicas(self, notes: dict[int, dict[int, int]], correct: dict[int, int]) -> None:
+        for member, held in notes.items():
+            index = max(held.keys() & correct.keys(), default=0)
+            if index and held[index] != correct[index]:
+                self._enforce(HashVerdict(index, correct[index], (member,)))
+
+    def _enforce(self, verdict: HashVerdict) -> None:
         self.compared_total += 1
         if verdict.undecided:
             self.differences_total += 1

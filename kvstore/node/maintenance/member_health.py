@@ -178,7 +178,7 @@ class MemberHealthSampler:
         started = self._wal.write_started
         return MemberHealth(
             id=f"{view.member_id:x}",
-            role="leader" if view.leads else "learner" if view.is_learner else "follower",
+            role=view.role_name,
             reachable=True,
             version=KVSTORE_VERSION,
             leader="" if view.leader == NO_NODE else f"{view.leader:x}",
@@ -198,6 +198,7 @@ class MemberHealthSampler:
             up_seconds=round(now - self._started, 1),
             leader_changes=sum(now - at < ELECTION_SECONDS for at in self._elections),
             rebuilding=self._rebuild.active,
+            stale=view.is_replica and view.is_stale,
             damaged_files=max(0, self._scrub.damaged_total - self._scrub.repaired_total),
             puts_per_second=_rate(before, sample, before.puts_total, sample.puts_total),
             gets_per_second=_rate(before, sample, before.gets_total, sample.gets_total),

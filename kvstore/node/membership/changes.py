@@ -13,8 +13,9 @@ import msgspec
 from kvstore.apply import CommandOutcome
 from kvstore.apply.members import MemberList
 from kvstore.auth.identity import ANONYMOUS, Identity
-from kvstore.commands import Kind, MembershipAction, MembershipChange
+from kvstore.commands import FORMAT_WITH_REPLICAS, Kind, MembershipAction, MembershipChange
 from kvstore.errors import ErrorKind, KvError
+from kvstore.node.membership.cluster_version import QUERY_SECONDS
 from kvstore.node.membership.reconfig_check import ChangeRequest, ReconfigCheck
 from kvstore.node.replication.proposals import Proposals
 from kvstore.node.sliced_task import deliver
@@ -29,6 +30,8 @@ RESPONSE_MARGIN_SECONDS = 0.25
 
 The caller then receives "unhealthy cluster", which is safe to retry, instead of timing out.
 """
+FORMAT_WAIT_SECONDS = 2 * QUERY_SECONDS
+"""How long a replica's addition waits for a new or just upgraded cluster to enable replicas."""
 CHANGES_MAX = 64
 """The limit on pending changes, and on pending checks; further ones get a retryable error."""
 
@@ -151,7 +154,23 @@ class MembershipChanges:
         self._last_request = number = self._last_request + 1
         check_deadline = deadline - min(RESPONSE_MARGIN_SECONDS, (deadline - self._view.now()) / 2)
         self._changes[number] = _PendingChange(request, reply, check_deadline, deadline, identity)
-        self._attempt(number)
+        if request.action is MembershipAction.ADD_REPLICA:
+            halfway = (self._view.now() + check_deadline) / 2
+            self._await_format(number, min(halfway, self._view.now() + FORMAT_WAIT_SECONDS))
+        else:
+            self._attempt(number)
+
+    def _await_format(self, number: int, until: float) -> None:
+        """Attempt a change once all members support replicas; an older one could not decode it."""
+        view = self._view
+        if number not in self._changes:
+            return
+        if view.machine.state_format >= FORMAT_WITH_REPLICAS:
+            self._attempt(number)
+        elif view.now() >= until:
+            self._settle(number, ErrorKind.UPGRADE_REQUIRED.error())
+        else:
+            view.loop.call_later(RETRY_SECONDS, self._await_format, number, until)
 
     def _attempt(self, number: int) -> None:
         pending = self._changes.get(number)
@@ -224,7 +243,7 @@ class MembershipChanges:
         assert change is not None, "an applied change was proposed"
         if change.action == MembershipAction.UPDATE:
             return True
-        if change.action == MembershipAction.ADD:
+        if change.action in (MembershipAction.ADD, MembershipAction.ADD_REPLICA):
             return change.member_id in self._view.raft.configuration.members()
         return self._is_settled()
 

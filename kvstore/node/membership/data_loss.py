@@ -70,8 +70,9 @@ class LostMembers:
         ]
 
     def first(self) -> int | None:
-        """Return the next member to replace."""
-        return min(self.waiting(), default=None)
+        """Return the next member to replace. Replicas come last, so they never delay a voter."""
+        is_replica = self._view.roster.is_replica
+        return min(self.waiting(), key=lambda each: (is_replica(each), each), default=None)
 
     def log_once(self, message: str) -> None:
         """Log a message unless it repeats the previous one."""

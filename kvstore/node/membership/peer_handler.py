@@ -162,6 +162,8 @@ class PeerHandler:
             }
             if member.isLearner:
                 row["isLearner"] = True
+            if member.isReplica:
+                row["isReplica"] = True
             rows.append(row)
         return json.dumps(rows).encode()
 

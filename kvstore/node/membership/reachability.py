@@ -105,7 +105,7 @@ class Reachability:
     async def _run_check(self, urls: tuple[str, ...]) -> None:
         view = self._view
         try:
-            cause = await self._find_cause(urls) if urls and view.others else ""
+            cause = await self._find_cause(urls) if urls and self._witnesses() else ""
         finally:
             self._check = None
         error = cause and (
@@ -122,9 +122,14 @@ class Reachability:
             log.info("this member is reachable at its registered peer URL again")
         view.peer_url_error = error
 
+    def _witnesses(self) -> list[int]:
+        """Return the peers to ask. A replica's network must not make a voter unready."""
+        view = self._view
+        return [each for each in view.others if not view.roster.is_replica(each)]
+
     async def _find_cause(self, urls: tuple[str, ...]) -> str:
         view = self._view
-        others = view.others
+        others = self._witnesses()
         failures = await self._ask([each for each in others if view.is_linked(each)])
         self._is_confirmed = failures is None
         if failures is None:

@@ -7,6 +7,7 @@ from collections.abc import Callable
 
 import msgspec
 
+from kvstore.apply.members import check_promotable
 from kvstore.commands import MembershipAction, MembershipChange
 from kvstore.config.server import ServerConfig
 from kvstore.errors import Code, ErrorKind, KvError
@@ -21,6 +22,8 @@ HEALTH_SECONDS = 5.0
 """How long a link must have been up to count as healthy, as in etcd."""
 REPLACING_VOTERS_MIN = 3
 """A smaller cluster loses its quorum when one voter fails."""
+REPLICAS_MAX = 16
+"""The leader sends every entry to every replica, so each one takes some of its write capacity."""
 IN_SYNC_TENTHS = 9
 """A learner is in sync once it has this many tenths of the leader's log."""
 
@@ -85,6 +88,9 @@ class ReconfigCheck:
         match request.action:
             case MembershipAction.ADD:
                 ready = self._admit_addition(request)
+                member_id = added_member_id(urls, int(self._unix_seconds()))
+            case MembershipAction.ADD_REPLICA:
+                self._admit_replica(request)
                 member_id = added_member_id(urls, int(self._unix_seconds()))
             case MembershipAction.REMOVE:
                 ready = self._admit_removal(self._known(request))
@@ -153,10 +159,16 @@ class ReconfigCheck:
             # A learner does not change the quorum, so it need not wait for new links to age.
             ready = self._is_healthy(voters, needed) or request.is_learner
         self._check_urls_unused(request, ignored_id=0)
-        learners = sum(member.isLearner for member in self._view.roster.listed())
+        learners = sum(row.isLearner and not row.isReplica for row in self._view.roster.listed())
         if request.is_learner and learners >= self._config.max_learners:
             raise ErrorKind.TOO_MANY_LEARNERS.error()
         return ready
+
+    def _admit_replica(self, request: ChangeRequest) -> None:
+        """Check the addition of a replica. It never votes, so the quorum needs no checks."""
+        self._check_urls_unused(request, ignored_id=0)
+        if sum(member.isReplica for member in self._view.roster.listed()) >= REPLICAS_MAX:
+            raise ErrorKind.TOO_MANY_REPLICAS.error()
 
     def _check_urls_unused(self, request: ChangeRequest, ignored_id: int) -> None:
         others = [member for member in self._view.roster.listed() if ignored_id != member.ID]
@@ -208,8 +220,7 @@ class ReconfigCheck:
         return self._is_healthy(rest, _quorum(len(voters)))
 
     def _admit_promotion(self, member: Member) -> None:
-        if not member.isLearner:
-            raise ErrorKind.MEMBER_NOT_LEARNER.error()
+        check_promotable(member)
         progress = self._view.raft.progress().get(NodeId(member.ID))
         match = int(progress["match"]) if progress is not None else 0
         if 10 * match < IN_SYNC_TENTHS * self._view.raft.last_index:

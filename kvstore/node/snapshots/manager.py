@@ -43,6 +43,8 @@ log = logging.getLogger("kvstore.snapshot")
 
 RETRY_SECONDS = 1.0
 """The delay after a failure to take or send a snapshot, to avoid a busy loop."""
+REPLICA_RETRY_SECONDS_MAX = 60.0
+"""The delay doubles up to this for a replica, so that a broken one costs the leader little."""
 WRITE_BYTES = 256 * 1024
 WRITE_CHUNKS_MAX = 256
 """The limits on a single write to the snapshot file."""
@@ -103,6 +105,7 @@ class SnapshotManager:
         self._awaited = 0
         """The number of callers waiting for the snapshot in progress."""
         self._sending: dict[NodeId, asyncio.Task[None]] = {}
+        self._replica_delays: dict[NodeId, float] = {}
         self._sink: ReceivedSnapshot | None = None
         self._ready: tuple[SnapshotMeta, SnapshotFile, StateMachine] | None = None
         self._retry_at = 0.0
@@ -358,10 +361,14 @@ class SnapshotManager:
         except Exception as error:  # noqa: BLE001
             # Report every failure, because Raft sends this follower nothing in the meantime.
             log.warning("failed to send a snapshot to %s: %s", self._view.named(member), error)
-            await asyncio.sleep(RETRY_SECONDS)
+            delay = self._replica_delays.get(member, RETRY_SECONDS)
+            if self._view.roster.is_replica(member):
+                self._replica_delays[member] = min(2 * delay, REPLICA_RETRY_SECONDS_MAX)
+            await asyncio.sleep(delay)
             report = SnapshotSent(member, ok=False, index=Index(0))
         else:
             log.info("%s has the snapshot at index %d", self._view.named(member), file.meta.index)
+            self._replica_delays.pop(member, None)
             report = SnapshotSent(member, ok=True, index=file.meta.index)
         # Delete before reporting: Raft may request the next snapshot in the same iteration, and
         # does so only once.

@@ -488,6 +488,8 @@ def test_learner_is_added_and_promoted_right_after_a_voter(via: int) -> None:
         await cluster[via].call("member_add", addition(learner, learner=True), ETCDCTL)
         assert cluster.loop.now - began < 1.0
         await Operator(cluster).join(learner)
+        # The learner can apply its own entries before the leader has its acknowledgment.
+        await asyncio.sleep(0.1)
         await cluster[via].call("member_promote", t.MemberPromoteRequest(learner.known_id), ETCDCTL)
 
     run_scenario(work, 1, size=1)

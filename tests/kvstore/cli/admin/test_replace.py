@@ -8,7 +8,7 @@ import pytest
 
 from kvstore.cli.admin.replace import Addition, Replacement
 from kvstore.client import Client
-from kvstore.errors import ErrorKind
+from kvstore.errors import ErrorKind, KvError
 from kvstore.types import Member, ResponseHeader, StatusResponse
 
 VOTERS = [
@@ -34,11 +34,11 @@ class FakeCluster:
         self.calls.append(f"remove {member:x}")
         del self.members[member]
 
-    def member_add(self, urls: tuple[str, ...], *, learner: bool) -> SimpleNamespace:
+    def member_add(self, urls: tuple[str, ...], *, learner: bool, replica: bool) -> SimpleNamespace:
         assert learner
         self.calls.append(f"add {','.join(urls)}")
         # The new member starts immediately.
-        added = Member(32, "m3", urls, ("http://new:2379",), isLearner=True)
+        added = Member(32, "m3", urls, ("http://new:2379",), isLearner=True, isReplica=replica)
         self.members[32] = added
         self.running.add(32)
         return SimpleNamespace(member=added)
@@ -124,6 +124,34 @@ def test_lost_learner_is_replaced_by_id():
     cluster = FakeCluster([*VOTERS, LEARNER], {1, 2})
     replace(cluster, "10")
     assert cluster.calls == ["remove 10", "add http://m3:2380", "promote 20"]
+
+
+REPLICA = Member(16, "m3", LEARNER.peerURLs, LEARNER.clientURLs, isLearner=True, isReplica=True)
+
+
+@pytest.mark.parametrize(("member", "urls"), [("m3", ()), ("10", ()), ("m3", REPLICA.peerURLs)])
+def test_lost_replica_is_replaced_by_a_replica(member, urls):
+    cluster = FakeCluster([*VOTERS, REPLICA], {1, 2})
+    replace(cluster, member, *urls)
+    assert cluster.calls == ["remove 10", "add http://m3:2380"]
+    assert cluster.members[32].isReplica
+
+
+def test_interrupted_replacement_of_a_replica_resumes_without_a_promotion():
+    cluster = FakeCluster(VOTERS, {1, 2})
+    client = cast(Client, cluster)
+    Replacement(client, "m3", REPLICA.peerURLs, 60.0, lambda _: None, is_replica=True).run()
+    assert cluster.calls == ["add http://m3:2380"]
+    assert cluster.members[32].isReplica
+    with pytest.raises(click.ClickException, match="is not a replica"):
+        Replacement(client, "m2", [], 60.0, is_replica=True).run()
+
+
+def test_addition_does_not_promote_a_replica():
+    cluster = FakeCluster([*VOTERS, REPLICA], {1, 2, 16})
+    with pytest.raises(KvError, match="a replica cannot be promoted"):
+        Addition(cast(Client, cluster), "m3", REPLICA.peerURLs, 60.0).run()
+    assert cluster.calls == []
 
 
 UNSTARTED = Member(33, "", ("http://m4:2380",), (), isLearner=True)
