@@ -135,6 +135,34 @@ def _render(directory: Path, values: dict[str, Any], *more: str) -> list[dict[st
     return chart.resources_of(chart.helm(*chart.TEMPLATE, "--values", path, *more))
 
 
+@needs_helm
+def test_read_replicas_join_as_replicas_and_leave_the_voters_unchanged(tmp_path: Path) -> None:
+    values = {"readReplicas": {"count": 2, "nodeSelector": {"site": "b"}}}
+    resources = {(it["kind"], it["metadata"]["name"]): it for it in _render(tmp_path, values)}
+    assert resources["StatefulSet", "kvstore"] == _stateful_set(_manifest("kvstore"))
+    replicas = resources["StatefulSet", "kvstore-read"]
+    pod = replicas["spec"]["template"]
+    assert (replicas["spec"]["replicas"], pod["spec"]["nodeSelector"]) == (2, {"site": "b"})
+    selecting = [
+        name
+        for (kind, name), it in resources.items()
+        if kind == "Service" and it["spec"]["selector"].items() <= pod["metadata"]["labels"].items()
+    ]
+    assert sorted(selecting) == ["kvstore-read", replicas["spec"]["serviceName"]]
+    env = chart.member_env(replicas)
+    assert env["KVSTORE_INITIAL_CLUSTER_STATE"] == "existing"
+    url = env["KVSTORE_INITIAL_ADVERTISE_PEER_URLS"]
+    assert url == "http://$(KVSTORE_NAME).kvstore-read-headless.kvstore.svc.cluster.local:2380"
+    job = chart.only(list(resources.values()), "Job")
+    assert chart.member_env(job)["READ_REPLICAS"].split(",") == [
+        f"{name}={url.replace('$(KVSTORE_NAME)', name)}"
+        for name in ("kvstore-read-0", "kvstore-read-1")
+    ]
+    policy = resources["NetworkPolicy", "kvstore"]["spec"]
+    assert policy["podSelector"] == policy["ingress"][0]["from"][0]["podSelector"]
+    assert policy["podSelector"]["matchExpressions"][0]["values"] == ["member", "read-replica"]
+
+
 def _scalars(node: Any) -> list[Any]:
     """Return every key and leaf of a document."""
     if isinstance(node, dict):

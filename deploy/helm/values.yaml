@@ -13,13 +13,23 @@ image:
   pullPolicy: IfNotPresent
   pullSecrets: []
 
-# Number of members. See README.md before scaling up or down.
+# Number of voting members. See README.md before scaling up or down.
 replicaCount: 3
 # Number of initial members. Do not change it after installation. For a single-member cluster, also set this to 1.
 initialReplicaCount: 3
 # With `existing`, a pod with an empty volume can only join the cluster; it never bootstraps a new one.
 initialClusterState: new
 initialClusterToken: kvstore-k8s
+
+# Members that serve clients but never vote, behind the Service RELEASE-read. See README.md before scaling down.
+readReplicas:
+  count: 0
+  # If set, each of these replaces the top-level value of the same name.
+  resources: {}
+  nodeSelector: {}
+  tolerations: []
+  affinity: {}
+  topologySpreadConstraints: []
 
 # Confirms that the manual steps of a rejected upgrade are done. The error prints the value, which is valid once.
 confirmUpgrade: ""
@@ -85,11 +95,12 @@ persistence:
   annotations: {}
   labels: {}
 
-# All data is kept in memory. See docs/operations/space.md for sizing.
+# All data is kept in memory: allow 1.25 times the quota (2 GiB by default) plus 384 MiB. A lower limit lowers the quota.
+# See docs/operations/space.md.
 resources:
   requests:
     cpu: 500m
-    memory: 1Gi
+    memory: 3Gi
 
 podAnnotations: {}
 podLabels: {}

@@ -1,4 +1,4 @@
-# Rendered by `make manifests` from deploy/helm, 87e6e7243195ded5
+# Rendered by `make manifests` from deploy/helm, 83d9194aa3722733
 ---
 # Source: kvstore/templates/networkpolicy.yaml
 # Without TLS, any process that can reach the peer port can impersonate a member.
@@ -316,7 +316,7 @@ spec:
           resources:
             requests:
               cpu: 500m
-              memory: 1Gi
+              memory: 3Gi
           volumeMounts:
             - name: data
               mountPath: /var/lib/kvstore

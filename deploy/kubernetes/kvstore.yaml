@@ -1,4 +1,4 @@
-# Rendered by `make manifests` from deploy/helm, 77b4fdb71065baac
+# Rendered by `make manifests` from deploy/helm, 230e67f67693de05
 ---
 # Source: kvstore/templates/networkpolicy.yaml
 # Without TLS, any process that can reach the peer port can impersonate a member.
@@ -298,7 +298,7 @@ spec:
           resources:
             requests:
               cpu: 500m
-              memory: 1Gi
+              memory: 3Gi
           volumeMounts:
             - name: data
               mountPath: /var/lib/kvstore

@@ -48,6 +48,11 @@ class Upgrade(NamedTuple):
 UPGRADES: Final = {
     "unchanged": Upgrade(EVERYTHING, EVERYTHING),
     "scale-up": Upgrade(DEFAULTS, "replicaCount=5"),
+    "read-replicas": Upgrade("readReplicas.count=1", "readReplicas.count=2"),
+    "fewer-read-replicas": Upgrade("readReplicas.count=1", DEFAULTS, "ID_OF_kvstore-read-0", True),
+    "read-replica-urls": Upgrade(
+        "readReplicas.count=1", f"readReplicas.count=1,{PEER_TLS}", "readReplicas.count=0"
+    ),
     "pause": Upgrade(DEFAULTS, "replicaCount=0"),
     "client-tls": Upgrade(DEFAULTS, CLIENT_TLS),
     "enable-auth": Upgrade(DEFAULTS, ROOT),

@@ -35,6 +35,38 @@ The volume {{ $claim }} is left from an earlier pod. If that member was removed,
 {{- end -}}
 {{- end -}}
 
+{{- define "kvstore.check.readReplicaCount" -}}
+{{- $name := include "kvstore.readName" .root -}}
+{{- $live := int .liveRead.members -}}
+{{- $next := int (.root.Values.readReplicas).count -}}
+{{- if lt $next $live }}
+{{- $claims := list }}
+readReplicas.count would drop from {{ $live }} to {{ $next }}. Deleted pods remain members, which blocks new features after upgrades.
+  1. Find the member IDs: {{ .cli }} member list
+  2. Remove these members:
+  {{- range untilStep $next $live 1 }}
+  {{- $claims = append $claims (printf "data-%s-%d" $name .) }}
+       {{ $.cli }} member remove ID_OF_{{ $name }}-{{ . }}
+  {{- end }}
+  {{- if .liveRead.claim }}
+  3. After the upgrade, delete their volumes: {{ .kubectl }} delete pvc {{ join " " $claims }}
+  {{- end }}
+{{ end -}}
+{{- include "kvstore.check.scaleUp" (merge (dict "name" $name "live" .liveRead "next" (dict "members" $next)) (pick . "root" "cli" "kubectl")) -}}
+{{- end -}}
+
+{{- define "kvstore.check.readReplicaChanges" -}}
+{{- if and .liveRead.members (.root.Values.readReplicas).count -}}
+{{- $live := .liveRead -}}
+{{- $next := include "kvstore.describe" (include "kvstore.readStatefulSet" .root | fromYaml) | fromJson -}}
+{{- $volumes := include "kvstore.check.volumes" (merge (dict "live" $live "next" $next) (pick . "root" "name" "cli" "kubectl")) -}}
+{{- if or $volumes (ne $live.peerUrl $next.peerUrl) }}
+The peer URLs or the volumes of the read replicas would change, which they cannot follow.
+  Remove them first, in an upgrade that only sets readReplicas.count=0, and add them again afterward.
+{{ end -}}
+{{- end -}}
+{{- end -}}
+
 {{- define "kvstore.check.peers" -}}
 {{- $first := printf "%s-0" .name -}}
 {{- $url := replace "$(KVSTORE_NAME)" $first .next.peerUrl -}}

@@ -248,3 +248,39 @@ env:
     defaultMode: 0440
 {{- end }}
 {{- end -}}
+
+{{- define "kvstore.readName" -}}
+{{ include "kvstore.fullname" . }}-read
+{{- end -}}
+
+{{/* The DNS domain of the read replicas' stable hostnames. */}}
+{{- define "kvstore.readDomain" -}}
+{{ include "kvstore.readName" . }}-headless.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+{{- end -}}
+
+{{/* The peer URL of the read replica `name`. */}}
+{{- define "kvstore.readPeerUrl" -}}
+{{ include "kvstore.peerScheme" .root }}://{{ .name }}.{{ include "kvstore.readDomain" .root }}:{{ .root.Values.containerPorts.peer }}
+{{- end -}}
+
+{{/* The StatefulSet of the read replicas: that of the voters, with the overrides in readReplicas. */}}
+{{- define "kvstore.readStatefulSet" -}}
+{{- $values := omit .Values "readReplicas" -}}
+{{- range $name, $value := omit .Values.readReplicas "count" -}}
+  {{- if $value }}{{ $_ := set $values $name $value }}{{ end -}}
+{{- end -}}
+{{- $root := dict "Values" $values "readReplicas" (.Values.readReplicas).count "Release" .Release "Chart" .Chart "Capabilities" .Capabilities "Files" .Files "Template" .Template -}}
+{{- include (print .Template.BasePath "/statefulset.yaml") $root -}}
+{{- end -}}
+
+{{/* The label selector of the pods that are cluster members: voters and read replicas. */}}
+{{- define "kvstore.memberPods" -}}
+matchLabels:
+  {{- include "kvstore.selector" . | nindent 2 }}
+{{- if (.Values.readReplicas).count }}
+matchExpressions:
+  - {key: app.kubernetes.io/component, operator: In, values: [member, read-replica]}
+{{- else }}
+  app.kubernetes.io/component: member
+{{- end }}
+{{- end -}}

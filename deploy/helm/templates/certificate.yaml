@@ -21,6 +21,14 @@ spec:
     - {{ printf "%s.%s" $full .Release.Namespace | quote }}
     - {{ printf "%s.%s.svc" $full .Release.Namespace | quote }}
     - {{ printf "%s.%s.svc.%s" $full .Release.Namespace .Values.clusterDomain | quote }}
+    {{- if (.Values.readReplicas).count }}
+    {{- $read := include "kvstore.readName" . }}
+    - {{ printf "*.%s" (include "kvstore.readDomain" .) | quote }}
+    - {{ $read | quote }}
+    - {{ printf "%s.%s" $read .Release.Namespace | quote }}
+    - {{ printf "%s.%s.svc" $read .Release.Namespace | quote }}
+    - {{ printf "%s.%s.svc.%s" $read .Release.Namespace .Values.clusterDomain | quote }}
+    {{- end }}
     - localhost
   ipAddresses: ["127.0.0.1"]
   issuerRef:

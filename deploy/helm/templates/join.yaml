@@ -12,6 +12,15 @@ template:
         {{- include "kvstore.jobContainer" . | nindent 8 }}
           - name: MEMBERS
             value: {{ include "kvstore.memberList" (dict "root" . "ordinals" (until (int .Values.replicaCount))) | quote }}
+          {{- if (.Values.readReplicas).count }}
+          {{- $members := list }}
+          {{- range until (int (.Values.readReplicas).count) }}
+          {{- $name := printf "%s-%d" (include "kvstore.readName" $) . }}
+          {{- $members = append $members (printf "%s=%s" $name (include "kvstore.readPeerUrl" (dict "root" $ "name" $name))) }}
+          {{- end }}
+          - name: READ_REPLICAS
+            value: {{ join "," $members | quote }}
+          {{- end }}
         command: [sh, -ec]
         args:
           - |
@@ -23,6 +32,13 @@ template:
               if echo "$listed" | grep -F "://$name." | grep -q 'false$'; then continue; fi
               kvstore member add "$name" --promote --peer-urls="$url"
             done
+            {{- if (.Values.readReplicas).count }}
+            for member in $READ_REPLICAS; do
+              name=${member%%=*} url=${member#*=}
+              if echo "$listed" | grep -qF "://$name."; then continue; fi
+              kvstore member add "$name" --replica --peer-urls="$url"
+            done
+            {{- end }}
         resources:
           requests:
             cpu: 100m
@@ -34,9 +50,10 @@ template:
 {{- end -}}
 
 {{- $replicas := int .Values.replicaCount }}
-{{- if and (gt $replicas 1) (or (gt $replicas (int .Values.initialReplicaCount)) (eq (include "kvstore.clusterState" .) "existing")) }}
+{{- $addsVoters := and (gt $replicas 1) (or (gt $replicas (int .Values.initialReplicaCount)) (eq (include "kvstore.clusterState" .) "existing")) }}
+{{- if or $addsVoters (and $replicas (.Values.readReplicas).count) }}
 {{- $spec := include "kvstore.joinJob" . }}
-# Adds each pod that is not a voting member yet. It is not a hook: with --wait, and in Argo CD, hooks run
+# Adds each pod that is not a member yet. It is not a hook: with --wait, and in Argo CD, hooks run
 # only once all pods are ready, and the new pods are not ready until they are members.
 apiVersion: batch/v1
 kind: Job

@@ -9,18 +9,14 @@ metadata:
     {{- include "kvstore.labels" . | nindent 4 }}
 spec:
   podSelector:
-    matchLabels:
-      {{- include "kvstore.selector" . | nindent 6 }}
-      app.kubernetes.io/component: member
+    {{- include "kvstore.memberPods" . | nindent 4 }}
   policyTypes: [Ingress]
   ingress:
     - ports:
         - port: peer
       from:
         - podSelector:
-            matchLabels:
-              {{- include "kvstore.selector" . | nindent 14 }}
-              app.kubernetes.io/component: member
+            {{- include "kvstore.memberPods" . | nindent 12 }}
     - ports:
         - port: metrics
     - ports:

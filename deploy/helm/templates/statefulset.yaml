@@ -1,9 +1,13 @@
 {{- $v := .Values }}
 {{- $full := include "kvstore.fullname" . }}
-{{- $domain := include "kvstore.domain" . }}
+{{- /* kvstore.readStatefulSet renders this file again, with `readReplicas` set to their number. */}}
+{{- $isRead := not (empty .readReplicas) }}
+{{- $name := include (ternary "kvstore.readName" "kvstore.fullname" $isRead) . }}
+{{- $component := ternary "read-replica" "member" $isRead }}
+{{- $domain := include (ternary "kvstore.readDomain" "kvstore.domain" $isRead) . }}
 {{- $clientSecret := include "kvstore.certificate" (dict "root" . "side" "client") }}
 {{- $peerSecret := include "kvstore.certificate" (dict "root" . "side" "peer") }}
-{{- $state := include "kvstore.clusterState" . }}
+{{- $state := ternary "existing" (include "kvstore.clusterState" .) $isRead }}
 {{- $needsContacts := and (eq $state "existing") (eq (int $v.initialReplicaCount) 1) }}
 {{- if and .Release.IsInstall (eq $state "new") $v.replicaCount (lt (int $v.replicaCount) (int $v.initialReplicaCount)) }}
 {{- fail (printf "replicaCount (%d) is less than initialReplicaCount (%d), but all initial members must start. Set both to %d" (int $v.replicaCount) (int $v.initialReplicaCount) (int $v.replicaCount)) }}
@@ -11,19 +15,19 @@
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: {{ $full | quote }}
+  name: {{ $name | quote }}
   namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "kvstore.labels" . | nindent 4 }}
   # The next upgrade is checked against these.
   annotations:
-    kvstore/members: {{ $v.replicaCount | default (include "kvstore.live" . | fromJson).members | default $v.initialReplicaCount | quote }}
+    kvstore/members: {{ .readReplicas | default $v.replicaCount | default (include "kvstore.live" . | fromJson).members | default $v.initialReplicaCount | quote }}
     {{- if $v.auth.rbac.create }}
     kvstore/root-password-secret: {{ printf "%s/%s" (include "kvstore.passwordSecret" .) $v.auth.rbac.existingSecretPasswordKey | quote }}
     {{- end }}
 spec:
-  replicas: {{ $v.replicaCount }}
-  serviceName: {{ printf "%s-headless" $full | quote }}
+  replicas: {{ and $v.replicaCount (default $v.replicaCount .readReplicas) }}
+  serviceName: {{ printf "%s-headless" $name | quote }}
   # Members only become ready once they form a majority, so they must start in parallel.
   podManagementPolicy: Parallel
   updateStrategy:
@@ -31,12 +35,12 @@ spec:
   selector:
     matchLabels:
       {{- include "kvstore.selector" . | nindent 6 }}
-      app.kubernetes.io/component: member
+      app.kubernetes.io/component: {{ $component }}
   template:
     metadata:
       labels:
         {{- include "kvstore.labels" . | nindent 8 }}
-        app.kubernetes.io/component: member
+        app.kubernetes.io/component: {{ $component }}
         {{- with $v.podLabels }}
         {{- include "kvstore.stringMap" . | nindent 8 }}
         {{- end }}
@@ -67,7 +71,7 @@ spec:
       {{- else if $v.podAntiAffinityPreset }}
       affinity:
         podAntiAffinity:
-          {{- $term := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" (merge (dict "app.kubernetes.io/component" "member") (include "kvstore.selector" . | fromYaml))) }}
+          {{- $term := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" (merge (dict "app.kubernetes.io/component" $component) (include "kvstore.selector" . | fromYaml))) }}
           {{- if eq $v.podAntiAffinityPreset "hard" }}
           requiredDuringSchedulingIgnoredDuringExecution:
             {{- toYaml (list $term) | nindent 12 }}
@@ -86,7 +90,7 @@ spec:
           labelSelector:
             matchLabels:
               {{- include "kvstore.selector" . | nindent 14 }}
-              app.kubernetes.io/component: member
+              app.kubernetes.io/component: {{ $component }}
         {{- end }}
       {{- with include "kvstore.scheduling" . | trim }}
       {{- . | nindent 6 }}
@@ -126,7 +130,7 @@ spec:
             - name: KVSTORE_LISTEN_PEER_URLS
               value: {{ include "kvstore.peerScheme" . }}://0.0.0.0:{{ $v.containerPorts.peer }}
             - name: KVSTORE_INITIAL_ADVERTISE_PEER_URLS
-              value: {{ include "kvstore.peerUrl" (dict "root" . "name" "$(KVSTORE_NAME)") | quote }}
+              value: {{ include (ternary "kvstore.readPeerUrl" "kvstore.peerUrl" $isRead) (dict "root" . "name" "$(KVSTORE_NAME)") | quote }}
             # For probes and Prometheus. This port has no TLS and exposes no keys or values.
             - name: KVSTORE_LISTEN_METRICS_URLS
               value: http://0.0.0.0:{{ $v.containerPorts.metrics }}

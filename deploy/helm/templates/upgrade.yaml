@@ -13,10 +13,16 @@
   {{- $next := include (print .Template.BasePath "/statefulset.yaml") . | fromYaml }}
   {{- $_ = set $context "next" (include "kvstore.describe" $next | fromJson) }}
   {{- $_ = set $context "cli" (printf "%s exec -it %s-0 -- kvstore%s" $kubectl $name (ternary "" " --user=root" (empty $live.rootSecret))) }}
-  {{- range list "founders" "volumes" "backupVolume" }}
+  {{- $read := include "kvstore.lookup" (list . "apps/v1" "StatefulSet" (include "kvstore.readName" .)) | fromJson }}
+  {{- $_ = set $context "liveRead" (dict "members" 0) }}
+  {{- if $read }}
+    {{- $_ = set $context "liveRead" (include "kvstore.describe" $read | fromJson) }}
+    {{- $versions = append $versions $read.metadata.generation }}
+  {{- end }}
+  {{- range list "founders" "volumes" "backupVolume" "readReplicaChanges" }}
     {{- $blocking = print $blocking (include (print "kvstore.check." .) $context) }}
   {{- end }}
-  {{- range list "scaleDown" "scaleUp" "peers" "rootPassword" }}
+  {{- range list "scaleDown" "scaleUp" "readReplicaCount" "peers" "rootPassword" }}
     {{- $manual = print $manual (include (print "kvstore.check." .) $context) }}
   {{- end }}
   {{- if and $manual $live.rootSecret }}
