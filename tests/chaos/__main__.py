@@ -20,7 +20,6 @@ from tests.chaos.members import World
 from tests.chaos.report import Report, say
 from tests.chaos.rounds import Round, draw
 from tests.checking.history import History
-from tests.e2e.processes import start_all
 
 
 def _supported_faults(substring: str) -> list[Fault]:
@@ -37,12 +36,12 @@ def _run(options: argparse.Namespace, directory: Path) -> None:
     """Run rounds until the time is up or one fails."""
     report = Report()
     drawn = draw(_supported_faults(options.faults), random.Random(options.seed))
-    world = World(directory, options.nodes, options.seed)
+    world = World(directory, options.nodes, options.seed, has_replica=options.replica)
     if options.planted:
         for member in world.all_members:
             member.tampering["CHAOS_PLANTED"] = options.planted
     try:
-        start_all(world.members)
+        world.start()
         while not report.rounds or report.seconds < options.minutes * 60:
             one = Round(world, report.rounds + 1, options.seed, report)
             try:
@@ -67,6 +66,7 @@ def main(arguments: Sequence[str]) -> int:
     """Return 0 if no violation was found, otherwise 1."""
     parser = runs.new_parser("make chaos", __doc__)
     parser.add_argument("--nodes", type=int, choices=(3, 5), default=3)
+    parser.add_argument("--replica", action="store_true", help="add a read replica to the nodes")
     parser.add_argument("--faults", default="", help="only inject faults whose name contains this")
     parser.add_argument("--no-go-client", action="store_true", help="run without etcd's Go client")
     parser.add_argument("--go-program", type=Path, help=argparse.SUPPRESS)
@@ -77,8 +77,10 @@ def main(arguments: Sequence[str]) -> int:
     command = f"make chaos MINUTES={options.minutes:g} NODES={options.nodes} SEED={options.seed}"
     if options.faults:
         command += f" FAULTS={shlex.quote(options.faults)}"
-    if options.planted:
-        command += f" ARGS=--planted={options.planted}"
+    extra = [f"--planted={options.planted}"] * bool(options.planted)
+    extra += ["--replica"] * options.replica
+    if extra:
+        command += f" ARGS={shlex.quote(' '.join(extra))}"
     with contextlib.ExitStack() as stack:
         if not (sandbox.is_led() or options.no_go_client):
             directory = stack.enter_context(tempfile.TemporaryDirectory(prefix="chaos-go"))

@@ -21,7 +21,7 @@ from kvstore.errors import KvError
 from tests.chaos import sandbox
 from tests.chaos.relay import Address, Relay, Wires
 from tests.e2e.cluster import HOST, free_ports
-from tests.e2e.processes import Member, wait_for
+from tests.e2e.processes import Member, start_all, wait_for
 
 SETTLE_SECONDS: Final = 60.0
 FLAGS: Final = (
@@ -118,15 +118,18 @@ class World:
         directory: The output directory.
         size: The number of initial members. One spare is also allocated.
         seed: The relay's random seed.
+        has_replica: Whether a read replica joins the initial members.
     """
 
-    def __init__(self, directory: Path, size: int, seed: int) -> None:
+    def __init__(self, directory: Path, size: int, seed: int, *, has_replica: bool = False) -> None:
         self.directory = directory
-        self.size = size
-        places = _plan(directory, size)
+        self.size = size + has_replica
+        """The number of members, including the replica."""
+        places = _plan(directory, size, self.size + 1)
         self.all_members = [ChaosMember(place, places[:size]) for place in places]
         """The initial members and the spare."""
-        self.members, self.spare = self.all_members[:size], self.all_members[size]
+        *self.members, self.spare = self.all_members
+        self.voters, self.replicas = self.members[:size], self.members[size:]
         self.names = ["", *(place.name for place in places)]
         """The names used by the relay; an unknown member's name is empty."""
         self.revision_seen: Callable[[], int] = lambda: 0
@@ -139,6 +142,15 @@ class World:
         for place in places:
             listens = place.host, place.peer_port
             self.wires.order(Relay.open, place.name, place.relay, listens)
+
+    def start(self) -> None:
+        """Start the voters, then add and start the replica."""
+        start_all(self.voters)
+        for replica in self.replicas:
+            with self.voters[0].client() as client:
+                client.member_add([replica.place.peer_url], replica=True)
+            replica.joins = True
+            start_all([replica])
 
     def keep_small_disks(self) -> None:
         """Copy the contents of the small disks, which are discarded with the sandbox."""
@@ -187,6 +199,7 @@ class World:
         self.check_running()
         with contextlib.suppress(KvError), member.client(2.0) as client:
             client.check_health()
+            assert client.status().isReplica == (member in self.replicas), "its role has changed"
             return not client.alarm_list().alarms
         return False
 
@@ -212,14 +225,13 @@ def hold(rng: random.Random, least_seconds: float, most_seconds: float) -> None:
     threading.Event().wait(rng.uniform(least_seconds, most_seconds))
 
 
-def _plan(directory: Path, size: int) -> list[Place]:
+def _plan(directory: Path, size: int, count: int) -> list[Place]:
     inside = sandbox.is_inside()
-    count = size + 1
     ports = free_ports(3 * count)
     places = []
     for number, node in enumerate(plan(directory, ports[:count], ports[count : 2 * count])):
         # Keep a majority on the real disk, so that syncs have a realistic cost.
-        small = inside and size // 2 < number < size
+        small = inside and size // 2 < number < count - 1
         if small:
             sandbox.make_small_disk(node.data_dir)
         places.append(

@@ -382,6 +382,8 @@ class Machines:
         world.note("replace", host.number, "removed")
         await self._retry(lambda: operator.remove_member(host))
         new = world.cluster.new_host()
+        if host in world.replicas:
+            world.replicas.add(new)
         self.damaged.add(new.number)
         self.damaged.discard(host.number)
         world.note("replace", new.number, f"added to replace {host.number}")

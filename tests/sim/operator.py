@@ -59,8 +59,12 @@ class ClientOperator(Operator):
         urls = host.config.initial_advertise_peer_urls
         if not any(row.peerURLs == urls for row in members) and host.known_id:
             return
+        if host in self._world.replicas:
+            await self.add(host, replica=True)
+            return
         # There can be only one learner at a time.
-        others = [row for row in members if row.isLearner and row.peerURLs != urls]
+        learners = [row for row in members if row.isLearner and not row.isReplica]
+        others = [row for row in learners if row.peerURLs != urls]
         await self.add(host, learner=not others)
         own = host.known_id
         await self._step(

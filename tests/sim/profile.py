@@ -13,6 +13,8 @@ class Profile(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         name: The name used on the command line.
         sizes: The cluster sizes to choose from.
+        replicas: The numbers of read replicas to choose from. Their staleness bound assumes
+            accurate clocks, so do not combine them with clock faults.
         seconds: The duration of the workload and faults, in virtual seconds.
         faults: The relative weight of each fault kind (a key of ``FAULTS``).
         fault_every_seconds: The mean time between faults.
@@ -31,6 +33,7 @@ class Profile(msgspec.Struct, frozen=True, kw_only=True):
 
     name: str
     sizes: tuple[int, ...] = (3,)
+    replicas: tuple[int, ...] = (0,)
     seconds: float = 15.0
     faults: dict[str, float]
     fault_every_seconds: float = 1.5
@@ -152,6 +155,21 @@ PROFILES = {
             waiting_for=_table("configuration appended 2, leader elected 1, joint consensus 2"),
             replace_share=0.5,
             workloads=_table("members 1, register 2, append 1, watches 1, leadership 1"),
+        ),
+        Profile(
+            name="replicas",
+            sizes=(1, 3, 3),
+            replicas=(1, 2),
+            seconds=10.0,
+            faults=_table("""
+                crash 2, pause 1, restart 1, partition 2, majority and minority 2, one way cut 1,
+                leader isolated 1, follower left behind 1, disk full 1, machine lost 2
+            """),
+            waiting_for=_table("leader elected 1, snapshot installed 1"),
+            heartbeats_ms=(30,),
+            workloads=_table("register 3, watches 1, leases 1, locks 1, leadership 1"),
+            replace_share=0.5,
+            settings={"snapshot_count": 60, "snapshot_catchup_entries": 10},
         ),
         Profile(
             name="snapshots",

@@ -19,6 +19,7 @@ from tests.checking.violation import ViolationError
 from tests.sim.checkers.consensus import Consensus
 from tests.sim.checkers.disk_truth import DiskTruth
 from tests.sim.checkers.policies import Policies
+from tests.sim.checkers.replicas import Replicas
 from tests.sim.checkers.states import States
 from tests.sim.client import Client, Site
 from tests.sim.faults import FAULTS
@@ -31,6 +32,7 @@ from tests.sim.workloads import WORKLOADS
 from tests.support.cluster import Cluster
 from tests.support.host import Host
 from tests.support.memory_disk import PowerCutError
+from tests.support.operator import Operator
 from tests.support.virtual_loop import current_process
 
 if TYPE_CHECKING:
@@ -107,6 +109,9 @@ class World(Site):
         self.observer.checkers = [self.truth, disks, consensus, self.situation_observer]
         if "policies" in profile.workloads:
             self.observer.checkers.insert(0, Policies(self))
+        self.replicas = Replicas(self)
+        if any(profile.replicas):
+            self.observer.checkers.insert(0, self.replicas)
         self.machines = Machines(self, replace_themselves=alone)
         self.cluster.on_node.append(self.observer.on_node)
         self.changing_members = asyncio.Lock()
@@ -217,6 +222,10 @@ class World(Site):
             self.situation_observer.follow_disk(host)
         async with asyncio.timeout(READY_SECONDS_MAX):
             await self.cluster.start()
+            for _ in range(random.Random(f"replicas {self.seed}").choice(self.profile.replicas)):
+                host = self.cluster.new_host()
+                self.replicas.add(host)
+                await Operator(self.cluster).add(host, replica=True)
         self.working = True
         clients = self._start_workloads()
         await self._work()
@@ -323,5 +332,6 @@ class World(Site):
         await self.machines.settle()
         self.history.last_revision = self.truth.revision
         check_history(self.history, drift_share=DRIFT_MAX, calm_since=calm_since)
+        self.replicas.check_staleness()
         self.truth.compare_whole()
         self.cluster.check()

@@ -181,7 +181,8 @@ def replace_itself(world: World, rng: random.Random, victim: ChaosMember) -> boo
         rows: Sequence[Member] = ()
         with contextlib.suppress(KvError), victim.client() as client:
             rows = client.member_list(linearizable=True).members
-        whole = [row for row in rows if row.name and not row.isLearner and old_id != row.ID]
+        settled = [row for row in rows if row.isReplica or not row.isLearner]
+        whole = [row for row in settled if row.name and old_id != row.ID]
         return len(whole) == len(rows) == world.size
 
     wait_for(f"{victim.name} votes under a new ID", votes_under_new_id, REPLACED_SECONDS)

@@ -61,7 +61,7 @@ def move_leader(world: World, rng: random.Random) -> bool:
     moved = 0
     for _ in range(rng.randint(1, 4)):
         before = world.leader()
-        target = rng.choice([member for member in world.members if member is not before])
+        target = rng.choice([member for member in world.voters if member is not before])
         _transfer_leadership(before, target)
         moved += world.leader() is target
         hold(rng, 0.2, 1.5)
