@@ -213,7 +213,13 @@ def puts(url: str, rate: int, seconds: int, connections: int, pids: Sequence[int
 
 
 def watch(
-    url: str, rate: int, seconds: int, connections: int, watchers: int, pids: Sequence[int] = ()
+    url: str,
+    rate: int,
+    seconds: int,
+    connections: int,
+    watchers: int,
+    pids: Sequence[int] = (),
+    watched: Sequence[str] = (),
 ) -> Watch:
     """Watch a prefix while putting keys under it.
 
@@ -224,6 +230,7 @@ def watch(
         connections: Maximum number of puts in flight.
         watchers: Number of watchers on the prefix, each with its own connection.
         pids: Processes whose CPU is measured from the first put to the last event.
+        watched: The nodes to spread the watchers over, instead of ``url``.
 
     Raises:
         BenchError: The generator failed.
@@ -231,6 +238,7 @@ def watch(
     mode = [
         *("watch", f"-rate={rate}", f"-connections={connections}"),
         *(f"-watchers={watchers}", f"-outstanding={WATCH_OUTSTANDING}"),
+        f"-watched={','.join(urlsplit(each).netloc for each in watched)}",
     ]
     return _run(Watch, mode, url, seconds, pids)
 

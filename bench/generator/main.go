@@ -19,6 +19,7 @@ type options struct {
 	connections int
 	outstanding int
 	watchers    int
+	watched     string
 	leases      int
 	instances   int
 }
@@ -68,6 +69,8 @@ func parse(arguments []string) (func(*loop, options) (any, error), options, erro
 	flags.IntVar(&load.outstanding, "outstanding", 10_000,
 		"limit on in-flight and queued calls (puts, watch)")
 	flags.IntVar(&load.watchers, "watchers", 1_000, "number of streams (watch)")
+	flags.StringVar(&load.watched, "watched", "",
+		"comma-separated `addresses` to spread the streams over, instead of -address (watch)")
 	flags.IntVar(&load.leases, "leases", 10_000, "number of leases (leases)")
 	flags.IntVar(&load.instances, "instances", 1_000, "number of reporting instances (confirm)")
 	if len(arguments) == 0 {
@@ -86,12 +89,14 @@ func parse(arguments []string) (func(*loop, options) (any, error), options, erro
 func (o options) check() error {
 	for name, value := range map[string]int{
 		"rate": o.rate, "seconds": o.seconds, "connections": o.connections,
-		"outstanding": o.outstanding, "watchers": o.watchers, "leases": o.leases,
-		"instances": o.instances,
+		"outstanding": o.outstanding, "leases": o.leases, "instances": o.instances,
 	} {
 		if value < 1 {
 			return fmt.Errorf("-%s must be at least 1", name)
 		}
+	}
+	if o.watchers < 0 {
+		return fmt.Errorf("-watchers must not be negative")
 	}
 	if o.rate*o.seconds > 99_999_999 {
 		return fmt.Errorf("too many puts; the limit is 99,999,999")

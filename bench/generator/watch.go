@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
+	"strings"
 	"syscall"
 	"time"
 )
@@ -56,9 +57,13 @@ func newWatchRun(loop *loop, load options) (*watchRun, error) {
 	puts := load.rate * load.seconds
 	run := &watchRun{sentAt: make([]time.Duration, puts), acknowledged: make([]bool, puts)}
 	request := watchRequest(load.address)
+	addresses := []string{load.address}
+	if load.watched != "" {
+		addresses = strings.Split(load.watched, ",")
+	}
 	for len(run.watchers) < load.watchers {
 		one := &watcher{run: run, seen: make([]uint64, (puts+63)/64)}
-		fd, err := loop.open(load.address, one)
+		fd, err := loop.open(addresses[len(run.watchers)%len(addresses)], one)
 		if err != nil {
 			return nil, err
 		}
