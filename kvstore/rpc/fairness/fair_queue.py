@@ -18,6 +18,8 @@ QUANTUM_SECONDS: Final = 0.0005
 """How far a client may run ahead of the others without waiting: about a dozen small calls."""
 TURN_SECONDS: Final = 0.004
 """The maximum cost of the waiting jobs that start in one event loop iteration."""
+_ROUNDING: Final = 1e-9
+"""Ensures that the window counts as full whenever one client has filled it."""
 
 JOBS_MAX: Final = 20_000
 BYTES_MAX: Final = 256 * 1024 * 1024
@@ -179,7 +181,7 @@ class FairQueue:
         )
 
     def _take(self, share: Share, cost: float, *, is_next: bool) -> bool:
-        if is_next and self._in_flight < self.window:
+        if is_next and self._in_flight + _ROUNDING < self.window:
             self._floor = max(self._floor, share.used)
             self._horizon = self._floor + cost
             self._has_advanced = True
