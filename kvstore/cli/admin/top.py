@@ -1,4 +1,4 @@
-"""``kvstore top``: a live table of the members."""
+"""``kvstore top``: a live view of the members, and of the heaviest clients and prefixes."""
 
 from __future__ import annotations
 
@@ -9,7 +9,8 @@ from typing import TYPE_CHECKING, Final
 import click
 import msgspec
 
-from kvstore.cli.common.escaping import escape_text
+from kvstore.cli.admin.usage import ROWS_MAX, Usage, UsageReader, UsageTable, notes, tables
+from kvstore.cli.common.escaping import escape_text, write_lines
 from kvstore.cli.common.global_options import (
     ClientCommand,
     DurationType,
@@ -30,6 +31,8 @@ if TYPE_CHECKING:
 ASK_SECONDS: Final = 3.0
 """A member waits up to one second for its peers."""
 INTERVAL_SECONDS_MIN: Final = 0.2
+USAGE_WAIT_SECONDS: Final = 0.2
+"""How long a redraw waits for usage reports. A later one appears at the next refresh."""
 DRAW_SECONDS: Final = 1.0
 """The longest interval between redraws, so that the table follows terminal resizes."""
 
@@ -48,23 +51,41 @@ WIDTHS: Final = ((110, 11), (80, 8), (60, 6), (0, 3))
     default=1.0,
     help="Refresh interval, such as 500ms or 5s.  [default: 1s]",
 )
-@click.option("--once", is_flag=True, help="Print one table and exit.")
+@click.option("--once", is_flag=True, help="Print the tables once and exit.")
+@click.option(
+    "--depth",
+    type=click.IntRange(1, 3),
+    default=2,
+    show_default=True,
+    help="Number of path segments in a prefix.",
+)
+@click.option(
+    "--limit",
+    type=click.IntRange(1, ROWS_MAX),
+    default=10,
+    show_default=True,
+    help="Maximum number of clients or prefixes per table.",
+)
 @cluster_option
 @client_command
-def top(client: Client, *, interval: float, once: bool, cluster: bool) -> int:
-    """Show a live table of the members.
+def top(
+    client: Client, *, interval: float, once: bool, depth: int, limit: int, cluster: bool
+) -> int:
+    """Show the members, and the heaviest clients and prefixes.
 
     Press q or Ctrl-C to quit. Lag is in log entries, and sync is the typical and 99th percentile
-    disk sync time. Without a terminal, one table is printed. To survive a member failure, list
-    several --endpoints or use --cluster.
+    disk sync time. Without a terminal, the tables are printed once. Clients and prefixes require
+    the root role, and cover the calls to the given --endpoints in the last 30 to 60 seconds. To
+    cover all members and to survive a member failure, use --cluster.
     """
     with target_client(client, cluster=cluster) as all_members:
         source = FiguresReader(all_members)
+        usage = UsageReader(all_members, depth, limit)
         if once or current_options().write_out != "simple" or not _is_interactive():
-            return _print_once(source)
+            return _print_once(source, usage)
         before = signal.signal(signal.SIGTERM, signal.default_int_handler)
         try:
-            _live(source, max(interval, INTERVAL_SECONDS_MIN))
+            _live(source, usage, max(interval, INTERVAL_SECONDS_MIN))
         except KeyboardInterrupt:
             return 0
         finally:
@@ -117,32 +138,40 @@ def _is_interactive() -> bool:
     return sys.stdin.isatty() and console.is_terminal and not console.is_dumb_terminal
 
 
-def _print_once(source: FiguresReader) -> int:
+def _print_once(source: FiguresReader, reader: UsageReader) -> int:
     health = source.health()
     if health is None:
         raise UnreachableError(
             Code.UNAVAILABLE, f"no endpoint reported its health ({source.error})"
         )
+    usage = reader.refresh(ASK_SECONDS)
     if current_options().write_out == "json":
-        write_line(msgspec.json.encode(health))
-    else:
-        write_table(HEADS, [row(member) for member in health.members])
+        write_line(msgspec.json.encode({**msgspec.to_builtins(health), "usage": usage}))
+        return 0
+    write_table(HEADS, [row(member) for member in health.members])
+    for table in tables(usage):
+        write_table(*table)
+    if missing := notes(usage, len(health.members)):
+        write_lines(*map(escape_text, missing), stream=sys.stderr)
     return 0
 
 
-def _live(source: FiguresReader, interval: float) -> None:
+def _live(source: FiguresReader, reader: UsageReader, interval: float) -> None:
     from rich.live import Live
 
     from kvstore.cli.admin.keyboard import Keys
 
     health: ClusterHealth | None = None
+    usage = Usage()
     with Keys() as keys, Live(auto_refresh=False, screen=True) as live:
         left = 0.0
         while True:
             if left <= 0:
                 health = source.health() or health
+                usage = reader.refresh(USAGE_WAIT_SECONDS)
                 left = interval
-            live.update(picture(live.console, health, source.error, source.notice), refresh=True)
+            screen = picture(live.console, health, source.error, source.notice, usage)
+            live.update(screen, refresh=True)
             pause = min(left, DRAW_SECONDS)
             if keys.typed("q", pause):
                 return
@@ -150,9 +179,13 @@ def _live(source: FiguresReader, interval: float) -> None:
 
 
 def picture(
-    console: Console, health: ClusterHealth | None, error: str, notice: str = ""
+    console: Console,
+    health: ClusterHealth | None,
+    error: str,
+    notice: str = "",
+    usage: Usage | None = None,
 ) -> RenderableType:
-    """Render the members, and as many problems as fit."""
+    """Render the members, and as many problems, clients and prefixes as fit."""
     from rich.console import Group
     from rich.table import Table
     from rich.text import Text
@@ -174,9 +207,32 @@ def picture(
         lines += [(f"{it.severity}: {escape_text(it.title)}", "yellow") for it in health.problems]
         if health.problems:
             lines.append(("run 'kvstore doctor' for advice", ""))
+        if usage is not None:
+            lines += [(escape_text(note), "dim") for note in notes(usage, len(members))]
     room = max(console.height - len(members) - 7, 1)
     rest = [Text(line, style=style, no_wrap=True, overflow="ellipsis") for line, style in lines]
-    return Group(table, *rest[:room])
+    shown = [] if usage is None or error else tables(usage)
+    return Group(table, *rest[:room], *_usage_tables(shown, room - len(rest), console.width))
+
+
+def _usage_tables(shown: list[UsageTable], height: int, width: int) -> list[RenderableType]:
+    """Render tables in equal shares of the height. Each needs a gap, a heading and one row."""
+    from rich.table import Table
+    from rich.text import Text
+
+    shown = shown[: max(height, 0) // 3]
+    columns = 7 if width >= 100 else 5 if width >= 60 else 2
+    result: list[RenderableType] = []
+    for position, (heads, rows) in enumerate(shown):
+        fitting = rows[: height // (len(shown) - position) - 2]
+        height -= len(fitting) + 2
+        table = Table(box=None)
+        for number, heading in enumerate(heads[:columns]):
+            table.add_column(heading, no_wrap=True, justify="right" if number else "left")
+        for cells in fitting:
+            table.add_row(*map(Text, cells[:columns]))
+        result += [Text(), table]
+    return result
 
 
 def row(member: MemberHealth) -> list[str]:

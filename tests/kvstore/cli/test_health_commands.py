@@ -9,10 +9,12 @@ from typing import Any
 import pytest
 from rich.console import Console
 
-from kvstore.cli.admin import top
+from kvstore import types as t
+from kvstore.cli.admin import top, usage
 from kvstore.doctor import diagnose
 from kvstore.doctor.models import ClusterHealth, EndpointStatus, MemberHealth, Problem
 from kvstore.doctor.probe import EndpointHealth
+from kvstore.errors import ErrorKind
 
 NASTY = "<img src=x>\x1b[2J\n[red]"
 
@@ -39,6 +41,19 @@ ONE_DOWN = health(
 )
 
 
+def usage_report(member_id, window_ms=10_000, user="batch"):
+    return t.TopResponse(
+        t.ResponseHeader(member_id=member_id),
+        window_ms,
+        [
+            t.ClientUsage(user, "10.0.0.7", 100, 20, 5000, 2_000_000, 3),
+            t.ClientUsage("", f"10.0.0.{member_id}", 10, 0, 0, 2_500_000),
+        ],
+        [t.PrefixUsage(b"orders/\xff/", 100, 20, 5000, 2_000_000)],
+        [t.PrefixSize(b"%d/" % number, 7, 9000 - number) for number in range(20)],
+    )
+
+
 @pytest.fixture
 def reports(fake, monkeypatch):
     """Return the report of each endpoint by URL. All other endpoints are unreachable."""
@@ -53,6 +68,7 @@ def reports(fake, monkeypatch):
 
     monkeypatch.setattr(diagnose, "ask", ask)
     monkeypatch.setattr(top, "ask", ask)
+    fake.responses["top"] = usage_report(1, user=NASTY)
     return responses
 
 
@@ -178,3 +194,53 @@ def test_top_fits_every_terminal_size(width, height):
     if height >= 10:
         assert len(lines) <= height
     console.print(top.picture(console, None, "no answer"))
+
+
+def test_usage_adds_up_rates_and_counts_each_member_once():
+    results = {"a": usage_report(1), "again": usage_report(1), "b": usage_report(2, 20_000)}
+    total = usage.combine({**results, "c": "down", "d": "down"}, results["a"], limit=2)
+    assert (total.members, total.errors) == (2, ["c, d: down"])
+    assert [table.rows for table in usage.tables(total)] == [
+        [
+            ["batch", "30.0%", "15.0", "3.0", "750 B", "6", "10.0.0.7"],
+            ["10.0.0.1", "25.0%", "1.0", "0.0", "0 B", "0", "10.0.0.1"],
+        ],
+        [[r"orders/\xff/", "30.0%", "15.0", "3.0", "750 B"]],
+        [["0/", "9.0 kB", "7"], ["1/", "9.0 kB", "7"]],
+    ]
+
+
+def test_top_prints_usage_and_says_which_members_it_covers(reports, fake, run):
+    reports["http://127.0.0.1:2379"] = HEALTHY
+    code, out, err = run("top", "--depth=1", "--limit=3")
+    assert (code, err) == (0, "usage covers 1 of 3 members; use --cluster for all\n")
+    assert all(head in out for head in (b"| CLIENT", b"| BUSIEST PREFIX", b"| 2/"))
+    assert b"| 3/" not in out
+    assert ("top", ({"limit": 100, "depth": 1, "sizes": True},), {}) in fake.calls
+    assert json.loads(run("top", "-w", "json")[1])["usage"]["clients"][0]["cpu"] == 0.25
+
+
+def test_top_without_the_root_role_still_shows_the_members(reports, fake, run):
+    reports["http://127.0.0.1:2379"] = HEALTHY
+    fake.responses["top"] = ErrorKind.PERMISSION_DENIED.error()
+    code, out, err = run("top")
+    assert (code, b"leader" in out, b"CLIENT" in out) == (0, True, False)
+    assert err == "no usage from http://127.0.0.1:2379: this requires the root role\n"
+
+
+def test_sizes_are_not_requested_on_every_refresh(reports, fake):
+    reader = usage.UsageReader(fake(["http://a:1"], 1), depth=2, limit=1)
+    assert [len(reader.refresh(60).largest) for _ in range(4)] == [1] * 4
+    sizes = ["sizes" in call[1][0] for call in fake.calls if call[0] == "top"]
+    assert sizes == [True, False, False, False]
+
+
+@pytest.mark.parametrize(("width", "height", "count"), [(120, 50, 3), (80, 24, 3), (30, 14, 1)])
+def test_usage_tables_fit_the_terminal(width, height, count):
+    report = usage_report(1, user=NASTY * 9)
+    out = io.StringIO()
+    console = Console(file=out, width=width, height=height, color_system=None)
+    console.print(top.picture(console, HEALTHY, "", "", usage.combine({"a": report}, report, 20)))
+    lines = out.getvalue().splitlines()
+    assert (max(map(len, lines)) <= width, len(lines) <= height) == (True, True)
+    assert (lines.count(""), "\x1b" in out.getvalue()) == (count, False)
