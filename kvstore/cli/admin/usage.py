@@ -28,7 +28,7 @@ _LOAD_HEADS: Final = ("cpu", "reads/s", "writes/s", "bytes/s")
 
 
 class Load(msgspec.Struct):
-    """The rates of a client or a prefix. ``name`` is escaped, and ``cpu`` is an estimate, in cores."""
+    """The rates of a client or a prefix. ``name`` is escaped, and ``cpu`` is in cores."""
 
     name: str
     cpu: float = 0.0

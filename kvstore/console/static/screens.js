@@ -2,6 +2,7 @@
 
 export const SCREENS = {
   cluster: { title: "Cluster", shortcut: "c" },
+  usage: { title: "Usage", shortcut: "a" },
   keys: { title: "Keys", shortcut: "k" },
   key: { within: "keys" },
   search: { title: "Search", shortcut: "s" },

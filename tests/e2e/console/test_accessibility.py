@@ -20,7 +20,16 @@ SERIOUS = ("serious", "critical")
 SCHEMES: tuple[Literal["light", "dark"], ...] = ("light", "dark")
 PLACES = (
     *("cluster/", "keys/", "keys/axe/", "key/axe/value", "search/?text=axe", "changes/"),
-    *("changes/axe/", "past/", "past/axe/", "bulk/axe/", "leases/", "services/", "services/axe"),
+    *(
+        "changes/axe/",
+        "past/",
+        "past/axe/",
+        "bulk/axe/",
+        "leases/",
+        "usage/",
+        "services/",
+        "services/axe",
+    ),
     *("gateway/", "gateway/?url=http%3A%2F%2Faxe%2F", "users/", "users/?user=axe&what=read"),
     *("instances/", "policies/", "policies/?do=new", "bulk/axe/?do=import"),
 )
