@@ -56,6 +56,9 @@ FORMAT_WITH_POLICIES: Final = 4
 FORMAT_WITH_REPLICAS: Final = 4
 """The state format that ``MembershipAction.ADD_REPLICA`` needs."""
 
+FORMAT_WITH_CREDENTIALS: Final = 4
+"""The state format that service tokens and trusted issuers need."""
+
 
 class WriteMetadata(msgspec.Struct, frozen=True, gc=False):
     """The policy revision and the attribution that accompany a write.
@@ -108,6 +111,10 @@ class Kind(enum.IntEnum):
     ROLE_DELETE = 41
     ROLE_GRANT_PERMISSION = 42
     ROLE_REVOKE_PERMISSION = 43
+    TOKEN_ADD = 44
+    TOKEN_REVOKE = 45
+    ISSUER_SET = 46
+    ISSUER_DELETE = 47
 
 
 class LeaseExpire(t.Record):
@@ -207,6 +214,20 @@ class AuthToken(t.Record):
         return masked(self, "token")
 
 
+class ServiceToken(t.Record):
+    """Adds a service token, and is also its stored form.
+
+    ``digest`` is the SHA-256 hash of the secret. Times are Unix seconds, and ``expires_at`` is 0 if
+    the token never expires.
+    """
+
+    name: str
+    digest: bytes
+    roles: list[str]
+    created_at: t.Int64
+    expires_at: t.Int64
+
+
 Body: TypeAlias = (
     t.PutRequest
     | t.DeleteRangeRequest
@@ -235,6 +256,10 @@ Body: TypeAlias = (
     | t.AuthRoleDeleteRequest
     | t.AuthRoleGrantPermissionRequest
     | t.AuthRoleRevokePermissionRequest
+    | ServiceToken
+    | t.TokenRevokeRequest
+    | t.IssuerSetRequest
+    | t.IssuerDeleteRequest
 )
 
 BODIES: Final[dict[Kind, type[Body]]] = {
@@ -265,12 +290,20 @@ BODIES: Final[dict[Kind, type[Body]]] = {
     Kind.ROLE_DELETE: t.AuthRoleDeleteRequest,
     Kind.ROLE_GRANT_PERMISSION: t.AuthRoleGrantPermissionRequest,
     Kind.ROLE_REVOKE_PERMISSION: t.AuthRoleRevokePermissionRequest,
+    Kind.TOKEN_ADD: ServiceToken,
+    Kind.TOKEN_REVOKE: t.TokenRevokeRequest,
+    Kind.ISSUER_SET: t.IssuerSetRequest,
+    Kind.ISSUER_DELETE: t.IssuerDeleteRequest,
 }
 
 
 SINCE_FORMAT: Final[dict[Kind, int]] = {
     Kind.POLICY_SET: FORMAT_WITH_POLICIES,
     Kind.POLICY_DELETE: FORMAT_WITH_POLICIES,
+    Kind.TOKEN_ADD: FORMAT_WITH_CREDENTIALS,
+    Kind.TOKEN_REVOKE: FORMAT_WITH_CREDENTIALS,
+    Kind.ISSUER_SET: FORMAT_WITH_CREDENTIALS,
+    Kind.ISSUER_DELETE: FORMAT_WITH_CREDENTIALS,
 }
 """The state format (``kvstore/apply/snapshot_format.py``) required by each command kind added after
 the first release.

@@ -246,6 +246,15 @@ class ErrorKind(enum.Enum):
     POLICY_NOT_FOUND = (Code.NOT_FOUND, "kvstore: policy not found")
     PREFIX_QUOTA_EXCEEDED = (Code.RESOURCE_EXHAUSTED, "kvstore: prefix quota exceeded")
     POLICY_CHANGED = (Code.ABORTED, "kvstore: policies changed during the request; retry it")
+    INVALID_CREDENTIAL = (Code.INVALID_ARGUMENT, "kvstore: invalid token or issuer")
+    NAME_TAKEN = (
+        Code.FAILED_PRECONDITION,
+        "kvstore: a user or token with this name already exists",
+    )
+    TOKEN_NOT_FOUND = (Code.NOT_FOUND, "kvstore: token not found")
+    ISSUER_NOT_FOUND = (Code.NOT_FOUND, "kvstore: issuer not found")
+    ISSUER_CHANGED = (Code.ABORTED, "kvstore: the issuer has changed; read it again and retry")
+    ISSUER_KEYS_UNAVAILABLE = (Code.UNAVAILABLE, "kvstore: the issuer's keys are not available")
     ROLLOUT_DRIVEN = (
         Code.FAILED_PRECONDITION,
         "kvstore: another command is driving this rollout; stop that command, or abort the rollout",
@@ -332,6 +341,7 @@ RETRYABLE: Final = frozenset(
         ErrorKind.DISK_FULL,
         ErrorKind.RIGHTS_UNKNOWN,
         ErrorKind.POLICY_CHANGED,
+        ErrorKind.ISSUER_KEYS_UNAVAILABLE,
         ErrorKind.TOO_MANY_REQUESTS,
         ErrorKind.TIMEOUT_WAIT_APPLIED,
     }

@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
 from kvstore.apply.rolling_hash import extend_by_attribution
+from kvstore.auth.identity import name_of
 from kvstore.commands import EXEMPT, RUN_KINDS, SYSTEM_AUTH_REVISION, Command
 from kvstore.errors import ErrorKind
 from kvstore.mvcc.policies import POLICIES_MAX, check_policy
@@ -104,6 +105,6 @@ def _count_unreserved(records: Sequence[KeyValue]) -> int:
 def _attribute(
     state: "ReplicatedState", command: Command, ordinal: int, count: int, unreserved: int
 ) -> None:
-    attribution = Attribution(command.user, command.message, command.commit, unreserved)
+    attribution = Attribution(name_of(command.user), command.message, command.commit, unreserved)
     state.store.attribute(ordinal, count, attribution)
     state.effects_hash = extend_by_attribution(state.effects_hash, attribution)

@@ -19,6 +19,9 @@ order. The stream may be split into chunks anywhere; files and transfers add che
                            quota_bytes, format], by prefix
       "retained"          [version, time, attribution or nil, time replaced], by key and revision
       "replicas"          [ID], by ID
+      "tokens"            [name, digest, [role, ...], created_at, expires_at], as added
+      "issuers"           [name, issuer, [audience, ...], keys_url, keys, ca, subject_claim,
+                           [[subject, [[claim, pattern], ...], [role, ...]], ...], revision]
     VERSIONS, as written  [8, [[key, create_revision, mod_revision, version, value, lease], ...],
                            [time, milliseconds, ...] (, [[revision, attribution], ...])]
     END, once             [9, users, roles, leases, versions (, {name: rows})]: row counts
@@ -28,7 +31,7 @@ voter. A role spans consecutive rows of at most 16 permissions each.
 
 The stream holds exactly the versions that survive compaction at ``compacted_revision``, whether or
 not the sweep has finished, so equal states produce equal streams. Lease attachments are derived
-from each key's latest version. Tokens are not included.
+from each key's latest version. Login tokens are not included.
 
 A VERSIONS row holds the first timestamp in Unix milliseconds, followed by deltas. ``time`` in HEAD
 is the latest timestamp. Unknown timestamps are 0.

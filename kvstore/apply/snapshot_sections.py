@@ -9,10 +9,11 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 
 import msgspec
 
-from kvstore.errors import StateError
+from kvstore.commands import ServiceToken
+from kvstore.errors import KvError, StateError
 from kvstore.mvcc.retained import PastVersion
 from kvstore.mvcc.revision_log import Attribution
-from kvstore.types import KeyValue, MemberId, Policy
+from kvstore.types import KeyValue, MemberId, Policy, TrustedIssuer
 
 if TYPE_CHECKING:
     from kvstore.apply.state import ReplicatedState
@@ -90,9 +91,32 @@ def _load_replicas(state: "ReplicatedState", rows: Sequence[Any]) -> None:
         members[member_id] = msgspec.structs.replace(member, isReplica=True)
 
 
+def _export_tokens(state: "ReplicatedState") -> Iterator[Row]:
+    return map(_astuple, list(state.auth.services.tokens.values()))
+
+
+def _load_tokens(state: "ReplicatedState", rows: Sequence[Any]) -> None:
+    for token in msgspec.convert(rows, list[ServiceToken]):
+        try:
+            state.auth.services.add_token(token)
+        except KvError as error:
+            raise StateError(f"snapshot has an invalid token {token.name!r}: {error}") from None
+
+
+def _export_issuers(state: "ReplicatedState") -> Iterator[Row]:
+    return map(msgspec.to_builtins, state.auth.services.issuers.values())
+
+
+def _load_issuers(state: "ReplicatedState", rows: Sequence[Any]) -> None:
+    for issuer in msgspec.convert(rows, list[TrustedIssuer]):
+        state.auth.services.restore_issuer(issuer)
+
+
 SECTIONS: Final = {
     "policy_revision": Section(_export_policy_revision, _load_policy_revision),
     "policies": Section(_export_policies, _load_policies),
     "retained": Section(_export_retained, _load_retained),
     "replicas": Section(_export_replicas, _load_replicas),
+    "tokens": Section(_export_tokens, _load_tokens),
+    "issuers": Section(_export_issuers, _load_issuers),
 }

@@ -189,17 +189,23 @@ def _user(auth: AuthStore, identity: Identity) -> None:
     """Require an authenticated user that still exists."""
     if not identity.user:
         raise ErrorKind.USER_EMPTY.error()
-    if auth.user(identity.user) is None:
-        raise ErrorKind.PERMISSION_DENIED.error()
+    if auth.account(identity.user) is None:
+        raise _unknown(auth, identity, ErrorKind.PERMISSION_DENIED)
 
 
 def _root(auth: AuthStore, identity: Identity) -> None:
     """Require the root role. As in etcd, an old auth revision is accepted."""
     if not identity.user:
         raise ErrorKind.USER_EMPTY.error()
-    if auth.user(identity.user) is None:
-        raise ErrorKind.USER_NOT_FOUND.error()
+    if auth.account(identity.user) is None:
+        raise _unknown(auth, identity, ErrorKind.USER_NOT_FOUND)
     _require(auth.is_root(identity.user))
+
+
+def _unknown(auth: AuthStore, identity: Identity, kind: ErrorKind) -> KvError:
+    """Return the error for a missing account. A service's credential must be verified again."""
+    is_outdated = identity.is_service and identity.revision < auth.revision
+    return (ErrorKind.AUTH_OLD_REVISION if is_outdated else kind).error()
 
 
 def _access(auth: AuthStore, identity: Identity) -> Access | None:
@@ -208,7 +214,7 @@ def _access(auth: AuthStore, identity: Identity) -> Access | None:
         raise ErrorKind.USER_EMPTY.error()
     if identity.revision < auth.revision:
         raise ErrorKind.AUTH_OLD_REVISION.error()
-    user = auth.user(identity.user)
+    user = auth.account(identity.user)
     if user is None:
         raise ErrorKind.PERMISSION_DENIED.error()
     return None if ROOT in user.roles else auth.access(identity.user)

@@ -6,15 +6,36 @@ import msgspec
 
 from kvstore.commands import SYSTEM_AUTH_REVISION
 
+SEPARATOR: Final = "\0"
+"""Ends the name in the principal of a service (see ``service_accounts.py``)."""
+
+
+def name_of(principal: str) -> str:
+    """Return the user, token or subject that a principal stands for."""
+    return principal.partition(SEPARATOR)[0]
+
 
 class Identity(msgspec.Struct, frozen=True, gc=False):
     """A user name and the auth revision at which it was established.
 
     Every command carries one, so that a permission revoked before apply is not honored.
+    For a service, ``user`` is an internal principal, so show ``name`` instead.
     """
 
     user: str
     revision: int
+    expires_at: float = 0.0
+    """When a service's credential expires, in Unix time, or 0. Commands do not carry it."""
+
+    @property
+    def is_service(self) -> bool:
+        """Whether the caller presented a service token or an issuer's JWT."""
+        return SEPARATOR in self.user
+
+    @property
+    def name(self) -> str:
+        """The user, token or subject, as history and logs show it."""
+        return name_of(self.user)
 
 
 ANONYMOUS: Final = Identity("", 0)

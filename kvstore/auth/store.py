@@ -1,16 +1,19 @@
-"""The replicated store of users, roles and permissions.
+"""The replicated store of users, roles, permissions and service credentials.
 
 Only applied commands change it, so all members make the same decisions. The rules and the
 precedence of errors follow etcd.
 """
 
 from bisect import bisect_right
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Final, TypeAlias, assert_never
 
 import msgspec
 
+from kvstore.auth.identity import SEPARATOR, name_of
 from kvstore.auth.ranges import Coverage
+from kvstore.auth.service_accounts import ServiceAccounts, check_issuer, check_token
+from kvstore.commands import ServiceToken
 from kvstore.errors import ErrorKind, KvError, StateError
 from kvstore.types import (
     OPEN_END,
@@ -36,9 +39,16 @@ from kvstore.types import (
     AuthUserGrantRoleResponse,
     AuthUserRevokeRoleRequest,
     AuthUserRevokeRoleResponse,
+    IssuerDeleteRequest,
+    IssuerDeleteResponse,
+    IssuerSetRequest,
+    IssuerSetResponse,
     Permission,
     PermissionType,
     Record,
+    TokenCreateResponse,
+    TokenRevokeRequest,
+    TokenRevokeResponse,
 )
 
 ROOT: Final = "root"
@@ -46,6 +56,8 @@ ROOT: Final = "root"
 
 _ROOT_PERMISSION: Final = Permission(PermissionType.READWRITE, b"", OPEN_END)
 _PERMISSIONS_PER_ROW: Final = 16
+_CACHED_MAX: Final = 50_000
+"""The size at which a cache is cleared, because issuers can have any number of subjects."""
 
 AuthBody: TypeAlias = (
     AuthEnableRequest
@@ -59,6 +71,10 @@ AuthBody: TypeAlias = (
     | AuthRoleDeleteRequest
     | AuthRoleGrantPermissionRequest
     | AuthRoleRevokePermissionRequest
+    | ServiceToken
+    | TokenRevokeRequest
+    | IssuerSetRequest
+    | IssuerDeleteRequest
 )
 
 UserRow: TypeAlias = tuple[str, str, bool, tuple[str, ...]]
@@ -117,17 +133,32 @@ class AuthStore:
         enabled: Whether authentication is enabled.
         revision: Starts at 1 and increments whenever a user, role or permission changes or
             authentication is disabled. Decisions made at a lower revision may be outdated.
+            Revoking a token or changing an issuer also increments it; adding a token does not.
+        services: The service tokens and trusted issuers.
     """
 
-    __slots__ = ("_access", "_added", "_roles", "_users", "enabled", "revision")
+    __slots__ = (
+        "_access",
+        "_access_by_roles",
+        "_added",
+        "_principals",
+        "_roles",
+        "_users",
+        "enabled",
+        "revision",
+        "services",
+    )
 
     def __init__(self) -> None:
         self.enabled = False
         self.revision = 1
         self._users: dict[str, User] = {}
         self._roles: dict[str, RoleRecord] = {}
+        self.services = ServiceAccounts()
         # Computed on demand and cleared on every change, since changes are rare.
         self._access: dict[str, Access] = {}
+        self._access_by_roles: dict[tuple[str, ...], Access] = {}
+        self._principals: dict[str, User] = {}
         self._added: dict[str, int] = {}
 
     # --- queries ----------------------------------------------------------------------------------
@@ -135,6 +166,17 @@ class AuthStore:
     def user(self, name: str) -> User | None:
         """Return the named user, or None."""
         return self._users.get(name)
+
+    def account(self, principal: str) -> User | None:
+        """Return the user that an identity names, or one that stands for its token or subject."""
+        user = self._users.get(principal) or self._principals.get(principal)
+        if user is None and SEPARATOR in principal:
+            roles = self.services.roles_of(principal)
+            if roles is not None:
+                if len(self._principals) >= _CACHED_MAX:
+                    self._principals.clear()
+                user = self._principals[principal] = User(name_of(principal), "", True, roles)
+        return user
 
     def is_since(self, name: str, revision: int) -> bool:
         """Return whether the user exists and was added no later than ``revision``. For users loaded
@@ -160,7 +202,7 @@ class AuthStore:
 
     def has_role(self, name: str, role: str) -> bool:
         """Return whether the user exists and has the given role."""
-        user = self._users.get(name)
+        user = self.account(name)
         return user is not None and role in user.roles
 
     def permissions(self, role: str) -> list[Permission]:
@@ -176,11 +218,16 @@ class AuthStore:
         """Return a user's combined permissions. This ignores root, so check ``is_root`` first."""
         access = self._access.get(name)
         if access is None:
-            user = self._users.get(name)
+            user = self.account(name)
             if user is None:
                 return _NO_ACCESS
-            roles = [self._roles[role] for role in user.roles if role in self._roles]
-            access = Access([permission for role in roles for permission in role.permissions])
+            if len(self._access) >= _CACHED_MAX:
+                self._clear_caches()
+            access = self._access_by_roles.get(user.roles)
+            if access is None:
+                roles = [self._roles[role] for role in user.roles if role in self._roles]
+                access = Access([permission for role in roles for permission in role.permissions])
+                self._access_by_roles[user.roles] = access
             self._access[name] = access
         return access
 
@@ -216,7 +263,36 @@ class AuthStore:
             case AuthRoleRevokePermissionRequest():
                 return self._revoke_permission(body)
             case _:
+                return self._change_services(body)
+
+    def _change_services(
+        self, body: ServiceToken | TokenRevokeRequest | IssuerSetRequest | IssuerDeleteRequest
+    ) -> Record:
+        response: Record
+        match body:
+            case ServiceToken():
+                check_token(body)
+                self._require_roles(body.roles)
+                if body.name in self._users:
+                    raise ErrorKind.NAME_TAKEN.error()
+                self.services.add_token(body)
+                # No earlier decision is outdated, so signed logins and long reads stay valid.
+                return TokenCreateResponse(None, "", body.expires_at)
+            case TokenRevokeRequest():
+                self.services.revoke_token(body.name)
+                response = TokenRevokeResponse()
+            case IssuerSetRequest():
+                issuer = check_issuer(body.issuer)
+                self._require_roles(role for mapping in issuer.mappings for role in mapping.roles)
+                self.services.set_issuer(issuer, self.revision + 1)
+                response = IssuerSetResponse()
+            case IssuerDeleteRequest():
+                self.services.delete_issuer(body.name)
+                response = IssuerDeleteResponse()
+            case _:
                 assert_never(body)
+        self._bump_revision()
+        return response
 
     def _enable(self) -> AuthEnableResponse:
         if not self.enabled:
@@ -239,6 +315,8 @@ class AuthStore:
             raise ErrorKind.USER_EMPTY.error()
         if body.name in self._users:
             raise ErrorKind.USER_ALREADY_EXIST.error()
+        if body.name in self.services.tokens:
+            raise ErrorKind.NAME_TAKEN.error()
         no_password = body.options is not None and body.options.no_password
         hashed = "" if no_password else body.hashedPassword
         self._users[body.name] = User(body.name, hashed, no_password)
@@ -299,6 +377,7 @@ class AuthStore:
         for user in [user for user in self._users.values() if body.role in user.roles]:
             self._set_roles(user, tuple(role for role in user.roles if role != body.role))
         self._bump_revision()
+        self.services.drop_role(body.role, self.revision)
         return AuthRoleDeleteResponse()
 
     def _grant_permission(
@@ -350,9 +429,19 @@ class AuthStore:
             raise ErrorKind.ROLE_NOT_FOUND.error()
         return role
 
+    def _require_roles(self, names: Iterable[str]) -> None:
+        for name in names:
+            if name != ROOT and name not in self._roles:
+                raise ErrorKind.ROLE_NOT_FOUND.detailed(f'"{name}"; create the role first')
+
     def _bump_revision(self) -> None:
         self.revision += 1
+        self._clear_caches()
+
+    def _clear_caches(self) -> None:
         self._access.clear()
+        self._access_by_roles.clear()
+        self._principals.clear()
 
     # --- snapshots -------------------------------------------------------------------------------
 
@@ -414,7 +503,7 @@ class AuthStore:
             raise StateError("snapshot has authentication enabled but no root user")
         self.revision = revision
         self.enabled = enabled
-        self._access.clear()
+        self._clear_caches()
 
 
 def token_error(auth: AuthStore, name: str, revision: int) -> KvError | None:

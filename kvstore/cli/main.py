@@ -63,6 +63,8 @@ SECTIONS: Final = {
         "auth": "kvstore.cli.auth.auth:auth",
         "user": "kvstore.cli.auth.auth:user",
         "role": "kvstore.cli.auth.roles:role",
+        "token": "kvstore.cli.auth.tokens:token",
+        "issuer": "kvstore.cli.auth.issuers:issuer",
     },
     "Monitoring": {
         "doctor": "kvstore.cli.admin.doctor:doctor",

@@ -15,11 +15,10 @@ from kvstore.cli.common.param_types import encoded
 from kvstore.client import Client
 from kvstore.errors import ConfigError, ErrorKind, KvError
 from kvstore.types import Policy, PolicySetResponse
-from kvstore.util.durations import nanoseconds
+from kvstore.util.durations import seconds_with_days
 from kvstore.util.text_encoding import decode_text
 
 _DAY_SECONDS: Final = 86_400
-_DAYS: Final = re.compile(r"([0-9]{1,6})d(.*)")
 _COUNT: Final = re.compile(r"[0-9]{1,12}")
 _SIZE: Final = re.compile(r"([0-9]{1,12}(?:\.[0-9]{1,6})?) ?(?:([kmg])(i)?)?b?", re.IGNORECASE)
 _FORMS: Final = ("simple", "json")
@@ -149,12 +148,11 @@ def _history_limits(options: tuple[str, ...]) -> tuple[int, int]:
         if _COUNT.fullmatch(text):
             versions = int(text)
             continue
-        days = _DAYS.fullmatch(text)
-        rest = nanoseconds(days[2] or "0") if days else nanoseconds(text)
-        if rest is None:
+        duration = seconds_with_days(text)
+        if duration is None:
             message = f"{text!r} is neither a count, such as 50, nor a duration, such as 90d or 12h"
             raise click.BadParameter(message, param_hint="--keep-history")
-        seconds = (int(days[1]) * _DAY_SECONDS if days else 0) + math.ceil(rest / 1e9)
+        seconds = duration
     return versions, seconds
 
 

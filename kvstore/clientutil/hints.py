@@ -12,9 +12,11 @@ HINTS: Final = {
     for kind, hint in (
         (
             ErrorKind.USER_EMPTY,
-            "authentication is enabled: pass --user or set KVSTORE_USER",
+            "authentication is enabled: pass --user or set KVSTORE_USER or KVSTORE_TOKEN",
         ),
         (ErrorKind.AUTH_FAILED, "check --user, KVSTORE_USER and KVSTORE_PASSWORD"),
+        (ErrorKind.TOKEN_NOT_FOUND, "'kvstore token list' shows the tokens"),
+        (ErrorKind.ISSUER_NOT_FOUND, "'kvstore issuer list' shows the issuers"),
         (
             ErrorKind.PERMISSION_DENIED,
             "as root, check the user's permissions with 'kvstore user get NAME --detail'",

@@ -137,6 +137,9 @@ class ConsoleSession:
                 )
                 raise rejection from None
             raise
+        if response.token == request.password:
+            # A service's login token is its credential, which must not be kept in a cookie.
+            raise bad_request("the console needs a user and a password, not a token")
         cookie = browser.cookie(response.token)
         if len(cookie) > COOKIE_BYTES_MAX:
             raise bad_request("this user's token is too large for a cookie")
@@ -174,7 +177,7 @@ class ConsoleSession:
         service, settings = self._service, self._settings
         auth = service.machine.auth
         name = service.present_user_of(caller) if auth.enabled else ""
-        user = auth.user(name)
+        user = auth.account(name)
         roles = () if user is None else user.roles
         is_root = auth.is_root(name)
         permissions = [

@@ -23,7 +23,6 @@ from kvstore.gateway.admin_server import AdminServer, closing_response, inherite
 from kvstore.gateway.auth.consumer import CONSUMERS
 from kvstore.gateway.auth.consumer_registry import ConsumerRegistry
 from kvstore.gateway.auth.issuers import ISSUERS
-from kvstore.gateway.auth.jwks_fetch import fetch_keys
 from kvstore.gateway.config.active_documents import ActiveDocuments
 from kvstore.gateway.config.route_parser import ROUTES
 from kvstore.gateway.discovery.instances import (
@@ -54,6 +53,7 @@ from kvstore.http.listener import Listener
 from kvstore.http.server import Server
 from kvstore.http.tls.client import OutgoingTls
 from kvstore.http.tls.server import wall_clock
+from kvstore.issuers.jwks_fetch import fetch_keys
 from kvstore.runtime.gc_tuning import tune_gc
 from kvstore.tracing.export import Exporter
 from kvstore.tracing.settings import TracingSettings

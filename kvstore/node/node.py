@@ -167,8 +167,8 @@ class Node:
 
     def _add_auth(self, environment: Environment) -> None:
         config, loop = self.config, self.loop
-        rng = environment.secret_rng or environment.rng
-        wall_clock = environment.wall_clock or loop.time
+        self.secret_rng = rng = environment.secret_rng or environment.rng
+        self.wall_clock = wall_clock = environment.wall_clock or loop.time
         self.tokens = new_tokens(config, environment.read_file, loop.time, wall_clock, rng)
         self.auth_worker = AuthWorker(
             partial(environment.disk.lane, "passwords"), rng, config.bcrypt_cost, loop.time

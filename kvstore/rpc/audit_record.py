@@ -39,8 +39,10 @@ _LOGGED_FIELDS: Final = frozenset(
         "reveal",
         "revision",
         "role",
+        "roles",
         "secret",
         "targetID",
+        "ttl",
         "user",
         "version",
     ]
@@ -155,12 +157,37 @@ def _arguments(request: t.Record, response: Any) -> dict[str, Any]:
         arguments |= _logged_fields(request.policy)
         if request.policy.schema:
             arguments["schema_sha256"] = hashlib.sha256(request.policy.schema.encode()).hexdigest()
+    if isinstance(request, t.IssuerSetRequest) and request.issuer is not None:
+        arguments |= _issuer_fields(request.issuer)
     # The cluster chooses these IDs.
     if isinstance(response, t.LeaseGrantResponse):
         arguments["ID"] = f"{response.ID:x}"
     elif isinstance(response, t.MemberAddResponse) and response.member is not None:
         arguments["ID"] = f"{response.member.ID:x}"
     return arguments
+
+
+def _issuer_fields(issuer: t.TrustedIssuer) -> dict[str, Any]:
+    """Describe an issuer. Its keys are hashed, because a rejected one may be private."""
+    mappings = [
+        {
+            "subject": mapping.subject,
+            "claims": [f"{claim.name}={claim.pattern}" for claim in mapping.claims],
+            "roles": mapping.roles,
+        }
+        for mapping in issuer.mappings
+    ]
+    fields = {
+        "name": issuer.name,
+        "issuer": issuer.issuer,
+        "audiences": issuer.audiences,
+        # A rejected URL may contain a password.
+        "keys_url": issuer.keys_url.rpartition("@")[2],
+        "keys_sha256": issuer.keys and hashlib.sha256(issuer.keys.encode()).hexdigest(),
+        "subject_claim": issuer.subject_claim,
+        "mappings": mappings,
+    }
+    return {name: value for name, value in fields.items() if value}
 
 
 def _logged_fields(record: msgspec.Struct) -> dict[str, Any]:

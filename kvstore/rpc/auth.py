@@ -12,11 +12,13 @@ from kvstore.node.auth_worker import AuthWorker
 from kvstore.node.login_queue import Login
 from kvstore.rpc.backend import Backend
 from kvstore.rpc.context import CallContext, Reply
+from kvstore.rpc.credentials.tokens import is_token
 
 if TYPE_CHECKING:
     from kvstore.auth.jwt import JwtTokens
 
 REVISION_MOVED = ErrorKind.AUTH_OLD_REVISION.error()
+_REVEALING_CODES = (Code.FAILED_PRECONDITION, Code.NOT_FOUND)
 
 REVOKING_KINDS = frozenset(
     {
@@ -28,6 +30,9 @@ REVOKING_KINDS = frozenset(
         # A grant replaces any permission on the same range, which may have been broader.
         Kind.ROLE_GRANT_PERMISSION,
         Kind.ROLE_REVOKE_PERMISSION,
+        Kind.TOKEN_REVOKE,
+        Kind.ISSUER_SET,
+        Kind.ISSUER_DELETE,
     }
 )
 """Commands that can reduce permissions. They are acknowledged only after reaching all members."""
@@ -69,7 +74,7 @@ class AuthHandlers:
             auth = self._backend.machine.auth
             return t.AuthStatusResponse(None, auth.enabled, auth.revision)
 
-        self._read(request, caller, reply, response)
+        self.read(request, caller, reply, response)
 
     # --- logging in -------------------------------------------------------------------------------
 
@@ -104,6 +109,12 @@ class AuthHandlers:
             reply(ErrorKind.AUTH_NOT_ENABLED.error())
             return
         user = auth.user(request.name)
+        is_issuer = user is None and request.name in auth.services.issuers
+        if is_issuer or is_token(request.password):
+            self._backend.authorizer.when_verifiable(
+                request.password, lambda: reply(self._service_login(request))
+            )
+            return
         if user is not None and user.no_password:
             reply(ErrorKind.NO_PASSWORD_USER.error())
             return
@@ -122,6 +133,23 @@ class AuthHandlers:
         deadline = self._backend.loop.time() + self._backend.view.timeout_seconds
         login = Login(caller.address, request.name, request.password, hashed, deadline, checked)
         self._worker.check(login)
+
+    def _service_login(self, request: t.AuthenticateRequest) -> t.AuthenticateResponse | KvError:
+        """Log in with a service token or a JWT as the password.
+
+        The login's token is the credential itself. It therefore needs no proposal, is valid on
+        every member and across restarts, and ends exactly when the credential does.
+        """
+        failed = ErrorKind.AUTH_FAILED.error()
+        try:
+            identity = self._backend.authorizer.identify(CallContext(request.password), 0)
+        except KvError as error:
+            failed.hint = error.hint
+            return error if error.retryable else failed
+        if not identity.is_service or identity.name.partition(":")[0] != request.name:
+            failed.hint = "The user name must be the name of the token or of the JWT's issuer."
+            return failed
+        return t.AuthenticateResponse(self._backend.header(), request.password)
 
     def _issue_token(
         self, identity: Identity, caller: CallContext, reply: Reply[Any], retry: Callable[[], None]
@@ -222,7 +250,7 @@ class AuthHandlers:
                 raise ErrorKind.USER_NOT_FOUND.error()
             return t.AuthUserGetResponse(None, list(user.roles))
 
-        self._read(request, caller, reply, response)
+        self.read(request, caller, reply, response)
 
     def user_list(
         self,
@@ -231,7 +259,7 @@ class AuthHandlers:
         reply: Reply[t.AuthUserListResponse],
     ) -> None:
         """List all users."""
-        self._read(
+        self.read(
             request,
             caller,
             reply,
@@ -259,7 +287,7 @@ class AuthHandlers:
         reply: Reply[t.AuthRoleGetResponse],
     ) -> None:
         """Get a role's permissions, sorted by key."""
-        self._read(
+        self.read(
             request,
             caller,
             reply,
@@ -275,7 +303,7 @@ class AuthHandlers:
         reply: Reply[t.AuthRoleListResponse],
     ) -> None:
         """List all roles."""
-        self._read(
+        self.read(
             request,
             caller,
             reply,
@@ -298,7 +326,7 @@ class AuthHandlers:
 
         def applied(result: Any) -> None:
             # An error also reveals state: a role that is "not granted" may have just been revoked.
-            is_known = not isinstance(result, KvError) or result.code == Code.FAILED_PRECONDITION
+            is_known = not isinstance(result, KvError) or result.code in _REVEALING_CODES
             if is_known and self._backend.machine.auth.enabled:
                 self._backend.authorizer.revocations.broadcast(lambda: reply(result))
             else:
@@ -329,11 +357,15 @@ class AuthHandlers:
                 # Hashing takes time, so ``change_users`` authorizes the caller again.
                 self.change_users(kind, body_of(result), caller, reply)
 
-        self._backend.admit(
-            body_of(""), caller, reply, lambda _: self._worker.hash(password, hashed)
-        )
+        def admitted(_: Identity) -> None:
+            if is_token(password):
+                reply(ErrorKind.INVALID_CREDENTIAL.detailed("a user's password cannot be a token"))
+            else:
+                self._worker.hash(password, hashed)
 
-    def _read(
+        self._backend.admit(body_of(""), caller, reply, admitted)
+
+    def read(
         self, request: t.Record, caller: CallContext, reply: Reply[Any], result: Callable[[], Any]
     ) -> None:
         """Serve a linearizable read, authorized against the same state that it reads."""

@@ -10,7 +10,9 @@ from kvstore.errors import ErrorKind, KvError
 from kvstore.node.replication.reads import Reads
 from kvstore.node.revocations import Revocations
 from kvstore.node.status import NodeStatus
-from kvstore.rpc.context import CallContext, Reply
+from kvstore.rpc.context import CallContext, Reply, nothing
+from kvstore.rpc.credentials.issuers import IssuerVerifier, KeysUnavailableError
+from kvstore.rpc.credentials.tokens import PREFIX, ServiceTokens, invalid
 from kvstore.rpc.sessions import Sessions
 from kvstore.types import LeaseLeasesRequest, MemberListRequest, Record, StatusRequest
 
@@ -38,7 +40,10 @@ class Authorizer:
 
     Args:
         revocations: Tracks whether a permission may have been revoked elsewhere.
-        tokens: Verifies tokens.
+        tokens: Verifies login tokens.
+        service_tokens: Verifies service tokens.
+        issuers: Verifies the JWTs of trusted issuers.
+        wall_clock: Returns Unix time.
         client_cert_auth: Whether ``--client-cert-auth`` is set.
         token_seconds: The lifetime of a token.
     """
@@ -49,6 +54,9 @@ class Authorizer:
         reads: Reads,
         revocations: Revocations,
         tokens: "SimpleTokens | JwtTokens",
+        service_tokens: ServiceTokens,
+        issuers: IssuerVerifier,
+        wall_clock: Callable[[], float],
         *,
         client_cert_auth: bool,
         token_seconds: float,
@@ -58,6 +66,9 @@ class Authorizer:
         self._client_cert_auth = client_cert_auth
         self.revocations = revocations
         self.tokens = tokens
+        self.service_tokens = service_tokens
+        self.issuers = issuers
+        self.wall_clock = wall_clock
         self.sessions = Sessions(view.now, token_seconds)
 
     @property
@@ -77,14 +88,44 @@ class Authorizer:
         Raises:
             KvError: The token is invalid.
         """
-        if caller.token is not None:
-            user = self.sessions.user_of(caller.token, self._view.machine.auth)
-            if user is not None:
-                return Identity(user, revision)
-            return self.tokens.identify(caller.token, revision)
+        token = caller.token
+        if token is not None:
+            auth = self._view.machine.auth
+            if auth.services.tokens and token.startswith(PREFIX):
+                return self.service_tokens.identify(token, auth.services, revision)
+            if auth.services.issuers and (identity := self.issuers.cached(token, revision)):
+                return identity
+            try:
+                user = self.sessions.user_of(token, auth)
+                if user is not None:
+                    return Identity(user, revision)
+                return self.tokens.identify(token, revision)
+            except KvError:
+                if token.startswith(PREFIX):
+                    return self.service_tokens.identify(token, auth.services, revision)
+                if not auth.services.issuers or token.count(".") != 2:
+                    raise
+            return self.issuers.identify(token, revision)
         if caller.common_name and self._client_cert_auth:
             return Identity(caller.common_name, revision)
         return ANONYMOUS
+
+    def when_verifiable(self, token: str | None, then: Callable[[], None]) -> None:
+        """Call ``then``, but first wait for a key fetch if the token is a JWT that needs one."""
+        try:
+            self.identify(CallContext(token), 0)
+        except KeysUnavailableError as error:
+            self.issuers.wait_for_keys(error.issuer, then)
+            return
+        except KvError:
+            # The caller reports this when it authorizes the request.
+            pass
+        then()
+
+    def service_check(self, caller: CallContext) -> Callable[[], object]:
+        """Return a check that raises ``KvError`` once an admitted service's credential ends."""
+        check = partial(self.identify, caller, 0)
+        return check if self._view.machine.auth.enabled and check().is_service else nothing
 
     def authorize(self, request: Record, caller: CallContext) -> Identity:
         """Identify the caller, check the request against its permissions, and return it.
@@ -158,7 +199,12 @@ class Authorizer:
         def current(error: KvError | None) -> None:
             if error is not None:
                 conclude()
-                return
+            elif self._view.machine.auth.services.issuers:
+                self.when_verifiable(caller.token, decide)
+            else:
+                decide()
+
+        def decide() -> None:
             try:
                 identity = self.authorize(request, caller)
             except KvError as final:
@@ -166,7 +212,9 @@ class Authorizer:
                 return
             then(identity)
 
-        if self._view.is_leaderless:
+        if isinstance(rejection, KeysUnavailableError) and self._view.is_leaderless:
+            self.issuers.wait_for_keys(rejection.issuer, decide)
+        elif self._view.is_leaderless:
             conclude()
         else:
             recheck_deadline = self._view.now() + RECHECK_SECONDS_MAX
@@ -177,6 +225,8 @@ class Authorizer:
         auth = self._view.machine.auth
         if auth.enabled and (identity.revision != auth.revision or self.revocations.is_missing):
             return ErrorKind.AUTH_OLD_REVISION.error()
+        if identity.expires_at and identity.expires_at <= self.wall_clock():
+            return invalid("The token has expired.")
         return None
 
     def is_stale(self, identity: Identity, rejection: KvError) -> bool:

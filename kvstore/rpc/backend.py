@@ -287,10 +287,12 @@ class Backend:
         deadline = self.deadline(caller)
 
         def current(error: KvError | None) -> None:
-            if error is None:
-                then()
-            else:
+            if error is not None:
                 reply(self.error_for(caller, deadline, error))
+            elif self.applier.machine.auth.services.issuers:
+                self.authorizer.when_verifiable(caller.token, then)
+            else:
+                then()
 
         self.reads.submit(current, deadline)
 

@@ -9,6 +9,9 @@ from kvstore.rpc.auth import AuthHandlers
 from kvstore.rpc.authorization import Authorizer
 from kvstore.rpc.backend import Backend
 from kvstore.rpc.cluster import ClusterHandlers
+from kvstore.rpc.credentials.issuers import IssuerVerifier
+from kvstore.rpc.credentials.last_use import LastUse
+from kvstore.rpc.credentials.tokens import ServiceTokens
 from kvstore.rpc.election import ElectionHandlers
 from kvstore.rpc.fairness.scheduler import Scheduler
 from kvstore.rpc.fairness.top import TopHandlers
@@ -23,6 +26,7 @@ from kvstore.rpc.policies import PolicyHandlers
 from kvstore.rpc.rollouts.access import SystemAccess
 from kvstore.rpc.rollouts.handlers import RolloutHandlers
 from kvstore.rpc.search import SearchHandlers
+from kvstore.rpc.service_accounts import CredentialHandlers
 from kvstore.rpc.waiter import Tasks
 from kvstore.rpc.watch import WatchGuard, WatchHandlers
 from kvstore.rpc.write_guard import WriteGuard
@@ -43,6 +47,7 @@ class ServiceHandlers(NamedTuple):
     cluster: ClusterHandlers
     maintenance: MaintenanceHandlers
     auth: AuthHandlers
+    credentials: CredentialHandlers
     lock: LockHandlers
     election: ElectionHandlers
     health: HealthHandlers
@@ -53,14 +58,7 @@ class ServiceHandlers(NamedTuple):
 def create_handlers(node: Node, formats: Formats) -> ServiceHandlers:
     """Create the handlers of a running node."""
     config = node.config
-    authorizer = Authorizer(
-        node.view,
-        node.reads,
-        node.revocations,
-        node.tokens,
-        client_cert_auth=config.client_cert_auth,
-        token_seconds=config.token_seconds,
-    )
+    authorizer = _create_authorizer(node)
     backend = Backend(
         config,
         node.view,
@@ -91,6 +89,7 @@ def create_handlers(node: Node, formats: Formats) -> ServiceHandlers:
     node.before_stop.append(rollouts.stop)
     scheduler = Scheduler(backend)
     node.before_stop.append(scheduler.stop)
+    auth = AuthHandlers(backend, node.auth_worker)
     return ServiceHandlers(
         backend,
         waiters,
@@ -103,10 +102,27 @@ def create_handlers(node: Node, formats: Formats) -> ServiceHandlers:
         lease,
         ClusterHandlers(backend, node.membership_changes, node.cluster_health),
         MaintenanceHandlers(backend, node.alarms, node.exports, node.transfer),
-        AuthHandlers(backend, node.auth_worker),
+        auth,
+        CredentialHandlers(backend, auth),
         LockHandlers(backend, kv, waiters),
         ElectionHandlers(backend, kv, lease, waiters),
         HealthHandlers(backend, node.reachability),
         scheduler,
         TopHandlers(backend, scheduler),
+    )
+
+
+def _create_authorizer(node: Node) -> Authorizer:
+    issuers = IssuerVerifier(node.view, node.wall_clock)
+    node.before_stop.append(issuers.stop)
+    return Authorizer(
+        node.view,
+        node.reads,
+        node.revocations,
+        node.tokens,
+        ServiceTokens(LastUse(node.view, node.peers), node.wall_clock, node.secret_rng),
+        issuers,
+        node.wall_clock,
+        client_cert_auth=node.config.client_cert_auth,
+        token_seconds=node.config.token_seconds,
     )

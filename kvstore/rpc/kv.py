@@ -20,6 +20,7 @@ from kvstore.node.maintenance.alarms import Alarms
 from kvstore.node.maintenance.memory_sweeper import MemorySweeper
 from kvstore.rpc.backend import Backend
 from kvstore.rpc.context import CallContext, Reply
+from kvstore.rpc.credentials.issuers import KeysUnavailableError
 from kvstore.rpc.range_stream import RangeStreamer
 from kvstore.rpc.request_size import (
     ENVELOPE_BYTES,
@@ -133,6 +134,10 @@ class KvHandlers:
         if auth.enabled:
             try:
                 authorize_get(auth, self._authorizer.identify(caller, auth.revision), key)
+            except KeysUnavailableError:
+                # The general path waits for the issuer's keys.
+                self.range(t.RangeRequest(key), caller, reply)
+                return
             except KvError as rejection:
                 reply(rejection)
                 return

@@ -189,9 +189,11 @@ class MaintenanceHandlers:
         """
         await call_async(self._admit_learners, request, caller)
         version = self._backend.machine.cluster_version
+        check_credential = self._backend.authorizer.service_check(caller)
         digest = hashlib.sha256()
         async with aclosing(self._exports.stream()) as chunks:
             async for part, after in chunks:
+                check_credential()
                 digest.update(part)
                 for start in range(0, len(part), SNAPSHOT_CHUNK_BYTES):
                     chunk = part[start : start + SNAPSHOT_CHUNK_BYTES]

@@ -110,6 +110,13 @@ class Service:
         self.role_grant_permission = wrap("role_grant_permission", auth.role_grant_permission)
         self.role_revoke_permission = wrap("role_revoke_permission", auth.role_revoke_permission)
 
+        self.token_create = wrap("token_create", handlers.credentials.token_create)
+        self.token_list = wrap("token_list", handlers.credentials.token_list)
+        self.token_revoke = wrap("token_revoke", handlers.credentials.token_revoke)
+        self.issuer_set = wrap("issuer_set", handlers.credentials.issuer_set)
+        self.issuer_list = wrap("issuer_list", handlers.credentials.issuer_list)
+        self.issuer_delete = wrap("issuer_delete", handlers.credentials.issuer_delete)
+
         self.lock = wrap("lock", handlers.lock.lock)
         self.unlock = wrap("unlock", handlers.lock.unlock)
 
@@ -144,14 +151,14 @@ class Service:
         return not self._backend.driver.is_leaderless
 
     def user_of(self, caller: CallContext) -> str:
-        """Return the caller's user name, or "" if the caller is unauthenticated."""
+        """Return the caller's user, token or subject, or "" if it is unauthenticated."""
         try:
-            return self._authorizer.identify(caller, 0).user
+            return self._authorizer.identify(caller, 0).name
         except KvError:
             return ""
 
     def present_user_of(self, caller: CallContext) -> str:
-        """Like ``user_of``, but also return "" if users have changed since the token was signed."""
+        """Return the caller's principal, or "" if it is unknown or its login is outdated."""
         auth = self.machine.auth
         try:
             identity = self._authorizer.identify(caller, auth.revision)

@@ -20,6 +20,8 @@ LEADERLESS_ELECTIONS = 3
 """A stream that requires a leader ends after this many election timeouts without one."""
 
 WATCHERS_BETWEEN_CHECKS = 64
+EXPIRY_CHECK_SECONDS = 1.0
+"""How soon an idle stream ends after its credential. No event is delivered in between."""
 
 Admit: TypeAlias = Callable[
     [WatchCreateRequest, Callable[[KvError], None], Callable[[Identity], None]], None
@@ -34,7 +36,7 @@ class ServiceWatch:
     ``on_ready`` fires. A slow client therefore holds a cursor, not a queue.
 
     Watching a range requires read permission. After an auth change, no event is delivered until the
-    permissions have been checked again.
+    permissions have been checked again. A service's stream ends with its credential.
 
     Args:
         admit: Authorizes each new watcher while authentication is enabled.
@@ -54,6 +56,7 @@ class ServiceWatch:
         "_on_close",
         "_on_ready",
         "_requests",
+        "_service",
         "_stream",
         "_unchecked",
         "_user",
@@ -82,6 +85,7 @@ class ServiceWatch:
         self._stream = hub.open_stream(on_ready)
         self._user = ""
         self._user_revision = 0
+        self._service: Identity | None = None
         self._requests: deque[WatchRequest] = deque()
         self._admitting = False
         self._working = False
@@ -94,6 +98,10 @@ class ServiceWatch:
     def wants_leader(self) -> bool:
         """Whether the client prefers an error to waiting when there is no leader."""
         return self._caller.has_leader
+
+    def has_expired(self, unix_time: float) -> bool:
+        """Return whether this is a service's stream whose credential has expired."""
+        return self._service is not None and 0 < self._service.expires_at <= unix_time
 
     # --- client requests --------------------------------------------------------------------------
 
@@ -149,7 +157,9 @@ class ServiceWatch:
                 for watcher in self._stream.open_watchers():
                     self._stream.revoke(watcher, rpc_text(ErrorKind.USER_EMPTY.error()))
                 self._user = ""
-            if self._user != identity.user:
+            if identity.is_service:
+                self._service = identity
+            elif self._user != identity.user:
                 self._user = identity.user
                 self._user_revision = identity.revision
             self._submit(self._requests.popleft())
@@ -205,6 +215,9 @@ class ServiceWatch:
         """Cancel watchers that lost permission. Return False if some remain to be checked."""
         machine = self._view.machine
         auth = machine.auth
+        if self._service is not None:
+            # This raises, and so ends the stream, if the credential is revoked or has expired.
+            self._service = self._authorizer.identify(self._caller, auth.revision)
         unchecked = self._unchecked
         if auth.revision != self._checked_revision:
             self._checked_revision = auth.revision
@@ -229,16 +242,20 @@ class ServiceWatch:
 
     def _identity(self, revision: int) -> Identity:
         """Return the caller's identity at the current revision, without rechecking its token."""
+        if self._service is not None:
+            return self._service
         if self._user:
             # A re-created user with the same name is a different user.
             same = self._view.machine.auth.is_since(self._user, self._user_revision)
             return Identity(self._user, revision) if same else ANONYMOUS
         # The watchers were created while authentication was disabled.
         try:
-            user = self._authorizer.identify(self._caller, revision).user
-            return Identity(user, revision) if user else ANONYMOUS
+            identity = self._authorizer.identify(self._caller, revision)
         except KvError:
             return ANONYMOUS
+        if identity.is_service:
+            self._service = identity
+        return Identity(identity.user, revision) if identity.user else ANONYMOUS
 
     def close(self) -> None:
         """Close the stream and all its watchers."""
@@ -281,7 +298,9 @@ class WatchGuard:
         self._leaderless: dict[Leaderless, None] = {}
         self._seen = (False, 0)
         self._leaderless_since: float | None = None
+        self._next_expiry_check = 0.0
         view.on_tick(self._tick)
+        authorizer.issuers.on_keys_changed.append(self._wake_all)
         authorizer.revocations.on_settled.append(self._wake_all)
 
     def open(self, caller: CallContext, admit: Admit, on_ready: Callable[[], None]) -> ServiceWatch:
@@ -326,6 +345,12 @@ class WatchGuard:
         if users != self._seen:
             self._seen = users
             self._wake_all()
+        has_services = auth.services.tokens or auth.services.issuers
+        if has_services and auth.enabled and now >= self._next_expiry_check:
+            self._next_expiry_check = now + EXPIRY_CHECK_SECONDS
+            unix_time = self._authorizer.wall_clock()
+            for watch in [watch for watch in self._open if watch.has_expired(unix_time)]:
+                watch.wake()
         if self._view.is_out_of_space:
             # This member has a leader but is not applying entries, so streams would go stale.
             self._end_streams(list(self._open), ErrorKind.DISK_FULL)

@@ -216,6 +216,15 @@ CALLS: Final = (
         "role_revoke_permission",
         t.AuthRoleRevokePermissionRequest,
     ),
+    # Extensions to etcd's API.
+    _call("/auth/token/create", "kvstorepb.Tokens/Create", "token_create", t.TokenCreateRequest),
+    _read("/auth/token/list", "kvstorepb.Tokens/List", "token_list", t.TokenListRequest),
+    _call("/auth/token/revoke", "kvstorepb.Tokens/Revoke", "token_revoke", t.TokenRevokeRequest),
+    _call("/auth/issuer/set", "kvstorepb.Issuers/Set", "issuer_set", t.IssuerSetRequest),
+    _read("/auth/issuer/list", "kvstorepb.Issuers/List", "issuer_list", t.IssuerListRequest),
+    _call(
+        "/auth/issuer/delete", "kvstorepb.Issuers/Delete", "issuer_delete", t.IssuerDeleteRequest
+    ),
     # Lock
     _call("/lock/lock", "v3lockpb.Lock/Lock", "lock", t.LockRequest, shape=Shape.BLOCKING),
     _call("/lock/unlock", "v3lockpb.Lock/Unlock", "unlock", t.UnlockRequest),

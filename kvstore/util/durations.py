@@ -40,3 +40,10 @@ def _parse(text: str) -> int | None:
         return None
     total = int(sum(Fraction(number.rstrip(".")) * _UNITS[unit] for number, unit in parts))
     return total if total <= NANOSECONDS_MAX else None
+
+
+def seconds_with_days(text: str) -> int | None:
+    """Parse a duration that may start with days, such as ``90d``, rounding up to seconds."""
+    days = re.fullmatch(r"([0-9]{1,6})d(.*)", text)
+    rest = nanoseconds(days[2] or "0") if days else nanoseconds(text)
+    return None if rest is None else (int(days[1]) * 86_400 if days else 0) - (-rest // 10**9)

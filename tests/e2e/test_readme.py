@@ -48,6 +48,7 @@ SHOWN: Final = {
         "Authentication Enabled",
         "as it should be",
         "Role web\nKV Read:\n\t[web/, web0) (prefix web/)\nKV Write:\n",
+        "Token web-prod revoked",
         "Authentication Status: true",
         "Authentication Disabled",
     ),

@@ -39,7 +39,7 @@ class TokenCache:
     def __init__(self, service: Service) -> None:
         self._service = service
         self._logins: dict[bytes, _CachedToken] = {}
-        # Cache keys are keyed hashes, so no password is kept beyond its request.
+        # Cache keys are keyed hashes, so no user's password is kept beyond its request.
         self._secret = secrets.token_bytes(32)
 
     async def resolve(self, caller: CallContext, *, expired: str | None = None) -> CallContext:
@@ -92,7 +92,7 @@ class TokenCache:
             if error == _NOT_ENABLED:
                 return None
             if error in _LOGIN_ERRORS:
-                raise HttpStatusError(401, error.code, error.message) from None
+                raise HttpStatusError(401, error.code, error.message, hint=error.hint) from None
             raise
         return response.token
 

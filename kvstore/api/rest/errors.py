@@ -33,7 +33,7 @@ _READ_FIRST: Final = (
 )
 _LOGIN_HINT: Final = (
     "Send a user name and password (curl -u name:password), or a token from "
-    "/v3/auth/authenticate as 'Authorization: Bearer TOKEN'."
+    "'kvstore token create' or /v3/auth/authenticate as 'Authorization: Bearer TOKEN'."
 )
 
 _ADVICE: Final = {

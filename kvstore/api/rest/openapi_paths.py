@@ -258,6 +258,62 @@ PATHS: Final[Json] = {
             path=("prefix",),
         ),
     },
+    "/v1/tokens": {
+        "get": _operation(
+            "get_tokens",
+            "List the service tokens.",
+            {},
+            {200: _response("The tokens, without their secrets.", json=reference("Tokens"))},
+        ),
+        "post": _operation(
+            "create_token",
+            "Create a service token.",
+            {},
+            {201: _response("The only copy of the secret.", json=reference("CreatedToken"))},
+            body={"application/json": {"schema": reference("NewToken")}},
+        ),
+    },
+    "/v1/tokens/{name}": {
+        "delete": _operation(
+            "revoke_token",
+            "Revoke a service token, and end its streams.",
+            {},
+            {204: _response("The token was revoked.")},
+            path=("name",),
+        )
+    },
+    "/v1/issuers": {
+        "get": _operation(
+            "get_issuers",
+            "List the trusted issuers of JWTs.",
+            {},
+            {200: _response("The issuers.", json=reference("Issuers"))},
+        )
+    },
+    "/v1/issuers/{name}": {
+        "get": _operation(
+            "get_issuer",
+            "Read a trusted issuer.",
+            {},
+            {200: _response("The issuer.", json=reference("Issuer"))},
+            path=("name",),
+        ),
+        "put": _operation(
+            "put_issuer",
+            "Create or replace a trusted issuer, with its role mappings.",
+            {},
+            {200: _response("The issuer was stored.", json=reference("IssuerStored"))},
+            path=("name",),
+            body={"application/json": {"schema": reference("Issuer")}},
+        ),
+        "delete": _operation(
+            "delete_issuer",
+            "Delete a trusted issuer, and end the streams of its JWTs.",
+            {},
+            {204: _response("The issuer was deleted.")},
+            path=("name",),
+        ),
+    },
     "/v1/validate": {
         "post": _operation(
             "validate_writes",

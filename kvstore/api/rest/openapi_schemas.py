@@ -56,6 +56,18 @@ _CHANGE: Final = _object(
 _VIOLATIONS: Final = _list(
     _object(dict.fromkeys(("location", "rule", "message"), TEXT), _named("key"))
 )
+_OPTIONAL_MOMENT: Final[Json] = {"anyOf": [MOMENT, {"type": "null"}]}
+_TOKEN: Final = _object(
+    {
+        "name": TEXT,
+        "roles": _list(TEXT),
+        **dict.fromkeys(("created", "expires", "last_used"), _OPTIONAL_MOMENT),
+    }
+)
+_MAPPING: Final = _object(
+    {"roles": _list(TEXT)},
+    {"subject": TEXT, "claims": {"type": "object", "additionalProperties": TEXT}},
+)
 _RULES: Final[Json] = {
     "schema": {"type": ["object", "boolean", "null"], "description": "A JSON Schema."},
     **dict.fromkeys(("keep_versions", "keep_seconds", "quota_bytes"), NUMBER),
@@ -104,6 +116,19 @@ SCHEMAS: Final[Json] = {
         },
         {"details": _list({"type": "object"}), "violations": _VIOLATIONS},
     ),
+    "NewToken": _object({"name": NONEMPTY, "roles": _list(TEXT)}, {"ttl": NUMBER}),
+    "CreatedToken": _object({"name": TEXT, "token": TEXT, "expires": _OPTIONAL_MOMENT}),
+    "Tokens": _object({"tokens": _list(_TOKEN)}),
+    "Issuer": _object(
+        {"issuer": NONEMPTY, "audiences": _list(TEXT)},
+        {
+            **dict.fromkeys(("name", "keys_url", "keys", "ca", "subject_claim"), TEXT),
+            "mappings": _list(_MAPPING),
+            "revision": NUMBER,
+        },
+    ),
+    "Issuers": _object({"issuers": _list(reference("Issuer"))}),
+    "IssuerStored": _object({}, {"warning": TEXT}),
     "PolicyRules": _object({}, {**_RULES, **_named("prefix"), "used_bytes": NUMBER}),
     "Policy": _object({**_RULES, "used_bytes": NUMBER}, _named("prefix")),
     "Policies": _object({"policy_revision": NUMBER, "policies": _list(reference("Policy"))}),

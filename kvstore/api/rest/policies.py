@@ -1,6 +1,6 @@
 """The ``/v1/policies`` and ``/v1/validate`` endpoints."""
 
-from typing import Annotated, Any, Final, TypeVar
+from typing import Annotated, Any, Final
 
 import msgspec
 
@@ -8,7 +8,13 @@ from kvstore import types as t
 from kvstore.api.await_reply import response_to
 from kvstore.api.response import HttpResponse
 from kvstore.api.rest.errors import CORS, text_field, violation_fields
-from kvstore.api.rest.request import INT64_MAX, Parameters, RestRequest, bad_request, decode_key
+from kvstore.api.rest.request import (
+    INT64_MAX,
+    Parameters,
+    RestRequest,
+    decode_body,
+    decode_key,
+)
 from kvstore.api.rest.serialize import json_as_of, json_response, listed, revision_of
 from kvstore.errors import ErrorKind
 from kvstore.policy.checker import key_text
@@ -31,7 +37,6 @@ WRITES_MAX: Final = 10_000
 
 _Count = Annotated[int, msgspec.Meta(ge=0, le=INT64_MAX)]
 _Key = Annotated[str, msgspec.Meta(min_length=1)]
-_Body = TypeVar("_Body")
 
 
 class _PolicyBody(msgspec.Struct, forbid_unknown_fields=True):
@@ -90,7 +95,7 @@ class RestPolicies:
     async def put(self, request: RestRequest, caller: CallContext) -> HttpResponse:
         """Create or replace the policy of the prefix in the path."""
         parameters = Parameters(request.query, SET_PARAMETERS)
-        body = _decode(request.body, _PolicyBody)
+        body = decode_body(request.body, _PolicyBody)
         schema = bytes(body.schema).decode()
         policy = t.Policy(
             decode_key(request.path),
@@ -116,7 +121,7 @@ class RestPolicies:
     async def validate(self, request: RestRequest, caller: CallContext) -> HttpResponse:
         """Check writes against the schemas without applying them."""
         Parameters(request.query, {})
-        body = _decode(request.body, _ValidateBody)
+        body = decode_body(request.body, _ValidateBody)
         query = t.PolicyValidateRequest(
             [t.PutRequest(put.key.encode(), put.value.encode()) for put in body.puts],
             [t.DeleteRangeRequest(key.encode()) for key in body.deletes],
@@ -124,13 +129,6 @@ class RestPolicies:
         )
         response = await response_to(self._service.policy_validate, query, caller)
         return json_response(_violations(response))
-
-
-def _decode(data: bytes, kind: type[_Body]) -> _Body:
-    try:
-        return msgspec.json.decode(data.decode(), type=kind)
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
-        raise bad_request(f"invalid JSON body: {error}") from None
 
 
 def _policy(policy: t.Policy, used_bytes: int) -> dict[str, Any]:

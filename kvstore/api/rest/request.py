@@ -5,9 +5,10 @@ import re
 from collections.abc import Container, Iterable, Mapping
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, TypeVar
 from urllib.parse import unquote_to_bytes
 
+import msgspec
 from multidict import MultiMapping
 
 from kvstore.errors import Code, ErrorKind, KvError
@@ -15,6 +16,8 @@ from kvstore.mvcc.keyrange import prefix_end
 from kvstore.util.durations import nanoseconds
 
 PATH: Final = "/v1/kv/"
+
+_Body = TypeVar("_Body")
 
 _BAD_ESCAPE: Final = re.compile(r"%(?![0-9A-Fa-f]{2})")
 _DECIMAL: Final = re.compile(rb"-?(?:0|[1-9][0-9]{0,18})")
@@ -281,3 +284,11 @@ def watched_range(request: RestRequest, parameters: Parameters) -> Range:
 def below(prefix: bytes) -> Range:
     """Return the range of all keys with a prefix."""
     return Range(prefix or b"\0", prefix_end(prefix))
+
+
+def decode_body(data: bytes, kind: type[_Body]) -> _Body:
+    """Decode a JSON request body, or raise a 400 error."""
+    try:
+        return msgspec.json.decode(data.decode(), type=kind)
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
+        raise bad_request(f"invalid JSON body: {error}") from None

@@ -9,6 +9,7 @@ from kvstore.api.response import HttpResponse, HttpStatusError, PendingCall
 from kvstore.api.rest import txn
 from kvstore.api.rest.basic_auth import TokenCache, is_basic
 from kvstore.api.rest.cluster import CLUSTER_PATH, HEALTH_PATH, LEASES_PATH, RestClusterHandlers
+from kvstore.api.rest.credentials import ISSUERS_PATH, TOKENS_PATH, RestCredentials
 from kvstore.api.rest.gateway import EXPLAIN_PATH, ROUTES_PATH, GatewayHandlers
 from kvstore.api.rest.keys import GET_PARAMETERS, PUT_PARAMETERS, KeyHandlers, list_request
 from kvstore.api.rest.policies import POLICIES_PATH, VALIDATE_PATH, RestPolicies
@@ -126,6 +127,7 @@ class RestRouter:
             EXPLAIN_PATH: {"POST": gateway.explain},
             LEASES_PATH: {"GET": state.leases, "HEAD": state.leases},
             f"{LEASES_PATH}/": {"GET": state.lease, "HEAD": state.lease},
+            **_credential_routes(RestCredentials(service)),
         }
 
     def route(self, method: str, path: str) -> RestRoute:
@@ -241,6 +243,20 @@ class RestRouter:
         Parameters(request.query, {})
         begin = partial(self._service.txn, txn.parse(request.body), caller)
         return await await_response(PendingCall(begin, txn.to_response))
+
+
+def _credential_routes(rest: RestCredentials) -> dict[str, Mapping[str, Handler]]:
+    return {
+        TOKENS_PATH: {"GET": rest.tokens, "HEAD": rest.tokens, "POST": rest.create_token},
+        f"{TOKENS_PATH}/": {"DELETE": rest.revoke_token},
+        ISSUERS_PATH: {"GET": rest.issuers, "HEAD": rest.issuers},
+        f"{ISSUERS_PATH}/": {
+            "GET": rest.issuer,
+            "HEAD": rest.issuer,
+            "PUT": rest.put_issuer,
+            "DELETE": rest.delete_issuer,
+        },
+    }
 
 
 async def _primed(response: Response) -> Response:

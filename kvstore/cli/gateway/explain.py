@@ -106,7 +106,7 @@ def explain(
 
 async def _authenticate(stored: Stored, head: RequestHead, *, is_open: bool) -> AuthResult:
     # Imported lazily, so that other gateway commands do not pay for importing aiohttp.
-    from kvstore.gateway.auth.jwks_fetch import fetch_keys
+    from kvstore.issuers.jwks_fetch import fetch_keys
 
     registry = ConsumerRegistry(fetch_keys, time.monotonic, wall_clock)
     try:

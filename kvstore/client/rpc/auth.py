@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 import kvstore.types as t
 from kvstore.client.base import ClientMethods, record
 from kvstore.client.transport.json_codec import Data
@@ -104,3 +106,35 @@ class AuthMethods(ClientMethods):
         """Revoke a role's permission on exactly this key or range."""
         request = record(t.AuthRoleRevokePermissionRequest, role=role, key=key, range_end=range_end)
         return self._write("/v3/auth/role/revoke", request, t.AuthRoleRevokePermissionResponse)
+
+    # --- Service tokens and trusted issuers (kvstore only) ---
+
+    def token_create(self, name: str, roles: Sequence[str], ttl: int = 0) -> t.TokenCreateResponse:
+        """Create a service token that expires after ``ttl`` seconds, or never.
+
+        The response has the only copy of the secret.
+        """
+        request = t.TokenCreateRequest(name, [roles] if isinstance(roles, str) else [*roles], ttl)
+        return self._write("/v3/auth/token/create", request, t.TokenCreateResponse)
+
+    def token_list(self) -> t.TokenListResponse:
+        """List the service tokens, with their approximate last use."""
+        return self._read("/v3/auth/token/list", t.TokenListRequest(), t.TokenListResponse)
+
+    def token_revoke(self, name: str) -> t.TokenRevokeResponse:
+        """Delete a service token, which ends its logins and streams."""
+        request = t.TokenRevokeRequest(name)
+        return self._write("/v3/auth/token/revoke", request, t.TokenRevokeResponse)
+
+    def issuer_set(self, issuer: t.TrustedIssuer) -> t.IssuerSetResponse:
+        """Create or replace a trusted issuer of JWTs, with all of its role mappings."""
+        return self._write("/v3/auth/issuer/set", t.IssuerSetRequest(issuer), t.IssuerSetResponse)
+
+    def issuer_list(self) -> t.IssuerListResponse:
+        """List the trusted issuers."""
+        return self._read("/v3/auth/issuer/list", t.IssuerListRequest(), t.IssuerListResponse)
+
+    def issuer_delete(self, name: str) -> t.IssuerDeleteResponse:
+        """Stop trusting an issuer, which ends the streams of its JWTs."""
+        request = t.IssuerDeleteRequest(name)
+        return self._write("/v3/auth/issuer/delete", request, t.IssuerDeleteResponse)

@@ -21,6 +21,7 @@ _NOT_APPLIED: Final = frozenset(
         # Returned only before anything is proposed.
         ErrorKind.NO_LEADER,
         ErrorKind.DISK_FULL,
+        ErrorKind.ISSUER_KEYS_UNAVAILABLE,
         ErrorKind.TOO_MANY_REQUESTS,
         ErrorKind.UNHEALTHY,
         ErrorKind.MEMBER_NOT_ENOUGH_STARTED,

@@ -23,9 +23,7 @@ import msgspec
 
 from kvstore.gateway.auth.api_keys import PREFIX, digest
 from kvstore.gateway.auth.consumer import CONSUMERS, Consumer, ConsumerDocument
-from kvstore.gateway.auth.issuers import ISSUERS, Issuer
-from kvstore.gateway.auth.jwks import KeySet
-from kvstore.gateway.auth.jwt import InvalidTokenError, Token, verify_token
+from kvstore.gateway.auth.issuers import ISSUERS
 from kvstore.gateway.auth.passwords import (
     PASSWORD_BYTES_MAX,
     PasswordCache,
@@ -34,6 +32,9 @@ from kvstore.gateway.auth.passwords import (
 from kvstore.gateway.errors import GatewayError
 from kvstore.gateway.yaml_reader import lenient_text
 from kvstore.http.request_head import RequestHead
+from kvstore.issuers.issuer import Issuer
+from kvstore.issuers.jwks import KeySet
+from kvstore.issuers.jwt import InvalidTokenError, Token, verify_token
 
 API_KEY: Final = b"x-api-key"
 AUTHORIZATION: Final = b"authorization"

@@ -15,11 +15,12 @@ from typing import Final, TypeVar
 from kvstore.errors import ConfigError
 from kvstore.gateway.auth.authenticator import Authenticator, KeyRefresh, PendingAuth
 from kvstore.gateway.auth.consumer import CONSUMERS, Consumer, ConsumerDocument, read_consumer
-from kvstore.gateway.auth.issuers import ISSUERS, Issuer, read_issuer
-from kvstore.gateway.auth.jwks_cache import Fetch, IssuerKeys
+from kvstore.gateway.auth.issuers import ISSUERS, read_issuer
 from kvstore.gateway.auth.passwords import PasswordCache, PasswordCheck
 from kvstore.gateway.errors import GatewayError
 from kvstore.http.request_head import RequestHead
+from kvstore.issuers.issuer import Issuer
+from kvstore.issuers.jwks_cache import Fetch, IssuerKeys
 
 CHECKS_MAX: Final = 64
 """The limit on queued password checks. One thread needs several seconds for this many."""

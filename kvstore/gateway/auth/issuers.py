@@ -18,7 +18,9 @@ from typing import Any, Final
 
 import msgspec
 
-from kvstore.gateway.auth.jwks import (
+from kvstore.gateway.yaml_reader import Section, check_name, read_document, reading
+from kvstore.issuers.issuer import DEFAULT_ALGORITHMS, LEEWAY_SECONDS, Issuer
+from kvstore.issuers.jwks import (
     ALGORITHMS,
     KeySet,
     UnusableKeySetError,
@@ -26,43 +28,12 @@ from kvstore.gateway.auth.jwks import (
     read_key,
     read_keys,
 )
-from kvstore.gateway.auth.key_source import DISCOVERY_PATH, context_trusting, is_url, url_problem
-from kvstore.gateway.yaml_reader import Section, check_name, read_document, reading
+from kvstore.issuers.key_source import DISCOVERY_PATH, context_trusting, is_url, url_problem
 from kvstore.util.durations import nanoseconds
 
 ISSUERS: Final = "gateway/issuers/"
 
-DEFAULT_ALGORITHMS: Final = ("RS256", "ES256")
-LEEWAY_SECONDS: Final = 30.0
 LEEWAY_SECONDS_MAX: Final = 300.0
-
-
-class Issuer(msgspec.Struct, frozen=True, gc=False):
-    """A trusted token issuer.
-
-    Attributes:
-        issuer: The expected ``iss`` claim.
-        audience: The accepted ``aud`` values. A token must have at least one.
-        keys_url: The URL of the JWKS or the discovery document, or empty if the keys are inline.
-        groups: The groups granted to every token from this issuer.
-        name_claim: The claim that holds the subject.
-        groups_claim: The claim that holds additional groups, or empty.
-        ca: The PEM certificates to trust when fetching keys, or empty for the system's.
-        keys_problem: Why a pasted JWKS provides no keys, or empty.
-    """
-
-    name: str
-    issuer: str
-    audience: frozenset[str]
-    algorithms: frozenset[str] = frozenset(DEFAULT_ALGORITHMS)
-    leeway_seconds: float = LEEWAY_SECONDS
-    keys_url: str = ""
-    keys: KeySet = ()
-    groups: tuple[str, ...] = ()
-    name_claim: str = "sub"
-    groups_claim: str = ""
-    ca: str = ""
-    keys_problem: str = ""
 
 
 def read_issuer(name: str, data: bytes, source: str = "") -> Issuer:

@@ -4,6 +4,7 @@ from collections import Counter
 from typing import Final
 
 from kvstore import commands
+from kvstore.auth.identity import name_of
 from kvstore.errors import CommandError
 from raft.node import RaftNode
 from raft.types import EntryKind, Index
@@ -43,7 +44,7 @@ class RemoteWriters:
                 # The applier reports it.
                 continue
             if command.kind in _CLIENT_KINDS and command.auth_revision >= 0:
-                if command.user != user and command.member != self._member_id:
+                if name_of(command.user) != user and command.member != self._member_id:
                     return True
                 sizes[command.member] += len(entry.encoded)
         own = sizes.pop(self._member_id, 0)

@@ -256,7 +256,7 @@ class Scheduler:
     def _user_of(self, caller: CallContext) -> str:
         auth = self._backend.machine.auth
         try:
-            return self._backend.authorizer.identify(caller, 0).user if auth.enabled else ""
+            return self._backend.authorizer.identify(caller, 0).name if auth.enabled else ""
         except KvError:
             return ""
 

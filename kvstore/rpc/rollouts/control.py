@@ -70,7 +70,7 @@ class RolloutControl:
         """Check a change as its final transaction will be checked, and store the rollout."""
         for _ in range(ATTEMPTS_MAX):
             identity = await self._admit(request, caller)
-            rollout = _new_rollout(request.rollout, identity.user, caller)
+            rollout = _new_rollout(request.rollout, identity.name, caller)
             self._check_size(rollout)
             revision = self._access.store.revision
             for stored in await self._in_progress(rollout.prefix):

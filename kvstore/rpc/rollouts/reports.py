@@ -40,7 +40,7 @@ class Reports:
         reporter = _checked(request)
         # A stale read of the previous report is corrected by the next renewal.
         admit = access.admit_current if request.remove else access.admit
-        user = (await admit(request, caller)).user
+        user = (await admit(request, caller)).name
         await access.require_support()
         key = report_key(user, reporter)
         report = t.InstanceReport(

@@ -140,7 +140,7 @@ class ConfigViews:
         reporter = checked(request.reporter)
         if not 0 <= request.wait_ms <= WAIT_MS_MAX:
             raise KvError(Code.INVALID_ARGUMENT, f"wait_ms must be 0 to {WAIT_MS_MAX}")
-        user = (await self.access.admit_current(request, caller)).user
+        user = (await self.access.admit_current(request, caller)).name
         shared = await self._current(reporter.prefixes)
         response = await self._respond(shared, request, reporter, user)
         is_known = response.unchanged or not request.digest

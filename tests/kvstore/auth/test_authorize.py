@@ -28,6 +28,7 @@ from kvstore.commands import (
     MembershipAction,
     MembershipChange,
     PublishMember,
+    ServiceToken,
 )
 from kvstore.errors import ErrorKind, KvError
 from kvstore.lease.lessor import Lessor
@@ -63,6 +64,8 @@ from kvstore.types import (
     HashKVRequest,
     HashRequest,
     HistoryRequest,
+    IssuerDeleteRequest,
+    IssuerSetRequest,
     LeaderKey,
     LeaderRequest,
     LeaseGrantRequest,
@@ -97,6 +100,7 @@ from kvstore.types import (
     SearchRequest,
     SnapshotRequest,
     StatusRequest,
+    TokenRevokeRequest,
     TxnRequest,
     UnlockRequest,
     WatchCancelRequest,
@@ -215,6 +219,10 @@ MATRIX: list[tuple[Record, str]] = [
     (txn(txn(DeleteRangeRequest(b"a", OPEN))), ALL_KEYS),
     (TxnRequest([], [RequestOp()], []), "eyyyy"),
     (CompactionRequest(1), ROOT),
+    (ServiceToken("web", b"", [], 0, 0), ROOT),
+    (TokenRevokeRequest(), ROOT),
+    (IssuerSetRequest(), ROOT),
+    (IssuerDeleteRequest(), ROOT),
     (PolicySetRequest(), ROOT),
     (PolicyDeleteRequest(), ROOT),
     (PolicyListRequest(), USERS),

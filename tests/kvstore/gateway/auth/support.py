@@ -10,7 +10,8 @@ from typing import Any
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 from jwt.algorithms import get_default_algorithms
 
-from kvstore.gateway.auth.issuers import Issuer, read_issuer
+from kvstore.gateway.auth.issuers import read_issuer
+from kvstore.issuers.issuer import Issuer
 
 NOW = 1_800_000_000.0
 

@@ -11,8 +11,8 @@ from typing import Any, Final
 
 import msgspec
 
-from kvstore.gateway.auth.issuers import Issuer
-from kvstore.gateway.auth.jwks import KeySet, candidates
+from kvstore.issuers.issuer import Issuer
+from kvstore.issuers.jwks import KeySet, candidates
 from kvstore.util import jws
 
 KEYS_TRIED_MAX: Final = 4
@@ -42,12 +42,14 @@ class Token(msgspec.Struct, frozen=True, gc=False):
     Attributes:
         subject: The client's name at that issuer.
         expires_at: The expiration time in Unix time, including the leeway.
+        claims: All of its claims.
     """
 
     issuer: Issuer
     subject: str
     groups: tuple[str, ...]
     expires_at: float
+    claims: Mapping[str, Any] = {}
 
 
 def verify_token(
@@ -76,10 +78,10 @@ def verify_token(
         raise InvalidTokenError(f"The issuer {_quote(claimed)} is not trusted.")
     expires_at = _check_claims(issuer, claims, now)
     _check_signature(issuer, header, token, keys.get(issuer.name, ()))
-    subject = _claim(claims, issuer.name_claim)
+    subject = claim_at(claims, issuer.name_claim)
     if not isinstance(subject, str) or not 0 < len(subject) <= NAME_CHARACTERS_MAX:
         raise InvalidTokenError(f"The token has no valid subject in claim {issuer.name_claim!r}.")
-    return Token(issuer, subject, _groups(issuer, claims), expires_at)
+    return Token(issuer, subject, _groups(issuer, claims), expires_at, claims)
 
 
 def _check_claims(issuer: Issuer, claims: Mapping[str, Any], now: float) -> float:
@@ -127,7 +129,7 @@ def _check_signature(
         raise InvalidTokenError("The signature is invalid.", None if is_identified else refreshable)
 
 
-def _claim(claims: Mapping[str, Any], path: str) -> Any:
+def claim_at(claims: Mapping[str, Any], path: str) -> Any:
     """Return the claim at a dotted path, or None.
 
     A name may itself contain dots, as in ``kubernetes.io.namespace``. The longest name wins.
@@ -146,7 +148,7 @@ def _claim(claims: Mapping[str, Any], path: str) -> Any:
 def _groups(issuer: Issuer, claims: Mapping[str, Any]) -> tuple[str, ...]:
     if not issuer.groups_claim:
         return ()
-    value = _claim(claims, issuer.groups_claim)
+    value = claim_at(claims, issuer.groups_claim)
     # The ``scope`` claim is a space-separated string (RFC 8693 §4.2).
     groups = value.split() if isinstance(value, str) else value
     if groups is None:

@@ -8,7 +8,7 @@ from urllib.request import getproxies_environment
 
 import aiohttp
 
-from kvstore.gateway.auth.jwks import KEY_SET_BYTES_MAX
+from kvstore.issuers.jwks import KEY_SET_BYTES_MAX
 
 
 async def fetch_keys(url: str, context: ssl.SSLContext | None = None) -> bytes:

@@ -7,6 +7,7 @@ tokens.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable
 from typing import Any, Final, TypeAlias
 
@@ -62,6 +63,24 @@ def read_key_set(data: bytes) -> KeySet:
     except (msgspec.DecodeError, KeyError, RecursionError, UnicodeDecodeError):
         entries = None
     return read_keys(entries)
+
+
+def read_key_text(text: str) -> KeySet:
+    """Parse pasted keys: a JWKS, or any number of PEM public keys and certificates.
+
+    Raises:
+        ValueError: There is no usable key, or there is a private one.
+    """
+    if text.lstrip().startswith("{"):
+        keys = read_key_set(text.encode())
+        for entry in filter(is_private, msgspec.json.decode(text)["keys"]):
+            # Ignoring it would leave a secret in the store.
+            read_key(entry)
+        return keys
+    blocks = re.split("(?=-----BEGIN )", text)[1:] or [text]
+    if len(blocks) > KEYS_MAX:
+        raise ValueError(f"there are {len(blocks)} keys; the limit is {KEYS_MAX}")
+    return tuple(map(read_key, blocks))
 
 
 def read_keys(entries: object) -> KeySet:

@@ -12,9 +12,9 @@ from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
 from typing import Final, TypeAlias
 
-from kvstore.gateway.auth.issuers import Issuer
-from kvstore.gateway.auth.jwks import KeySet, UnusableKeySetError, read_key_set
-from kvstore.gateway.auth.key_source import context_trusting, discovered_keys_url, is_discovery_url
+from kvstore.issuers.issuer import Issuer
+from kvstore.issuers.jwks import KeySet, UnusableKeySetError, read_key_set
+from kvstore.issuers.key_source import context_trusting, discovered_keys_url, is_discovery_url
 
 COOLDOWN_SECONDS: Final = 10.0
 """The minimum interval between fetches from one issuer."""
@@ -32,8 +32,6 @@ Fetch: TypeAlias = Callable[..., Awaitable[bytes]]
 ``SSLContext`` as ``context``.
 """
 
-log = logging.getLogger("kvstore.gateway")
-
 
 class IssuerKeys:
     """The keys of all issuers that have a JWKS URL.
@@ -44,8 +42,13 @@ class IssuerKeys:
     """
 
     def __init__(
-        self, fetch: Fetch, clock: Callable[[], float], changed: Callable[[], None]
+        self,
+        fetch: Fetch,
+        clock: Callable[[], float],
+        changed: Callable[[], None],
+        logger: str = "kvstore.gateway",
     ) -> None:
+        self._log = logging.getLogger(logger)
         self._fetch = fetch
         self._clock = clock
         self._changed = changed
@@ -82,16 +85,19 @@ class IssuerKeys:
             if task is not None:
                 task.cancel()
 
+    def can_refresh(self, name: str) -> bool:
+        """Return whether ``refresh`` would wait for a fetch."""
+        tried = self._tried.get(name)
+        is_due = tried is None or self._clock() - tried >= COOLDOWN_SECONDS
+        return name in self._issuers and (is_due or name in self._running)
+
     async def refresh(self, name: str) -> None:
         """Fetch an issuer's keys and wait for the result, unless a fetch was just attempted."""
-        issuer = self._issuers.get(name)
-        if issuer is None:
+        if not self.can_refresh(name):
             return
         task = self._running.get(name)
         if task is None:
-            tried = self._tried.get(name)
-            if tried is not None and self._clock() - tried < COOLDOWN_SECONDS:
-                return
+            issuer = self._issuers[name]
             self._tried[name] = self._clock()
             task = self._running[name] = asyncio.create_task(self._refresh(issuer))
         # Requests share the fetch, so canceling one of them must not cancel it.
@@ -128,7 +134,7 @@ class IssuerKeys:
             if self.failures.get(name) != reason:
                 has_keys = self.published.get(name)
                 kept = "the last keys stay in effect" if has_keys else "its tokens are rejected"
-                log.warning(
+                self._log.warning(
                     "cannot load the keys of issuer %s from %s: %s; %s",
                     name,
                     issuer.keys_url,
@@ -158,7 +164,7 @@ class IssuerKeys:
 
     def _publish(self, name: str, keys: KeySet) -> None:
         if self.published.get(name) != keys:
-            log.info("issuer %s now has %d keys", name, len(keys))
+            self._log.info("issuer %s now has %d keys", name, len(keys))
             self.published = {**self.published, name: keys}
             self._changed()
 

@@ -1,0 +1,200 @@
+"""The ``kvstore issuer`` commands."""
+
+from __future__ import annotations
+
+from typing import BinaryIO, Final
+
+import click
+from msgspec.structs import replace
+
+from kvstore.cli.common.global_options import ClientGroup, client_command
+from kvstore.cli.common.output import cell, show, show_lines, write_table
+from kvstore.client import Client
+from kvstore.errors import ConfigError, ErrorKind
+from kvstore.types import ClaimMatch, IssuerListResponse, RoleMapping, TrustedIssuer
+from kvstore.util.text_encoding import decode_text
+
+_FORMS: Final = ("simple", "json")
+
+_subject = click.option(
+    "--subject", metavar="PATTERN", default="", help="The JWT's subject. * matches any text."
+)
+_claims = click.option(
+    "--claim",
+    "claims",
+    metavar="NAME=PATTERN",
+    multiple=True,
+    help="A claim that must match too, such as ref=refs/heads/main. Repeat for more.",
+)
+
+
+@click.group(cls=ClientGroup)
+def issuer() -> None:
+    """Map JWTs from trusted issuers to roles."""
+
+
+@issuer.command("set", forms=_FORMS)
+@click.argument("name")
+@click.option("--issuer", "iss", metavar="URL", required=True, help="The JWTs' 'iss' claim.")
+@click.option(
+    "--audience",
+    "audiences",
+    multiple=True,
+    required=True,
+    help="The JWTs' 'aud' claim. Repeat to accept others.",
+)
+@click.option(
+    "--keys-url", metavar="URL", default="", help="The JWKS.  [default: OpenID Connect discovery]"
+)
+@click.option(
+    "--keys-file", type=click.File("rb"), help="Store these public keys (JWKS or PEM) instead."
+)
+@click.option("--keys-ca", type=click.File("rb"), help="The CA to trust when fetching keys (PEM).")
+@click.option(
+    "--subject-claim", metavar="NAME", default="", help="Names the caller.  [default: sub]"
+)
+@client_command
+def set_(
+    client: Client,
+    name: str,
+    iss: str,
+    audiences: tuple[str, ...],
+    *,
+    keys_url: str,
+    keys_file: BinaryIO | None,
+    keys_ca: BinaryIO | None,
+    subject_claim: str,
+) -> None:
+    """Trust an issuer, or replace its settings and keep its mappings.
+
+    Its JWTs have no access until 'kvstore issuer map' gives them roles.
+    """
+    keys, ca = _read(keys_file), _read(keys_ca)
+    new = TrustedIssuer(name, iss, list(audiences), keys_url, keys, ca, subject_claim)
+    for old in client.issuer_list().issuers:
+        if old.name == name:
+            new = replace(new, mappings=old.mappings, revision=old.revision)
+    _store(client, new, f"Issuer {name} set")
+
+
+@issuer.command("map", forms=_FORMS)
+@click.argument("name")
+@_subject
+@_claims
+@click.option(
+    "--role", "roles", metavar="ROLE", multiple=True, required=True, help="A role. Repeat for more."
+)
+@client_command
+def map_(
+    client: Client, name: str, subject: str, claims: tuple[str, ...], roles: tuple[str, ...]
+) -> None:
+    """Give roles to the JWTs that match a subject, claims or both.
+
+    This replaces a mapping with the same conditions.
+    """
+    new = RoleMapping(subject, _parse_claims(claims), sorted(set(roles)))
+    stored = _find(client.issuer_list(), name)
+    _store(client, replace(stored, mappings=[*_others(stored, new), new]), "Mapping set")
+
+
+@issuer.command(forms=_FORMS)
+@click.argument("name")
+@_subject
+@_claims
+@client_command
+def unmap(client: Client, name: str, subject: str, claims: tuple[str, ...]) -> None:
+    """Delete the mapping with exactly these conditions."""
+    stored = _find(client.issuer_list(), name)
+    remaining = _others(stored, RoleMapping(subject, _parse_claims(claims)))
+    if len(remaining) == len(stored.mappings):
+        raise click.ClickException(
+            f"no mapping has exactly these conditions; see 'kvstore issuer get {name}'"
+        )
+    _store(client, replace(stored, mappings=remaining), "Mapping deleted")
+
+
+@issuer.command(forms=_FORMS)
+@click.argument("name")
+@client_command
+def get(client: Client, name: str) -> None:
+    """Show an issuer and its mappings."""
+    response = client.issuer_list()
+    stored = _find(response, name)
+
+    def simple() -> None:
+        print(f"Issuer: {cell(stored.issuer)}\nAudiences: {cell(stored.audiences)}")
+        print(f"Keys: {cell(_key_source(stored))}")
+        print(f"Subject claim: {cell(stored.subject_claim or 'sub')}")
+        rows = (
+            (each.subject, [f"{claim.name}={claim.pattern}" for claim in each.claims], each.roles)
+            for each in stored.mappings
+        )
+        write_table(("subject", "claims", "roles"), rows)
+
+    show(IssuerListResponse(response.header, [stored]), simple)
+
+
+@issuer.command("list", forms=_FORMS)
+@client_command
+def list_(client: Client) -> None:
+    """List the trusted issuers."""
+    response = client.issuer_list()
+    rows = (
+        (each.name, each.issuer, each.audiences, _key_source(each), len(each.mappings))
+        for each in response.issuers
+    )
+    show(response, lambda: write_table(("name", "issuer", "audiences", "keys", "mappings"), rows))
+
+
+@issuer.command(forms=_FORMS)
+@click.argument("name")
+@client_command
+def delete(client: Client, name: str) -> None:
+    """Stop trusting an issuer, and end the streams of its JWTs."""
+    show_lines(client.issuer_delete(name), f"Issuer {name} deleted")
+
+
+def _find(response: IssuerListResponse, name: str) -> TrustedIssuer:
+    for stored in response.issuers:
+        if stored.name == name:
+            return stored
+    raise ErrorKind.ISSUER_NOT_FOUND.error()
+
+
+def _store(client: Client, new: TrustedIssuer, message: str) -> None:
+    response = client.issuer_set(new)
+    if response.warning:
+        click.echo(f"Warning: {cell(response.warning)}", err=True)
+    show_lines(response, message)
+
+
+def _others(stored: TrustedIssuer, mapping: RoleMapping) -> list[RoleMapping]:
+    """Return the mappings whose conditions differ from this one's."""
+    conditions = (mapping.subject, set(mapping.claims))
+    return [each for each in stored.mappings if (each.subject, set(each.claims)) != conditions]
+
+
+def _parse_claims(options: tuple[str, ...]) -> list[ClaimMatch]:
+    claims = []
+    for text in options:
+        name, _, pattern = text.partition("=")
+        if not name or not pattern:
+            raise click.BadParameter(f"{text!r} is not NAME=PATTERN", param_hint="--claim")
+        claims.append(ClaimMatch(name, pattern))
+    return claims
+
+
+def _key_source(stored: TrustedIssuer) -> str:
+    return "stored" if stored.keys else stored.keys_url or "discovered"
+
+
+def _read(file: BinaryIO | None) -> str:
+    if file is None:
+        return ""
+    try:
+        text = decode_text(file.read(), file.name)
+    except ConfigError as error:
+        raise click.ClickException(str(error)) from None
+    if not text.strip():
+        raise click.ClickException(f"{file.name} is empty")
+    return text

@@ -1,0 +1,1 @@
+"""Verification of JWTs from trusted issuers, shared by the store and the gateway."""

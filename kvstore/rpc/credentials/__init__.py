@@ -1,0 +1,1 @@
+"""Verification of the credentials of services: tokens, and JWTs from trusted issuers."""

@@ -1,0 +1,148 @@
+"""The Tokens and Issuers services, which require the root role."""
+
+import math
+from functools import partial
+from typing import Any, Final
+
+from kvstore import types as t
+from kvstore.auth.identity import Identity
+from kvstore.auth.service_accounts import check_issuer, check_token
+from kvstore.commands import Kind, ServiceToken
+from kvstore.errors import ErrorKind, KvError
+from kvstore.issuers.trusted import settings_of
+from kvstore.rpc.auth import AuthHandlers
+from kvstore.rpc.backend import Backend
+from kvstore.rpc.context import CallContext, Reply
+
+TTL_SECONDS_MAX: Final = 100 * 365 * 86_400
+
+
+class CredentialHandlers:
+    """Handlers for service tokens and trusted issuers. A secret is never proposed or logged."""
+
+    def __init__(self, backend: Backend, auth: AuthHandlers) -> None:
+        self._backend = backend
+        self._authorizer = backend.authorizer
+        self._auth = auth
+
+    def token_create(
+        self,
+        request: t.TokenCreateRequest,
+        caller: CallContext,
+        reply: Reply[t.TokenCreateResponse],
+    ) -> None:
+        """Create a service token, and return its secret once."""
+
+        def admitted(_: Identity) -> None:
+            secret, digest = self._authorizer.service_tokens.new_secret()
+            now = self._authorizer.wall_clock()
+            expires_at = request.ttl and math.ceil(now) + request.ttl
+            roles = sorted(set(request.roles))
+            token = ServiceToken(request.name, digest, roles, int(now), expires_at)
+            try:
+                _check_ttl(request.ttl)
+                check_token(token)
+            except KvError as error:
+                reply(error)
+                return
+            self._auth.change_users(Kind.TOKEN_ADD, token, caller, partial(created, secret))
+
+        def created(secret: str, result: Any) -> None:
+            if not isinstance(result, KvError):
+                result.token = secret
+            reply(result)
+
+        self._backend.admit(request, caller, reply, admitted)
+
+    def token_list(
+        self, request: t.TokenListRequest, caller: CallContext, reply: Reply[t.TokenListResponse]
+    ) -> None:
+        """List the service tokens, with their approximate last use."""
+        last_use = self._authorizer.service_tokens.last_use
+
+        def response() -> t.TokenListResponse:
+            tokens = [
+                t.TokenInfo(
+                    name,
+                    token.roles,
+                    token.created_at,
+                    token.expires_at,
+                    int(last_use.times.get(token.digest, 0)),
+                )
+                for name, token in sorted(self._backend.machine.auth.services.tokens.items())
+            ]
+            return t.TokenListResponse(None, tokens)
+
+        def caught_up(result: Any) -> None:
+            if isinstance(result, KvError):
+                reply(result)
+            else:
+                last_use.merge(partial(self._auth.read, request, caller, reply, response))
+
+        # The merge keeps only the tokens that this member knows.
+        self._auth.read(request, caller, caught_up, t.TokenListResponse)
+
+    def token_revoke(
+        self,
+        request: t.TokenRevokeRequest,
+        caller: CallContext,
+        reply: Reply[t.TokenRevokeResponse],
+    ) -> None:
+        """Delete a service token, which ends its logins and streams."""
+        self._auth.change_users(Kind.TOKEN_REVOKE, request, caller, reply)
+
+    def issuer_set(
+        self, request: t.IssuerSetRequest, caller: CallContext, reply: Reply[t.IssuerSetResponse]
+    ) -> None:
+        """Create or replace a trusted issuer, and report whether its keys can be fetched."""
+        verifier = self._authorizer.issuers
+
+        def admitted(_: Identity) -> None:
+            try:
+                issuer = check_issuer(request.issuer)
+                settings_of(issuer)
+            except KvError as error:
+                reply(error)
+            except ValueError as error:
+                reply(ErrorKind.INVALID_CREDENTIAL.detailed(str(error)))
+            else:
+                self._auth.change_users(Kind.ISSUER_SET, request, caller, partial(stored, issuer))
+
+        def stored(issuer: t.TrustedIssuer, result: Any) -> None:
+            def fetched() -> None:
+                result.warning = verifier.keys_problem(issuer)
+                reply(result)
+
+            if isinstance(result, KvError):
+                reply(result)
+            else:
+                verifier.wait_for_keys(issuer.name, fetched)
+
+        self._backend.admit(request, caller, reply, admitted)
+
+    def issuer_list(
+        self, request: t.IssuerListRequest, caller: CallContext, reply: Reply[t.IssuerListResponse]
+    ) -> None:
+        """List the trusted issuers."""
+
+        def response() -> t.IssuerListResponse:
+            issuers = self._backend.machine.auth.services.issuers
+            return t.IssuerListResponse(None, [issuers[name] for name in sorted(issuers)])
+
+        self._auth.read(request, caller, reply, response)
+
+    def issuer_delete(
+        self,
+        request: t.IssuerDeleteRequest,
+        caller: CallContext,
+        reply: Reply[t.IssuerDeleteResponse],
+    ) -> None:
+        """Stop trusting an issuer, which ends the streams of its JWTs."""
+        self._auth.change_users(Kind.ISSUER_DELETE, request, caller, reply)
+
+
+def _check_ttl(ttl: int) -> None:
+    if not 0 <= ttl <= TTL_SECONDS_MAX:
+        raise ErrorKind.INVALID_CREDENTIAL.detailed(
+            "a token's lifetime must be at most 100 years, or 0 for no expiry"
+        )

@@ -1,0 +1,146 @@
+"""Messages for the credentials of services: tokens, and trusted issuers of JWTs."""
+
+import msgspec
+
+from kvstore.types.base import FrozenRecord, Int64, Record, ResponseHeader, Uint64, masked
+
+
+class TokenInfo(Record):
+    """A service token without its secret. Times are Unix seconds.
+
+    Attributes:
+        expires_at: 0 if the token never expires.
+        last_used_at: The latest use that a reachable member remembers, or 0.
+    """
+
+    name: str = ""
+    roles: list[str] = msgspec.field(default_factory=list)
+    created_at: Int64 = 0
+    expires_at: Int64 = 0
+    last_used_at: Int64 = 0
+
+
+class TokenCreateRequest(Record):
+    """Create a service token. With a ``ttl`` in seconds, it expires."""
+
+    name: str = ""
+    roles: list[str] = msgspec.field(default_factory=list)
+    ttl: Int64 = 0
+
+
+class TokenCreateResponse(Record):
+    """The new token, which cannot be read again."""
+
+    header: ResponseHeader | None = None
+    token: str = ""
+    expires_at: Int64 = 0
+
+    def __repr__(self) -> str:
+        return masked(self, "token")
+
+
+class TokenListRequest(Record):
+    """List the service tokens."""
+
+
+class TokenListResponse(Record):
+    """The service tokens, sorted by name."""
+
+    header: ResponseHeader | None = None
+    tokens: list[TokenInfo] = msgspec.field(default_factory=list)
+
+
+class TokenRevokeRequest(Record):
+    """Delete a service token, which ends its logins and streams."""
+
+    name: str = ""
+
+
+class TokenRevokeResponse(Record):
+    """Confirms that the token was revoked."""
+
+    header: ResponseHeader | None = None
+
+
+class ClaimMatch(FrozenRecord, frozen=True):
+    """A condition on one claim of a JWT.
+
+    Attributes:
+        name: The claim's name, or a dotted path to a nested one.
+        pattern: The required value, in which ``*`` matches any text. In a list, one item must
+            match.
+    """
+
+    name: str = ""
+    pattern: str = ""
+
+
+class RoleMapping(FrozenRecord, frozen=True):
+    """Grants roles to the JWTs that match the ``subject`` pattern, if set, and all ``claims``."""
+
+    subject: str = ""
+    claims: list[ClaimMatch] = msgspec.field(default_factory=list)
+    roles: list[str] = msgspec.field(default_factory=list)
+
+
+class TrustedIssuer(FrozenRecord, frozen=True):
+    """A source of JWTs that the store accepts.
+
+    Attributes:
+        name: Identifies a caller as ``NAME:SUBJECT`` in history and logs.
+        issuer: The required ``iss`` claim.
+        audiences: The accepted ``aud`` values.
+        keys_url: The URL of the JWKS. Without it or ``keys``, OpenID Connect discovery is used.
+        keys: The public keys, as a JWKS or in PEM format.
+        ca: The PEM certificates to trust when fetching keys; empty for the system's.
+        subject_claim: The claim that holds the subject; empty for ``sub``.
+        mappings: A JWT gets the roles of all that it matches.
+        revision: The auth revision of the last change. If it is set in a request, the issuer is
+            replaced only if it is still at that revision.
+    """
+
+    name: str = ""
+    issuer: str = ""
+    audiences: list[str] = msgspec.field(default_factory=list)
+    keys_url: str = ""
+    keys: str = ""
+    ca: str = ""
+    subject_claim: str = ""
+    mappings: list[RoleMapping] = msgspec.field(default_factory=list)
+    revision: Uint64 = 0
+
+
+class IssuerSetRequest(Record):
+    """Create or replace a trusted issuer."""
+
+    issuer: TrustedIssuer | None = None
+
+
+class IssuerSetResponse(Record):
+    """Confirms the change. ``warning`` is set if this member could not fetch the issuer's keys."""
+
+    header: ResponseHeader | None = None
+    warning: str = ""
+
+
+class IssuerListRequest(Record):
+    """List the trusted issuers."""
+
+
+class IssuerListResponse(Record):
+    """The trusted issuers, sorted by name."""
+
+    header: ResponseHeader | None = None
+    issuers: list[TrustedIssuer] = msgspec.field(default_factory=list)
+
+
+class IssuerDeleteRequest(Record):
+    """Stop trusting an issuer, which ends the streams of its JWTs."""
+
+    name: str = ""
+
+
+class IssuerDeleteResponse(Record):
+    """Confirms that the issuer was deleted."""
+
+    header: ResponseHeader | None = None
