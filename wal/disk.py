@@ -11,10 +11,16 @@ from contextlib import suppress
 from time import sleep
 
 from wal.aio import KernelSync, Readers, SystemCalls
-from wal.interfaces import DirectoryLock, File, Lane, OsFile
+from wal.durability import sync_directory
+from wal.interfaces import DirectoryLock, File, Lane, OsFile, SeekingFile
 from wal.io_thread import OsLane
 from wal.lock import OsLock
 from wal.slow_delete import can_free_slowly, free_slowly
+
+
+def _open(path: str, flags: int) -> OsFile:
+    descriptor = os.open(path, flags, 0o600)
+    return OsFile(descriptor) if hasattr(os, "pread") else SeekingFile(descriptor)
 
 
 class OsDisk:
@@ -57,16 +63,15 @@ class OsDisk:
 
     def create(self, path: str) -> File:
         """Create and open a new file."""
-        flags = os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
-        return OsFile(os.open(path, flags, 0o600))
+        return _open(path, os.O_RDWR | os.O_CREAT | os.O_EXCL)
 
     def open(self, path: str) -> File:
         """Open an existing file for reading and writing."""
-        return OsFile(os.open(path, os.O_RDWR | os.O_CLOEXEC))
+        return _open(path, os.O_RDWR)
 
     def open_to_read(self, path: str) -> File:
         """Open an existing file for reading."""
-        return OsFile(os.open(path, os.O_RDONLY | os.O_CLOEXEC))
+        return _open(path, os.O_RDONLY)
 
     def is_same_file(self, path: str, file: File) -> bool:
         """Return whether ``path`` still refers to ``file``; False if the file is closed."""
@@ -86,7 +91,11 @@ class OsDisk:
         """Remove a file. Large files are freed gradually unless space is low
         (``wal/slow_delete.py``).
         """
-        descriptor = os.open(path, os.O_RDWR | os.O_CLOEXEC)
+        if not hasattr(os, "fstatvfs"):
+            # Windows cannot remove an open file.
+            os.unlink(path)
+            return
+        descriptor = os.open(path, os.O_RDWR)
         try:
             os.unlink(path)
             if can_free_slowly(descriptor):
@@ -102,16 +111,12 @@ class OsDisk:
 
     def sync_directory(self, path: str) -> None:
         """Make creations, renames and removals in this directory durable."""
-        descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-        try:
-            os.fsync(descriptor)
-        finally:
-            os.close(descriptor)
+        sync_directory(path)
 
     def free_bytes(self, path: str) -> int:
         """Return the space available to this user, or no limit if it is not reported."""
-        system = os.statvfs(path)
-        return system.f_bavail * system.f_frsize if system.f_blocks else sys.maxsize
+        usage = shutil.disk_usage(path)
+        return usage.free if usage.total else sys.maxsize
 
     def rest(self, seconds: float) -> None:
         """Pause a job to yield to other I/O."""

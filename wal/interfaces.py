@@ -11,6 +11,7 @@ from contextlib import suppress
 from typing import Any, Protocol, TypeAlias, TypeVar
 
 from wal.aio import open_direct
+from wal.durability import sync_data
 
 T = TypeVar("T")
 
@@ -169,8 +170,8 @@ class OsFile:
                 written += os.pwrite(self._descriptor, rest[written:], offset + written)
 
     def sync(self) -> None:
-        """Make all writes durable, including a change in size (``fdatasync(2)``)."""
-        os.fdatasync(self._descriptor)
+        """Make all writes durable, including a change in size."""
+        sync_data(self._descriptor)
 
     def size(self) -> int:
         """Return the length of the file in bytes."""
@@ -187,6 +188,24 @@ class OsFile:
             if descriptor is not None and descriptor >= 0:
                 os.close(descriptor)
         self._descriptor = self._direct_descriptor = -1
+
+
+class SeekingFile(OsFile):
+    """A file on Windows, which has no positional I/O. Only one thread may use it at a time."""
+
+    __slots__ = ()
+
+    def read(self, length: int, offset: int) -> bytes:
+        """Read ``length`` bytes at ``offset``, or fewer at the end of the file."""
+        with open(self.descriptor, "rb", closefd=False) as file:
+            file.seek(offset)
+            return file.read(length)
+
+    def write(self, parts: Sequence[bytes], offset: int) -> None:
+        """Write ``parts`` consecutively at ``offset``."""
+        with open(self.descriptor, "wb", closefd=False) as file:
+            file.seek(offset)
+            file.writelines(parts)
 
 
 def write_and_sync(file: File, parts: Sequence[bytes], offset: int) -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import fcntl
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
@@ -19,6 +18,8 @@ class OsLock:
     __slots__ = ("_descriptor",)
 
     def __init__(self, directory: str) -> None:
+        import fcntl  # Windows lacks it.
+
         self._descriptor = -1
         descriptor = os.open(
             os.path.join(directory, LOCK_NAME), os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600
@@ -50,6 +51,8 @@ def lock_to_read(directory: str) -> Iterator[None]:
         LockedError: A node is using the directory.
         OSError: The lock file cannot be read.
     """
+    import fcntl  # Windows lacks it.
+
     try:
         descriptor = os.open(os.path.join(directory, LOCK_NAME), os.O_RDONLY | os.O_CLOEXEC)
     except FileNotFoundError:

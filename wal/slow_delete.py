@@ -5,11 +5,12 @@ trimmed. Deleting a 170 MB snapshot blocks all writes for 60 to 90 ms; truncatin
 causes occasional 10 ms delays instead.
 """
 
-import fcntl
 import os
 import threading
 from time import sleep
 from typing import Final
+
+from wal.durability import sync_file
 
 CHUNK_BYTES: Final = 4 << 20
 PAUSE_SECONDS: Final = 0.05
@@ -36,6 +37,8 @@ def _is_scarce(descriptor: int) -> bool:
 
 def _is_sole_opener(descriptor: int) -> bool:
     """Return whether no other descriptor has the file open, such as for a snapshot transfer."""
+    import fcntl  # Windows lacks it.
+
     try:
         # The kernel grants a write lease only to a file's sole opener.
         fcntl.fcntl(descriptor, fcntl.F_SETLEASE, fcntl.F_WRLCK)
@@ -68,7 +71,7 @@ def _truncate_slowly(descriptor: int) -> None:
                 size -= CHUNK_BYTES
                 os.ftruncate(descriptor, size)
                 # Otherwise the file system would coalesce the chunks and free them together.
-                os.fsync(descriptor)
+                sync_file(descriptor)
                 sleep(PAUSE_SECONDS)
     finally:
         os.close(descriptor)

@@ -92,12 +92,12 @@ class Commit(NamedTuple):
 
     def is_tracked(self) -> bool:
         """Check whether Git tracks the file, or any file in the folder."""
-        return bool(self.repository.entries(str(self.resolved_path)))
+        return bool(self.repository.entries(self.resolved_path.as_posix()))
 
     def is_modified(self) -> bool:
         """Check whether the folder or file has uncommitted changes, including new files."""
         status = ("--literal-pathspecs", "status", "--porcelain", "--untracked-files=normal")
-        return bool(self.repository.run(*status, "--", str(self.resolved_path)))
+        return bool(self.repository.run(*status, "--", self.resolved_path.as_posix()))
 
     @contextmanager
     def checkout(self, *, only_ignore_rules: bool = False) -> Iterator[Checkout]:
@@ -182,7 +182,7 @@ class _Writer:
         source = _find_submodule(parent, parent_copy, entry)
         if source is not None and _real(top) == top:
             self.fill(source, *self.start(source, entry.object_id, top), target)
-        elif target.is_relative_to(top) or is_key_file(str(top.relative_to(target))):
+        elif target.is_relative_to(top) or is_key_file(top.relative_to(target).as_posix()):
             raise ConfigError(
                 f"submodule {printable(str(top.relative_to(self.top)))} lacks commit "
                 f"{entry.object_id[:12]}: run 'git submodule update --init --recursive', or "

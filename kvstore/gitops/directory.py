@@ -15,15 +15,57 @@ from kvstore.gitops.escaping import is_skipped_name, printable
 from kvstore.gitops.safeguards import BACKUP, HIDDEN, SPARSE, SkippedFile
 from kvstore.gitops.tree import SETTINGS
 from kvstore.gitops.work_tree import WorkTree
+from kvstore.runtime.portable import set_mode
 
 FILE_BYTES_MAX: Final = 128 * 1024 * 1024
 """Larger than any value that a store accepts."""
 FOLDER_LINKS_MAX: Final = 1_000
 """The maximum number of folder links followed per read, since nested links multiply the work."""
 
-_FOLDER: Final = os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC
-# Opening a pipe that has no writer would block.
-_FILE: Final = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
+# Opening a pipe that has no writer would block. Windows has neither flag.
+_FILE: Final = os.O_RDONLY | getattr(os, "O_NOFOLLOW", 0) | getattr(os, "O_NONBLOCK", 0)
+_JUNCTION: Final = 0xA0000003
+"""IO_REPARSE_TAG_MOUNT_POINT: a Windows link that ``lstat`` reports as a folder."""
+
+
+class _Folder(NamedTuple):
+    """An open folder. Windows cannot open one, so there it has a path instead of a descriptor."""
+
+    descriptor: int | None
+    path: str = ""
+
+    def at(self, name: str) -> str:
+        """Return the path of an entry, for use with ``dir_fd=descriptor``."""
+        return os.path.join(self.path, name)
+
+    def names(self) -> list[str]:
+        return os.listdir(self.path if self.descriptor is None else self.descriptor)
+
+    def mode(self, name: str) -> int:
+        return os.lstat(self.at(name), dir_fd=self.descriptor).st_mode
+
+    def open(self, name: str, flags: int) -> int:
+        return os.open(self.at(name), flags, 0o666, dir_fd=self.descriptor)
+
+    def unlink(self, name: str) -> None:
+        os.unlink(self.at(name), dir_fd=self.descriptor)
+
+    def replace(self, source: str, target: str) -> None:
+        here = self.descriptor
+        os.replace(self.at(source), self.at(target), src_dir_fd=here, dst_dir_fd=here)
+
+    def subfolder(self, name: str) -> _Folder:
+        """Open a subfolder, failing with ENOTDIR or ELOOP if it is a file or a link."""
+        if self.descriptor is not None:
+            return _Folder(self.open(name, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW))
+        status = os.lstat(self.at(name))
+        if not stat.S_ISDIR(status.st_mode) or getattr(status, "st_reparse_tag", 0) == _JUNCTION:
+            raise OSError(errno.ENOTDIR, os.strerror(errno.ENOTDIR), self.at(name))
+        return _Folder(None, self.at(name))
+
+    def close(self) -> None:
+        if self.descriptor is not None:
+            os.close(self.descriptor)
 
 
 class Scan(NamedTuple):
@@ -93,18 +135,18 @@ class KeyFolder:
         """Add the files of one folder to a scan, and return its subfolders."""
         excluded = work_tree.excluded(folder) if work_tree else {}
         subfolders = []
-        with self._opened(folder.relative_to(self._root).parts) as descriptor:
-            for name in sorted({*os.listdir(descriptor), *excluded} - {".git"}):
+        with self._opened(folder.relative_to(self._root).parts) as here:
+            for name in sorted({*here.names(), *excluded} - {".git"}):
                 path = below + name
                 if reason := excluded.get(name) or _skip_reason(path, name):
                     may_be_folder = reason == SPARSE or os.path.isdir(folder / name)
                     scan.skipped.append(SkippedFile(path, reason, may_be_folder))
                     continue
-                mode = os.lstat(name, dir_fd=descriptor).st_mode
+                mode = here.mode(name)
                 if stat.S_ISDIR(mode):
                     subfolders.append((f"{path}/", folder / name))
                 elif not stat.S_ISLNK(mode):
-                    scan.files[path] = self._read(os.open(name, _FILE, dir_fd=descriptor), path)
+                    scan.files[path] = self._read(here.open(name, _FILE), path)
                 elif (target := self._target(folder / name, path, work_tree)).is_dir():
                     scan.folder_links.append(path)
                     if folder.is_relative_to(target) or len(scan.folder_links) > FOLDER_LINKS_MAX:
@@ -112,7 +154,7 @@ class KeyFolder:
                     subfolders.append((f"{path}/", target))
                 else:
                     with self._opened(target.parent.relative_to(self._root).parts) as parent:
-                        opened = os.open(target.name, _FILE, dir_fd=parent)
+                        opened = parent.open(target.name, _FILE)
                     scan.files[path] = self._read(opened, path)
         return subfolders
 
@@ -129,22 +171,20 @@ class KeyFolder:
         """
         *folders, name = path.split("/")
         temporary = f".kvstore.{os.getpid()}.new"
-        with self._opened(folders, make=True) as descriptor:
+        with self._opened(folders, make=True) as here:
             with suppress(FileNotFoundError):
-                os.unlink(temporary, dir_fd=descriptor)
-            file_descriptor = os.open(
-                temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o666, dir_fd=descriptor
-            )
+                here.unlink(temporary)
+            file_descriptor = here.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL)
             try:
                 with open(file_descriptor, "wb") as file:
                     file.write(content)
                     with suppress(FileNotFoundError):
-                        old_mode = os.lstat(name, dir_fd=descriptor).st_mode
+                        old_mode = here.mode(name)
                         if stat.S_ISREG(old_mode):
-                            os.fchmod(file_descriptor, stat.S_IMODE(old_mode))
-                os.rename(temporary, name, src_dir_fd=descriptor, dst_dir_fd=descriptor)
+                            set_mode(file_descriptor, stat.S_IMODE(old_mode))
+                here.replace(temporary, name)
             except BaseException as error:
-                os.unlink(temporary, dir_fd=descriptor)
+                here.unlink(temporary)
                 if isinstance(error, IsADirectoryError):
                     self._reject(path, "is a folder but must be a file: remove it")
                 raise
@@ -156,36 +196,39 @@ class KeyFolder:
             OSError: The file cannot be removed.
         """
         *folders, name = path.split("/")
-        with self._opened(folders) as descriptor:
-            os.unlink(name, dir_fd=descriptor)
+        with self._opened(folders) as here:
+            here.unlink(name)
         while folders:
             name = folders.pop()
-            with self._opened(folders) as descriptor:
+            with self._opened(folders) as here:
                 try:
-                    os.rmdir(name, dir_fd=descriptor)
+                    os.rmdir(here.at(name), dir_fd=here.descriptor)
                 except OSError:
                     return
 
     @contextmanager
-    def _opened(self, folders: Sequence[str], *, make: bool = False) -> Iterator[int]:
+    def _opened(self, folders: Sequence[str], *, make: bool = False) -> Iterator[_Folder]:
         """Open a subfolder one component at a time, so that no link is followed."""
-        descriptor = os.open(self._root, _FOLDER)
+        if hasattr(os, "O_DIRECTORY"):
+            here = _Folder(os.open(self._root, os.O_RDONLY | os.O_DIRECTORY))
+        else:
+            here = _Folder(None, str(self._root))
         try:
             for depth, name in enumerate(folders, start=1):
                 if make:
                     with suppress(FileExistsError):
-                        os.mkdir(name, dir_fd=descriptor)
+                        os.mkdir(here.at(name), dir_fd=here.descriptor)
                 try:
-                    below = os.open(name, _FOLDER | os.O_NOFOLLOW, dir_fd=descriptor)
+                    below = here.subfolder(name)
                 except OSError as error:
                     if error.errno in (errno.ENOTDIR, errno.ELOOP):
                         self._reject("/".join(folders[:depth]), "must be a folder: remove it")
                     raise
-                os.close(descriptor)
-                descriptor = below
-            yield descriptor
+                here.close()
+                here = below
+            yield here
         finally:
-            os.close(descriptor)
+            here.close()
 
     def _target(self, link: Path, path: str, work_tree: WorkTree | None) -> Path:
         """Resolve a link, whose target must be something that a commit of this folder would

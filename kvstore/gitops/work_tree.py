@@ -70,7 +70,7 @@ class WorkTree:
         for path in paths:
             real = Path(os.path.realpath(self.root / path))
             if self.root in real.parents and (repository := self._repository(real.parent)):
-                groups[repository].append((path, str(real.relative_to(repository.top))))
+                groups[repository].append((path, real.relative_to(repository.top).as_posix()))
         ignored = set()
         for repository, pairs in groups.items():
             if not self._ignores_root(repository):
@@ -95,11 +95,11 @@ class WorkTree:
     def _ignores_root(self, repository: Repository) -> bool:
         if repository.top not in self.root.parents:
             return False
-        return bool(repository.ignored([str(self.root.relative_to(repository.top))]))
+        return bool(repository.ignored([self.root.relative_to(repository.top).as_posix()]))
 
     def _list(self, repository: Repository) -> None:
         top = repository.top
-        below = str(self.root.relative_to(top)) if top in self.root.parents else "."
+        below = self.root.relative_to(top).as_posix() if top in self.root.parents else "."
         entries = repository.entries(below)
         if not entries and self._ignores_root(repository):
             # The user named an ignored folder, such as build output.
@@ -119,7 +119,7 @@ class WorkTree:
         if not entry.is_sparse and entry.mode not in (LINK, SUBMODULE):
             return
         path = top / entry.path
-        if self.root not in path.parents or not is_key_file(str(path.relative_to(self.root))):
+        if self.root not in path.parents or not is_key_file(path.relative_to(self.root).as_posix()):
             return
         if entry.is_sparse and not os.path.lexists(path):
             while not os.path.lexists(path.parent):
@@ -145,7 +145,7 @@ class WorkTree:
         for top in folder.parents:
             with suppress(OSError):
                 paths = _SUBMODULE_PATH.findall(os.fsdecode((top / ".gitmodules").read_bytes()))
-                if str(folder.relative_to(top)) in paths:
+                if folder.relative_to(top).as_posix() in paths:
                     raise _not_checked_out(folder)
 
 

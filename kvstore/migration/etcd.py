@@ -17,7 +17,6 @@ The rows pass through our own snapshot loader, which validates them like any sna
 
 from __future__ import annotations
 
-import fcntl
 import hashlib
 from collections.abc import Container, Iterator
 from contextlib import closing
@@ -34,6 +33,7 @@ from kvstore.errors import StateError
 from kvstore.migration.bbolt import HINT, Database
 from kvstore.mvcc.store import FIRST_REVISION, NEVER_COMPACTED
 from kvstore.node.backup.file import DIGEST_BYTES, Backup, digest_of, new_loader
+from kvstore.runtime.portable import is_posix
 from kvstore.types import AlarmMember, KeyValue, Permission, UserAddOptions
 from kvstore.types.base import Int64, Record
 from kvstore.util.time_slicing import finish
@@ -170,8 +170,10 @@ def _check_format(file: File, path: str) -> None:
 
 def _check_not_in_use(file: File, path: str) -> None:
     """Take etcd's lock on the database, and hold it while the file is open."""
-    if not isinstance(file, OsFile):
+    if not isinstance(file, OsFile) or not is_posix():
         return
+    import fcntl
+
     try:
         fcntl.flock(file.descriptor, fcntl.LOCK_SH | fcntl.LOCK_NB)
     except BlockingIOError:

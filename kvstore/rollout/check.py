@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import contextlib
-import os
-import signal
 import subprocess
 import sys
 from typing import Protocol
+
+from kvstore.runtime.portable import kill_group
 
 
 class Check(Protocol):
@@ -54,6 +53,4 @@ class ShellCheck:
         """Kill the command and its children, if it is still running."""
         process, self._process = self._process, None
         if process is not None and process.poll() is None:
-            with contextlib.suppress(ProcessLookupError):
-                os.killpg(process.pid, signal.SIGKILL)
-            process.wait()
+            kill_group(process)

@@ -1,1 +1,1 @@
-"""Operating system integration: logging, file limits, systemd and garbage collection."""
+"""Operating system integration: logging, limits, systemd, garbage collection and portability."""

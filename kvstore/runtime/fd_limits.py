@@ -5,7 +5,6 @@ own files and its peer connections.
 """
 
 import logging
-import resource
 from typing import Final, NamedTuple
 
 log = logging.getLogger("kvstore.server")
@@ -31,16 +30,22 @@ def raise_fd_limit() -> int:
 
     Service managers set a soft limit of 1,024 for old programs, and a much higher hard limit.
     """
+    import resource  # Windows lacks it.
+
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     wanted = LIMIT_MAX if hard == resource.RLIM_INFINITY else min(hard, LIMIT_MAX)
     if soft == resource.RLIM_INFINITY or soft >= wanted:
         return LIMIT_MAX if soft == resource.RLIM_INFINITY else soft
-    try:
-        resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
-    except (OSError, ValueError) as error:
-        log.warning("cannot raise the open file limit above %d: %s", soft, error)
-        return soft
-    return wanted
+    while True:
+        try:
+            resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
+            return wanted
+        except (OSError, ValueError) as error:
+            # macOS reports no hard limit, but rejects values above kern.maxfilesperproc.
+            wanted //= 2
+            if wanted <= soft:
+                log.warning("cannot raise the open file limit above %d: %s", soft, error)
+                return soft
 
 
 def shares(limit: int, connections_max: int) -> FdShares:

@@ -1,7 +1,6 @@
 """Finds the process's memory limit: the lowest of its control groups and resource limits."""
 
 import ctypes
-import resource
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from pathlib import Path, PurePosixPath
@@ -45,6 +44,8 @@ def memory_limit() -> MemoryLimit | None:
 
 def resource_limits() -> Iterator[MemoryLimit]:
     """Yield the limits on the address space and the data segment."""
+    import resource  # Windows lacks it.
+
     for kind, source in ((resource.RLIMIT_AS, "ulimit -v"), (resource.RLIMIT_DATA, "ulimit -d")):
         soft, _ = resource.getrlimit(kind)
         if 0 <= soft < UNLIMITED_BYTES:

@@ -3,20 +3,33 @@
 from __future__ import annotations
 
 import os
+import shutil
 import signal
 import subprocess
 import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
-from queue import SimpleQueue
+from contextlib import contextmanager, suppress
+from queue import Empty, SimpleQueue
 from typing import Final
 
 import click
 
-TERMINATING: Final = frozenset({signal.SIGINT, signal.SIGQUIT, signal.SIGTERM})
+from kvstore.runtime.portable import is_posix
+
+
+def _available(*names: str) -> tuple[signal.Signals, ...]:
+    """Return those of the signals that this system has."""
+    return tuple(getattr(signal, name) for name in names if hasattr(signal, name))
+
+
+TERMINATING: Final = frozenset(_available("SIGINT", "SIGQUIT", "SIGTERM", "SIGBREAK"))
 """Signals that ask a program to exit."""
-FORWARDED: Final = (*sorted(TERMINATING), signal.SIGHUP, signal.SIGUSR1, signal.SIGUSR2)
-_FROM_TERMINALS: Final = (signal.SIGINT, signal.SIGQUIT)
+FORWARDED: Final = (*sorted(TERMINATING), *_available("SIGHUP", "SIGUSR1", "SIGUSR2"))
+QUIT: Final = _available("SIGQUIT", "SIGBREAK")
+"""The signal of Ctrl-Backslash, or of Ctrl-Break on Windows."""
+_FROM_TERMINALS: Final = (signal.SIGINT, *QUIT)
+WAIT_SECONDS: Final = None if is_posix() else 0.2
+"""The timeout of an indefinite wait. On Windows, signal handlers run only between waits."""
 
 
 def start(command: Sequence[str], variables: Mapping[str, str]) -> subprocess.Popen[bytes]:
@@ -26,6 +39,9 @@ def start(command: Sequence[str], variables: Mapping[str, str]) -> subprocess.Po
         click.ClickException: The command cannot be started.
     """
     try:
+        if not is_posix():
+            # Windows itself finds only .exe files, and not scripts such as npm.cmd.
+            command = [shutil.which(command[0]) or command[0], *command[1:]]
         return subprocess.Popen(command, env=os.environ | variables)
     except OSError as error:
         raise click.ClickException(f"{command[0]}: {error.strerror}") from error
@@ -54,7 +70,7 @@ def run(command: Sequence[str], before_end: Callable[[], None]) -> int:
         process = start(command, {}) if command else None
         if process is not None:
             notify_exit(process, events)
-        while number := events.get():
+        while number := _next_event(events):
             if number in TERMINATING:
                 before_end()
                 if process is None:
@@ -63,6 +79,12 @@ def run(command: Sequence[str], before_end: Callable[[], None]) -> int:
                 forward(process, number)
         assert process is not None, "only an exiting process queues 0"
         return exit_code(process)
+
+
+def _next_event(events: SimpleQueue[int]) -> int:
+    while True:
+        with suppress(Empty):
+            return events.get(timeout=WAIT_SECONDS)
 
 
 def forward(process: subprocess.Popen[bytes], number: int) -> None:
@@ -102,6 +124,8 @@ def _is_from_terminal(number: int) -> bool:
     """
     if number not in _FROM_TERMINALS:
         return False
+    if not is_posix():
+        return True  # On Windows, only the console sends them.
     try:
         terminal = os.open("/dev/tty", os.O_RDONLY | os.O_NOCTTY)
     except OSError:

@@ -15,6 +15,8 @@ from typing import Any, Final
 
 import click
 
+from kvstore.cli.common.platforms import check_supported
+
 _BOOLEANS: Final = {"1": True, "0": False, "t": True, "f": False, "true": True, "false": False}
 _TYPOGRAPHIC_DASHES: Final = ("–", "—")
 
@@ -142,6 +144,8 @@ class FlagsGroup(click.Group):
         if args[0] not in names:
             matches = [name for name in names if name.startswith(args[0])]
             args = [*matches, *args[1:]] if len(matches) == 1 else args
+        if not ctx.resilient_parsing:
+            check_supported(ctx, args[0])
         return super().resolve_command(ctx, args)
 
 

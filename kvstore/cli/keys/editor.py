@@ -14,6 +14,7 @@ from typing import Final, Self
 import click
 
 from kvstore.cli.common import child_process
+from kvstore.runtime.portable import is_posix
 
 EDITORS: Final = ("VISUAL", "EDITOR")
 WAITING: Final = {
@@ -77,7 +78,8 @@ class Draft:
         Raises:
             click.ClickException: The editor failed, or cannot be started.
         """
-        editor = next(filter(str.strip, (os.environ.get(name, "") for name in EDITORS)), "vi")
+        default = "vi" if is_posix() else "notepad"
+        editor = next(filter(str.strip, (os.environ.get(name, "") for name in EDITORS)), default)
         try:
             command = [*command_of(editor), str(self.path)]
             begun = time.monotonic()
@@ -97,6 +99,7 @@ def command_of(editor: str) -> list[str]:
     Raises:
         ValueError: A quote is not closed.
     """
-    command = shlex.split(editor)
+    # On Windows, a backslash separates directories and escapes nothing.
+    command = shlex.split(editor if is_posix() else editor.replace("\\", "\\\\"))
     names = WAITING.get(Path(command[0]).name, ()) if command else ()
     return [*command, *names[: set(names).isdisjoint(command)]]

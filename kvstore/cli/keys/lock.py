@@ -17,7 +17,7 @@ from typing import Final
 
 import click
 
-from kvstore.cli.common.child_process import exit_code, start
+from kvstore.cli.common.child_process import WAIT_SECONDS, exit_code, start
 from kvstore.cli.common.global_options import FORMS, ClientCommand, client_command
 from kvstore.cli.common.output import write_pair
 from kvstore.cli.common.param_types import encoded
@@ -170,7 +170,8 @@ def _hold(lost: threading.Event) -> None:
     """
     sys.stdout.flush()
     try:
-        lost.wait()
+        while not lost.wait(WAIT_SECONDS):
+            continue
     except KeyboardInterrupt:
         return
     raise click.ClickException(EXPIRED)

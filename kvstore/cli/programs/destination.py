@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import contextlib
 import os
 import shlex
-import signal
 import subprocess
 import tempfile
 from dataclasses import dataclass
@@ -14,6 +12,7 @@ from typing import Final
 
 from kvstore.cli.programs.feed import Rejected
 from kvstore.cli.programs.files import file_errors, replace_file
+from kvstore.runtime.portable import is_posix, kill_group
 
 PLACEHOLDER: Final = "{}"
 OUTPUT_BYTES_MAX: Final = 4096
@@ -50,7 +49,8 @@ class Destination:
 
         def before_replace(temporary: Path) -> None:
             if PLACEHOLDER in self.check:
-                self._run("check", self.check.replace(PLACEHOLDER, shlex.quote(str(temporary))))
+                quoted = shlex.quote(str(temporary)) if is_posix() else f'"{temporary}"'
+                self._run("check", self.check.replace(PLACEHOLDER, quoted))
             if self.reload or checks_in_place:
                 marker.touch()
 
@@ -89,8 +89,9 @@ class Destination:
     def _run(self, step: str, command: str) -> None:
         # A file instead of a pipe, which a daemon started by the command would hold open.
         with tempfile.TemporaryFile() as output:
-            process = subprocess.Popen(
-                ["/bin/sh", "-c", command],
+            process = subprocess.Popen(  # noqa: S602  # the user's own command line
+                command,
+                shell=True,
                 stdin=subprocess.DEVNULL,
                 stdout=output,
                 stderr=output,
@@ -101,9 +102,7 @@ class Destination:
                     return
                 outcome = f"exited with code {process.returncode}"
             except subprocess.TimeoutExpired:
-                with contextlib.suppress(ProcessLookupError):
-                    os.killpg(process.pid, signal.SIGKILL)
-                process.wait()
+                kill_group(process)
                 outcome = f"did not finish within {self.timeout_seconds:g}s (--exec-timeout)"
             output.seek(0)
             text = output.read(OUTPUT_BYTES_MAX).decode(errors="replace").strip()

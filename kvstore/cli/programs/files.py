@@ -10,6 +10,8 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from kvstore.cli.programs.feed import Rejected
+from kvstore.runtime.portable import set_mode
+from wal.durability import sync_file
 
 
 @contextlib.contextmanager
@@ -51,7 +53,7 @@ def replace_file(
                 file.flush()
                 if old is not None:
                     _copy_permissions(path, old, descriptor)
-                os.fsync(descriptor)
+                sync_file(descriptor)
             if before_replace is not None:
                 before_replace(temporary)
             temporary.replace(path)
@@ -69,4 +71,4 @@ def _copy_permissions(path: Path, old: os.stat_result, descriptor: int) -> None:
                 f"cannot keep the owner {old.st_uid}:{old.st_gid} of {path}; "
                 "run as that user and group, or change the file's owner"
             ) from error
-    os.fchmod(descriptor, stat.S_IMODE(old.st_mode))
+    set_mode(descriptor, stat.S_IMODE(old.st_mode))

@@ -23,6 +23,7 @@ from kvstore.cli.programs.feed import (
 from kvstore.cli.programs.supervisor import RunOptions, Supervisor
 from kvstore.client import Client
 from kvstore.client.recipes.config_feed import ConfigView
+from kvstore.runtime.portable import is_posix
 
 
 class _SignalType(click.ParamType[int]):
@@ -33,6 +34,8 @@ class _SignalType(click.ParamType[int]):
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
         """Return the signal's number."""
         text = str(value).upper().removeprefix("SIG")
+        if not is_posix() and text not in ("TERM", str(signal.SIGTERM.value)):
+            self.fail(f"Windows cannot send {value!r}, only TERM", param, ctx)
         try:
             return signal.Signals(int(text)) if text.isdecimal() else signal.Signals[f"SIG{text}"]
         except (KeyError, ValueError):

@@ -148,8 +148,7 @@ class Supervisor:
         """Stop the command, then the descendants that outlive it, and kill them on timeout."""
         child, options = self._child, self._options
         deadline = time.monotonic() + options.stop_seconds
-        child.find_descendants()
-        child.process.send_signal(options.stop_signal)
+        child.stop(options.stop_signal)
         if self._wait(lambda: not self._is_running(), deadline):
             child.signal_descendants(options.stop_signal)
             if self._wait(lambda: not child.signal_descendants(0), deadline):
@@ -190,5 +189,5 @@ class Supervisor:
         if number in child_process.TERMINATING:
             self._child.find_descendants()
             # SIGQUIT makes a JVM print its threads and continue, so keep following changes.
-            self._is_ending |= number != signal.SIGQUIT or not self._is_idle
+            self._is_ending |= number not in child_process.QUIT or not self._is_idle
         child_process.forward(self._child.process, number)
