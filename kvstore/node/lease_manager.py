@@ -40,8 +40,11 @@ log = logging.getLogger("kvstore.lease")
 
 EXPIRED_MAX = 1000
 """The maximum number of leases that one command expires. Other writes run between commands."""
-EXPIRIES_IN_FLIGHT_MAX = 2
+EXPIRIES_IN_FLIGHT = 2
 """One command is replicated while the previous one is applied."""
+EXPIRIES_PER_TICK = 3
+"""Further commands per tick while commits, not applying, limit the rate, as on a busy member."""
+EXPIRIES_IN_FLIGHT_MAX = 12
 CHECKPOINT_POLL_SECONDS = 0.5
 CHECKPOINTS_MAX = 1000
 WAIT_FOR_EXPIRY_SECONDS = 0.05
@@ -181,14 +184,15 @@ class LeaseManager:
                 return
             self._served_term = view.raft.term
             self._lessor.promote(now, self._extend_seconds)
-        self._expire()
+        extra = 0 if view.is_applying else self._expiries_in_flight + EXPIRIES_PER_TICK
+        self._expire(min(max(extra, EXPIRIES_IN_FLIGHT), EXPIRIES_IN_FLIGHT_MAX))
         if now >= self._next_checkpoints:
             self._next_checkpoints = now + CHECKPOINT_POLL_SECONDS
             self._checkpoint(now)
 
-    def _expire(self) -> None:
+    def _expire(self, in_flight_max: int) -> None:
         """Propose the expiry of due leases. This runs on every tick and after every expiry."""
-        while self._serving and self._expiries_in_flight < EXPIRIES_IN_FLIGHT_MAX:
+        while self._serving and self._expiries_in_flight < in_flight_max:
             due = self._lessor.expired(self._horizon.time, EXPIRED_MAX)
             ids = [lease for lease in due if lease not in self._held]
             if ids:
@@ -202,7 +206,7 @@ class LeaseManager:
     def _expiry_ended(self, is_applied: bool) -> None:
         self._expiries_in_flight -= 1
         if is_applied:
-            self._expire()
+            self._expire(EXPIRIES_IN_FLIGHT)
 
     def _checkpoint(self, now: float) -> None:
         due = self._lessor.due_checkpoints(now, CHECKPOINTS_MAX)

@@ -4,6 +4,7 @@ import asyncio
 import logging
 from collections import deque
 from collections.abc import Callable
+from contextlib import closing
 from typing import TYPE_CHECKING
 
 from kvstore.apply import CommandOutcome, RunOutcome
@@ -13,7 +14,7 @@ from kvstore.node.state_hashes import NOTE_EVERY, StateHashes
 if TYPE_CHECKING:
     from kvstore.apply import Applied, StateMachine
     from kvstore.node.replication.latency_trace import EntryTimes
-    from kvstore.util.time_slicing import Budget, Sliced
+    from kvstore.util.time_slicing import Budget, Sliced, T
     from raft.types import Entry
 
 log = logging.getLogger("kvstore.server")
@@ -27,6 +28,35 @@ requests form one batch again.
 
 CHECK_EVERY = 16
 """The number of commands applied between clock reads."""
+
+
+TURN_SECONDS_MAX = 0.02
+"""The time limit for a huge command in one loop iteration, a fifth of a heartbeat interval."""
+
+
+def with_equal_share(
+    work: "Sliced[T]", budget: "Budget", clock: Callable[[], float]
+) -> "Sliced[T]":
+    """Run slices in each loop iteration for as long as the rest of the iteration took.
+
+    All writes wait for a huge command. With one slice per iteration, busy readers would stretch it
+    many times over.
+    """
+    until = 0.0
+    with closing(work):
+        while True:
+            try:
+                next(work)
+            except StopIteration as stop:
+                result: T = stop.value
+                return result
+            paused = clock()
+            if paused < until:
+                budget.renew()
+                continue
+            yield
+            resumed = clock()
+            until = resumed + min(resumed - paused, TURN_SECONDS_MAX)
 
 
 class Applier:
@@ -147,7 +177,8 @@ class Applier:
             self._applied(result)
             self._wake()
 
-        task = SlicedTask(self._loop, work, self._budget, done)
+        shared = with_equal_share(work, self._budget, self._clock)
+        task = SlicedTask(self._loop, shared, self._budget, done)
         if task.running:
             self._huge = task
 

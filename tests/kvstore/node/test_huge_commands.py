@@ -4,6 +4,7 @@ import asyncio
 
 import pytest
 
+from kvstore.node.replication.applier import TURN_SECONDS_MAX, with_equal_share
 from kvstore.types import (
     CompactionRequest,
     DeleteRangeRequest,
@@ -15,7 +16,7 @@ from kvstore.types import (
     TxnRequest,
     WatchCreateRequest,
 )
-from kvstore.util.time_slicing import CountedBudget, RoundRobin
+from kvstore.util.time_slicing import CountedBudget, RoundRobin, Sliced
 from tests.support.cluster import Cluster
 from tests.support.host import Host
 from tests.support.scenario import run_scenario, scenario
@@ -217,3 +218,23 @@ async def test_watchers_see_a_huge_delete_as_one_revision(cluster: Cluster) -> N
     assert response.header is not None
     await cluster.wait(lambda: len(watching.events) == KEYS)
     assert set(watching.revisions) == {response.header.revision}
+
+
+@pytest.mark.parametrize(("other_slices", "slices"), [(0, 1), (3, 3), (1000, 8)])
+def test_huge_command_gets_as_much_time_as_other_work(other_slices: int, slices: int) -> None:
+    slice_seconds = TURN_SECONDS_MAX / 7.5
+    elapsed = 0.0
+    done: list[None] = []
+
+    def work() -> Sliced[None]:
+        nonlocal elapsed
+        while True:
+            elapsed += slice_seconds * 1.01
+            done.append(None)
+            yield
+
+    shared = with_equal_share(work(), CountedBudget(1), lambda: elapsed)
+    next(shared)
+    elapsed += other_slices * slice_seconds
+    next(shared)
+    assert len(done) == 1 + slices

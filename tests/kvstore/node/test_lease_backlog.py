@@ -194,9 +194,26 @@ def test_mass_expiry_needs_no_ticks_and_lets_writes_through(
         await cluster.wait(lambda: len(lessor) < 100)
         began, before = cluster.loop.now, len(lessor)
         await leader.put(b"k", b"v")
-        assert before - len(lessor) <= 2 * 2 * lease_manager.EXPIRIES_IN_FLIGHT_MAX
+        assert before - len(lessor) <= 2 * 2 * lease_manager.EXPIRIES_PER_TICK
         await cluster.wait(lambda: not lessor)
-        # With two commands per tick, this would take 2.5 virtual seconds.
+        # With commands only at ticks, this would take 1.7 virtual seconds.
         assert cluster.loop.now - began < 1
 
     run_scenario(work, 1)
+
+
+def test_slow_commits_put_more_expiries_in_flight(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(lease_manager, "EXPIRED_MAX", 1)
+
+    async def work(cluster: Cluster) -> None:
+        host = cluster[0]
+        for grant in [host.begin("lease_grant", t.LeaseGrantRequest(TTL)) for _ in range(20)]:
+            await grant
+        host.disk_seconds = (2.0, 2.0)
+        await cluster.wait(lambda: host.node.leases.expired_total > 0)
+        await asyncio.sleep(1)
+        assert host.node.leases.expired_total == lease_manager.EXPIRIES_IN_FLIGHT_MAX
+        host.disk_seconds = (0.001, 0.001)
+        await cluster.wait(lambda: not host.machine.lessor)
+
+    run_scenario(work, 1, size=1)
