@@ -15,7 +15,7 @@ _LEASE_KINDS: Final = frozenset(
 
 
 class LeaseBacklog:
-    """An index of the unapplied entries, which tells whether a keep-alive may overtake them.
+    """An index of the unapplied entries, which determines whether a keep-alive may overtake them.
 
     Each entry is decoded at most once, and only if a keep-alive arrives before it is applied.
     """
