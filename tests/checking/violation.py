@@ -35,6 +35,7 @@ CHECKERS = {
     "policy": "every write satisfies the policy in effect when it is applied",
     "history": "a key's history has exactly the uncompacted and the retained versions",
     "replica": "a replica never votes or raises an alarm, and its reads have bounded staleness",
+    "fairness": "a light client does not wait for another's burst, which stays in order",
     "equality": "members that applied the same entries have the same state",
     "recovery": "corruption is reported, and repaired or rejected, but never served",
     "liveness": "the cluster serves again after the faults end",

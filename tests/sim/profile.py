@@ -144,6 +144,15 @@ PROFILES = {
             settings={"snapshot_count": 30, "snapshot_catchup_entries": 5},
         ),
         Profile(
+            name="fairness",
+            sizes=(1, 3, 3),
+            seconds=12.0,
+            faults=_table("crash 2, pause 1, partition 1, restart 2, slow links 1, slow disks 1"),
+            fault_every_seconds=4.0,
+            waiting_for=_table("leader elected 1"),
+            workloads=_table("noisy 1, register 1, leases 1"),
+        ),
+        Profile(
             name="membership",
             sizes=(3, 3, 5),
             seconds=30.0,

@@ -58,6 +58,7 @@ CALLS = {
     },
     "visitor": {"put", "range", "delete_range", "txn"},
     "policies": {"policy_set", "policy_delete", "put", "txn", "delete_range"},
+    "noisy": {"put"},
     "compaction": {"compact", "defragment"},
     "backups": set(),
     "hashes": {"hash_kv"},

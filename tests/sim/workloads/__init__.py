@@ -10,6 +10,7 @@ from collections.abc import Callable, Coroutine
 from typing import TYPE_CHECKING, Any
 
 from tests.sim.workloads.auth import administrator, visitor
+from tests.sim.workloads.fairness import noisy
 from tests.sim.workloads.keys import append, bank, large, register, transactions
 from tests.sim.workloads.leases import leases
 from tests.sim.workloads.locks import candidate, locks, observer
@@ -34,7 +35,7 @@ WORKLOADS: dict[str, Callable[[World, Client], Work]] = {
     **{
         work.__name__: work
         for work in (
-            *(observer, watches, administrator, visitor, policies),
+            *(observer, watches, administrator, visitor, policies, noisy),
             *(compaction, backups, hashes, members, leadership),
         )
     },
