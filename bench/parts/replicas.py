@@ -35,7 +35,11 @@ Three voters and two read replicas run on this machine. The generator (`bench/ge
 {rate} keys per second through the leader. In every other run, {watchers:,} watchers follow the
 prefix of these keys, each over its own connection and half on each replica, so every put becomes
 {watchers:,} events. CPU time is measured from the first put to the last event. Values are medians
-of {rounds} rounds of {seconds} s. etcd's learners do not serve watches."""
+of {rounds} rounds of {seconds} s. etcd's learners do not serve watches.
+
+If the replicas saturate the machine's cores, puts reach the leader in batches, which lowers its CPU
+per put. A replica that is starved of CPU for five seconds closes its watchers, which counts as an
+error."""
 
 
 class Turn(NamedTuple):
@@ -89,7 +93,10 @@ def measure(options: Options, base_dir: Path) -> Section:
                 )
                 turn = Turn(run, leader)
                 turns[count].append(turn)
-                say(f"replicas: {count:,} watchers: {turn.leader_us:.0f} µs per put on the leader")
+                say(
+                    f"replicas: {count:,} watchers: {turn.leader_us:.0f} µs per put on the leader, "
+                    f"{run.missing} events missing, {run.ended} watchers closed"
+                )
     text = TEXT.format(rate=RATE, watchers=watchers, rounds=options.rounds, seconds=options.seconds)
     runs = turns[0], turns[watchers]
     return section("replicas", "Read replicas", text, [system], [table(runs)], [], [goal(*runs)])

@@ -9,8 +9,10 @@ import pytest
 
 from kvstore import metrics
 from kvstore import types as t
+from kvstore.apply.snapshot_sections import SECTIONS
 from kvstore.doctor.models import ClusterHealth
-from kvstore.errors import DivergedError, ErrorKind, KvError
+from kvstore.errors import DivergedError, ErrorKind, KvError, StateError
+from kvstore.node.backup.file import new_machine
 from kvstore.node.backup.quorum_recovery import examine
 from kvstore.node.membership import cluster_version
 from kvstore.node.membership.freshness import STALE_ELECTIONS
@@ -242,6 +244,18 @@ async def test_replaced_replica_stays_a_replica(cluster: Cluster) -> None:
     assert voter.node.driver.raft.configuration.voters == (voter.member_id,)
     assert await failed_checks(replica) == {}
     await manager.end()
+
+
+def test_replica_section_must_name_a_non_voting_member() -> None:
+    voter = t.Member(1, "m1", ("http://m1:2380",))
+    learner = t.Member(2, "m2", ("http://m2:2380",), isLearner=True)
+    section, machine = SECTIONS["replicas"], new_machine([voter, learner])
+    assert list(section.export(machine)) == []
+    section.load(machine, [[2]])
+    assert msgspec.msgpack.encode(list(section.export(machine))) == b"\x91\x91\x02"
+    for member_id in (1, 3):
+        with pytest.raises(StateError, match="not a non-voting member"):
+            section.load(machine, [[member_id]])
 
 
 @scenario(1, size=1)
