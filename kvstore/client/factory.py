@@ -103,4 +103,7 @@ def since_boot() -> float:
     """Return a monotonic time that counts system suspend if possible, as lease expiry does."""
     if hasattr(time, "CLOCK_BOOTTIME"):
         return time.clock_gettime(time.CLOCK_BOOTTIME)
+    if hasattr(time, "CLOCK_UPTIME_RAW"):
+        # macOS, where time.monotonic() reads that clock, which stops during sleep.
+        return time.clock_gettime(time.CLOCK_MONOTONIC)
     return time.monotonic()

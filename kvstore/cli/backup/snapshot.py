@@ -20,6 +20,8 @@ from kvstore.cli.backup.restore import disk_errors, member_options, no_loop, res
 from kvstore.cli.common.global_options import FORMS, ClientGroup, client_command, current_options
 from kvstore.cli.common.output import size_text, write_line, write_table
 from kvstore.client import Client
+from kvstore.runtime.portable import set_mode
+from wal.durability import sync_directory, sync_file
 
 
 @click.group(cls=ClientGroup)
@@ -43,9 +45,9 @@ def save(client: Client, file: str) -> None:
         with open(part, "wb", opener=_open_private) as sink:
             saved = client.save_snapshot(sink.write, progress=_DownloadProgress())
             sink.flush()
-            os.fsync(sink.fileno())
+            sync_file(sink.fileno())
         part.replace(file)
-        _sync_directory(part.parent)
+        sync_directory(part.parent)
     except OSError as error:
         raise click.ClickException(f"{error.filename or file}: {error.strerror}") from error
     finally:
@@ -213,13 +215,5 @@ class _DownloadProgress:
 def _open_private(path: str, flags: int) -> int:
     """Open a file that only this user can read, regardless of the umask or its existing mode."""
     descriptor = os.open(path, flags, 0o600)
-    os.fchmod(descriptor, 0o600)
+    set_mode(descriptor, 0o600)
     return descriptor
-
-
-def _sync_directory(directory: Path) -> None:
-    descriptor = os.open(directory, os.O_RDONLY)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)

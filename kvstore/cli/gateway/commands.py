@@ -27,6 +27,7 @@ from kvstore.client import AsyncStore, aconnect
 from kvstore.http.tls.settings import TlsSettings
 from kvstore.runtime.fd_limits import raise_fd_limit
 from kvstore.runtime.log_levels import LEVELS
+from kvstore.runtime.portable import cpu_count
 
 if TYPE_CHECKING:
     from kvstore.gateway.discovery.dns_server import DnsSockets
@@ -162,7 +163,7 @@ def run(
     """
     logs.set_up(log_level, log_format, sys.stderr)
     make_store = _store_factory()
-    count = workers or len(os.sched_getaffinity(0))
+    count = workers or cpu_count()
     from kvstore.gateway import worker
     from kvstore.gateway.listeners import for_each_process
     from kvstore.gateway.proxy.client_ip import read_networks

@@ -20,6 +20,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from kvstore.errors import ConfigError
+from wal.durability import sync_file
 
 if TYPE_CHECKING:
     from cryptography import x509
@@ -150,7 +151,7 @@ def _write(path: Path, data: bytes) -> None:
         with os.fdopen(opened, "wb") as file:
             file.write(data)
             file.flush()
-            os.fsync(file.fileno())
+            sync_file(file.fileno())
         unfinished.replace(path)
     finally:
         unfinished.unlink(missing_ok=True)
