@@ -1,6 +1,7 @@
 """The snapshot loader, which builds a new state machine and leaves the current one untouched."""
 
-from itertools import accumulate
+from itertools import accumulate, compress
+from operator import is_
 from typing import Any, Final, TypeVar
 
 import msgspec
@@ -19,7 +20,7 @@ from kvstore.commands import Downgrade
 from kvstore.errors import StateError
 from kvstore.lease.lessor import Lessor
 from kvstore.mvcc.restore import Restoration
-from kvstore.mvcc.revision_log import Attribution
+from kvstore.mvcc.revision_log import Attribution, version_bytes
 from kvstore.mvcc.store import Store
 from kvstore.types import AlarmMember, KeyValue, LeaseId, Member, MemberId
 from kvstore.util.time_slicing import Budget, Sliced
@@ -79,6 +80,9 @@ class SnapshotLoader:
         limits: Passed to the new machine.
         budget: Passed to the new machine, and used to slice ``finish``.
         tokens: Passed to the new machine; not notified during loading.
+
+    Attributes:
+        unshared_bytes: After ``share_with``, the size of the versions that were not shared.
     """
 
     __slots__ = (
@@ -96,6 +100,7 @@ class SnapshotLoader:
         "_unpacker",
         "_versions",
         "budget",
+        "unshared_bytes",
     )
 
     def __init__(
@@ -117,6 +122,7 @@ class SnapshotLoader:
         self._section_counts: dict[str, int] = {}
         self._versions = Restoration()
         self._shared: Store | None = None
+        self.unshared_bytes = 0
         self._counter: VersionCounter | None = None
         self._counts = dict.fromkeys((Tag.USERS, Tag.ROLES, Tag.LEASES, Tag.VERSIONS), 0)
         # Keys whose latest version so far refers to a missing lease and must be superseded.
@@ -292,7 +298,9 @@ class SnapshotLoader:
 
     def _keep_versions(self, row: _VersionsRow, times: list[int]) -> None:
         if self._shared is not None:
-            row.records = self._shared.reuse(row.records)
+            loaded, row.records = row.records, self._shared.reuse(row.records)
+            unshared = compress(loaded, map(is_, loaded, row.records))
+            self.unshared_bytes += sum(map(version_bytes, unshared))
         moved = self._versions.take(row.records, times, row.attributions)
         if self._machine.policies:
             self._machine.policies.charge(row.records)

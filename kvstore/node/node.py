@@ -28,7 +28,12 @@ from kvstore.node.maintenance.corruption import CorruptionCheck
 from kvstore.node.maintenance.disk_monitor import DiskMonitor, warn_of_small_volume
 from kvstore.node.maintenance.disk_space import DiskSpace
 from kvstore.node.maintenance.member_health import MemberHealthSampler
-from kvstore.node.maintenance.memory_budget import catch_up_bytes, fit_quota, tail_bytes
+from kvstore.node.maintenance.memory_budget import (
+    catch_up_bytes,
+    fit_quota,
+    states_bytes,
+    tail_bytes,
+)
 from kvstore.node.maintenance.memory_sweeper import MemorySweeper
 from kvstore.node.membership.changes import MembershipChanges
 from kvstore.node.membership.cluster_version import VersionNegotiator
@@ -158,6 +163,7 @@ class Node:
         self.member_id = recovery.identity.member_id
         self._add_replication(recovery, environment)
         self._add_storage(recovery.start.file, environment.disk)
+        self.snapshots.memory_bytes_max = states_bytes(environment.memory_limit)
         self._wire_driver()
         self._add_membership(recovery.bootstrap_info, environment.wall_clock or loop.time)
         self._add_maintenance(environment.disk)

@@ -6,6 +6,7 @@ would not work: freed memory is reused but rarely returned, so the alarm would n
 
 import logging
 import math
+import sys
 from typing import Final
 
 import msgspec
@@ -56,6 +57,12 @@ def fit_quota(config: ServerConfig, limit: MemoryLimit | None) -> ServerConfig:
         advice,
     )
     return msgspec.structs.replace(config, quota_backend_bytes=capacity)
+
+
+def states_bytes(limit: MemoryLimit | None) -> int:
+    """Return how large a follower's state and a received one may be together."""
+    # A follower has no use for the leader's ``catch_up_bytes``.
+    return sys.maxsize if limit is None else capacity_bytes(limit) * 6 // 5
 
 
 def tail_bytes(limit: MemoryLimit | None) -> int:

@@ -16,7 +16,7 @@ from functools import partial
 from typing import Any
 
 from kvstore.apply import Capture, SnapshotLoader, StateMachine
-from kvstore.errors import ErrorKind
+from kvstore.errors import ErrorKind, StateError
 from kvstore.node.replication.applier import Applier
 from kvstore.node.replication.driver import Driver
 from kvstore.node.sliced_task import PAUSE_SECONDS, in_lane, run_sliced
@@ -56,6 +56,12 @@ ROOM_BYTES = 16 * 1024 * 1024
 """The space that the log needs until the next snapshot, in addition to two snapshots."""
 ROOM_RETRY_SECONDS = 5.0
 """How often a member with a full disk rechecks it and takes a snapshot to shrink the log."""
+MEMORY_RETRY_SECONDS = 60.0
+"""How long offers are rejected after a snapshot did not fit in memory."""
+_NO_MEMORY = (
+    "the snapshot does not fit in memory next to this member's outdated state; raise its memory "
+    "limit, or replace it with an empty member"
+)
 
 
 class SnapshotManager:
@@ -69,6 +75,7 @@ class SnapshotManager:
 
     Attributes:
         reserve_bytes_max: An upper bound for the space that is kept free for the next snapshot.
+        memory_bytes_max: The limit on the current and a received state together.
     """
 
     def __init__(
@@ -100,7 +107,8 @@ class SnapshotManager:
         self._new_loader = new_loader
         self._on_replaced = on_replaced
         self.latest = latest
-        self.reserve_bytes_max = sys.maxsize
+        self.reserve_bytes_max = self.memory_bytes_max = sys.maxsize
+        self._reject_until = 0.0
         self._taking: asyncio.Task[SnapshotFile] | None = None
         self._awaited = 0
         """The number of callers waiting for the snapshot in progress."""
@@ -418,6 +426,8 @@ class SnapshotManager:
             return f"this member already has index {raft.commit_index}"
         if self._view.is_out_of_space:
             return "this member's disk is full"
+        if self._loop.time() < self._reject_until:
+            return _NO_MEMORY
         if self._sink is not None:
             return "another snapshot is being received"
         ended = self.received.begin(offer.sender)
@@ -457,6 +467,10 @@ class SnapshotManager:
         try:
             while (chunk := await in_lane(self._lane, lambda: next(chunks, None))) is not None:
                 loader.feed(chunk)
+                size_bytes = self._applier.machine.size_bytes + loader.unshared_bytes
+                if size_bytes > self.memory_bytes_max:
+                    self._reject_until = self._loop.time() + MEMORY_RETRY_SECONDS
+                    raise StateError(_NO_MEMORY)
         finally:
             self._lane.submit(reader.close, lambda _: None)
         return await run_sliced(self._loop, loader.finish(), loader.budget)

@@ -81,7 +81,7 @@ class ReceivedSnapshot:
             machine = await self._load(file)
             is_loaded = True
         except (OSError, WalError, KvstoreError) as error:
-            log.warning("received an invalid snapshot: %s", error)
+            log.warning("cannot use the received snapshot: %s", error)
             return str(error)
         finally:
             self._ended(is_loaded)

@@ -1,5 +1,7 @@
 """A memory limit lowers the quota, so that writes stop before memory runs out."""
 
+import asyncio
+
 import pytest
 
 from kvstore import types as t
@@ -52,3 +54,27 @@ async def test_smallest_member_stops_writes_through_others_and_recovers(cluster:
     await leader.call("compact", t.CompactionRequest(leader.machine.store.revision))
     await cluster.wait(lambda: not leader.machine.alarms)
     await leader.put(b"k", b"v")
+
+
+@scenario(1, snapshot_count=0, snapshot_catchup_entries=1)
+async def test_snapshot_that_does_not_fit_is_rejected(cluster: Cluster) -> None:
+    leader = await cluster.wait_leader()
+    small = (await cluster.followers())[0]
+    await leader.put(b"k", b"a" * 700_000)
+    await cluster.wait_equal()
+    await leader.put(b"later", b"")
+    small.crash()
+    await asyncio.sleep(6.0)
+    await leader.put(b"k", b"b" * 700_000)
+    await leader.call("compact", t.CompactionRequest(leader.machine.store.revision))
+    for _ in range(5):
+        await leader.put(b"later", b"")
+    small.memory_limit = MemoryLimit(MIB, "test")
+    await small.start()
+    await asyncio.sleep(3.0)
+    transfers = small.node.snapshots.received.by_member[leader.member_id]
+    assert (transfers.failed_total, transfers.succeeded_total) == (1, 0), "retries transfer nothing"
+    small.crash()
+    small.memory_limit = None
+    await small.start()
+    await cluster.wait_equal()
