@@ -112,7 +112,7 @@ class Place(msgspec.Struct, frozen=True):
 class DecodedBatch(msgspec.Struct, frozen=True):
     """A verified batch. ``size`` is its size on disk, and ``crc`` is its header CRC."""
 
-    payload: bytes
+    payload: bytes | bytearray
     sealed: bool
     size: int
     crc: int
@@ -317,15 +317,15 @@ def check_no_later_batches(data: bytes, offset: int, file: str) -> None:
 refuse_later_batches = check_no_later_batches  # Former name, kept for compatibility.
 
 
-def _without_sentinels(body: bytes, length: int) -> bytes:
+def _without_sentinels(body: bytes, length: int) -> bytes | bytearray:
     count = sentinel_count(length)
     if not count:
         return body[:length]
-    buffer = bytearray(body[:length])
+    buffer = bytearray(memoryview(body)[:length])
     sentinels = int.from_bytes(buffer[FIRST_SENTINEL::SENTINEL_STRIDE], "little")
     mask = int.from_bytes(body[length : length + count].translate(_MASK), "little")
     buffer[FIRST_SENTINEL::SENTINEL_STRIDE] = (sentinels & mask).to_bytes(count, "little")
-    return bytes(buffer)
+    return buffer
 
 
 _METADATA: Final = 1
@@ -400,7 +400,7 @@ def encode_run_header(encoded: Sequence[bytes]) -> bytes:
     return struct.pack(f"<BxxxII{count}I", _ENTRIES, content, count, *lengths)
 
 
-def decode_records(payload: bytes) -> Iterator[Record]:
+def decode_records(payload: bytes | bytearray) -> Iterator[Record]:
     """Yield the records of a payload in order.
 
     Raises:
@@ -408,6 +408,7 @@ def decode_records(payload: bytes) -> Iterator[Record]:
     """
     offset = 0
     end = len(payload)
+    view = memoryview(payload)
     while offset < end:
         if end - offset < _RECORD.size:
             raise RecordError("a record's header is truncated")
@@ -416,9 +417,11 @@ def decode_records(payload: bytes) -> Iterator[Record]:
         offset = start + length
         if offset > end:
             raise RecordError("a record extends past the end of its batch")
-        content = payload[start:offset]
+        content = view[start:offset]
         try:
-            yield _decode_content(kind, content)
+            yield (
+                _decode_run(content) if kind == _ENTRIES else _decode_content(kind, bytes(content))
+            )
         except struct.error as error:
             raise RecordError(f"a record of kind {kind} is truncated") from error
         except CodecError as error:
@@ -426,8 +429,6 @@ def decode_records(payload: bytes) -> Iterator[Record]:
 
 
 def _decode_content(kind: int, content: bytes) -> Record:
-    if kind == _ENTRIES:
-        return _decode_run(content)
     if kind == _HARD_STATE:
         term, voted_for, commit_index = _HARD_STATE_BODY.unpack(content)
         return HardState(Term(term), NodeId(voted_for), Index(commit_index))
@@ -442,7 +443,7 @@ def _decode_content(kind: int, content: bytes) -> Record:
     raise RecordError(f"unknown record kind {kind}")
 
 
-def _decode_run(content: bytes) -> list[Entry]:
+def _decode_run(content: memoryview) -> list[Entry]:
     (count,) = _COUNT.unpack_from(content)
     lengths = struct.unpack_from(f"<{count}I", content, _COUNT.size)
     offset = _COUNT.size * (count + 1)
@@ -450,7 +451,7 @@ def _decode_run(content: bytes) -> list[Entry]:
         raise RecordError("a run's lengths do not add up")
     entries = []
     for length in lengths:
-        entries.append(decode_entry(content[offset : offset + length]))
+        entries.append(decode_entry(bytes(content[offset : offset + length])))
         offset += length
     if any(after.index != before.index + 1 for before, after in pairwise(entries)):
         raise RecordError("a run's entries are not consecutive")

@@ -366,7 +366,7 @@ class _LogReader:
                 return False
         raise CorruptError(path, self.end.offset, "the segment is full but not sealed")
 
-    def _feed(self, payload: bytes, place: Place, path: str, info: SegmentInfo) -> None:
+    def _feed(self, payload: bytes | bytearray, place: Place, path: str, info: SegmentInfo) -> None:
         mark = self.replay.mark
         try:
             for record in decode_records(payload):

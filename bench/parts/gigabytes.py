@@ -56,7 +56,7 @@ unless stated otherwise. CPU time is user plus system time, and is the figure to
 times depend on what else the machine runs. Memory is the peak resident set size (VmHWM), which for
 etcd includes its mapped file.
 
-A restart follows a SIGKILL, with the files in the page cache, and lasts until the first
+A restart follows a SIGKILL, and lasts until the first
 linearizable get. Disk writes are the process's `write_bytes` while 64 gRPC callers overwrite a 1 kB
 value, with a compaction after each twentieth of the store's size. For kvstore, this covers one
 whole cycle from snapshot to snapshot. etcd has no such cycle, and runs three twentieths.

@@ -1,7 +1,8 @@
 """Decides when to take a snapshot.
 
 A snapshot rewrites the whole state, so the interval grows with the state. Snapshots then write
-about as much as the log does, and a restart replays a log of at most the snapshot's size.
+about as much as the log does, and a restart replays a log of about the snapshot's size, plus the
+writes that arrive while a snapshot is being taken.
 """
 
 from typing import Final
