@@ -3,13 +3,16 @@
 import asyncio
 import json
 
+import msgspec
 import pytest
 
 from kvstore import types as t
+from kvstore.apply.snapshot_sections import SECTIONS
 from kvstore.auth import service_accounts
 from kvstore.auth.identity import Identity
-from kvstore.commands import Kind
+from kvstore.commands import Kind, ServiceToken
 from kvstore.errors import ErrorKind, KvError
+from kvstore.node.membership import cluster_version
 from kvstore.rpc.context import ANONYMOUS_CALLER, CallContext
 from kvstore.rpc.credentials.last_use import MERGE_SECONDS
 from tests.kvstore.api.rest.test_basic_auth import basic
@@ -29,7 +32,7 @@ from tests.kvstore.rpc.credentials.support import (
 )
 from tests.kvstore.rpc.test_auth_watch import Stream
 from tests.support.cluster import Cluster
-from tests.support.scenario import scenario
+from tests.support.scenario import run_scenario, scenario
 
 
 @scenario(1, 2, 3)
@@ -254,3 +257,42 @@ async def test_rest_manages_tokens_and_issuers(cluster: Cluster) -> None:
     assert (await rest("GET", "/v1/issuers")).json["issuers"][0]["mappings"] == issuer["mappings"]
     await host.put(b"app/k", b"v", caller=jwt(host, team="shop"))
     assert [(await rest("DELETE", "/v1/issuers/ci")).status for _ in range(2)] == [204, 404]
+
+
+def test_credentials_are_off_until_every_member_supports_them(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    async def upgrade(cluster: Cluster) -> None:
+        host = cluster[0]
+        for change in (
+            create(host, ANONYMOUS_CALLER, "web", role="root"),
+            trust(host, ANONYMOUS_CALLER),
+        ):
+            with pytest.raises(KvError) as raised:
+                await change
+            assert raised.value == ErrorKind.UPGRADE_REQUIRED.error()
+        monkeypatch.undo()
+        await create(host, ANONYMOUS_CALLER, "web", role="root")
+
+    monkeypatch.setattr(cluster_version, "FORMAT", 3)
+    run_scenario(upgrade, 1)
+
+
+@scenario(1, size=1)
+async def test_snapshot_rows_have_golden_bytes(cluster: Cluster) -> None:
+    state = cluster[0].machine
+    mapping = t.RoleMapping("s", [t.ClaimMatch("c", "p")], ["r"])
+    issuer = t.TrustedIssuer("n", "i", ["a"], "", "k", "", "sub", [mapping], 7)
+    token = ServiceToken("n", b"\x01", ["r"], 2, 3)
+    golden = {
+        "tokens": b"\x91\x95\xa1n\xc4\x01\x01\x91\xa1r\x02\x03",
+        "issuers": b"\x91\x99\xa1n\xa1i\x91\xa1a\xa0\xa1k\xa0\xa3sub"
+        b"\x91\x93\xa1s\x91\x92\xa1c\xa1p\x91\xa1r\x07",
+    }
+    for name, data in golden.items():
+        SECTIONS[name].load(state, msgspec.msgpack.decode(data))
+        assert msgspec.msgpack.encode(list(SECTIONS[name].export(state))) == data
+    assert (state.auth.services.tokens, state.auth.services.issuers) == (
+        {"n": token},
+        {"n": issuer},
+    )
