@@ -37,6 +37,7 @@ def keep_alive(listening: Iterable[Any]) -> None:
         each.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
         for name, value in (
             ("TCP_KEEPIDLE", KEEPALIVE_IDLE_SECONDS),
+            ("TCP_KEEPALIVE", KEEPALIVE_IDLE_SECONDS),  # Its name on macOS.
             ("TCP_KEEPINTVL", KEEPALIVE_INTERVAL_SECONDS),
             ("TCP_KEEPCNT", KEEPALIVE_PROBES),
         ):
