@@ -1,11 +1,18 @@
-"""Conversion of a restored backup into the initial state of a new cluster."""
+"""The initial state of a new cluster: with authentication enabled, or from a restored backup."""
 
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Final
 
 from kvstore.apply.dedup import DedupTable
 from kvstore.apply.members import MemberList
+from kvstore.auth.store import ROOT
 from kvstore.errors import StateError
+from kvstore.types import (
+    AuthEnableRequest,
+    AuthRoleAddRequest,
+    AuthUserAddRequest,
+    AuthUserGrantRoleRequest,
+)
 
 if TYPE_CHECKING:
     from kvstore.apply.state import ReplicatedState
@@ -13,6 +20,18 @@ if TYPE_CHECKING:
 
 REVISION_MAX: Final = 1 << 62
 """Leaves headroom for future revisions in a signed 64-bit integer."""
+
+
+def enable_initial_auth(state: "ReplicatedState", root_hash: str) -> None:
+    """Add the root user to an empty state and enable authentication, unless the hash is empty.
+
+    Every member replays the log onto this state, so the steps must never change.
+    """
+    if root_hash:
+        state.auth.apply(AuthUserAddRequest(name=ROOT, hashedPassword=root_hash))
+        state.auth.apply(AuthRoleAddRequest(name=ROOT))
+        state.auth.apply(AuthUserGrantRoleRequest(user=ROOT, role=ROOT))
+        state.auth.apply(AuthEnableRequest())
 
 
 def convert_to_new_cluster(

@@ -34,6 +34,7 @@ QUOTA_DEFAULT_BYTES: Final = 2 * GIB
 
 _UNIT: Final = re.compile("_(ms|seconds|years)$")
 """The unit suffix that a field name has and its flag does not."""
+_BCRYPT_HASH: Final = re.compile(r"\$2[aby]\$(0[4-9]|[12][0-9]|3[01])\$[./A-Za-z0-9]{53}")
 _CLUSTER_STATES: Final = ("new", "existing")
 _LOG_FORMATS: Final = ("text", "json")
 
@@ -101,6 +102,13 @@ class ServerConfig(TlsConfig, frozen=True, kw_only=True):
     initial_cluster_token: Annotated[
         str, Setting("Token that distinguishes clusters created with the same URLs.")
     ] = "kvstore-cluster"  # noqa: S105 - not a secret
+    initial_root_password_hash: Annotated[
+        str,
+        Setting(
+            "Bcrypt hash of root's password; creates the cluster with authentication enabled.",
+            shown_default="none",
+        ),
+    ] = ""
     heartbeat_interval_ms: Annotated[
         int, Setting("Interval between leader heartbeats, in milliseconds.", minimum=1)
     ] = 100
@@ -442,6 +450,12 @@ def _validate(config: ServerConfig) -> None:
     check_tls(config, config.tls_client_urls, config.listen_peer_urls)
     if config.enable_distributed_tracing:
         collector_url(config.distributed_tracing_address)
+    root_hash = config.initial_root_password_hash
+    if root_hash and not _BCRYPT_HASH.fullmatch(root_hash):
+        raise ConfigError(
+            "--initial-root-password-hash: must be a bcrypt hash such as $2b$10$…, not a "
+            "password; in a shell, put it in single quotes"
+        )
     parse_auth_token(config.auth_token)
     check_console(config.ui_label, config.ui_color)
     parse_retention(config.auto_compaction_mode, config.auto_compaction_retention)

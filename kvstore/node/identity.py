@@ -16,20 +16,28 @@ from kvstore.types import Member
 
 BEGINNING_FORMAT = 3
 RESTORED_FORMAT = 4
-BEGINNING_FORMATS = (2, BEGINNING_FORMAT, RESTORED_FORMAT)
+AUTHENTICATED_FORMAT = 5
+BEGINNING_FORMATS = (2, BEGINNING_FORMAT, RESTORED_FORMAT, AUTHENTICATED_FORMAT)
+
+LOCKED_ROOT = "*"
+"""The ``root_hash`` of a cluster restored with authentication enabled. It matches no password, and
+makes a member reject clients until it has received a snapshot.
+"""
 
 
 class MemberIdentity(msgspec.Struct, frozen=True):
     """The IDs of a member and its cluster, and the initial members sorted by ID.
 
     ``contacts`` are the members that existed when this one joined. They are needed because all
-    initial members may have left.
+    initial members may have left. ``root_hash`` is the root password's hash in the cluster's
+    initial state, or empty if the cluster started without authentication.
     """
 
     cluster_id: int
     member_id: int
     members: tuple[Member, ...]
     contacts: tuple[Member, ...] = ()
+    root_hash: str = ""
 
 
 class BootstrapInfo(msgspec.Struct, frozen=True, array_like=True):
@@ -42,8 +50,9 @@ class BootstrapInfo(msgspec.Struct, frozen=True, array_like=True):
         [ 3, log id u64, name, [peer URL, ...], [founder, ...], [contact, ...] ]
 
     Format 4, used by restored members, appends ``restored``: the index and term of the snapshot
-    that the log starts after. Format 2 lacked contacts, and format 1 was only the array of
-    founders.
+    that the log starts after. Format 5 also appends ``root_hash``. ``LOCKED_ROOT`` is appended in
+    format 4, because older versions can safely ignore it. Format 2 lacked contacts, and format 1
+    was only the array of founders.
     """
 
     log_id: int
@@ -52,11 +61,15 @@ class BootstrapInfo(msgspec.Struct, frozen=True, array_like=True):
     founders: tuple[Member, ...]
     contacts: tuple[Member, ...] = ()
     restored: tuple[int, int] = (0, 0)
+    root_hash: str = ""
 
     def encode(self) -> bytes:
         """Encode the record."""
         members = member_rows(self.founders), member_rows(self.contacts)
         rows = (self.log_id, self.name, self.peer_urls, *members)
+        if self.root_hash:
+            number = RESTORED_FORMAT if self.root_hash == LOCKED_ROOT else AUTHENTICATED_FORMAT
+            return msgspec.msgpack.encode((number, *rows, self.restored, self.root_hash))
         if self.restored == (0, 0):
             return msgspec.msgpack.encode((BEGINNING_FORMAT, *rows))
         return msgspec.msgpack.encode((RESTORED_FORMAT, *rows, self.restored))
@@ -155,4 +168,7 @@ def founding_identity(config: ServerConfig) -> MemberIdentity:
             "member's ID was not obtained from a cluster"
         )
     config.check_initial_cluster()
-    return derive(config.name, config.initial_cluster, config.initial_cluster_token)
+    # Members with different hashes would start from different states, so their IDs must differ.
+    root_hash = config.initial_root_password_hash
+    identity = derive(config.name, config.initial_cluster, config.initial_cluster_token + root_hash)
+    return msgspec.structs.replace(identity, root_hash=root_hash)

@@ -101,7 +101,7 @@ def recover(
     rng = random.Random(secrets.randbits(64))
     with disk_errors(Path(config.data_dir)):
         restored = restore_state(disk, backup, config, rng, bump_revision=bump_revision)
-    print_restored(Path(survivor.data_dir), config, restored)
+    print_restored(Path(survivor.data_dir), config, restored, member["config_file"])
 
 
 def _report_members(client: Client) -> None:
@@ -165,6 +165,10 @@ def _config_of(survivor: Survivor, backup: Backup, options: dict[str, str | None
     """Build the new member's configuration from the flags, defaulting to the survivor's values."""
     member = own_member(survivor, backup.machine)
     flags = {name.replace("_", "-"): text for name, text in options.items() if text is not None}
+    if "config-file" in flags:
+        config = load(flags, {}, lambda path: Path(path).read_bytes()).config
+        config.check_initial_cluster()
+        return config
     name = flags.setdefault("name", member.name)
     if "initial-cluster" not in flags:
         urls = flags.get("initial-advertise-peer-urls", ",".join(member.peerURLs)).split(",")

@@ -24,6 +24,7 @@ if TYPE_CHECKING:
 F = TypeVar("F", bound=Callable[..., Any])
 
 _CLUSTER_OPTIONS: Final = (
+    click.option("--config-file", metavar="FILE", help="The new member's configuration file."),
     click.option("--data-dir", metavar="DIR", help="Directory to create; must be new or empty."),
     click.option("--name", help="Name of the member, as in --initial-cluster."),
     click.option("--initial-cluster", metavar="NAME=URL,…", help="All members of the new cluster."),
@@ -89,11 +90,13 @@ def restore_member(
             check_hash=not skip_hash_check,
             read=read,
         )
-    print_restored(file, config, restored)
+    print_restored(file, config, restored, flags.get("config-file"))
     return restored
 
 
-def print_restored(file: Path | str, config: ServerConfig, restored: Restored) -> None:
+def print_restored(
+    file: Path | str, config: ServerConfig, restored: Restored, config_file: str | None = None
+) -> None:
     """Print what was restored, and the command that starts it."""
     identity = restored.identity
     print(
@@ -113,6 +116,8 @@ def print_restored(file: Path | str, config: ServerConfig, restored: Restored) -
         f"--data-dir={config.data_dir}",
         f"--initial-cluster={cluster}",
     ]
+    if config_file:
+        start[2:] = [f"--config-file={config_file}"]
     print(f"start it with: {shlex.join(start)} …", file=sys.stderr)
 
 

@@ -8,6 +8,7 @@ from collections.abc import Sequence
 import msgspec
 
 from kvstore.apply import StateMachine
+from kvstore.apply.new_cluster import enable_initial_auth
 from kvstore.errors import ConfigError, LostStateError
 from kvstore.node.backup.file import Backup, new_machine, read_backup
 from kvstore.node.backup.replay import ReplayBound, replay, state_digest
@@ -130,6 +131,7 @@ def recover_state(disk: Disk, survivor: Survivor) -> Backup:
                 "restore a backup"
             )
         machine = new_machine(founders)
+        enable_initial_auth(machine, survivor.bootstrap_info.root_hash)
     else:
         machine = read_backup(disk, start.file.path).machine
     replay(machine, start.entries, ReplayBound())

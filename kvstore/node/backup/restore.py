@@ -23,7 +23,7 @@ from kvstore.apply import StateMachine, convert_to_new_cluster
 from kvstore.config.server import ServerConfig
 from kvstore.errors import ConfigError
 from kvstore.node.backup.file import Backup, read_backup
-from kvstore.node.identity import MemberIdentity, derive, member_rows
+from kvstore.node.identity import LOCKED_ROOT, MemberIdentity, derive, member_rows
 from kvstore.node.storage.archive import archive_member
 from kvstore.node.storage.bootstrap import (
     RESTORING,
@@ -108,6 +108,8 @@ def restore_state(
     """
     identity = derive(config.name, config.initial_cluster, config.initial_cluster_token)
     machine = backup.machine
+    if machine.auth.enabled:
+        identity = msgspec.structs.replace(identity, root_hash=LOCKED_ROOT)
     alarms = machine.alarms
     log_ids = _log_ids(backup, identity, bump_revision)
     convert_to_new_cluster(machine, identity.members, log_ids, bump_revision=bump_revision)

@@ -171,7 +171,9 @@ class PeerHandler:
         """Return the body of GET /kvstore/cluster."""
         identity = self._view.identity
         published = [each.member_id for each in self._unapplied()]
-        view = join.view_of(identity.cluster_id, identity.members, self._view.roster, published)
+        view = join.view_of(
+            identity.cluster_id, identity.members, self._view.roster, published, identity.root_hash
+        )
         return join.encode_view(view)
 
     def version_json(self) -> bytes:

@@ -46,6 +46,7 @@ class ClusterView(msgspec.Struct, frozen=True):
         started: The IDs of the members that have published their attributes.
         removed: The IDs of the removed members.
         successors: Pairs of a learner's ID and the ID of the lost voter that it replaces.
+        root_hash: See ``MemberIdentity``.
     """
 
     cluster_id: Uint64
@@ -55,6 +56,7 @@ class ClusterView(msgspec.Struct, frozen=True):
     started: tuple[Uint64, ...]
     removed: tuple[Uint64, ...]
     successors: tuple[tuple[Uint64, Uint64], ...] = ()
+    root_hash: str = ""
 
 
 _encode = msgspec.json.Encoder().encode
@@ -62,7 +64,11 @@ decode_view = msgspec.json.Decoder(ClusterView).decode
 
 
 def view_of(
-    cluster_id: int, founders: tuple[Member, ...], roster: MemberList, published: Sequence[int] = ()
+    cluster_id: int,
+    founders: tuple[Member, ...],
+    roster: MemberList,
+    published: Sequence[int] = (),
+    root_hash: str = "",
 ) -> ClusterView:
     """Build a view. ``published`` lists members with an unapplied ``PublishMember`` entry."""
     started = [
@@ -78,6 +84,7 @@ def view_of(
         started=tuple(started),
         removed=tuple([int(member_id) for member_id in sorted(roster.removed)]),
         successors=tuple([(int(new), int(old)) for new, old in sorted(roster.successors.items())]),
+        root_hash=root_hash,
     )
 
 
@@ -133,7 +140,7 @@ def find_own(config: ServerConfig, views: list[ClusterView]) -> MemberIdentity:
     if any(member.ID in view.started for view in views):
         raise _lost_member_error(config, member.ID, member.name)
     others = tuple([other for other in newest.members if other.ID != member.ID])
-    return MemberIdentity(newest.cluster_id, member.ID, newest.founders, others)
+    return MemberIdentity(newest.cluster_id, member.ID, newest.founders, others, newest.root_hash)
 
 
 def _lost_member_error(config: ServerConfig, member_id: int, name: str) -> LostMemberError:

@@ -189,8 +189,10 @@ def _recover(
     try:
         bootstrap_info, identity = _read_identity(recovered)
         if machine is None:
-            file, founders = start.file, bootstrap_info.founders
-            machine = states.empty(founders) if file is None else _load(disk, file, states.loader())
+            if start.file is None:
+                machine = states.empty(identity.members, identity.root_hash)
+            else:
+                machine = _load(disk, start.file, states.loader())
         if _is_unnamed_restore(bootstrap_info, machine):
             _adopt_restore(config, identity, bootstrap_info, recovered)
         else:
@@ -205,7 +207,11 @@ def _read_identity(recovered: Recovered) -> tuple[BootstrapInfo, MemberIdentity]
     metadata = recovered.metadata
     bootstrap_info = BootstrapInfo.read(metadata.bootstrap, metadata.member_id)
     return bootstrap_info, MemberIdentity(
-        metadata.cluster_id, metadata.member_id, bootstrap_info.founders, bootstrap_info.contacts
+        metadata.cluster_id,
+        metadata.member_id,
+        bootstrap_info.founders,
+        bootstrap_info.contacts,
+        bootstrap_info.root_hash,
     )
 
 
@@ -242,7 +248,7 @@ def new_log(
     """
     urls = tuple(sorted(config.initial_advertise_peer_urls))
     bootstrap_info = BootstrapInfo(
-        log_id, config.name, urls, identity.members, identity.contacts, restored
+        log_id, config.name, urls, identity.members, identity.contacts, restored, identity.root_hash
     )
     return Metadata(
         identity.cluster_id, identity.member_id, first_incarnation, bootstrap_info.encode()

@@ -100,9 +100,10 @@ class EarlyReplay:
             return self.machine
         self._is_started = True
         if not self.name:
-            founders = BootstrapInfo.read(metadata.bootstrap, metadata.member_id).founders
+            info = BootstrapInfo.read(metadata.bootstrap, metadata.member_id)
+            founders = info.founders
             self._configuration = Configuration(tuple(NodeId(each.ID) for each in founders))
-            self.machine = self._states.empty(founders)
+            self.machine = self._states.empty(founders, info.root_hash)
             return self.machine
         path, loader = f"{self._directory}/{self.name}", self._states.loader()
         try:

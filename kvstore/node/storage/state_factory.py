@@ -1,6 +1,7 @@
 """Creates state machines, either empty or from a snapshot."""
 
 from kvstore.apply import SnapshotLoader, StateLimits, StateMachine
+from kvstore.apply.new_cluster import enable_initial_auth
 from kvstore.auth.tokens import TokenSink
 from kvstore.lease.lessor import Lessor
 from kvstore.types import Member
@@ -22,10 +23,10 @@ class StateFactory:
         self._limits = StateLimits(quota_bytes=quota_bytes)
         self._budget = budget
 
-    def empty(self, members: tuple[Member, ...]) -> StateMachine:
+    def empty(self, members: tuple[Member, ...], root_hash: str = "") -> StateMachine:
         """Return the state before the first entry of a cluster with these members."""
         lessor = Lessor(min_ttl_seconds=1)
-        return StateMachine(
+        machine = StateMachine(
             list(members),
             hub=self._hub,
             lessor=lessor,
@@ -33,6 +34,8 @@ class StateFactory:
             budget=self._budget,
             tokens=self._tokens,
         )
+        enable_initial_auth(machine, root_hash)
+        return machine
 
     def revoke_tokens(self) -> None:
         """Revoke the tokens that replayed logins have issued, which may have expired long ago."""

@@ -64,7 +64,7 @@ def test_bootstrap_info_is_read_in_every_format() -> None:
     bootstrap_info = BootstrapInfo(7, "b", ("http://b:1",), (one, two), (one,))
     assert BootstrapInfo.read(bootstrap_info.encode(), 2) == bootstrap_info
     older = BootstrapInfo(7, "b", ("http://b:1",), (one, two))
-    rows = msgspec.structs.astuple(older)[:-2]
+    rows = msgspec.structs.astuple(older)[:-3]
     assert BootstrapInfo.read(msgspec.msgpack.encode((2, *rows)), 2) == older
     oldest = BootstrapInfo(0, "b", ("http://b:1",), (one, two))
     assert BootstrapInfo.read(msgspec.msgpack.encode((one, two)), 2) == oldest
@@ -78,6 +78,14 @@ def test_only_a_restored_member_uses_the_newest_format() -> None:
     assert BootstrapInfo.read(restored.encode(), 2) == restored
 
 
+@pytest.mark.parametrize(("root_hash", "number"), [("h", b"\x05"), ("*", b"\x04")])
+def test_root_hash_is_appended(root_hash: str, number: bytes) -> None:
+    info = BootstrapInfo(7, "b", (), (), root_hash=root_hash)
+    rows = b"\x07\xa1b\x90\x90\x90\x92\x00\x00\xa1" + root_hash.encode()
+    assert info.encode() == b"\x98" + number + rows
+    assert BootstrapInfo.read(info.encode(), 2) == info
+
+
 def test_future_bootstrap_format_is_rejected() -> None:
-    with pytest.raises(StateError, match="unsupported format 5"):
-        BootstrapInfo.read(msgspec.msgpack.encode((5, 7, "b", [], [])), 2)
+    with pytest.raises(StateError, match="unsupported format 6"):
+        BootstrapInfo.read(msgspec.msgpack.encode((6, 7, "b", [], [])), 2)
