@@ -3,20 +3,24 @@
 from __future__ import annotations
 
 import os
+import ssl
 import time
 from collections.abc import Sequence
-from typing import Final
 
 from kvstore.client.async_store import AsyncStore
+from kvstore.client.config import (
+    CONFIG_VARIABLE,
+    boolean,
+    from_environment,
+    from_file,
+    merge,
+    seconds,
+)
 from kvstore.client.store import Store
 from kvstore.client.transport.base import TIMEOUT_SECONDS
 from kvstore.client.transport.sync import Transport
-from kvstore.client.transport.tls import Tls
+from kvstore.client.transport.tls import Tls, TlsOption
 from kvstore.client.transport.token import Login, credentials
-
-ENDPOINTS_VARIABLE: Final = "KVSTORE_ENDPOINTS"
-TOKEN_VARIABLE: Final = "KVSTORE_TOKEN"  # noqa: S105 - a variable name
-TOKEN_FILE_VARIABLE: Final = "KVSTORE_TOKEN_FILE"  # noqa: S105
 
 
 def connect(
@@ -26,27 +30,32 @@ def connect(
     password: str = "",
     token: str = "",
     token_file: str | os.PathLike[str] = "",
-    tls: Tls | None = None,
-    timeout: float = TIMEOUT_SECONDS,
+    tls: Tls | ssl.SSLContext | None = None,
+    timeout: float | None = None,
+    config: str | os.PathLike[str] | None = None,
 ) -> Store:
     """Create a thread-safe client for a cluster.
 
     No connection is opened until the first request. Create one ``Store`` and share it.
 
+    Omitted arguments come from the same ``KVSTORE_*`` variables as on the command line, and then
+    from the configuration file.
+
     Args:
         endpoints: Member URLs (``http://host:port`` or ``https://host:port``), as a list or a
-            comma-separated string. Defaults to ``$KVSTORE_ENDPOINTS``, or to
-            ``http://127.0.0.1:2379`` if that is not set.
+            comma-separated string. Defaults to ``http://127.0.0.1:2379``.
         user: The user name, if authentication is enabled.
         password: The user's password.
-        token: A service token or a JWT from a trusted issuer, instead of ``user``. Without any
-            credentials, ``$KVSTORE_TOKEN`` or else ``$KVSTORE_TOKEN_FILE`` is used.
+        token: A service token or a JWT from a trusted issuer, instead of ``user``.
         token_file: A file with the token. It is read again every minute and after a rejection.
-        tls: The trusted CAs and the client certificate for HTTPS endpoints.
-        timeout: The total time limit for each request in seconds, including failover.
+        tls: The trusted CAs and the client certificate for HTTPS endpoints, or an SSL context.
+        timeout: The total time limit for each request in seconds, including failover. Defaults to
+            10.
+        config: The client configuration file. Defaults to ``$KVSTORE_CONFIG``; "" reads no file.
 
     Raises:
-        ValueError: An endpoint is not a valid URL, or the credentials conflict or are unusable.
+        ValueError: An endpoint or the configuration is invalid, or the credentials conflict or are
+            unusable.
         TlsError: A certificate or key file cannot be loaded.
 
     Examples:
@@ -55,8 +64,8 @@ def connect(
         ...     db.get("greeting").text
         'hello'
     """
-    login, urls = _login(user, password, token, token_file), _resolve_endpoints(endpoints)
-    return Store(Transport(urls, _validate_timeout(timeout), login, tls, clock=since_boot))
+    options = _resolve(endpoints, user, password, token, token_file, tls, timeout, config)
+    return Store(Transport(*options, clock=since_boot))
 
 
 def aconnect(
@@ -66,37 +75,66 @@ def aconnect(
     password: str = "",
     token: str = "",
     token_file: str | os.PathLike[str] = "",
-    tls: Tls | None = None,
-    timeout: float = TIMEOUT_SECONDS,
+    tls: Tls | ssl.SSLContext | None = None,
+    timeout: float | None = None,
+    config: str | os.PathLike[str] | None = None,
 ) -> AsyncStore:
     """Create an asyncio client for a cluster. Takes the same arguments as ``connect``."""
     # Imported here so that synchronous programs do not load asyncio.
     from kvstore.client.transport.aio import AsyncTransport
 
-    login, urls = _login(user, password, token, token_file), _resolve_endpoints(endpoints)
-    return AsyncStore(
-        AsyncTransport(urls, _validate_timeout(timeout), login, tls, clock=since_boot)
+    options = _resolve(endpoints, user, password, token, token_file, tls, timeout, config)
+    return AsyncStore(AsyncTransport(*options, clock=since_boot))
+
+
+def _resolve(
+    endpoints: str | Sequence[str] | None,
+    user: str,
+    password: str,
+    token: str,
+    token_file: str | os.PathLike[str],
+    tls: TlsOption | None,
+    timeout: float | None,
+    config: str | os.PathLike[str] | None,
+) -> tuple[str | Sequence[str] | None, float, Login | None, TlsOption | None]:
+    """Complete the arguments from the environment and the configuration file."""
+    if sum(map(bool, (user, token, token_file))) > 1:
+        raise ValueError("use only one of user, token and token_file")
+    arguments = {
+        "user": user,
+        "password": password,
+        "token": token,
+        "token-file": os.fspath(token_file),
+        "timeout": "" if timeout is None else str(timeout),
+    }
+    path = os.environ.get(CONFIG_VARIABLE) if config is None else config
+    settings = merge(
+        {name: value for name, value in arguments.items() if value},
+        from_environment(os.environ),
+        from_file(path) if path else {},
+    )
+    if password and "user" not in settings:
+        raise ValueError("password requires user")
+    name, secret = settings.get("user", ""), settings.get("password", "")
+    if not user and not secret:
+        name, _, secret = name.partition(":")
+    return (
+        # An empty string is probably a missing setting, so it must not fall back to localhost.
+        settings.get("endpoints") if endpoints is None else endpoints,
+        seconds(settings, default=TIMEOUT_SECONDS),
+        credentials(name, secret, settings.get("token", ""), settings.get("token-file", "")),
+        tls or _tls(settings),
     )
 
 
-def _login(user: str, password: str, token: str, file: str | os.PathLike[str]) -> Login | None:
-    if password and not user:
-        raise ValueError("password requires user")
-    if not (user or token or file):
-        token = os.environ.get(TOKEN_VARIABLE, "")
-        file = "" if token else os.environ.get(TOKEN_FILE_VARIABLE, "")
-    return credentials(user, password, token, file)
-
-
-def _resolve_endpoints(endpoints: str | Sequence[str] | None) -> str | Sequence[str] | None:
-    # An empty string is probably a missing setting, so it must not fall back to localhost.
-    return endpoints if endpoints is not None else os.environ.get(ENDPOINTS_VARIABLE) or None
-
-
-def _validate_timeout(timeout: float) -> float:
-    if not timeout > 0:
-        raise ValueError(f"timeout must be a positive number of seconds, got {timeout!r}")
-    return timeout
+def _tls(settings: dict[str, str]) -> Tls | None:
+    tls = Tls(
+        ca_file=settings.get("cacert", ""),
+        cert_file=settings.get("cert", ""),
+        key_file=settings.get("key", ""),
+        skip_verification=boolean(settings, "insecure-skip-tls-verify", default=False),
+    )
+    return None if tls == Tls() and boolean(settings, "insecure-transport", default=True) else tls
 
 
 def since_boot() -> float:

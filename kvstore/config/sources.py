@@ -7,6 +7,7 @@ and each can set its own name.
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple
@@ -14,7 +15,7 @@ from typing import Final, NamedTuple
 from kvstore.config.file import read_settings
 from kvstore.config.parse import RawValue, parse
 from kvstore.config.server import MIB, ServerConfig, rows
-from kvstore.config.setting import check_range, clamp
+from kvstore.config.setting import Setting, check_range, clamp
 from kvstore.config.tls import tls_warnings
 from kvstore.config.unsupported import EXPERIMENTAL, UNSUPPORTED, check_unsupported
 from kvstore.errors import ConfigError
@@ -25,6 +26,7 @@ PREFIXES: Final = ("KVSTORE_", "ETCD_")
 CLIENT_VARIABLES: Final = frozenset(
     f"KVSTORE_{name}"
     for name in (
+        "CONFIG",
         "ENDPOINTS",
         "TIMEOUT",
         "USER",
@@ -77,6 +79,9 @@ ALIASES: Final = {
 """The etcd 3.4 and 3.5 names of our settings."""
 
 CONFIG_FILE_BYTES_MAX: Final = MIB
+
+RELATIVE_PATHS: Final = "paths-relative-to-file"
+"""A switch that resolves a file's paths against its directory, not the working directory."""
 
 
 class LoadedConfig(NamedTuple):
@@ -166,7 +171,8 @@ def _from_environ(environ: Mapping[str, str]) -> dict[str, RawValue]:
     for flag in (*rows(), *UNSUPPORTED):
         for variable in variables(flag):
             # As in etcd, an empty variable means unset: Compose passes unset ones through.
-            if environ.get(variable):
+            # KVSTORE_CONFIG is a client's file, not etcd's former --config flag.
+            if environ.get(variable) and variable != "KVSTORE_CONFIG":
                 raw_values[flag] = RawValue(variable, environ[variable])
                 break
     return raw_values
@@ -192,4 +198,12 @@ def _from_file(path: str, read_file: Callable[[str], bytes]) -> dict[str, RawVal
     if len(data) > CONFIG_FILE_BYTES_MAX:
         raise ConfigError(f"--config-file {path}: larger than {CONFIG_FILE_BYTES_MAX} bytes")
     flag_of = {name: flag for flag in (*rows(), *UNSUPPORTED) for name in spellings(flag)}
-    return read_settings(data, path, flag_of)
+    raw_values = read_settings(data, path, flag_of | {RELATIVE_PATHS: RELATIVE_PATHS})
+    switch = raw_values.pop(RELATIVE_PATHS, None)
+    if switch is not None and parse(Setting(""), bool, switch):
+        directory = os.path.dirname(os.path.abspath(path))
+        for flag, raw in raw_values.items():
+            is_path = flag.endswith("-file") or flag in ("data-dir", "audit-log")
+            if is_path and isinstance(raw.value, str) and raw.value != "-":
+                raw_values[flag] = raw._replace(value=os.path.join(directory, raw.value))
+    return raw_values

@@ -1,7 +1,7 @@
 """The options shared by all client commands: endpoints, credentials and output format.
 
 They match etcdctl's global flags. A flag takes precedence over its ``KVSTORE_…`` variable, which
-takes precedence over its ``ETCDCTL_…`` variable.
+takes precedence over its ``ETCDCTL_…`` variable and then the ``--config`` file.
 """
 
 from __future__ import annotations
@@ -12,9 +12,11 @@ from collections.abc import Callable, Sequence
 from typing import Any, Final, NamedTuple, TypeVar
 
 import click
+from click.core import ParameterSource
 
 from kvstore.cli.common import passwords, pflag
 from kvstore.client import Client, Tls, TlsError
+from kvstore.client import config as client_config
 from kvstore.client.transport.token import Bearer
 from kvstore.errors import ConfigError
 
@@ -33,6 +35,7 @@ ROW_FORMS: Final = ("simple", "json", "fields", "table")
 class GlobalOptions(NamedTuple):
     """The values of the global options."""
 
+    config_path: str | None
     endpoints: tuple[str, ...]
     command_timeout: float
     user: str | None
@@ -86,6 +89,13 @@ def _option(*names: str, more_variables: Sequence[str] = (), **settings: Any) ->
 _DURATION: Final = DurationType()
 
 OPTIONS: Final = (
+    _option(
+        "--config",
+        "config_path",
+        metavar="FILE",
+        envvar=client_config.CONFIG_VARIABLE,
+        help="Client configuration file with endpoints, credentials and TLS settings.",
+    ),
     _option(
         "--endpoints",
         multiple=True,
@@ -186,6 +196,13 @@ class ClientCommand(pflag.FlagsCommand):
         """Return the command's own parameters, followed by the global options."""
         return [*super().get_params(ctx), *OPTIONS]
 
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """Parse the arguments, and complete the global options from the configuration file."""
+        rest = super().parse_args(ctx, args)
+        if not ctx.resilient_parsing:
+            _merge_sources(ctx)
+        return rest
+
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """List the command's own options and the global options separately."""
         for title, options in (
@@ -205,7 +222,6 @@ class ClientCommand(pflag.FlagsCommand):
         Raises:
             click.UsageError: The command does not support the output format.
         """
-        _prefer_credential_flags(ctx)
         options = shared_values(ctx.params)
         if options.write_out not in self.forms:
             raise click.UsageError(
@@ -218,15 +234,34 @@ class ClientCommand(pflag.FlagsCommand):
         return super().invoke(ctx)
 
 
-def _prefer_credential_flags(ctx: click.Context) -> None:
-    """Ignore a token in the environment if a flag gives other credentials."""
-    is_flag = {
-        name: ctx.get_parameter_source(name) is click.core.ParameterSource.COMMANDLINE
-        for name in ("user", "token", "token_file")
-    }
-    for name in ("token", "token_file"):
-        if any(is_flag.values()) and not is_flag[name]:
-            ctx.params[name] = None
+_CONFIGURABLE: Final = {
+    name: option for option in OPTIONS for name in client_config.NAMES if f"--{name}" in option.opts
+}
+"""The options that a configuration file can set, by their names there."""
+
+
+def _merge_sources(ctx: click.Context) -> None:
+    """Apply the precedence of flags, variables and the file to the parsed parameters."""
+    path = ctx.params["config_path"]
+    try:
+        file = client_config.from_file(path) if path else {}
+    except ValueError as error:
+        raise ConfigError(str(error)) from error
+    flags, variables = (
+        {
+            name: ctx.params[str(option.name)]
+            for name, option in _CONFIGURABLE.items()
+            if ctx.get_parameter_source(str(option.name)) is source
+        }
+        for source in (ParameterSource.COMMANDLINE, ParameterSource.ENVIRONMENT)
+    )
+    merged = client_config.merge(flags, variables, file)
+    for name, option in _CONFIGURABLE.items():
+        if name in client_config.IDENTITIES:
+            ctx.params[str(option.name)] = None if flags.get(name) == "" else merged.get(name)
+        elif name in merged and name not in flags and name not in variables:
+            value = [merged[name]] if option.multiple else merged[name]
+            ctx.params[str(option.name)] = option.type_cast_value(ctx, value)
 
 
 def shared_values(params: dict[str, Any]) -> GlobalOptions:
@@ -246,7 +281,7 @@ def _print_options(options: GlobalOptions) -> None:
         value = getattr(options, option.name or "")
         flag = "--auth-jwt-token" if option.name == "token" else option.opts[0]
         name = flag.removeprefix("--").replace("-", "_").upper()
-        prefix = PREFIXES[0] if option.name == "token_file" else PREFIXES[1]
+        prefix = PREFIXES[0] if option.name in ("token_file", "config_path") else PREFIXES[1]
         secret = name in ("PASSWORD", "AUTH_JWT_TOKEN", "USER") and value
         print(f"{prefix}{name}={'…' if secret else _as_typed(value)}", file=sys.stderr)
 

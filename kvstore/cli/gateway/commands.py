@@ -23,7 +23,10 @@ from kvstore.cli.common.global_options import ClientGroup, DurationType, connect
 from kvstore.cli.gateway import config, consumers, explain, status
 from kvstore.cli.gateway.supervisor import Supervisor
 from kvstore.cli.gateway.tls import instance_tls_options, tls_options
-from kvstore.client import AsyncStore, aconnect
+from kvstore.client import AsyncStore
+from kvstore.client.factory import since_boot
+from kvstore.client.transport.aio import AsyncTransport
+from kvstore.client.transport.token import credentials
 from kvstore.http.tls.settings import TlsSettings
 from kvstore.runtime.fd_limits import raise_fd_limit
 from kvstore.runtime.log_levels import LEVELS
@@ -280,7 +283,11 @@ def _store_factory() -> Callable[[], AsyncStore]:
         transport = client.transport
     login = transport.login.arguments() if transport.login else {}
     urls = [endpoint.url for endpoint in transport.endpoints]
-    return lambda: aconnect(urls, tls=transport.tls, **login)
+    timeout, tls = transport.timeout_seconds, transport.tls
+    # Not aconnect(), which would read the variables that the flags have overridden.
+    return lambda: AsyncStore(
+        AsyncTransport(urls, timeout, credentials(**login), tls, clock=since_boot)
+    )
 
 
 def _run_worker(

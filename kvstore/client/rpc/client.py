@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import ssl
 from collections.abc import Sequence
 from typing import Self
 
@@ -49,7 +50,8 @@ class Client(
         password: The user's password.
         token: A service token or a JWT from a trusted issuer, instead of ``user``.
         token_file: A file with the token. It is read again every minute and after a rejection.
-        tls: The trusted CAs and the client certificate for HTTPS endpoints, read once.
+        tls: The trusted CAs and the client certificate for HTTPS endpoints, read once, or an SSL
+            context.
 
     Raises:
         ValueError: An endpoint is not a valid URL, or the credentials conflict or are unusable.
@@ -65,7 +67,7 @@ class Client(
         password: str = "",
         token: str = "",
         token_file: str | os.PathLike[str] = "",
-        tls: Tls | None = None,
+        tls: Tls | ssl.SSLContext | None = None,
     ) -> None:
         login = credentials(user, password, token, token_file)
         super().__init__(Transport(endpoints, timeout, login, tls))

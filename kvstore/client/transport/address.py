@@ -8,7 +8,7 @@ from urllib.parse import urlsplit
 if TYPE_CHECKING:
     import ssl
 
-    from kvstore.client.transport.tls import Tls
+    from kvstore.client.transport.tls import TlsOption
 
 PORT_DEFAULT: Final = 2379
 
@@ -28,7 +28,7 @@ class Address:
         tls: The TLS settings.
     """
 
-    def __init__(self, url: str, tls: Tls | None = None) -> None:
+    def __init__(self, url: str, tls: TlsOption | None = None) -> None:
         scheme = "http" if tls is None else "https"
         self.url = url if "://" in url else f"{scheme}://{url}"
         parts = urlsplit(self.url)

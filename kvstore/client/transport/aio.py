@@ -18,7 +18,7 @@ from kvstore.client.transport.http1 import CHUNK_BYTES, HttpConnection
 from kvstore.client.transport.pool import CONNECT_SECONDS, CONNECTIONS_MAX, is_idle
 from kvstore.client.transport.retry import UnreachableError
 from kvstore.client.transport.sync import track_forks
-from kvstore.client.transport.tls import Tls
+from kvstore.client.transport.tls import TlsOption
 from kvstore.client.transport.token import Login
 from kvstore.errors import Code, ErrorKind, KvError
 
@@ -147,7 +147,7 @@ class AsyncTransport(Failover[AsyncEndpoint]):
         endpoints: Sequence[str] | None,
         timeout_seconds: float,
         login: Login | None = None,
-        tls: Tls | None = None,
+        tls: TlsOption | None = None,
         *,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:

@@ -37,7 +37,7 @@ from kvstore.client.transport.retry import (
     is_from_learner,
     is_stale_token,
 )
-from kvstore.client.transport.tls import Tls
+from kvstore.client.transport.tls import TlsOption, context_of
 from kvstore.client.transport.token import Bearer, Login
 from kvstore.client.transport.tracing import add_trace
 from kvstore.errors import Code, ErrorKind, KvError, UnknownOutcomeError
@@ -168,10 +168,10 @@ class Failover(ABC, Generic[A]):
     def __init__(
         self,
         endpoints: Sequence[str] | None,
-        kind: Callable[[str, Tls | None], A],
+        kind: Callable[[str, TlsOption | None], A],
         timeout_seconds: float,
         login: Login | None,
-        tls: Tls | None,
+        tls: TlsOption | None,
         clock: Callable[[], float],
     ) -> None:
         self._is_default = endpoints is None
@@ -185,7 +185,7 @@ class Failover(ABC, Generic[A]):
         self.tls = tls
         secure = [each for each in self.endpoints if each.url.startswith("https://")]
         if secure:
-            context = (tls or Tls()).context()
+            context = context_of(tls)
             for each in secure:
                 each.context = context
         self.timeout_seconds = timeout_seconds

@@ -15,7 +15,7 @@ from kvstore.client.transport.address import Address
 from kvstore.client.transport.error_text import is_certificate_alert
 from kvstore.client.transport.http1 import CHUNK_BYTES, HttpConnection
 from kvstore.client.transport.liveness import CHECK_INTERVAL_SECONDS
-from kvstore.client.transport.tls import Tls
+from kvstore.client.transport.tls import TlsOption
 
 CONNECT_SECONDS: Final = 2.0
 TLS_ALERT_SECONDS: Final = 0.1
@@ -91,7 +91,7 @@ class Endpoint(Address):
     bookkeeping and is never held during I/O.
     """
 
-    def __init__(self, url: str, tls: Tls | None = None) -> None:
+    def __init__(self, url: str, tls: TlsOption | None = None) -> None:
         super().__init__(url, tls)
         self.forget()
 

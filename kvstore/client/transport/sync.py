@@ -16,7 +16,7 @@ from kvstore.client.transport.duplex import BlockingDuplex, BlockingSignal
 from kvstore.client.transport.pool import Endpoint
 from kvstore.client.transport.retry import UnreachableError
 from kvstore.client.transport.sync_bridge import run
-from kvstore.client.transport.tls import Tls
+from kvstore.client.transport.tls import TlsOption
 from kvstore.client.transport.token import Login
 
 __all__ = ["PAUSE_SECONDS_MAX", "Endpoint", "Transport", "UnreachableError", "headers"]
@@ -30,7 +30,7 @@ class Transport(Failover[Endpoint]):
         endpoints: Sequence[str] | None,
         timeout_seconds: float,
         login: Login | None = None,
-        tls: Tls | None = None,
+        tls: TlsOption | None = None,
         *,
         clock: Callable[[], float] = time.monotonic,
         pause: Callable[[float], None] = time.sleep,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ssl
 from pathlib import Path
+from typing import TypeAlias
 
 import msgspec
 
@@ -76,6 +77,14 @@ class Tls(msgspec.Struct, frozen=True, kw_only=True):
                 else f"are not valid PEM: {reason}"
             )
             raise TlsError(f"the files {self.cert_file} and {self.key_file} {problem}") from error
+
+
+TlsOption: TypeAlias = Tls | ssl.SSLContext
+
+
+def context_of(tls: TlsOption | None) -> ssl.SSLContext:
+    """Return the context for HTTPS endpoints. An application's own context is used unchanged."""
+    return tls if isinstance(tls, ssl.SSLContext) else (tls or Tls()).context()
 
 
 def _check_readable(label: str, path: str) -> None:

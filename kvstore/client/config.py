@@ -1,0 +1,134 @@
+"""The client configuration file, and the precedence of the sources of client settings.
+
+Each source is a dictionary of strings whose keys are the command line's flag names.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Final
+
+CONFIG_VARIABLE: Final = "KVSTORE_CONFIG"
+FILE_BYTES_MAX: Final = 1024 * 1024
+
+IDENTITIES: Final = ("token", "token-file", "user")
+"""Alternative credentials, in order of precedence within one source."""
+PATHS: Final = ("token-file", "cacert", "cert", "key")
+SWITCHES: Final = ("insecure-skip-tls-verify", "insecure-transport")
+NAMES: Final = ("endpoints", "timeout", "user", "password", "token", *PATHS, *SWITCHES)
+
+_VARIABLES: Final = {
+    "KVSTORE_AUTH_JWT_TOKEN": "token",
+    **{"KVSTORE_" + name.upper().replace("-", "_"): name for name in NAMES},
+    "KVSTORE_COMMAND_TIMEOUT": "timeout",
+}
+"""Of two variables for one setting, the later takes precedence."""
+_BOOLEANS: Final = {
+    **dict.fromkeys(("true", "t", "1", "yes", "y", "on"), True),
+    **dict.fromkeys(("false", "f", "0", "no", "n", "off"), False),
+}
+
+
+def from_environment(environ: Mapping[str, str]) -> dict[str, str]:
+    """Return the settings in ``KVSTORE_*`` variables. An empty variable is unset."""
+    return {name: environ[each] for each, name in _VARIABLES.items() if environ.get(each)}
+
+
+def from_file(path: str | os.PathLike[str]) -> dict[str, str]:
+    """Read a configuration file. Paths in it are relative to its directory.
+
+    Raises:
+        ValueError: The file is unreadable or invalid.
+    """
+    try:
+        settings = _parse(Path(path))
+    except (OSError, ValueError) as error:
+        reason = getattr(error, "strerror", None) or error
+        raise ValueError(f"cannot read the client configuration {path}: {reason}") from None
+    directory = Path(path).absolute().parent
+    return settings | {name: str(directory / settings[name]) for name in PATHS if name in settings}
+
+
+def _parse(path: Path) -> dict[str, str]:
+    import yaml  # Imported lazily, because most clients have no file.
+
+    with path.open("rb") as file:
+        data = file.read(FILE_BYTES_MAX + 1)
+    if len(data) > FILE_BYTES_MAX:
+        raise ValueError(f"larger than {FILE_BYTES_MAX} bytes")
+    try:
+        # BaseLoader builds only strings, lists and dictionaries, so a password 0123 stays as it is.
+        document = yaml.load(data, yaml.BaseLoader) or {}  # noqa: S506
+    except (yaml.YAMLError, RecursionError) as error:
+        # The library's message quotes the line, which may hold a password.
+        mark = getattr(error, "problem_mark", None)
+        raise ValueError("invalid YAML" + (f" on line {mark.line + 1}" if mark else "")) from None
+    if not isinstance(document, dict):
+        raise ValueError("expected 'setting: value' lines")  # noqa: TRY004 - invalid input
+    settings = {}
+    for name, written in document.items():
+        if name not in NAMES:
+            raise ValueError(f'unknown setting "{name}"; valid settings are {", ".join(NAMES)}')
+        parts = written if name == "endpoints" and isinstance(written, list) else [written]
+        if not all(isinstance(part, str) for part in parts):
+            raise ValueError(f"{name} must be a single value")
+        if any(parts):
+            settings[name] = ",".join(parts)
+    if sum(name in settings for name in IDENTITIES) > 1:
+        raise ValueError("use only one of user, token and token-file")
+    for name in SWITCHES:
+        boolean(settings, name, default=False)
+    seconds(settings, default=1)
+    return settings
+
+
+def merge(
+    explicit: dict[str, str], environ: dict[str, str], file: dict[str, str]
+) -> dict[str, str]:
+    """Combine the sources, which are in order of precedence.
+
+    Only the first identity is kept, and the file's password is used only for the file's user.
+    """
+    merged = {
+        name: value for name, value in (file | environ | explicit).items() if name not in IDENTITIES
+    }
+    for source in (explicit, environ, file):
+        if name := next((name for name in IDENTITIES if source.get(name)), None):
+            merged[name] = source[name]
+            break
+    is_from_file = "password" not in explicit and "password" not in environ
+    if is_from_file and merged.get("user") != file.get("user"):
+        merged.pop("password", None)
+    return merged
+
+
+def boolean(settings: Mapping[str, str], name: str, *, default: bool) -> bool:
+    """Return the value of a switch.
+
+    Raises:
+        ValueError: It is neither true nor false.
+    """
+    value = _BOOLEANS.get(settings.get(name, str(default)).lower())
+    if value is None:
+        raise ValueError(f"{name} must be true or false, not {settings[name]!r}")
+    return value
+
+
+def seconds(settings: Mapping[str, str], *, default: float) -> float:
+    """Return the timeout, which is written in seconds or as a duration such as ``1m30s``.
+
+    Raises:
+        ValueError: It is not a positive duration.
+    """
+    text = settings.get("timeout", str(default))
+    try:
+        value = float(text)
+    except ValueError:
+        from kvstore.util.durations import nanoseconds
+
+        value = (nanoseconds(text) or 0) / 1e9
+    if not value > 0:
+        raise ValueError(f"timeout must be a positive number of seconds, such as 5s, got {text}")
+    return value

@@ -1,0 +1,108 @@
+"""``connect()`` and the command line resolve the same settings in the same way."""
+
+from __future__ import annotations
+
+import ssl
+from pathlib import Path
+
+import pytest
+
+from kvstore import aconnect, connect
+from kvstore.cli.common import global_options
+from kvstore.config.sources import CLIENT_VARIABLES
+from tests.support.certificates import Authority
+
+FILE = "endpoints: [http://a:1, http://b:1]\nuser: root\npassword: 0123\ntimeout: 1m\n"
+
+
+@pytest.fixture
+def file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    for name in CLIENT_VARIABLES:
+        monkeypatch.delenv(name, raising=False)
+    path = tmp_path / "client.yaml"
+    path.write_text(FILE)
+    monkeypatch.setenv("KVSTORE_CONFIG", str(path))
+    return path
+
+
+def resolve(**arguments):
+    """Return the endpoints, timeout, credentials and TLS settings that both kinds of client get."""
+    flags = [f"--{name}={value}" for name, value in arguments.items()]
+    params = global_options.ClientCommand("kvstore").make_context("kvstore", flags).params
+    with (
+        global_options.connect(global_options.shared_values(params)) as client,
+        connect(**arguments) as db,
+    ):
+        first, second = (
+            (
+                [endpoint.url for endpoint in each.endpoints],
+                each.timeout_seconds,
+                each.login and each.login.arguments(),
+                each.tls,
+            )
+            for each in (client.transport, db.transport)
+        )
+    assert first == second
+    return first
+
+
+@pytest.mark.usefixtures("file")
+@pytest.mark.parametrize(
+    ("variables", "arguments", "login"),
+    [
+        ({}, {}, {"user": "root", "password": "0123"}),
+        ({"PASSWORD": "p"}, {}, {"user": "root", "password": "p"}),
+        ({"USER": "bob:a:b"}, {}, {"user": "bob", "password": "a:b"}),
+        ({"USER": "bob", "PASSWORD": "p"}, {}, {"user": "bob", "password": "p"}),
+        ({"TOKEN": "t", "USER": "bob"}, {}, {"token": "t"}),
+        ({"TOKEN": "t", "PASSWORD": "p"}, {"user": "bob"}, {"user": "bob", "password": "p"}),
+        ({"USER": "bob:p"}, {"token": "t"}, {"token": "t"}),
+        ({}, {"config": ""}, None),
+    ],
+)
+def test_first_source_with_an_identity_wins(monkeypatch, variables, arguments, login):
+    for name, value in variables.items():
+        monkeypatch.setenv(f"KVSTORE_{name}", value)
+    assert resolve(**arguments)[2] == login
+
+
+@pytest.mark.usefixtures("file")
+def test_arguments_override_variables_which_override_the_file(monkeypatch):
+    assert resolve()[:2] == (["http://a:1", "http://b:1"], 60)
+    monkeypatch.setenv("KVSTORE_ENDPOINTS", "c:1")
+    monkeypatch.setenv("KVSTORE_TIMEOUT", "500ms")
+    assert resolve()[:2] == (["http://c:1"], 0.5)
+    assert resolve(endpoints="d:1", timeout=3)[:2] == (["http://d:1"], 3)
+
+
+def test_paths_are_relative_to_the_file(file):
+    ca = Path(Authority(file.parent, "ca").file)
+    file.write_text(f"endpoints: a:1\ncacert: {ca.name}\n")
+    urls, _, _, tls = resolve()
+    assert (urls, tls.ca_file) == (["https://a:1"], str(ca))
+
+
+@pytest.mark.parametrize(
+    ("text", "message"),
+    [
+        ("endpoint: a", 'unknown setting "endpoint"'),
+        ("user: a\ntoken: b", "only one of"),
+        ("user: [a]", "single value"),
+        ("timeout: soon", "positive number"),
+        ("insecure-skip-tls-verify: perhaps", "true or false"),
+        ("password: a: secret", "invalid YAML on line 1$"),
+        ("- a", "setting: value"),
+    ],
+)
+def test_invalid_file_is_reported(file, text, message):
+    file.write_text(text)
+    with pytest.raises(ValueError, match=f"client.yaml: .*{message}"):
+        connect()
+
+
+@pytest.mark.usefixtures("file")
+@pytest.mark.parametrize("factory", [connect, aconnect])
+def test_ssl_context_is_used_as_it_is(factory):
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    (endpoint,) = factory("a:1", tls=context).transport.endpoints
+    assert (endpoint.url, endpoint.context) == ("https://a:1", context)
