@@ -10,8 +10,9 @@
 # With metrics, alerts, dashboards and traces: `TRACING=true docker compose --profile observability up --build`.
 # Grafana: http://127.0.0.1:3000, Prometheus: http://127.0.0.1:9090, Alertmanager: http://127.0.0.1:9093.
 #
-# Three more nodes, with TLS: `docker compose --profile tls up --build`, then
-#   docker compose cp secure1:/certificates/ca.crt . && curl --cacert ca.crt https://127.0.0.1:12379/health
+# A cluster from `kvstore init`, with TLS and authentication: `docker compose --profile tls up --build`, then
+#   docker compose exec secure1 kvstore doctor
+#   docker compose cp secure1:/certificates/cluster/ca.pem . && curl --cacert ca.pem https://127.0.0.1:12379/health
 
 x-node: &node
   build: .
@@ -52,18 +53,11 @@ x-secure: &secure
 
 x-secure-environment: &secure-environment
   ETCD_DATA_DIR: /var/lib/kvstore
-  ETCD_LISTEN_CLIENT_URLS: https://0.0.0.0:2379
-  ETCD_LISTEN_PEER_URLS: https://0.0.0.0:2380
+  # Unset the image's plain HTTP defaults, which would override the configuration file.
+  ETCD_LISTEN_CLIENT_URLS: ""
+  ETCD_LISTEN_PEER_URLS: ""
   ETCD_LISTEN_METRICS_URLS: http://127.0.0.1:2381 # only for the health check
-  ETCD_INITIAL_CLUSTER: secure1=https://secure1:2380,secure2=https://secure2:2380,secure3=https://secure3:2380
-  ETCD_INITIAL_CLUSTER_STATE: new
-  ETCD_INITIAL_CLUSTER_TOKEN: kvstore-compose-tls
-  ETCD_CERT_FILE: /certificates/tls.crt
-  ETCD_KEY_FILE: /certificates/tls.key
-  # Members authenticate each other with certificates from this CA. Clients need no certificate.
-  ETCD_PEER_CERT_FILE: /certificates/tls.crt
-  ETCD_PEER_KEY_FILE: /certificates/tls.key
-  ETCD_PEER_TRUSTED_CA_FILE: /certificates/ca.crt
+  KVSTORE_CONFIG: /certificates/cluster/admin.yaml # for `docker compose exec`
 
 x-gateway: &gateway
   <<: *node
@@ -187,8 +181,7 @@ services:
     - ./deploy/member-dashboard.json:/dashboards/member.json:ro
     - ./deploy/gateway-dashboard.json:/dashboards/gateway.json:ro
 
-  # Creates a CA and one certificate for all nodes, unless the existing ones are valid for another 30 days.
-  # The CA's key is discarded.
+  # Generates the secure cluster's files on the first start, and renews its certificates on later ones.
   certificates:
     <<: *node
     profiles: [tls]
@@ -199,23 +192,15 @@ services:
     entrypoint: [sh, -ec]
     command:
     - |
-      if [ -e tls.crt ] && openssl x509 -in tls.crt -noout -checkend 2592000; then exit 0; fi
-      new='openssl req -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -x509 -days 365'
-      $$new -keyout ca.key -out ca.crt -subj '/CN=kvstore-compose CA' -addext keyUsage=critical,keyCertSign
-      $$new -keyout tls.key -out tls.new -subj /CN=member -CA ca.crt -CAkey ca.key \
-        -addext basicConstraints=critical,CA:FALSE -addext extendedKeyUsage=serverAuth,clientAuth \
-        -addext subjectAltName=DNS:secure1,DNS:secure2,DNS:secure3,DNS:localhost,IP:127.0.0.1
-      rm ca.key
-      mv tls.new tls.crt
+      if [ -e cluster/ca-key.pem ]; then exec kvstore init renew ./cluster; fi
+      kvstore init ./cluster secure1=secure1 secure2=secure2 secure3=secure3
 
   secure1:
     <<: *secure
     hostname: secure1
     environment:
       <<: *secure-environment
-      ETCD_NAME: secure1
-      ETCD_ADVERTISE_CLIENT_URLS: https://secure1:2379
-      ETCD_INITIAL_ADVERTISE_PEER_URLS: https://secure1:2380
+      KVSTORE_CONFIG_FILE: /certificates/cluster/secure1/kvstore.yaml
     ports: ["127.0.0.1:12379:2379"]
     volumes: ["secure1:/var/lib/kvstore", "certificates:/certificates:ro"]
 
@@ -224,9 +209,7 @@ services:
     hostname: secure2
     environment:
       <<: *secure-environment
-      ETCD_NAME: secure2
-      ETCD_ADVERTISE_CLIENT_URLS: https://secure2:2379
-      ETCD_INITIAL_ADVERTISE_PEER_URLS: https://secure2:2380
+      KVSTORE_CONFIG_FILE: /certificates/cluster/secure2/kvstore.yaml
     ports: ["127.0.0.1:12380:2379"]
     volumes: ["secure2:/var/lib/kvstore", "certificates:/certificates:ro"]
 
@@ -235,9 +218,7 @@ services:
     hostname: secure3
     environment:
       <<: *secure-environment
-      ETCD_NAME: secure3
-      ETCD_ADVERTISE_CLIENT_URLS: https://secure3:2379
-      ETCD_INITIAL_ADVERTISE_PEER_URLS: https://secure3:2380
+      KVSTORE_CONFIG_FILE: /certificates/cluster/secure3/kvstore.yaml
     ports: ["127.0.0.1:12381:2379"]
     volumes: ["secure3:/var/lib/kvstore", "certificates:/certificates:ro"]
 

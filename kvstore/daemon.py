@@ -30,6 +30,7 @@ from kvstore.metrics import audit as audit_metrics
 from kvstore.metrics import certificates
 from kvstore.metrics import of_node as metrics_of
 from kvstore.metrics import traces as trace_metrics
+from kvstore.node import root_reset
 from kvstore.node.auto_replace import NodeOpener
 from kvstore.node.identity import MemberIdentity
 from kvstore.node.node import Environment, Node
@@ -245,6 +246,11 @@ async def _run(
                 node.driver.raft.term,
             )
             await node.replay()
+            if config.initial_root_password_hash and not node.view.machine.auth.enabled:
+                log.warning(
+                    "authentication is disabled: --initial-root-password-hash applies only to a "
+                    "new cluster; run 'kvstore auth enable'"
+                )
         except RemovedError:
             return EXIT_REMOVED
         except (KvstoreError, RaftError, WalError, NetworkError, OSError) as error:
@@ -348,6 +354,7 @@ async def _serve(
     config = node.config
     server = _client_server(node, tls, files, records)
     stopping = asyncio.ensure_future(stop.wait())
+    resetting = asyncio.ensure_future(root_reset.apply_request(node))
     try:
         await server.start(
             config.listen_client_urls, config.listen_metrics_urls, config.listen_client_http_urls
@@ -378,6 +385,7 @@ async def _serve(
         return 1
     finally:
         stopping.cancel()
+        resetting.cancel()
         # Transfer leadership first, so that other members' clients do not wait for an election.
         await node.transfer.hand_over()
         # Otherwise, shutdown would block on clients that are waiting for a lock.

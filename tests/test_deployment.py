@@ -61,7 +61,7 @@ def test_nodes_recognize_all_their_environment_variables(compose: dict[str, Any]
     nodes = [
         container_from_compose(it) for it in services if "ETCD_NAME" in it.get("environment", {})
     ]
-    assert len(nodes) == 6
+    assert len(nodes) == 3
     for variant in chart.VARIANTS:
         resources = chart.resources_of(chart.manifest_of(variant).read_text(encoding="utf-8"))
         (members,) = [each["spec"] for each in resources if each["kind"] == "StatefulSet"]

@@ -24,6 +24,7 @@ EXIT_INTERRUPTED: Final = 130
 
 SECTIONS: Final = {
     "Servers": {
+        "init": "kvstore.cli.init.commands:init",
         "serve": "kvstore.cli.serve.serve:serve",
         "cluster": "kvstore.cli.serve.cluster:cluster",
     },

@@ -34,7 +34,7 @@ QUOTA_DEFAULT_BYTES: Final = 2 * GIB
 
 _UNIT: Final = re.compile("_(ms|seconds|years)$")
 """The unit suffix that a field name has and its flag does not."""
-_BCRYPT_HASH: Final = re.compile(r"\$2[aby]\$(0[4-9]|[12][0-9]|3[01])\$[./A-Za-z0-9]{53}")
+BCRYPT_HASH: Final = re.compile(r"\$2[aby]\$(0[4-9]|[12][0-9]|3[01])\$[./A-Za-z0-9]{53}")
 _CLUSTER_STATES: Final = ("new", "existing")
 _LOG_FORMATS: Final = ("text", "json")
 
@@ -451,7 +451,7 @@ def _validate(config: ServerConfig) -> None:
     if config.enable_distributed_tracing:
         collector_url(config.distributed_tracing_address)
     root_hash = config.initial_root_password_hash
-    if root_hash and not _BCRYPT_HASH.fullmatch(root_hash):
+    if root_hash and not BCRYPT_HASH.fullmatch(root_hash):
         raise ConfigError(
             "--initial-root-password-hash: must be a bcrypt hash such as $2b$10$…, not a "
             "password; in a shell, put it in single quotes"

@@ -135,7 +135,7 @@ def test_pod_lifecycle_with_tls_and_authentication(tmp_path: Path) -> None:
 @in_namespaces
 def test_compose_tls_profile_creates_certificates_and_serves(tmp_path: Path) -> None:
     compose = Compose(tmp_path)
-    for _ in range(2):  # A second `up` keeps the certificates.
+    for _ in range(2):  # A second `up` renews the certificates.
         compose.pod("certificates").execute()
     nodes = [compose.pod(name) for name in compose.services if name.startswith("secure")]
     for node in nodes:
@@ -144,10 +144,9 @@ def test_compose_tls_profile_creates_certificates_and_serves(tmp_path: Path) -> 
         kind, *check = compose.services[node.name]["healthcheck"]["test"]
         assert kind == "CMD"
         wait_for(f"{node.name} is healthy", partial(succeeds, node, *check), SECONDS)
-    # A client that trusts the CA can connect.
-    trusted = ("--endpoints=https://localhost:2379", "--cacert=/certificates/ca.crt")
-    nodes[0].execute("kvstore", "put", "a", "1", *trusted)
-    assert nodes[2].execute("kvstore", "get", "a", *trusted) == "a\n1\n"
+    nodes[0].execute("kvstore", "put", "a", "1")
+    assert nodes[2].execute("kvstore", "get", "a", "--endpoints=localhost:2379") == "a\n1\n"
+    assert "true" in nodes[1].execute("kvstore", "auth", "status")
     end(nodes)
 
 

@@ -1,0 +1,1 @@
+"""The ``kvstore init`` commands, which generate the files of a secure cluster."""

@@ -1,0 +1,292 @@
+"""The ``kvstore init`` command group and its default command, ``cluster``."""
+
+from __future__ import annotations
+
+import secrets
+import shlex
+from pathlib import Path
+from typing import Any, Final
+
+import click
+
+from kvstore.auth.passwords import SALT_BYTES, check_password_length, hash_password
+from kvstore.auth.store import ROOT
+from kvstore.cli.common import global_options, passwords, pflag
+from kvstore.cli.init import files
+from kvstore.cli.init.addresses import SYNTAX, check_name, parse_members
+from kvstore.cli.init.authority import (
+    CA_DAYS,
+    CA_FILE,
+    CA_KEY_FILE,
+    PEER_NAME,
+    SERVER_NAME,
+    Authority,
+)
+from kvstore.client import Client
+from kvstore.client import config as client_config
+from kvstore.config.urls import have_common_url
+from kvstore.errors import ConfigError, UnknownOutcomeError
+from kvstore.util.durations import seconds_with_days
+
+BCRYPT_COST: Final = 10
+
+_PATH: Final = click.Path(file_okay=False, path_type=Path)
+_directory_argument = click.argument("directory", metavar="DIR", type=_PATH)
+_days_option = click.option(
+    "--days",
+    type=click.IntRange(1, CA_DAYS),
+    default=365,
+    show_default=True,
+    help="Validity of the member certificates.",
+)
+
+
+class _InitGroup(pflag.FlagsGroup):
+    """A command group that defaults to ``cluster``, and reports file errors."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """Insert ``cluster`` if no command is given."""
+        if args and args[0] not in (*self.commands, "-h", "--help"):
+            args = ["cluster", *args]
+        return super().parse_args(ctx, args)
+
+    def invoke(self, ctx: click.Context) -> Any:
+        """Run the command."""
+        try:
+            return super().invoke(ctx)
+        except OSError as error:
+            if error.filename is None:
+                raise
+            raise click.ClickException(f"{error.filename}: {error.strerror}") from error
+
+
+@click.group(cls=_InitGroup)
+def init() -> None:
+    """Generate and maintain the files of a secure cluster.
+
+    Without a command, this runs 'cluster': kvstore init ./prod n1=10.0.0.1 n2=10.0.0.2 n3=10.0.0.3
+    """
+
+
+@init.command()
+@_directory_argument
+@click.argument("addresses", metavar=f"{SYNTAX}…", nargs=-1, required=True)
+@_days_option
+@click.option(
+    "--from",
+    "source",
+    metavar="OLD_DIR",
+    type=_PATH,
+    help="Move a cluster to new addresses: reuse its CA and admin credentials.",
+)
+def cluster(directory: Path, addresses: tuple[str, ...], days: int, source: Path | None) -> None:
+    """Write a CA, a folder for each member, and an admin configuration.
+
+    The cluster has TLS, authentication and automatic compaction. This works offline, and never
+    overwrites a file. CLIENT_PORT defaults to 2379, and PEER_PORT to CLIENT_PORT + 1.
+    """
+    members = parse_members(addresses)
+    settings = {
+        "initial-cluster": ",".join(f"{each.name}={each.url(each.peer_port)}" for each in members),
+        "initial-cluster-token": f"kvstore-{secrets.token_hex(8)}",
+    }
+    if source is None:
+        authority, password = Authority.create(), secrets.token_hex(20)
+        credentials = {"user": ROOT, "password": password}
+        settings["initial-root-password-hash"] = _hash(password)
+    else:
+        authority, admin = Authority.load(source), _admin_settings(source)
+        names = (*client_config.IDENTITIES, "password")
+        credentials = {name: admin[name] for name in names if name in admin}
+        # Without the recovered data, a member must fail instead of creating an empty cluster.
+        settings["initial-cluster-state"] = "existing"
+    endpoints = [member.url(member.client_port) for member in members]
+    contents = {
+        directory / CA_FILE: authority.certificate_pem,
+        directory / CA_KEY_FILE: authority.key_pem,
+        directory / files.ADMIN_FILE: files.client_file(endpoints, credentials),
+    }
+    for member in members:
+        folder = _new_member_folder(directory, member.name)
+        contents |= files.member_files(folder, member, authority, days, settings)
+    with files.creating(contents):
+        pass
+    print(f"Created {directory}. Keep {CA_KEY_FILE} and {files.ADMIN_FILE} private.")
+    if source is not None:
+        print("Stop the old members, and fill each folder from their data directories:")
+        for member in members:
+            option = _config_option(directory / member.name)
+            print(f"  kvstore recover OLD_DATA_DIR… --bump-revision 0 {option}")
+    print("Copy each member's folder to its machine, and start it there:")
+    for member in members:
+        print(f"  kvstore serve {_config_option(directory / member.name)}")
+    print(f"Then check the cluster:\n  {_admin_command(directory, 'doctor')}")
+    print(
+        f"The certificates expire on {authority.expiry(days):%Y-%m-%d}; see 'kvstore init renew'."
+    )
+
+
+@init.command()
+@_directory_argument
+@click.argument("address", metavar=SYNTAX)
+@_days_option
+def member(directory: Path, address: str, days: int) -> None:
+    """Write a new member's folder, and add it to the running cluster as a learner.
+
+    If the cluster is already waiting for a member at this address, only the folder is written.
+    """
+    [new] = parse_members([address])
+    authority, folder = Authority.load(directory), _new_member_folder(directory, new.name)
+    url = new.url(new.peer_port)
+    with _admin_client(directory) as admin:
+        rows = admin.member_list(linearizable=True).members
+        added = next((row for row in rows if have_common_url([url], row.peerURLs)), None)
+        for row in rows:
+            if row.name and (row is added or row.name == new.name):
+                raise ConfigError(
+                    f"member {row.name} at {','.join(row.peerURLs)} already has this name or "
+                    "address; choose another, or remove it first with 'kvstore member remove'"
+                )
+        others = [
+            f"{row.name or f'{row.ID:x}'}={each}"
+            for row in rows
+            if row is not added
+            for each in row.peerURLs
+        ]
+        settings = {
+            "initial-cluster": ",".join([*others, f"{new.name}={url}"]),
+            "initial-cluster-state": "existing",
+        }
+        with files.creating(files.member_files(folder, new, authority, days, settings)):
+            added = added or admin.member_add([url], learner=True).member
+    assert added is not None, "the response names the new member"
+    print(f"Added member {added.ID:x}. Copy {folder} to its machine, and start it there:")
+    print(f"  kvstore serve {_config_option(folder)}")
+    if added.isLearner and not added.isReplica:
+        print(f"Then let it vote:\n  {_admin_command(directory, f'member promote {added.ID:x}')}")
+    print(f"Add {new.url(new.client_port)} to the endpoints in your client configurations.")
+
+
+@init.command()
+@_directory_argument
+@click.argument("name")
+@click.option(
+    "--role",
+    "roles",
+    metavar="ROLE",
+    multiple=True,
+    help="Create the token NAME with this role in the running cluster. Repeat for more.",
+)
+@click.option("--expires", metavar="DURATION", help="Lifetime of the token, such as 90d.")
+def client(directory: Path, name: str, roles: tuple[str, ...], expires: str | None) -> None:
+    """Write a client configuration to DIR/clients/NAME.
+
+    Without --role, this works offline and the configuration has no credentials.
+    """
+    check_name(name)
+    ttl = 0 if expires is None else seconds_with_days(expires) or -1
+    if ttl < 0 or (ttl and not roles):
+        raise click.UsageError("--expires: requires --role and a positive duration, such as 90d")
+    endpoints = _admin_settings(directory)["endpoints"].split(",")
+    path = directory / files.CLIENTS / name / "client.yaml"
+    contents = {
+        path: files.client_file(endpoints, {}),
+        path.with_name(CA_FILE): (directory / CA_FILE).read_bytes(),
+    }
+    # The files come first, so that no token is created that cannot be stored.
+    with files.creating(contents):
+        if roles:
+            with _admin_client(directory) as admin:
+                try:
+                    token = admin.token_create(name, roles, ttl).token
+                except UnknownOutcomeError as error:
+                    error.hint = "if 'kvstore token list' shows the token, revoke it and retry"
+                    raise
+            files.replace(path, files.client_file(endpoints, {"token": token}))
+    print(f"Copy {path.parent} to the client's machine, and set:")
+    print(f"  KVSTORE_CONFIG={shlex.quote(str(path))}")
+
+
+@init.command()
+@_directory_argument
+@click.argument("folders", metavar="[MEMBER_FOLDER…]", nargs=-1, type=_PATH)
+@_days_option
+def renew(directory: Path, folders: tuple[Path, ...], days: int) -> None:
+    """Replace the members' certificates and keys.
+
+    By default, this renews all member folders in DIR. Running members use the new files for their
+    next connection.
+    """
+    authority = Authority.load(directory)
+    folders = folders or tuple(
+        sorted(path.parent for path in directory.glob(f"*/{files.PEER_FILE}"))
+    )
+    if not folders:
+        raise ConfigError(f"{directory} contains no member folder; pass the folders after DIR")
+    renewed = {
+        folder / file: authority.issue(common_name, authority.hosts_of(folder / file), days)
+        for folder in folders
+        for file, common_name in ((files.SERVER_FILE, SERVER_NAME), (files.PEER_FILE, PEER_NAME))
+    }
+    for path, data in renewed.items():
+        files.replace(path, data)
+        print(f"Renewed {path} until {authority.expiry(days):%Y-%m-%d}")
+    print("If a member runs from a copy of its folder, copy its two files there.")
+
+
+@init.command("reset-password")
+@click.argument("data_dir", metavar="DATA_DIR", type=_PATH)
+@click.option("--password-stdin", is_flag=True, help="Read the password from standard input.")
+def reset_password(data_dir: Path, *, password_stdin: bool) -> None:
+    """Reset a lost root password through one member's data directory.
+
+    The member sets the password for the whole cluster when it next starts. This also works for
+    clusters that 'kvstore init' did not create.
+    """
+    from kvstore.node.root_reset import request_path  # Imported lazily, with the node's modules.
+
+    path = request_path(str(data_dir))
+    if not (path.parent / "wal").is_dir():
+        raise ConfigError(f"{data_dir} contains no log; pass a member's --data-dir")
+    password = passwords.new_password(ROOT, from_stdin=password_stdin)
+    check_password_length(password)
+    files.replace(path, _hash(password).encode())
+    print("Restart this member to apply the password, and update your client configurations.")
+
+
+def _hash(password: str) -> str:
+    return hash_password(password, secrets.token_bytes(SALT_BYTES), BCRYPT_COST)
+
+
+def _new_member_folder(directory: Path, name: str) -> Path:
+    if name.casefold() in (files.CLIENTS, files.ADMIN_FILE, CA_FILE, CA_KEY_FILE):
+        raise ConfigError(f"the member name {name} is reserved; choose another")
+    if (directory / name).exists():
+        raise ConfigError(f"{directory / name} already exists; nothing was changed")
+    return directory / name
+
+
+def _admin_settings(directory: Path) -> dict[str, str]:
+    try:
+        settings = client_config.from_file(directory / files.ADMIN_FILE)
+    except ValueError as error:
+        raise ConfigError(str(error)) from error
+    if "endpoints" not in settings:
+        raise ConfigError(f"{directory / files.ADMIN_FILE} lists no endpoints; add them")
+    return settings
+
+
+def _admin_client(directory: Path) -> Client:
+    """Connect to the cluster of this directory, even if the environment names another."""
+    endpoints = _admin_settings(directory)["endpoints"]
+    arguments = [f"--config={directory / files.ADMIN_FILE}", f"--endpoints={endpoints}"]
+    context = global_options.ClientCommand("kvstore").make_context("kvstore", arguments)
+    return global_options.connect(global_options.shared_values(context.params))
+
+
+def _config_option(folder: Path) -> str:
+    return shlex.join(["--config-file", str(folder / files.MEMBER_FILE)])
+
+
+def _admin_command(directory: Path, command: str) -> str:
+    return f"KVSTORE_CONFIG={shlex.quote(str(directory / files.ADMIN_FILE))} kvstore {command}"

@@ -1,0 +1,126 @@
+"""The files that ``kvstore init`` generates, and safe ways to write them."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import tempfile
+from collections.abc import Iterable, Iterator, Mapping
+from pathlib import Path
+from typing import Final
+
+import yaml
+
+from kvstore.cli.init.addresses import MemberAddress
+from kvstore.cli.init.authority import CA_FILE, PEER_NAME, SERVER_NAME, Authority
+from kvstore.config.sources import RELATIVE_PATHS
+from kvstore.errors import ConfigError
+from wal.durability import sync_directory, sync_file
+
+ADMIN_FILE: Final = "admin.yaml"
+MEMBER_FILE: Final = "kvstore.yaml"
+SERVER_FILE: Final = "server.pem"
+PEER_FILE: Final = "peer.pem"
+CLIENTS: Final = "clients"
+RETENTION: Final = "24h"
+
+
+def member_files(
+    folder: Path, member: MemberAddress, authority: Authority, days: int, cluster: Mapping[str, str]
+) -> dict[Path, bytes]:
+    """Return the contents of a member's folder. ``cluster`` has the ``initial-…`` settings."""
+    settings = {
+        RELATIVE_PATHS: True,
+        "name": member.name,
+        "data-dir": "data",
+        "listen-client-urls": member.listen_url(member.client_port),
+        "advertise-client-urls": member.url(member.client_port),
+        "listen-peer-urls": member.listen_url(member.peer_port),
+        "initial-advertise-peer-urls": member.url(member.peer_port),
+        **cluster,
+        "auto-compaction-retention": RETENTION,
+        "client-transport-security": {"cert-file": SERVER_FILE, "key-file": SERVER_FILE},
+        "peer-transport-security": {
+            "cert-file": PEER_FILE,
+            "key-file": PEER_FILE,
+            "trusted-ca-file": CA_FILE,
+            "client-cert-auth": True,
+            "allowed-cn": PEER_NAME,
+        },
+    }
+    # The loopback names let clients connect through a tunnel or a published container port.
+    server_hosts = [member.host, "localhost", "127.0.0.1", "::1"]
+    return {
+        folder / MEMBER_FILE: _yaml(f"kvstore serve --config-file {MEMBER_FILE}", settings),
+        folder / CA_FILE: authority.certificate_pem,
+        folder / SERVER_FILE: authority.issue(SERVER_NAME, server_hosts, days),
+        folder / PEER_FILE: authority.issue(PEER_NAME, [member.host], days),
+    }
+
+
+def client_file(endpoints: Iterable[str], credentials: Mapping[str, str]) -> bytes:
+    """Return a client configuration that trusts the CA file next to it."""
+    settings = {"endpoints": list(endpoints), "cacert": CA_FILE, **credentials}
+    return _yaml("To use this client configuration, set KVSTORE_CONFIG to its path.", settings)
+
+
+def _yaml(comment: str, settings: Mapping[str, object]) -> bytes:
+    return f"# {comment}\n{yaml.safe_dump(settings, sort_keys=False, allow_unicode=True)}".encode()
+
+
+@contextlib.contextmanager
+def creating(files: Mapping[Path, bytes]) -> Iterator[None]:
+    """Create new files and their directories, and remove them if that or the block fails.
+
+    Only the owner can read them, except for CA certificates.
+
+    Raises:
+        ConfigError: A file already exists.
+    """
+    for path in files:
+        if os.path.lexists(path):
+            raise ConfigError(f"{path} already exists; nothing was changed")
+    with contextlib.ExitStack() as undo:
+        for path, data in files.items():
+            for directory in reversed(path.parents):
+                if not directory.is_dir():
+                    directory.mkdir(0o700)
+                    undo.callback(directory.rmdir)
+            mode = 0o644 if path.name == CA_FILE else 0o600
+            descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode)
+            undo.callback(path.unlink)
+            _write(descriptor, data)
+        for directory in dict.fromkeys(each for path in files for each in path.parents[:2]):
+            # A parent may be unreadable, which does not make the files unusable.
+            with contextlib.suppress(PermissionError):
+                sync_directory(directory)
+        yield
+        undo.pop_all()
+
+
+def replace(path: Path, data: bytes) -> None:
+    """Write a file atomically, keeping the owner and mode that let a running member read it.
+
+    A new file is private, and belongs to the owner of its directory.
+    """
+    model = (path if path.exists() else path.parent).stat()
+    descriptor, name = tempfile.mkstemp(dir=path.parent, prefix=f".{path.name}.")
+    temporary = Path(name)
+    try:
+        _write(descriptor, data)
+        current = temporary.stat()
+        if (current.st_uid, current.st_gid) != (model.st_uid, model.st_gid):
+            os.chown(temporary, model.st_uid, model.st_gid)
+        if path.exists():
+            temporary.chmod(model.st_mode & 0o777)
+        temporary.replace(path)
+        sync_directory(path.parent)
+    finally:
+        temporary.unlink(missing_ok=True)
+
+
+def _write(descriptor: int, data: bytes) -> None:
+    with os.fdopen(descriptor, "wb") as file:
+        file.write(data)
+        file.flush()
+        sync_file(descriptor)

@@ -1,0 +1,173 @@
+"""The life of a cluster that ``kvstore init`` created, following the deployment guide."""
+
+from __future__ import annotations
+
+import contextlib
+import re
+import ssl
+import threading
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from http.client import HTTPSConnection
+from pathlib import Path
+from urllib.request import urlopen
+
+import pytest
+
+from kvstore import connect
+from kvstore.errors import KvError
+from tests.e2e.cluster import free_ports
+from tests.e2e.commands import Foreground, kvstore
+from tests.e2e.processes import READY_LINE, READY_SECONDS, wait_for
+
+pytestmark = pytest.mark.long
+NAMES = ("n1", "n2", "n3")
+
+
+class Site:
+    """A directory from ``kvstore init``, and the processes that run from it."""
+
+    def __init__(self, directory: Path, stack: contextlib.ExitStack, *options: str) -> None:
+        self.directory, self.admin, self._stack = directory, directory / "admin.yaml", stack
+        self.ports: dict[str, int] = {}
+        self.members: dict[str, Foreground] = {}
+        self.run("init", str(directory), *self.addresses(NAMES), *options)
+        self.context = ssl.create_default_context(cafile=directory / "ca.pem")
+
+    def addresses(self, names: Sequence[str]) -> list[str]:
+        ports = iter(free_ports(2 * len(names)))
+        self.ports |= {name: next(ports) for name in names}
+        return [f"{name}=127.0.0.1:{self.ports[name]}:{next(ports)}" for name in names]
+
+    def run(self, *arguments: str, stdin: bytes = b"") -> str:
+        done = kvstore(*arguments, environ={"KVSTORE_CONFIG": str(self.admin)}, stdin=stdin)
+        assert done.returncode == 0, done.stdout + done.stderr
+        return done.stdout.decode()
+
+    def spawn(self, name: str, config: Path, *arguments: str) -> Foreground:
+        log = self.directory / f"{name}.log"
+        process = Foreground(arguments, log, environ={"KVSTORE_CONFIG": str(config)})
+        self._stack.callback(process.discard)
+        return process
+
+    def start(self, *names: str) -> None:
+        """Start members, checking that each rejects anonymous reads once its port is open."""
+        for name in names:
+            option = f"--config-file={self.directory / name / 'kvstore.yaml'}"
+            self.members[name] = self.spawn(name, self.admin, "serve", option)
+            response = wait_for("an open port", partial(self._read, name), READY_SECONDS)
+            assert re.search(b"user name is empty|has not caught up", response)
+        for name in names:
+            self.members[name].wait_output(READY_LINE.decode())
+            assert b"user name is empty" in self._read(name)
+
+    def _read(self, name: str) -> bytes:
+        assert self.members[name].is_running, self.members[name].log()
+        connection = HTTPSConnection("127.0.0.1", self.ports[name], context=self.context)
+        with contextlib.closing(connection), contextlib.suppress(ConnectionRefusedError):
+            connection.request("POST", "/v3/kv/range", b'{"key": "YQ==", "serializable": true}')
+            return connection.getresponse().read()
+        return b""
+
+    def certificates(self) -> set[str]:
+        return {ssl.get_server_certificate(("127.0.0.1", port)) for port in self.ports.values()}
+
+
+@contextlib.contextmanager
+def repeating(work: Callable[[], None]) -> Iterator[None]:
+    """Repeat work in a thread during the block, and raise its first error."""
+    done = threading.Event()
+
+    def repeat() -> None:
+        while not done.wait(0.01):
+            work()
+
+    with ThreadPoolExecutor(1) as pool:
+        future = pool.submit(repeat)
+        try:
+            yield
+        finally:
+            done.set()
+        future.result()
+
+
+def renew_under_load(site: Site) -> None:
+    client = site.directory / "clients/load/client.yaml"
+    site.run("init", "client", str(site.directory), "load", "--role=root", "--expires=1d")
+    revisions: list[int] = []
+
+    def write() -> None:
+        # One endpoint and a new connection each, so that failover cannot hide an error.
+        port = site.ports[NAMES[len(revisions) % 3]]
+        with connect(f"127.0.0.1:{port}", config=client, tls=site.context) as db:
+            revisions.append(db.put("load", "x"))
+
+    with repeating(write):
+        for _ in range(3):
+            before = site.certificates()
+            site.run("init", "renew", str(site.directory))
+            revisions.clear()
+            wait_for("writes to every member", lambda: len(revisions) >= 6, READY_SECONDS)
+            assert site.certificates().isdisjoint(before)
+
+
+def serve_gateway(site: Site) -> None:
+    port, metrics = free_ports(2)
+    options = f"--listen=127.0.0.1:{port}", f"--listen-metrics=127.0.0.1:{metrics}"
+    gateway = site.spawn("gateway", site.admin, "gateway", "--workers=1", *options)
+
+    def is_ready() -> bool:
+        assert gateway.is_running, gateway.log()
+        with contextlib.suppress(OSError), urlopen(f"http://127.0.0.1:{metrics}/readyz"):
+            return True
+        return False
+
+    wait_for("the gateway has read the store", is_ready, READY_SECONDS)
+    gateway.kill()
+
+
+def add_member(site: Site) -> None:
+    printed = site.run("init", "member", str(site.directory), *site.addresses(["n4"]))
+    site.start("n4")
+    (member_id,) = re.findall(r"member promote (\w+)", printed)
+    site.run("member", "promote", member_id)
+    assert site.run("get", "a", f"--endpoints=127.0.0.1:{site.ports['n4']}") == "a\n1\n"
+
+
+def reset_password(site: Site) -> None:
+    data = site.directory / "n2/data"
+    site.run("init", "reset-password", str(data), "--password-stdin", stdin=b"new")
+    site.members["n2"].stop()
+    site.start("n2")
+    site.members["n2"].wait_output("reset the root password")
+    assert not list(data.glob("member/reset*"))
+    with connect(config=site.admin) as db, pytest.raises(KvError, match="authentication failed"):
+        db.get("a")
+    site.admin.write_text(re.sub("password: .*", "password: new", site.admin.read_text()))
+    assert site.run("get", "a") == "a\n1\n"
+
+
+def test_secure_cluster_from_creation_to_new_addresses(tmp_path: Path) -> None:
+    with contextlib.ExitStack() as stack:
+        site = Site(tmp_path / "prod", stack)
+        site.start(*NAMES)
+        assert "no problems found" in site.run("doctor", "--cluster")
+        site.run("put", "a", "1")
+        renew_under_load(site)
+        serve_gateway(site)
+        add_member(site)
+        reset_password(site)
+        history = site.run("history", "a")
+        for member in site.members.values():
+            member.kill()
+
+        moved = Site(tmp_path / "moved", stack, f"--from={site.directory}")
+        old = [str(site.directory / name / "data") for name in site.members]
+        for name in NAMES:
+            option = f"--config-file={moved.directory / name / 'kvstore.yaml'}"
+            moved.run("recover", *old, "--bump-revision=0", "--yes", option)
+        moved.start(*NAMES)
+        assert moved.run("history", "a") == history
+        assert "no problems found" in moved.run("doctor", "--cluster")
+        add_member(moved)

@@ -1,0 +1,126 @@
+"""The files that ``kvstore init`` generates."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import msgspec
+import pytest
+
+from kvstore.auth.passwords import check_password
+from kvstore.cli.init import commands
+from kvstore.client.config import from_file
+from kvstore.config.server import ServerConfig
+from kvstore.config.sources import load
+from kvstore.http.tls.contexts import dial_context, server_context
+from kvstore.http.tls.self_check import check_handshake
+
+MEMBERS = ("n1=10.0.0.1", "n2=[fd00::2]:4001", "nö3=N3.example.com:1:2", "n4=fd00::4")
+
+
+@pytest.fixture
+def prod(run, tmp_path, monkeypatch):
+    monkeypatch.setattr(commands, "BCRYPT_COST", 4)
+    assert run("init", str(tmp_path / "prod"), *MEMBERS)[0] == 0
+    return tmp_path / "prod"
+
+
+def config_of(folder: Path) -> ServerConfig:
+    flags, environ = {"config-file": str(folder / "kvstore.yaml")}, {"KVSTORE_CONFIG": "admin.yaml"}
+    config, warnings = load(flags, environ, lambda path: Path(path).read_bytes())
+    assert warnings == []
+    return config
+
+
+def contents(directory: Path) -> dict[Path, bytes]:
+    return {path: path.read_bytes() for path in directory.rglob("*") if path.is_file()}
+
+
+def test_member_folder_is_self_contained_and_relocatable(prod, tmp_path):
+    admin = from_file(prod / "admin.yaml")
+    folder = (prod / "n2").rename(tmp_path / "elsewhere")
+    config = config_of(folder)
+    assert config.data_dir == str(folder / "data")
+    assert config.retention.seconds == 24 * 3600
+    assert config.initial_cluster == {
+        "n1": ("https://10.0.0.1:2380",),
+        "n2": ("https://[fd00::2]:4002",),
+        "nö3": ("https://n3.example.com:2",),
+        "n4": ("https://[fd00::4]:2380",),
+    }
+    assert check_password(admin["password"], config.initial_root_password_hash)
+    everything = b"".join(contents(folder).values())
+    assert (prod / "ca-key.pem").read_bytes() not in everything
+    assert admin["password"].encode() not in everything
+    assert not check_handshake(
+        server_context(config.peer_tls), dial_context(config.peer_tls), "fd00::2"
+    )
+
+
+def test_only_ca_certificates_are_readable_by_others(prod):
+    assert {path.name for path in (prod, *prod.rglob("*")) if path.stat().st_mode & 0o077} <= {
+        "ca.pem"
+    }
+
+
+def test_client_port_certificate_is_not_a_peer_certificate(prod):
+    config = config_of(prod / "n1")
+    peer = config.peer_tls
+    other = msgspec.structs.replace(peer, cert_file=config.cert_file, key_file=config.key_file)
+    assert check_handshake(server_context(peer), dial_context(other), "10.0.0.1")
+    assert check_handshake(server_context(other), dial_context(peer), "10.0.0.1")
+
+
+def test_existing_files_are_never_overwritten(run, prod):
+    assert run("init", "client", str(prod), "web")[0] == 0
+    assert "password" not in from_file(prod / "clients/web/client.yaml")
+    before = contents(prod)
+    for arguments in (
+        (str(prod), "n9=10.0.0.9"),
+        ("client", str(prod), "web"),
+        ("member", str(prod), "n1=127.0.0.1"),
+    ):
+        code, _, error = run("init", *arguments)
+        assert (code, "already exists" in error) == (2, True)
+    assert contents(prod) == before
+
+
+@pytest.mark.parametrize(
+    "members",
+    [
+        "n1",
+        "../a=h",
+        "a,b=h",
+        "a=h:0",
+        "a=h:65535",
+        "a=h:1:1",
+        "a=0.0.0.0",
+        "a=10.0.0.256",
+        "a=http://h",
+        "a=é",
+        "a=h A=i",
+        "a=h b=h:2380",
+        "ca.pem=h",
+    ],
+)
+def test_invalid_members_are_rejected(run, tmp_path, monkeypatch, members):
+    monkeypatch.setattr(commands, "BCRYPT_COST", 4)
+    assert run("init", str(tmp_path / "prod"), *members.split())[0] == 2
+    assert not (tmp_path / "prod").exists()
+
+
+def test_renewal_replaces_only_certificates_and_keeps_hosts_and_modes(run, prod):
+    (prod / "n1/peer.pem").chmod(0o640)
+    before = contents(prod)
+    assert run("init", "renew", str(prod))[0] == 0
+    changed = [path.name for path, data in contents(prod).items() if before.get(path) != data]
+    assert sorted(changed) == ["peer.pem"] * 4 + ["server.pem"] * 4
+    assert (prod / "n1/peer.pem").stat().st_mode & 0o777 == 0o640
+    peer = config_of(prod / "nö3").peer_tls
+    assert not check_handshake(server_context(peer), dial_context(peer), "n3.example.com")
+
+
+def test_renewal_rejects_a_member_of_another_cluster(run, prod, tmp_path):
+    run("init", str(tmp_path / "other"), "n1=10.0.0.1")
+    code, _, error = run("init", "renew", str(prod), str(tmp_path / "other/n1"))
+    assert (code, "not a member certificate from this CA" in error) == (2, True)
