@@ -364,7 +364,7 @@ QUEUES: Final[tuple[Metric[Clients], ...]] = (
     Metric(
         "kvstore_queue_expired_total",
         "counter",
-        "Calls whose deadline passed in the queue",
+        "Calls that timed out or were canceled in the queue",
         _per_lane(lambda lane: lane.expired_total),
     ),
     Metric(

@@ -13,7 +13,7 @@ from multidict import CIMultiDict
 from kvstore.api.caller_headers import caller_of
 from kvstore.api.json.decode import decode
 from kvstore.api.json.keep_alive import NotSingleError
-from kvstore.api.response import HttpResponse, Outcome, Reply, error_response
+from kvstore.api.response import HttpResponse, Leave, Outcome, Reply, error_response
 from kvstore.api.rpc_stats import CallCounts
 from kvstore.errors import Code, KvError
 from kvstore.http.bodies import CHUNKED
@@ -46,7 +46,7 @@ class FastCall(Protocol):
     def counts(self) -> CallCounts:
         """The method's counters."""
 
-    def begin(self, body: bytes, caller: CallContext, reply: Reply) -> object:
+    def begin(self, body: bytes, caller: CallContext, reply: Reply) -> Leave | None:
         """Start the call, or raise NotSingleError if the body needs a stream."""
 
     def finish(self, outcome: Outcome) -> HttpResponse:
@@ -180,6 +180,7 @@ class InflightCall:
         "_body",
         "_data",
         "_exchange",
+        "_leave",
         "_outcome",
         "_path",
         "_request",
@@ -192,6 +193,7 @@ class InflightCall:
         self, path: FastPath, exchange: Exchange, parsed: FastRequest, caller: CallContext
     ) -> None:
         self.caller = caller
+        self._leave: Leave | None = None
         self._path = path
         self._exchange: Exchange | None = exchange
         self._request = parsed
@@ -216,7 +218,7 @@ class InflightCall:
         parsed = self._request
         self._data = data
         try:
-            parsed.call.begin(data, self.caller, self)
+            self._leave = parsed.call.begin(data, self.caller, self)
         except NotSingleError:
             assert isinstance(self._exchange, ServerConnection), "the fast path serves only HTTP/1"
             self._path.counters.requests -= 1
@@ -228,6 +230,8 @@ class InflightCall:
     def on_client_lost(self) -> None:
         """Abandon the response."""
         self._exchange = None
+        if self._leave is not None:
+            self._leave()
         if self._sending is not None:
             self._sending.cancel()
 
@@ -254,7 +258,7 @@ class InflightCall:
             response = error_response(path.counters.internal_error())
         path.counters.responses[response.status] += 1
         now = path.now()
-        self._outcome = outcome
+        self._outcome, self._leave = outcome, None
         parsed.call.counts.end(response.code, now - self._began, self)
         head = path.head(response, parsed.headers, now)
         if response.slices is None:

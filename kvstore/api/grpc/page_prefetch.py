@@ -15,7 +15,7 @@ from typing import Any, Final, NamedTuple
 from msgspec.structs import replace
 
 from kvstore.api.grpc.encode import encode, encode_chunks, encode_sliced
-from kvstore.api.response import Reply
+from kvstore.api.response import Leave, Reply
 from kvstore.errors import KvError
 from kvstore.mvcc.key_index import size_of
 from kvstore.rpc.context import CallContext
@@ -70,16 +70,16 @@ class PagePrefetcher:
         range_: The service's Range handler.
     """
 
-    def __init__(self, range_: Callable[[RangeRequest, CallContext, Reply], None]) -> None:
+    def __init__(self, range_: Callable[[RangeRequest, CallContext, Reply], Leave | None]) -> None:
         self._range = range_
         self._ready: dict[bytes, _CachedPage] = {}
         """Keyed by encoded request."""
         self._expected: set[bytes] = set()
         """Requests that are expected but have not arrived yet."""
-        self._waiting: dict[bytes, list[Callable[[], None]]] = {}
+        self._waiting: dict[bytes, list[Callable[[], object]]] = {}
         """Callbacks waiting for a prefetch in progress, keyed by encoded request."""
 
-    def range(self, request: RangeRequest, caller: CallContext, reply: Reply) -> None:
+    def range(self, request: RangeRequest, caller: CallContext, reply: Reply) -> Leave | None:
         """Handle a range, replying with a ``Page`` if the client is likely to request the next."""
         records_min = 1 if request.revision > 0 else PAGE_RECORDS_MIN
         if (
@@ -87,20 +87,17 @@ class PagePrefetcher:
             or request.sort_order
             or request.sort_target
         ):
-            self._range(request, caller, reply)
-            return
+            return self._range(request, caller, reply)
         key = encode(request)
         if key in self._waiting:
             self._waiting[key].append(partial(self.range, request, caller, reply))
-            return
+            return None
         self._expected.discard(key)
         ready = self._ready.get(key)
         if ready is None:
-            self._range(request, caller, partial(self._on_range, request, caller, reply))
-        else:
-            counting = replace(request, count_only=True)
-            response = partial(self._on_count, ready, request, caller, reply)
-            self._range(counting, caller, response)
+            return self._range(request, caller, partial(self._on_range, request, caller, reply))
+        counting = replace(request, count_only=True)
+        return self._range(counting, caller, partial(self._on_count, ready, request, caller, reply))
 
     def _on_range(
         self, request: RangeRequest, caller: CallContext, reply: Reply, outcome: Any

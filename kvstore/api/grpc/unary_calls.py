@@ -113,7 +113,7 @@ def _begin_range(
 
 def _range_call(service: Service, new_budget: Callable[[], Budget]) -> Unary:
     """Build the Range handler, with the get fast path and page prefetching."""
-    method = service.range
+    method: _Method = service.range
     if codec and not service.needs_details:
         # Traces and the audit log must show client requests, not prefetches.
         method = PagePrefetcher(method).range

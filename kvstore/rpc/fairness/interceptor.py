@@ -1,10 +1,10 @@
 """The interceptor that sorts client calls into the scheduler's lanes."""
 
 import asyncio
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, TypeAlias
 
 import msgspec
 
@@ -19,6 +19,8 @@ from kvstore.rpc.fairness.costs import READ_SECONDS, WRITE_BYTE_SECONDS, WRITE_S
 from kvstore.rpc.fairness.scheduler import Scheduler
 from kvstore.rpc.interceptor import GetHandler, Handler
 from kvstore.types.calls import Row
+
+_Cancel: TypeAlias = Callable[[], None] | None
 
 LIST_KEYS_MIN: Final = 256
 """A range of at least this many keys is a list."""
@@ -118,13 +120,13 @@ class FairInterceptor:
 
     def _range(
         self, handler: Handler, request: t.RangeRequest, caller: CallContext, reply: Reply[Any]
-    ) -> None:
+    ) -> _Cancel:
         kind = LISTS if self._is_list(request) else READS
-        self._scheduler.submit(kind, READ_SECONDS, 0, handler, request, caller, reply)
+        return self._scheduler.submit(kind, READ_SECONDS, 0, handler, request, caller, reply)
 
     def _txn(
         self, handler: Handler, request: t.TxnRequest, caller: CallContext, reply: Reply[Any]
-    ) -> None:
+    ) -> _Cancel:
         scheduler, success = self._scheduler, request.success
         # A compare-and-set, which is how Kubernetes writes.
         put = success[0].request_put if len(success) == 1 else None
@@ -132,7 +134,7 @@ class FairInterceptor:
         if is_small and scheduler.skip and scheduler.clients.of(caller) is scheduler.lone:
             scheduler.skip -= 1
             handler(request, caller, reply)
-            return
+            return None
         kind, count, size = READS, len(request.compare), 0
         for operation in costs.operations(request):
             count += 1
@@ -144,14 +146,14 @@ class FairInterceptor:
                 size += _request_bytes(operation)
         cost = WRITE_SECONDS if kind == WRITES else READ_SECONDS
         cost += count * costs.OPERATION_SECONDS + size * WRITE_BYTE_SECONDS
-        scheduler.submit(kind, cost, size, handler, request, caller, reply)
+        return scheduler.submit(kind, cost, size, handler, request, caller, reply)
 
     def _other(
         self, kind: int, handler: Handler, request: t.Record, caller: CallContext, reply: Reply[Any]
-    ) -> None:
+    ) -> _Cancel:
         size = _request_bytes(request)
         cost = WRITE_SECONDS + size * WRITE_BYTE_SECONDS if kind == WRITES else READ_SECONDS
-        self._scheduler.submit(kind, cost, size, handler, request, caller, reply)
+        return self._scheduler.submit(kind, cost, size, handler, request, caller, reply)
 
     async def _range_stream(
         self, handler: Handler, request: t.RangeRequest, caller: CallContext

@@ -100,7 +100,8 @@ class Call(msgspec.Struct):
         self.lane.waited_seconds += waited
         if now >= self.deadline:
             self.lane.expired_total += 1
-            deliver(self, self._late_error(now - waited))
+            self.lane.finish(self.share, self.cost, 0.0)
+            deliver(self.reply, self._late_error(now - waited))
             return
         if caller.timeout_seconds is not None:
             caller = replace(caller, timeout_seconds=caller.timeout_seconds - waited)
@@ -120,7 +121,13 @@ class Call(msgspec.Struct):
         error = self._late_error(self.began) if is_late else _overloaded("the queue is full")
         deliver(self.reply, error)
 
+    def cancel(self) -> None:
+        """Drop the call unless it has started."""
+        self.deadline = -inf
+
     def _late_error(self, queued_at: float) -> KvError:
+        if self.deadline == -inf:
+            return KvError(Code.CANCELED, "context canceled")
         own = self.caller.timeout_seconds
         if own is not None and queued_at + own <= self.scheduler.now():
             return ErrorKind.DEADLINE_EXCEEDED.error()
@@ -174,7 +181,7 @@ class Scheduler:
         request: Any,
         caller: CallContext,
         reply: Reply[Any],
-    ) -> None:
+    ) -> Callable[[], None] | None:
         """Call ``handler(request, caller, reply)`` now, or when it is the client's turn.
 
         Args:
@@ -185,6 +192,9 @@ class Scheduler:
             request: Its request.
             caller: Its caller.
             reply: Receives its response, or the error if the call is not started.
+
+        Returns:
+            For a list that waits, a function that cancels it when its client has left.
         """
         client = self.clients.of(caller)
         client.idle_periods = 0
@@ -200,7 +210,7 @@ class Scheduler:
             self._count(call)
         if lane.admit(share, cost):
             call.run(caller)
-            return
+            return None
         call.began = self.now()
         limit = LIST_WAIT_SECONDS_MAX if kind == LISTS else self._backend.view.timeout_seconds
         own = caller.timeout_seconds
@@ -208,6 +218,7 @@ class Scheduler:
         lane.enqueue(share, call)
         if self._timer is None:
             self._timer = self._loop.call_later(TICK_SECONDS, self._tick)
+        return call.cancel if kind == LISTS else None
 
     def sending(self, caller: CallContext, response: object) -> Callable[[], None]:
         """Account for a large response until the returned function is called, exactly once."""

@@ -175,6 +175,7 @@ class UnaryStream(CallStream):
         if self.is_over or self.is_responded:
             return
         call = self._call
+        self._leave = None
         if call.is_blocking:
             self._stop_waiting()
         if isinstance(outcome, KvError):

@@ -131,10 +131,13 @@ async def test_stalled_reader_blocks_only_its_own_lists(cluster: Cluster) -> Non
     while lane.held_bytes < HELD_BYTES_MAX // 2:
         releases.append(host.run(host.service.sending, HEAVY, response))
     blocked = host.begin("range", everything, HEAVY)
+    abandoned = host.begin("range", everything, HEAVY)
     await host.call("range", everything, LIGHT)
+    abandoned.cancel()
     await host.call("range", t.RangeRequest(b"k1"), HEAVY)
     await asyncio.sleep(10)
     assert not blocked.done()
+    assert lane.waiting == 1
     for release in releases:
         host.run(release)
     assert (await blocked).count == LIST_KEYS_MIN
