@@ -91,7 +91,9 @@ async def test_grpcio_client_makes_every_kind_of_call():
         metadata = [("token", "secret"), ("hasleader", "true")]
         await client.unary("/a.B/Echo", b"x", metadata=metadata)
         caller = table.callers[-1]
-        assert caller == CallContext("secret", caller.timeout_seconds, has_leader=True)
+        assert caller == CallContext(
+            "secret", caller.timeout_seconds, has_leader=True, address="127.0.0.1"
+        )
         assert 0 < caller.timeout_seconds < SECONDS + 1
 
 

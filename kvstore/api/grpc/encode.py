@@ -32,6 +32,8 @@ SLICE_BYTES: Final = 64 * 1024
 """Bytes encoded without a budget check. Each nested message adds 128."""
 
 KEPT_BYTES: Final = 1024 * 1024
+LONE_KEPT_BYTES: Final = 64 * 1024 * 1024
+"""A member's only large response may keep more, which saves encoding it twice."""
 PIECE_BYTES: Final = 128 * 1024
 """The approximate size of the deferred records that are encoded together."""
 
@@ -130,13 +132,13 @@ def encode_sliced(message: Struct, budget: Budget) -> Sliced[list[bytes]]:
     return cast("list[bytes]", parts)
 
 
-def encode_bounded(message: Struct, budget: Budget) -> Sliced[list[Part]]:
-    """Like ``encode_sliced``, but keep only about ``KEPT_BYTES`` of the result.
+def encode_bounded(message: Struct, budget: Budget, kept_bytes: int) -> Sliced[list[Part]]:
+    """Like ``encode_sliced``, but keep only about ``kept_bytes`` of the result.
 
     gRPC sends a message's length first, so the remaining records are encoded only to measure them,
     and again when the client can receive them.
     """
-    return _SlicedEncoder(budget, KEPT_BYTES).message(message)
+    return _SlicedEncoder(budget, kept_bytes).message(message)
 
 
 class _SlicedEncoder:

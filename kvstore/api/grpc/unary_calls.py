@@ -8,7 +8,13 @@ from msgspec import Struct
 
 from kvstore.api.grpc.c_codec import codec
 from kvstore.api.grpc.decode import decode
-from kvstore.api.grpc.encode import encode, encode_bounded, encode_short
+from kvstore.api.grpc.encode import (
+    KEPT_BYTES,
+    LONE_KEPT_BYTES,
+    encode,
+    encode_bounded,
+    encode_short,
+)
 from kvstore.api.grpc.interfaces import Long, Unary
 from kvstore.api.grpc.page_prefetch import Page, PagePrefetcher
 from kvstore.api.response import Leave, Reply
@@ -64,17 +70,22 @@ class UnaryHandler:
         return self._method(request, caller, reply)
 
 
-def _encode_any(new_budget: Callable[[], Budget], response: Struct) -> bytes | Long:
+def _encode_any(
+    service: Service, new_budget: Callable[[], Budget], response: Struct
+) -> bytes | Long:
     message = encode_short(response)
     if message is not None:
         return message
     budget = new_budget()
-    return Long(encode_bounded(response, budget), budget)
+    kept_bytes = KEPT_BYTES if any(lane.held_bytes for lane in service.lanes) else LONE_KEPT_BYTES
+    return Long(encode_bounded(response, budget, kept_bytes), budget)
 
 
-def _encode_range(new_budget: Callable[[], Budget], response: RangeResponse | Page) -> bytes | Long:
+def _encode_range(
+    service: Service, new_budget: Callable[[], Budget], response: RangeResponse | Page
+) -> bytes | Long:
     if not isinstance(response, Page):
-        return _encode_any(new_budget, response)
+        return _encode_any(service, new_budget, response)
     if response.records is None:
         message = encode_short(response.response)
         if message is not None:
@@ -118,14 +129,14 @@ def _range_call(service: Service, new_budget: Callable[[], Budget]) -> Unary:
         # Traces and the audit log must show client requests, not prefetches.
         method = PagePrefetcher(method).range
     call = UnaryHandler(method, partial(decode, RangeRequest))
-    return Unary(partial(_begin_range, service, call), partial(_encode_range, new_budget))
+    return Unary(partial(_begin_range, service, call), partial(_encode_range, service, new_budget))
 
 
 def unary_calls(
     service: Service, new_budget: Callable[[], Budget], fields_max: int
 ) -> dict[str, Unary]:
     """Return the unary handlers by path. ``fields_max`` limits the fields of a transaction."""
-    encode_any = partial(_encode_any, new_budget)
+    encode_any = partial(_encode_any, service, new_budget)
     calls: dict[str, Unary] = {}
     for row in CALLS:
         if row.method == "range":

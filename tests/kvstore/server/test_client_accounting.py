@@ -3,6 +3,7 @@
 import asyncio
 import tracemalloc
 from collections.abc import Callable
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -32,7 +33,10 @@ def framed(message: t.Record) -> bytes:
 
 def serving(response: t.Record) -> tuple[Rig, list[object]]:
     """Return a gRPC server with one response to every call, and the responses that it holds."""
-    service, rig = FakeService(), Rig()
+    service: Any = FakeService()
+    # Another response is in flight, so this one is not kept whole.
+    service.lanes = [SimpleNamespace(held_bytes=1)]
+    rig = Rig()
     service.range = service.txn = lambda _request, _caller, reply: reply(response)
     rig.table.calls.update(Handlers(service, 500, lambda: CountedBudget(100)).calls)
     held: list[object] = []
