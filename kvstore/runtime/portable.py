@@ -33,5 +33,5 @@ def kill_group(process: subprocess.Popen[bytes]) -> None:
         elif process.poll() is None:
             command = ["taskkill", "/F", "/T", "/PID", str(process.pid)]
             subprocess.run(command, capture_output=True, check=False)  # noqa: S603
-    process.kill()
+    process.terminate()
     process.wait()

@@ -10,7 +10,8 @@ frame.
 import asyncio
 import struct
 from collections.abc import Callable, Iterable, Mapping
-from typing import Final
+from inspect import signature
+from typing import Any, Final
 
 import msgspec
 from aiohttp import WSMsgType, web
@@ -32,6 +33,10 @@ _WAITING_MAX: Final = 16
 """Maximum queued client messages before backpressure applies."""
 
 _DATA: Final = (WSMsgType.TEXT, WSMsgType.BINARY)
+_UNDECODED: Final[dict[str, Any]] = (
+    {"decode_text": False} if "decode_text" in signature(web.WebSocketResponse).parameters else {}
+)
+"""Receives text messages as bytes, which aiohttp supports since 3.14."""
 
 
 def wants_websocket(request: web.BaseRequest) -> bool:
@@ -95,7 +100,7 @@ class Websockets:
             compress=False,
             max_msg_size=self._limits.json_body_bytes_max,
             timeout=self._limits.linger_seconds,
-            decode_text=False,
+            **_UNDECODED,
         )
         await socket.prepare(request)
         exchange = SocketExchange(socket, is_stream=request.path in self._streams)
@@ -198,7 +203,7 @@ class SocketExchange:
         while (message := await self._socket.receive()).type in _DATA:
             if self._is_stream or not has_request:
                 has_request = True
-                data: bytes = message.data
+                data = message.data.encode() if isinstance(message.data, str) else message.data
                 await self._requests.put(data + b"\n")
 
     async def receive(self) -> bytes:

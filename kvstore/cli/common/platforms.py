@@ -7,7 +7,15 @@ import click
 from kvstore.runtime.portable import is_posix
 
 SERVER_COMMANDS: Final = frozenset(
-    {"serve", "cluster", "gateway run", "snapshot restore", "recover", "import"}
+    {
+        "serve",
+        "cluster",
+        "gateway run",
+        "snapshot restore",
+        "recover",
+        "import",
+        "init reset-password",
+    }
 )
 """Commands that run a server or open a data directory."""
 

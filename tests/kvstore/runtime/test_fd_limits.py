@@ -64,3 +64,13 @@ def test_some_descriptors_are_always_reserved_for_the_node(
     result = shares(limit, connections_max)
     assert limit - result.clients - result.incoming_peers >= min(limit // 2, OWN_MIN)
     assert result.clients >= min(connections_max, limit // 4)
+
+
+def test_limit_is_raised_as_far_as_macos_allows(monkeypatch: pytest.MonkeyPatch) -> None:
+    def set_limit(_: int, pair: tuple[int, int]) -> None:
+        if pair[0] > 24_576:
+            raise ValueError("current limit exceeds maximum limit")
+
+    monkeypatch.setattr(resource, "getrlimit", lambda _: (256, resource.RLIM_INFINITY))
+    monkeypatch.setattr(resource, "setrlimit", set_limit)
+    assert raise_fd_limit() == 16_384
