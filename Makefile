@@ -14,6 +14,9 @@ BENCH := .make/bench
 BENCH_STAMP := $(BENCH)/.stamp
 DOCS := .make/docs
 DOCS_STAMP := $(DOCS)/.stamp
+DIST := .make/dist
+LOWEST := .make/lowest
+PYTHONS ?= 3.11 3.14
 ARGS ?=
 ON_ALL_CORES := -n auto --maxprocesses 8 --dist worksteal
 # Keep the test order set by tests/conftest.py.
@@ -39,7 +42,13 @@ FIND_PYTHON = for wanted in profiled any; do for version in 3.14 3.13 3.12 3.11 
 	"$$python" -c '$(JUDGE_PYTHON)' "$$wanted" >/dev/null 2>&1 \
 	&& { command -v "$$python"; break 3; }; done; done; done
 
-PIP_INSTALL := $(BIN)/python -m pip install --quiet --disable-pip-version-check --no-input
+# Print the interpreter for a version such as 3.14, or for a path.
+find_version = for python in "python$(1)" "/usr/bin/python$(1)" "$(1)"; do \
+	"$$python" -c 'import sys, ensurepip; print(sys.executable)' 2>/dev/null && exit; done; \
+	echo "Python $(1) with venv was not found: install it, or give its path in PYTHONS=" >&2; exit 1
+
+PIP_QUIET := --quiet --disable-pip-version-check --no-input
+PIP_INSTALL := $(BIN)/python -m pip install $(PIP_QUIET)
 
 # Optional C extensions. Without a C compiler, the pure Python versions are used.
 C_SOURCES := $(wildcard kvstore/*/_*.c kvstore/*/*/_*.c)
@@ -79,15 +88,17 @@ layers: $(DEV_STAMP) ## Check import contracts and import cycles
 
 # Tests with real processes run last, two at a time on any machine, because they mostly wait. With
 # ARGS, pytest runs once.
-pytest: $(DEV_STAMP)
 ifeq ($(ARGS),)
-	@status=0; \
-	$(BIN)/python -m pytest $(ON_ALL_CORES) $(QUICK) || status=1; \
-	$(BIN)/python -m pytest $(TWO_FILES) $(REAL) || status=1; \
+run_tests = status=0; \
+	$(1) -m pytest $(ON_ALL_CORES) $(QUICK) || status=1; \
+	$(1) -m pytest $(TWO_FILES) $(REAL) || status=1; \
 	exit $$status
 else
-	@$(BIN)/python -m pytest $(ARGS)
+run_tests = $(1) -m pytest $(ARGS)
 endif
+
+pytest: $(DEV_STAMP)
+	@$(call run_tests,$(BIN)/python)
 
 test-long: $(DEV_STAMP) ## Run the long tests that `make test` skips (before a release)
 	@$(BIN)/python -m pytest $(TWO_FILES) -m long $(ARGS)
@@ -125,7 +136,7 @@ endef
 
 ##@ Benchmarks and extended tests
 .PHONY: bench bench-quick chaos client-chaos gateway-chaos fuzz conformance etcdctl client-go client-suite gateway-suite kubernetes sim sim-mutants
-bench: $(BENCH_STAMP) ## Benchmark against etcd and write bench/RESULTS.md (about an hour; PARTS="watch leases")
+bench: $(BENCH_STAMP) ## Benchmark against etcd and write bench/RESULTS.md (about 90 minutes; PARTS="watch leases")
 	@$(BENCH)/bin/python -m bench $(PARTS) $(ARGS)
 
 bench-quick: $(BENCH_STAMP) ## Run a benchmark of a few minutes without writing results
@@ -168,6 +179,25 @@ gateway-suite: $(DEV_STAMP) ## Test the gateway on etcd with a self-registering 
 
 kubernetes: $(DEV_STAMP) ## Run kube-apiserver on three members, kill leaders, upgrade the chart (KUBE_BIN=, HELM=)
 	@$(BIN)/python -m pytest tests/kubernetes/failover_suite.py tests/kubernetes/chart_suite.py $(ARGS)
+
+##@ Release
+.PHONY: dist test-lowest test-pythons
+dist: | $(DIST)/bin/python ## Build the sdist and the wheels into dist/, and test them in clean environments
+	@$(DIST)/bin/python -m pip install $(PIP_QUIET) --constraint requirements.lock setuptools
+	@$(DIST)/bin/python -m release
+
+test-lowest: $(LOWEST)/.stamp ## Run the tests with the oldest allowed version of each dependency
+	@$(call run_tests,$(LOWEST)/bin/python)
+
+test-pythons: ## Run the tests on Python 3.11 and 3.14 (PYTHONS="3.12 /path/to/python")
+	@failed=; for wanted in $(PYTHONS); do \
+		echo "== Python $$wanted"; \
+		python=$$($(call find_version,$$wanted)) \
+		&& version=$$("$$python" -c 'import platform; print(platform.python_version())') \
+		&& $(MAKE) --no-print-directory pytest PYTHON="$$python" VENV=".make/python$$version" \
+		|| failed="$$failed $$wanted"; \
+	done; \
+	if [ -n "$$failed" ]; then echo "failed:$$failed" >&2; exit 1; fi
 
 ##@ Maintenance
 .PHONY: setup docs lock manifests clean help
@@ -234,8 +264,17 @@ $(FUZZ_STAMP) $(BENCH_STAMP) $(DOCS_STAMP): .make/%/.stamp: requirements-%.lock 
 	$(call install_self,.make/$*/bin/python)
 	@touch $@
 
+# The oldest versions have wheels only for the oldest supported Python.
+$(LOWEST)/.stamp: pyproject.toml release/lowest.py $(C_SOURCES)
+	@echo 'Installing the oldest allowed libraries into $(LOWEST) …'
+	@python=$$($(call find_version,$(or $(PYTHON),3.11))) && "$$python" -m venv --clear $(LOWEST)
+	@$(LOWEST)/bin/python -m release.lowest > $(LOWEST)/requirements.txt
+	@$(LOWEST)/bin/python -m pip install $(PIP_QUIET) --no-compile -r $(LOWEST)/requirements.txt
+	$(call install_self,$(LOWEST)/bin/python)
+	@touch $@
+
 # Override the interpreter with `make run PYTHON=/path/to/python3`.
-$(BIN)/python .make/lock/bin/python $(FUZZ)/bin/python $(BENCH)/bin/python $(DOCS)/bin/python:
+$(BIN)/python .make/lock/bin/python $(FUZZ)/bin/python $(BENCH)/bin/python $(DOCS)/bin/python $(DIST)/bin/python:
 	@python="$(PYTHON)"; [ -n "$$python" ] || python=$$($(FIND_PYTHON)); \
 	if [ -z "$$python" ]; then \
 		echo 'kvstore requires Python 3.11 or newer, but none was found.' >&2; \

@@ -2,10 +2,13 @@
 
 from typing import TYPE_CHECKING, Any
 
+from kvstore.version import KVSTORE_VERSION
+
 if TYPE_CHECKING:
     from kvstore.client import aconnect, connect, op
 
 __all__ = ["aconnect", "connect", "op"]
+__version__ = KVSTORE_VERSION
 
 
 def __getattr__(name: str) -> Any:

@@ -21,7 +21,7 @@ jobs:
   diff:
     if: github.event_name == 'pull_request'
     runs-on: self-hosted
-    container: {image: "kvstore:0.1.0", options: --user root}
+    container: {image: "kvstore:0.2.0", options: --user root}
     env:
       KVSTORE_USER: ${{ secrets.KVSTORE_READER }}
     steps:
@@ -32,7 +32,7 @@ jobs:
   apply:
     if: github.event_name == 'push'
     runs-on: self-hosted
-    container: {image: "kvstore:0.1.0", options: --user root}
+    container: {image: "kvstore:0.2.0", options: --user root}
     concurrency: config
     env:
       KVSTORE_USER: ${{ secrets.KVSTORE_WRITER }}

@@ -15,7 +15,7 @@ spec:
       automountServiceAccountToken: false
       containers:
         - name: apply
-          image: kvstore:0.1.0
+          image: kvstore:0.2.0
           command: [kvstore, apply, --yes, --prune, --keys-only, /keys/config.yaml]
           env:
             - name: KVSTORE_ENDPOINTS

@@ -29,9 +29,9 @@ _slow = os.environ.get("CHAOS_SLOW_DISK", "")
 _scrub_pause = os.environ.get("CHAOS_SCRUB_PAUSE", "")
 
 if _offset:
-    _time, _time_ns = time.time, time.time_ns  # noqa: TID251 - it is the one that is changed
+    _time, _time_ns = time.time, time.time_ns
     _offset_ns = int(_offset * 1e9)
-    time.time = lambda: _time() + _offset  # noqa: TID251
+    time.time = lambda: _time() + _offset
     time.time_ns = lambda: _time_ns() + _offset_ns
 
 

@@ -1,0 +1,1 @@
+"""Builds and checks the distributions. It uses only the standard library, and is not installed."""

@@ -1,0 +1,74 @@
+"""Builds the sdist and the wheels from copies of the tree, so that no stale file is included."""
+
+import shutil
+import subprocess
+import sys
+import tarfile
+from collections.abc import Iterable
+from pathlib import Path
+from typing import Final
+
+ROOT: Final = Path(__file__).resolve().parent.parent
+PACKAGES: Final = ("kvstore", "raft", "wal")
+CLIENT_FILES: Final = (
+    "kvstore/__init__.py",
+    "kvstore/client",
+    "kvstore/errors.py",
+    "kvstore/py.typed",
+    "kvstore/types",
+    "kvstore/util/__init__.py",
+    "kvstore/util/durations.py",
+    "kvstore/util/values.py",
+    "kvstore/util/yaml_hints.py",
+    "kvstore/version.py",
+)
+"""The contents of kvstore-client."""
+
+
+def source_files(names: Iterable[str]) -> list[Path]:
+    """Return the files at or below the names, relative to the root and without build products."""
+    paths = (path for name in names for path in (ROOT / name, *(ROOT / name).rglob("*")))
+    return sorted(
+        path.relative_to(ROOT)
+        for path in paths
+        if path.is_file() and path.suffix not in (".pyc", ".so") and not path.name.startswith(".")
+    )
+
+
+def copy_sources(names: Iterable[str], target: Path) -> None:
+    """Copy files and directories of the tree."""
+    for path in source_files(names):
+        (target / path).parent.mkdir(parents=True, exist_ok=True)
+        shutil.copyfile(ROOT / path, target / path)
+
+
+def build_product(scratch: Path, output: Path) -> tuple[Path, Path]:
+    """Build the sdist, then the wheel from the sdist, and return both."""
+    source = scratch / "source"
+    copy_sources((*PACKAGES, "pyproject.toml", "LICENSE", "README.md"), source)
+    sdist = _build("sdist", source, output)
+    with tarfile.open(sdist) as archive:
+        for member in archive:
+            if member.isfile() and (content := archive.extractfile(member)):
+                (scratch / member.name).parent.mkdir(parents=True, exist_ok=True)
+                (scratch / member.name).write_bytes(content.read())
+    return sdist, _build("wheel", scratch / sdist.name.removesuffix(".tar.gz"), output)
+
+
+def build_client(scratch: Path, output: Path) -> Path:
+    """Build the kvstore-client wheel."""
+    source = scratch / "client"
+    copy_sources((*CLIENT_FILES, "LICENSE"), source)
+    shutil.copyfile(ROOT / "release" / "client.toml", source / "pyproject.toml")
+    return _build("wheel", source, output)
+
+
+def _build(kind: str, source: Path, output: Path) -> Path:
+    """Call the build backend (PEP 517), and return the file that it wrote."""
+    hook = f"import sys, setuptools.build_meta as backend; backend.build_{kind}(sys.argv[1])"
+    before = set(output.iterdir())
+    subprocess.run(
+        [sys.executable, "-c", hook, output], cwd=source, stdout=subprocess.DEVNULL, check=True
+    )
+    (built,) = set(output.iterdir()) - before
+    return built

@@ -1,0 +1,98 @@
+"""Checks the contents of the distributions, and uses the wheels in clean environments."""
+
+import os
+import socket
+import subprocess
+import sys
+import time
+import zipfile
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import Final
+from urllib.request import ProxyHandler, build_opener
+
+from release.build import ROOT, source_files
+
+START_SECONDS: Final = 120.0
+_VARIABLES: Final = {
+    name: value
+    for name, value in os.environ.items()
+    if not name.startswith(("KVSTORE_", "ETCD", "PYTHON"))
+}
+_USE_CLIENT: Final = """
+import importlib, importlib.metadata, pkgutil, sys, kvstore
+assert kvstore.__file__.startswith(sys.prefix), kvstore.__file__
+assert kvstore.__version__ == importlib.metadata.version("kvstore-client")
+for module in pkgutil.walk_packages(kvstore.__path__, "kvstore."):
+    if "pydantic" not in module.name:
+        importlib.import_module(module.name)
+with kvstore.connect(sys.argv[1]) as db:
+    db.put("greeting", "hello")
+"""
+
+
+def check_contents(wheel: Path, names: Iterable[str]) -> None:
+    """Exit unless a wheel has every source file at or below the names."""
+    with zipfile.ZipFile(wheel) as archive:
+        missing = {path.as_posix() for path in source_files(names)} - set(archive.namelist())
+    if missing:
+        sys.exit(f"{wheel.name} lacks {', '.join(sorted(missing))}; add them to its package data")
+
+
+def check_installed(scratch: Path, product: Path, client: Path) -> None:
+    """Start a node from one wheel, write to it with the other, and read with the command line."""
+    kvstore = _install(scratch / "with-product", product) / "kvstore"
+    python = _install(scratch / "with-client", client) / "python"
+    with _node(kvstore, scratch) as url:
+        _run(scratch, python, "-c", _USE_CLIENT, url)
+        value = _run(scratch, kvstore, "get", "greeting", "--print-value-only", "--endpoints", url)
+        if value != b"hello\n":
+            sys.exit(f"the installed command read {value!r} instead of the client's value")
+        if b"<script" not in _get(f"{url}/ui/"):
+            sys.exit("the installed node does not serve the console")
+        # The help imports every command, so it fails if a dependency is undeclared.
+        _run(scratch, kvstore, "--help")
+
+
+def _install(environment: Path, wheel: Path) -> Path:
+    """Install a wheel into a new environment, and return the directory of its programs."""
+    _run(environment.parent, sys.executable, "-m", "venv", "--without-pip", environment)
+    pip = (sys.executable, "-m", "pip", "--python", environment / "bin" / "python")
+    options = ("--quiet", "--no-compile", "--constraint", ROOT / "requirements.lock")
+    _run(environment.parent, *pip, "install", *options, wheel)
+    return environment / "bin"
+
+
+@contextmanager
+def _node(kvstore: Path, directory: Path) -> Iterator[str]:
+    with socket.create_server(("127.0.0.1", 0)) as a, socket.create_server(("127.0.0.1", 0)) as b:
+        url, peer_url = (f"http://127.0.0.1:{each.getsockname()[1]}" for each in (a, b))
+    flags = [f"--{kind}-client-urls={url}" for kind in ("listen", "advertise")]
+    flags += [f"--{kind}-peer-urls={peer_url}" for kind in ("listen", "initial-advertise")]
+    flags += [f"--initial-cluster=default={peer_url}", "--log-level=error"]
+    with subprocess.Popen([kvstore, "serve", *flags], cwd=directory, env=_VARIABLES) as node:
+        try:
+            _wait_until_healthy(node, url)
+            yield url
+        finally:
+            node.terminate()
+
+
+def _wait_until_healthy(node: subprocess.Popen[bytes], url: str) -> None:
+    deadline = time.monotonic() + START_SECONDS
+    while node.poll() is None and time.monotonic() < deadline:
+        with suppress(OSError):
+            _get(f"{url}/health")
+            return
+        time.sleep(0.2)
+    sys.exit("the installed node did not start; see its log above")
+
+
+def _get(url: str) -> bytes:
+    with build_opener(ProxyHandler({})).open(url, timeout=30) as response:
+        return bytes(response.read())
+
+
+def _run(directory: Path, *command: str | Path) -> bytes:
+    return subprocess.check_output(command, cwd=directory, env=_VARIABLES)
