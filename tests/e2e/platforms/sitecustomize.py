@@ -37,7 +37,7 @@ def remove(attributes, modules):
     for module, names in (*LINUX_ONLY.items(), *attributes.items()):
         for name in names.split():
             vars(module).pop(name, None)
-    sys.modules.update(dict.fromkeys(modules.split()))  # type: ignore[arg-type]
+    sys.modules.update(dict.fromkeys(modules.split()))
 
 
 def simulate_macos():
