@@ -43,7 +43,7 @@ def test_client_has_the_same_bounds_as_the_product() -> None:
 
 
 def test_lowest_set_pins_every_dependency() -> None:
-    pinned = {Requirement(line).name for line in lowest_requirements() if re.search(r"\w==", line)}
+    pinned = {Requirement(line).name for line in lowest_requirements() if re.search(r"\S==", line)}
     assert pinned == {Requirement(line).name for line in dependencies("pyproject.toml")}
 
 

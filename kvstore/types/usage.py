@@ -1,5 +1,8 @@
 """Messages for the usage report behind ``kvstore top``."""
 
+# Since Python 3.14, a field named `bytes` hides the type from the annotations of its class.
+import builtins
+
 from kvstore.types.base import Int64, Record, ResponseHeader
 
 
@@ -40,7 +43,7 @@ class ClientUsage(Record):
 class PrefixUsage(Record):
     """The recent calls whose first key has one prefix, which is empty for keys without a slash."""
 
-    prefix: bytes = b""
+    prefix: builtins.bytes = b""
     reads: Int64 = 0
     writes: Int64 = 0
     bytes: Int64 = 0
@@ -50,7 +53,7 @@ class PrefixUsage(Record):
 class PrefixSize(Record):
     """The number and size of the current keys and values with one prefix, without history."""
 
-    prefix: bytes = b""
+    prefix: builtins.bytes = b""
     keys: Int64 = 0
     bytes: Int64 = 0
 

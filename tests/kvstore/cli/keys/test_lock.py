@@ -49,7 +49,7 @@ def held(fake, monkeypatch):
 
 
 class Interrupted:
-    def wait(self):
+    def wait(self, timeout=None):
         raise KeyboardInterrupt
 
 
