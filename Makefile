@@ -47,8 +47,8 @@ find_version = for python in "python$(1)" "/usr/bin/python$(1)" "$(1)"; do \
 	"$$python" -c 'import sys, ensurepip; print(sys.executable)' 2>/dev/null && exit; done; \
 	echo "Python $(1) with venv was not found: install it, or give its path in PYTHONS=" >&2; exit 1
 
-PIP_QUIET := --quiet --disable-pip-version-check --no-input
-PIP_INSTALL := $(BIN)/python -m pip install $(PIP_QUIET)
+INSTALL_FLAGS := --quiet --disable-pip-version-check --no-input
+PIP_INSTALL := $(BIN)/python -m pip install $(INSTALL_FLAGS)
 
 # Optional C extensions. Without a C compiler, the pure Python versions are used.
 C_SOURCES := $(wildcard kvstore/*/_*.c kvstore/*/*/_*.c)
@@ -183,7 +183,7 @@ kubernetes: $(DEV_STAMP) ## Run kube-apiserver on three members, kill leaders, u
 ##@ Release
 .PHONY: dist test-lowest test-pythons
 dist: | $(DIST)/bin/python ## Build the sdist and the wheels into dist/, and test them in clean environments
-	@$(DIST)/bin/python -m pip install $(PIP_QUIET) --constraint requirements.lock setuptools
+	@$(DIST)/bin/python -m pip install $(INSTALL_FLAGS) --constraint requirements.lock setuptools
 	@$(DIST)/bin/python -m release
 
 test-lowest: $(LOWEST)/.stamp ## Run the tests with the oldest allowed version of each dependency
@@ -269,7 +269,7 @@ $(LOWEST)/.stamp: pyproject.toml release/lowest.py $(C_SOURCES)
 	@echo 'Installing the oldest allowed libraries into $(LOWEST) …'
 	@python=$$($(call find_version,$(or $(PYTHON),3.11))) && "$$python" -m venv --clear $(LOWEST)
 	@$(LOWEST)/bin/python -m release.lowest > $(LOWEST)/requirements.txt
-	@$(LOWEST)/bin/python -m pip install $(PIP_QUIET) --no-compile -r $(LOWEST)/requirements.txt
+	@$(LOWEST)/bin/python -m pip install $(INSTALL_FLAGS) --no-compile -r $(LOWEST)/requirements.txt
 	$(call install_self,$(LOWEST)/bin/python)
 	@touch $@
 
