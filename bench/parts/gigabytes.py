@@ -61,6 +61,10 @@ linearizable get. Disk writes are the process's `write_bytes` while 64 gRPC call
 value, with a compaction after each twentieth of the store's size. For kvstore, this covers one
 whole cycle from snapshot to snapshot. etcd has no such cycle, and runs three twentieths.
 
+kvstore's restart time goes to faulting in memory for all the data, which etcd only maps, and to
+checking and applying the log since the last snapshot. It writes each byte three times: to zero-fill
+the log, to the log, and to a snapshot.
+
 The new member joins as a learner while a client writes up to 4 MB/s. It has caught up when it has
 applied what the leader had committed a moment before."""
 
