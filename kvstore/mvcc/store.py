@@ -238,6 +238,10 @@ class Store:
         """Return up to ``count`` indexed keys in order, including deleted ones."""
         return self._index.keys_from(low, inclusive, high, count)
 
+    def count_keys(self, low: bytes, high: bytes | None) -> int:
+        """Count the live keys in ``[low, high)`` without reading them."""
+        return self._index.count(low, high)
+
     # --- Reading for watches and snapshots ------------------------------------------------------
 
     def log_position(self, revision: int) -> int:

@@ -14,6 +14,8 @@ READ_SECONDS: Final = 20e-6
 WRITE_SECONDS: Final = 60e-6
 RECORD_SECONDS: Final = 0.5e-6
 """Per key in a response."""
+SCAN_SECONDS: Final = 1e-6
+"""Per key that is sorted, filtered or compared, whether or not it is returned."""
 OPERATION_SECONDS: Final = 5e-6
 """Per key that a transaction or a delete changes."""
 READ_BYTE_SECONDS: Final = 1.5e-9
@@ -39,6 +41,19 @@ def operations(request: t.TxnRequest) -> Iterator[t.Record]:
                 pending.append(op.request_txn)
             elif each := op.request_put or op.request_range or op.request_delete_range:
                 yield each
+
+
+def is_scan(request: t.RangeRequest) -> bool:
+    """Return whether a range may examine all of its keys, however low its limit is."""
+    if not request.range_end or request.count_only:
+        return False
+    return bool(
+        (request.sort_order and request.sort_target)
+        or request.min_mod_revision
+        or request.max_mod_revision
+        or request.min_create_revision
+        or request.max_create_revision
+    )
 
 
 def key_range(request: object) -> tuple[bytes, bytes] | None:

@@ -121,8 +121,10 @@ class FairInterceptor:
     def _range(
         self, handler: Handler, request: t.RangeRequest, caller: CallContext, reply: Reply[Any]
     ) -> _Cancel:
-        kind = LISTS if self._is_list(request) else READS
-        return self._scheduler.submit(kind, READ_SECONDS, 0, handler, request, caller, reply)
+        scanned = self._keys_in(request) if costs.is_scan(request) else 0
+        kind = LISTS if scanned >= LIST_KEYS_MIN or self._is_list(request) else READS
+        cost = READ_SECONDS + scanned * costs.SCAN_SECONDS
+        return self._scheduler.submit(kind, cost, 0, handler, request, caller, reply)
 
     def _txn(
         self, handler: Handler, request: t.TxnRequest, caller: CallContext, reply: Reply[Any]
@@ -136,15 +138,20 @@ class FairInterceptor:
             handler(request, caller, reply)
             return None
         kind, count, size = READS, len(request.compare), 0
+        scanned = sum([self._keys_in(each) for each in request.compare if each.range_end])
         for operation in costs.operations(request):
             count += 1
             if isinstance(operation, t.RangeRequest):
                 size += len(operation.key) + len(operation.range_end)
+                scanned += self._keys_in(operation) if costs.is_scan(operation) else 0
                 kind = LISTS if kind == READS and self._is_list(operation) else kind
             else:
                 kind = WRITES
                 size += _request_bytes(operation)
+        if kind == READS and scanned >= LIST_KEYS_MIN:
+            kind = LISTS
         cost = WRITE_SECONDS if kind == WRITES else READ_SECONDS
+        cost += scanned * costs.SCAN_SECONDS
         cost += count * costs.OPERATION_SECONDS + size * WRITE_BYTE_SECONDS
         return scheduler.submit(kind, cost, size, handler, request, caller, reply)
 
@@ -198,6 +205,10 @@ class FairInterceptor:
             if turn.done() and not turn.cancelled() and turn.exception() is None:
                 turn.result()(None)
             raise
+
+    def _keys_in(self, request: t.RangeRequest | t.Compare) -> int:
+        end = upper_bound(request.key, request.range_end)
+        return self._backend.machine.store.count_keys(request.key, end)
 
     def _is_list(self, request: t.RangeRequest) -> bool:
         if not request.range_end or request.count_only:

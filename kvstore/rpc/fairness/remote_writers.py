@@ -21,7 +21,7 @@ _CLIENT_KINDS: Final = (commands.Kind.PUT, commands.Kind.TXN, commands.Kind.DELE
 
 
 class RemoteWriters:
-    """Tells whether this member's writes delay a client of another member."""
+    """Detects whether this member's writes delay a client of another member."""
 
     def __init__(self, raft: RaftNode, member_id: int) -> None:
         self._raft = raft

@@ -11,6 +11,7 @@ from kvstore.client import op
 from kvstore.errors import ErrorKind, KvError, UnknownOutcomeError
 from kvstore.rpc.context import CallContext
 from kvstore.rpc.fairness.clients import LISTS, WRITES
+from kvstore.rpc.fairness.costs import SCAN_SECONDS
 from kvstore.rpc.fairness.fair_queue import HELD_BYTES_MAX
 from kvstore.rpc.fairness.interceptor import LIST_KEYS_MIN
 from tests.kvstore.rpc.keyring import READWRITE, add_user, enable, log_in
@@ -142,3 +143,30 @@ async def test_stalled_reader_blocks_only_its_own_lists(cluster: Cluster) -> Non
         host.run(release)
     assert (await blocked).count == LIST_KEYS_MIN
     assert lane.held_bytes == 0
+
+
+@scenario(1)
+async def test_scan_is_charged_for_keys_that_it_does_not_return(cluster: Cluster) -> None:
+    host, keys = await cluster.wait_leader(), 4 * LIST_KEYS_MIN
+    for start in range(0, keys, 128):
+        puts = [op.put(b"k%d" % n, b"") for n in range(start, start + 128)]
+        await host.call("txn", t.TxnRequest(success=puts), LIGHT)
+    first = t.RangeRequest(b"k", b"l", limit=1)
+    newest = replace(first, sort_order=t.SortOrder.DESCEND, sort_target=t.SortTarget.MOD)
+    changed = replace(first, min_mod_revision=1 << 40)
+    calls: dict[str, tuple[str, t.Record]] = {
+        "first": ("range", first),
+        "sorted": ("range", newest),
+        "filtered": ("range", changed),
+        "in a txn": ("txn", t.TxnRequest(success=[t.RequestOp(request_range=changed)])),
+        "compared": ("txn", t.TxnRequest([t.Compare(key=b"k", range_end=b"l")])),
+    }
+    lane = host.service.lanes[LISTS]
+    for name, (method, request) in calls.items():
+        before, caller = lane.queued_total, CallContext(address=name)
+        await asyncio.gather(*[host.begin(method, request, caller) for _ in range(10)])
+        assert (lane.queued_total > before) == (name != "first"), name
+    report = await host.call("top", t.TopRequest())
+    scan_us = 10 * keys * SCAN_SECONDS * 1e6
+    heavy = {each.address for each in report.clients if each.reads and each.cost_us >= scan_us}
+    assert heavy == calls.keys() - {"first"}
