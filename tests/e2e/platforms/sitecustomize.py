@@ -38,6 +38,7 @@ def remove(attributes, modules):
         for name in names.split():
             vars(module).pop(name, None)
     sys.modules.update(dict.fromkeys(modules.split()))
+    vars(os).update(process_cpu_count=os.cpu_count)  # As on systems without CPU affinity.
 
 
 def simulate_macos():
