@@ -28,6 +28,7 @@ ERRORS = [
     errors.LeaseLostError("the lock"),
     errors.NoTaskError(Code.DEADLINE_EXCEEDED, "no task"),
     errors.NotAcquiredError(Code.DEADLINE_EXCEEDED, "not acquired"),
+    kvstore.client.SettingsError(7, "/rps: not an integer"),
     errors.TlsError("unreadable certificate"),
     errors.UnreachableError(Code.UNAVAILABLE, "connection refused", retryable=True),
     errors.WatchCanceledError(Code.OUT_OF_RANGE, "compacted", 12),

@@ -327,7 +327,7 @@ def test_an_error_is_followed_by_what_to_do_next(fake, run):
     _, _, err = run("put", "k", "v")
     assert err == (
         "error: etcdserver: user name is empty\n"
-        "hint: authentication is enabled: pass --user or set KVSTORE_USER\n"
+        "hint: authentication is enabled: pass --user or set KVSTORE_USER or KVSTORE_TOKEN\n"
     )
     assert run("put", "k", "v")[2] == "error: etcdserver: key not found\n"
     fake.responses["children"] = KvError(Code.NOT_FOUND, "Not Found")

@@ -124,7 +124,7 @@ def test_ignored_signal_stays_ignored():
 
 def test_signal_ends_a_registration_without_a_command(monkeypatch):
     hook = Mock()
-    monkeypatch.setattr(child_process, "SimpleQueue", lambda: Mock(get=lambda: signal.SIGINT))
+    monkeypatch.setattr(child_process, "SimpleQueue", lambda: Mock(get=lambda **_: signal.SIGINT))
     assert child_process.run((), hook) == 0
     hook.assert_called_once_with()
 

@@ -78,7 +78,7 @@ def test_all_invalid_files_are_named_with_the_fix():
 
 @given(DOCUMENTS, DOCUMENTS)
 def test_second_export_with_prune_matches_the_store(first, second):
-    second = second._replace(prefix=first.prefix)
+    second = second._replace(prefix=first.prefix, has_masks=first.has_masks)
     existing = files_of(first)
     plan = plan_export(existing, "x", second, prune=True)
     expected = second._replace(is_exact=first.is_exact or second.is_exact)

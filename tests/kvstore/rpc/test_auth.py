@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from kvstore import types as t
-from kvstore.errors import ErrorKind, KvError
+from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.rpc.context import CallContext
 from tests.kvstore.rpc.keyring import READWRITE, add_user, enable, log_in, password_of
 from tests.support.cluster import Cluster
@@ -68,6 +68,9 @@ async def test_starting_member_serves_nothing_until_it_knows_the_users(
     await cluster[0].call("member_add", add, root)
     await new.join()
     request = t.RangeRequest(b"a", serializable=True)
+    assert (await error_of(new, "range", request, CallContext())).code == Code.UNAVAILABLE
+    await cluster.wait_equal()
+    await asyncio.sleep(1)
     assert await error_of(new, "range", request, CallContext()) == ErrorKind.USER_EMPTY.error()
 
 

@@ -171,6 +171,7 @@ class _Waiting:
 
     def __init__(self, waiting: list[int]) -> None:
         self._waiting = waiting
+        self.early = ()
         self.unsent_count = 0
         self.unsent: list[int] = []
 
