@@ -57,9 +57,12 @@ nav:
       - Kubernetes on kvstore: docs/guides/kubernetes.md
       - Migration: docs/guides/migrating.md
   - Operations:
+      - Installation: docs/operations/installation.md
       - Deployment: docs/operations/deployment.md
       - Helm chart: deploy/helm/README.md
       - Running a cluster: docs/operations/cluster.md
+      - Read replicas: docs/operations/replicas.md
+      - Noisy clients: docs/operations/fairness.md
       - Users and permissions: docs/operations/users.md
       - Backups: docs/operations/backups.md
       - Upgrades: docs/operations/upgrades.md
@@ -101,6 +104,7 @@ nav:
           - docs/internals/decisions/0010-lists.md
           - docs/internals/decisions/0011-own-http2.md
           - docs/internals/decisions/0012-own-client-transport.md
+          - docs/internals/decisions/0013-fair-scheduling.md
       - Formats: docs/internals/formats.md
       - Invariants: docs/internals/invariants.md
       - Testing: docs/internals/testing.md
