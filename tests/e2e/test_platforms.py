@@ -12,7 +12,7 @@ import pytest
 
 from tests.e2e.cluster import Cluster, free_ports
 from tests.e2e.commands import Foreground
-from tests.e2e.processes import environment
+from tests.e2e.processes import READY_SECONDS, environment, wait_for
 
 SIMULATOR = str(Path(__file__).with_name("platforms"))
 PRELUDE = """
@@ -35,6 +35,15 @@ def run(script: str, system: str, directory: Path, url: str) -> subprocess.Compl
     result = subprocess.run(command, cwd=directory, env=variables, capture_output=True, text=True)
     assert result.returncode == 0, result.stderr
     return result
+
+
+def status_of(url: str) -> int:
+    try:
+        with urlopen(url, timeout=READY_SECONDS) as response:
+            return response.status
+    except HTTPError as error:
+        with error:
+            return error.code
 
 
 def test_windows_runs_client_commands_and_rejects_servers(
@@ -97,10 +106,8 @@ assert kvstore("backup --to backups") == 0
 assert kvstore("snapshot restore saved --data-dir restored") == 0
 """
         run(script, "macos", tmp_path, url)
-        with pytest.raises(HTTPError) as raised:
-            urlopen(f"{gateway_url}/absent/", timeout=60)
-        raised.value.close()
-        assert raised.value.code == 404
+        # The status is 503 until a worker has read the store.
+        wait_for("the gateway", lambda: status_of(f"{gateway_url}/absent/") == 404, READY_SECONDS)
     finally:
         gateway.discard()
         node.discard()
