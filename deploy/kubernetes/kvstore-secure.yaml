@@ -1,4 +1,4 @@
-# Rendered by `make manifests` from deploy/helm, 83d9194aa3722733
+# Rendered by `make manifests` from deploy/helm, eba26439eec91127
 ---
 # Source: kvstore/templates/networkpolicy.yaml
 # Without TLS, any process that can reach the peer port can impersonate a member.
