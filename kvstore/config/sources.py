@@ -10,7 +10,7 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Callable, Mapping
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, cast
 
 from kvstore.config.file import read_settings
 from kvstore.config.parse import RawValue, parse
@@ -19,6 +19,7 @@ from kvstore.config.setting import Setting, check_range, clamp
 from kvstore.config.tls import tls_warnings
 from kvstore.config.unsupported import EXPERIMENTAL, UNSUPPORTED, check_unsupported
 from kvstore.errors import ConfigError
+from kvstore.http.addresses import is_https
 
 PREFIXES: Final = ("KVSTORE_", "ETCD_")
 """Environment variable prefixes, in order of precedence."""
@@ -83,6 +84,8 @@ CONFIG_FILE_BYTES_MAX: Final = MIB
 RELATIVE_PATHS: Final = "paths-relative-to-file"
 """A switch that resolves a file's paths against its directory, not the working directory."""
 
+_LISTEN_FLAGS: Final = ("listen-client-urls", "listen-peer-urls")
+
 
 class LoadedConfig(NamedTuple):
     """A configuration, and warnings about ignored or adjusted settings."""
@@ -129,7 +132,11 @@ def load(
         warnings.append(
             "--config-file is empty; " + (f"using {path}" if path else "no file is used")
         )
-    raw_values.update(_from_environ(environ))
+    from_environ = _from_environ(environ)
+    for flag in _LISTEN_FLAGS:
+        if flag in raw_values and flag in from_environ and flag not in flags:
+            _check_keeps_tls(flag, raw_values[flag], from_environ[flag])
+    raw_values.update(from_environ)
     raw_values.update(
         {flag: RawValue(f"--{flag}", text) for flag, text in flags.items() if flag != "config-file"}
     )
@@ -153,6 +160,20 @@ def load(
     return LoadedConfig(
         config, warnings + tls_warnings(config, config.tls_client_urls, config.listen_peer_urls)
     )
+
+
+def _check_keeps_tls(flag: str, in_file: RawValue, variable: RawValue) -> None:
+    """Reject a variable that turns off a file's TLS, as the container image's defaults would."""
+    _, setting, plain = rows()[flag]
+
+    def has_tls(raw: RawValue) -> bool:
+        return any(map(is_https, cast("tuple[str, ...]", parse(setting, plain, raw))))
+
+    if has_tls(in_file) and not has_tls(variable):
+        raise ConfigError(
+            f"{variable.source}={variable.value} would turn off the TLS that {in_file.source} "
+            f"configures; set the variable to an empty value, or pass --{flag} to override the file"
+        )
 
 
 def _with_sources(error: ConfigError, raw_values: Mapping[str, RawValue]) -> ConfigError:

@@ -12,6 +12,7 @@ from kvstore.cli.init import commands
 from kvstore.client.config import from_file
 from kvstore.config.server import ServerConfig
 from kvstore.config.sources import load
+from kvstore.errors import ConfigError
 from kvstore.http.tls.contexts import dial_context, server_context
 from kvstore.http.tls.self_check import check_handshake
 
@@ -55,6 +56,21 @@ def test_member_folder_is_self_contained_and_relocatable(prod, tmp_path):
     assert not check_handshake(
         server_context(config.peer_tls), dial_context(config.peer_tls), "fd00::2"
     )
+
+
+@pytest.mark.parametrize("port", ["client", "peer"])
+def test_variable_cannot_turn_off_the_tls_of_a_file(prod, port):
+    flag, variable = f"listen-{port}-urls", f"ETCD_LISTEN_{port.upper()}_URLS"
+
+    def urls(value: str, flags: dict[str, str]) -> object:
+        flags = {"config-file": str(prod / "n1" / "kvstore.yaml"), **flags}
+        config, _ = load(flags, {variable: value}, lambda path: Path(path).read_bytes())
+        return getattr(config, flag.replace("-", "_"))
+
+    with pytest.raises(ConfigError, match=f"{variable}=http://0.0.0.0:1 would turn off the TLS"):
+        urls("http://0.0.0.0:1", {})
+    assert urls("https://0.0.0.0:1", {}) == ("https://0.0.0.0:1",)
+    assert urls("http://0.0.0.0:1", {flag: "https://0.0.0.0:2"}) == ("https://0.0.0.0:2",)
 
 
 def test_only_ca_certificates_are_readable_by_others(prod):
