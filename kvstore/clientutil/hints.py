@@ -19,7 +19,10 @@ HINTS: Final = {
         (ErrorKind.ISSUER_NOT_FOUND, "'kvstore issuer list' shows the issuers"),
         (
             ErrorKind.PERMISSION_DENIED,
-            "as root, check the user's permissions with 'kvstore user get NAME --detail'",
+            (
+                "as root, check the user's permissions with 'kvstore user get NAME --detail', "
+                "or a token's roles with 'kvstore token list'"
+            ),
         ),
         (
             ErrorKind.ROOT_USER_NOT_EXIST,

@@ -44,7 +44,9 @@ def start_instructions(name: str, member: Member, members: Sequence[Member]) -> 
     )
     return (
         f"Start it with an empty data directory (--data-dir) and client URLs of your choice "
-        f"(--listen-client-urls, --advertise-client-urls):\n\n  {command}\n"
+        f"(--listen-client-urls, --advertise-client-urls):\n\n  {command}\n\n"
+        "If it has a configuration file, such as one from 'kvstore init', add --config-file FILE, "
+        "which provides its data directory, client URLs and certificates.\n"
     )
 
 

@@ -38,7 +38,7 @@ def role_add(client: Client, name: str) -> None:
 @dry_run_option
 @client_command
 def role_delete(client: Client, name: str, *, dry_run: bool) -> None:
-    """Delete a role, and revoke it from all users."""
+    """Delete a role, and revoke it from all users, tokens and issuer mappings."""
     if dry_run:
         preview_role_deletion(client, name)
         return

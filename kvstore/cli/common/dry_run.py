@@ -21,7 +21,7 @@ from kvstore.clientutil.permissions import (
     describe_range,
 )
 from kvstore.clientutil.policies import Policies
-from kvstore.errors import ErrorKind
+from kvstore.errors import Code, ErrorKind
 from kvstore.types import DeleteRangeRequest, Member, RangeResponse
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -99,12 +99,13 @@ def preview_user_deletion(client: Client, name: str) -> None:
 
 
 def preview_role_deletion(client: Client, name: str) -> None:
-    """Print which users would lose a role."""
+    """Print which users, tokens and issuer mappings would lose a role."""
     check_root(client)
     response = client.role_get(name)
     _protect_root(client, name)
     message = f"would delete role {escape_text(name)}, which {_holders(client, name)}"
-    show(response, lambda: write_lines(message))
+    services = _service_holders(client, name)
+    show(response, lambda: write_lines(message, *services))
 
 
 def preview_role_revocation(client: Client, name: str, role: str) -> None:
@@ -124,7 +125,7 @@ def preview_role_revocation(client: Client, name: str, role: str) -> None:
 
 
 def preview_permission_revocation(client: Client, role: str, key: bytes, range_end: bytes) -> None:
-    """Print which users of a role would lose a permission."""
+    """Print which users, tokens and issuer mappings would lose a permission."""
     check_root(client)
     response = client.role_get(role)
     if not any(
@@ -134,8 +135,8 @@ def preview_permission_revocation(client: Client, role: str, key: bytes, range_e
     message = (
         f"would revoke access to {describe_range(key, range_end)} from role {escape_text(role)}"
     )
-    holders = _holders(client, role)
-    show(response, lambda: write_lines(f"{message}, which {holders}"))
+    holders, services = _holders(client, role), _service_holders(client, role)
+    show(response, lambda: write_lines(f"{message}, which {holders}", *services))
 
 
 def preview_member_removal(client: Client, member_id: int) -> None:
@@ -164,6 +165,25 @@ def _removal(member: Member, voters: int) -> Iterable[str]:
 def _holders(client: Client, role: str) -> str:
     users = [user for user in client.user_list().users if role in client.user_get(user).roles]
     return f"{_names(users)} {'has' if len(users) == 1 else 'have'}" if users else "no user has"
+
+
+def _service_holders(client: Client, role: str) -> list[str]:
+    """Return a line for each token and issuer mapping that has a role."""
+    try:
+        tokens, issuers = client.token_list().tokens, client.issuer_list().issuers
+    except KvError as error:
+        # etcd and earlier versions have neither.
+        if error.code in (Code.NOT_FOUND, Code.UNIMPLEMENTED):
+            return []
+        raise
+    holders = [f"token {token.name}" for token in tokens if role in token.roles]
+    for issuer in issuers:
+        for mapping in issuer.mappings:
+            if role in mapping.roles:
+                conditions = [f"subject {mapping.subject}"] if mapping.subject else []
+                conditions += [f"claim {claim.name}={claim.pattern}" for claim in mapping.claims]
+                holders.append(f"the mapping of issuer {issuer.name} for {', '.join(conditions)}")
+    return [f"would affect {escape_text(holder)}" for holder in holders]
 
 
 def _protect_root(client: Client, name: str) -> None:

@@ -17,6 +17,7 @@ from kvstore.cli.migrate.make_mirror import preview_mirror
 from kvstore.client import Client, op
 from kvstore.testing import MemoryServer
 from kvstore.types import AuthUserListResponse, Member, MemberListResponse, MemberRemoveResponse
+from tests.kvstore.rpc.credentials.support import key_set
 
 pytest_plugins = ["kvstore.testing.fixtures"]
 
@@ -130,6 +131,24 @@ def test_user_and_role_previews_show_what_is_lost(run, db):
         "user revoke-role eve writer", "role revoke-permission writer a/",
     ):  # fmt: skip
         assert run(*command.split(), "--dry-run") == run(*command.split())
+
+
+def test_role_previews_list_tokens_and_issuer_mappings(run, db, tmp_path):
+    keys = tmp_path / "keys.json"
+    keys.write_text(key_set(0))
+    for command in (
+        "role add web", "role add other", "role grant-permission web read k",
+        "token create wéb --role web --role other", "token create spare --role other",
+        f"issuer set ci --issuer https://id.test --audience a --keys-file {keys}",
+        "issuer map ci --subject repo:* --claim ref=main --role web",
+        "issuer map ci --subject spare --role other",
+    ):  # fmt: skip
+        assert run(*command.split())[0] == 0, command
+    for command in ("role delete web", "role revoke-permission web k"):
+        assert run(*command.split(), "--dry-run")[1].decode().splitlines()[1:] == [
+            "would affect token wéb",
+            "would affect the mapping of issuer ci for subject repo:*, claim ref=main",
+        ]
 
 
 def test_member_remove_prints_the_new_quorum(fake, run):
