@@ -10,6 +10,7 @@ import msgspec
 from kvstore import types as t
 from kvstore.errors import KvError, UnknownOutcomeError
 from kvstore.policy.checker import ViolationError
+from kvstore.rpc.credentials.tokens import is_token
 
 KEY_BYTES_MAX: Final = 1024
 """Longer keys are truncated and logged with their length."""
@@ -199,6 +200,9 @@ def _logged_fields(record: msgspec.Struct) -> dict[str, Any]:
         names = _ENUMS.get((type(record), field))
         if names is not None:
             arguments[field] = names(value).name if value in list(names) else value
+        elif isinstance(value, str) and is_token(value):
+            # A token in the place of a name, as in `curl -u TOKEN:`, is still a valid secret.
+            arguments[field] = "(a token)"
         elif value:
             arguments[field] = f"{value:x}" if field in _IDS else value
     return arguments

@@ -5,6 +5,7 @@ from typing import TYPE_CHECKING, Any
 
 from kvstore import types as t
 from kvstore.auth.authorize import SYSTEM, Identity
+from kvstore.auth.identity import SEPARATOR
 from kvstore.auth.simple_tokens import SimpleTokens
 from kvstore.commands import AuthToken, Body, Kind
 from kvstore.errors import Code, ErrorKind, KvError
@@ -198,11 +199,12 @@ class AuthHandlers:
     ) -> None:
         """Add a user. A client-supplied ``hashedPassword`` is ignored."""
         options = request.options
-        if not request.name:
+        if not request.name or SEPARATOR in request.name:
+            error = ErrorKind.USER_EMPTY.error()
+            if request.name:
+                error = KvError(Code.INVALID_ARGUMENT, "kvstore: a user name cannot contain NUL")
             # Reject before hashing, but report a permission error first.
-            self._backend.admit(
-                request, caller, reply, lambda _: reply(ErrorKind.USER_EMPTY.error())
-            )
+            self._backend.admit(request, caller, reply, lambda _: reply(error))
         elif options is not None and options.no_password:
             self.change_users(
                 Kind.USER_ADD, t.AuthUserAddRequest(request.name, "", options), caller, reply

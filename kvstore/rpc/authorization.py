@@ -5,6 +5,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from kvstore.auth.authorize import ANONYMOUS, SYSTEM, Identity, authorize
+from kvstore.auth.identity import SEPARATOR
 from kvstore.auth.simple_tokens import SimpleTokens
 from kvstore.errors import ErrorKind, KvError
 from kvstore.node.replication.reads import Reads
@@ -33,6 +34,13 @@ PUBLIC_WITHOUT_LEADER = (StatusRequest, MemberListRequest, LeaseLeasesRequest)
 Nobody can log in then, and operators need to diagnose the problem. etcd 3.5 and earlier always
 serve them.
 """
+
+
+def _as_user(identity: Identity) -> Identity:
+    """Return the identity of a login or certificate, unless it names a service's principal."""
+    if SEPARATOR in identity.user:
+        raise invalid("A user name cannot contain a NUL character.")
+    return identity
 
 
 class Authorizer:
@@ -98,8 +106,8 @@ class Authorizer:
             try:
                 user = self.sessions.user_of(token, auth)
                 if user is not None:
-                    return Identity(user, revision)
-                return self.tokens.identify(token, revision)
+                    return _as_user(Identity(user, revision))
+                return _as_user(self.tokens.identify(token, revision))
             except KvError:
                 if token.startswith(PREFIX):
                     return self.service_tokens.identify(token, auth.services, revision)
@@ -107,7 +115,7 @@ class Authorizer:
                     raise
             return self.issuers.identify(token, revision)
         if caller.common_name and self._client_cert_auth:
-            return Identity(caller.common_name, revision)
+            return _as_user(Identity(caller.common_name, revision))
         return ANONYMOUS
 
     def when_verifiable(self, token: str | None, then: Callable[[], None]) -> None:

@@ -13,6 +13,7 @@ from kvstore.issuers.trusted import settings_of
 from kvstore.rpc.auth import AuthHandlers
 from kvstore.rpc.backend import Backend
 from kvstore.rpc.context import CallContext, Reply
+from kvstore.rpc.credentials.tokens import is_token
 
 TTL_SECONDS_MAX: Final = 100 * 365 * 86_400
 
@@ -41,6 +42,8 @@ class CredentialHandlers:
             token = ServiceToken(request.name, digest, roles, int(now), expires_at)
             try:
                 _check_ttl(request.ttl)
+                if is_token(request.name):
+                    raise _secret_as_name()
                 check_token(token)
             except KvError as error:
                 reply(error)
@@ -89,7 +92,11 @@ class CredentialHandlers:
         reply: Reply[t.TokenRevokeResponse],
     ) -> None:
         """Delete a service token, which ends its logins and streams."""
-        self._auth.change_users(Kind.TOKEN_REVOKE, request, caller, reply)
+        if is_token(request.name):
+            # Proposing it would write a valid secret to every member's log.
+            self._backend.admit(request, caller, reply, lambda _: reply(_secret_as_name()))
+        else:
+            self._auth.change_users(Kind.TOKEN_REVOKE, request, caller, reply)
 
     def issuer_set(
         self, request: t.IssuerSetRequest, caller: CallContext, reply: Reply[t.IssuerSetResponse]
@@ -139,6 +146,12 @@ class CredentialHandlers:
     ) -> None:
         """Stop trusting an issuer, which ends the streams of its JWTs."""
         self._auth.change_users(Kind.ISSUER_DELETE, request, caller, reply)
+
+
+def _secret_as_name() -> KvError:
+    return ErrorKind.INVALID_CREDENTIAL.detailed(
+        "expected a token's name, not its secret; see 'kvstore token list'"
+    )
 
 
 def _check_ttl(ttl: int) -> None:

@@ -13,6 +13,7 @@ from kvstore.auth.identity import Identity
 from kvstore.commands import Kind, ServiceToken
 from kvstore.errors import ErrorKind, KvError
 from kvstore.node.membership import cluster_version
+from kvstore.rpc.audit_record import line
 from kvstore.rpc.context import ANONYMOUS_CALLER, CallContext
 from kvstore.rpc.credentials.last_use import MERGE_SECONDS
 from tests.kvstore.api.rest.test_basic_auth import basic
@@ -133,6 +134,37 @@ async def test_names_roles_and_limits_are_checked(cluster: Cluster) -> None:
         "role_grant_permission", t.AuthRoleGrantPermissionRequest("app", everything), root
     )
     await assert_rejected(cluster, web, DENIED)
+
+
+@scenario(1, size=1)
+async def test_no_user_login_or_certificate_names_a_principal(cluster: Cluster) -> None:
+    root, host = await set_up(cluster), cluster[0]
+    principal = service_accounts.token_principal("admin")
+    error = await error_of(host, "user_add", t.AuthUserAddRequest(principal, "pw"), root)
+    assert "cannot contain NUL" in error.message
+    authorizer = host.service.handlers.backend.authorizer
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(authorizer, "_client_cert_auth", True)
+        # As for a JWT that another holder of the --auth-token key has signed.
+        patch.setattr(type(authorizer.tokens), "identify", lambda *_: Identity(principal, 99))
+        for caller in (CallContext(common_name=principal), CallContext("login")):
+            assert await error_of(host, "user_list", t.AuthUserListRequest(), caller) == INVALID
+
+
+@scenario(1, size=1)
+async def test_secret_given_as_a_name_is_neither_proposed_nor_audited(cluster: Cluster) -> None:
+    root, host = await set_up(cluster), cluster[0]
+    secret = (await create(host, root, "web")).token or ""
+    index = host.machine.applied_index
+    for method, request, message in (
+        ("token_revoke", t.TokenRevokeRequest(secret), "not its secret"),
+        ("token_create", t.TokenCreateRequest(secret, ["app"]), "not its secret"),
+        ("authenticate", t.AuthenticateRequest(secret), "authentication failed"),
+    ):
+        error = await error_of(host, method, request, root)
+        assert message in error.message
+        assert line("", "", "", method, request, error).arguments["name"] == "(a token)"
+    assert host.machine.applied_index == index
 
 
 @scenario(1, size=1)
