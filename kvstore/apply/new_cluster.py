@@ -11,7 +11,9 @@ from kvstore.types import (
     AuthEnableRequest,
     AuthRoleAddRequest,
     AuthUserAddRequest,
+    AuthUserDeleteRequest,
     AuthUserGrantRoleRequest,
+    TokenRevokeRequest,
 )
 
 if TYPE_CHECKING:
@@ -32,6 +34,20 @@ def enable_initial_auth(state: "ReplicatedState", root_hash: str) -> None:
         state.auth.apply(AuthRoleAddRequest(name=ROOT))
         state.auth.apply(AuthUserGrantRoleRequest(user=ROOT, role=ROOT))
         state.auth.apply(AuthEnableRequest())
+
+
+def enable_restored_auth(state: "ReplicatedState", root_hash: str) -> None:
+    """Enable authentication in a restored state that has it disabled, replacing any root user."""
+    auth = state.auth
+    if ROOT in auth.services.tokens:
+        auth.apply(TokenRevokeRequest(ROOT))
+    if auth.user(ROOT) is not None:
+        auth.apply(AuthUserDeleteRequest(ROOT))
+    auth.apply(AuthUserAddRequest(name=ROOT, hashedPassword=root_hash))
+    if auth.role(ROOT) is None:
+        auth.apply(AuthRoleAddRequest(name=ROOT))
+    auth.apply(AuthUserGrantRoleRequest(user=ROOT, role=ROOT))
+    auth.apply(AuthEnableRequest())
 
 
 def convert_to_new_cluster(

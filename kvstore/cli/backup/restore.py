@@ -106,6 +106,12 @@ def print_restored(
     for alarm in restored.alarms:
         raised = f"{alarm_name(alarm)} of member {alarm.memberID:x}"
         print(f"cleared the old cluster's alarm {raised}", file=sys.stderr)
+    if restored.has_new_root:
+        print(
+            "the source had authentication disabled; enabled it with the root password from "
+            "initial-root-password-hash",
+            file=sys.stderr,
+        )
     cluster = ",".join(
         f"{name}={url}" for name, urls in config.initial_cluster.items() for url in urls
     )

@@ -20,6 +20,7 @@ from typing import Final, Protocol
 import msgspec
 
 from kvstore.apply import StateMachine, convert_to_new_cluster
+from kvstore.apply.new_cluster import enable_restored_auth
 from kvstore.config.server import ServerConfig
 from kvstore.errors import ConfigError
 from kvstore.node.backup.file import Backup, read_backup
@@ -57,12 +58,16 @@ class StateFileReader(Protocol):
 
 
 class Restored(msgspec.Struct, frozen=True):
-    """The result of a restore. ``alarms`` are the old cluster's alarms, which were discarded."""
+    """The result of a restore. ``alarms`` are the old cluster's alarms, which were discarded.
+
+    ``has_new_root`` is set if authentication was enabled with the configured root password.
+    """
 
     identity: MemberIdentity
     revision: int
     key_count: int
     alarms: tuple[AlarmMember, ...]
+    has_new_root: bool = False
 
 
 def restore(
@@ -106,8 +111,12 @@ def restore_state(
 
     See ``restore`` for the arguments and errors.
     """
-    identity = derive(config.name, config.initial_cluster, config.initial_cluster_token)
     machine = backup.machine
+    # Members with different hashes would start from different states, so their IDs must differ.
+    root_hash = "" if machine.auth.enabled else config.initial_root_password_hash
+    identity = derive(config.name, config.initial_cluster, config.initial_cluster_token + root_hash)
+    if root_hash:
+        enable_restored_auth(machine, root_hash)
     if machine.auth.enabled:
         identity = msgspec.structs.replace(identity, root_hash=LOCKED_ROOT)
     alarms = machine.alarms
@@ -118,7 +127,9 @@ def restore_state(
         archive_member(disk, config.data_dir)
         disk.rename(directory, os.path.join(config.data_dir, "member"))
         disk.sync_directory(config.data_dir)
-    return Restored(identity, machine.store.revision, machine.store.key_count, alarms)
+    return Restored(
+        identity, machine.store.revision, machine.store.key_count, alarms, bool(root_hash)
+    )
 
 
 def check_unused(disk: Disk, data_dir: str) -> None:

@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
+import random
 from pathlib import Path
+from types import SimpleNamespace
+from typing import cast
 
 import msgspec
 import pytest
 
-from kvstore.auth.passwords import check_password
+from kvstore.apply.new_cluster import enable_initial_auth
+from kvstore.auth.passwords import check_password, hash_password
+from kvstore.cli.backup.restore import no_loop
 from kvstore.cli.init import commands
 from kvstore.client.config import from_file
 from kvstore.config.server import ServerConfig
@@ -15,6 +20,11 @@ from kvstore.config.sources import load
 from kvstore.errors import ConfigError
 from kvstore.http.tls.contexts import dial_context, server_context
 from kvstore.http.tls.self_check import check_handshake
+from kvstore.node.backup.file import Backup, new_machine
+from kvstore.node.backup.restore import restore_state
+from kvstore.node.identity import LOCKED_ROOT
+from kvstore.types import AuthDisableRequest
+from wal.disk import OsDisk
 
 MEMBERS = ("n1=10.0.0.1", "n2=[fd00::2]:4001", "nö3=N3.example.com:1:2", "n4=fd00::4")
 
@@ -71,6 +81,27 @@ def test_variable_cannot_turn_off_the_tls_of_a_file(prod, port):
         urls("http://0.0.0.0:1", {})
     assert urls("https://0.0.0.0:1", {}) == ("https://0.0.0.0:1",)
     assert urls("http://0.0.0.0:1", {flag: "https://0.0.0.0:2"}) == ("https://0.0.0.0:2",)
+
+
+@pytest.mark.parametrize("source", ["no root", "root", "enabled"])
+def test_restore_with_a_generated_file_always_has_authentication(prod, source):
+    machine, old_hash = new_machine(()), hash_password("old", bytes(16), 4)
+    if source != "no root":
+        enable_initial_auth(machine, old_hash)
+    if source == "root":
+        machine.auth.apply(AuthDisableRequest())
+    config = config_of(prod / "n1")
+    backup = cast("Backup", SimpleNamespace(machine=machine, digest=b""))
+    restored = restore_state(OsDisk(no_loop), backup, config, random.Random(1))
+    assert (machine.auth.enabled, machine.auth.is_root("root")) == (True, True)
+    assert (restored.identity.root_hash, restored.has_new_root) == (
+        LOCKED_ROOT,
+        source != "enabled",
+    )
+    expected = old_hash if source == "enabled" else config.initial_root_password_hash
+    root = machine.auth.user("root")
+    assert root is not None
+    assert root.hashed_password == expected
 
 
 def test_only_ca_certificates_are_readable_by_others(prod):
