@@ -121,7 +121,9 @@ class BaseLiveSettings(Generic[T]):
                 self._pending = None
         finally:
             # If the callback raised SystemExit or was canceled, this instance must not look alive.
-            await self._feed.close()
+            # If another thread is closing the feed, that thread must wait for the report's removal.
+            if not self._feed.closed:
+                await self._feed.close()
 
     async def _apply(self, view: ConfigView) -> None:
         views = [view] if self._good is None else [view, self._good[2]]
