@@ -208,6 +208,7 @@ groups:
     expr: |
       increase(kvstore_proposals_rejected_total[5m]) + increase(kvstore_reads_rejected_total[5m])
         + increase(kvstore_passwords_rejected_total[5m]) > 0
+      or sum without (lane) (increase(kvstore_queue_rejected_total[5m])) > 0
     for: 5m
     labels: {severity: warning}
     annotations:

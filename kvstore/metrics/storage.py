@@ -22,7 +22,7 @@ METRICS: Final[tuple[Metric[Parts], ...]] = (
     Metric(
         "etcd_server_quota_backend_bytes",
         "gauge",
-        "`--quota-backend-bytes`, or `+Inf` if there is no quota",
+        "`--quota-backend-bytes`, lowered to fit a memory limit; `+Inf` if there is no quota",
         lambda parts: parts.quota_bytes or math.inf,
     ),
     # Leases count too, because they alone can fill the quota.

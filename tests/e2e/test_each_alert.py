@@ -273,7 +273,7 @@ def test_alerts_on_buggy_member_with_different_version(
 def test_alerts_on_client_overload(
     new_cluster: ClusterMaker, new_prometheus: PrometheusFactory
 ) -> None:
-    cluster = new_cluster(flags=["--max-connections=60", "--bcrypt-cost=12"])
+    cluster = new_cluster(flags=["--max-connections=60", "--bcrypt-cost=13"])
     prometheus = new_prometheus(cluster)
     member = cluster.leader()
     with member.client() as client:
@@ -282,11 +282,12 @@ def test_alerts_on_client_overload(
         client.user_grant_role("root", "root")
         client.auth_enable()
 
-    def login(_: int) -> None:
+    def login(number: int) -> None:
+        # Distinct names, because identical logins share one check. The last ones time out.
         with member.client() as client:
-            _try_to(lambda: client.authenticate("root", "wrong"))
+            _try_to(lambda: client.authenticate(f"user{number}", "wrong"))
 
-    with ThreadPoolExecutor(20) as pool:
+    with ThreadPoolExecutor(40) as pool:
         prometheus.wait_firing(
             {"KvstoreRequestsRefused"},
             SECONDS,
