@@ -27,13 +27,16 @@ WATCH_BYTES_MAX: Final = 400
 """
 
 _NOT_ASKED: Final = {
-    # Added after 3.4, or specific to kvstore.
-    "/kv/children", "/kv/search", "/kv/history", "/kv/revisions", "/maintenance/log-level",
+    # Added after 3.4.
     "/maintenance/hashkv", "/maintenance/downgrade", "/auth/status",
     # A server-specific database format, and an endless stream.
     "/maintenance/snapshot", "/election/observe",
 }  # fmt: skip
-_ROWS: Final = [row for row in CALLS if row.path and row.path not in _NOT_ASKED]
+_ROWS: Final = [
+    row
+    for row in CALLS
+    if row.path and row.path not in _NOT_ASKED and not row.service.startswith("kvstorepb.")
+]
 _OFTEN: Final = {
     "/kv/put": 44, "/kv/range": 44, "/kv/txn": 44, "/kv/deleterange": 18, "/kv/compaction": 8,
     "/lease/grant": 10, "/lease/revoke": 4, "/lease/keepalive": 4, "/lease/timetolive": 4,
