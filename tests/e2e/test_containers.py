@@ -97,6 +97,7 @@ def end(pods: list[Pod]) -> None:
 
 
 @in_namespaces
+@pytest.mark.long
 def test_pods_bootstrap_cluster_and_replace_member_with_lost_disk(tmp_path: Path) -> None:
     space = bootstrap_cluster(tmp_path)
     lose_a_disk(space, tmp_path)

@@ -148,6 +148,7 @@ def test_replacing_all_members_under_load_loses_no_event(
     )
 
 
+@pytest.mark.long
 def test_one_command_replaces_member_with_lost_directory(
     new_cluster: ClusterMaker, tmp_path: Path
 ) -> None:

@@ -85,6 +85,7 @@ def fill(client: Client) -> None:
     assert client.alarm_list().alarms
 
 
+@pytest.mark.long
 def test_alerts_fire_on_full_quota_and_quorum_loss(
     cluster: Cluster, prometheus: Prometheus
 ) -> None:

@@ -92,6 +92,7 @@ def test_bash_completes_names_verbatim(store: Store, environ: dict[str, str]) ->
 
 
 @pytest.mark.skipif(shutil.which("zsh") is None, reason="zsh is not installed (.ci/packages.txt)")
+@pytest.mark.long
 def test_zsh_completes_names_verbatim(
     store: Store, environ: dict[str, str], tmp_path: Path
 ) -> None:

@@ -61,6 +61,7 @@ def test_user_is_directed_to_readable_prefixes(ann: Page) -> None:
     expect(listed(ann, "Results")).to_have_count(3)
 
 
+@pytest.mark.long
 def test_reader_is_offered_no_writes(ann: Page) -> None:
     show(ann, "#/bulk/shared/")
     expect(ann.get_by_role("navigation", name="Actions").get_by_role("link")).to_have_text(

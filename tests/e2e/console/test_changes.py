@@ -113,6 +113,7 @@ def test_rendered_rows_are_bounded(page: Page, db: Store) -> None:
     assert items.count() == 200
 
 
+@pytest.mark.long
 def test_feed_resumes_after_leader_and_node_failures(open_page: OpenPage, cluster: Cluster) -> None:
     cluster.start()
     leader = cluster.leader()

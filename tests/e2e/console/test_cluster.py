@@ -13,6 +13,7 @@ from tests.e2e.console.conftest import OpenPage, wait_for_preload
 pytestmark = pytest.mark.e2e
 
 
+@pytest.mark.long
 def test_screen_survives_leader_failure(open_page: OpenPage, cluster: Cluster) -> None:
     leader = cluster.leader()
     follower = next(member for member in cluster.members if member is not leader)
@@ -43,6 +44,7 @@ def test_screen_survives_leader_failure(open_page: OpenPage, cluster: Cluster) -
     expect(state).to_have_text("3 members reachable. No problems.")
 
 
+@pytest.mark.long
 def test_screens_open_and_link_to_other_members_after_node_failure(
     open_page: OpenPage, cluster: Cluster
 ) -> None:
@@ -105,7 +107,7 @@ def test_screen_fits_a_phone(open_page: OpenPage, calm_cluster: Cluster) -> None
     expect(page.locator("section.card").first).to_be_visible()
     assert page.evaluate("document.documentElement.scrollWidth <= innerWidth")
     screens = page.get_by_role("navigation", name="Screens").get_by_role("link").all()
-    assert len(screens) == 9
+    assert len(screens) == 12
     for box in [screen.bounding_box() for screen in screens]:
         assert box is not None
         assert 0 <= box["x"] < box["x"] + box["width"] <= 360

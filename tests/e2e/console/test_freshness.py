@@ -141,6 +141,7 @@ def test_page_reloads_after_a_restore(open_page: OpenPage, new_cluster: ClusterM
     expect(page.get_by_role("treeitem")).to_contain_text("new")
 
 
+@pytest.mark.long
 def test_another_cluster_id_keeps_unsaved_changes_and_blocks_writes(
     open_page: OpenPage, calm_cluster: Cluster, db: Store
 ) -> None:

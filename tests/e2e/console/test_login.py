@@ -134,6 +134,7 @@ def test_login_as_another_user_reloads_the_page(guarded: Cluster, open_page: Ope
     expect(page.get_by_role("heading", level=1)).to_have_text("Users and roles")
 
 
+@pytest.mark.long
 def test_only_user_activity_extends_the_session(guarded: Cluster, open_page: OpenPage) -> None:
     page = open_page(guarded.urls[0])
     log_in(page)
@@ -156,6 +157,7 @@ def has_leader(url: str) -> bool:
         return result
 
 
+@pytest.mark.long
 def test_login_waits_for_a_quorum_and_explains_why(
     new_cluster: ClusterMaker, open_page: OpenPage
 ) -> None:

@@ -50,6 +50,7 @@ def test_instances_update_live(page: Page, db: Store) -> None:
     expect(page.get_by_text("The service live has no instances")).to_be_visible()
 
 
+@pytest.mark.long
 def test_drained_instance_stays_drained_after_registering_again(
     page: Page, db: Store, calm_cluster: Cluster
 ) -> None:

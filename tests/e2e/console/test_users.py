@@ -75,6 +75,7 @@ def test_enabling_authentication_creates_root(
     expect(page.get_by_text("Authentication is disabled.")).to_be_visible()
 
 
+@pytest.mark.long
 def test_permission_check_explains_its_result(
     open_page: OpenPage, one: Cluster, client: Client
 ) -> None:
