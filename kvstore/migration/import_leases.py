@@ -138,6 +138,9 @@ class ImportedLeases:
             if remaining.TTL < 0:
                 self._tracked.pop(lease, None)
                 return
+            if remaining.TTL == 0 and tracked.ttl_seconds > 2 * ROUNDED_SECONDS:
+                # An overdue lease reports 0 until it is revoked, which is not a renewal.
+                return
             expires_at = self._clock() + remaining.TTL
             # Scale the margin down for a short lease, which could expire before a renewal is
             # certain.
