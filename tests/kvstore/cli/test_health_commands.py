@@ -15,6 +15,7 @@ from kvstore.doctor import diagnose
 from kvstore.doctor.models import ClusterHealth, EndpointStatus, MemberHealth, Problem
 from kvstore.doctor.probe import EndpointHealth
 from kvstore.errors import ErrorKind
+from kvstore.version import KVSTORE_VERSION
 
 NASTY = "<img src=x>\x1b[2J\n[red]"
 
@@ -24,7 +25,7 @@ def member(number, **more):
         "name": f"n{number}",
         "role": "follower",
         "reachable": True,
-        "version": "0.1.0",
+        "version": KVSTORE_VERSION,
     }
     return MemberHealth(id=f"{number:x}", **(found | more))
 
@@ -63,7 +64,8 @@ def reports(fake, monkeypatch):
         if endpoint.url not in responses:
             return EndpointHealth(EndpointStatus(url=endpoint.url, error="Connection refused"))
         return EndpointHealth(
-            EndpointStatus(url=endpoint.url, member="n1", version="0.1.0"), responses[endpoint.url]
+            EndpointStatus(url=endpoint.url, member="n1", version=KVSTORE_VERSION),
+            responses[endpoint.url],
         )
 
     monkeypatch.setattr(diagnose, "ask", ask)
@@ -77,7 +79,7 @@ def test_doctor_reports_a_healthy_cluster_and_what_it_checked(reports, run):
     code, out, err = run("doctor")
     assert (code, err) == (0, "")
     assert out.endswith(b"no problems found\n")
-    assert b"n1: leader, kvstore 0.1.0" in out
+    assert f"n1: leader, kvstore {KVSTORE_VERSION}".encode() in out
     assert b"checked: leader and majority" in out
 
 
