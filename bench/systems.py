@@ -206,7 +206,7 @@ class System:
 
 
 def free_first_port() -> int:
-    """Return a first port for three nodes, so that several benchmarks can run at once.
+    """Return a first port for three nodes, so that several benchmarks can run concurrently.
 
     Raises:
         BenchError: All candidates are in use.

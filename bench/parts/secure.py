@@ -178,7 +178,7 @@ def tables(results: Results, names: Sequence[str]) -> list[Table]:
         rows.append(row)
     if len(names) == 2:
         header += ["p99, kvstore / etcd", "target"]
-    caption = "Latency of the light client, and the rate that the heavy user reached meanwhile."
+    caption = "Latency of the light client, and the rate that the heavy user reached in that time."
     light = Table(header=header, rows=rows, caption=caption)
     return [table for table in (*rounds.tables(_throughput(results), names), light) if table.rows]
 

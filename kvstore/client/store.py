@@ -50,7 +50,7 @@ class Store(BlockingScope):
     endpoint can be reached. Reads are retried automatically. A write is retried only if it cannot
     have been applied; if that is uncertain, it raises ``UnknownOutcomeError``.
 
-    Writes take a ``message`` that says why the change was made. ``history`` returns it.
+    Writes take a ``message`` that explains why the change was made. ``history`` returns it.
     """
 
     def __init__(self, transport: Transport) -> None:

@@ -34,7 +34,7 @@ SLICE_BYTES: Final = 64 * 1024
 KEPT_BYTES: Final = 1024 * 1024
 LONE_KEPT_BYTES: Final = 64 * 1024 * 1024
 """A member's only large response may keep more, which saves encoding it twice."""
-PIECE_BYTES: Final = 128 * 1024
+BATCH_BYTES: Final = 128 * 1024
 """The approximate size of the deferred records that are encoded together."""
 
 _LONG: Final = (RangeResponse, DeleteRangeResponse, TxnResponse)
@@ -184,24 +184,24 @@ class _SlicedEncoder:
         start, count = 0, SLICE_RECORDS
         while start < len(items):
             # A field is encoded exactly like a message that has only that field.
-            piece = kind(**{name: items[start : start + count]})
+            batch = kind(**{name: items[start : start + count]})
             start += count
-            chunks = encode_chunks(piece)
+            chunks = encode_chunks(batch)
             size = sum(map(len, chunks))
             if self._bytes_left > 0:
                 parts += chunks
             else:
-                parts.append(Deferred(size, partial(_encode_piece, piece, size)))
+                parts.append(Deferred(size, partial(_encode_batch, batch, size)))
             self._bytes_left -= size
             if self._bytes_left <= 0:
-                count = min(count * PIECE_BYTES // size + 1, SLICE_RECORDS)
+                count = min(count * BATCH_BYTES // size + 1, SLICE_RECORDS)
             if self._budget.spent():
                 yield
 
 
-def _encode_piece(piece: Struct, size: int) -> list[bytes]:
+def _encode_batch(batch: Struct, size: int) -> list[bytes]:
     """Encode deferred records. One chunk is cheaper to send, but large values are not copied."""
-    return [encode(piece)] if size <= 2 * PIECE_BYTES else encode_chunks(piece)
+    return [encode(batch)] if size <= 2 * BATCH_BYTES else encode_chunks(batch)
 
 
 def encode_chunks(message: Struct) -> list[bytes]:

@@ -1,4 +1,4 @@
-// The field for the message that says why a change is made.
+// The field for the message that explains why a change is made.
 
 import { bytesOf } from "../lib/bytes.js";
 import { h } from "../lib/dom.js";

@@ -6,7 +6,7 @@ import { plural, size } from "../lib/format.js";
 import { commonEnds, diffLines, runsOf } from "./diff.js";
 import { asLines } from "./value_diff.js";
 
-/** Larger values are described by their size only, since a list compares many at once. */
+/** Larger values are described by their size only, since a list compares many values. */
 const COMPARED_BYTES_MAX = 64 * 1024;
 const EDITS_MAX = 60;
 const SHOWN = 2;

@@ -130,7 +130,7 @@ function exportedFrom(prefix, use) {
   return h("p", {}, "The file was exported from ", h("strong.mono", {}, label), ". ", h("button", { type: "button", on: { click: use } }, `Import to ${label}`));
 }
 
-/** Name the keys, and set aside those that are never written: masks and the reserved namespace. */
+/** Name the keys, and exclude those that are never written: masks and the reserved namespace. */
 function classify({ items, hasMasks }, target, policies) {
   const kindOf = ({ key, value }) => (isReserved(key) ? "reserved" : isMask(value) && (hasMasks || policies.isSecret(key)) ? "masked" : "files");
   const named = items.map(({ name, value }) => ({ key: concat(target, name), value }));
