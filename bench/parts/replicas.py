@@ -1,4 +1,4 @@
-"""The leader's CPU per put with 10,000 watchers on two read replicas. Takes about a minute."""
+"""The leader's CPU per put with 10,000 watchers on two read replicas. Takes 30 s per round."""
 
 from __future__ import annotations
 
@@ -27,6 +27,8 @@ REPLICA_PORTS: Final = (18_700, 18_800)
 WATCHERS: Final = 10_000
 WATCHERS_QUICK: Final = 200
 RATE: Final = 100
+SECONDS_MIN: Final = 8
+"""Long enough for a replica that cannot keep up to become stale."""
 CONNECTIONS: Final = 16
 GOAL_RATIO: Final = 1.5
 
@@ -73,6 +75,7 @@ def measure(options: Options, base_dir: Path) -> Section:
     """
     generator.build()
     watchers = WATCHERS_QUICK if options.quick else WATCHERS
+    seconds = options.seconds if options.quick else max(options.seconds, SECONDS_MIN)
     raise_file_limit(watchers + 1_000)
     system = ours(FIRST_PORT, nodes=3)
     turns: dict[int, list[Turn]] = {0: [], watchers: []}
@@ -85,7 +88,7 @@ def measure(options: Options, base_dir: Path) -> Section:
                 run = generator.watch(
                     system.urls[leader],
                     RATE,
-                    options.seconds,
+                    seconds,
                     CONNECTIONS,
                     count,
                     pids,
@@ -97,7 +100,7 @@ def measure(options: Options, base_dir: Path) -> Section:
                     f"replicas: {count:,} watchers: {turn.leader_us:.0f} µs per put on the leader, "
                     f"{run.missing} events missing, {run.ended} watchers closed"
                 )
-    text = TEXT.format(rate=RATE, watchers=watchers, rounds=options.rounds, seconds=options.seconds)
+    text = TEXT.format(rate=RATE, watchers=watchers, rounds=options.rounds, seconds=seconds)
     runs = turns[0], turns[watchers]
     return section("replicas", "Read replicas", text, [system], [table(runs)], [], [goal(*runs)])
 

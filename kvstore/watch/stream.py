@@ -27,6 +27,12 @@ if TYPE_CHECKING:
 RESPONSE_OVERHEAD_BYTES: Final = 128
 TURNS_BETWEEN_CHECKS: Final = 16
 WATCHERS_BETWEEN_CHECKS: Final = 64
+SEPARATE_RESPONSES_MAX: Final = 4096
+"""Pending revisions share a response if sending them separately to every watcher would exceed this.
+
+A response costs over ten times as much as an event in it, so a burst of writes would otherwise keep
+a member with thousands of watchers busy for many seconds. etcd combines them for slow watchers.
+"""
 NO_WATCH_ID: Final = -1
 """The watch ID of responses that concern no watcher or all watchers."""
 
@@ -367,15 +373,18 @@ class WatchStream:
         return size
 
     def _deliver(self, watcher: Watcher, responses: list[WatchResponse]) -> int:
-        """Send the pending events, one response per revision, and return their size."""
+        """Send the pending events, normally one response per revision, and return their size."""
         events = watcher.pending
         assert events, "pending must be None or non-empty"
         size = watcher.pending_bytes
         watcher.pending = None
         watcher.pending_bytes = 0
         self._record_sent(watcher, len(events))
-        for revision, part in groupby(events, revision_of):
-            self._respond(watcher, revision, list(part), responses)
+        if len(events) == 1 or len(events) * self._hub.watchers > SEPARATE_RESPONSES_MAX:
+            self._respond(watcher, revision_of(events[-1]), events, responses)
+        else:
+            for revision, part in groupby(events, revision_of):
+                self._respond(watcher, revision, list(part), responses)
         return size + RESPONSE_OVERHEAD_BYTES
 
     def _catch_up(self, watcher: Watcher, responses: list[WatchResponse], bytes_max: int) -> int:

@@ -25,6 +25,11 @@ RUN_SECONDS = 0.001
 It is enough for a batch of 64, so the batch's clients get their responses together and their next
 requests form one batch again.
 """
+BACKLOG_SECONDS_MAX = 0.1
+"""While entries are left over, a run may take as long as the rest of the iteration, up to this.
+
+Otherwise, a member that is busy with its own clients would fall ever further behind the leader.
+"""
 
 CHECK_EVERY = 16
 """The number of commands applied between clock reads."""
@@ -102,6 +107,8 @@ class Applier:
         self._queue: deque[Entry] = deque()
         self._enqueued_at = 0.0
         """When entries were enqueued since the last ``run``, or 0.0."""
+        self._paused_at = 0.0
+        """When the last ``run`` ran out of time, or 0.0 if it did not."""
         self._huge: SlicedTask | None = None
         self.state_hashes = StateHashes()
         self.commands_total = 0
@@ -130,9 +137,13 @@ class Applier:
         queue = self._queue
         # Entries are usually enqueued in the same iteration, which saves a clock read.
         began, self._enqueued_at = self._enqueued_at, 0.0
+        paused, self._paused_at = self._paused_at, 0.0
         if self._huge is not None or not queue:
             return
-        until = (began or self._clock()) + RUN_SECONDS
+        began = began or self._clock()
+        until = began + RUN_SECONDS
+        if paused:
+            until = max(until, began + min(began - paused, BACKLOG_SECONDS_MAX))
         apply = self.machine.apply
         now = self._loop.time()
         left = CHECK_EVERY
@@ -144,7 +155,8 @@ class Applier:
                 return
             left -= self._applied(result)
             if left <= 0:
-                if self._clock() >= until:
+                if (checked := self._clock()) >= until:
+                    self._paused_at = checked if queue else 0.0
                     self._wake()
                     return
                 left = CHECK_EVERY

@@ -6,7 +6,7 @@ from kvstore.errors import ErrorKind, KvError
 from kvstore.types import WatchResponse
 from kvstore.watch.hub import REAP_PER_PUBLISH
 from kvstore.watch.limits import WatchLimits
-from tests.kvstore.watch.client import Client, revisions
+from tests.kvstore.watch.client import Client, revision, revisions
 
 
 def test_unread_watcher_buffers_no_more_than_its_limit():
@@ -176,3 +176,19 @@ def test_on_ready_fires_after_the_whole_revision_is_queued():
     client.stream.on_ready = lambda: taken.extend(client.take())
     client.write((b"a", b"1"), (b"b", b"2"))
     assert [len(response.events) for response in taken] == [2]
+
+
+@pytest.mark.parametrize(
+    ("watchers", "expected"),
+    [(1024, [[2], [3], [4], [5]]), (1025, [[2, 3, 4, 5]])],
+)
+def test_pending_revisions_share_a_response_only_with_many_watchers(watchers, expected):
+    client = Client()
+    for _ in range(watchers):
+        client.create(b"a")
+    client.take()
+    for _ in range(4):
+        client.put(b"a")
+    responses = client.take()
+    assert [revisions(response) for response in responses] == expected * watchers
+    assert all(revision(response) == revisions(response)[-1] for response in responses)
