@@ -25,11 +25,16 @@ class Peer(msgspec.Struct, gc=False):
     note: Any = None
 
 
+def address_of(transport: asyncio.BaseTransport) -> str:
+    """Return the IP address of an accepted connection's client, or "" for a Unix socket."""
+    name = transport.get_extra_info("peername")
+    return str(name[0]) if isinstance(name, tuple) else ""
+
+
 def peer_of(transport: asyncio.BaseTransport) -> Peer:
     """Return the client of an accepted connection."""
-    name = transport.get_extra_info("peername")
     return Peer(
-        str(name[0]).encode() if isinstance(name, tuple) else b"",
+        address_of(transport).encode(),
         transport.get_extra_info("sslcontext") is not None,
         transport.get_extra_info("peercert"),
     )

@@ -263,8 +263,7 @@ class Application:
         self, request: web.Request, response: HttpResponse, details: TaskRequest
     ) -> web.Response:
         """Convert a response. A long one counts against its client until it is sent."""
-        task = asyncio.current_task()
-        if response.slices is not None and task is not None:
+        if response.slices is not None and (task := asyncio.current_task()) is not None:
             # aiohttp handles each request and sends its response in a task of its own.
             release = self._service.sending(details.caller, details.outcome)
             task.add_done_callback(lambda _: release())

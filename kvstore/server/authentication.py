@@ -7,7 +7,7 @@ from kvstore.api.caller_headers import caller_of
 from kvstore.api.response import HttpStatusError
 from kvstore.console.csrf import CsrfPolicy
 from kvstore.errors import Code
-from kvstore.http.peer import peer_of
+from kvstore.http.peer import address_of
 from kvstore.rpc.context import ANONYMOUS_CALLER, CallContext
 from kvstore.rpc.service import Service
 from kvstore.tracing.propagation import read
@@ -43,9 +43,10 @@ class RequestCallers:
         return self._detailed(ANONYMOUS_CALLER, request)
 
     def _detailed(self, caller: CallContext, request: web.BaseRequest) -> CallContext:
-        if request.transport is None:
+        transport = request.transport
+        if transport is None:
             return caller
-        address = peer_of(request.transport).address.decode()
+        address = address_of(transport)
         if not self._service.needs_details:
             return msgspec.structs.replace(caller, address=address)
         trace = read([(name.lower(), value) for name, value in request.raw_headers])

@@ -109,8 +109,9 @@ class FairQueue:
         """Count a new job as in flight and return True, or return False if it must wait."""
         if share.waiting or self._is_blocked(share):
             return False
-        # Idle time earns no credit.
-        share.used = max(share.used, self._floor)
+        if share.used < self._floor:
+            # Idle time earns no credit.
+            share.used = self._floor
         return self._take(share, cost, is_next=not self._ready)
 
     def enqueue(self, share: Share, job: Job) -> None:
@@ -182,7 +183,8 @@ class FairQueue:
 
     def _take(self, share: Share, cost: float, *, is_next: bool) -> bool:
         if is_next and self._in_flight + _ROUNDING < self.window:
-            self._floor = max(self._floor, share.used)
+            if share.used > self._floor:
+                self._floor = share.used
             self._horizon = self._floor + cost
             self._has_advanced = True
         elif share.used >= self._horizon + QUANTUM_SECONDS:

@@ -69,7 +69,9 @@ class FairInterceptor:
         """Return a single-key read handler that waits for its client's turn."""
         scheduler = self._scheduler
         by_token, by_address = scheduler.clients.by_token, scheduler.clients.by_address
-        linearizable = partial(get, is_serializable=False)
+
+        def linearizable(key: bytes, caller: CallContext, reply: Reply[Any]) -> None:
+            get(key, caller, reply, is_serializable=False)
 
         def stale(request: t.RangeRequest, caller: CallContext, reply: Reply[Any]) -> None:
             get(request.key, caller, reply, is_serializable=True)
@@ -121,10 +123,17 @@ class FairInterceptor:
     def _range(
         self, handler: Handler, request: t.RangeRequest, caller: CallContext, reply: Reply[Any]
     ) -> _Cancel:
+        scheduler = self._scheduler
+        if not request.range_end:
+            if scheduler.skip and scheduler.clients.of(caller) is scheduler.lone:
+                scheduler.skip -= 1
+                handler(request, caller, reply)
+                return None
+            return scheduler.submit(READS, READ_SECONDS, 0, handler, request, caller, reply)
         scanned = self._keys_in(request) if costs.is_scan(request) else 0
         kind = LISTS if scanned >= LIST_KEYS_MIN or self._is_list(request) else READS
         cost = READ_SECONDS + scanned * costs.SCAN_SECONDS
-        return self._scheduler.submit(kind, cost, 0, handler, request, caller, reply)
+        return scheduler.submit(kind, cost, 0, handler, request, caller, reply)
 
     def _txn(
         self, handler: Handler, request: t.TxnRequest, caller: CallContext, reply: Reply[Any]

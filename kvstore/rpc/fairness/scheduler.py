@@ -41,6 +41,7 @@ STRIDE: Final = 61
 A prime, so that it does not lock onto a repeating pattern of calls.
 """
 CHEAP_SECONDS: Final = 0.0002
+ESTIMATE_SECONDS_MAX: Final = 2 * WINDOW_SECONDS_MIN
 
 LONE_LIST_SECONDS: Final = 0.04
 """The window for a lone client's lists. It keeps the member busy, and bounds their memory."""
@@ -199,7 +200,11 @@ class Scheduler:
         client = self.clients.of(caller)
         client.idle_periods = 0
         lane, share = self.lanes[kind], client.shares[kind]
-        cost = own_cost if kind == WRITES else _read_cost(kind, own_cost, share)
+        cost = own_cost
+        if kind != WRITES:
+            # Estimate a read from the client's previous one. The real cost is charged at its end.
+            last = share.last_cost or (ESTIMATE_SECONDS_MAX if kind == LISTS else 0.0)
+            cost += last if last < ESTIMATE_SECONDS_MAX else ESTIMATE_SECONDS_MAX
         call = Call(
             self, lane, client, share, handler, request, caller, reply,
             cost, own_cost, size_bytes, 0,
@@ -321,12 +326,6 @@ class Scheduler:
             lane.tick(now, TICK_SECONDS)
         is_needed = any(lane.waiting for lane in self.lanes)
         self._timer = self._loop.call_later(TICK_SECONDS, self._tick) if is_needed else None
-
-
-def _read_cost(kind: int, own_cost: float, share: Share) -> float:
-    """Estimate a read from the client's previous one. The real cost is charged at its end."""
-    limit = 2 * WINDOW_SECONDS_MIN
-    return own_cost + min(share.last_cost or (limit if kind == LISTS else 0.0), limit)
 
 
 def _needed_majority(call: Call, response: object) -> bool:

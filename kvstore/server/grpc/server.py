@@ -12,7 +12,7 @@ from kvstore.http.h2.header_blocks import MalformedHeaders
 from kvstore.http.h2.hpack_decode import Field
 from kvstore.http.h2.protocol import Http2Protocol
 from kvstore.http.h2.server_connection import Http2Connection
-from kvstore.http.peer import peer_of
+from kvstore.http.peer import address_of
 from kvstore.http.tls.hostnames import common_name
 from kvstore.rpc.context import Sending, unaccounted
 from kvstore.server.counters import Counters
@@ -112,7 +112,7 @@ class GrpcProtocol(Http2Protocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Record the client's address and the common name of its certificate."""
-        self._address = peer_of(transport).address.decode()
+        self._address = address_of(transport)
         # The certificate is verified. The service decides whether it identifies a user.
         self._common_name = common_name(transport.get_extra_info("peercert"))
         super().connection_made(transport)
