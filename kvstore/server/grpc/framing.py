@@ -61,7 +61,7 @@ class MessageBuffer:
         count = len(self.messages)
         if part:
             taken = min(max(self.wanted_bytes, PREFIX_BYTES) - len(part), end - start)
-            part += data[start : start + taken]
+            part += memoryview(data)[start : start + taken]
             start += taken
             if not self.wanted_bytes and len(part) == PREFIX_BYTES:
                 self.wanted_bytes = self._size(part, 0)
@@ -71,7 +71,7 @@ class MessageBuffer:
             if len(part) != self.wanted_bytes:
                 self._count_chunk()
                 return False
-            self.messages.append(Message(bytes(part[PREFIX_BYTES:]), part[0] == 1))
+            self.messages.append(Message(bytes(memoryview(part)[PREFIX_BYTES:]), part[0] == 1))
             part.clear()
             self._chunks = self.wanted_bytes = 0
         while end - start >= PREFIX_BYTES:
