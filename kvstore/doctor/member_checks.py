@@ -112,7 +112,31 @@ def _alarms(_: ClusterHealth, member: MemberHealth) -> Iterator[Problem]:
         )
 
 
+def _replica_memory(member: MemberHealth) -> Problem | None:
+    capacity = member.memory_capacity_bytes
+    if member.role != "replica" or not capacity:
+        return None
+    used = (member.db_size_bytes or 0) / capacity
+    if used <= QUOTA_WARNING:
+        return None
+    return Problem(
+        id="replica-memory-low",
+        severity="critical" if used > QUOTA_CRITICAL else "warning",
+        member=member.display_name,
+        title=f"The replica {member.display_name} holds {used:.0%} of the {size(capacity)} that "
+        "fit its memory limit",
+        advice="A replica cannot stop writes. If the store grows beyond 100%, it fails its "
+        "readiness check, then runs out of memory and cannot restart. Give it as much memory as "
+        "the voters and restart it, or delete keys and compact.",
+        command="kvstore endpoint status --cluster -w table",
+        runbook="docs/operations/space.md#memory",
+    )
+
+
 def _quota(cluster: ClusterHealth, member: MemberHealth) -> Iterator[Problem]:
+    if problem := _replica_memory(member):
+        yield problem
+        return
     if not member.db_quota_bytes or member.db_size_bytes is None or "NOSPACE" in member.alarms:
         return
     used = member.db_size_bytes / member.db_quota_bytes

@@ -94,6 +94,7 @@ class MemberHealth(msgspec.Struct, frozen=True, kw_only=True):
             started.
         started_unix_seconds: When its process started; distinguishes processes with one member ID.
         settings: Empty for older versions.
+        memory_capacity_bytes: The largest store that fits its memory limit; None without a limit.
     """
 
     id: str = ""
@@ -131,6 +132,7 @@ class MemberHealth(msgspec.Struct, frozen=True, kw_only=True):
     rejected_connection: str = ""
     peer_url_error: str = ""
     disk_full_error: str = ""
+    memory_capacity_bytes: int | None = None
     compaction_age_seconds: float | None = None
     started_unix_seconds: float | None = None
     settings: tuple[SettingValue, ...] = ()

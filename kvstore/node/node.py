@@ -35,6 +35,7 @@ from kvstore.node.maintenance.memory_budget import (
     tail_bytes,
 )
 from kvstore.node.maintenance.memory_sweeper import MemorySweeper
+from kvstore.node.maintenance.replica_memory import ReplicaMemory
 from kvstore.node.membership.changes import MembershipChanges
 from kvstore.node.membership.cluster_version import VersionNegotiator
 from kvstore.node.membership.data_loss import LostMembers
@@ -167,6 +168,8 @@ class Node:
         self._wire_driver()
         self._add_membership(recovery.bootstrap_info, environment.wall_clock or loop.time)
         self._add_maintenance(environment.disk)
+        if environment.memory_limit is not None:
+            self.replica_memory = ReplicaMemory(self.view, environment.memory_limit)
         self.hub.rebase(recovery.machine.store)
 
     # --- components -------------------------------------------------------------------------------

@@ -25,6 +25,8 @@ class NodeStatus:
         link_error: Returns the last connection error for a member, or "" if it is linked.
         rejected_connection: Returns why an incoming peer connection was recently rejected, or "".
         peer_url_error: Why peers cannot reach this member at its registered URL; "" if they can.
+        memory_capacity_bytes: The largest store that fits the memory limit; None without a limit.
+        memory_error: Why this replica is about to run out of memory; "" if it is not.
         fresh_until: The time at which a replica becomes stale; None on voters and learners.
         failed: Completes when this member fails.
         timeout_seconds: The server's request timeout.
@@ -51,6 +53,8 @@ class NodeStatus:
         self.link_error = network.link_error
         self.rejected_connection = network.rejected_connection
         self.peer_url_error = ""
+        self.memory_capacity_bytes: int | None = None
+        self.memory_error = ""
         self.fresh_until: float | None = None
         self.failed = failed
         self.timeout_seconds = timeout_seconds

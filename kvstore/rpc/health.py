@@ -58,7 +58,7 @@ class HealthHandlers:
 
         Args:
             names: Any of ``data_corruption``, ``serializable_read``, ``linearizable_read``,
-                ``non_learner``, ``disk_space`` and ``peer_url``.
+                ``non_learner``, ``disk_space``, ``memory`` and ``peer_url``.
             reply: Receives each check's reason for failure ("" if it passed), in the given order.
         """
         results = dict.fromkeys(names, "")
@@ -67,6 +67,7 @@ class HealthHandlers:
             "serializable_read": self._local_read,
             "non_learner": self._learner,
             "disk_space": self._disk_space,
+            "memory": lambda: self._backend.view.memory_error,
         }
         # The read goes first: a member that just started learns its role only by catching up.
         waiting = [

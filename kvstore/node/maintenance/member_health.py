@@ -209,6 +209,7 @@ class MemberHealthSampler:
             rejected_connection=view.rejected_connection(),
             peer_url_error=view.peer_url_error,
             disk_full_error=str(self._wal.spares.full or ""),
+            memory_capacity_bytes=view.memory_capacity_bytes,
         )
 
     def _series(self) -> Series:

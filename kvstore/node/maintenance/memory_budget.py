@@ -41,15 +41,25 @@ def capacity_bytes(limit: MemoryLimit) -> int:
 def fit_quota(config: ServerConfig, limit: MemoryLimit | None) -> ServerConfig:
     """Return the settings with a quota that fits the limit, and warn if it had to be lowered."""
     quota = config.quota_bytes
-    if limit is None or (quota is not None and quota <= capacity_bytes(limit)):
+    if limit is None:
         return config
     capacity = capacity_bytes(limit)
+    if quota is not None and quota <= capacity:
+        # A replica's store follows the voters' quota, and may be too large to load.
+        log.info(
+            "the memory limit of %s (%s) fits %s of data",
+            mib(limit.size_bytes),
+            limit.source,
+            mib(capacity),
+        )
+        return config
     advice = "set --quota-backend-bytes"
     if quota is not None:
         needed = mib(needed_bytes(quota) + limit.unusable_bytes)
         advice = f"raise the limit to {needed}, or lower --quota-backend-bytes"
     log.warning(
-        "the memory limit of %s (%s) is too small for %s, so NOSPACE is raised at %s of data: %s",
+        "the memory limit of %s (%s) is too small for %s, so NOSPACE is raised at %s of data: %s. "
+        "A read replica raises no alarm, and runs out of memory if the store is much larger",
         mib(limit.size_bytes),
         limit.source,
         "an unlimited store" if quota is None else f"the quota of {mib(quota)}",

@@ -223,6 +223,10 @@ CASES: dict[str, tuple[ClusterHealth, list[tuple[str, str, str]]]] = {
         ),
         [("disk-full", "warning", "n2")],
     ),
+    "a replica nears its memory limit": (
+        a_cluster(a_member(4, role="replica", db_size_bytes=85, memory_capacity_bytes=100)),
+        [("replica-memory-low", "warning", "n4")],
+    ),
     "a member listens at the wrong peer URL": (
         a_cluster(a_member(2, peer_url_error="Connection refused")),
         [("peer-url-unreachable", "warning", "n2")],

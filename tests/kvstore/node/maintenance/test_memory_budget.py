@@ -2,15 +2,19 @@
 
 import asyncio
 
+import msgspec
 import pytest
 
 from kvstore import types as t
 from kvstore.config.server import ServerConfig
+from kvstore.doctor.cluster_checks import problems
 from kvstore.errors import ErrorKind, KvError
 from kvstore.node.maintenance.memory_budget import MIB, fit_quota, needed_bytes
 from kvstore.runtime.memory_limit import MemoryLimit
 from tests.support.cluster import Cluster
-from tests.support.scenario import scenario
+from tests.support.operator import Operator
+from tests.support.readiness import failed_checks
+from tests.support.scenario import run_scenario, scenario
 
 
 @pytest.mark.parametrize(
@@ -54,6 +58,43 @@ async def test_smallest_member_stops_writes_through_others_and_recovers(cluster:
     await leader.call("compact", t.CompactionRequest(leader.machine.store.revision))
     await cluster.wait(lambda: not leader.machine.alarms)
     await leader.put(b"k", b"v")
+
+
+@pytest.mark.parametrize("quota", [0, MIB], ids=["lowered quota", "quota that fits"])
+def test_small_replica_reports_its_memory_without_stopping_writes(
+    quota: int, caplog: pytest.LogCaptureFixture
+) -> None:
+    async def outgrow(cluster: Cluster) -> None:
+        [voter] = cluster.hosts
+        replica = cluster.new_host()
+        replica.config = msgspec.structs.replace(replica.config, quota_backend_bytes=quota)
+        replica.memory_limit = MemoryLimit(MIB, "test")
+        await Operator(cluster).add(replica, replica=True)
+        assert await failed_checks(replica) == {}
+        for _ in range(3):
+            await voter.put(b"k", bytes(400_000))
+        await cluster.wait(lambda: replica.node.view.memory_error)
+        error = replica.node.view.memory_error
+        assert "memory limit of 1.0 MiB (test)" in error
+        assert await failed_checks(replica) == {"memory": error}
+        assert (await replica.call("status", t.StatusRequest())).errors == [error]
+        health = await voter.call("cluster_health", t.StatusRequest())
+        critical = [(it.id, it.member) for it in problems(health) if it.severity == "critical"]
+        assert critical == [("replica-memory-low", replica.config.name)]
+        assert caplog.text.count(error) == 1
+        await voter.put(b"k", b"v")
+
+        alarm = t.AlarmRequest(t.AlarmAction.ACTIVATE, voter.member_id, t.AlarmType.NOSPACE)
+        await voter.call("alarm", alarm)
+        await cluster.wait(lambda: not replica.node.view.memory_error)
+        await voter.call("alarm", msgspec.structs.replace(alarm, action=t.AlarmAction.DEACTIVATE))
+        await cluster.wait(lambda: replica.node.view.memory_error)
+
+        await voter.call("compact", t.CompactionRequest(voter.machine.store.revision))
+        await cluster.wait(lambda: not replica.node.view.memory_error)
+        assert await failed_checks(replica) == {}
+
+    run_scenario(outgrow, seed=1, size=1)
 
 
 @scenario(1, snapshot_count=0, snapshot_catchup_entries=1)
