@@ -44,7 +44,8 @@ def ask(client: Client, endpoint: Endpoint, seconds: float) -> EndpointHealth:
     try:
         health = request.ask()
     except KvError as error:
-        seen = EndpointStatus(url=endpoint.url, error=error.message, is_rejection=True)
+        reason = f"{error.message} ({error.hint.rstrip('.')})" if error.hint else error.message
+        seen = EndpointStatus(url=endpoint.url, error=reason, is_rejection=True)
     except (OSError, http.client.HTTPException, msgspec.DecodeError) as error:
         is_protocol_error = not isinstance(error, OSError) or isinstance(
             error, ssl.SSLError | ConnectionResetError
@@ -104,6 +105,14 @@ class _HealthRequest:
                 return _from_status(self._client, self._client.status(self._endpoint))
             if login is None or not is_stale_token(error):
                 raise
+            password = login.requested_by(error)
+        if password:
+            try:
+                return self._get(password)
+            except KvError as error:
+                # The member may have found a leader since.
+                if not is_stale_token(error):
+                    raise
         return self._get(transport.token(stale=token or None))
 
     def _get(self, token: str) -> ClusterHealth:

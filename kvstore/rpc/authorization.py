@@ -8,14 +8,23 @@ from kvstore.auth.authorize import ANONYMOUS, SYSTEM, Identity, authorize
 from kvstore.auth.identity import SEPARATOR
 from kvstore.auth.simple_tokens import SimpleTokens
 from kvstore.errors import ErrorKind, KvError
+from kvstore.node.auth_worker import AuthWorker
+from kvstore.node.login_queue import Login
 from kvstore.node.replication.reads import Reads
 from kvstore.node.revocations import Revocations
 from kvstore.node.status import NodeStatus
 from kvstore.rpc.context import CallContext, Reply, nothing
 from kvstore.rpc.credentials.issuers import IssuerVerifier, KeysUnavailableError
-from kvstore.rpc.credentials.tokens import PREFIX, ServiceTokens, invalid
+from kvstore.rpc.credentials.tokens import PREFIX, ServiceTokens, invalid, is_token
 from kvstore.rpc.sessions import Sessions
-from kvstore.types import LeaseLeasesRequest, MemberListRequest, Record, StatusRequest
+from kvstore.types import (
+    NO_LOGIN_HINT,
+    LeaseLeasesRequest,
+    MemberListRequest,
+    Record,
+    StatusRequest,
+    decode_password_header,
+)
 
 if TYPE_CHECKING:
     # Importing the JWT library adds a tenth to startup time, and few nodes need it.
@@ -28,11 +37,11 @@ STALE = (ErrorKind.AUTH_OLD_REVISION.error(), ErrorKind.USER_EMPTY.error())
 """The errors that apply returns for an outdated or unknown identity."""
 
 UNKNOWN_USER = (ErrorKind.USER_EMPTY.error(), ErrorKind.INVALID_AUTH_TOKEN.error())
-PUBLIC_WITHOUT_LEADER = (StatusRequest, MemberListRequest, LeaseLeasesRequest)
-"""Requests that are served without a token while there is no leader.
+DIAGNOSTIC = (StatusRequest, MemberListRequest, LeaseLeasesRequest)
+"""Requests that are served without a login while there is no leader.
 
-Nobody can log in then, and operators need to diagnose the problem. etcd 3.5 and earlier always
-serve them.
+Nobody can log in then, and operators need to diagnose the problem. A cluster that began with
+authentication enabled requires a password instead. Others serve anyone, as etcd 3.5 always does.
 """
 
 
@@ -51,6 +60,7 @@ class Authorizer:
         tokens: Verifies login tokens.
         service_tokens: Verifies service tokens.
         issuers: Verifies the JWTs of trusted issuers.
+        worker: Checks passwords.
         wall_clock: Returns Unix time.
         client_cert_auth: Whether ``--client-cert-auth`` is set.
         token_seconds: The lifetime of a token.
@@ -64,6 +74,7 @@ class Authorizer:
         tokens: "SimpleTokens | JwtTokens",
         service_tokens: ServiceTokens,
         issuers: IssuerVerifier,
+        worker: AuthWorker,
         wall_clock: Callable[[], float],
         *,
         client_cert_auth: bool,
@@ -71,6 +82,7 @@ class Authorizer:
     ) -> None:
         self._view = view
         self._reads = reads
+        self._worker = worker
         self._client_cert_auth = client_cert_auth
         self.revocations = revocations
         self.tokens = tokens
@@ -199,10 +211,12 @@ class Authorizer:
         """
 
         def conclude() -> None:
-            if rejection in UNKNOWN_USER and isinstance(request, PUBLIC_WITHOUT_LEADER):
-                then(ANONYMOUS)
-            else:
+            if rejection not in UNKNOWN_USER or not isinstance(request, DIAGNOSTIC):
                 reply(rejection)
+            elif self._view.identity.root_hash:
+                self._admit_by_password(rejection, request, caller, reply, then)
+            else:
+                then(ANONYMOUS)
 
         def current(error: KvError | None) -> None:
             if error is not None:
@@ -227,6 +241,50 @@ class Authorizer:
         else:
             recheck_deadline = self._view.now() + RECHECK_SECONDS_MAX
             self._reads.submit(current, min(recheck_deadline, deadline))
+
+    def _admit_by_password(
+        self,
+        rejection: KvError,
+        request: Record,
+        caller: CallContext,
+        reply: Reply[Any],
+        then: Callable[[Identity], None],
+    ) -> None:
+        """Admit one request by the password in its header, which needs no leader."""
+        login = decode_password_header(caller.token)
+        if login is None:
+            hint = f"{rejection.hint} {NO_LOGIN_HINT}".lstrip()
+            reply(KvError(rejection.code, rejection.message, hint=hint))
+            return
+        if is_token(login.password):
+            service = CallContext(login.password)
+            self._admit_settled(request, service, self._view.now(), reply, then, None)
+            return
+        revision = self._view.machine.auth.revision
+
+        def checked(is_valid: bool | KvError) -> None:
+            machine, identity = self._view.machine, Identity(login.name, revision)
+            try:
+                if isinstance(is_valid, KvError):
+                    raise is_valid
+                if not is_valid:
+                    failed = ErrorKind.AUTH_FAILED.error()
+                    failed.hint = "This member has no leader, and uses its last known passwords."
+                    raise failed
+                if machine.auth.revision != revision:
+                    raise ErrorKind.AUTH_OLD_REVISION.error()
+                authorize(machine.auth, identity, request, machine.lessor)
+            except KvError as error:
+                reply(error)
+                return
+            then(identity)
+
+        user = self._view.machine.auth.user(login.name)
+        hashed = None if user is None else user.hashed_password
+        deadline = self._view.now() + self._view.timeout_seconds
+        self._worker.check(
+            Login(caller.address, login.name, login.password, hashed, deadline, checked)
+        )
 
     def stale_error(self, identity: Identity) -> KvError | None:
         """Return an error if auth changed during a long read, so its result must be withheld."""

@@ -122,6 +122,7 @@ def _create_authorizer(node: Node) -> Authorizer:
         node.tokens,
         ServiceTokens(LastUse(node.view, node.peers), node.wall_clock, node.secret_rng),
         issuers,
+        node.auth_worker,
         node.wall_clock,
         client_cert_auth=node.config.client_cert_auth,
         token_seconds=node.config.token_seconds,

@@ -17,6 +17,7 @@ from kvstore.types.credentials import *
 from kvstore.types.kv import *
 from kvstore.types.lease import *
 from kvstore.types.maintenance import *
+from kvstore.types.password_header import *
 from kvstore.types.policy import *
 from kvstore.types.redaction import *
 from kvstore.types.rollout import *

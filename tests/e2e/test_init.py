@@ -148,6 +148,25 @@ def reset_password(site: Site) -> None:
     assert site.run("get", "a") == "a\n1\n"
 
 
+def test_first_member_rejects_anonymous_clients_and_can_be_diagnosed(tmp_path: Path) -> None:
+    with contextlib.ExitStack() as stack:
+        site = Site(tmp_path / "prod", stack)
+        site.spawn("n1", site.admin, "serve", f"--config-file={site.directory}/n1/kvstore.yaml")
+        endpoint = f"--endpoints=https://127.0.0.1:{site.ports['n1']}"
+
+        def anonymously(*arguments: str) -> bytes:
+            done = kvstore(*arguments, endpoint, f"--cacert={site.directory}/ca.pem")
+            assert done.returncode != 0
+            return done.stdout + done.stderr
+
+        wait_for("a rejection", lambda: b"reach a leader" in anonymously("doctor"), READY_SECONDS)
+        assert b"user name is empty" in anonymously("member", "list", "--consistency=s")
+        assert "n3" in site.run("member", "list", "--consistency=s")
+        assert "no leader" in site.run("endpoint", "status", endpoint)
+        done = kvstore("doctor", environ={"KVSTORE_CONFIG": str(site.admin)})
+        assert b"lost quorum: 1 of 3 members respond" in done.stdout
+
+
 def test_secure_cluster_from_creation_to_new_addresses(tmp_path: Path) -> None:
     with contextlib.ExitStack() as stack:
         site = Site(tmp_path / "prod", stack)

@@ -59,7 +59,7 @@ WITHOUT_LOG_IN: Final = frozenset(
     }
 )
 """Requests that are first tried without logging in. Logging in requires a leader, but members serve
-these anonymously even when there is none.
+these even when there is none: anonymously, or after asking for the password.
 """
 
 WRITES: Final = frozenset({"/v3/kv/put", "/v3/kv/txn"})
@@ -308,6 +308,16 @@ class Failover(ABC, Generic[A]):
         except KvError as error:
             if self.login is None or not is_stale_token(error):
                 raise
+            password = self.login.requested_by(error)
+        if password:
+            try:
+                return await self._send_with_failover(
+                    path, body, password, deadline, safe=safe, only=only
+                )
+            except KvError as error:
+                # The member may have found a leader since, or may know only an earlier password.
+                if not is_stale_token(error) and error != ErrorKind.AUTH_FAILED.error():
+                    raise
         token = await self._token(deadline, only, stale=token)
         return await self._send_with_failover(path, body, token, deadline, safe=safe, only=only)
 

@@ -12,7 +12,11 @@ from typing import Any, Final
 from kvstore.client.transport.json_codec import encode
 from kvstore.client.transport.retry import UnreachableError
 from kvstore.errors import Code, ErrorKind, KvError
-from kvstore.types import AuthenticateRequest
+from kvstore.types import (
+    NO_LOGIN_HINT,
+    AuthenticateRequest,
+    encode_password_header,
+)
 
 REREAD_SECONDS: Final = 60.0
 """How often a token file is read again. It is also read again when its token is rejected."""
@@ -45,6 +49,11 @@ class Login:
     def arguments(self) -> dict[str, Any]:
         """Return the keyword arguments that give another client these credentials."""
         return {"user": self.name, "password": self.password}
+
+    def requested_by(self, error: KvError) -> str:
+        """Return the password as a token if a member without a leader asks for it, or else ""."""
+        is_requested = self.name and NO_LOGIN_HINT in error.hint
+        return encode_password_header(self.name, self.password) if is_requested else ""
 
     def forget(self) -> None:
         """Discard any login in progress, whose thread does not survive a fork."""

@@ -179,6 +179,9 @@ def test_login_waits_for_a_quorum_and_explains_why(
         expect(dialog).to_contain_text("Cannot log in: the cluster has no leader")
         expect(dialog).to_contain_text(f"1 of 3 members reachable: {first.name}.")
         expect(dialog).to_contain_text(f"start {others[0].name} and {others[1].name}")
+    # A cluster that began with authentication rejects the anonymous health request.
+    late.route("**/v1/cluster/health", lambda route: route.fulfill(status=401, json={}))
+    expect(late.get_by_role("alert")).to_contain_text("Run 'kvstore doctor' with your credentials")
     others[0].start()
     expect(early.get_by_role("button", name="Log out ann")).to_be_visible(timeout=30_000)
     expect(late.get_by_role("alert")).to_be_hidden()

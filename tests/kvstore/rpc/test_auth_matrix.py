@@ -40,6 +40,7 @@ ROWS: list[tuple[str, Any, Iterable[str]]] = [
     ("range", t.RangeRequest(b"k"), READERS),
     ("range", t.RangeRequest(b"k", serializable=True), READERS),
     ("range", t.RangeRequest(b"k", b"z"), ROOT),
+    ("range_stream", t.RangeRequest(b"k", serializable=True), READERS),
     ("put", t.PutRequest(b"k"), WRITERS),
     ("put", t.PutRequest(b"k", prev_kv=True), BOTH),
     ("put", t.PutRequest(b"k", lease=LEASE), WRITERS),
@@ -139,15 +140,16 @@ ROWS: list[tuple[str, Any, Iterable[str]]] = [
     ("auth_disable", t.AuthDisableRequest(), ROOT),
 ]
 
+WAITING = "no response yet"
 AUTH_ERRORS = {ErrorKind.USER_EMPTY.message, ErrorKind.PERMISSION_DENIED.message}
 
 
 def test_matrix_covers_every_rpc() -> None:
-    assert {row.method for row in CALLS if row.path} == {method for method, _, _ in ROWS}
+    assert {row.method for row in CALLS} == {method for method, _, _ in ROWS}
 
 
 async def stream_error(host: Host, method: str, request: Any, caller: CallContext) -> str:
-    """Return a stream's first error, or "" if it responds or keeps waiting."""
+    """Return a stream's first error, "" if it responds, or ``WAITING``."""
     stream = host.run(getattr(host.service, method), request, caller)
     assert inspect.isasyncgen(stream)
     assert host.process is not None
@@ -157,7 +159,7 @@ async def stream_error(host: Host, method: str, request: Any, caller: CallContex
         if not done:
             first.cancel()
             await asyncio.wait([first])
-            return ""
+            return WAITING
         error = first.exception()
         assert error is None or isinstance(error, KvError), error
         return "" if error is None else error.message
@@ -181,11 +183,11 @@ async def watch_error(host: Host, request: t.WatchCreateRequest, caller: CallCon
 
 async def message(host: Host, method: str, request: Any, caller: CallContext) -> str:
     """Return a call's error message, or "" if it succeeds."""
-    if method == "open_watch":
-        return await watch_error(host, request, caller)
-    if method in ("observe", "snapshot", "search"):
+    if method in ("observe", "snapshot", "search", "range_stream"):
         return await stream_error(host, method, request, caller)
     try:
+        if method == "open_watch":
+            return await watch_error(host, request, caller)
         await host.call(method, request, caller)
     except KvError as error:
         return error.message

@@ -62,23 +62,27 @@ export function logIn() {
 async function explain(container, button) {
   do {
     const { has_leader: hasLeader } = await fetchJson("GET", "/ui/session");
-    // Without a leader, members serve this without authentication.
+    // Without a leader, members serve this anonymously, unless the cluster began with authentication enabled.
     const health = hasLeader ? null : await fetchJson("GET", "/v1/cluster/health", { isLogin: true }).catch(() => null);
-    const content = health ? withoutLeader(health) : h("div");
+    const content = hasLeader ? h("div") : withoutLeader(health);
     // Skip identical updates, which screen readers would announce again.
     if (container.textContent !== content.textContent) fill(container, content);
     await sleep(POLL_MS);
   } while (container.isConnected && (container.textContent || button.disabled));
 }
 
-function withoutLeader({ members, problems }) {
+function describeQuorum({ members, problems }) {
   const reachable = members.filter(({ reachable }) => reachable).map(({ name, id }) => name || id);
   const cause = problems.find(({ id }) => id === "quorum-lost" || id === "no-leader");
+  return `${reachable.length} of ${members.length} members reachable: ${reachable.join(", ")}. ${cause?.remedy ?? ""}`;
+}
+
+function withoutLeader(health) {
   return h(
     "div.problem",
     { role: "alert" },
     h("strong", {}, "Cannot log in: the cluster has no leader"),
-    h("p", {}, `${reachable.length} of ${members.length} members reachable: ${reachable.join(", ")}. ${cause?.remedy ?? ""}`),
+    h("p", {}, health ? describeQuorum(health) : "Run 'kvstore doctor' with your credentials to find the cause."),
     h("p", {}, "The login resumes automatically once a leader is elected."),
   );
 }

@@ -9,7 +9,12 @@ import kvstore
 from kvstore.client import Client, WatchCanceledError
 from kvstore.client.transport.token import Bearer, Login
 from kvstore.errors import ErrorKind, KvError
-from kvstore.types import Permission, PermissionType
+from kvstore.types import (
+    NO_LOGIN_HINT,
+    Permission,
+    PermissionType,
+    encode_password_header,
+)
 
 A = "http://a:1"
 B = "http://b:1"
@@ -141,6 +146,22 @@ def test_anonymous_request_logs_in_if_the_server_requires_it(client, script, htt
     script.on(A, empty, http_response(token("t1")), http_response(OK))
     assert client.status().header.revision == 7
     assert [found for _, found in sent(script)] == [None, None, "t1"]
+
+
+@pytest.mark.parametrize("rejection", [None, ErrorKind.INVALID_AUTH_TOKEN, ErrorKind.AUTH_FAILED])
+def test_password_is_sent_if_a_member_without_a_leader_asks(
+    client, script, http_response, rejection
+):
+    details = f',"details":[{{"message":"{NO_LOGIN_HINT}"}}]}}'
+    script.on(A, http_response(error_body(ErrorKind.USER_EMPTY)[:-1] + details, 400))
+    if rejection:
+        script.on(A, http_response(error_body(rejection), 400), http_response(token("t1")))
+    script.on(A, http_response(OK))
+    assert client.status().header.revision == 7
+    first, second, *rest = (header for _, header in sent(script))
+    login = client.transport.login
+    assert (first, second) == (None, encode_password_header(login.name, login.password))
+    assert rest == ([None, "t1"] if rejection else [])
 
 
 def test_watch_sends_and_refreshes_the_token(client, script, http_response, stream):
