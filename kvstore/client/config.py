@@ -5,8 +5,10 @@ Each source is a dictionary of strings whose keys are the command line's flag na
 
 from __future__ import annotations
 
+import math
 import os
-from collections.abc import Mapping
+import re
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Final
 
@@ -33,7 +35,11 @@ _BOOLEANS: Final = {
 
 def from_environment(environ: Mapping[str, str]) -> dict[str, str]:
     """Return the settings in ``KVSTORE_*`` variables. An empty variable is unset."""
-    return {name: environ[each] for each, name in _VARIABLES.items() if environ.get(each)}
+    settings = {name: environ[each] for each, name in _VARIABLES.items() if environ.get(each)}
+    if "endpoints" in settings:
+        # The command line also splits this variable at white space.
+        settings["endpoints"] = ",".join(settings["endpoints"].split())
+    return settings
 
 
 def from_file(path: str | os.PathLike[str]) -> dict[str, str]:
@@ -48,7 +54,8 @@ def from_file(path: str | os.PathLike[str]) -> dict[str, str]:
         reason = getattr(error, "strerror", None) or error
         raise ValueError(f"cannot read the client configuration {path}: {reason}") from None
     directory = Path(path).absolute().parent
-    return settings | {name: str(directory / settings[name]) for name in PATHS if name in settings}
+    paths = {name: os.path.expanduser(settings[name]) for name in PATHS if name in settings}
+    return settings | {name: str(directory / each) for name, each in paths.items()}
 
 
 def _parse(path: Path) -> dict[str, str]:
@@ -59,23 +66,35 @@ def _parse(path: Path) -> dict[str, str]:
     if len(data) > FILE_BYTES_MAX:
         raise ValueError(f"larger than {FILE_BYTES_MAX} bytes")
     try:
-        # BaseLoader builds only strings, lists and dictionaries, so a password 0123 stays as it is.
-        document = yaml.load(data, yaml.BaseLoader) or {}  # noqa: S506
+        # Nodes keep their text, so a password 0123 stays as it is.
+        document = yaml.compose(data, yaml.BaseLoader)
     except (yaml.YAMLError, RecursionError) as error:
         # The library's message quotes the line, which may hold a password.
         mark = getattr(error, "problem_mark", None)
         raise ValueError("invalid YAML" + (f" on line {mark.line + 1}" if mark else "")) from None
-    if not isinstance(document, dict):
+    if document is None or not document.value:
+        return {}
+    if not isinstance(document, yaml.MappingNode):
         raise ValueError("expected 'setting: value' lines")  # noqa: TRY004 - invalid input
-    settings = {}
-    for name, written in document.items():
+    written = {}
+    for key, node in document.value:
+        name, line = key.value, key.start_mark.line + 1
+        # Without a space after the colon, the name includes the value, which may be a password.
+        if not isinstance(name, str) or not re.fullmatch(r"[\w-]+", name):
+            raise ValueError(f"expected 'setting: value' on line {line}")
         if name not in NAMES:
             raise ValueError(f'unknown setting "{name}"; valid settings are {", ".join(NAMES)}')
-        parts = written if name == "endpoints" and isinstance(written, list) else [written]
-        if not all(isinstance(part, str) for part in parts):
+        if name in written:
+            raise ValueError(f"{name} is set again on line {line}; remove one of them")
+        parts = (
+            node.value if name == "endpoints" and isinstance(node, yaml.SequenceNode) else [node]
+        )
+        if not all(isinstance(part, yaml.ScalarNode) for part in parts):
             raise ValueError(f"{name} must be a single value")
-        if any(parts):
-            settings[name] = ",".join(parts)
+        if any(part.tag.startswith("!") for part in parts):
+            raise ValueError(f'the value of {name} begins with "!"; put it in quotes')
+        written[name] = ",".join(part.value for part in parts if part.value)
+    settings = {name: value for name, value in written.items() if value}
     if sum(name in settings for name in IDENTITIES) > 1:
         raise ValueError("use only one of user, token and token-file")
     for name in SWITCHES:
@@ -85,23 +104,55 @@ def _parse(path: Path) -> dict[str, str]:
 
 
 def merge(
-    explicit: dict[str, str], environ: dict[str, str], file: dict[str, str]
+    explicit: dict[str, str],
+    environ: dict[str, str],
+    file: dict[str, str],
+    warn: Callable[[str], object],
 ) -> dict[str, str]:
     """Combine the sources, which are in order of precedence.
 
     Only the first identity is kept, and the file's password is used only for the file's user.
+    Credentials that were configured for HTTPS endpoints are dropped if plain HTTP endpoints
+    override those, because such a server is probably unrelated, and cannot be verified.
     """
-    merged = {
-        name: value for name, value in (file | environ | explicit).items() if name not in IDENTITIES
-    }
-    for source in (explicit, environ, file):
+    everything = file | environ | explicit
+    merged = {name: value for name, value in everything.items() if name not in IDENTITIES}
+
+    def is_downgraded(configured: dict[str, str]) -> bool:
+        return _is_https(configured) and not _is_https(everything)
+
+    for source, configured in ((explicit, everything), (environ, file | environ), (file, file)):
         if name := next((name for name in IDENTITIES if source.get(name)), None):
-            merged[name] = source[name]
+            if is_downgraded(configured):
+                warn(
+                    "the configured credentials are for HTTPS endpoints, and are not sent over "
+                    "plain HTTP; use https://, or pass credentials along with the endpoints"
+                )
+                merged.pop("password", None)
+            else:
+                merged[name] = source[name]
             break
     is_from_file = "password" not in explicit and "password" not in environ
-    if is_from_file and merged.get("user") != file.get("user"):
+    if is_from_file and (merged.get("user") != file.get("user") or is_downgraded(file)):
         merged.pop("password", None)
     return merged
+
+
+def has_tls(settings: Mapping[str, str]) -> bool:
+    """Return whether there is a TLS setting, which makes HTTPS the default scheme."""
+    return (
+        any(settings.get(name) for name in ("cacert", "cert", "key"))
+        or boolean(settings, "insecure-skip-tls-verify", default=False)
+        or not boolean(settings, "insecure-transport", default=True)
+    )
+
+
+def _is_https(settings: Mapping[str, str]) -> bool:
+    """Return whether there are endpoints, and all of them use HTTPS."""
+    urls = settings.get("endpoints", "").lower().replace(",", " ").split()
+    return bool(urls) and all(
+        url.startswith("https://") if "://" in url else has_tls(settings) for url in urls
+    )
 
 
 def boolean(settings: Mapping[str, str], name: str, *, default: bool) -> bool:
@@ -129,6 +180,6 @@ def seconds(settings: Mapping[str, str], *, default: float) -> float:
         from kvstore.util.durations import nanoseconds
 
         value = (nanoseconds(text) or 0) / 1e9
-    if not value > 0:
+    if not 0 < value < math.inf:
         raise ValueError(f"timeout must be a positive number of seconds, such as 5s, got {text}")
     return value

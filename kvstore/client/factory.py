@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import os
 import ssl
 import time
@@ -13,6 +14,7 @@ from kvstore.client.config import (
     boolean,
     from_environment,
     from_file,
+    has_tls,
     merge,
     seconds,
 )
@@ -39,7 +41,8 @@ def connect(
     No connection is opened until the first request. Create one ``Store`` and share it.
 
     Omitted arguments come from the same ``KVSTORE_*`` variables as on the command line, and then
-    from the configuration file.
+    from the configuration file. Credentials configured there for HTTPS endpoints are not sent to
+    plain HTTP ``endpoints``.
 
     Args:
         endpoints: Member URLs (``http://host:port`` or ``https://host:port``), as a list or a
@@ -101,6 +104,8 @@ def _resolve(
     if sum(map(bool, (user, token, token_file))) > 1:
         raise ValueError("use only one of user, token and token_file")
     arguments = {
+        "endpoints": endpoints if isinstance(endpoints, str) else ",".join(endpoints or ()),
+        "insecure-transport": "false" if tls else "",
         "user": user,
         "password": password,
         "token": token,
@@ -112,6 +117,7 @@ def _resolve(
         {name: value for name, value in arguments.items() if value},
         from_environment(os.environ),
         from_file(path) if path else {},
+        logging.getLogger("kvstore.client").warning,
     )
     if password and "user" not in settings:
         raise ValueError("password requires user")
@@ -134,7 +140,7 @@ def _tls(settings: dict[str, str]) -> Tls | None:
         key_file=settings.get("key", ""),
         skip_verification=boolean(settings, "insecure-skip-tls-verify", default=False),
     )
-    return None if tls == Tls() and boolean(settings, "insecure-transport", default=True) else tls
+    return tls if has_tls(settings) else None
 
 
 def since_boot() -> float:

@@ -7,6 +7,7 @@ takes precedence over its ``ETCDCTL_…`` variable and then the ``--config`` fil
 from __future__ import annotations
 
 import functools
+import re
 import sys
 from collections.abc import Callable, Sequence
 from typing import Any, Final, NamedTuple, TypeVar
@@ -243,19 +244,24 @@ _CONFIGURABLE: Final = {
 def _merge_sources(ctx: click.Context) -> None:
     """Apply the precedence of flags, variables and the file to the parsed parameters."""
     path = ctx.params["config_path"]
-    try:
-        file = client_config.from_file(path) if path else {}
-    except ValueError as error:
-        raise ConfigError(str(error)) from error
     flags, variables = (
         {
-            name: ctx.params[str(option.name)]
+            name: _as_typed(ctx.params[str(option.name)])
             for name, option in _CONFIGURABLE.items()
             if ctx.get_parameter_source(str(option.name)) is source
         }
         for source in (ParameterSource.COMMANDLINE, ParameterSource.ENVIRONMENT)
     )
-    merged = client_config.merge(flags, variables, file)
+    # The variables' credentials are for these endpoints, even if a flag overrides them.
+    if endpoints := _CONFIGURABLE["endpoints"].resolve_envvar_value(ctx):
+        variables["endpoints"] = endpoints
+    try:
+        file = client_config.from_file(path) if path else {}
+    except ValueError as error:
+        raise ConfigError(str(error)) from error
+    merged = client_config.merge(
+        flags, variables, file, lambda message: print(f"warning: {message}", file=sys.stderr)
+    )
     for name, option in _CONFIGURABLE.items():
         if name in client_config.IDENTITIES:
             ctx.params[str(option.name)] = None if flags.get(name) == "" else merged.get(name)
@@ -283,7 +289,9 @@ def _print_options(options: GlobalOptions) -> None:
         name = flag.removeprefix("--").replace("-", "_").upper()
         prefix = PREFIXES[0] if option.name in ("token_file", "config_path") else PREFIXES[1]
         secret = name in ("PASSWORD", "AUTH_JWT_TOKEN", "USER") and value
-        print(f"{prefix}{name}={'…' if secret else _as_typed(value)}", file=sys.stderr)
+        # An endpoint with a password is rejected only later.
+        shown = re.sub(r"[^/]*@", "…@", _as_typed(value)) if name == "ENDPOINTS" else value
+        print(f"{prefix}{name}={'…' if secret else _as_typed(shown)}", file=sys.stderr)
 
 
 def _as_typed(value: object) -> str:

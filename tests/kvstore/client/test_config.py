@@ -9,6 +9,7 @@ import pytest
 
 from kvstore import aconnect, connect
 from kvstore.cli.common import global_options
+from kvstore.cli.main import main
 from kvstore.config.sources import CLIENT_VARIABLES
 from tests.support.certificates import Authority
 
@@ -75,9 +76,69 @@ def test_arguments_override_variables_which_override_the_file(monkeypatch):
     assert resolve(endpoints="d:1", timeout=3)[:2] == (["http://d:1"], 3)
 
 
-def test_paths_are_relative_to_the_file(file):
+@pytest.mark.usefixtures("file")
+@pytest.mark.parametrize("separator", [",", ", ", " ", "\n"])
+def test_endpoints_variable_is_split_at_commas_and_white_space(monkeypatch, separator):
+    monkeypatch.setenv("KVSTORE_ENDPOINTS", f"c:1{separator}d:1")
+    assert resolve()[0] == ["http://c:1", "http://d:1"]
+
+
+@pytest.mark.parametrize(
+    ("variables", "arguments", "login"),
+    [
+        ({}, {"endpoints": "https://c:1"}, {"token": "file"}),
+        ({}, {"endpoints": "c:1"}, {"token": "file"}),
+        ({}, {"endpoints": "http://c:1"}, None),
+        ({}, {"endpoints": "https://a:1,http://c:1"}, None),
+        ({}, {"endpoints": "http://c:1", "token": "t"}, {"token": "t"}),
+        ({"ENDPOINTS": "http://c:1"}, {}, None),
+        ({"ENDPOINTS": "http://c:1", "TOKEN": "t"}, {}, {"token": "t"}),
+        ({"ENDPOINTS": "http://c:1", "TOKEN": "t"}, {"endpoints": "http://d:1"}, {"token": "t"}),
+        ({"USER": "bob", "PASSWORD": "p"}, {"endpoints": "http://c:1"}, None),
+        ({"ENDPOINTS": "https://c:1", "TOKEN": "t"}, {"endpoints": "d:1", "config": ""}, None),
+        ({"TOKEN": "t"}, {"endpoints": "http://c:1", "config": ""}, {"token": "t"}),
+    ],
+)
+def test_credentials_for_https_are_not_sent_over_plain_http(
+    file, monkeypatch, capsys, caplog, variables, arguments, login
+):
+    file.write_text("endpoints: a:1\ninsecure-skip-tls-verify: true\ntoken: file\n")
+    for name, value in variables.items():
+        monkeypatch.setenv(f"KVSTORE_{name}", value)
+    assert resolve(**arguments)[2] == login
+    for output in (capsys.readouterr().err, caplog.text):
+        assert ("not sent over plain HTTP" in output) == (login is None)
+
+
+def test_file_password_for_https_is_not_used_for_an_explicit_plain_login(file):
+    file.write_text(FILE.replace("http:", "https:"))
+    with connect("http://c:1", user="root") as db:
+        assert db.transport.login is not None
+        assert db.transport.login.password == ""
+    with connect("c:1", tls=ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)) as db:
+        assert db.transport.login is not None
+        assert db.transport.login.password == "0123"
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+def test_file_saved_on_windows_is_read(file, encoding):
+    file.write_text(FILE.replace("0123", "pä55"), encoding=encoding, newline="\r\n")
+    assert resolve()[2] == {"user": "root", "password": "pä55"}
+
+
+def test_debug_output_hides_a_password_in_an_endpoint(file, capsys):
+    assert main(["get", "a", "--debug", "--endpoints=http://root:secret@a:1"]) == 2
+    error = capsys.readouterr().err
+    assert "ETCDCTL_ENDPOINTS=http://…@a:1\n" in error
+    assert "secret" not in error
+    assert "0123" not in error
+
+
+@pytest.mark.parametrize("prefix", ["", "~/"])
+def test_paths_are_relative_to_the_file_or_the_home_directory(file, monkeypatch, prefix):
+    monkeypatch.setenv("HOME", str(file.parent) if prefix else "/")
     ca = Path(Authority(file.parent, "ca").file)
-    file.write_text(f"endpoints: a:1\ncacert: {ca.name}\n")
+    file.write_text(f"endpoints: a:1\ncacert: {prefix}{ca.name}\n")
     urls, _, _, tls = resolve()
     assert (urls, tls.ca_file) == (["https://a:1"], str(ca))
 
@@ -92,6 +153,10 @@ def test_paths_are_relative_to_the_file(file):
         ("insecure-skip-tls-verify: perhaps", "true or false"),
         ("password: a: secret", "invalid YAML on line 1$"),
         ("- a", "setting: value"),
+        ("{user: root, password:secret}", "expected 'setting: value' on line 1$"),
+        ("user: a\nuser: b", "user is set again on line 2"),
+        ("password: !secret", 'password begins with "!"; put it in quotes$'),
+        ("timeout: inf", "positive number"),
     ],
 )
 def test_invalid_file_is_reported(file, text, message):
