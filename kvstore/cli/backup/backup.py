@@ -26,7 +26,7 @@ from kvstore.clientutil.permissions import check_root
 from kvstore.errors import ConfigError, KvstoreError
 from kvstore.node.backup.create import BackupSource, name_prefix, newest, outdated, take
 from kvstore.node.backup.destinations import BackupDestination, open_destination
-from kvstore.node.backup.encryption import parse_recipient
+from kvstore.node.backup.encryption import parse_recipients
 from kvstore.node.backup.metrics import BackupMetrics
 from kvstore.types import ResponseHeader
 from wal.disk import OsDisk
@@ -123,7 +123,7 @@ def backup(
 
 def _parse_recipients(keys: Sequence[str]) -> list[Any]:
     try:
-        return [parse_recipient(text) for text in keys]
+        return [recipient for text in keys for recipient in parse_recipients(text)]
     except ConfigError as error:
         raise click.BadParameter(str(error)) from error
 

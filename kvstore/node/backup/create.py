@@ -66,7 +66,7 @@ def take(
 ) -> BackupInfo:
     """Take a backup, and delete all but the newest ``keep`` backups (0 keeps all).
 
-    With ``recipients`` (see ``parse_recipient``), only encrypted data is written.
+    With ``recipients`` (see ``parse_recipients``), only encrypted data is written.
 
     Raises:
         KvError: The request failed, or the member that served it is behind.

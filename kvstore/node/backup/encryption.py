@@ -5,10 +5,12 @@ from typing import Any, Final, TypeVar
 
 from kvstore.errors import ConfigError, StateError
 from kvstore.node.backup.streams import Fetch, Read, pipe
+from kvstore.util.text_encoding import decode_text
 
 T = TypeVar("T")
 
 MAGIC: Final = b"age-encryption.org/"
+ARMOR: Final = b"-----BEGIN AGE ENCRYPTED FILE-----"[: len(MAGIC)]
 IDENTITY_BYTES_MAX: Final = 1 << 20
 _SECRET_PREFIX: Final = "AGE-SECRET-KEY-"  # noqa: S105 - not a secret
 
@@ -22,20 +24,31 @@ def _age() -> Any:
     return pyrage
 
 
-def parse_recipient(text: str) -> Any:
-    """Parse an age or SSH public key.
+def _key_lines(text: str) -> list[str]:
+    """Return the lines that are neither blank nor comments."""
+    lines = map(str.strip, text.removeprefix("\ufeff").splitlines())
+    return [line for line in lines if line and not line.startswith("#")]
+
+
+def parse_recipients(text: str) -> list[Any]:
+    """Parse one or more age or SSH public keys, one per line.
 
     Raises:
-        ConfigError: The key is invalid. The message omits it, in case it is a private key.
+        ConfigError: A key is invalid. The message omits it, in case it is a private key.
     """
-    age, text = _age(), text.strip()
-    if text.upper().startswith(_SECRET_PREFIX):
+    age = _age()
+    if _SECRET_PREFIX in text.upper():
         raise ConfigError("this is a private key; print its public key with 'age-keygen -y'")
     try:
-        return (age.ssh if text.startswith("ssh-") else age.x25519).Recipient.from_str(text)
+        # The library would ignore all lines after the first SSH key.
+        return [
+            (age.ssh if key.startswith("ssh-") else age.x25519).Recipient.from_str(key)
+            for key in _key_lines(text) or [""]
+        ]
     except age.RecipientError as error:
         raise ConfigError(
-            "invalid recipient; expected a public key that starts with age1, ssh-ed25519 or ssh-rsa"
+            "invalid recipient; expected a public key (not a file name) that starts with age1, "
+            "ssh-ed25519 or ssh-rsa (2048 to 4096 bits)"
         ) from error
 
 
@@ -47,14 +60,18 @@ def read_identities(path: str) -> list[Any]:
         OSError: The file cannot be read.
     """
     age = _age()
+    if _SECRET_PREFIX in path.upper() or "PRIVATE KEY-----" in path:
+        raise ConfigError("--identity takes the name of a file, not the private key itself")
     with open(path, "rb") as file:
         content = file.read(IDENTITY_BYTES_MAX)
-    lines = [line.strip() for line in content.decode(errors="replace").splitlines()]
-    keys = [line for line in lines if line and not line.startswith("#")]
+    if content.startswith((MAGIC, ARMOR)):
+        raise ConfigError(f"--identity: {path} is encrypted; expected an unencrypted private key")
+    text = decode_text(content, path)
+    keys = _key_lines(text)
     try:
         if keys and keys[0].startswith(_SECRET_PREFIX):
             return [age.x25519.Identity.from_str(key) for key in keys]
-        return [age.ssh.Identity.from_buffer(content)]
+        return [age.ssh.Identity.from_buffer(text.encode())]
     except age.IdentityError as error:
         raise ConfigError(
             f"{path} holds no usable private key; expected a file from age-keygen, or an SSH key "
@@ -77,11 +94,13 @@ def decrypting(read: Read, path: str, identities: Sequence[Any], consume: Callab
     """Run ``consume`` on a stream, which is decrypted first if it is encrypted.
 
     Raises:
-        ConfigError: The stream is encrypted, and there is no identity.
+        ConfigError: The stream is encrypted and there is no identity, or it has ASCII armor.
         StateError: No identity matches, or the stream is corrupt.
     """
     head = read(len(MAGIC))
     is_encrypted = head == MAGIC
+    if head == ARMOR:
+        raise ConfigError(f"{path} has ASCII armor; decrypt it with 'age --decrypt' first")
 
     def reread(length: int) -> bytes:
         nonlocal head
@@ -99,9 +118,13 @@ def decrypting(read: Read, path: str, identities: Sequence[Any], consume: Callab
             try:
                 age.decrypt_io(callbacks, callbacks, list(identities))
             except (age.DecryptError, OSError) as error:
-                raise StateError(
-                    f"cannot decrypt {path}: {error}; check --identity, or use another backup"
-                ) from error
+                # The library has one error type for both causes.
+                cause = (
+                    "no matching key; pass the private key of one of its recipients with --identity"
+                    if "No matching keys" in str(error)
+                    else f"the file is truncated or corrupt ({error}); use another backup"
+                )
+                raise StateError(f"cannot decrypt {path}: {cause}") from error
 
     return pipe(decrypt, consume)
 

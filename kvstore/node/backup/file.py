@@ -198,7 +198,9 @@ def _check_file_type(disk: Disk, file: File, path: str) -> None:
         raise ForeignError(
             f"{path} is a directory; expected a file written by 'kvstore snapshot save'"
         ) from None
-    if MAGIC.startswith(head[: len(MAGIC)]) or head.startswith(encryption.MAGIC):
+    if MAGIC.startswith(head[: len(MAGIC)]) or head.startswith(
+        (encryption.MAGIC, encryption.ARMOR)
+    ):
         return
     if is_etcd_database(head):
         raise ForeignError(

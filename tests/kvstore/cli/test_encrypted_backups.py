@@ -83,13 +83,37 @@ def test_missing_or_wrong_identity_is_explained(run, encrypted: Path, tmp_path: 
     (tmp_path / "empty").touch()
     for flags, message in (
         ((), "is encrypted; pass its private key with --identity FILE"),
-        ((f"--identity={tmp_path / 'other'}",), "No matching keys"),
+        ((f"--identity={tmp_path / 'other'}",), "no matching key; pass the private key"),
         ((f"--identity={tmp_path / 'empty'}",), "holds no usable private key"),
         ((f"--identity={tmp_path / 'missing'}",), "No such file"),
+        ((f"--identity={encrypted}",), "expected an unencrypted private key"),
+        (("--identity=AGE-SECRET-KEY-1HIDDEN",), "not the private key itself"),
     ):
         code, _, err = run("snapshot", "status", str(encrypted), *flags)
         assert code
         assert message in err
+        assert "HIDDEN" not in err
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+def test_identity_saved_on_windows_is_read(run, encrypted: Path, tmp_path: Path, encoding: str):
+    for key in (tmp_path / "age", tmp_path / "ssh"):
+        key.write_text(key.read_text(), encoding=encoding, newline="\r\n")
+        assert b", 3, 2, " in run("snapshot", "status", str(encrypted), f"--identity={key}")[1]
+
+
+def test_every_line_of_an_argument_is_a_recipient(run, tmp_path: Path):
+    a, b, c = (tmp_path / name for name in "abc")
+    lines = f"{ssh_key(a)}\r\n{ssh_key(b)}\n\n# a comment\n{age_key(c)}"
+    assert run("backup", f"--to={tmp_path / 'kept'}", f"--encrypt-to={lines}")[0] == 0
+    [file] = (tmp_path / "kept").iterdir()
+    for key in (a, b, c):
+        assert b", 3, 2, " in run("snapshot", "status", str(file), f"--identity={key}")[1]
+
+
+def test_armored_file_is_not_reported_as_corrupt(run, tmp_path: Path):
+    (tmp_path / "armored").write_text("-----BEGIN AGE ENCRYPTED FILE-----\nYWdl\n")
+    assert "decrypt it with 'age" in run("snapshot", "status", str(tmp_path / "armored"))[2]
 
 
 def test_corrupt_file_restores_nothing(run, encrypted: Path, tmp_path: Path):
@@ -100,11 +124,13 @@ def test_corrupt_file_restores_nothing(run, encrypted: Path, tmp_path: Path):
             "snapshot", "restore", str(encrypted), *flags, f"--data-dir={tmp_path / 'new'}"
         )
         assert code == 1
-        assert f"cannot decrypt {encrypted}" in err
+        assert f"cannot decrypt {encrypted}: the file is truncated or corrupt" in err
         assert not (tmp_path / "new").exists()
 
 
-@pytest.mark.parametrize("recipient", ["", "age1nope", "ssh-rsa x", "AGE-SECRET-KEY-1HIDDEN"])
+@pytest.mark.parametrize(
+    "recipient", ["", "# none", "age1nope", "ssh-rsa x", "AGE-SECRET-KEY-1HIDDEN"]
+)
 def test_invalid_recipient_is_a_usage_error(run, tmp_path: Path, recipient: str):
     code, _, err = run("backup", f"--to={tmp_path}", f"--encrypt-to={recipient}")
     assert code == 2
