@@ -49,8 +49,13 @@ VOLUME /var/lib/kvstore
 EXPOSE 2379 2380
 
 # Use only http.client: importing the server for each probe would cost more CPU than serving requests.
+# A TLS port responds to plain HTTP with 400. The probe sends no secret, so it does not verify the certificate.
 HEALTHCHECK --interval=5s --timeout=3s --start-period=30s --retries=3 CMD ["python", "-c", \
-    "import http.client as h; c = h.HTTPConnection('127.0.0.1', 2379, timeout=2); c.request('GET', '/health'); r = c.getresponse(); raise SystemExit(r.status != 200)"]
+    "import http.client as h, ssl; get = lambda c: c.request('GET', '/health') or c.getresponse().status; \
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT); tls.check_hostname = False; tls.verify_mode = ssl.CERT_NONE; \
+    status = get(h.HTTPConnection('127.0.0.1', 2379, timeout=2)); \
+    status = get(h.HTTPSConnection('127.0.0.1', 2379, timeout=2, context=tls)) if status == 400 else status; \
+    raise SystemExit(status != 200)"]
 
 # Use the exec form so that SIGTERM reaches the node, which then transfers leadership and closes its log.
 STOPSIGNAL SIGTERM

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import http.client
+import json
 import re
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 from urllib.parse import urlsplit
 
 import pytest
@@ -161,3 +164,19 @@ def test_image_has_a_non_root_user_and_a_health_check() -> None:
     assert re.search(r"^USER kvstore$", last_stage, re.MULTILINE)
     assert re.search(r"^HEALTHCHECK .*\n?.*/health", last_stage, re.MULTILINE)
     assert 'ENTRYPOINT ["kvstore"]' in last_stage
+
+
+@pytest.mark.parametrize(
+    ("plain", "tls", "is_healthy"),
+    [(200, None, True), (503, None, False), (400, 200, True), (400, 503, False)],
+)
+def test_image_health_check_switches_to_https_on_a_tls_port(monkeypatch, plain, tls, is_healthy):
+    for name, status in (("HTTPConnection", plain), ("HTTPSConnection", tls)):
+        connection = Mock()
+        connection.request.return_value = None
+        connection.getresponse.return_value.status = status
+        monkeypatch.setattr(http.client, name, Mock(return_value=connection))
+    [command] = re.findall(r"^HEALTHCHECK .* CMD (.*)", _dockerfile().replace("\\\n", ""), re.M)
+    with pytest.raises(SystemExit) as result:
+        exec(json.loads(command)[-1], {})
+    assert result.value.code == (not is_healthy)
