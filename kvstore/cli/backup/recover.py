@@ -101,7 +101,7 @@ def recover(
     rng = random.Random(secrets.randbits(64))
     with disk_errors(Path(config.data_dir)):
         restored = restore_state(disk, backup, config, rng, bump_revision=bump_revision)
-    print_restored(Path(survivor.data_dir), config, restored, member["config_file"])
+    print_restored(Path(survivor.data_dir), config, restored, member)
 
 
 def _report_members(client: Client) -> None:

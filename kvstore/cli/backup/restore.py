@@ -7,7 +7,7 @@ import random
 import secrets
 import shlex
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
@@ -90,12 +90,12 @@ def restore_member(
             check_hash=not skip_hash_check,
             read=read,
         )
-    print_restored(file, config, restored, flags.get("config-file"))
+    print_restored(file, config, restored, options)
     return restored
 
 
 def print_restored(
-    file: Path | str, config: ServerConfig, restored: Restored, config_file: str | None = None
+    file: Path | str, config: ServerConfig, restored: Restored, options: Mapping[str, str | None]
 ) -> None:
     """Print what was restored, and the command that starts it."""
     identity = restored.identity
@@ -122,8 +122,13 @@ def print_restored(
         f"--data-dir={config.data_dir}",
         f"--initial-cluster={cluster}",
     ]
-    if config_file:
-        start[2:] = [f"--config-file={config_file}"]
+    if options.get("config_file"):
+        # The flags that overrode the file must override it again, above all the directory.
+        start[2:] = [
+            f"--{name.replace('_', '-')}={text}"
+            for name, text in sorted(options.items())
+            if text is not None
+        ]
     print(f"start it with: {shlex.join(start)} …", file=sys.stderr)
 
 

@@ -129,8 +129,9 @@ def cluster(directory: Path, addresses: tuple[str, ...], days: int, source: Path
 @init.command()
 @_directory_argument
 @click.argument("address", metavar=SYNTAX)
+@click.option("--replica", is_flag=True, help="Add it as a read replica, which never votes.")
 @_days_option
-def member(directory: Path, address: str, days: int) -> None:
+def member(directory: Path, address: str, days: int, *, replica: bool) -> None:
     """Write a new member's folder, and add it to the running cluster as a learner.
 
     If the cluster is already waiting for a member at this address, only the folder is written.
@@ -147,6 +148,11 @@ def member(directory: Path, address: str, days: int) -> None:
                     f"member {row.name} at {','.join(row.peerURLs)} already has this name or "
                     "address; choose another, or remove it first with 'kvstore member remove'"
                 )
+        if replica and added is not None and not added.isReplica:
+            raise ConfigError(
+                f"member {added.ID:x} at {url} was not added as a replica; omit --replica, or "
+                "remove it first with 'kvstore member remove'"
+            )
         others = [
             f"{row.name or f'{row.ID:x}'}={each}"
             for row in rows
@@ -158,7 +164,7 @@ def member(directory: Path, address: str, days: int) -> None:
             "initial-cluster-state": "existing",
         }
         with files.creating(files.member_files(folder, new, authority, days, settings)):
-            added = added or admin.member_add([url], learner=True).member
+            added = added or admin.member_add([url], learner=not replica, replica=replica).member
     assert added is not None, "the response names the new member"
     print(f"Added member {added.ID:x}. Copy {folder} to its machine, and start it there:")
     print(f"  kvstore serve {_config_option(folder)}")
@@ -278,8 +284,8 @@ def _admin_settings(directory: Path) -> dict[str, str]:
 
 def _admin_client(directory: Path) -> Client:
     """Connect to the cluster of this directory, even if the environment names another."""
-    endpoints = _admin_settings(directory)["endpoints"]
-    arguments = [f"--config={directory / files.ADMIN_FILE}", f"--endpoints={endpoints}"]
+    arguments = [f"--{name}={value}" for name, value in _admin_settings(directory).items()]
+    arguments.append(f"--config={directory / files.ADMIN_FILE}")
     context = global_options.ClientCommand("kvstore").make_context("kvstore", arguments)
     return global_options.connect(global_options.shared_values(context.params))
 

@@ -23,7 +23,8 @@ from kvstore.http.tls.self_check import check_handshake
 from kvstore.node.backup.file import Backup, new_machine
 from kvstore.node.backup.restore import restore_state
 from kvstore.node.identity import LOCKED_ROOT
-from kvstore.types import AuthDisableRequest
+from kvstore.types import AuthDisableRequest, Member, MemberAddResponse, MemberListResponse
+from tests.kvstore.node.test_backup import SENT
 from wal.disk import OsDisk
 
 MEMBERS = ("n1=10.0.0.1", "n2=[fd00::2]:4001", "nö3=N3.example.com:1:2", "n4=fd00::4")
@@ -104,6 +105,14 @@ def test_restore_with_a_generated_file_always_has_authentication(prod, source):
     assert root.hashed_password == expected
 
 
+def test_start_command_after_a_restore_repeats_the_overriding_flags(run, prod, tmp_path):
+    (tmp_path / "backup").write_bytes(SENT)
+    flags = (f"--config-file={prod / 'n1/kvstore.yaml'}", f"--data-dir={tmp_path / 'new'}")
+    code, _, error = run("snapshot", "restore", str(tmp_path / "backup"), *flags)
+    assert code == 0
+    assert f"start it with: kvstore serve {' '.join(flags)} …" in error
+
+
 def test_only_ca_certificates_are_readable_by_others(prod):
     assert {path.name for path in (prod, *prod.rglob("*")) if path.stat().st_mode & 0o077} <= {
         "ca.pem"
@@ -171,3 +180,36 @@ def test_renewal_rejects_a_member_of_another_cluster(run, prod, tmp_path):
     run("init", str(tmp_path / "other"), "n1=10.0.0.1")
     code, _, error = run("init", "renew", str(prod), str(tmp_path / "other/n1"))
     assert (code, "not a member certificate from this CA" in error) == (2, True)
+
+
+@pytest.mark.parametrize("is_replica", [False, True])
+def test_member_is_added_as_a_learner_or_a_replica(run, fake, prod, is_replica):
+    url = "https://10.0.0.5:2380"
+    added = Member(ID=5, peerURLs=(url,), isLearner=True, isReplica=is_replica)
+    fake.responses["member_list"] = MemberListResponse()
+    fake.responses["member_add"] = MemberAddResponse(member=added)
+    code, out, _ = run("init", "member", str(prod), "n5=10.0.0.5", *["--replica"] * is_replica)
+    assert (code, b"member promote 5" in out) == (0, not is_replica)
+    options = {"learner": not is_replica, "replica": is_replica}
+    assert fake.calls[-1] == ("member_add", ([url],), options)
+    assert config_of(prod / "n5").initial_cluster == {"n5": (url,)}
+
+
+def test_waiting_voter_is_not_mistaken_for_a_replica(run, fake, prod):
+    waiting = Member(ID=5, peerURLs=("https://10.0.0.5:2380",))
+    fake.responses["member_list"] = MemberListResponse(members=[waiting])
+    code, _, error = run("init", "member", str(prod), "n5=10.0.0.5", "--replica")
+    assert (code, "was not added as a replica" in error) == (2, True)
+    assert not (prod / "n5").exists()
+
+
+def test_variables_of_another_cluster_do_not_override_the_admin_file(run, fake, prod, monkeypatch):
+    for name in ("ENDPOINTS", "TOKEN", "PASSWORD", "CACERT"):
+        monkeypatch.setenv(f"KVSTORE_{name}", "other")
+    fake.responses["token_create"] = SimpleNamespace(token="new")
+    assert run("init", "client", str(prod), "web", "--role=web")[0] == 0
+    admin = from_file(prod / "admin.yaml")
+    _, endpoints, _, user, password, tls = fake.calls[0]
+    assert (",".join(endpoints), user, password, tls.ca_file) == tuple(
+        admin[name] for name in ("endpoints", "user", "password", "cacert")
+    )
