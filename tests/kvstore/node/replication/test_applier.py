@@ -28,7 +28,7 @@ class _Member:
             CountedBudget(1),
             on_outcome=lambda _: None,
             wake=lambda: None,
-            on_failure=pytest.fail,
+            on_failure=lambda error: pytest.fail(repr(error)),
             times=EntryTimes(loop.time),
             slow_seconds=1.0,
         )
