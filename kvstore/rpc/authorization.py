@@ -209,6 +209,7 @@ class Authorizer:
         Another member may just have issued the token or granted the permission, so catch up with a
         linearizable read and check again. If that fails, the rejection stands.
         """
+        recheck_deadline = self._view.now() + RECHECK_SECONDS_MAX
 
         def conclude() -> None:
             if rejection not in UNKNOWN_USER or not isinstance(request, DIAGNOSTIC):
@@ -219,8 +220,11 @@ class Authorizer:
                 then(ANONYMOUS)
 
         def current(error: KvError | None) -> None:
-            if error is not None:
+            if error == ErrorKind.TIMEOUT.error() and recheck_deadline <= deadline:
                 conclude()
+            elif error is not None:
+                # A caller must not make the leader look lost with a short timeout or a flood.
+                reply(rejection)
             elif self._view.machine.auth.services.issuers:
                 self.when_verifiable(caller.token, decide)
             else:
@@ -239,7 +243,6 @@ class Authorizer:
         elif self._view.is_leaderless:
             conclude()
         else:
-            recheck_deadline = self._view.now() + RECHECK_SECONDS_MAX
             self._reads.submit(current, min(recheck_deadline, deadline))
 
     def _admit_by_password(

@@ -15,7 +15,7 @@ from kvstore.rpc.context import ANONYMOUS_CALLER, CallContext
 from kvstore.types import NO_LOGIN_HINT, encode_password_header
 from tests.kvstore.api.rest_client import RestClient
 from tests.kvstore.node.test_initial_auth import HASH
-from tests.kvstore.rpc.keyring import log_in, password_of
+from tests.kvstore.rpc.keyring import enable, log_in, password_of
 from tests.kvstore.rpc.test_auth_matrix import ROWS, WAITING, message
 from tests.support.cluster import Cluster
 from tests.support.host import Host
@@ -147,3 +147,14 @@ async def test_credentials_are_verified_without_a_leader(cluster: Cluster) -> No
     with pytest.raises(KvError) as raised:
         await host.call("status", t.StatusRequest())
     assert raised.value.hint == NO_LOGIN_HINT
+
+
+@scenario(1)
+async def test_short_timeout_does_not_count_as_a_lost_leader(cluster: Cluster) -> None:
+    leader = await cluster.wait_leader()
+    await enable(leader)
+    for follower in await cluster.followers():
+        follower.crash()
+    with pytest.raises(KvError) as raised:
+        await leader.call("status", t.StatusRequest(), CallContext(timeout_seconds=0.001))
+    assert raised.value == ErrorKind.USER_EMPTY.error()
