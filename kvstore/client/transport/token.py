@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import codecs
 import os
 import threading
 import time
@@ -161,7 +162,11 @@ def _read(file: str) -> str:
             data = stream.read(TOKEN_BYTES_MAX + 1)
     except OSError as error:
         raise ValueError(f"cannot read the token file {file}: {error.strerror}") from None
-    return _checked(data.decode("utf-8-sig", "replace"), f"the token in {file}")
+    # PowerShell's > writes UTF-16.
+    is_utf16 = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
+    text = data.decode("utf-16" if is_utf16 else "utf-8-sig", "replace")
+    # A UTF-16 file can be cut off at the limit and still have few characters.
+    return _checked(text if len(data) <= TOKEN_BYTES_MAX else "", f"the token in {file}")
 
 
 def _checked(text: str, what: str) -> str:

@@ -279,6 +279,16 @@ def test_token_file_is_read_again_after_a_rejection(script, http_response, tmp_p
     assert sent(script) == [(PUT, "old"), (PUT, "new")]
 
 
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+def test_token_file_saved_on_windows_is_read(tmp_path, encoding):
+    file = tmp_path / "token"
+    file.write_text("t\r\n", encoding=encoding)
+    assert Bearer(file=str(file)).current() == "t"
+    file.write_text("t" * 20_000, encoding=encoding)
+    with pytest.raises(ValueError, match="at most 16384 bytes"):
+        Bearer(file=str(file))
+
+
 def test_token_file_is_read_periodically_and_may_be_briefly_missing(tmp_path, monkeypatch):
     monkeypatch.setattr("kvstore.client.transport.token.REREAD_SECONDS", 0)
     file = tmp_path / "token"
