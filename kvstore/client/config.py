@@ -112,14 +112,14 @@ def merge(
     """Combine the sources, which are in order of precedence.
 
     Only the first identity is kept, and the file's password is used only for the file's user.
-    Credentials that were configured for HTTPS endpoints are dropped if plain HTTP endpoints
-    override those, because such a server is probably unrelated, and cannot be verified.
+    With a file, credentials for HTTPS endpoints are dropped if plain HTTP endpoints override those,
+    because such a server is probably unrelated. Variables alone behave as in etcdctl.
     """
     everything = file | environ | explicit
     merged = {name: value for name, value in everything.items() if name not in IDENTITIES}
 
     def is_downgraded(configured: dict[str, str]) -> bool:
-        return _is_https(configured) and not _is_https(everything)
+        return bool(file) and _is_https(configured) and not _is_https(everything)
 
     for source, configured in ((explicit, everything), (environ, file | environ), (file, file)):
         if name := next((name for name in IDENTITIES if source.get(name)), None):

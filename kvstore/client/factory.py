@@ -41,7 +41,7 @@ def connect(
     No connection is opened until the first request. Create one ``Store`` and share it.
 
     Omitted arguments come from the same ``KVSTORE_*`` variables as on the command line, and then
-    from the configuration file. Credentials configured there for HTTPS endpoints are not sent to
+    from the configuration file. With a file, credentials for HTTPS endpoints are not sent to
     plain HTTP ``endpoints``.
 
     Args:
