@@ -7,6 +7,7 @@ takes precedence over its ``ETCDCTL_…`` variable and then the ``--config`` fil
 from __future__ import annotations
 
 import functools
+import math
 import re
 import sys
 from collections.abc import Callable, Sequence
@@ -61,6 +62,10 @@ class GlobalOptions(NamedTuple):
     discovery_srv_name: str | None
 
 
+DURATION_SECONDS_MAX: Final = 100 * 365 * 86_400.0
+"""Longer durations, such as ``inf``, mean forever. Sockets and locks reject much larger values."""
+
+
 class DurationType(click.ParamType[float]):
     """A Go-style duration (``5s``, ``1m30s``), or a number of seconds."""
 
@@ -71,14 +76,17 @@ class DurationType(click.ParamType[float]):
     ) -> float:
         """Parse a duration into seconds."""
         try:
-            return float(value)
+            seconds = float(value)
         except ValueError:
             from kvstore.config.setting import duration_ms  # Imported lazily for startup time.
 
             try:
-                return duration_ms(value, "it") / 1000
+                seconds = duration_ms(value, "it") / 1000
             except ConfigError:
-                self.fail(f"{value!r} is not a duration such as 5s, 500ms or 1m", param, ctx)
+                seconds = math.nan
+        if math.isnan(seconds):
+            self.fail(f"{value!r} is not a duration such as 5s, 500ms or 1m", param, ctx)
+        return min(seconds, DURATION_SECONDS_MAX)
 
 
 def _option(*names: str, more_variables: Sequence[str] = (), **settings: Any) -> click.Option:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import socket
 import ssl
 from pathlib import Path
 
@@ -95,7 +96,12 @@ def test_endpoints_variable_is_split_at_commas_and_white_space(monkeypatch, sepa
         ({"ENDPOINTS": "http://c:1", "TOKEN": "t"}, {}, {"token": "t"}),
         ({"ENDPOINTS": "http://c:1", "TOKEN": "t"}, {"endpoints": "http://d:1"}, {"token": "t"}),
         ({"USER": "bob", "PASSWORD": "p"}, {"endpoints": "http://c:1"}, None),
-        ({"ENDPOINTS": "https://c:1", "TOKEN": "t"}, {"endpoints": "d:1", "config": ""}, None),
+        ({"ENDPOINTS": "https://c:1", "TOKEN": "t"}, {"endpoints": "http://d:1"}, None),
+        (
+            {"ENDPOINTS": "https://c:1", "TOKEN": "t"},
+            {"endpoints": "d:1", "config": ""},
+            {"token": "t"},
+        ),
         ({"TOKEN": "t"}, {"endpoints": "http://c:1", "config": ""}, {"token": "t"}),
     ],
 )
@@ -171,3 +177,16 @@ def test_ssl_context_is_used_as_it_is(factory):
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     (endpoint,) = factory("a:1", tls=context).transport.endpoints
     assert (endpoint.url, endpoint.context) == ("https://a:1", context)
+
+
+@pytest.mark.parametrize("text", ["inf", "1e300"])
+def test_endless_timeout_fits_a_socket(text):
+    seconds = global_options.DurationType().convert(text, None, None)
+    with socket.socket() as unconnected:
+        unconnected.settimeout(seconds)
+        assert unconnected.gettimeout() == global_options.DURATION_SECONDS_MAX
+
+
+def test_timeout_that_is_not_a_number_is_rejected(capsys):
+    assert main(["get", "a", "--timeout=nan"]) == 2
+    assert "'nan' is not a duration" in capsys.readouterr().err
