@@ -125,7 +125,7 @@ def _follow(
             sys.stdout.flush()
         if command:
             for event in response.events:
-                _run(command, response, event)
+                _run(command, event)
 
 
 def _write_events(response: WatchResponse) -> None:
@@ -138,16 +138,16 @@ def _write_events(response: WatchResponse) -> None:
             write_pair(event.kv)
 
 
-def _run(command: Sequence[str], response: WatchResponse, event: Event) -> None:
+def _run(command: Sequence[str], event: Event) -> None:
     """Run the command for one change, and wait for it to exit.
 
     Raises:
         click.ClickException: The command failed, which ends the watch as in etcdctl.
     """
     assert event.kv is not None, "an event without a key"
-    revision = response.header.revision if response.header is not None else 0
     variables = {
-        "ETCD_WATCH_REVISION": str(revision),
+        # Not the header's revision: a response may hold the changes of several revisions.
+        "ETCD_WATCH_REVISION": str(event.kv.mod_revision),
         "ETCD_WATCH_EVENT_TYPE": f'"{EventType(event.type).name}"',
         "ETCD_WATCH_KEY": quoted(event.kv.key),
         "ETCD_WATCH_VALUE": quoted(event.kv.value),

@@ -138,6 +138,14 @@ def test_watch_prints_events(fake, run):
     assert fake.calls[-1][2]["start_revision"] == 3
 
 
+def test_watch_command_receives_the_revision_of_each_change(fake, run):
+    events = [Event(EventType.PUT, KeyValue(key=b"a", mod_revision=each)) for each in (7, 8)]
+    response = WatchResponse(header=ResponseHeader(revision=8), events=events)
+    fake.responses["watch"] = FakeStream([response])
+    code, out, _ = run("watch", "a", "--", "sh", "-c", "echo $ETCD_WATCH_REVISION")
+    assert (code, out.splitlines()[-2:]) == (0, [b"7", b"8"])
+
+
 def test_a_watch_says_that_it_waits_for_members_and_goes_on(fake, run, monkeypatch):
     monkeypatch.setattr(retry, "RETRY_SECONDS", 0)
     steps = iter(
