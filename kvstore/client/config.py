@@ -5,7 +5,6 @@ Each source is a dictionary of strings whose keys are the command line's flag na
 
 from __future__ import annotations
 
-import math
 import os
 import re
 from collections.abc import Callable, Mapping
@@ -14,6 +13,8 @@ from typing import Final
 
 CONFIG_VARIABLE: Final = "KVSTORE_CONFIG"
 FILE_BYTES_MAX: Final = 1024 * 1024
+DURATION_SECONDS_MAX: Final = 100 * 365 * 86_400.0
+"""Longer durations, such as ``inf``, mean forever. Sockets and locks reject much larger values."""
 
 IDENTITIES: Final = ("token", "token-file", "user")
 """Alternative credentials, in order of precedence within one source."""
@@ -180,6 +181,6 @@ def seconds(settings: Mapping[str, str], *, default: float) -> float:
         from kvstore.util.durations import nanoseconds
 
         value = (nanoseconds(text) or 0) / 1e9
-    if not 0 < value < math.inf:
+    if not value > 0:
         raise ValueError(f"timeout must be a positive number of seconds, such as 5s, got {text}")
-    return value
+    return min(value, DURATION_SECONDS_MAX)

@@ -103,6 +103,9 @@ def _resolve(
     """Complete the arguments from the environment and the configuration file."""
     if sum(map(bool, (user, token, token_file))) > 1:
         raise ValueError("use only one of user, token and token_file")
+    if endpoints is not None and not isinstance(endpoints, str):
+        # An iterator can be read only once.
+        endpoints = list(endpoints)
     arguments = {
         "endpoints": endpoints if isinstance(endpoints, str) else ",".join(endpoints or ()),
         "insecure-transport": "false" if tls else "",

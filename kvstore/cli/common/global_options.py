@@ -62,10 +62,6 @@ class GlobalOptions(NamedTuple):
     discovery_srv_name: str | None
 
 
-DURATION_SECONDS_MAX: Final = 100 * 365 * 86_400.0
-"""Longer durations, such as ``inf``, mean forever. Sockets and locks reject much larger values."""
-
-
 class DurationType(click.ParamType[float]):
     """A Go-style duration (``5s``, ``1m30s``), or a number of seconds."""
 
@@ -86,7 +82,7 @@ class DurationType(click.ParamType[float]):
                 seconds = math.nan
         if math.isnan(seconds):
             self.fail(f"{value!r} is not a duration such as 5s, 500ms or 1m", param, ctx)
-        return min(seconds, DURATION_SECONDS_MAX)
+        return min(seconds, client_config.DURATION_SECONDS_MAX)
 
 
 def _option(*names: str, more_variables: Sequence[str] = (), **settings: Any) -> click.Option:

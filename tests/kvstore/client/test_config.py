@@ -11,6 +11,7 @@ import pytest
 from kvstore import aconnect, connect
 from kvstore.cli.common import global_options
 from kvstore.cli.main import main
+from kvstore.client.config import DURATION_SECONDS_MAX
 from kvstore.config.sources import CLIENT_VARIABLES
 from tests.support.certificates import Authority
 
@@ -162,7 +163,7 @@ def test_paths_are_relative_to_the_file_or_the_home_directory(file, monkeypatch,
         ("{user: root, password:secret}", "expected 'setting: value' on line 1$"),
         ("user: a\nuser: b", "user is set again on line 2"),
         ("password: !secret", 'password begins with "!"; put it in quotes$'),
-        ("timeout: inf", "positive number"),
+        ("timeout: nan", "positive number"),
     ],
 )
 def test_invalid_file_is_reported(file, text, message):
@@ -184,7 +185,20 @@ def test_endless_timeout_fits_a_socket(text):
     seconds = global_options.DurationType().convert(text, None, None)
     with socket.socket() as unconnected:
         unconnected.settimeout(seconds)
-        assert unconnected.gettimeout() == global_options.DURATION_SECONDS_MAX
+        assert unconnected.gettimeout() == DURATION_SECONDS_MAX
+
+
+@pytest.mark.usefixtures("file")
+def test_endless_timeout_is_accepted_everywhere():
+    assert resolve(timeout=float("inf"))[1] == DURATION_SECONDS_MAX
+    assert aconnect(timeout=float("inf")).transport.timeout_seconds == DURATION_SECONDS_MAX
+
+
+@pytest.mark.usefixtures("file")
+@pytest.mark.parametrize("factory", [connect, aconnect])
+def test_endpoints_may_be_an_iterator(factory):
+    endpoints = factory(map(str.strip, ["c:1", " d:1"])).transport.endpoints
+    assert [endpoint.url for endpoint in endpoints] == ["http://c:1", "http://d:1"]
 
 
 def test_timeout_that_is_not_a_number_is_rejected(capsys):
