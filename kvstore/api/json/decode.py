@@ -28,6 +28,11 @@ loop.
 DEPTH_MAX: Final = 400
 """Maximum nesting depth. A transaction of 128 nested operations needs 384."""
 
+_SYNTAX_DEPTH_MAX: Final = 10_000
+"""Go's nesting limit, which also covers unknown fields. Python's parser gives up earlier before
+3.14; from 3.14 on, only the stack size limits it.
+"""
+
 _RANGES: Final = {
     FieldKind.INT64: (-(1 << 63), (1 << 63) - 1),
     FieldKind.UINT64: (0, (1 << 64) - 1),
@@ -128,6 +133,8 @@ def decode(message: type[R], body: bytes, values_max: int = VALUES_MAX) -> R:
         raise Malformed(explain(text)) from None
     except RecursionError:
         raise Malformed("exceeded max depth") from None
+    if end > 2 * _SYNTAX_DEPTH_MAX and _is_too_deep(tree):
+        raise Malformed("exceeded max depth")
     if not text.isascii():
         _check_unicode(text[start:end])
     try:
@@ -141,6 +148,20 @@ def exceeds(body: bytes, values_max: int) -> bool:
     if len(body) <= values_max:
         return False
     return body.count(b",") + body.count(b"{") + body.count(b"[") > values_max
+
+
+def _is_too_deep(tree: Any) -> bool:
+    level = [tree] if type(tree) in (list, tuple) else []
+    for _ in range(_SYNTAX_DEPTH_MAX):
+        level = [
+            child
+            for node in level
+            for child in (node if type(node) is list else (value for _, value in node))
+            if type(child) in (list, tuple)
+        ]
+        if not level:
+            return False
+    return True
 
 
 def _check_unicode(text: str) -> None:
