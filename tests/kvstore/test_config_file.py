@@ -133,7 +133,8 @@ def test_encoding_and_newlines_do_not_matter(saved):
         ("name: a\n---\nname: b", 2, "---"),
         ("name: !include b", 1, "!include"),
         ("name: a\x07", 1, "is not allowed"),
-        ('{\n\t"name": "a",\n}', 3, "invalid JSON"),
+        ('{\n\t"name": "a"\n\t"data-dir": "b"\n}', 3, "invalid JSON"),
+        ('{\n\t"name": "a",}', 2, "invalid JSON"),
         ('{"a":' * 5000, 1, "nested too deeply"),
         ("name: a\n<<: 5", 2, "anchored earlier with &"),
         (

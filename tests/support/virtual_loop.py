@@ -277,11 +277,11 @@ class VirtualLoop(asyncio.BaseEventLoop):
         self,
         coro: Coroutine[Any, Any, T],
         *,
-        name: str | None = None,
         context: contextvars.Context | None = None,
+        **options: Any,
     ) -> asyncio.Task[T]:
         """Create a task owned by the current process."""
-        task = super().create_task(coro, name=name, context=context)
+        task = super().create_task(coro, context=context, **options)
         process = _current_if_none(context).get(_process)
         if process is not None:
             tasks = process.tasks

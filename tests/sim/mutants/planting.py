@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from functools import partial
-from inspect import signature
+from inspect import iscoroutinefunction, isgeneratorfunction, signature
 from types import FunctionType
 from typing import Any
 
@@ -82,13 +82,28 @@ def _call(*args: Any, _replacement: Original, **kwargs: Any) -> Any:
     return _replacement(*args, **kwargs)
 
 
+def _yield_from(*args: Any, _replacement: Original, **kwargs: Any) -> Any:
+    return (yield from _replacement(*args, **kwargs))
+
+
+async def _await(*args: Any, _replacement: Original, **kwargs: Any) -> Any:
+    return await _replacement(*args, **kwargs)
+
+
+def _forwarder(original: Original) -> Original:
+    """Return a forwarder of the same kind, since Python 3.13 deprecates changing the kind."""
+    if iscoroutinefunction(original):
+        return _await
+    return _yield_from if isgeneratorfunction(original) else _call
+
+
 @contextmanager
 def _patched(original: Any, replacement: Original) -> Iterator[None]:
     kept = FunctionType(
         original.__code__, original.__globals__, original.__name__, original.__defaults__
     )
     kept.__kwdefaults__ = original.__kwdefaults__
-    original.__code__, original.__defaults__ = _call.__code__, None
+    original.__code__, original.__defaults__ = _forwarder(original).__code__, None
     original.__kwdefaults__ = {"_replacement": partial(replacement, kept)}
     try:
         yield
