@@ -164,14 +164,15 @@ class _Worker(threading.Thread):
     def __init__(self, live: LiveImport) -> None:
         super().__init__(name="import", daemon=True)
         self._live = live
-        self._context = contextvars.copy_context()  # Holds the message for the writes.
+        # Holds the message for the writes. Since Python 3.14, `_context` belongs to `Thread`.
+        self._caller_context = contextvars.copy_context()
         self.ended = threading.Event()
         self.error: Exception | None = None
 
     def run(self) -> None:
         """Run the import until it fails."""
         try:
-            self._context.run(self._live.run)
+            self._caller_context.run(self._live.run)
         except Exception as error:  # noqa: BLE001 # the main thread raises it
             self.error = error
         finally:
