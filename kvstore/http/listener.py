@@ -168,7 +168,9 @@ class Listener:
 
     async def wait_closed(self) -> None:
         """Wait until no connection is being set up."""
-        await asyncio.gather(*self._tasks, return_exceptions=True)
+        # Unlike `gather`, this also waits for the callbacks of tasks that have just finished.
+        if self._tasks:
+            await asyncio.wait(self._tasks)
 
     # --- Accepting --------------------------------------------------------------------------------
 

@@ -58,6 +58,7 @@ async def test_rejected_client_gets_reason_and_others_are_accepted(
         assert await exchange(address, client, b"hello") == b"hello"
         response = await exchange(address, None, b"GET / HTTP/1.1\r\n\r\n")
         assert response.startswith(b"HTTP/1.1 400 Bad Request\r\n")
+        await until(lambda: len(limit.failures) == 3)
     assert limit.failures == [
         ("peer did not return a certificate", True),
         ("the peer's certificate was rejected: unable to get local issuer certificate", True),
