@@ -6,7 +6,7 @@ from typing import Final
 
 from release.build import ROOT
 
-_STATIC_CHECKS: Final = re.compile(r"(import-linter|mypy|ruff|types-.*|.*-types|.*-stubs)>=")
+_STATIC_CHECKS: Final = re.compile(r"(import-linter|ruff|types-.*|.*-types|.*-stubs)>=")
 """Tools that pytest does not need. Some of them require recent versions of our dependencies."""
 
 

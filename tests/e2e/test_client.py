@@ -179,8 +179,9 @@ def test_examples_pass_type_checking(tmp_path: Path) -> None:
     for number, block in enumerate(re.findall(r"```python\n(.*?)```", PAGE.read_text(), re.DOTALL)):
         files.append(tmp_path / f"example{number}.py")
         files[-1].write_text(block)
+    # Report only the examples' errors, as for an installed package. `make types` covers the rest.
     done = subprocess.run(
-        [sys.executable, "-m", "mypy", "--strict", *map(str, files)],
+        [sys.executable, "-m", "mypy", "--strict", "--follow-imports=silent", *map(str, files)],
         cwd=ROOT,
         capture_output=True,
         text=True,
