@@ -41,7 +41,8 @@ def get(port: int, path: str) -> tuple[int, str]:
         with urlopen(f"http://{HOST}:{port}{path}", timeout=SECONDS) as response:
             return response.status, response.read().decode()
     except HTTPError as error:
-        return error.code, ""
+        with error:
+            return error.code, ""
     except OSError:
         return 0, ""
 

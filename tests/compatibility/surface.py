@@ -21,6 +21,7 @@ import subprocess
 import sys
 import tempfile
 import threading
+import urllib.error
 import urllib.request
 from collections.abc import Iterator
 from pathlib import Path
@@ -185,8 +186,12 @@ def served() -> Iterator[str]:
 def _get(url: str) -> str:
     opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
     for _ in range(START_ATTEMPTS):
-        with contextlib.suppress(OSError), opener.open(url, timeout=10) as response:
-            return response.read().decode()
+        with contextlib.suppress(OSError):
+            try:
+                with opener.open(url, timeout=10) as response:
+                    return response.read().decode()
+            except urllib.error.HTTPError as error:
+                error.close()
         threading.Event().wait(0.1)
     raise TimeoutError(f"no response from {url}")
 

@@ -11,6 +11,7 @@ import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Final, TypeVar
+from urllib.error import HTTPError
 from urllib.request import urlopen
 
 from kvstore.cli.serve.cluster_nodes import LocalNode, serve_arguments
@@ -43,6 +44,20 @@ def wait_for(what: str, poll: Callable[[], T | None], seconds: float) -> T:
             return result
         assert time.monotonic() < deadline, f"timed out after {seconds} s waiting for: {what}"
         time.sleep(POLL_SECONDS)
+
+
+def read_url(url: str, seconds: float = READY_SECONDS) -> bytes:
+    """Return the body of a successful GET.
+
+    Raises:
+        OSError: The request failed. An error response is closed, so callers may discard it.
+    """
+    try:
+        with urlopen(url, timeout=seconds) as response:
+            return bytes(response.read())
+    except HTTPError as error:
+        error.close()
+        raise
 
 
 def environment() -> dict[str, str]:

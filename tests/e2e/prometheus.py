@@ -9,13 +9,12 @@ from collections.abc import Callable, Collection, Sequence
 from pathlib import Path
 from typing import Any, Final
 from urllib.parse import urlencode, urlsplit
-from urllib.request import urlopen
 
 import pytest
 import yaml
 
 from tests.e2e.cluster import HOST, Cluster, free_ports
-from tests.e2e.processes import Program, wait_for
+from tests.e2e.processes import Program, read_url, wait_for
 from tests.support.chart import DEPLOY
 
 RULES: Final = tuple(DEPLOY / f"{name}-alerts.yaml" for name in ("etcd", "kvstore"))
@@ -83,8 +82,7 @@ class Prometheus(Program):
         )
 
     def _get(self, path: str) -> Any:
-        with urlopen(f"{self._url}/{path}", timeout=10) as response:
-            return json.load(response)["data"]
+        return json.loads(read_url(f"{self._url}/{path}", 10))["data"]
 
     def names(self) -> set[str]:
         """Return the names of all scraped series."""

@@ -10,7 +10,6 @@ import subprocess
 import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from urllib.request import urlopen
 
 import pytest
 from playwright.sync_api import sync_playwright
@@ -19,7 +18,7 @@ from kvstore import connect
 from kvstore.gateway.auth.passwords import hash_of_password
 from tests.e2e.cluster import HOST, Cluster, free_ports
 from tests.e2e.commands import KVSTORE
-from tests.e2e.processes import Program, wait_for
+from tests.e2e.processes import Program, read_url, wait_for
 from tests.e2e.prometheus import PROGRAM, needs_prometheus
 
 pytestmark = pytest.mark.long
@@ -60,8 +59,7 @@ def output_of(*command: str) -> str:
 
 def get(url: str) -> str:
     try:
-        with urlopen(url, timeout=10) as response:
-            return str(response.read().decode())
+        return read_url(url, 10).decode()
     except OSError as error:
         return str(error)
 

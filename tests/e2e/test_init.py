@@ -11,7 +11,6 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from http.client import HTTPSConnection
 from pathlib import Path
-from urllib.request import urlopen
 
 import pytest
 
@@ -19,7 +18,7 @@ from kvstore import connect
 from kvstore.errors import KvError
 from tests.e2e.cluster import free_ports
 from tests.e2e.commands import Foreground, kvstore
-from tests.e2e.processes import READY_LINE, READY_SECONDS, wait_for
+from tests.e2e.processes import READY_LINE, READY_SECONDS, read_url, wait_for
 
 pytestmark = pytest.mark.long
 NAMES = ("n1", "n2", "n3")
@@ -119,7 +118,8 @@ def serve_gateway(site: Site) -> None:
 
     def is_ready() -> bool:
         assert gateway.is_running, gateway.log()
-        with contextlib.suppress(OSError), urlopen(f"http://127.0.0.1:{metrics}/readyz"):
+        with contextlib.suppress(OSError):
+            read_url(f"http://127.0.0.1:{metrics}/readyz")
             return True
         return False
 

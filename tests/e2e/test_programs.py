@@ -6,7 +6,6 @@ import contextlib
 import os
 import signal
 import sys
-import urllib.request
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -19,7 +18,7 @@ from kvstore.client.transport import json_codec
 from tests.e2e.cluster import HOST, Cluster, free_ports
 from tests.e2e.commands import Foreground, kvstore
 from tests.e2e.nginx import NEEDS_NGINX
-from tests.e2e.processes import Program, wait_for
+from tests.e2e.processes import Program, read_url, wait_for
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
@@ -121,8 +120,8 @@ def test_run_signals_a_command_that_rereads_its_variables(db: Store, start: Star
 @NEEDS_NGINX
 def test_render_reloads_nginx(cluster: Cluster, db: Store, start: Start, tmp_path: Path) -> None:
     def serves(text: bytes) -> bool:
-        with contextlib.suppress(OSError), urllib.request.urlopen(f"http://{address}") as response:
-            return response.read() == text
+        with contextlib.suppress(OSError):
+            return read_url(f"http://{address}") == text
         return False
 
     address, file = f"{HOST}:{free_ports(1)[0]}", tmp_path / "nginx.conf"

@@ -6,7 +6,6 @@ import contextlib
 import sys
 from collections.abc import Iterator
 from pathlib import Path
-from urllib.request import urlopen
 
 import pytest
 
@@ -20,7 +19,7 @@ from tests.e2e.cluster import HOST, Cluster, free_ports
 from tests.e2e.commands import Foreground, kvstore
 from tests.e2e.conftest import ClusterMaker
 from tests.e2e.nginx import NEEDS_NGINX
-from tests.e2e.processes import ETCD, Program, wait_for
+from tests.e2e.processes import ETCD, Program, read_url, wait_for
 
 pytestmark = pytest.mark.long
 
@@ -171,8 +170,8 @@ class Fleet:
 
 
 def _get(port: int) -> str:
-    with contextlib.suppress(OSError), urlopen(f"http://{HOST}:{port}/", timeout=5) as response:
-        return str(response.read().decode())
+    with contextlib.suppress(OSError):
+        return read_url(f"http://{HOST}:{port}/", 5).decode()
     return ""
 
 
