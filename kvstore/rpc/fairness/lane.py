@@ -48,7 +48,11 @@ class Lane(FairQueue):
 
     def observe(self, seconds: float) -> None:
         """Record the latency of a small call that needed a majority."""
-        self._lowest = min(self._lowest, seconds)
+        if seconds < self._lowest:
+            self._lowest = seconds
+            # Shrink now: the window may stem from a single call that waited for an election.
+            if self.window < inf:
+                self.window = min(self.window, self.shared_window)
 
     def end_period(self) -> None:
         """Start a new period of latency samples."""

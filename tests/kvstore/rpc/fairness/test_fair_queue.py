@@ -177,3 +177,13 @@ def test_window_follows_the_lowest_latency() -> None:
         lane.observe(0.5)
         lane.end_period()
     assert lane.shared_window == WINDOW_SECONDS_MAX
+
+
+def test_window_shrinks_as_soon_as_a_faster_call_is_seen() -> None:
+    lane = Lane("write", lambda _: None)
+    lane.observe(1.0)
+    lane.end_period()
+    lane.resize(lane.shared_window)
+    assert lane.window == WINDOW_SECONDS_MAX
+    lane.observe(0.003)
+    assert lane.window == pytest.approx(0.003)
