@@ -26,6 +26,8 @@ SETTLE_SECONDS: Final = 1.0
 """The final part of a time jump, which advances in small steps so that leases expire."""
 ITERATIONS_PER_STEP: Final = 20
 """Event loop iterations per step, in which the server runs its due timers."""
+EXPIRY_STEPS: Final = 3
+"""The steps after a jump in which client requests wait, so that no renewal overtakes an expiry."""
 ITERATIONS_MAX: Final = 10_000
 
 
@@ -150,6 +152,8 @@ class MemoryMember:
         config = ServerConfig(
             name="memory", data_dir="/memory", bcrypt_cost=4, wal_segment_bytes=1024 * 1024
         )
+        self.accepting = asyncio.Event()
+        self.accepting.set()
         rng = random.Random()
         disk = VolatileDisk(self.loop.call_soon)
         self.node = node = Node(config, Environment(disk, lambda _: NoNetwork(), rng))
@@ -185,7 +189,11 @@ class MemoryMember:
     async def _advance(self, seconds: float) -> None:
         # Jump in one step, or only some clients would renew their leases in time.
         self.loop.offset_seconds += max(seconds - SETTLE_SECONDS, 0)
-        for _ in range(round(min(seconds, SETTLE_SECONDS) / STEP_SECONDS)):
+        if seconds > SETTLE_SECONDS:
+            self.accepting.clear()
+        for step in range(round(min(seconds, SETTLE_SECONDS) / STEP_SECONDS)):
+            if step == EXPIRY_STEPS:
+                self.accepting.set()
             self.loop.offset_seconds += STEP_SECONDS
             for _ in range(ITERATIONS_PER_STEP):
                 await asyncio.sleep(0)

@@ -44,6 +44,7 @@ class MemoryExchange:
         self._task = server.loop.create_task(self._handle(path, headers))
 
     async def _handle(self, path: str, headers: dict[str, str]) -> None:
+        await self._server.accepting.wait()
         try:
             message, commit = (
                 headers.get(f"X-Kvstore-{name}", "") for name in ("Message", "Commit")
