@@ -53,8 +53,8 @@ def caller_of(headers: MultiMapping[str], waited_seconds: float = 0.0) -> CallCo
     if token is None and timeout is None and has_leader is None and not (message or commit):
         return ANONYMOUS_CALLER
     caller = CallContext(
-        # An empty token is invalid, not absent.
-        None if token is None else token.removeprefix(BEARER),
+        # An empty token is invalid, not absent. Older aiohttp versions keep trailing whitespace.
+        None if token is None else token.removeprefix(BEARER).rstrip(" \t"),
         None if timeout is None else _seconds_left(timeout, waited_seconds),
         has_leader == "true",
     )
