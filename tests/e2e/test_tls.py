@@ -251,7 +251,7 @@ def test_plain_http_gets_https_hint_and_is_counted(strict: MutualTlsNode) -> Non
 
 
 def test_unfinished_handshake_counts_as_connection(strict: MutualTlsNode) -> None:
-    assert strict.member.metrics()[HANDSHAKES_OPEN] == 0
+    wait_for("earlier handshakes", lambda: strict.member.metrics()[HANDSHAKES_OPEN] == 0, SECONDS)
     with contextlib.ExitStack() as stack:
         address = ("127.0.0.1", strict.member.node.client_port)
         for _ in range(20):
