@@ -291,9 +291,13 @@ class LoadBalancer:
             state.pool.close_expired(now)
 
     def close(self) -> None:
-        """Close all idle connections."""
+        """Close the idle HTTP/1 connections and all HTTP/2 connections, at shutdown."""
         for state in (*self._by_key.values(), *self._retired):
             state.close()
+        # A graceful close waits for the instance, and could outlive the event loop.
+        for protocol in self._http2.protocols:
+            protocol.flush()
+            protocol.abort()
 
 
 def _key(instance: ServiceInstance) -> bytes:
