@@ -17,7 +17,7 @@ from kvstore.types.calls import CALLS, Shape
 SECONDS_BOUNDS: Final = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0)
 """Upper bounds of the latency buckets, the same as etcd's."""
 QUICK_SECONDS: Final = SECONDS_BOUNDS[0]
-"""Faster calls only add to the total time, which the fast paths update inline."""
+"""Faster calls are not counted in a bucket: the first one is derived from the total."""
 
 _KINDS: Final = {
     Shape.UNARY: "unary",
@@ -80,7 +80,7 @@ class CallCounts:
         self.sent_bytes = 0
         """JSON response body bytes."""
         self.limit_seconds = inf
-        """The threshold for calling ``on_slow``. It must exceed ``QUICK_SECONDS``."""
+        """The threshold for calling ``on_slow``."""
         self.on_slow: Callable[[int, float, CallDetails | None], None] | None = None
 
     def end(self, code: int, seconds: float, call: CallDetails | None = None) -> None:
@@ -88,11 +88,7 @@ class CallCounts:
         self.handled[code] += 1
         self.seconds += seconds
         if seconds > QUICK_SECONDS:
-            self.count_slow(code, seconds, call)
-
-    def count_slow(self, code: int, seconds: float, call: CallDetails | None = None) -> None:
-        """Record a call that took longer than ``QUICK_SECONDS``."""
-        self.slow[bisect_left(SECONDS_BOUNDS, seconds)] += 1
+            self.slow[bisect_left(SECONDS_BOUNDS, seconds)] += 1
         if seconds > self.limit_seconds and self.on_slow is not None:
             self.on_slow(code, seconds, call)
 

@@ -271,7 +271,7 @@ class ServerConfig(TlsConfig, frozen=True, kw_only=True):
         int,
         Setting(
             "Log a warning, with per-stage times, if a unary request takes longer than this.",
-            minimum=5,
+            minimum=1,
             clamped=True,
             duration=True,
         ),

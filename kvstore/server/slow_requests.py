@@ -68,8 +68,6 @@ _REPLY: Final[ContextVar[TaskRequest | None]] = ContextVar("reply", default=None
 class SlowRequests:
     """A log of requests that exceed a latency threshold.
 
-    The check runs on the latency histogram's slow path, so fast requests have no overhead.
-
     Args:
         limit_seconds: The threshold.
         times: The stage timings of Raft log entries.
