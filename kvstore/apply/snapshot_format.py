@@ -47,7 +47,7 @@ older members would reject the snapshot.
 import enum
 from typing import Final
 
-FORMAT: Final = 4
+FORMAT: Final = 5
 """The newest supported format."""
 FORMAT_WITHOUT_TIMES: Final = 2
 """The oldest supported format, in which every state starts."""
