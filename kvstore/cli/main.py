@@ -105,8 +105,12 @@ HIDDEN: Final = {"__complete": "kvstore.cli.completion.command:complete"}
 ALTERNATIVES: Final = {
     "check": "use 'etcdctl check perf' or 'etcdctl check datascale', which work with kvstore; "
     "'kvstore endpoint health --cluster' checks that all members respond",
+    **dict.fromkeys(
+        ("ls", "list"),
+        "use 'kvstore tree [PREFIX]', or 'kvstore get PREFIX --prefix --keys-only' in scripts",
+    ),
 }
-"""Alternatives to the etcdctl commands that kvstore lacks."""
+"""Alternatives to the commands of etcdctl and similar programs that kvstore lacks."""
 
 EPILOG: Final = (
     "Exit codes: 0 success, 1 error, 2 invalid usage, 3 the outcome of a write is unknown, "
@@ -141,7 +145,7 @@ class LazyGroup(pflag.FlagsGroup):
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        """Find a command, or suggest an alternative to a missing etcdctl command."""
+        """Find a command, or suggest an alternative to one that kvstore lacks."""
         if args[0] in ALTERNATIVES:
             ctx.fail(f"No such command {args[0]!r}: {ALTERNATIVES[args[0]]}.")
         return super().resolve_command(ctx, args)

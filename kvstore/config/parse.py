@@ -11,6 +11,7 @@ from typing import Any, Final, NamedTuple, get_origin
 from kvstore.config.setting import Setting, duration_ms, parse_integer
 from kvstore.config.urls import checked_url, distinct_urls
 from kvstore.errors import ConfigError
+from kvstore.util.durations import nanoseconds
 
 _BOOLEANS: Final = {
     **dict.fromkeys(("true", "t", "1", "yes", "y", "on"), True),
@@ -20,6 +21,11 @@ _BOOLEANS: Final = {
 
 _TYPOGRAPHIC: Final = tuple("\u201c\u201d\u201e\u2018\u2019\u201a\u00ab\u00bb")
 _NANOSECONDS_PER_MS: Final = 1_000_000
+_TIME_UNITS: Final = {
+    "ms": ("milliseconds", _NANOSECONDS_PER_MS),
+    "seconds": ("seconds", 1000 * _NANOSECONDS_PER_MS),
+}
+"""The name and length in nanoseconds of each time unit that a field's name can end with."""
 
 
 class RawValue(NamedTuple):
@@ -36,8 +42,8 @@ class RawValue(NamedTuple):
     is_in_file: bool = False
 
 
-def parse(setting: Setting, plain: Any, raw: RawValue) -> Any:
-    """Convert a raw value to the field's type.
+def parse(setting: Setting, plain: Any, raw: RawValue, field: str = "") -> Any:
+    """Convert a raw value to the field's type. If its name ends with a time unit, use that unit.
 
     Raises:
         ConfigError: The value is invalid. The message names its source and the expected form.
@@ -49,7 +55,12 @@ def parse(setting: Setting, plain: Any, raw: RawValue) -> Any:
     if plain is str:
         return _choice(setting, text)
     if plain is int:
-        number = _duration(text, raw) if setting.duration else _integer(text, source)
+        if setting.duration:
+            number = _duration(text, raw)
+        elif unit := _TIME_UNITS.get(field.rpartition("_")[2]):
+            number = _number_or_duration(text, source, *unit)
+        else:
+            number = _integer(text, source)
         return setting.zero if number == 0 and setting.zero is not None else number
     if get_origin(plain) is tuple:
         urls = [checked_url(part, source) for part in text.split(",") if part.strip()]
@@ -91,6 +102,18 @@ def _integer(text: str, source: str) -> int:
         hint = "; remove the leading zero" if text[:1] == "0" and text.isdecimal() else ""
         raise ConfigError(f"{source}: must be an integer such as 5000, not {text!r}{hint}")
     return number
+
+
+def _number_or_duration(text: str, source: str, unit: str, unit_ns: int) -> int:
+    """Parse a number of units, as etcd expects, or a duration, which is rounded up."""
+    duration_ns = nanoseconds(text)
+    if duration_ns is not None:
+        return -(-duration_ns // unit_ns)
+    if text.isdecimal() or parse_integer(text) is not None:
+        return _integer(text, source)
+    raise ConfigError(
+        f"{source}: must be an integer in {unit}, or a duration such as 30s, not {text!r}"
+    )
 
 
 def _duration(text: str, raw: RawValue) -> int:

@@ -147,7 +147,7 @@ def load(
             warnings += [warning] if warning else []
             continue
         field, setting, plain = rows()[flag]
-        value, warning = clamp(setting, parse(setting, plain, raw), raw.source)
+        value, warning = clamp(setting, parse(setting, plain, raw, field), raw.source)
         warnings += [warning] if warning else []
         check_range(setting, value, raw.source)
         values[field] = value

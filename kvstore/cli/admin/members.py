@@ -11,7 +11,13 @@ from kvstore.cli.admin.replace import (
     start_instructions,
 )
 from kvstore.cli.common.dry_run import dry_run_option, preview_member_removal
-from kvstore.cli.common.global_options import FORMS, ClientGroup, client_command, current_options
+from kvstore.cli.common.global_options import (
+    FORMS,
+    ClientGroup,
+    DurationType,
+    client_command,
+    current_options,
+)
 from kvstore.cli.common.output import show_lines, write_table
 from kvstore.cli.common.param_types import MEMBER_ID
 from kvstore.client import Client
@@ -73,10 +79,10 @@ def _cluster(header: ResponseHeader | None) -> str:
 _wait_option = click.option(
     "--wait",
     "wait_seconds",
-    type=click.FloatRange(min=0),
+    type=DurationType(minimum=0),
     default=DEFAULT_WAIT_SECONDS,
-    show_default=True,
-    help="Seconds to wait for the new member to start and catch up.",
+    help="How long to wait for the new member to start and catch up.  "
+    f"[default: {DEFAULT_WAIT_SECONDS / 60:g}m]",
 )
 
 

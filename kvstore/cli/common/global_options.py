@@ -6,6 +6,7 @@ takes precedence over its ``ETCDCTL_…`` variable and then the ``--config`` fil
 
 from __future__ import annotations
 
+import copy
 import functools
 import math
 import re
@@ -67,6 +68,9 @@ class DurationType(click.ParamType[float]):
 
     name = "duration"
 
+    def __init__(self, minimum: float = -math.inf) -> None:
+        self._minimum = minimum
+
     def convert(
         self, value: Any, param: click.Parameter | None, ctx: click.Context | None
     ) -> float:
@@ -82,7 +86,22 @@ class DurationType(click.ParamType[float]):
                 seconds = math.nan
         if math.isnan(seconds):
             self.fail(f"{value!r} is not a duration such as 5s, 500ms or 1m", param, ctx)
+        if seconds < self._minimum:
+            self.fail(f"must be at least {self._minimum:g}s, not {value!r}", param, ctx)
         return min(seconds, client_config.DURATION_SECONDS_MAX)
+
+
+class TtlType(DurationType):
+    """A duration in whole seconds, as leases need. Fractions are rounded up."""
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
+        """Parse a duration into seconds."""
+        seconds = super().convert(value, param, ctx)
+        try:
+            # Not shortened to the longest timeout: the server decides how long a lease may be.
+            return int(value)
+        except ValueError:
+            return math.ceil(seconds)
 
 
 def _option(*names: str, more_variables: Sequence[str] = (), **settings: Any) -> click.Option:
@@ -199,7 +218,15 @@ class ClientCommand(pflag.FlagsCommand):
 
     def get_params(self, ctx: click.Context) -> list[click.Parameter]:
         """Return the command's own parameters, followed by the global options."""
-        return [*super().get_params(ctx), *OPTIONS]
+        return [*super().get_params(ctx), *self._global_options()]
+
+    def _global_options(self) -> list[click.Option]:
+        """Return the global options, without the spellings that the command's own options use."""
+        own = {spelling for param in self.params for spelling in param.opts}
+        return [
+            option if own.isdisjoint(option.opts) else _without_spellings(option, own)
+            for option in OPTIONS
+        ]
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Parse the arguments, and complete the global options from the configuration file."""
@@ -212,7 +239,7 @@ class ClientCommand(pflag.FlagsCommand):
         """List the command's own options and the global options separately."""
         for title, options in (
             ("Options", super().get_params(ctx)),
-            ("Global options", OPTIONS),
+            ("Global options", self._global_options()),
         ):
             named = [option for option in options if isinstance(option, click.Option)]
             rows = [record for option in named if (record := option.get_help_record(ctx))]
@@ -237,6 +264,13 @@ class ClientCommand(pflag.FlagsCommand):
             _print_options(options)
         ctx.obj = options
         return super().invoke(ctx)
+
+
+def _without_spellings(option: click.Option, spellings: set[str]) -> click.Option:
+    reduced = copy.copy(option)
+    reduced.opts = [spelling for spelling in option.opts if spelling not in spellings]
+    assert reduced.opts, f"a command's own option hides the global {option.opts[0]}"
+    return reduced
 
 
 _CONFIGURABLE: Final = {

@@ -28,6 +28,13 @@ SWITCHES: Final = frozenset(
 )
 """The global options that take no value."""
 
+_SYNONYMS: Final = (
+    ("put", "set", "add", "create"),
+    ("list", "ls"),
+    ("del", "delete", "remove", "revoke", "leave", "rm"),
+)
+"""Names that other programs use for the same action, with the most likely command first."""
+
 
 class FlagsCommand(click.Command):
     """A command that parses its options like ``pflag``.
@@ -146,7 +153,17 @@ class FlagsGroup(click.Group):
             args = [*matches, *args[1:]] if len(matches) == 1 else args
         if not ctx.resilient_parsing:
             check_supported(ctx, args[0])
+            if self.get_command(ctx, args[0]) is None and (name := _suggestion(args[0], names)):
+                ctx.fail(f"No such command {args[0]!r}. Did you mean '{ctx.command_path} {name}'?")
         return super().resolve_command(ctx, args)
+
+
+def _suggestion(typed: str, names: Sequence[str]) -> str:
+    """Return the command with the same meaning as an unknown one, or a similar name, or ""."""
+    import difflib  # Needed only for errors.
+
+    synonyms = [name for group in _SYNONYMS if typed in group for name in group if name in names]
+    return next(iter(synonyms or difflib.get_close_matches(typed, names)), "")
 
 
 def summary_of(command: click.Command) -> str:

@@ -115,7 +115,9 @@ def _among_arguments(
             if not words:
                 return Cursor(command, group, arguments, shared, option)
             value = words.pop(0)
-        if option in OPTIONS:
+        if option.name in GlobalOptions._fields and isinstance(
+            command, ClientCommand | click.Group
+        ):
             default = "true" if is_switch(option) else ""
             shared.append(f"{max(option.opts, key=len)}={value or default}")
     return Cursor(command, group, arguments, shared)

@@ -18,7 +18,7 @@ from typing import Final
 import click
 
 from kvstore.cli.common.child_process import WAIT_SECONDS, exit_code, start
-from kvstore.cli.common.global_options import FORMS, ClientCommand, client_command
+from kvstore.cli.common.global_options import FORMS, ClientCommand, TtlType, client_command
 from kvstore.cli.common.output import write_pair
 from kvstore.cli.common.param_types import encoded
 from kvstore.cli.keys.following import StatusReporter, client_log_on_stderr
@@ -41,10 +41,9 @@ EXPIRED: Final = (
 
 _ttl = click.option(
     "--ttl",
-    type=click.IntRange(min=1),
+    type=TtlType(minimum=1),
     default=10,
-    show_default=True,
-    help="Seconds until it is released if this process dies.",
+    help="Time until it is released if this process dies.  [default: 10s]",
 )
 
 

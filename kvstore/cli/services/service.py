@@ -11,7 +11,7 @@ from kvstore.api.rest.drain import clear_draining, mark_draining
 from kvstore.cli.common import child_process
 from kvstore.cli.common.dry_run import dry_run_option
 from kvstore.cli.common.escaping import escape_bytes, write_lines
-from kvstore.cli.common.global_options import ClientGroup, DurationType, client_command
+from kvstore.cli.common.global_options import ClientGroup, DurationType, TtlType, client_command
 from kvstore.cli.common.message import message_option
 from kvstore.cli.common.param_types import encoded
 from kvstore.cli.keys.compare_and_swap import save
@@ -65,10 +65,10 @@ def service() -> None:
 @click.option("--instance", type=_TEXT, help="Instance name.  [default: host:port]")
 @click.option(
     "--ttl",
-    type=click.IntRange(min=1),
+    type=TtlType(minimum=1),
     default=10,
-    show_default=True,
-    help="Seconds until the registration expires if this process is killed or disconnected.",
+    help="Time until the registration expires if this process is killed or disconnected.  "
+    "[default: 10s]",
 )
 @click.option("--weight", type=click.IntRange(min=0), help="Relative share of the requests.")
 @click.option("--zone", type=_TEXT, help="Zone that the instance runs in.")
