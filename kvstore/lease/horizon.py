@@ -1,39 +1,48 @@
 """The time up to which lease deadlines count as passed."""
 
+from collections import deque
 from typing import Final
 
 STALL_SECONDS: Final = 0.5
-"""An entry that takes this long to apply stops the horizon until this long after it completes."""
+"""Committed entries that take this long to apply are a *stall*."""
 
 
 class ExpiryHorizon:
     """A time that trails the clock for as long as renewals may be waiting unseen in the server.
 
     It trails by one tick, so that keep-alives that arrived while the event loop was blocked are
-    read first. It stops during a slow entry, which delays renewals that start with a read.
+    read first. It stops for the whole of a stall, which blocks the renewals that read, write or log
+    in. It then stays stopped for as long again, so that a client whose request timed out can retry:
+    one that renews three times per TTL always does so in time.
 
     Args:
-        lag_seconds_max: The limit on the delay, so that continuous slow entries cannot prevent
-            expiry.
+        lag_seconds: How far the horizon may trail while stalls follow each other, unless one of
+            them needs more. Continuous stalls therefore cannot prevent expiry.
 
     Attributes:
         time: The horizon. It never decreases.
     """
 
-    def __init__(self, lag_seconds_max: float) -> None:
-        self._lag_seconds_max = lag_seconds_max
+    def __init__(self, lag_seconds: float) -> None:
+        self._lag_seconds = lag_seconds
         self._last_tick = 0.0
-        self._applying_index = 0
-        self._applying_since = 0.0
-        self._stopped_until = 0.0
+        self._awaited_index = 0
+        self._awaited_since = 0.0
+        self._stalls: deque[tuple[float, float]] = deque()
+        """When each recent stall began, and until when it stops the horizon."""
         self.time = 0.0
 
-    def tick(self, now: float, applying_index: int) -> None:
-        """Advance the horizon. ``applying_index`` is the partially applied entry, or 0."""
-        if applying_index != self._applying_index:
-            self._applying_index, self._applying_since = applying_index, now
-        elif applying_index and now - self._applying_since >= STALL_SECONDS:
-            self._stopped_until = now + STALL_SECONDS
-        lag = self._lag_seconds_max if now < self._stopped_until else 0.0
-        self.time = max(self.time, self._last_tick - lag)
+    def tick(self, now: float, applied_index: int, commit_index: int) -> None:
+        """Advance the horizon."""
+        stalls, since = self._stalls, self._awaited_since
+        if applied_index >= self._awaited_index:
+            self._awaited_index, self._awaited_since = commit_index, now
+        elif now - since >= STALL_SECONDS:
+            if stalls and stalls[-1][0] == since:
+                stalls.pop()
+            stalls.append((since, now + (now - since)))
+        while stalls and stalls[0][1] <= now:
+            stalls.popleft()
+        time = min(stalls[0][0], self._last_tick - self._lag_seconds) if stalls else self._last_tick
+        self.time = max(self.time, time)
         self._last_tick = now

@@ -174,7 +174,9 @@ class LeaseManager:
 
     def _tick(self, now: float) -> None:
         view = self._view
-        self._horizon.tick(now, view.machine.applied_index + 1 if view.is_applying else 0)
+        applied = view.machine.applied_index
+        # Earlier stalls do not matter to a new leader, which restarts every lease.
+        self._horizon.tick(now, applied, view.raft.commit_index if self._serving else applied)
         if not view.leads:
             return
         if not self._serving:

@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from typing import Any
 
@@ -15,6 +16,7 @@ from kvstore.rpc.context import ANONYMOUS_CALLER, CallContext
 from kvstore.util.time_slicing import Sliced
 from raft.events import TransferLeader
 from raft.types import NodeId
+from tests.kvstore.api.rest_client import RestClient
 from tests.kvstore.rpc.keyring import READWRITE, add_user, enable, log_in
 from tests.support.cluster import Cluster
 from tests.support.host import Host
@@ -40,7 +42,9 @@ async def stall(cluster: Cluster, hosts: list[Host], caller: CallContext) -> Cal
     for host in hosts:
         vars(host.node.applier)["run"] = partial(run_once, host.node.applier)
     leader = await cluster.wait_leader()
-    leader.begin("delete_range", t.DeleteRangeRequest(b"a/large"), caller)
+    delete = leader.begin("delete_range", t.DeleteRangeRequest(b"a/large"), caller)
+    # It may time out.
+    delete.add_done_callback(lambda done: done.cancelled() or done.exception())
     await cluster.wait(lambda: all(host.node.applier.busy for host in hosts))
     return lambda: ended.append(True)
 
@@ -179,6 +183,61 @@ async def test_renewal_that_reads_first_survives_a_long_command(cluster: Cluster
     resume()
     assert await renew(cluster[0], (await read).kvs[0].lease, caller) == TTL
     await cluster.wait(lambda: not cluster[0].machine.lessor.exists(t.LeaseId(lease)))
+
+
+@pytest.mark.parametrize("slow", ["all", "leader", "follower"])
+@pytest.mark.parametrize("path", ["/v1/services/web/1", "/v1/kv/services/web/1"])
+def test_rest_registration_survives_a_command_longer_than_the_timeout(slow: str, path: str) -> None:
+    async def work(cluster: Cluster) -> None:
+        leader, (follower, _) = await cluster.wait_leader(), await cluster.followers()
+        hosts = {"all": cluster.hosts, "leader": [leader], "follower": [follower]}[slow]
+        client = RestClient(hosts[-1])
+        register = partial(client, "PUT", f"{path}?ttl={TTL}s", b"10.0.0.7:80")
+        created = await register()
+        await cluster.wait_equal()
+        cluster.loop.call_later(30, await stall(cluster, hosts, ANONYMOUS_CALLER))
+        while (renewed := await register()).status != 200:
+            assert renewed.status == 503
+            await asyncio.sleep(TTL / 3)
+        assert (renewed.status, renewed.headers["ETag"]) == (200, created.headers["ETag"])
+        await asyncio.sleep(30 + 2 * TTL)
+        assert (await client("GET", path)).status == 404
+
+    run_scenario(work, 1)
+
+
+@pytest.mark.parametrize(("user", "headers"), [("alice", {"If_None_Match": "*"}), ("bob", {})])
+def test_waiting_put_that_will_be_rejected_renews_nothing(
+    user: str, headers: dict[str, str]
+) -> None:
+    async def work(cluster: Cluster) -> None:
+        _, holder, root = await prepare(cluster, auth=True)
+        leader, (follower, _) = await cluster.wait_leader(), await cluster.followers()
+        other = RestClient(follower, await log_in(leader, user))
+        await RestClient(leader, holder)("PUT", f"/v1/kv/a?ttl={TTL}s", b"v")
+        await cluster.wait_equal()
+        resume = await stall(cluster, [follower], root)
+        await other("PUT", f"/v1/kv/a?ttl={TTL}s", b"v", **headers)
+        assert leader.machine.store.get(b"a") is None
+        resume()
+
+    run_scenario(work, 1)
+
+
+@pytest.mark.parametrize("seconds", [3, 7.5, 30])
+def test_client_that_renews_with_new_leases_survives_a_long_command(seconds: float) -> None:
+    async def work(cluster: Cluster) -> None:
+        _, caller, _ = await prepare(cluster, auth=False)
+        host = cluster[0]
+        cluster.loop.call_later(seconds, await stall(cluster, cluster.hosts, caller))
+        until = cluster.loop.now + 2 * seconds + 2 * TTL
+        while cluster.loop.now < until:
+            await asyncio.sleep(TTL / 3)
+            with suppress(KvError):
+                await host.call("put", t.PutRequest(b"a", b"v", (await host.grant(TTL)).ID))
+        assert (await host.call("range", t.RangeRequest(b"a"))).kvs[0].create_revision == 2
+
+    run_scenario(work, 1)
 
 
 def test_mass_expiry_needs_no_ticks_and_lets_writes_through(
