@@ -1,7 +1,8 @@
 """A worker's status record, kept at ``gateway/members/<id>`` under a lease.
 
 Draining instances and ``--wait`` commands wait on these records, so a record is updated soon after
-a relevant change, but not per request.
+a relevant change. Every write uses space until compaction, so traffic alone changes the rates
+(``telemetry/request_rates.py``) and the faults at most once a minute.
 """
 
 from __future__ import annotations
@@ -33,6 +34,8 @@ POLL_SECONDS: Final = 1.0
 COUNT_SECONDS: Final = 5.0
 """The interval between counts of the running gateways."""
 RETRY_SECONDS: Final = 1.0
+FAULTS_SECONDS: Final = 60.0
+"""How long after a write of new faults further ones wait, unless something else changes too."""
 
 
 class WorkerRegistration:
@@ -80,19 +83,24 @@ class WorkerRegistration:
 
     async def _renew(self, key: AsyncEphemeralKey) -> None:
         now = asyncio.get_running_loop().time
-        written, counted_at = key.value, -math.inf
+        written = msgspec.json.decode(key.value, type=Gateway)
+        counted_at = faults_at = -math.inf
         while True:
             self.changed.clear()
             record = self._describe()
-            value = msgspec.json.encode(record)
-            if value != written:
-                # A failed write is retried, because the value still differs from the last one
+            only_faults = msgspec.structs.replace(record, faults=written.faults) == written
+            if only_faults and now() < faults_at + FAULTS_SECONDS:
+                record = written
+            if record != written:
+                # A failed write is retried, because the record still differs from the last one
                 # written.
                 with suppress(KvError):
-                    await key.put(value)
-                    written = value
+                    await key.put(msgspec.json.encode(record))
+                    if record.faults != written.faults:
+                        faults_at = now()
+                    written = record
             await asyncio.sleep(PAUSE_SECONDS)
-            if value != written or record.requests:
+            if record != written or record.requests:
                 continue
             if now() >= counted_at + COUNT_SECONDS:
                 counted_at = now()

@@ -5,7 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Final, TypeAlias
 
-WINDOW_SECONDS: Final = 5.0
+WINDOW_SECONDS: Final = 60.0
+"""Each change of the rates is a write to the store, which stays there until compaction."""
+IDLE_WINDOW_SECONDS: Final = 5.0
+"""The window after one without traffic or a change, so that new traffic shows up soon."""
 SERVICES_MAX: Final = 50
 """Only the busiest services are published."""
 
@@ -18,20 +21,21 @@ class Rates:
 
     def __init__(self) -> None:
         self._since = 0.0
+        self._window_seconds = IDLE_WINDOW_SECONDS
         self._before: dict[str, tuple[int, int]] = {}
         self._rates: dict[str, Rate] = {}
 
     def measure(
         self, count: Callable[[], Mapping[tuple[str, bool], int]], now: float
     ) -> dict[str, Rate]:
-        """Return the rates by service, omitting services without requests.
+        """Return the rates by service, omitting those that round to zero.
 
         Args:
             count: Returns the request totals by service and by whether they failed.
             now: The time on a monotonic clock.
         """
         seconds = now - self._since
-        if seconds < WINDOW_SECONDS:
+        if seconds < self._window_seconds:
             return self._rates
         sums: dict[str, tuple[int, int]] = {}
         for (service, has_failed), ended in count().items():
@@ -40,10 +44,10 @@ class Rates:
         rates: dict[str, Rate] = {}
         for service, (requests, failures) in sums.items():
             before = self._before.get(service, (0, 0))
-            if requests > before[0]:
-                rate = (requests - before[0]) / seconds, (failures - before[1]) / seconds
-                rates[service] = round(rate[0], 1), round(rate[1], 1)
+            if (rate := round((requests - before[0]) / seconds, 1)) > 0:
+                rates[service] = rate, round((failures - before[1]) / seconds, 1)
         busiest = sorted(rates, key=lambda service: rates[service], reverse=True)[:SERVICES_MAX]
         self._since, self._before = now, sums
+        self._window_seconds = WINDOW_SECONDS if rates or self._rates else IDLE_WINDOW_SECONDS
         self._rates = {service: rates[service] for service in sorted(busiest)}
         return self._rates

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from itertools import chain, repeat
 
 import pytest
 
@@ -35,6 +36,25 @@ async def test_record_follows_changes_and_is_deleted_on_exit(kvstore_server, mon
         assert (await anext(changes)).item.json(Gateway) == records[-1]
         task.cancel()
         assert (await anext(changes)).item is None
+        with pytest.raises(asyncio.CancelledError):
+            await task
+
+
+async def test_flapping_faults_are_written_once_but_do_not_delay_other_changes(
+    kvstore_server, monkeypatch
+):
+    monkeypatch.setattr(registration, "PAUSE_SECONDS", 0)
+    monkeypatch.setattr(registration, "POLL_SECONDS", 0)
+    healthy, failing = Gateway(), Gateway(faults={"services/web/1": "connection reset"})
+    draining = Gateway(requests={"services/web/1": 1})
+    records = chain([healthy, failing] * 10, repeat(draining))
+    async with kvstore_server.aconnect() as db, db.watch_key(KEY) as changes:
+        task = asyncio.create_task(
+            WorkerRegistration(db, "a/1", lambda: next(records), lambda _: None).run()
+        )
+        written = [(await anext(changes)).item.json(Gateway) for _ in range(3)]
+        assert written == [healthy, failing, draining]
+        task.cancel()
         with pytest.raises(asyncio.CancelledError):
             await task
 
