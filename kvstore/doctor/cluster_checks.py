@@ -116,7 +116,7 @@ def _alarms(cluster: ClusterHealth) -> Iterator[Problem]:
         yield Problem(
             id="members-differ",
             severity="critical",
-            title="The members' data has diverged, and no majority agrees",
+            title="The members' data has diverged, and no majority agrees (alarm CORRUPT)",
             advice="Writes are rejected. Save a snapshot from each member, compare the hashes, and "
             "decide which member is right. Make it the leader, stop and replace the others one at "
             "a time, then run 'kvstore alarm disarm'.",
@@ -176,10 +176,17 @@ def _backups(cluster: ClusterHealth) -> Iterator[Problem]:
         severity="critical" if is_critical else "warning",
         title=title,
         advice="If the disks fail, all writes since then are lost. Take a backup now, and "
-        "schedule one every hour. Copies made by other means are not detected.",
+        "schedule one every hour. Copies made by other means are not detected."
+        + unknown_backups(cluster),
         command="kvstore backup --to backups",
         runbook="docs/runbooks/backups.md#kvstorebackupold",
     )
+
+
+def unknown_backups(cluster: ClusterHealth) -> str:
+    """Return a caveat if members are down, since only the source of a backup knows of it."""
+    names = [member.display_name for member in cluster.members if not member.reachable]
+    return f" Backups taken from {listed(names)} (unreachable) are not counted." if names else ""
 
 
 def _elections(cluster: ClusterHealth) -> Iterator[Problem]:

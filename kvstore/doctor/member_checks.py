@@ -92,7 +92,8 @@ def _alarms(_: ClusterHealth, member: MemberHealth) -> Iterator[Problem]:
             id="no-space",
             severity="critical",
             member=member.display_name,
-            title=f"{member.display_name} is out of space: writes that grow the store are rejected",
+            title=f"{member.display_name} is out of space (alarm NOSPACE): writes that grow the "
+            "store are rejected",
             advice="Delete keys and compact, or raise --quota-backend-bytes on all members. If its "
             f"disk is full, free some space, but delete nothing in its data directory. {recovery}",
             command="kvstore endpoint status --cluster -w table",
@@ -103,7 +104,8 @@ def _alarms(_: ClusterHealth, member: MemberHealth) -> Iterator[Problem]:
             id="members-differ",
             severity="critical",
             member=member.display_name,
-            title=f"The data on {member.display_name} has diverged from the other members",
+            title=f"The data on {member.display_name} has diverged from the other members "
+            "(alarm CORRUPT)",
             advice="Writes are rejected. Confirm with 'kvstore endpoint hashkv --cluster' that the "
             "others agree. Then stop this member, keep its data directory, replace it, and run "
             "'kvstore alarm disarm'.",

@@ -43,8 +43,9 @@ def _are_separate(one: ClusterHealth, other: ClusterHealth) -> bool:
 def merge_reports(reports: Sequence[ClusterHealth]) -> ClusterHealth:
     """Merge reports, starting from the most complete one.
 
-    A member that responded directly counts as reachable, even if its peers cannot reach it. With no
-    reports, the result has no members.
+    A member that responded directly counts as reachable, even if its peers cannot reach it. Alarms
+    are replicated, so they come from the most recent state. With no reports, the result has no
+    members.
     """
     if not reports:
         return ClusterHealth()
@@ -55,8 +56,19 @@ def merge_reports(reports: Sequence[ClusterHealth]) -> ClusterHealth:
             known = members.get(member.id)
             if known is None or _is_more_detailed(member, known):
                 members[member.id] = member
+    newest = max(reports, key=_recency)
+    for member in newest.members:
+        members[member.id] = msgspec.structs.replace(members[member.id], alarms=member.alarms)
     leader = best.leader or next((report.leader for report in reports if report.leader), "")
-    return msgspec.structs.replace(best, leader=leader, members=tuple(members.values()))
+    return msgspec.structs.replace(
+        best, leader=leader, alarms=newest.alarms, members=tuple(members.values())
+    )
+
+
+def _recency(report: ClusterHealth) -> tuple[int, int]:
+    applied = {member.id: member.applied_index or 0 for member in report.members}
+    # An older version reports the alarms of its own state only.
+    return max(applied.values(), default=0), applied.get(report.reporter_id, 0)
 
 
 def _completeness(report: ClusterHealth) -> tuple[int, bool]:

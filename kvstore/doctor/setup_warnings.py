@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 from typing import Final
 
-from kvstore.doctor.cluster_checks import BACKUP_CRITICAL_SECONDS
+from kvstore.doctor.cluster_checks import BACKUP_CRITICAL_SECONDS, unknown_backups
 from kvstore.doctor.formatting import DAY, listed
 from kvstore.doctor.models import ClusterHealth, MemberHealth, Problem
 
@@ -18,10 +18,10 @@ def setup_warnings(cluster: ClusterHealth) -> tuple[Problem, ...]:
     members = [member for member in cluster.members if member.up_seconds is not None]
     if not members:
         return ()
-    return (*_no_backup(members), *_no_compaction(members), *_different_settings(members))
+    return (*_no_backup(cluster, members), *_no_compaction(members), *_different_settings(members))
 
 
-def _no_backup(members: list[MemberHealth]) -> Iterator[Problem]:
+def _no_backup(cluster: ClusterHealth, members: list[MemberHealth]) -> Iterator[Problem]:
     if any(member.backup_age_seconds is not None for member in members):
         return
     if min(member.up_seconds or 0.0 for member in members) > BACKUP_CRITICAL_SECONDS:
@@ -32,7 +32,7 @@ def _no_backup(members: list[MemberHealth]) -> Iterator[Problem]:
         severity="warning",
         title="No backup has been taken since the members started",
         advice="Replication does not protect against a mistaken deletion or the loss of a "
-        "majority of disks. Take backups regularly, to another machine.",
+        "majority of disks. Take backups regularly, to another machine." + unknown_backups(cluster),
         command="kvstore backup --to backups",
         runbook="docs/operations/backups.md",
     )

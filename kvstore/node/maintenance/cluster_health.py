@@ -17,7 +17,7 @@ from kvstore.errors import Code, KvError
 from kvstore.node.maintenance.member_health import MemberHealthSampler
 from kvstore.node.status import NodeStatus
 from kvstore.node.transport.peers import CallReply, Peers
-from kvstore.types import AlarmType, Member
+from kvstore.types import AlarmMember, AlarmType, Member
 
 log = logging.getLogger("kvstore.server")
 
@@ -37,11 +37,13 @@ class HealthReport(msgspec.Struct, frozen=True, kw_only=True):
         health: The member's own statistics.
         unix_seconds: The member's wall-clock time.
         lags: On the leader, each follower's recent replication lag in entries, by member ID.
+        alarms: The alarms of all members in its applied state; None from older versions.
     """
 
     health: MemberHealth
     unix_seconds: float
     lags: dict[str, tuple[int, ...]]
+    alarms: tuple[AlarmMember, ...] | None = None
 
 
 _encode = msgspec.msgpack.Encoder().encode
@@ -118,7 +120,12 @@ class ClusterHealthCollector:
             started_unix_seconds=self._started_unix_seconds,
         )
         lags = {f"{member:x}": tuple(samples) for member, samples in self._sampler.lags.items()}
-        return HealthReport(health=health, unix_seconds=self._wall_clock(), lags=lags)
+        return HealthReport(
+            health=health,
+            unix_seconds=self._wall_clock(),
+            lags=lags,
+            alarms=tuple(view.machine.alarms),
+        )
 
     # --- the collecting member --------------------------------------------------------------------
 
@@ -180,23 +187,27 @@ class ClusterHealthCollector:
         ahead = [each for each in reports if each.health.id == leader] or list(reports)
         newest = max([each.health.applied_index or 0 for each in ahead])
         members = view.roster.members
-        alarms = [each for each in view.machine.alarms if each.memberID not in members]
+        # This member may lag behind, or be rebuilding its state.
+        informed = [each for each in reports if each.alarms is not None]
+        alarms = max(informed, key=lambda each: each.health.applied_index or 0).alarms or ()
         return ClusterHealth(
             cluster_id=f"{view.identity.cluster_id:x}",
             reporter_id=f"{view.member_id:x}",
             unix_seconds=self._wall_clock(),
             revision=view.machine.store.revision,
             leader=leader,
-            alarms=tuple([_name(each.alarm) for each in alarms]),
+            alarms=tuple([_name(each.alarm) for each in alarms if each.memberID not in members]),
             members=tuple(
                 [
-                    self._member(row, newest, ahead[0].lags.get(f"{row.ID:x}", ()))
+                    self._member(row, newest, ahead[0].lags.get(f"{row.ID:x}", ()), alarms)
                     for row in sorted(view.roster.listed(), key=_by_name)
                 ]
             ),
         )
 
-    def _member(self, row: Member, newest: int, lags: tuple[int, ...]) -> MemberHealth:
+    def _member(
+        self, row: Member, newest: int, lags: tuple[int, ...], alarms: tuple[AlarmMember, ...]
+    ) -> MemberHealth:
         """Combine a member's report with the local knowledge about it."""
         now, member = self._view.now(), int(row.ID)
         since = self._known_since.get((member, row.isLearner), now)
@@ -206,7 +217,6 @@ class ClusterHealthCollector:
         lag = lags[-1] if lags else None
         if health.applied_index is not None:
             lag = max(0, newest - health.applied_index)
-        alarms = [each.alarm for each in self._view.machine.alarms if each.memberID == member]
         silent = None if is_reachable else now - self._silent_since.get(member, since)
         return msgspec.structs.replace(
             health,
@@ -218,7 +228,7 @@ class ClusterHealthCollector:
             reachable=is_reachable,
             unreachable_seconds=None if silent is None else round(silent, 1),
             lag=lag,
-            alarms=tuple(map(_name, alarms)),
+            alarms=tuple([_name(each.alarm) for each in alarms if each.memberID == member]),
             clock_seconds=0.0 if member == self._view.member_id else self._clocks.get(member),
             learner_seconds=round(now - since, 1) if row.isLearner and not row.isReplica else None,
             series=msgspec.structs.replace(health.series, lag=lags),

@@ -344,6 +344,35 @@ def test_endpoints_are_grouped_by_cluster(other: ClusterHealth, is_separate: boo
     assert len(group_by_cluster({"one": one, "other": other})) == 1 + is_separate
 
 
+@pytest.mark.parametrize("alarm", ["NOSPACE", "CORRUPT"])
+def test_every_alarm_is_reported_by_name(alarm: str) -> None:
+    for cluster in (
+        a_cluster(a_member(3, alarms=(alarm,))),
+        a_cluster(down(3, alarms=(alarm,))),
+        a_cluster(alarms=(alarm,)),
+    ):
+        assert [each.severity for each in problems(cluster) if alarm in each.title] == ["critical"]
+
+
+@pytest.mark.parametrize(("current", "stale"), [(("NOSPACE",), ()), ((), ("NOSPACE",))])
+def test_alarms_come_from_the_most_recent_state(current: Any, stale: Any) -> None:
+    majority = a_cluster(a_member(1, applied_index=9), down(3, alarms=current), reporter_id="1")
+    isolated = a_cluster(
+        down(1), down(2), a_member(3, applied_index=5, alarms=stale), reporter_id="3", leader=""
+    )
+    for reports in ([majority, isolated], [isolated, majority]):
+        third = merge_reports(reports).members[2]
+        assert (third.reachable, third.alarms) == (True, current)
+
+
+def test_backup_warnings_name_the_members_that_could_not_be_asked() -> None:
+    caveat = "Backups taken from n3 (unreachable) are not counted."
+    old = [a_member(each, backup_age_seconds=2.0 * DAY) for each in (1, 2)]
+    assert problems(a_cluster(*old, down(3)))[0].advice.endswith(caveat)
+    none = [a_member(each, backup_age_seconds=None, up_seconds=5.0) for each in (1, 2)]
+    assert setup_warnings(a_cluster(*none, down(3)))[0].advice.endswith(caveat)
+
+
 def test_own_report_wins_over_one_relayed_by_an_older_member() -> None:
     result = merge_reports([a_cluster(), a_cluster(configured(2), reporter_id="2")])
     assert result.members[1] == configured(2)

@@ -227,6 +227,29 @@ async def test_members_report_their_settings_and_compactions(cluster: Cluster) -
     assert [each.id for each in setup_warnings(await ask(leader))] == ["no-backup"]
 
 
+@scenario(**QUOTAS)
+async def test_alarm_of_a_stopped_member_is_reported(cluster: Cluster) -> None:
+    full, other = await cluster.followers()
+    await fill(full)
+    await cluster.wait(lambda: all(host.machine.alarms for host in cluster.hosts))
+    full.crash()
+    problem = (await ask(other)).problems[0]
+    assert (problem.member, "NOSPACE" in problem.title) == (full.config.name, True)
+    await full.start()
+
+
+@scenario()
+async def test_lagging_member_reports_an_alarm_that_it_has_not_applied(cluster: Cluster) -> None:
+    leader, (behind, _) = await cluster.wait_leader(), await cluster.followers()
+    await cluster.wait_equal()
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(behind.node.applier, "run", lambda: None)
+        await leader.call("alarm", t.AlarmRequest(t.AlarmAction.ACTIVATE, 99, t.AlarmType.NOSPACE))
+        assert ids(await ask(behind)) == ["no-space"]
+        assert not behind.machine.alarms
+    await leader.call("alarm", t.AlarmRequest(t.AlarmAction.DEACTIVATE, 99, t.AlarmType.NOSPACE))
+
+
 @scenario()
 async def test_alarm_of_an_unknown_member_is_reported(cluster: Cluster) -> None:
     leader = await cluster.wait_leader()
