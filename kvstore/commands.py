@@ -14,8 +14,8 @@ entry. Its commands have consecutive sequences and are applied in order, each at
   more than once, but it is applied only once.
 - ``low_watermark``: the proposer will never resend a lower sequence, so apply can forget those.
 - ``kind`` selects the body type from ``BODIES``. An unknown kind stops the node, because skipping
-  it would make members diverge. A new kind therefore needs an entry in ``SINCE_FORMAT``, so that it
-  is not proposed until all members support it.
+  it would make members diverge. So does an unknown field. ``command_formats.py`` ties each new kind
+  and field to a state format, so that it is not proposed until all members support it.
 - ``user`` and ``auth_revision`` are checked again at apply time ("" and 0 while authentication is
   disabled). Internal commands carry ``SYSTEM_AUTH_REVISION``, which no client can obtain.
 - ``body`` is the message in array form. IDs, times and random values are chosen before proposing.
@@ -159,8 +159,8 @@ class PublishMember(t.Record):
 class ClusterVersion(t.Record):
     """Sets the cluster version, the lowest ``major.minor.0`` among the members.
 
-    ``state_format`` is the newest state format (``kvstore/apply/snapshot_format.py``) that all
-    members can read; 0 leaves it unchanged.
+    ``state_format`` raises the state format (``kvstore/apply/snapshot_format.py``), which all
+    members must support. A lower value leaves it unchanged.
     """
 
     version: str
@@ -297,18 +297,6 @@ BODIES: Final[dict[Kind, type[Body]]] = {
 }
 
 
-SINCE_FORMAT: Final[dict[Kind, int]] = {
-    Kind.POLICY_SET: FORMAT_WITH_POLICIES,
-    Kind.POLICY_DELETE: FORMAT_WITH_POLICIES,
-    Kind.TOKEN_ADD: FORMAT_WITH_CREDENTIALS,
-    Kind.TOKEN_REVOKE: FORMAT_WITH_CREDENTIALS,
-    Kind.ISSUER_SET: FORMAT_WITH_CREDENTIALS,
-    Kind.ISSUER_DELETE: FORMAT_WITH_CREDENTIALS,
-}
-"""The state format (``kvstore/apply/snapshot_format.py``) required by each command kind added after
-the first release.
-"""
-
 RUN_KINDS: Final = frozenset({Kind.PUT, Kind.DELETE_RANGE, Kind.TXN})
 """Kinds allowed in a run: frequent ones that do not depend on their entry's index, as a lease grant
 does.
@@ -344,7 +332,7 @@ def may_join(body: Body) -> bool:
     return True
 
 
-class Command(msgspec.Struct, array_like=True, gc=False):
+class Command(msgspec.Struct, array_like=True, gc=False, forbid_unknown_fields=True):
     """A command envelope. Use ``decode_body`` or ``decode_run`` to decode its body."""
 
     format: int
@@ -367,6 +355,8 @@ class Command(msgspec.Struct, array_like=True, gc=False):
         return WriteMetadata(self.policy_revision, self.message, self.commit)
 
 
+_IF_NEWER: Final = "if a newer version added a field, upgrade this member"
+
 _encode = msgspec.msgpack.Encoder().encode
 _decode_envelope = msgspec.msgpack.Decoder(Command).decode
 _decode_body = {int(kind): msgspec.msgpack.Decoder(body).decode for kind, body in BODIES.items()}
@@ -374,11 +364,6 @@ _decode_run: dict[int, Callable[[msgspec.Raw], list[Body]]] = {
     int(kind): msgspec.msgpack.Decoder(GenericAlias(list, BODIES[kind])).decode
     for kind in sorted(RUN_KINDS)
 }
-
-
-def encode_body(body: Body) -> msgspec.Raw:
-    """Encode a body for later use in an envelope."""
-    return msgspec.Raw(_encode(body))
 
 
 def encode(
@@ -455,7 +440,9 @@ def decode(data: bytes) -> Command:
     try:
         command = _decode_envelope(data)
     except msgspec.DecodeError as error:
-        raise CommandError(f"cannot decode the command in a log entry: {error}") from error
+        raise CommandError(
+            f"cannot decode the command in a log entry: {error}; {_IF_NEWER}"
+        ) from error
     if command.format != FORMAT and command.format != RUN_FORMAT:
         raise CommandError(
             f"unsupported command format {command.format} (this version reads {FORMAT} and "
@@ -490,5 +477,5 @@ def _decode_with(decoders: Mapping[int, Callable[[msgspec.Raw], T]], command: Co
         return decoder(command.body)
     except msgspec.DecodeError as error:
         raise CommandError(
-            f"malformed body in a command of kind {command.kind}: {error}"
+            f"malformed body in a command of kind {command.kind}: {error}; {_IF_NEWER}"
         ) from error

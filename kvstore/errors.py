@@ -57,6 +57,10 @@ class StateError(KvstoreError):
     """A snapshot or recovered state is inconsistent. This is fatal."""
 
 
+class UnsupportedStateError(StateError):
+    """A snapshot is intact, but has a format, table or field that this version does not know."""
+
+
 class LostStateError(StateError):
     """The state underlying the log is irreparably corrupt, not merely in an unsupported format."""
 

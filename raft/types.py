@@ -76,7 +76,7 @@ class VoteResult(enum.Enum):
     LOST = 2
 
 
-class Configuration(msgspec.Struct, frozen=True, array_like=True, tag=False):
+class Configuration(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
     """A set of voters and learners.
 
     If ``voters_outgoing`` is non-empty, the configuration is joint and requires both majorities

@@ -1,9 +1,9 @@
-"""The snapshot stream format, version 4.
+"""The snapshot stream format, version 5.
 
 A snapshot is a stream of MessagePack arrays, each starting with a tag. The tags come in this
 order. The stream may be split into chunks anywhere; files and transfers add checksums::
 
-    HEAD, once            [0, 4, index, term, revision, compacted_revision, effects_hash,
+    HEAD, once            [0, 5, index, term, revision, compacted_revision, effects_hash,
                            cluster_version, downgrade_enabled, downgrade_target, roster_version,
                            auth_enabled, auth_revision, time]
     MEMBER, by ID         [1, [ID, name, peerURLs, clientURLs, isLearner], log_id (, replaced)]
@@ -39,9 +39,9 @@ is the latest timestamp. Unknown timestamps are 0.
 An attribution is ``[user, message, commit, versions in the revision]``. Empty sections
 (``snapshot_sections.py``) and empty parts in parentheses are omitted.
 
-Format 3 has no sections or attributions, and format 2 has no timestamps either. A cluster starts in
-format 2, and moves to a newer one when the leader confirms that all members can read it, because
-older members would reject the snapshot.
+Format 3 has no sections or attributions, and format 2 has no timestamps either. The format also
+selects the rules of the state machine. Every state starts in format 2, and a command raises it
+(``node/membership/cluster_version.py``).
 """
 
 import enum

@@ -17,7 +17,7 @@ from kvstore.apply.state_machine import StateLimits, StateMachine
 from kvstore.auth.store import RoleRow, UserRow
 from kvstore.auth.tokens import TokenSink
 from kvstore.commands import Downgrade
-from kvstore.errors import StateError
+from kvstore.errors import StateError, UnsupportedStateError
 from kvstore.lease.lessor import Lessor
 from kvstore.mvcc.restore import Restoration
 from kvstore.mvcc.revision_log import Attribution, version_bytes
@@ -69,6 +69,17 @@ _BUFFER_BYTES_MAX: Final = 1 << 30
 _VERSIONS_STARTS: Final = tuple([bytes((0x90 + size, Tag.VERSIONS)) for size in (2, 3, 4)])
 """The prefix of a VERSIONS row: an array of two to four elements, and the tag."""
 _decode_versions = msgspec.msgpack.Decoder(_VersionsRow).decode
+
+
+_ROW_LENGTHS: Final[dict[int, int]] = {
+    **dict.fromkeys((Tag.ALARM, Tag.ORIGIN, Tag.USERS, Tag.ROLES, Tag.LEASES), 2),
+    Tag.SECTION: 3,
+}
+"""The lengths of the rows that are decoded element by element."""
+
+
+def _unsupported(part: str) -> UnsupportedStateError:
+    return UnsupportedStateError(f"snapshot has {part}; use the version that wrote it, or newer")
 
 
 class SnapshotLoader:
@@ -144,6 +155,7 @@ class SnapshotLoader:
         """Parse the next chunk.
 
         Raises:
+            UnsupportedStateError: A newer version wrote the stream.
             StateError: The stream is malformed.
         """
         try:
@@ -157,6 +169,8 @@ class SnapshotLoader:
             for row in self._unpacker:
                 self._consumed_bytes = self._unpacker.tell()
                 self._load_row(row)
+        except msgspec.ValidationError as error:
+            raise _unsupported(f"a field that this version cannot decode ({error})") from error
         except (UnpackException, ValueError, TypeError, LookupError, OverflowError) as error:
             raise StateError(f"cannot decode snapshot: {error}") from error
 
@@ -207,6 +221,8 @@ class SnapshotLoader:
     def _load_row(self, row: tuple[Any, ...]) -> None:
         tag = row[0]
         self._check_order(tag)
+        if len(row) > _ROW_LENGTHS.get(tag, len(row)):
+            raise _unsupported(f"an unknown field in a row of kind {tag}")
         machine = self._machine
         match tag:
             case Tag.VERSIONS:
@@ -241,7 +257,7 @@ class SnapshotLoader:
     def _check_order(self, tag: int) -> None:
         position = TAG_ORDER.get(tag)
         if position is None:
-            raise StateError(f"snapshot has a row of unknown kind {tag}")
+            raise _unsupported(f"a row of unknown kind {tag}")
         is_misplaced = position < self._position or (self._head is None) != (tag == Tag.HEAD)
         if self._end is not None or is_misplaced:
             raise StateError(f"snapshot has an out-of-order row of kind {tag}")
@@ -250,9 +266,7 @@ class SnapshotLoader:
     def _load_section(self, name: str, rows: tuple[Any, ...]) -> None:
         section = SECTIONS.get(name)
         if section is None:
-            raise StateError(
-                f"snapshot has an unknown section {name!r}; use the version that wrote it, or newer"
-            )
+            raise _unsupported(f"an unknown section {name!r}")
         if self._counter is None or name != "retained":
             section.load(self._machine, rows)
         self._section_counts[name] = self._section_counts.get(name, 0) + len(rows)
@@ -260,7 +274,7 @@ class SnapshotLoader:
     def _load_head(self, row: tuple[Any, ...]) -> None:
         # Check the format first, because other formats have different fields.
         if not FORMAT_WITHOUT_TIMES <= row[1] <= FORMAT:
-            raise StateError(
+            raise UnsupportedStateError(
                 f"unsupported snapshot format {row[1]} (this version reads "
                 f"{FORMAT_WITHOUT_TIMES} to {FORMAT}); use the version that wrote it, or newer"
             )

@@ -31,8 +31,8 @@ class ReplicatedState:
         auth: Users, roles, permissions, and whether authentication is enabled.
         alarms: Active alarms, sorted by member and type.
         cluster_version: The lowest version among the members; empty until decided.
-        state_format: A format that all members can read. Determines whether timestamps, policies
-            and messages are available.
+        state_format: A format that all members can read. Determines which features are available,
+            and which rules commands follow.
         downgrade: Whether a downgrade is enabled, and its target version.
         applied_index: The index of the last applied entry.
         applied_term: The term of that entry.
@@ -76,6 +76,11 @@ class ReplicatedState:
         self.origins = DedupTable()
         self._corrupt = False
         self._puts_blocked = False
+
+    @property
+    def agreed_format(self) -> int:
+        """The state format, or 0 until a new cluster has chosen one."""
+        return self.state_format if self.cluster_version else 0
 
     def set_alarms(self, alarms: tuple[AlarmMember, ...]) -> None:
         """Replace the active alarms and update the write restrictions that they imply."""

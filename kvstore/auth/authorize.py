@@ -59,6 +59,7 @@ from kvstore.types import (
     StatusRequest,
     TxnRequest,
     UnlockRequest,
+    UpgradeRequest,
     WatchCreateRequest,
     WatchRequest,
 )
@@ -472,6 +473,13 @@ def _alarm(auth: AuthStore, identity: Identity, request: AlarmRequest, _: LeaseK
         _root(auth, identity)
 
 
+def _upgrade(auth: AuthStore, identity: Identity, request: UpgradeRequest, _: LeaseKeys) -> None:
+    if request.finalize:
+        _root(auth, identity)
+    else:
+        _user(auth, identity)
+
+
 def _user_get(
     auth: AuthStore, identity: Identity, request: AuthUserGetRequest, _: LeaseKeys
 ) -> None:
@@ -520,6 +528,7 @@ _RULES: Final[dict[type[Record], _Rule]] = {
     MemberListRequest: _any_user,
     StatusRequest: _any_user,
     AlarmRequest: _alarm,
+    UpgradeRequest: _upgrade,
     AuthenticateRequest: _anyone,
     AuthToken: _anyone,
     LeaseExpire: _only_members,

@@ -79,6 +79,7 @@ SECTIONS: Final = {
         "alarm": "kvstore.cli.admin.alarm:alarm",
         "compaction": "kvstore.cli.admin.maintenance:compaction",
         "defrag": "kvstore.cli.admin.maintenance:defrag",
+        "upgrade": "kvstore.cli.admin.upgrade:upgrade",
         "downgrade": "kvstore.cli.admin.maintenance:downgrade",
     },
     "Backup and migration": {

@@ -4,14 +4,14 @@ Thresholds and wording match the alerts in ``deploy/`` and their runbooks. Unlik
 waits for minutes before it fires, a problem is reported as soon as it is seen.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import Final
 
 from kvstore.doctor.client_checks import check_client
 from kvstore.doctor.connection_problems import is_rejected
 from kvstore.doctor.formatting import DAY, HOUR, format_duration, listed
 from kvstore.doctor.member_checks import check_member
-from kvstore.doctor.models import ClientView, ClusterHealth, Problem
+from kvstore.doctor.models import ClientView, ClusterHealth, MemberHealth, Problem
 
 SEVERITIES: Final = ("critical", "warning", "info")
 """Most severe first."""
@@ -57,6 +57,7 @@ def _of_cluster(cluster: ClusterHealth) -> Iterator[Problem]:
     yield from _majority(cluster)
     yield from _alarms(cluster)
     yield from _versions(cluster)
+    yield from _unfinalized(cluster)
     yield from _backups(cluster)
     yield from _elections(cluster)
     yield from _voters(cluster)
@@ -152,6 +153,30 @@ def _versions(cluster: ClusterHealth) -> Iterator[Problem]:
         "stay off until every member is upgraded.",
         command="kvstore doctor --cluster",
         runbook="docs/runbooks/members.md#kvstoreversionsdiffer",
+    )
+
+
+def _unfinalized(cluster: ClusterHealth) -> Iterator[Problem]:
+    current, newest = state_formats(cluster.members)
+    if 0 < current < newest:
+        yield Problem(
+            id="upgrade-not-finalized",
+            severity="info",
+            title=f"The upgrade is not finalized: the cluster uses state format {current}, not "
+            f"{newest}",
+            advice=f"You can still roll back to a version that supports format {current}. Changes "
+            f"that need format {newest} stay off. Once every member runs the new version and you "
+            "want to keep it, finalize the upgrade. That cannot be undone.",
+            command="kvstore upgrade finalize",
+            runbook="docs/operations/upgrades.md#state-formats",
+        )
+
+
+def state_formats(members: Sequence[MemberHealth]) -> tuple[int, int]:
+    """Return the cluster's state format and the newest that a member supports, or 0 if unknown."""
+    return (
+        max([member.state_format or 0 for member in members], default=0),
+        max([member.newest_format or 0 for member in members], default=0),
     )
 
 

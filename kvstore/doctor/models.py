@@ -65,6 +65,8 @@ class MemberHealth(msgspec.Struct, frozen=True, kw_only=True):
         reachable: Whether it responds to the reporting member.
         unreachable_seconds: How long it has been unreachable.
         version: Its kvstore version. Empty if it is reachable but too old to report one.
+        state_format: The state format that it has applied.
+        newest_format: The newest state format that it supports.
         leader: The ID of the leader that it currently knows, or empty.
         has_leader: False once it has been without a leader for longer than an election may take.
         lag: Entries that the leader has applied and this member has not.
@@ -105,6 +107,8 @@ class MemberHealth(msgspec.Struct, frozen=True, kw_only=True):
     reachable: bool = False
     unreachable_seconds: float | None = None
     version: str = ""
+    state_format: int | None = None
+    newest_format: int | None = None
     leader: str = ""
     has_leader: bool = True
     term: int | None = None

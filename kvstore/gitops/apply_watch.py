@@ -6,13 +6,15 @@ import logging
 import math
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Final, TypeVar
 
 from kvstore.client import Store, attributed
 from kvstore.client.rpc.kv import KvMethods
+from kvstore.client.rpc.maintenance import MaintenanceMethods
 from kvstore.clientutil.hints import describe_error
 from kvstore.clientutil.retry import with_retries
-from kvstore.errors import KvstoreError
+from kvstore.errors import KvError, KvstoreError
 from kvstore.gitops.plan import Plan, check_not_emptying, plan_for
 from kvstore.gitops.plan_writer import PlanWriter
 from kvstore.gitops.sources import SourcePoller, State
@@ -28,6 +30,8 @@ POLL_SHARE_MAX: Final = 0.1
 """The maximum fraction of time spent polling. Large folders are polled less often."""
 SUBJECT_LENGTH_MAX: Final = 200
 """Longer commit subjects are truncated, to stay within the server's limit for a message."""
+FORMAT_WITH_MESSAGES: Final = 4
+"""The first write with a message raises the cluster's state format to this one."""
 
 
 class ApplyLoop:
@@ -110,8 +114,17 @@ class ApplyLoop:
             return f"nothing to change at revision {plan.revision}"
         check_not_emptying(plan)
         self._retry(lambda: check_plan(self._store, plan))
-        self._write(plan, self._message or state.message()[:SUBJECT_LENGTH_MAX], source.commit)
+        self._write(plan, self._message or self._default_message(state), source.commit)
         return f"{plan.counts()}, revision {self._revision}"
+
+    def _default_message(self, state: State) -> str:
+        """Return the commit's subject, unless a message would make an upgrade permanent."""
+        # Earlier versions and etcd lack this call, and the write reports any other failure.
+        with suppress(KvError):
+            formats = MaintenanceMethods(self._store.transport).upgrade()
+            if formats.state_format < FORMAT_WITH_MESSAGES:
+                return ""
+        return state.message()[:SUBJECT_LENGTH_MAX]
 
     def _write(self, plan: Plan, message: str, commit: str) -> None:
         plan.check_message(message)

@@ -179,7 +179,7 @@ METRICS: Final[tuple[Metric[Parts], ...]] = (
     Metric(
         "kvstore_state_format",
         "gauge",
-        "The state format that all members support. Increases after the last member is upgraded",
+        "The cluster's state format. Versions that do not support it cannot start",
         lambda parts: parts.view.machine.state_format,
     ),
     Metric(

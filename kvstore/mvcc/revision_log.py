@@ -21,10 +21,8 @@ from collections.abc import Callable, Iterator, Sequence
 from itertools import compress
 from typing import Final
 
-import msgspec
-
 from kvstore.mvcc.incremental_free import empty_list
-from kvstore.types import KeyValue
+from kvstore.types import FrozenRecord, KeyValue
 from kvstore.util.time_slicing import Budget, Sliced
 
 BLOCK_BITS: Final = 12
@@ -46,7 +44,7 @@ def version_bytes(record: KeyValue) -> int:
     return len(record.key) + len(record.value) + VERSION_OVERHEAD_BYTES
 
 
-class Attribution(msgspec.Struct, array_like=True, frozen=True, gc=False):
+class Attribution(FrozenRecord, frozen=True):
     """Who wrote a revision, and why.
 
     Attributes:

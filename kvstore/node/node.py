@@ -14,6 +14,7 @@ from functools import partial
 import msgspec
 
 from kvstore.apply import StateMachine
+from kvstore.command_formats import Need
 from kvstore.config.server import ServerConfig
 from kvstore.errors import ErrorKind, KvstoreError
 from kvstore.node.auth_worker import AuthWorker, new_tokens
@@ -210,7 +211,8 @@ class Node:
             bytes_max=config.max_inflight_bytes,
             first_sequence=rng.getrandbits(SEQUENCE_BITS),
             wall_clock=environment.wall_clock or loop.time,
-            state_format=lambda: self.applier.machine.state_format,
+            state_format=lambda: self.applier.machine.agreed_format,
+            request_format=self._request_format,
         )
         self.reads = Reads(
             is_current=raft.is_current,
@@ -257,6 +259,7 @@ class Node:
             network=self.network,
             new_loader=self._states.loader,
             on_replaced=self._on_replaced,
+            fail=self.fail,
             latest=latest,
         )
         self.scrub = Scrub(
@@ -323,7 +326,9 @@ class Node:
             config, view, self.driver, self.transfer, self.links, self.membership_changes, self.fail
         )
         self.replacements = Replacements(view, peers, self.lost_members, self.membership_changes)
-        self.version_negotiator = VersionNegotiator(view, peers, self.internal_proposals)
+        self.version_negotiator = VersionNegotiator(
+            view, peers, self.internal_proposals, self.reads
+        )
         self.cluster_health = ClusterHealthCollector(view, peers, self.health_sampler, wall_clock)
         self.reachability = Reachability(config, view, self.network, peers)
         self.peer_handler = PeerHandler(
@@ -387,6 +392,9 @@ class Node:
         warn_of_small_volume(config, disk, self.wal, latest.size_bytes if latest else 0)
 
     # --- callbacks --------------------------------------------------------------------------------
+
+    def _request_format(self, need: Need) -> None:
+        self.version_negotiator.request_format(need)
 
     def _on_replaced(self, before: StateMachine, machine: StateMachine) -> None:
         self.rebuild.installed()

@@ -203,6 +203,8 @@ def only_reads(request: t.Record) -> bool:
         return request.action == t.AlarmAction.GET
     if isinstance(request, t.PolicySetRequest):
         return request.dry_run
+    if isinstance(request, t.UpgradeRequest):
+        return not request.finalize
     if isinstance(request, t.LogLevelRequest):
         return not request.level
     return isinstance(request, t.DowngradeRequest) and request.action == t.DowngradeAction.VALIDATE

@@ -27,6 +27,7 @@ from kvstore.rpc.rollouts.access import SystemAccess
 from kvstore.rpc.rollouts.handlers import RolloutHandlers
 from kvstore.rpc.search import SearchHandlers
 from kvstore.rpc.service_accounts import CredentialHandlers
+from kvstore.rpc.upgrade import UpgradeHandlers
 from kvstore.rpc.waiter import Tasks
 from kvstore.rpc.watch import WatchGuard, WatchHandlers
 from kvstore.rpc.write_guard import WriteGuard
@@ -46,6 +47,7 @@ class ServiceHandlers(NamedTuple):
     lease: LeaseHandlers
     cluster: ClusterHandlers
     maintenance: MaintenanceHandlers
+    upgrade: UpgradeHandlers
     auth: AuthHandlers
     credentials: CredentialHandlers
     lock: LockHandlers
@@ -85,7 +87,8 @@ def create_handlers(node: Node, formats: Formats) -> ServiceHandlers:
     watch = WatchHandlers(backend, watches)
     waiters = LockWaiters(backend, kv, lease, watch, node.internal_proposals)
     node.before_stop.append(waiters.stop)
-    rollouts = RolloutHandlers(SystemAccess(backend, node.leases), node.hub, watch, kv, policies)
+    access = SystemAccess(backend, node.leases, node.version_negotiator)
+    rollouts = RolloutHandlers(access, node.hub, watch, kv, policies)
     node.before_stop.append(rollouts.stop)
     scheduler = Scheduler(backend)
     node.before_stop.append(scheduler.stop)
@@ -102,6 +105,7 @@ def create_handlers(node: Node, formats: Formats) -> ServiceHandlers:
         lease,
         ClusterHandlers(backend, node.membership_changes, node.cluster_health),
         MaintenanceHandlers(backend, node.alarms, node.exports, node.transfer),
+        UpgradeHandlers(backend, node.version_negotiator),
         auth,
         CredentialHandlers(backend, auth),
         LockHandlers(backend, kv, waiters),

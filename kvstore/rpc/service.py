@@ -90,6 +90,7 @@ class Service:
         self.downgrade = wrap("downgrade", handlers.maintenance.downgrade)
         self.snapshot = wrap("snapshot", handlers.maintenance.snapshot)
         self.log_level = wrap("log_level", handlers.maintenance.log_level)
+        self.upgrade = wrap("upgrade", handlers.upgrade.upgrade)
         self.top = wrap("top", handlers.top.top)
 
         self.auth_enable = wrap("auth_enable", auth.auth_enable)

@@ -7,7 +7,7 @@ from typing import Any, Final
 from kvstore import types as t
 from kvstore.auth.identity import Identity
 from kvstore.auth.service_accounts import check_issuer, check_token
-from kvstore.commands import Kind, ServiceToken
+from kvstore.commands import FORMAT_WITH_CREDENTIALS, Body, Kind, ServiceToken
 from kvstore.errors import ErrorKind, KvError
 from kvstore.issuers.trusted import settings_of
 from kvstore.rpc.auth import AuthHandlers
@@ -96,7 +96,7 @@ class CredentialHandlers:
             # Proposing it would write a valid secret to every member's log.
             self._backend.admit(request, caller, reply, lambda _: reply(_secret_as_name()))
         else:
-            self._auth.change_users(Kind.TOKEN_REVOKE, request, caller, reply)
+            self._remove(Kind.TOKEN_REVOKE, request, caller, reply, ErrorKind.TOKEN_NOT_FOUND)
 
     def issuer_set(
         self, request: t.IssuerSetRequest, caller: CallContext, reply: Reply[t.IssuerSetResponse]
@@ -145,7 +145,26 @@ class CredentialHandlers:
         reply: Reply[t.IssuerDeleteResponse],
     ) -> None:
         """Stop trusting an issuer, which ends the streams of its JWTs."""
-        self._auth.change_users(Kind.ISSUER_DELETE, request, caller, reply)
+        self._remove(Kind.ISSUER_DELETE, request, caller, reply, ErrorKind.ISSUER_NOT_FOUND)
+
+    def _remove(
+        self, kind: Kind, request: Body, caller: CallContext, reply: Reply[Any], missing: ErrorKind
+    ) -> None:
+        """Remove a credential. An older state format has none, and is not raised to find that."""
+
+        def is_supported() -> bool:
+            return self._backend.machine.state_format >= FORMAT_WITH_CREDENTIALS
+
+        def caught_up() -> None:
+            if is_supported():
+                self._auth.change_users(kind, request, caller, reply)
+            else:
+                self._backend.admit(request, caller, reply, lambda _: reply(missing.error()))
+
+        if is_supported():
+            caught_up()
+        else:
+            self._backend.read(caller, reply, caught_up)
 
 
 def _secret_as_name() -> KvError:

@@ -5,7 +5,7 @@ the RPCs, and ``schema`` describes the fields of each message.
 
 Field names and order follow the protobuf definitions, and annotations give the integer widths.
 Commands and snapshots encode records as MessagePack arrays, so **fields may be appended, but never
-moved or removed**.
+moved or removed**. A field that is appended to a replicated record must be marked with ``since``.
 """
 
 from kvstore.types.auth import *

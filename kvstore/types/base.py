@@ -22,6 +22,11 @@ def numbered(number: int) -> msgspec.Meta:
     return msgspec.Meta(extra={"number": number})
 
 
+def since(state_format: int) -> msgspec.Meta:
+    """Tie a field that is appended to a replicated record to the state format that adds it."""
+    return msgspec.Meta(extra={"since": state_format})
+
+
 class ResponseEnum(enum.IntEnum):
     """An enum used in responses. Members equal both their number and name: ``type == "DELETE"``.
 
@@ -41,10 +46,12 @@ class ResponseEnum(enum.IntEnum):
 AnswerEnum = ResponseEnum  # Former name, kept for compatibility.
 
 
-class Record(msgspec.Struct, array_like=True, gc=False):
+class Record(msgspec.Struct, array_like=True, gc=False, forbid_unknown_fields=True):
     """Base class for all messages.
 
     Records are encoded as arrays. They never form cycles, so the garbage collector skips them.
+    Decoding an array with extra fields fails, because a member that dropped part of a command would
+    diverge. The JSON and gRPC codecs of the client API ignore unknown fields.
     """
 
     oneof: ClassVar[str | None] = None
@@ -63,7 +70,9 @@ def masked(record: msgspec.Struct, *secrets: str) -> str:
     return f"{type(record).__name__}({', '.join(fields)})"
 
 
-class FrozenRecord(msgspec.Struct, array_like=True, gc=False, frozen=True):
+class FrozenRecord(
+    msgspec.Struct, array_like=True, gc=False, frozen=True, forbid_unknown_fields=True
+):
     """Base class for shared, immutable records."""
 
 

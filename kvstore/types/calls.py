@@ -181,6 +181,7 @@ CALLS: Final = (
     # Extensions to etcd's API.
     _call("/maintenance/log-level", "kvstorepb.Log/Level", "log_level", t.LogLevelRequest),
     _read("/maintenance/top", "kvstorepb.Usage/Top", "top", t.TopRequest),
+    _call("/maintenance/upgrade", "kvstorepb.Upgrades/Upgrade", "upgrade", t.UpgradeRequest),
     # Auth
     _call("/auth/enable", "Auth/AuthEnable", "auth_enable", t.AuthEnableRequest),
     _call("/auth/disable", "Auth/AuthDisable", "auth_disable", t.AuthDisableRequest),

@@ -164,6 +164,27 @@ class LogLevelResponse(Record):
     level: str = ""
 
 
+class UpgradeRequest(Record):
+    """Report the state formats or, with ``finalize``, raise the cluster's to the newest."""
+
+    finalize: bool = False
+
+
+class UpgradeResponse(Record):
+    """The state formats before the request. This is an extension to etcd's API.
+
+    Attributes:
+        state_format: The format that the cluster used.
+        newest_format: The newest format that any member supports.
+        obstacles: The members that prevent raising the format, each with the reason.
+    """
+
+    header: ResponseHeader | None = None
+    state_format: Int64 = 0
+    newest_format: Int64 = 0
+    obstacles: list[str] = []
+
+
 class DowngradeAction(enum.IntEnum):
     """The operation of a downgrade request."""
 

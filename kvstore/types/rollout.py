@@ -30,6 +30,10 @@ def steps_problem(steps: list[str]) -> str:
     return "100% must be the last step" if "100%" in steps[:-1] else ""
 
 
+class _StoredRecord(Record, forbid_unknown_fields=False):
+    """A record that is stored as the value of a key. Fields of newer versions are ignored."""
+
+
 class Reporter(Record):
     """A process that reads configuration.
 
@@ -138,7 +142,7 @@ class ConfigReportResponse(Record):
     header: ResponseHeader | None = None
 
 
-class InstanceReport(Record):
+class InstanceReport(_StoredRecord):
     """The latest report of a live instance.
 
     Attributes:
@@ -185,7 +189,7 @@ class RolloutState(ResponseEnum):
     ABORTED = 4
 
 
-class RolloutChange(Record):
+class RolloutChange(_StoredRecord):
     """The change to one key.
 
     Attributes:
@@ -204,14 +208,14 @@ class RolloutChange(Record):
         return masked(self, "value")
 
 
-class Canary(Record):
+class Canary(_StoredRecord):
     """An instance that gets a rollout's candidates."""
 
     id: str = ""
     name: str = ""
 
 
-class Rollout(Record):
+class Rollout(_StoredRecord):
     """A change that is given to instances in steps.
 
     Attributes:

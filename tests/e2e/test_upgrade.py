@@ -5,11 +5,14 @@ from __future__ import annotations
 import asyncio
 import subprocess
 import time
+from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
 
 from kvstore import aconnect, connect
+from kvstore.apply.snapshot_format import FORMAT
+from kvstore.client import attributed
 from kvstore.errors import KvError
 from kvstore.node.backup.file import read_backup
 from kvstore.types import Policy
@@ -22,10 +25,8 @@ from wal.disk import OsDisk
 
 pytestmark = pytest.mark.e2e
 
-FORMER = ("ccf8c53", "de7dd6f", "b1a53b3", "db2950f2")
-"""The commits to upgrade from."""
-NEW = "kvstore_disk_full"
-"""A metric that only the current version exports."""
+FORMER = {"ccf8c53": 2, "de7dd6f": 3, "b1a53b3": 3, "db2950f2": 3, "8d448ae9": 4}
+"""The commits to upgrade from, and their state formats."""
 
 ROUNDS = 24
 CLIENTS = 4
@@ -46,47 +47,99 @@ def source_of(commit: str, directory: Path) -> Path:
     return directory
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("commit", FORMER)
-def test_rolling_upgrade_while_clients_write(commit: str, tmp_path: Path) -> None:
-    former = source_of(commit, tmp_path / "former")
+class Versions:
+    """A cluster whose members start on an earlier version, and can switch to the current one."""
 
-    def runs_former(member: str) -> list[str]:
-        # Once the link is removed, Python finds the current version.
-        return ["env", "PYTHONSAFEPATH=1", f"PYTHONPATH={tmp_path / member}"]
+    def __init__(self, commit: str, directory: Path, snapshot_count: int) -> None:
+        self._directory = directory
+        self._former = source_of(commit, directory / "former")
+        self.cluster = Cluster(
+            directory / "nodes",
+            flags=["--snapshot-count", str(snapshot_count)],
+            # Once the link is removed, Python finds the current version.
+            trace=lambda name: ["env", "PYTHONSAFEPATH=1", f"PYTHONPATH={directory / name}"],
+        )
+        for member in self.cluster.members:
+            (directory / member.name).symlink_to(self._former)
 
-    cluster = Cluster(tmp_path / "nodes", trace=runs_former)
-    for member in cluster.members:
-        (tmp_path / member.name).symlink_to(former)
-
-    def replace(member: Member, *, by_former: bool) -> None:
-        link = tmp_path / member.name
-        assert (NEW in member.metrics()) == by_former
+    def upgrade(self, member: Member) -> None:
         assert member.stop() == 0, member.log()
-        if by_former:
-            link.symlink_to(former)
-        else:
-            link.unlink()
-        member.start()
-        member.wait_ready()
-        assert (NEW in member.metrics()) != by_former
-        cluster.wait_caught_up(member)
+        (self._directory / member.name).unlink()
+        self._start(member)
+        assert "earlier version" not in run(member, "upgrade", "finalize", "--dry-run")
 
+    def roll_back(self, member: Member) -> None:
+        assert member.stop() == 0, member.log()
+        (self._directory / member.name).symlink_to(self._former)
+        self._start(member)
+        assert "runs an earlier version" in run(member, "upgrade", "finalize")
+
+    def _start(self, member: Member) -> None:
+        member.start()
+        member.wait_ready(START_SECONDS)
+        self.cluster.wait_caught_up(member)
+
+
+def run(member: Member, *arguments: str) -> str:
+    """Run a command against a member, and return all of its output."""
+    done = kvstore(*arguments, environ={"KVSTORE_ENDPOINTS": member.client_url})
+    return (done.stdout + done.stderr).decode()
+
+
+@dataclass
+class Settings:
+    k: int
+
+
+def use_ordinary_features(member: Member, state_format: int) -> None:
+    """Use what an application and an operator use every day."""
+    with connect(member.client_url) as db, member.client() as client:
+        with attributed(commit="abc"):
+            db.put("app/k", "1")
+        with db.settings(Settings, "app/"):
+            wait_for("a report", lambda: [*db.items("__kvstore/reports/")] or None, 30.0)
+        if state_format >= 4:
+            client.policy_set(Policy(b"app/", keep_versions=2))
+            db.put("app/k", "2", message="why")
+            db.delete("app/k")
+        client.compact(db.put("app/k", "3"))
+
+
+@pytest.mark.long
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("commit", FORMER)
+def test_upgrade_can_be_rolled_back_while_clients_write(commit: str, tmp_path: Path) -> None:
+    versions = Versions(commit, tmp_path, snapshot_count=500)
+    cluster, before = versions.cluster, FORMER[commit]
+    first, second, last = cluster.members
     try:
         cluster.start()
-        with Recorder(cluster.urls, b"w/") as writes:
+        with Recorder(cluster.urls, b"w/", writers=3) as writes:
             writes.wait_progress()
-            first, second = cluster.followers()
-            replace(first, by_former=False)
-            # Rollback is possible while any member still runs the earlier version.
-            replace(first, by_former=True)
-            for member in (first, second, cluster.leader()):
-                replace(member, by_former=False)
+            versions.upgrade(first)
+            versions.upgrade(second)
+            rejected = run(first, "upgrade", "finalize")
+            assert f"supports only state format {before}" in rejected
+            versions.upgrade(last)
+            use_ordinary_features(first, before)
+            writes.wait_progress()
+            assert f"state format {before}: rollback is still possible" in run(last, "doctor")
+            for member in cluster.members:
+                versions.roll_back(member)
                 writes.wait_progress()
+            for member in cluster.members:
+                versions.upgrade(member)
+            finalized = run(second, "upgrade", "finalize")
+            assert f"Raised the state format from {before} to {FORMAT}" in finalized
+            assert "rollback to an earlier format is not possible" in run(second, "doctor")
+            use_ordinary_features(second, FORMAT)
+            writes.wait_progress()
         check_everywhere(cluster, writes)
         # Earlier versions closed idle connections immediately, even with a write in transit.
         assert writes.rejected == {}
         assert all(member.is_running for member in cluster.members)
+        with cluster.client() as client:
+            assert client.alarm_list().alarms == []
     finally:
         cluster.close()
 
@@ -94,22 +147,8 @@ def test_rolling_upgrade_while_clients_write(commit: str, tmp_path: Path) -> Non
 @pytest.mark.long
 @pytest.mark.parametrize("commit", ["ccf8c53", "db2950f2"])
 def test_policies_are_off_until_the_last_member_is_upgraded(commit: str, tmp_path: Path) -> None:
-    former = source_of(commit, tmp_path / "former")
-    cluster = Cluster(
-        tmp_path / "nodes",
-        flags=["--snapshot-count", "5"],
-        trace=lambda name: ["env", "PYTHONSAFEPATH=1", f"PYTHONPATH={tmp_path / name}"],
-    )
-    for member in cluster.members:
-        (tmp_path / member.name).symlink_to(former)
-
-    def upgrade(member: Member) -> None:
-        assert member.stop() == 0, member.log()
-        (tmp_path / member.name).unlink()
-        member.start()
-        member.wait_ready(START_SECONDS)
-        cluster.wait_caught_up(member)
-
+    versions = Versions(commit, tmp_path, snapshot_count=5)
+    cluster = versions.cluster
     first, second, last = cluster.members
     policy = Policy(b"app/", keep_versions=2)
     try:
@@ -117,18 +156,17 @@ def test_policies_are_off_until_the_last_member_is_upgraded(commit: str, tmp_pat
         with connect(first.client_url) as db, first.client() as client:
             for number in range(10):
                 db.put("app/k", str(number))
-            environ = {"KVSTORE_ENDPOINTS": first.client_url}
-            saved = kvstore("snapshot", "save", str(tmp_path / "old.db"), environ=environ)
-            assert saved.returncode == 0, saved.stderr
-            upgrade(first)
-            upgrade(second)
+            saved = run(first, "snapshot", "save", str(tmp_path / "old.db"))
+            assert "saved" in saved
+            versions.upgrade(first)
+            versions.upgrade(second)
             with pytest.raises(KvError, match="off until every member supports it"):
                 client.policy_set(policy)
             with pytest.raises(KvError, match="off until every member supports it"):
                 db.put("app/k", "rejected", message="too early")
-            upgrade(last)
-            wait_for("format 4", lambda: first.metrics()["kvstore_state_format"] == 4 or None, 30.0)
+            versions.upgrade(last)
             client.policy_set(policy)
+            assert first.metrics()["kvstore_state_format"] == 4
             client.compact(db.put("app/k", "10", message="upgraded"))
         for member in cluster.members:
             member.kill()

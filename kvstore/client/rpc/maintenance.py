@@ -75,6 +75,11 @@ class MaintenanceMethods(ClientMethods):
         path = "/v3/maintenance/log-level"
         return self._read(path, request, t.LogLevelResponse, only=endpoint)
 
+    def upgrade(self, *, finalize: bool = False) -> t.UpgradeResponse:
+        """Return the state formats. With ``finalize``, then raise the cluster's permanently."""
+        request = t.UpgradeRequest(finalize=finalize)
+        return self._read("/v3/maintenance/upgrade", request, t.UpgradeResponse)
+
     def downgrade(self, action: t.DowngradeAction, version: str = "") -> t.DowngradeResponse:
         """Validate, enable or cancel a downgrade to a version such as ``3.6``."""
         request = t.DowngradeRequest(action, version)

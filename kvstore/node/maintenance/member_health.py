@@ -6,6 +6,7 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
+from kvstore.apply.snapshot_format import FORMAT
 from kvstore.config.server import ServerConfig, field_of
 from kvstore.doctor.models import Certificate, MemberHealth, Series, SettingValue
 from kvstore.doctor.setup_warnings import RETENTION_FLAG
@@ -181,6 +182,8 @@ class MemberHealthSampler:
             role=view.role_name,
             reachable=True,
             version=KVSTORE_VERSION,
+            state_format=machine.agreed_format or None,
+            newest_format=FORMAT,
             leader="" if view.leader == NO_NODE else f"{view.leader:x}",
             has_leader=not view.is_leaderless,
             term=view.raft.term,

@@ -13,9 +13,9 @@ import msgspec
 from kvstore.apply import CommandOutcome
 from kvstore.apply.members import MemberList
 from kvstore.auth.identity import ANONYMOUS, Identity
-from kvstore.commands import FORMAT_WITH_REPLICAS, Kind, MembershipAction, MembershipChange
+from kvstore.command_formats import REPLICAS
+from kvstore.commands import Kind, MembershipAction, MembershipChange
 from kvstore.errors import ErrorKind, KvError
-from kvstore.node.membership.cluster_version import QUERY_SECONDS
 from kvstore.node.membership.reconfig_check import ChangeRequest, ReconfigCheck
 from kvstore.node.replication.proposals import Proposals
 from kvstore.node.sliced_task import deliver
@@ -30,8 +30,8 @@ RESPONSE_MARGIN_SECONDS = 0.25
 
 The caller then receives "unhealthy cluster", which is safe to retry, instead of timing out.
 """
-FORMAT_WAIT_SECONDS = 2 * QUERY_SECONDS
-"""How long a replica's addition waits for a new or just upgraded cluster to enable replicas."""
+FORMAT_WAIT_SECONDS = 3.0
+"""How long a replica's addition waits for the state format that it needs."""
 CHANGES_MAX = 64
 """The limit on pending changes, and on pending checks; further ones get a retryable error."""
 
@@ -165,11 +165,12 @@ class MembershipChanges:
         view = self._view
         if number not in self._changes:
             return
-        if view.machine.state_format >= FORMAT_WITH_REPLICAS:
+        if view.machine.state_format >= REPLICAS.state_format:
             self._attempt(number)
         elif view.now() >= until:
             self._settle(number, ErrorKind.UPGRADE_REQUIRED.error())
         else:
+            self._proposals.request_format(REPLICAS)
             view.loop.call_later(RETRY_SECONDS, self._await_format, number, until)
 
     def _attempt(self, number: int) -> None:

@@ -1,28 +1,37 @@
 """Negotiates the cluster version and the state format.
 
-The leader determines both and commits them to the log. A member cannot install a snapshot in a
-format that it does not support, so a new format is enabled only after every member has confirmed
-support. This allows rolling upgrades.
+A new cluster starts at the newest format. An existing one keeps its format, so that an upgrade can
+be rolled back, until an administrator finalizes the upgrade or uses a feature that needs a newer
+one. The format is raised only after every member has confirmed that it supports it.
 """
 
-from typing import Final
+import logging
+from collections.abc import Callable
+from typing import Final, NamedTuple
 
 import msgspec
 
-from kvstore.apply.snapshot_format import FORMAT
+from kvstore.apply import CommandOutcome
+from kvstore.apply.snapshot_format import FORMAT, FORMAT_WITHOUT_TIMES
+from kvstore.command_formats import Need
 from kvstore.commands import ClusterVersion, Kind
-from kvstore.errors import KvError
+from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.node.internal_proposals import InternalProposals
+from kvstore.node.replication.reads import Reads
 from kvstore.node.status import NodeStatus
 from kvstore.node.transport.peers import PeerResponses, Peers
 from kvstore.version import CLUSTER_VERSION
 from raft.effects import RoleChange
 from raft.types import Role
 
+log = logging.getLogger("kvstore.server")
+
 POLL_SECONDS: Final = 0.005
 """How often a new leader checks whether it has applied the entries from earlier terms."""
-QUERY_SECONDS: Final = 1.0
-"""How often the leader polls the members until all of them support the newest format."""
+QUERY_SECONDS: Final = 2.0
+"""How long a member may take to report the format that it supports."""
+RETRY_SECONDS: Final = 0.5
+"""The pause between attempts to raise the format for a waiting command."""
 
 _READS: Final = "state.reads"
 """The peer call that returns the newest format a member supports."""
@@ -31,73 +40,157 @@ _encode = msgspec.msgpack.Encoder().encode
 _decode = msgspec.msgpack.Decoder(int).decode
 
 
-class VersionNegotiator:
-    """Proposes the cluster version and state format while this member is the leader."""
+class Support(NamedTuple):
+    """The newest format of each member that responded, and the members that did not, by name."""
 
-    def __init__(self, view: NodeStatus, peers: Peers, proposals: InternalProposals) -> None:
+    formats: dict[str, int]
+    silent: list[str]
+
+    def obstacles(self, state_format: int) -> list[str]:
+        """Describe each member that prevents the use of a format."""
+        older = [
+            f"{name} supports only state format {newest}"
+            for name, newest in self.formats.items()
+            if newest < state_format
+        ]
+        return older + [f"{name} does not respond" for name in self.silent]
+
+
+class VersionNegotiator:
+    """Proposes the cluster version on the leader, and raises the state format on request."""
+
+    def __init__(
+        self, view: NodeStatus, peers: Peers, proposals: InternalProposals, reads: Reads
+    ) -> None:
         self._view = view
         self._peers = peers
         self._proposals = proposals
-        self._proposed = False
-        self._next_query = 0.0
+        self._reads = reads
+        self._is_settling = False
+        self._is_raising = False
+        self._next_attempt = 0.0
+        self._logged_format = 0
         peers.serve(_READS, lambda _, reply: reply(_encode(FORMAT)))
         view.on_tick(self._tick)
         view.on_role(self._on_role)
 
-    def _tick(self, now: float) -> None:
-        if self._view.leads:
-            self._settle(now)
+    def _tick(self, _: float) -> None:
+        self._settle()
+        current = self._view.machine.agreed_format
+        if current != self._logged_format:
+            self._logged_format = current
+            hint = "; run 'kvstore upgrade finalize' when you no longer need to roll back"
+            log.info(
+                "the cluster uses state format %d%s", current, hint if current < FORMAT else ""
+            )
+
+    # --- the cluster version, on the leader -------------------------------------------------------
 
     def _on_role(self, change: RoleChange) -> None:
         if change.role == Role.LEADER:
             self._settle_first()
 
     def _settle_first(self) -> None:
-        """Propose the version early, so that a downgrade right after startup does not fail."""
+        """Propose the version early, so that a new cluster's first revisions have timestamps."""
         view = self._view
         if not view.leads or view.failed.done():
             return
         if view.machine.applied_term == view.raft.term:
-            self._settle(view.now())
+            self._settle()
         else:
-            # Entries from earlier terms may set the version.
             view.loop.call_later(POLL_SECONDS, self._settle_first)
 
-    def _settle(self, now: float) -> None:
-        """Propose the version or format if it is out of date.
-
-        While a downgrade is enabled, the cluster version is its target.
-        """
-        machine = self._view.machine
+    def _settle(self) -> None:
+        """Propose the version if it is out of date. During a downgrade, that is the target."""
+        view, machine = self._view, self._view.machine
         version = machine.downgrade.target_version or CLUSTER_VERSION
-        if self._proposed:
+        # Entries from earlier terms may show that the cluster is not new.
+        is_current = view.leads and machine.applied_term == view.raft.term
+        if self._is_settling or machine.cluster_version == version or not is_current:
             return
-        if machine.cluster_version != version:
-            self._propose(version, machine.state_format if self._view.others else FORMAT)
-        elif machine.state_format < FORMAT and now >= self._next_query:
-            self._next_query = now + QUERY_SECONDS
-            self._query_peers(version)
+        self._is_settling = True
 
-    def _query_peers(self, version: str) -> None:
-        """Propose the newest format that every member supports, if it is not in use yet."""
-
-        def on_responses(responses: PeerResponses) -> None:
-            # The oldest version does not support this call and returns an error.
-            formats = [
-                0 if isinstance(each, KvError) else _decode(each) for each in responses.values()
-            ]
-            common = min([FORMAT, *formats])
-            if common > self._view.machine.state_format:
-                self._propose(version, common)
-
-        self._peers.call_each(self._view.others, _READS, b"", QUERY_SECONDS, on_responses)
-
-    def _propose(self, version: str, state_format: int) -> None:
-        self._proposed = True
+        def propose(state_format: int) -> None:
+            body = ClusterVersion(version, state_format)
+            self._proposals.submit(Kind.CLUSTER_VERSION, body, done)
 
         def done(_: object) -> None:
-            self._proposed = False
-            # Upgrade the format immediately, so that the first revisions have timestamps.
-            self._view.loop.call_soon(self._settle_first)
+            self._is_settling = False
 
-        self._proposals.submit(Kind.CLUSTER_VERSION, ClusterVersion(version, state_format), done)
+        if machine.cluster_version:
+            propose(machine.state_format)
+        else:
+            # A new cluster does not wait for the members that have not started yet.
+            self.survey(lambda support: propose(min(support.formats.values())))
+
+    # --- the state format, on any member ----------------------------------------------------------
+
+    def survey(self, reply: Callable[[Support], None]) -> None:
+        """Ask all members which format they support."""
+        view = self._view
+
+        def on_responses(responses: PeerResponses) -> None:
+            support = Support({view.named(view.member_id): FORMAT}, [])
+            for member, response in sorted(responses.items()):
+                if not isinstance(response, KvError):
+                    support.formats[view.named(member)] = _decode(response)
+                elif response.code == Code.UNIMPLEMENTED:
+                    support.formats[view.named(member)] = FORMAT_WITHOUT_TIMES
+                else:
+                    support.silent.append(view.named(member))
+            reply(support)
+
+        self._peers.call_each(view.others, _READS, b"", QUERY_SECONDS, on_responses)
+
+    def raise_format(
+        self, target: int, support: Support, reason: str, reply: Callable[[KvError | None], None]
+    ) -> None:
+        """Raise the format to ``target``, unless it is in use or a member does not support it.
+
+        ``support`` must come from a survey that followed a linearizable read, so that it covers
+        the current members. ``reason`` completes the log message.
+        """
+        machine = self._view.machine
+        before = machine.state_format
+
+        def done(outcome: CommandOutcome | KvError) -> None:
+            if isinstance(outcome, KvError):
+                reply(outcome)
+                return
+            log.warning(
+                "raised the state format from %d to %d %s; earlier versions that do not support "
+                "it can no longer start",
+                before,
+                target,
+                reason,
+            )
+            reply(None)
+
+        if target <= before:
+            reply(None)
+        elif obstacles := support.obstacles(target):
+            reply(ErrorKind.UPGRADE_REQUIRED.detailed(", ".join(obstacles)))
+        else:
+            body = ClusterVersion(machine.cluster_version or CLUSTER_VERSION, target)
+            self._proposals.submit(Kind.CLUSTER_VERSION, body, done)
+
+    def request_format(self, need: Need) -> None:
+        """Try to raise the format for a feature. The caller repeats this while it waits."""
+        view = self._view
+        # A new cluster is about to get the newest format anyway.
+        if self._is_raising or view.now() < self._next_attempt or not view.machine.agreed_format:
+            return
+        self._is_raising = True
+
+        def caught_up(error: KvError | None) -> None:
+            if error is not None:
+                done(error)
+                return
+            target, reason = need.state_format, f"for the first use of {need.feature}"
+            self.survey(lambda support: self.raise_format(target, support, reason, done))
+
+        def done(_: KvError | None) -> None:
+            self._is_raising = False
+            self._next_attempt = view.now() + RETRY_SECONDS
+
+        self._reads.submit(caught_up, view.now() + view.timeout_seconds)

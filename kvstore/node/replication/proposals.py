@@ -22,6 +22,7 @@ import msgspec
 from kvstore import commands
 from kvstore.apply import RunOutcome
 from kvstore.auth.identity import ANONYMOUS, SYSTEM, Identity
+from kvstore.command_formats import NO_NEED, Need, encode_body, need_of_envelope
 from kvstore.commands import NO_METADATA, WriteMetadata
 from kvstore.errors import ErrorKind, KvError
 from kvstore.node.sliced_task import deliver
@@ -41,7 +42,7 @@ RESEND_TICKS_MAX = 64
 FORMAT_WAIT_TIMEOUTS = 3
 """The election timeouts for which a command waits for the state format that it needs.
 
-A new cluster takes a moment to agree on the format, and a restarted member to apply it.
+Raising the format takes a few round trips, and a member that is restarting delays it.
 """
 
 ENVELOPE_BYTES = 64
@@ -83,7 +84,8 @@ class Pending(msgspec.Struct):
 class _Deferred(msgspec.Struct):
     """A command that waits for all members to support a state format."""
 
-    state_format: int
+    need: Need
+    internal: bool
     size: int
     submit: Callable[[], None]
     reply: Callable[["CommandOutcome | KvError"], None]
@@ -119,8 +121,9 @@ class Proposals:
     Internal commands, such as lease expiry and alarms, are exempt: they are few, and must get
     through when clients saturate the limits.
 
-    ``state_format`` returns the format that all members support. A command that needs a later one
-    is never proposed, because older members would stop, or would drop its message.
+    ``state_format`` returns the cluster's format. A command that needs a later one is not proposed,
+    because older members would stop, or would drop part of it. For a client's command,
+    ``request_format`` tries to raise the format.
     """
 
     def __init__(
@@ -135,6 +138,7 @@ class Proposals:
         first_sequence: int,
         wall_clock: Callable[[], float],
         state_format: Callable[[], int],
+        request_format: Callable[[Need], None],
     ) -> None:
         self._member = member
         self._incarnation = incarnation
@@ -142,6 +146,7 @@ class Proposals:
         self._election_ticks = election_ticks
         self._wall_clock = wall_clock
         self._state_format = state_format
+        self.request_format = request_format
         self._count_max = count_max
         self._bytes_max = bytes_max
         # Start at a random number, so that a late message about an earlier process's proposal does
@@ -206,20 +211,25 @@ class Proposals:
         if type(body) is PutRequest:
             data: commands.Body | msgspec.Raw = body
             size = ENVELOPE_BYTES + len(body.key) + len(body.value)
-            joins, needed = True, 0
+            joins, need = True, NO_NEED
         else:
-            joins, needed = commands.may_join(body), commands.SINCE_FORMAT.get(kind, 0)
-            data = commands.encode_body(body)
+            joins = commands.may_join(body)
+            data, need = encode_body(kind, body)
             size = ENVELOPE_BYTES + len(bytes(data))
-        if metadata.message or metadata.commit:
-            needed = max(needed, commands.FORMAT_WITH_POLICIES)
+        if metadata is not NO_METADATA or identity.revision < commands.SYSTEM_AUTH_REVISION:
+            need = max(need, need_of_envelope(identity.revision, metadata))
             size += len(metadata.message) + len(metadata.commit)
-        if needed and needed > self._state_format():
-            again = partial(self.submit, kind, body, reply, deadline, identity=identity)
-            again = partial(again, internal=internal, once=once, metadata=metadata)
-            ticks = FORMAT_WAIT_TIMEOUTS * self._election_ticks
-            self._defer(_Deferred(needed, size, again, reply, deadline, ticks))
-            return
+        if need is not NO_NEED:
+            state_format = self._state_format()
+            if need.state_format > state_format:
+                again = partial(self.submit, kind, body, reply, deadline, identity=identity)
+                again = partial(again, internal=internal, once=once, metadata=metadata)
+                ticks = FORMAT_WAIT_TIMEOUTS * self._election_ticks
+                self._defer(_Deferred(need, internal, size, again, reply, deadline, ticks))
+                return
+            if state_format < commands.FORMAT_WITH_POLICIES:
+                # Clients add the Git commit unasked, so it must not prevent a rollback.
+                metadata = NO_METADATA
         self._sequence = sequence = self._sequence + 1
         pause = self._election_ticks
         resend = self._tick + pause
@@ -250,6 +260,8 @@ class Proposals:
         else:
             self._deferred.append(deferred)
             self.bytes_waiting += deferred.size
+            if not deferred.internal:
+                self.request_format(deferred.need)
 
     def _retry_deferred(self, now: float) -> None:
         """Submit the commands whose format is now in use, and fail those that waited too long."""
@@ -257,7 +269,7 @@ class Proposals:
         for deferred in waiting:
             self.bytes_waiting -= deferred.size
             deferred.ticks_left -= self._has_leader
-            if deferred.state_format <= self._state_format():
+            if deferred.need.state_format <= self._state_format():
                 deferred.submit()
             elif deferred.ticks_left > 0 and now < deferred.deadline:
                 self._defer(deferred)

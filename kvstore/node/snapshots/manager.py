@@ -71,6 +71,7 @@ class SnapshotManager:
         snapshot_count: The number of commands between snapshots, or 0 (see ``schedule.py``).
         new_loader: Creates a loader for a received snapshot.
         on_replaced: Called with the old and new state when a snapshot is installed.
+        fail: Stops the member.
         latest: The newest file found at startup.
 
     Attributes:
@@ -92,6 +93,7 @@ class SnapshotManager:
         network: Network,
         new_loader: Callable[[], SnapshotLoader],
         on_replaced: Callable[[StateMachine, StateMachine], None],
+        fail: Callable[[BaseException], None],
         latest: SnapshotFile | None,
     ) -> None:
         self._view = view
@@ -106,6 +108,7 @@ class SnapshotManager:
         self._network = network
         self._new_loader = new_loader
         self._on_replaced = on_replaced
+        self._fail = fail
         self.latest = latest
         self.reserve_bytes_max = self.memory_bytes_max = sys.maxsize
         self._reject_until = 0.0
@@ -444,6 +447,7 @@ class SnapshotManager:
             offer,
             load=self._load,
             accept=self._offer_to_raft,
+            fail=self._fail,
             ended=forget_sink,
         )
         try:

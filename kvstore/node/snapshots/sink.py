@@ -4,10 +4,10 @@ import logging
 from collections.abc import Awaitable, Callable
 
 from kvstore.apply import StateMachine
-from kvstore.errors import KvstoreError
+from kvstore.errors import KvstoreError, UnsupportedStateError
 from kvstore.node.sliced_task import in_lane
 from kvstore.node.transport.interfaces import NetworkError, SnapshotOffer
-from wal.errors import WalError
+from wal.errors import FormatError, WalError
 from wal.interfaces import Disk, Lane
 from wal.snapshot_file import SnapshotFile, SnapshotReceiver
 
@@ -20,6 +20,7 @@ class ReceivedSnapshot:
     Args:
         load: Builds the state from the verified file.
         accept: Passes the loaded state to Raft.
+        fail: Stops the member if it does not support the snapshot, because it can never catch up.
         ended: Called at the end of the transfer with whether the snapshot was loaded. It is called
             a second time if loading is canceled.
     """
@@ -33,6 +34,7 @@ class ReceivedSnapshot:
         *,
         load: Callable[[SnapshotFile], Awaitable[StateMachine]],
         accept: Callable[[SnapshotOffer, SnapshotFile, StateMachine], None],
+        fail: Callable[[BaseException], None],
         ended: Callable[[bool], None],
     ) -> None:
         self._disk = disk
@@ -41,6 +43,7 @@ class ReceivedSnapshot:
         self._offer = offer
         self._load = load
         self._accept = accept
+        self._fail = fail
         self._ended = ended
         self._receiver: SnapshotReceiver
         self.offset = 0
@@ -80,6 +83,9 @@ class ReceivedSnapshot:
             file = await in_lane(self._lane, self._receiver.finish)
             machine = await self._load(file)
             is_loaded = True
+        except (FormatError, UnsupportedStateError) as error:
+            self._fail(UnsupportedStateError(f"cannot use the leader's snapshot: {error}"))
+            return str(error)
         except (OSError, WalError, KvstoreError) as error:
             log.warning("cannot use the received snapshot: %s", error)
             return str(error)

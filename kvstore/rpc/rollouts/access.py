@@ -7,11 +7,12 @@ from typing import Any, Final, TypeVar
 
 from kvstore import types as t
 from kvstore.auth.identity import SYSTEM, Identity
-from kvstore.commands import EXEMPT, FORMAT_WITH_POLICIES, Body, Kind, WriteMetadata
+from kvstore.commands import EXEMPT, FORMAT_WITH_POLICIES, NO_METADATA, Body, Kind, WriteMetadata
 from kvstore.errors import ErrorKind, KvError
 from kvstore.mvcc.keyrange import prefix_end
 from kvstore.mvcc.store import Store
 from kvstore.node.lease_manager import LeaseManager
+from kvstore.node.membership.cluster_version import Support, VersionNegotiator
 from kvstore.node.sliced_task import run_sliced
 from kvstore.rpc.backend import Backend
 from kvstore.rpc.context import ANONYMOUS_CALLER, CallContext, Reply
@@ -19,10 +20,6 @@ from kvstore.rpc.rollouts.records import StoredRollout, overlaps, rollout_in
 from kvstore.util.time_slicing import Budget, Sliced
 
 T = TypeVar("T")
-
-FORMAT_SECONDS: Final = 3.0
-"""How long a member's first calls wait for a new cluster to agree on its state format."""
-FORMAT_POLL_SECONDS: Final = 0.05
 
 _EXEMPT: Final = WriteMetadata(EXEMPT)
 
@@ -33,10 +30,10 @@ class SystemAccess:
     Every coroutine raises ``KvError`` if its step fails.
     """
 
-    def __init__(self, backend: Backend, leases: LeaseManager) -> None:
+    def __init__(self, backend: Backend, leases: LeaseManager, versions: VersionNegotiator) -> None:
         self.backend = backend
         self._leases = leases
-        self._waits_until: float | None = None
+        self._versions = versions
 
     @property
     def store(self) -> Store:
@@ -65,14 +62,14 @@ class SystemAccess:
         return self.backend.authorizer.authorize(request, caller)
 
     async def require_support(self) -> None:
-        """Raise UPGRADE_REQUIRED unless every member supports reports and rollouts."""
-        now = self.backend.loop.time
-        if self._waits_until is None:
-            self._waits_until = now() + FORMAT_SECONDS
-        while self.backend.machine.state_format < FORMAT_WITH_POLICIES:
-            if now() >= self._waits_until:
-                raise ErrorKind.UPGRADE_REQUIRED.error()
-            await asyncio.sleep(FORMAT_POLL_SECONDS)
+        """Raise UPGRADE_REQUIRED unless every member supports reports and rollouts.
+
+        Instances cannot report through an older member, so a list of them would be incomplete.
+        """
+        if self.backend.machine.state_format < FORMAT_WITH_POLICIES:
+            support: Support = await self.outcome(self._versions.survey)
+            if obstacles := support.obstacles(FORMAT_WITH_POLICIES):
+                raise ErrorKind.UPGRADE_REQUIRED.detailed(", ".join(obstacles))
 
     async def sliced(self, work: Callable[[Budget], Sliced[T]]) -> T:
         """Run long work without stalling the member."""
@@ -102,12 +99,14 @@ class SystemAccess:
     async def propose(self, kind: Kind, body: Body, identity: Identity = SYSTEM) -> Any:
         """Propose a command that no policy applies to, and return its response."""
         backend = self.backend
+        # A member's own commands are always exempt, so reports fit every state format.
+        metadata = NO_METADATA if identity is SYSTEM else _EXEMPT
 
         def begin(reply: Reply[Any]) -> None:
             if not backend.reject_if_unavailable(ANONYMOUS_CALLER, reply):
                 deadline = backend.deadline(ANONYMOUS_CALLER)
                 backend.proposals.submit(
-                    kind, body, reply, deadline, identity=identity, metadata=_EXEMPT
+                    kind, body, reply, deadline, identity=identity, metadata=metadata
                 )
 
         response = (await self.outcome(begin)).response

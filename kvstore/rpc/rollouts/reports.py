@@ -41,7 +41,6 @@ class Reports:
         # A stale read of the previous report is corrected by the next renewal.
         admit = access.admit_current if request.remove else access.admit
         user = (await admit(request, caller)).name
-        await access.require_support()
         key = report_key(user, reporter)
         report = t.InstanceReport(
             instance_id(key, reporter.session), reporter.name, user, reporter.prefixes

@@ -246,7 +246,7 @@ def test_consistent_snapshot_is_loaded():
         ([PLAIN, [6, [["s", []], ["s", []]]], END], "duplicate role name 's'"),
         ([PLAIN, [6, [["", []]]], END], "empty or duplicate role name ''"),
         ([[0, 1, 9, 1, 6, 3, 12345, "3.6.0"], END], "format 1 .this version reads 2"),
-        ([[0, 5], END], "format 5"),
+        ([[0, 99], END], "format 99"),
         ([HEAD[:-1], END], "cannot decode"),
         ([HEAD, [11, 0], END], "unknown kind"),
         ([HEAD, [8, [[b"a", 2, 7, 1, b"", 0]]], END], "out.of.order"),

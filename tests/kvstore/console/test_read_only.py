@@ -47,6 +47,8 @@ def test_each_call_that_may_write_is_refused_to_the_page(method, request_type):
         request = t.AlarmRequest(t.AlarmAction.DEACTIVATE)
     elif request_type is t.LogLevelRequest:
         request = t.LogLevelRequest("debug")
+    elif request_type is t.UpgradeRequest:
+        request = t.UpgradeRequest(finalize=True)
     elif request_type is t.DowngradeRequest:
         request = t.DowngradeRequest(t.DowngradeAction.ENABLE)
     response = asked(service, method, request, PAGE)

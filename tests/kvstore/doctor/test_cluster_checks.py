@@ -197,6 +197,10 @@ CASES: dict[str, tuple[ClusterHealth, list[tuple[str, str, str]]]] = {
         a_cluster(a_member(2, version="0.2.0", up_seconds=60.0)),
         [("versions-differ", "info", "")],
     ),
+    "an upgrade that can be rolled back": (
+        a_cluster(a_member(2, state_format=4, newest_format=5)),
+        [("upgrade-not-finalized", "info", "")],
+    ),
     "an upgrade that was left half done": (
         a_cluster(a_member(2, version="0.2.0")),
         [("versions-differ", "warning", "")],

@@ -111,6 +111,8 @@ ROWS: list[tuple[str, Any, Iterable[str]]] = [
     ("snapshot", t.SnapshotRequest(), ROOT),
     ("move_leader", t.MoveLeaderRequest(5), ROOT),
     ("downgrade", t.DowngradeRequest(version="1.0"), ROOT),
+    ("upgrade", t.UpgradeRequest(), USERS),
+    ("upgrade", t.UpgradeRequest(finalize=True), ROOT),
     ("auth_enable", t.AuthEnableRequest(), ROOT),
     ("auth_status", t.AuthStatusRequest(), CALLERS),
     ("authenticate", t.AuthenticateRequest("full", "wrong"), CALLERS),

@@ -31,7 +31,11 @@ class Rig:
     """A ``Proposals`` instance that records all responses."""
 
     def __init__(
-        self, count_max: int = 100, bytes_max: int = 1 << 20, election_ticks: int = ELECTION_TICKS
+        self,
+        count_max: int = 100,
+        bytes_max: int = 1 << 20,
+        election_ticks: int = ELECTION_TICKS,
+        state_format: int = 2,
     ) -> None:
         self.wakes = 0
         self.responses: list[tuple[int, Any]] = []
@@ -44,7 +48,8 @@ class Rig:
             bytes_max=bytes_max,
             first_sequence=0,
             wall_clock=lambda: 1.5,
-            state_format=lambda: 2,
+            state_format=lambda: state_format,
+            request_format=lambda _: None,
         )
 
     def _wake(self) -> None:
@@ -435,7 +440,7 @@ def test_proposal_carries_its_identity() -> None:
 
 
 def test_run_shares_one_policy_revision() -> None:
-    rig = Rig()
+    rig = Rig(state_format=4)
     for number, revision in enumerate((1, 1, 2)):
         rig.submit(number, metadata=WriteMetadata(revision))
     assert rig.runs() == [[1, 2], [3]]
@@ -450,7 +455,7 @@ def test_commands_that_wait_for_a_format_are_bounded_and_never_sent() -> None:
     error = ErrorKind.UPGRADE_REQUIRED.error()
     assert rig.responses == [(2, error)]
     rig.tick()
-    rig.submit(3, metadata=WriteMetadata(commit="abc"))
+    rig.submit(3, metadata=WriteMetadata(message="why"))
     rig.proposals.fail_all(ErrorKind.STOPPED)
     assert rig.responses[1:] == [(0, error), (1, error), (3, ErrorKind.STOPPED.error())]
     assert (rig.sent(), rig.proposals.bytes_waiting) == ([], 0)

@@ -9,8 +9,8 @@ from unittest import mock
 import pytest
 
 from kvstore import types as t
-from kvstore.errors import ErrorKind, KvError
-from kvstore.rpc.rollouts import access, records, reports, views
+from kvstore.errors import KvError
+from kvstore.rpc.rollouts import records, reports, views
 from kvstore.rpc.rollouts.status import HIDDEN
 from tests.kvstore.api.rest_client import RestClient
 from tests.kvstore.rpc.keyring import READ, add_user, enable, log_in
@@ -201,17 +201,6 @@ async def test_reports_ignore_policies_and_mask_secrets(cluster: Cluster) -> Non
     assert [(item.key, item.secret) for item in current.layers[0].items] == [(b"db/password", True)]
     assert [(each.key, each.rule) for each in current.violations] == [(b"shop/port", "required")]
     assert (await view(host, t.Reporter([b"shop/db/"]))).violations == []
-
-
-@scenario(size=1)
-async def test_reports_are_off_until_every_member_supports_them(cluster: Cluster) -> None:
-    host = await upgraded(cluster)
-    with mock.patch.object(access, "FORMAT_WITH_POLICIES", 1000):
-        assert (await view(host)).layers == [t.ConfigLayer(b"shop/")]
-        for call in (report(host), status(host), start(host, planned(host, {b"shop/a": b""}))):
-            with pytest.raises(KvError) as raised:
-                await call
-            assert raised.value == ErrorKind.UPGRADE_REQUIRED.error()
 
 
 @scenario(size=1)

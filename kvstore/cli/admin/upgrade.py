@@ -1,0 +1,47 @@
+"""The ``kvstore upgrade`` commands."""
+
+from __future__ import annotations
+
+import click
+
+from kvstore.cli.common.dry_run import dry_run_option
+from kvstore.cli.common.global_options import ClientGroup, client_command
+from kvstore.cli.common.output import show_lines
+from kvstore.client import Client
+from kvstore.errors import Code, ErrorKind, KvError
+
+
+@click.group(cls=ClientGroup)
+def upgrade() -> None:
+    """Finish an upgrade of the members."""
+
+
+@upgrade.command()
+@dry_run_option
+@client_command
+def finalize(client: Client, *, dry_run: bool) -> None:
+    """Raise the cluster's state format, which makes an upgrade permanent.
+
+    Until then, the previous version can be started again, and changes that need the new format are
+    off. Every member and read replica must be running the new version.
+    """
+    try:
+        response = client.upgrade(finalize=not dry_run)
+    except KvError as error:
+        if error.code not in (Code.NOT_FOUND, Code.UNIMPLEMENTED):
+            raise
+        raise click.ClickException(
+            "the member that responded runs an earlier version; upgrade all members first"
+        ) from error
+    if response.obstacles:
+        raise ErrorKind.UPGRADE_REQUIRED.detailed(", ".join(response.obstacles))
+    before, after = response.state_format, response.newest_format
+    if after <= before:
+        show_lines(response, f"The cluster already uses the newest state format, {before}")
+        return
+    raised, start = ("Would raise", "could") if dry_run else ("Raised", "can")
+    show_lines(
+        response,
+        f"{raised} the state format from {before} to {after}",
+        f"Versions without format {after} {start} no longer start, or restore later backups",
+    )
