@@ -343,6 +343,7 @@ RETRYABLE: Final = frozenset(
         ErrorKind.STOPPED,
         ErrorKind.REBUILDING,
         ErrorKind.DISK_FULL,
+        ErrorKind.NOT_CAUGHT_UP,
         ErrorKind.RIGHTS_UNKNOWN,
         ErrorKind.POLICY_CHANGED,
         ErrorKind.ISSUER_KEYS_UNAVAILABLE,

@@ -21,6 +21,9 @@ _NOT_APPLIED: Final = frozenset(
         # Returned only before anything is proposed.
         ErrorKind.NO_LEADER,
         ErrorKind.DISK_FULL,
+        ErrorKind.NOT_CAUGHT_UP,
+        ErrorKind.REBUILDING,
+        ErrorKind.RIGHTS_UNKNOWN,
         ErrorKind.ISSUER_KEYS_UNAVAILABLE,
         ErrorKind.TOO_MANY_REQUESTS,
         ErrorKind.UNHEALTHY,

@@ -165,7 +165,21 @@ def test_next_request_starts_elsewhere_after_an_unknown_outcome(script, http_res
     assert [url for url, _, _ in script.requests] == [A, B]
 
 
-@pytest.mark.parametrize("kind", [ErrorKind.NO_LEADER, ErrorKind.TOO_MANY_REQUESTS])
+UNAVAILABLE_MEMBER = [ErrorKind.NOT_CAUGHT_UP, ErrorKind.REBUILDING, ErrorKind.RIGHTS_UNKNOWN]
+
+
+@pytest.mark.parametrize("kind", UNAVAILABLE_MEMBER)
+def test_read_fails_over_from_a_member_that_is_behind(client, script, http_response, kind):
+    script.on(A, http_response(error_body(kind), 503))
+    script.on(B, http_response(OK), http_response(OK))
+    for _ in range(2):
+        client.get(b"k", serializable=True)
+    assert [url for url, _, _ in script.requests] == [A, B, B]
+
+
+@pytest.mark.parametrize(
+    "kind", [ErrorKind.NO_LEADER, ErrorKind.TOO_MANY_REQUESTS, *UNAVAILABLE_MEMBER]
+)
 def test_write_rejected_before_proposing_is_retried(client, script, http_response, kind):
     script.on(A, http_response(error_body(kind), 503))
     script.on(B, http_response(OK))
