@@ -119,8 +119,8 @@ METRICS: Final[tuple[Metric[Parts], ...]] = (
     Metric(
         "etcd_server_slow_read_indexes_total",
         "counter",
-        "ReadIndex rounds that were retried because there was no leader or no response within an "
-        "election timeout",
+        "ReadIndex rounds that took longer than an election timeout, or were retried because there "
+        "was no leader",
         lambda parts: parts.reads.slow_rounds_total,
         alert="any for minutes: the leader or the network is slow",
     ),

@@ -155,7 +155,7 @@ class Revocations:
             if result == _NO:
                 self._settle()
             else:
-                # Authentication is enabled on the leader, or the leader predates this call.
+                # Authentication is enabled, or the leader is slow or predates this call.
                 self._catch_up(number)
 
         self._peers.call(view.leader, _IS_ENABLED, b"", self._timeout_seconds, on_response)
@@ -176,7 +176,8 @@ class Revocations:
             if error is None:
                 self._settle()
 
-        self._reads.submit(current, self._view.now() + self._timeout_seconds)
+        # On a slow link, a read takes longer than an election timeout.
+        self._reads.submit(current, self._view.now() + self._view.timeout_seconds)
 
     def _settle(self) -> None:
         self.pending = self._is_syncing = False

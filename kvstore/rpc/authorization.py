@@ -31,7 +31,10 @@ if TYPE_CHECKING:
     from kvstore.auth.jwt import JwtTokens
 
 RECHECK_SECONDS_MAX = 1.0
-"""How long to wait for current state before confirming a rejection."""
+"""How long a diagnostic request waits for current state before its rejection is confirmed.
+
+Other requests wait until their deadline, because a slow link delays a new token by several seconds.
+"""
 
 STALE = (ErrorKind.AUTH_OLD_REVISION.error(), ErrorKind.USER_EMPTY.error())
 """The errors that apply returns for an outdated or unknown identity."""
@@ -209,10 +212,11 @@ class Authorizer:
         Another member may just have issued the token or granted the permission, so catch up with a
         linearizable read and check again. If that fails, the rejection stands.
         """
-        recheck_deadline = self._view.now() + RECHECK_SECONDS_MAX
+        is_diagnostic = isinstance(request, DIAGNOSTIC)
+        recheck_deadline = self._view.now() + RECHECK_SECONDS_MAX if is_diagnostic else deadline
 
         def conclude() -> None:
-            if rejection not in UNKNOWN_USER or not isinstance(request, DIAGNOSTIC):
+            if rejection not in UNKNOWN_USER or not is_diagnostic:
                 reply(rejection)
             elif self._view.identity.root_hash:
                 self._admit_by_password(rejection, request, caller, reply, then)

@@ -196,7 +196,7 @@ class DiskSpace:
             self._next_report = now + self._election_seconds / REPORTS_PER_ELECTION
             body = _encode(self._view.member_id)
             self._peers.call(
-                self._view.leader, _REPORT_FULL, body, self._election_seconds, self._on_verdict
+                self._view.leader, _REPORT_FULL, body, self._view.timeout_seconds, self._on_verdict
             )
         if self._is_needed:
             self._alarms.raise_own(AlarmType.NOSPACE)

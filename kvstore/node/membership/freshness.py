@@ -33,7 +33,6 @@ class Freshness:
         self._reads = reads
         self._election_seconds = election_seconds
         self._next_read = -math.inf
-        self._is_reading = False
         self._was_stale = False
         view.on_tick(self.check)
 
@@ -52,8 +51,9 @@ class Freshness:
                 "watches until it does. Check its connection to the voters, its disk and its CPU",
                 STALE_ELECTIONS * self._election_seconds,
             )
-        if not self._is_reading and now >= self._next_read:
-            self._is_reading = True
+        if now >= self._next_read:
+            # Reads overlap. Waiting for the previous one would count a slow link's delay twice.
+            self._next_read = now + self._election_seconds
             deadline = now + STALE_ELECTIONS * self._election_seconds
             self._reads.submit(partial(self._on_read, now), deadline)
 
@@ -69,7 +69,5 @@ class Freshness:
             log.info("this replica has caught up, and serves reads and watches again")
 
     def _on_read(self, started: float, error: KvError | None) -> None:
-        self._is_reading = False
         if error is None:
-            self._next_read = started + self._election_seconds
             self.confirm(started)

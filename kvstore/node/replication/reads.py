@@ -1,8 +1,8 @@
 """Linearizable reads through ReadIndex (Raft thesis §6.4).
 
 Reads that arrive together share a context, and Raft confirms all pending contexts in one heartbeat
-round. If a round is lost to a dropped message or a leader change, the reads retry until their
-deadline.
+round. Raft repeats dropped messages itself, so a slow round is left to finish. If Raft rejects a
+context, as it does after a leader change, the reads retry until their deadline.
 """
 
 from collections.abc import Callable
@@ -26,7 +26,7 @@ class Reads:
     Args:
         is_current: Returns whether a read may be served without a round.
         wake: Schedules a call to ``take_context``.
-        election_ticks: The number of ticks after which a round counts as lost.
+        election_ticks: The number of ticks after which a round counts as slow.
         count_max: The limit on pending reads; further reads get a retryable error.
 
     Attributes:
@@ -52,6 +52,8 @@ class Reads:
         self.early: dict[int, list[ReadReply]] = {}
         self._rounds: dict[int, list[tuple[ReadReply, float]]] = {}
         self._sent_tick: dict[int, int] = {}
+        """When each round started. A round is removed once it has been counted as slow."""
+        self._rejected: list[tuple[ReadReply, float]] = []
         self._batch = Batch(DELIVERIES_MAX, ITERATIONS_MAX, clock)
         self._tick = 0
         self._count = 0
@@ -121,30 +123,32 @@ class Reads:
 
     def confirm(self, context: int) -> None:
         """Complete the reads of a context that Raft has confirmed as linearizable."""
+        self._sent_tick.pop(context, None)
         waiting = self._rounds.pop(context, None)
         if waiting is None:
             return
-        del self._sent_tick[context]
         self._count -= len(waiting)
         deliver_all([(reply, None) for reply, _ in waiting])
 
     def reject(self, context: int) -> None:
         """Retry a rejected context's reads at the next tick."""
-        if context in self._sent_tick:
-            self._sent_tick[context] = self._tick - self._election_ticks
+        self._rejected += self._rounds.pop(context, ())
+        if self._sent_tick.pop(context, None) is not None:
+            self.slow_rounds_total += 1
 
     def tick(self, now: float) -> None:
-        """Fail the reads that are past their deadline, and retry lost rounds."""
+        """Fail the reads that are past their deadline, and retry the rejected ones."""
         self._tick += 1
-        lost = [
+        slow = [
             context
             for context, sent_tick in self._sent_tick.items()
             if sent_tick + self._election_ticks <= self._tick
         ]
-        self.slow_rounds_total += len(lost)
-        for context in lost:
+        self.slow_rounds_total += len(slow)
+        for context in slow:
             del self._sent_tick[context]
-            self.unsent.extend(self._rounds.pop(context))
+        self.unsent += self._rejected
+        self._rejected = []
         self._fail_expired(now)
         if self.unsent:
             self._wake()
@@ -155,6 +159,7 @@ class Reads:
             if late:
                 waiting[:] = [read for read in waiting if read[1] > now]
                 self._fail(late, ErrorKind.TIMEOUT)
+        self._rounds = {context: reads for context, reads in self._rounds.items() if reads}
 
     def _fail(self, replies: list[ReadReply], kind: ErrorKind) -> None:
         self._count -= len(replies)
@@ -164,9 +169,9 @@ class Reads:
 
     def fail_all(self, kind: ErrorKind) -> None:
         """Fail all reads at shutdown."""
-        waiting = [reply for reply, _ in self.unsent]
+        waiting = [reply for reply, _ in (*self.unsent, *self._rejected)]
         waiting += [reply for reads in self._rounds.values() for reply, _ in reads]
-        self.unsent = []
+        self.unsent, self._rejected = [], []
         self._rounds.clear()
         self._sent_tick.clear()
         self._fail(waiting, kind)

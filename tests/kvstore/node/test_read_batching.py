@@ -101,21 +101,16 @@ def test_consecutive_reads_share_a_context() -> None:
     assert len(rig.responses) == 10
 
 
-def test_lost_round_is_retried() -> None:
+def test_slow_round_is_counted_once_and_still_completes() -> None:
     rig = Rig()
     rig.submit(1)
-    lost = rig.reads.take_context()
-    assert lost is not None
-    for _ in range(ELECTION_TICKS - 1):
+    slow = rig.reads.take_context()
+    assert slow is not None
+    for _ in range(3 * ELECTION_TICKS):
         rig.reads.tick(0.0)
     assert rig.reads.take_context() is None
-    rig.reads.tick(0.0)
-    again = rig.reads.take_context()
-    assert again not in (None, lost)
-    assert again is not None
-    rig.reads.confirm(lost)
-    assert rig.responses == []
-    rig.reads.confirm(again)
+    assert rig.reads.slow_rounds_total == 1
+    rig.reads.confirm(slow)
     assert rig.responses == [(1, None)]
 
 
