@@ -63,10 +63,11 @@ class Responses:
 class ResponseExchange:
     """A ``JsonConversation`` over a request body and its response, with one chunk per message."""
 
-    __slots__ = ("_request", "is_within_message", "response")
+    __slots__ = ("_is_chunked", "_request", "is_within_message", "response")
 
     def __init__(self, request: web.Request, response: web.StreamResponse) -> None:
         self._request = request
+        self._is_chunked = request.version >= HttpVersion11
         self.response = response
         self.is_within_message = False
         """Whether a message has been partly sent."""
@@ -85,26 +86,35 @@ class ResponseExchange:
 
     async def send(self, messages: list[bytes]) -> None:
         """Write messages, and wait until there is room for more."""
-        request = self._request
         if not self.is_open:
-            await self.response.prepare(request)
+            await self.response.prepare(self._request)
             # The headers are sent with the first message.
             first, *messages = messages
             await self.response.write(first)
         if messages:
-            transport = request.transport
-            if transport is None or transport.is_closing():
-                raise ConnectionResetError("the client disconnected")
             # aiohttp would write each message separately, which halves the event throughput with a
             # thousand watchers.
-            is_chunked = request.version >= HttpVersion11
-            transport.write(b"".join(map(chunk, messages) if is_chunked else messages))
-            await request.writer.drain()
+            self._write(b"".join(map(chunk, messages) if self._is_chunked else messages))
+            await self._request.writer.drain()
+
+    def begin_parts(self, size_bytes: int) -> None:
+        """Start the chunk of a message that is written in parts."""
+        assert self.is_open, "a message in parts is never the first"
+        self.is_within_message = True
+        if self._is_chunked:
+            self._write(b"%x\r\n" % size_bytes)
 
     async def send_part(self, part: bytes, *, last: bool) -> None:
         """Write one part of a message."""
         self.is_within_message = not last
-        await self.send([part])
+        self._write(part + b"\r\n" if last and self._is_chunked else part)
+        await self._request.writer.drain()
+
+    def _write(self, data: bytes) -> None:
+        transport = self._request.transport
+        if transport is None or transport.is_closing():
+            raise ConnectionResetError("the client disconnected")
+        transport.write(data)
 
 
 def _end_by_closing(request: web.Request, response: web.StreamResponse) -> None:

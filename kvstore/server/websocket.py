@@ -216,6 +216,9 @@ class SocketExchange:
         for message in messages:
             await self._socket.send_frame(message.removesuffix(b"\n"), WSMsgType.TEXT)
 
+    def begin_parts(self, size_bytes: int) -> None:
+        """Ignore the size, because the parts are buffered."""
+
     async def send_part(self, part: bytes, *, last: bool) -> None:
         """Buffer a part, and send the message once complete: a frame starts with its length."""
         self._parts.append(part)

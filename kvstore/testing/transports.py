@@ -80,6 +80,9 @@ class MemoryExchange:
         """Send lines to the client."""
         self._respond(200, messages)
 
+    def begin_parts(self, size_bytes: int) -> None:
+        """Ignore the size, because this transport has no framing."""
+
     async def send_part(self, part: bytes, *, last: bool) -> None:
         """Send part of a line to the client."""
         del last

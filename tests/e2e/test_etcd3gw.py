@@ -10,6 +10,7 @@ import pytest
 import requests
 from etcd3gw.exceptions import Etcd3Exception, WatchTimedOut
 
+from kvstore.api.json.streams import BUFFERED_BYTES_MAX, EVENTS_PER_SLICE
 from tests.e2e.cluster import Cluster
 from tests.e2e.processes import Member, wait_for
 
@@ -130,6 +131,29 @@ def test_watch(client, prefix: str) -> None:
     event = client.watch_once(prefix + "w/3", timeout=SECONDS, start_revision=following)
     timer.join()
     assert event["kv"]["value"] == b"three"
+
+
+@pytest.mark.parametrize(
+    "value_bytes", [1, BUFFERED_BYTES_MAX // EVENTS_PER_SLICE], ids=["buffered", "in parts"]
+)
+def test_watch_survives_a_large_revision(client, prefix: str, value_bytes: int) -> None:
+    prefix += f"large/{value_bytes}/"
+    keys = [f"{prefix}{number:03}" for number in range(EVENTS_PER_SLICE + 1)]
+    value = b64("v" * value_bytes)
+    for start in range(0, len(keys), 100):
+        puts = [{"request_put": {"key": b64(key), "value": value}} for key in keys[start:][:100]]
+        client.transaction({"success": puts})
+    events, cancel = client.watch_prefix(prefix, prev_kv=True)
+    seen: list[dict] = []
+    threading.Thread(target=seen.extend, args=[events], daemon=True).start()
+    try:
+        client.delete_prefix(prefix)
+        client.put(prefix + "after", "1")
+        wait_for("every event", lambda: len(seen) > len(keys), SECONDS)
+    finally:
+        cancel()
+    assert [event["kv"]["key"].decode() for event in seen] == [*keys, prefix + "after"]
+    assert {event["prev_kv"]["value"] for event in seen[:-1]} == {value}
 
 
 def test_lock(client, member: Member) -> None:

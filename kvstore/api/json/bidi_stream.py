@@ -8,6 +8,8 @@ class JsonConversation(Protocol):
 
     The response headers are sent with the first message, so an earlier error can still set the
     status. A handler that raises ``KvError`` ends the stream with that error.
+
+    Each message is exactly one HTTP chunk, as in etcd: etcd3gw parses every chunk as a JSON object.
     """
 
     async def receive(self) -> bytes:
@@ -20,5 +22,8 @@ class JsonConversation(Protocol):
             ConnectionError: The client disconnected.
         """
 
+    def begin_parts(self, size_bytes: int) -> None:
+        """Announce a message that is too large to buffer. It must not be the first."""
+
     async def send_part(self, part: bytes, *, last: bool) -> None:
-        """Write one part of a message that is too large to buffer."""
+        """Write one part of the announced message."""

@@ -61,6 +61,9 @@ class _CountedConversation:
         self._counts.sent_bytes += sum(map(len, lines))
         await self._exchange.send(lines)
 
+    def begin_parts(self, size_bytes: int) -> None:
+        self._exchange.begin_parts(size_bytes)
+
     async def send_part(self, part: bytes, *, last: bool) -> None:
         self._counts.sent += last
         self._counts.sent_bytes += len(part)

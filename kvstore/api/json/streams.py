@@ -41,7 +41,11 @@ Stream: TypeAlias = Callable[[JsonConversation, CallContext], Coroutine[Any, Any
 """Serves one stream until it ends, and raises KvError to end it with an error."""
 
 EVENTS_PER_SLICE: Final = 256
-"""A response with more events is sent in parts."""
+"""A response with more events is encoded in slices."""
+BUFFERED_BYTES_MAX: Final = 1024 * 1024
+"""A longer response is encoded twice, to measure and to send it, so a slow client holds no copy."""
+_LINE_START: Final = b'{"result":'
+_LINE_END: Final = b"}\n"
 
 
 class StreamLimits(msgspec.Struct, frozen=True, kw_only=True):
@@ -199,10 +203,27 @@ class Streams:
             if lines:
                 await conversation.send(lines)
                 lines = []
-            await conversation.send_part(b'{"result":', last=False)
-            for part in encode_slices(response):
-                await conversation.send_part(part, last=False)
-                await asyncio.sleep(0)
-            await conversation.send_part(b"}\n", last=True)
+            await _send_sliced(conversation, response)
         if lines:
             await conversation.send(lines)
+
+
+async def _send_sliced(conversation: JsonConversation, response: WatchResponse) -> None:
+    """Send a large response as one message, yielding to the event loop between its slices."""
+    parts = [_LINE_START]
+    size = len(_LINE_START) + len(_LINE_END)
+    for part in encode_slices(response):
+        size += len(part)
+        if size <= BUFFERED_BYTES_MAX:
+            parts.append(part)
+        await asyncio.sleep(0)
+    if size <= BUFFERED_BYTES_MAX:
+        await conversation.send([b"".join([*parts, _LINE_END])])
+        return
+    parts.clear()
+    conversation.begin_parts(size)
+    await conversation.send_part(_LINE_START, last=False)
+    for part in encode_slices(response):
+        await conversation.send_part(part, last=False)
+        await asyncio.sleep(0)
+    await conversation.send_part(_LINE_END, last=True)

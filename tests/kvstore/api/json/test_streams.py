@@ -31,6 +31,7 @@ class FakeExchange:
             self.chunks.put_nowait(b"")
         self.messages = []
         self.parts = []
+        self.announced = 0
         self.room = asyncio.Event()
         self.room.set()
         self.breaks_off = False
@@ -44,9 +45,13 @@ class FakeExchange:
         self.messages += messages
         await self.room.wait()
 
+    def begin_parts(self, size_bytes):
+        self.announced = size_bytes
+
     async def send_part(self, part, *, last):
         self.parts.append(part)
         if last:
+            assert sum(map(len, self.parts)) == self.announced
             self.messages.append(b"".join(self.parts))
             self.parts.clear()
         await self.room.wait()
@@ -157,16 +162,20 @@ async def test_nothing_is_taken_for_a_client_that_does_not_read():
     await close(task)
 
 
-async def test_large_response_is_sent_in_parts_as_one_line():
+@pytest.mark.parametrize(
+    ("value", "is_buffered"), [(b"v", True), (bytes(2048), False)], ids=["short", "long"]
+)
+async def test_large_response_is_one_message(value, is_buffered):
     service = FakeService()
     exchange, task, watch = await open_watch(service, b'{"create_request":{}}')
-    items = [KeyValue(b"%d" % n, 5, 5, 1, b"v") for n in range(3 * EVENTS_PER_SLICE)]
+    items = [KeyValue(b"%d" % n, 5, 5, 1, value) for n in range(3 * EVENTS_PER_SLICE)]
     big = WatchResponse(service.header(), events=[Event(EventType.PUT, item) for item in items])
     watch.push(big, WatchResponse(service.header(), watch_id=4, canceled=True))
     for _ in range(10):
         await settle()
     assert exchange.messages[1] == b'{"result":' + encode(big) + b"}\n"
     assert exchange.results()[2]["canceled"] is True
+    assert (exchange.announced == 0) == is_buffered
     await close(task)
 
 
