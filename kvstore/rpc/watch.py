@@ -5,7 +5,7 @@ from collections.abc import Callable
 from typing import TypeAlias
 
 from kvstore.auth.authorize import ANONYMOUS, Identity, authorize
-from kvstore.errors import ErrorKind, KvError
+from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.node.status import NodeStatus
 from kvstore.rpc.authorization import Authorizer
 from kvstore.rpc.backend import Backend
@@ -22,6 +22,7 @@ LEADERLESS_ELECTIONS = 3
 WATCHERS_BETWEEN_CHECKS = 64
 EXPIRY_CHECK_SECONDS = 1.0
 """How soon an idle stream ends after its credential. No event is delivered in between."""
+AUTH_ENABLED = "kvstore: authentication has been enabled; log in and resume the watch"
 
 Admit: TypeAlias = Callable[
     [WatchCreateRequest, Callable[[KvError], None], Callable[[Identity], None]], None
@@ -55,6 +56,7 @@ class ServiceWatch:
         "_hub",
         "_on_close",
         "_on_ready",
+        "_predates_auth",
         "_requests",
         "_service",
         "_stream",
@@ -86,6 +88,8 @@ class ServiceWatch:
         self._user = ""
         self._user_revision = 0
         self._service: Identity | None = None
+        self._predates_auth = not view.machine.auth.enabled
+        """Whether the stream has been served without authentication since its last check."""
         self._requests: deque[WatchRequest] = deque()
         self._admitting = False
         self._working = False
@@ -198,7 +202,9 @@ class ServiceWatch:
         if revocations.pending:
             # ``wake`` is called once the caller's permissions are known.
             return []
-        if view.machine.auth.enabled and not self._reauthorize(budget):
+        if not view.machine.auth.enabled:
+            self._predates_auth = True
+        elif not self._reauthorize(budget):
             # Deliver nothing until every watcher has been checked.
             self._on_ready()
             return []
@@ -215,6 +221,12 @@ class ServiceWatch:
         """Cancel watchers that lost permission. Return False if some remain to be checked."""
         machine = self._view.machine
         auth = machine.auth
+        if self._predates_auth:
+            if self._identity(auth.revision) == ANONYMOUS:
+                # A client cannot get a token while authentication is disabled. It treats a canceled
+                # watcher as final, but logs in and resumes after an unavailable stream.
+                raise KvError(Code.UNAVAILABLE, AUTH_ENABLED, retryable=True)
+            self._predates_auth = False
         if self._service is not None:
             # This raises, and so ends the stream, if the credential is revoked or has expired.
             self._service = self._authorizer.identify(self._caller, auth.revision)

@@ -128,16 +128,21 @@ async def test_recreated_user_inherits_no_watch(cluster: Cluster) -> None:
 
 
 @scenario(1)
-async def test_idle_watcher_is_canceled_without_an_event(cluster: Cluster) -> None:
-    stream = Stream(cluster[1], CallContext())
-    stream.create(b"a")
-    await stream.answers(1)
-    await enable(cluster[0])
-    woken = stream.woken
-    await cluster.wait(lambda: stream.woken > woken)
-    response = (await stream.answers(2))[1]
-    assert response.canceled
-    assert "user name is empty" in response.cancel_reason
+async def test_enabling_auth_ends_anonymous_streams_as_unavailable(cluster: Cluster) -> None:
+    watching, empty = Stream(cluster[1], CallContext()), Stream(cluster[1], CallContext())
+    watching.create(b"a")
+    await watching.answers(1)
+    woken = watching.woken
+    root = await enable(cluster[0])
+    await cluster.wait(lambda: watching.woken > woken)
+    await cluster[0].put(b"a", b"secret", caller=root)
+    await cluster.wait_equal()
+    # A new watcher on an old stream must not be rejected either, which would be final.
+    empty.create(b"b")
+    for stream in (watching, empty):
+        with pytest.raises(KvError, match="log in and resume") as ended:
+            stream.take()
+        assert ended.value.code is Code.UNAVAILABLE
 
 
 @scenario(1)
