@@ -134,6 +134,7 @@ class ServerStream(PipedStream):
         """See ``ServerConnection``."""
         if self.is_over:
             return
+        self.has_response = True
         is_last = length in (0, NO_BODY)
         frames = header_frames(self.id, response_block(head, length), is_last=is_last)
         if is_last:
@@ -214,6 +215,8 @@ class ServerProtocol(Http2Protocol):
         super().connection_made(transport)
 
     def _open_stream(self, connection: _Http2, stream_id: int, requests: Requests) -> Stream:
+        if not requests[0].is_grpc:
+            connection.is_grpc_only = False
         return ServerStream(self, connection, stream_id, requests)
 
     def close_if_idle(self) -> None:

@@ -51,10 +51,13 @@ from kvstore.http.h2.header_blocks import HeaderBlocks
 from kvstore.http.h2.hpack_decode import Field
 from kvstore.http.h2.keepalive import Keepalive
 from kvstore.http.h2.limits import (
+    BYTES_PER_UPDATE,
     CONTINUATIONS_MAX,
     HEADER_LIST_BYTES_MAX,
     LATE_BYTES_MIN,
     LATE_STREAMS_MAX,
+    PREMATURE_SECONDS,
+    STREAMS_PER_IDLE_FRAME,
     UPDATE_BURST,
     UPDATES_PER_FRAME,
     UPDATES_PER_SECOND,
@@ -85,9 +88,9 @@ class Connection(ABC):
         "_block", "_block_flags", "_block_frames", "_block_stream", "_blocks", "_deferred",
         "_drained_at", "_granted_in", "_has_preface", "_held", "_idle_since", "_incomplete_since",
         "_is_client_closing", "_is_spent", "_keepalive", "_kept", "_last_id", "_late", "_limits",
-        "_memo", "_need", "_only", "_ping_ack", "_ping_ack_at", "_spare_updates", "_updates",
-        "_window_in", "counters", "fault", "grants", "has_more", "held_bytes", "is_awake",
-        "is_behind", "is_draining", "is_over", "now", "outbox", "slots", "streams",
+        "_memo", "_need", "_only", "_ping_ack", "_ping_ack_at", "_served", "_spare_updates",
+        "_updates", "_window_in", "counters", "fault", "grants", "has_more", "held_bytes",
+        "is_awake", "is_behind", "is_draining", "is_over", "now", "outbox", "slots", "streams",
     )  # fmt: skip
 
     def __init__(
@@ -129,6 +132,8 @@ class Connection(ABC):
         self._late: OrderedDict[int, None] = OrderedDict()
         self._spare_updates = TokenBucket(UPDATE_BURST, UPDATES_PER_SECOND)
         self._updates = 0
+        self._served = 0
+        """Calls that ended normally and have not yet excused a frame."""
         self._idle_since: float = now
         self._keepalive = Keepalive(
             limits.keepalive_min_seconds,
@@ -176,6 +181,14 @@ class Connection(ABC):
     @abstractmethod
     def _count_idle(self) -> None:
         """Count a frame without useful content."""
+
+    def _allows(self, bucket: TokenBucket) -> bool:
+        """Charge a frame to a served call or else to its bucket. Return False for a flood."""
+        if self._served:
+            # A long history must not pay for an unlimited burst.
+            self._served = min(self._served, self._limits.max_streams) - 1
+            return True
+        return bucket.spend(self.now)
 
     def take(self, now: float) -> bytes:
         """Return the bytes to send now, and set ``has_more`` if more are ready."""
@@ -275,6 +288,7 @@ class Connection(ABC):
         """Close a stream whose output is complete, and discard its further input."""
         del self.streams[stream.id]
         stream.is_over = True
+        self._served += 1
         if not stream.is_client_done:
             # RFC 9113 §8.1: the rest of the request is not needed.
             self.outbox.frames.append(rst_stream(stream.id, ErrorCode.NO_ERROR))
@@ -573,8 +587,15 @@ class Connection(ABC):
             return
         stream.is_client_done = True
         self.counters.client_resets += 1
+        is_premature = (
+            not (stream.has_response or stream.is_responded)
+            and self.now < stream.opened_at + PREMATURE_SECONDS
+        )
         self._drop(stream)
-        self._count_reset()
+        if is_premature:
+            self._count_reset()
+        else:
+            self._served += 1
 
     # --- Control frames ---------------------------------------------------------------------------
 
@@ -583,9 +604,12 @@ class Connection(ABC):
             raise ConnectionFault(ErrorCode.FRAME_SIZE_ERROR, "invalid WINDOW_UPDATE length")
         gain = NUMBER.unpack(payload)[0] & WINDOW_BYTES_MAX
         outbox = self.outbox
-        if self._updates < UPDATES_PER_FRAME * outbox.data_frames:
+        unearned = self._updates - UPDATES_PER_FRAME * outbox.data_frames
+        if unearned < 0 or unearned < self.sent_bytes // BYTES_PER_UPDATE:
             self._updates += 1
-        elif not self._spare_updates.spend(self.now):
+        elif stream_id in self.streams and not self.streams[stream_id].has_update:
+            self.streams[stream_id].has_update = True
+        elif not self._allows(self._spare_updates):
             self.counters.floods += 1
             raise ConnectionFault(ErrorCode.ENHANCE_YOUR_CALM, "too many WINDOW_UPDATEs")
         if stream_id == 0:
@@ -629,6 +653,8 @@ class Connection(ABC):
                 raise ConnectionFault(ErrorCode.PROTOCOL_ERROR, "MAX_FRAME_SIZE out of range")
         if initial_window != self.outbox.initial_window:
             # Apply it once per frame, even if repeated, because it visits every stream.
+            for _ in range(len(self.streams) // STREAMS_PER_IDLE_FRAME):
+                self._count_idle()
             self.outbox.widen_all(list(self.streams.values()), initial_window)
         self.outbox.frames.append(frame(SETTINGS, ACK, 0))
 
@@ -659,9 +685,10 @@ class Stream:
     """
 
     __slots__ = (
-        "connection", "ending", "expected_bytes", "granted_bytes", "has_requested_grant", "id",
-        "is_client_done", "is_over", "is_responded", "moved_at", "pending", "pending_bytes",
-        "unconsumed_bytes", "window_in", "window_out",
+        "connection", "ending", "expected_bytes", "granted_bytes", "has_requested_grant",
+        "has_response", "has_update", "id", "is_client_done", "is_over", "is_responded",
+        "moved_at", "opened_at", "pending", "pending_bytes", "unconsumed_bytes", "window_in",
+        "window_out",
     )  # fmt: skip
 
     def __init__(
@@ -682,6 +709,11 @@ class Stream:
         self.ending: bytes | None = None
         self.moved_at = 0.0
         """The time at which DATA was first queued or last sent."""
+        self.opened_at = connection.now
+        self.has_response = False
+        """Whether the head of a streamed response has been sent."""
+        self.has_update = False
+        """Whether the stream has used its free WINDOW_UPDATE."""
         self.is_client_done = False
         self.is_responded = False
         """Whether our side has ended, although its frames may still be queued."""

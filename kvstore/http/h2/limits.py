@@ -23,20 +23,30 @@ CONTINUATIONS_MAX: Final = 16
 
 RESET_BURST: Final = 4096
 RESETS_PER_SECOND: Final = 200
-"""Streams that a client resets, or that fail with a stream error.
+"""Streams that a client resets prematurely, or that fail with a stream error.
 
-Each wastes a call (CVE-2023-44487). The burst lets a departing client cancel all its streams.
+Each wastes a call (CVE-2023-44487). Every served call excuses one more of these or of the frames
+below, so the limits grow with a connection's useful traffic.
+"""
+PREMATURE_SECONDS: Final = 1.0
+"""A reset is premature if its stream is younger than this and has had no response.
+
+Any other reset is an ordinary cancellation, such as a timeout or the end of a watch.
 """
 IDLE_BURST: Final = 1000
 IDLE_PER_SECOND: Final = 100
 """Frames without useful content: empty DATA, PRIORITY, SETTINGS, and late or unknown frames."""
 UPDATES_PER_FRAME: Final = 4
 """WINDOW_UPDATEs allowed per DATA frame that we sent. An eager client sends two."""
+BYTES_PER_UPDATE: Final = 16
+"""One more WINDOW_UPDATE is allowed per this many bytes that we sent. The official gRPC client
+sends one per message, and a frame can hold hundreds of messages.
+"""
 UPDATE_BURST: Final = 10_000
 UPDATES_PER_SECOND: Final = 2_000
-"""Additional WINDOW_UPDATEs. The official gRPC client sends one per message, a frame can hold many
-messages, and a hundred watch streams may start together.
-"""
+"""Additional WINDOW_UPDATEs, beyond one per open stream."""
+STREAMS_PER_IDLE_FRAME: Final = 1024
+"""A SETTINGS frame that changes every stream's window counts once more per this many streams."""
 STRIKES_MAX: Final = 2
 """The number of early pings tolerated between responses."""
 WITHOUT_STREAMS_SECONDS: Final = 7200.0
@@ -48,7 +58,7 @@ WINDOW_IN_BYTES: Final = 1024 * 1024
 """The connection's receive window."""
 GRANT_BYTES: Final = 16 * 1024 * 1024
 """Bytes of large messages that a connection may have in flight beyond its stream windows."""
-LATE_STREAMS_MAX: Final = 4096
+LATE_STREAMS_MAX: Final = 16_384
 """The number of closed streams remembered, because frames for them may still be in flight."""
 LATE_BYTES_MIN: Final = 1024
 """Late DATA of at least this size is the rest of a rejected request; smaller frames may be

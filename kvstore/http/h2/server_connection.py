@@ -58,9 +58,13 @@ class Http2Connection(Connection, Generic[H]):
     ``open_stream`` creates the stream for a request from the connection, the stream ID and the head
     that ``digest`` returned. If ``digest`` returns trailers as bytes, the stream receives them. The
     other arguments are as for ``Connection``.
+
+    Attributes:
+        is_grpc_only: Whether gRPC's ping policy applies. Browsers and proxies do not follow it, so
+            their pings count as frames without content.
     """
 
-    __slots__ = ("_idle_frames", "_open_stream", "_resets")
+    __slots__ = ("_idle_frames", "_open_stream", "_resets", "is_grpc_only")
 
     def __init__(
         self,
@@ -73,6 +77,7 @@ class Http2Connection(Connection, Generic[H]):
     ) -> None:
         super().__init__(digest, limits, counters, is_spent, now)
         self._open_stream = open_stream
+        self.is_grpc_only = True
         self._resets = TokenBucket(RESET_BURST, RESETS_PER_SECOND)
         self._idle_frames = TokenBucket(IDLE_BURST, IDLE_PER_SECOND)
         self._need = len(PREFACE)
@@ -196,6 +201,10 @@ class Http2Connection(Connection, Generic[H]):
             self._ping_ack_at = self.now + BDP_ACK_DELAY_SECONDS
         else:
             outbox.frames.append(frame(PING, ACK, 0, payload))
+        if not self.is_grpc_only:
+            if not was_served:
+                self._count_idle()
+            return
         has_streams = bool(self.streams)
         heard_at = self._keepalive.heard_at
         if not self._keepalive.on_ping(heard_at, has_streams=has_streams, was_served=was_served):
@@ -203,11 +212,11 @@ class Http2Connection(Connection, Generic[H]):
             raise ConnectionFault(ErrorCode.ENHANCE_YOUR_CALM, "too_many_pings")
 
     def _count_reset(self) -> None:
-        if not self._resets.spend(self.now):
+        if not self._allows(self._resets):
             self.counters.floods += 1
             raise ConnectionFault(ErrorCode.ENHANCE_YOUR_CALM, "too many streams reset")
 
     def _count_idle(self) -> None:
-        if not self._idle_frames.spend(self.now):
+        if not self._allows(self._idle_frames):
             self.counters.floods += 1
             raise ConnectionFault(ErrorCode.ENHANCE_YOUR_CALM, "too many frames without content")

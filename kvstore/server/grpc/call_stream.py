@@ -22,7 +22,7 @@ def truncated_error() -> KvError:
 class CallStream(Stream):
     """An HTTP/2 stream that carries a gRPC call."""
 
-    __slots__ = ("_assembly", "_began_at", "_granted_at", "_head", "_shared")
+    __slots__ = ("_assembly", "_granted_at", "_head", "_shared")
 
     def __init__(
         self, shared: GrpcConnections, connection: Connection, stream_id: int, head: CallHead
@@ -31,13 +31,12 @@ class CallStream(Stream):
         self._shared = shared
         self._head = head
         self._assembly: MessageBuffer | None = None
-        self._began_at = connection.now
         self._granted_at: float | None = None
         """When the window was enlarged for an oversized message, in seconds."""
 
     def count(self, code: Code) -> None:
         """Record the end of the call. Called exactly once."""
-        self._head.counts.end(code, self._shared.now() - self._began_at)
+        self._head.counts.end(code, self._shared.now() - self.opened_at)
 
     def gather(
         self, data: bytes, start: int, end: int, *, keeps_grant: bool = False

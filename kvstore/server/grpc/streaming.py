@@ -40,7 +40,6 @@ class StreamingCall(CallStream):
         "_error",
         "_held_bytes",
         "_input_error",
-        "_is_open",
         "_part_since",
         "_reader",
         "_task",
@@ -63,8 +62,6 @@ class StreamingCall(CallStream):
         """Why the server ended the call."""
         self._input_error: KvError | None = None
         """An error in the client's data."""
-        self._is_open = False
-        """Whether the response headers have been sent."""
         self._claimed_bytes = 0
         self._held_bytes = 0
         """Received bytes that are currently charged to the connection."""
@@ -191,8 +188,8 @@ class StreamingCall(CallStream):
         self._check_open()
         self._head.counts.sent += messages
         outbox = self.connection.outbox
-        if not self._is_open:
-            self._is_open = True
+        if not self.has_response:
+            self.has_response = True
             outbox.frames.append(responses.head(self.id))
         if size:
             outbox.send(self, chunks, size, self._shared.now())
@@ -384,12 +381,12 @@ class StreamingCall(CallStream):
         self._finish(error)
 
     def _finish(self, error: KvError | None) -> None:
-        if error is not None and not self._is_open:
+        if error is not None and not self.has_response:
             self.fail(error)
             return
         self.is_responded = True
         outbox = self.connection.outbox
-        if not self._is_open:
+        if not self.has_response:
             outbox.frames.append(responses.head(self.id))
         ending = responses.end(self.id) if error is None else responses.error_end(self.id, error)
         outbox.finish(self, ending)

@@ -80,7 +80,7 @@ class UnaryStream(CallStream):
 
     def count(self, code: Code) -> None:
         """Record the end of the call. Called exactly once."""
-        self._head.counts.end(code, self._shared.now() - self._began_at, self)
+        self._head.counts.end(code, self._shared.now() - self.opened_at, self)
         self._message = b""
 
     # --- Request ----------------------------------------------------------------------------------
@@ -140,7 +140,7 @@ class UnaryStream(CallStream):
         caller = head.caller
         seconds = caller.timeout_seconds
         if seconds is not None:
-            waited = self.connection.now - self._began_at
+            waited = self.connection.now - self.opened_at
             if waited or seconds == 0:
                 caller = head.caller_after(waited)
             if caller.timeout_seconds == 0:
@@ -202,7 +202,7 @@ class UnaryStream(CallStream):
         shared = self._shared
         self.response_bytes = length = len(message)
         if outbox.take_room(self, length + PREFIX_BYTES):
-            self._head.counts.end(Code.OK, shared.now() - self._began_at, self)
+            self._head.counts.end(Code.OK, shared.now() - self.opened_at, self)
             outbox.frames.append(responses.whole(self.id, message))
             connection.close(self)
         else:
@@ -269,7 +269,7 @@ class UnaryStream(CallStream):
         limits = self._shared.limits
         if not self._has_begun and not self.is_responded:
             seconds = self._head.seconds
-            waited = now - self._began_at
+            waited = now - self.opened_at
             if seconds is not None and waited >= seconds:
                 self.fail(deadline_error())
             elif waited >= limits.body_seconds:

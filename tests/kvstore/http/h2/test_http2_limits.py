@@ -1,5 +1,6 @@
 """Boundary tests for each HTTP/2 limit."""
 
+import itertools
 from typing import Any
 
 import pytest
@@ -26,14 +27,17 @@ from kvstore.http.h2.header_blocks import (
 )
 from kvstore.http.h2.hpack_decode import Field
 from kvstore.http.h2.limits import (
+    BYTES_PER_UPDATE,
     CONTINUATIONS_MAX,
     HEADER_LIST_BYTES_MAX,
     IDLE_BURST,
     IDLE_PER_SECOND,
     LATE_BYTES_MIN,
     LATE_STREAMS_MAX,
+    PREMATURE_SECONDS,
     RESET_BURST,
     RESETS_PER_SECOND,
+    STREAMS_PER_IDLE_FRAME,
     UPDATE_BURST,
     UPDATES_PER_FRAME,
 )
@@ -84,6 +88,97 @@ def test_rapid_reset():
     wire.say(wire.request(after) + reset(after))
     assert calm(wire, "reset")
     assert wire.connection.streams == {}
+
+
+def serve(wire, stream_id):
+    """Complete one call."""
+    wire.say(wire.request(stream_id, flags=END_HEADERS | END_STREAM))
+    wire.connection.close(wire.heard[stream_id])
+
+
+def test_reset_after_a_response_is_not_a_flood():
+    wire = Wire()
+    for stream_id in range(1, 4 * RESET_BURST, 2):
+        wire.open(stream_id).has_response = True
+        wire.say(reset(stream_id))
+    assert wire.fault is None
+
+
+@pytest.mark.parametrize(
+    ("age", "fault"),
+    [(PREMATURE_SECONDS, None), (PREMATURE_SECONDS - 0.01, ErrorCode.ENHANCE_YOUR_CALM)],
+)
+def test_waiting_calls_may_time_out_together(age, fault):
+    wire = Wire(max_streams=2 * RESET_BURST)
+    stream_ids = range(1, 4 * RESET_BURST, 2)
+    wire.say(b"".join(map(wire.request, stream_ids)))
+    wire.now += age
+    wire.say(b"".join(map(reset, stream_ids)))
+    assert wire.fault is fault
+
+
+def test_each_served_call_excuses_one_premature_reset():
+    wire = Wire()
+    for stream_id in range(1, 8 * RESET_BURST, 4):
+        serve(wire, stream_id)
+        wire.say(wire.request(stream_id + 2) + reset(stream_id + 2))
+    assert wire.fault is None
+
+
+def test_served_calls_do_not_pay_for_an_unlimited_flood():
+    wire = Wire(max_streams=10)
+    stream_ids = itertools.count(1, 2)
+    for stream_id in itertools.islice(stream_ids, 1000):
+        serve(wire, stream_id)
+    for stream_id in itertools.islice(stream_ids, 10 + RESET_BURST + 1):
+        assert wire.fault is None
+        wire.say(wire.request(stream_id) + reset(stream_id))
+    assert calm(wire, "reset")
+
+
+def test_resets_that_cross_their_responses_are_not_a_flood():
+    wire = Wire()
+    for stream_id in range(1, 4 * IDLE_BURST, 2):
+        serve(wire, stream_id)
+        wire.say(reset(stream_id))
+    assert wire.fault is None
+
+
+def test_each_new_stream_may_widen_its_window_once():
+    wire = Wire(max_streams=2 * UPDATE_BURST)
+    for stream_id in range(1, 2 * UPDATE_BURST + 100, 2):
+        wire.say(wire.request(stream_id) + update(stream_id, 1))
+    wire.say(update(1, 1) * UPDATE_BURST)
+    assert wire.fault is None
+    wire.say(update(1, 1))
+    assert calm(wire, "WINDOW_UPDATE")
+
+
+def test_window_update_per_small_message_is_not_a_flood():
+    wire = Wire()
+    stream = wire.open(1)
+    for _ in range(3 * UPDATE_BURST // 500):
+        assert wire.connection.outbox.take_room(stream, 500 * BYTES_PER_UPDATE)
+        wire.say(update(0, BYTES_PER_UPDATE) * 500)
+    assert wire.fault is None
+
+
+def test_window_changes_count_by_the_streams_that_they_visit():
+    wire = Wire()
+    wire.say(b"".join(map(wire.request, range(1, 2 * STREAMS_PER_IDLE_FRAME, 2))))
+    for window in range(IDLE_BURST // 2 + 1):
+        assert wire.fault is None
+        wire.say(setting(INITIAL_WINDOW_SIZE, window))
+    assert calm(wire, "without content")
+
+
+def test_pings_of_other_clients_than_grpc_count_as_empty_frames():
+    wire = Wire()
+    wire.connection.is_grpc_only = False
+    wire.say(frame(PING, 0, 0, bytes(8)) * IDLE_BURST)
+    assert wire.fault is None
+    wire.say(frame(PING, 0, 0, bytes(8)))
+    assert calm(wire, "without content")
 
 
 def test_rapid_reset_through_stream_errors():
@@ -155,7 +250,7 @@ def test_window_updates_are_limited_by_data_sent():
     stream = wire.open(1)
     for _ in range(100):
         assert wire.connection.outbox.take_room(stream, 1)
-    for _ in range(UPDATE_BURST + UPDATES_PER_FRAME * 100):
+    for _ in range(UPDATE_BURST + UPDATES_PER_FRAME * 100 + 100 // BYTES_PER_UPDATE):
         wire.say(update(0, 1))
     assert wire.fault is None
     wire.say(update(0, 1))
