@@ -129,6 +129,8 @@ class TlsConfig(msgspec.Struct, frozen=True, kw_only=True):
             cipher_suites=_suites(self.cipher_suites),
             min_version=self.tls_min_version,
             max_version=self.tls_max_version,
+            # A proxy that offers both sends gRPC calls over the protocol that we select.
+            alpn=("h2", "http/1.1"),
         )
 
     @property

@@ -3,6 +3,7 @@
 import asyncio
 import logging
 import re
+from collections.abc import Callable
 from typing import Any, Final
 
 from aiohttp import web
@@ -75,14 +76,13 @@ class Http1Server:
         self.server.request_factory = request
         self.server.request_handler = handler
 
-    def __call__(self) -> "Http1Connection":
-        """Create the protocol for a new connection."""
+    def __call__(self, on_lost: Callable[[], None] | None = None) -> "Http1Connection":
+        """Create the protocol for a new connection. ``on_lost`` replaces releasing its slot."""
         self._open += 1
-        return Http1Connection(self)
+        return Http1Connection(self, on_lost or self.connection_limit.release)
 
     def lost(self) -> None:
         """Record that a connection has closed."""
-        self.connection_limit.release()
         self._open -= 1
         if not self._open:
             self._emptied.set()
@@ -112,11 +112,12 @@ class Http1Connection(web.RequestHandler):
         "_idle_since",
         "_idle_timer",
         "_is_new",
+        "_on_lost",
         "_owner",
         "_stalled",
     )
 
-    def __init__(self, owner: Http1Server) -> None:
+    def __init__(self, owner: Http1Server, on_lost: Callable[[], None]) -> None:
         loop = asyncio.get_running_loop()
         super().__init__(
             owner.server,
@@ -129,6 +130,7 @@ class Http1Connection(web.RequestHandler):
             logger=log,
         )
         self._owner = owner
+        self._on_lost = on_lost
         self._is_new = True
         self._stalled: asyncio.TimerHandle | None = None
         self._event_loop = loop
@@ -232,6 +234,7 @@ class Http1Connection(web.RequestHandler):
         for timer in (self._stalled, self._idle_timer):
             if timer is not None:
                 timer.cancel()
+        self._on_lost()
         self._owner.lost()
 
     def handle_error(

@@ -2,7 +2,7 @@
 
 The shared server (``kvstore/http/server.py``) reads the first bytes of each connection. HTTP/2 goes
 to gRPC, and simple calls go to the fast path. Any other request moves the connection to aiohttp
-permanently.
+permanently. An HTTP/2 request that is not a gRPC call is served like an HTTP/1 connection.
 """
 
 import asyncio
@@ -10,7 +10,8 @@ import logging
 import socket
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import Final
+from functools import partial
+from typing import Final, TypeAlias
 
 from aiohttp import web
 
@@ -20,12 +21,14 @@ from kvstore.api.json.unary import unary_calls
 from kvstore.api.limits import ApiLimits
 from kvstore.console.session import ConsoleSettings
 from kvstore.errors import Code
+from kvstore.http.addresses import is_https
 from kvstore.http.listener import Listener, open_listeners
 from kvstore.http.server import Server
 from kvstore.http.server_state import NewConnection
 from kvstore.http.timeouts import Limits
 from kvstore.http.tls.node_tls import Port
 from kvstore.node.maintenance.member_health import ClientStats
+from kvstore.rpc.context import nothing
 from kvstore.rpc.service import Service
 from kvstore.server.aiohttp_app import Application
 from kvstore.server.aiohttp_protocol import Http1Server
@@ -58,6 +61,9 @@ _NO_HTTP1: Final = closing_response(
     Code.UNIMPLEMENTED,
     "only gRPC is served here; HTTP is at --listen-client-http-urls",
 )
+
+_NewHttp1: TypeAlias = Callable[[Callable[[], None]], asyncio.Protocol]
+"""Creates an HTTP/1 protocol that calls the argument when its connection closes."""
 
 
 class ClientServer:
@@ -176,20 +182,17 @@ class ClientServer:
         Raises:
             OSError: An address is in use or is not local.
         """
-        no_grpc = self._rejecting(_NO_HTTP2)
-        grpc = self._grpc or no_grpc
         if urls or http_urls:
             http1 = await self._http1(self._application.clients)
             if http_urls:
-                no_http1 = self._rejecting(_NO_HTTP1)
-                await self._listen(urls, no_http1, grpc, "clients (gRPC only)")
-                what = "clients (HTTP only)"
-                await self._listen(http_urls, http1, no_grpc, what, is_fast=True)
+                no_http1 = partial(RejectedConnection, _NO_HTTP1)
+                await self._listen(urls, no_http1, "clients (gRPC only)", serves_grpc=True)
+                await self._listen(http_urls, http1, "clients (HTTP only)", is_fast=True)
             else:
-                await self._listen(urls, http1, grpc, "clients", is_fast=True)
+                await self._listen(urls, http1, "clients", serves_grpc=True, is_fast=True)
         if metrics_urls:
             http1 = await self._http1(self._application.monitoring)
-            await self._listen(metrics_urls, http1, no_grpc, "metrics and health")
+            await self._listen(metrics_urls, http1, "metrics and health")
 
     async def _http1(self, application: web.Application) -> Http1Server:
         server = Http1Server(application, self._limits, self.counters, self.connection_limit)
@@ -200,16 +203,40 @@ class ClientServer:
     async def _listen(
         self,
         urls: Sequence[str],
-        http1: NewConnection,
-        http2: NewConnection,
+        http1: _NewHttp1,
         what: str,
         *,
+        serves_grpc: bool = False,
         is_fast: bool = False,
     ) -> None:
+        release = self.connection_limit.release
+        http2: NewConnection = partial(RejectedConnection, _NO_HTTP2, release)
+        # Over TLS, any client may negotiate HTTP/2. Its streams use no connection slots.
+        if self._grpc is not None and (serves_grpc or any(map(is_https, urls))):
+            streams = self._new_server(http1, None, nothing, is_fast=is_fast)
+            http2 = partial(self._grpc, streams, serves_grpc=serves_grpc)
+        server = self._new_server(http1, http2, release, is_fast=is_fast)
+
+        def connection() -> asyncio.Protocol:
+            self.counters.connections_accepted += 1
+            return server()
+
+        self._listeners += await open_listeners(urls, connection, self.connection_limit, self._tls)
+        for url in urls:
+            log.info("serving %s on %s", what, url)
+
+    def _new_server(
+        self,
+        http1: _NewHttp1,
+        http2: NewConnection | None,
+        on_lost: Callable[[], None],
+        *,
+        is_fast: bool,
+    ) -> Server:
         limits = self._limits
         server = Server(
             self._fast_path,
-            self.connection_limit.release,
+            on_lost,
             Limits(
                 head_seconds=limits.head_seconds,
                 body_seconds=limits.body_seconds,
@@ -218,21 +245,11 @@ class ClientServer:
             ),
             lambda: self.connection_limit.is_nearly_full,
             http2,
-            http1,
+            partial(http1, on_lost),
             self._fast_path.takes if is_fast else lambda request, raw: False,  # noqa: ARG005
         )
-
-        def connection() -> asyncio.Protocol:
-            self.counters.connections_accepted += 1
-            return server()
-
         self._servers.append(server)
-        self._listeners += await open_listeners(urls, connection, self.connection_limit, self._tls)
-        for url in urls:
-            log.info("serving %s on %s", what, url)
-
-    def _rejecting(self, response: bytes) -> NewConnection:
-        return lambda: RejectedConnection(response, self.connection_limit.release)
+        return server
 
     async def stop(self, grace_seconds: float) -> None:
         """Stop accepting connections, end streams, drain in-flight requests and close.

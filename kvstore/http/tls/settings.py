@@ -80,7 +80,6 @@ class TlsSettings(msgspec.Struct, frozen=True, kw_only=True):
     min_version: str = "TLS1.2"
     max_version: str = ""
     alpn: tuple[str, ...] = ("http/1.1", "h2")
-    """gRPC clients offer only h2."""
 
     def flag(self, name: str) -> str:
         """Return the name of a flag for this port."""

@@ -3,28 +3,38 @@
 import asyncio
 import logging
 from collections.abc import Callable
+from typing import Final, TypeAlias
 
 from msgspec.structs import replace
 
 from kvstore.api.grpc.interfaces import CallsByPath, Unary
 from kvstore.api.limits import ApiLimits
+from kvstore.http.h2.connection import Stream
 from kvstore.http.h2.header_blocks import MalformedHeaders
 from kvstore.http.h2.hpack_decode import Field
+from kvstore.http.h2.messages import Requests, read_request_fields
 from kvstore.http.h2.protocol import Http2Protocol
 from kvstore.http.h2.server_connection import Http2Connection
+from kvstore.http.head_parser import GRPC_TYPE
 from kvstore.http.peer import address_of
+from kvstore.http.server_state import NewConnection
 from kvstore.http.tls.hostnames import common_name
 from kvstore.rpc.context import Sending, unaccounted
 from kvstore.server.counters import Counters
-from kvstore.server.grpc.call_stream import CallStream, RejectedCall
+from kvstore.server.grpc.call_stream import RejectedCall
 from kvstore.server.grpc.connections import GrpcConnections
 from kvstore.server.grpc.metadata import CallHead, HeaderParser
 from kvstore.server.grpc.streaming import StreamingCall
 from kvstore.server.grpc.unary import UnaryStream
+from kvstore.server.http2_bridge import BridgedStream
 from kvstore.tracing.propagation import read
 from kvstore.util.time_slicing import Budget
 
 log = logging.getLogger("kvstore.api")
+
+_GRPC: Final = (b"content-type", b"application/grpc")
+
+_Head: TypeAlias = CallHead | Requests
 
 
 class GrpcServer:
@@ -59,9 +69,19 @@ class GrpcServer:
         self._emptied = asyncio.Event()
         self.connections = GrpcConnections(limits, counters, loop, budget, sending)
 
-    def __call__(self) -> "GrpcProtocol":
-        """Create the protocol for a new connection."""
-        return self._new_protocol(self.connections, self._heads, self._lost)
+    def __call__(
+        self, http1: NewConnection | None = None, *, serves_grpc: bool = True
+    ) -> "GrpcProtocol":
+        """Create the protocol for a new connection.
+
+        Args:
+            http1: Creates the protocol for a request that is not a gRPC call. Without it, such
+                requests are rejected.
+            serves_grpc: If false, gRPC calls go to ``http1`` too.
+        """
+        return self._new_protocol(
+            self.connections, self._heads, self._lost, http1, serves_grpc=serves_grpc
+        )
 
     def _lost(self) -> None:
         self._on_lost()
@@ -91,16 +111,24 @@ class GrpcServer:
 
 
 class GrpcProtocol(Http2Protocol):
-    """The asyncio protocol of one gRPC connection."""
+    """The asyncio protocol of one HTTP/2 connection. See ``GrpcServer.__call__``."""
 
     def __init__(
-        self, shared: GrpcConnections, heads: HeaderParser, on_lost: Callable[[], None]
+        self,
+        shared: GrpcConnections,
+        heads: HeaderParser,
+        on_lost: Callable[[], None],
+        http1: NewConnection | None,
+        *,
+        serves_grpc: bool,
     ) -> None:
         self._heads = heads
         self._shared = shared
+        self._http1 = http1
+        self._serves_grpc = serves_grpc
         self._common_name: str | None = None
         self._address = ""
-        connection = Http2Connection(
+        connection: Http2Connection[_Head] = Http2Connection(
             self._read_head,
             self._open_stream,
             shared.limits,
@@ -117,12 +145,22 @@ class GrpcProtocol(Http2Protocol):
         self._common_name = common_name(transport.get_extra_info("peercert"))
         super().connection_made(transport)
 
-    def _read_head(self, fields: list[Field]) -> CallHead | MalformedHeaders:
+    def _read_head(self, fields: list[Field]) -> _Head | bytes | MalformedHeaders:
+        if self._http1 is None or (self._serves_grpc and (_GRPC in fields or _is_grpc(fields))):
+            return self._read_call_head(fields)
+        return read_request_fields(fields)
+
+    def _read_call_head(self, fields: list[Field]) -> CallHead | MalformedHeaders:
         return self._heads.read(fields, self._common_name, self._address)
 
     def _open_stream(
-        self, connection: Http2Connection[CallHead], stream_id: int, head: CallHead
-    ) -> CallStream:
+        self, connection: Http2Connection[_Head], stream_id: int, head: _Head
+    ) -> Stream:
+        if not isinstance(head, CallHead):
+            assert self._http1 is not None, "only gRPC calls are read without it"
+            assert self._transport is not None, "a closed connection opens no stream"
+            connection.is_grpc_only = False
+            return BridgedStream(self, connection, stream_id, head, self._http1(), self._transport)
         call = head.call
         if head.error is not None:
             return RejectedCall(self._shared, connection, stream_id, head, head.error)
@@ -135,10 +173,14 @@ class GrpcProtocol(Http2Protocol):
 class DetailedGrpcProtocol(GrpcProtocol):
     """A protocol that adds the client's trace to each call context."""
 
-    def _read_head(self, fields: list[Field]) -> CallHead | MalformedHeaders:
+    def _read_call_head(self, fields: list[Field]) -> CallHead | MalformedHeaders:
         trace = read(fields)
-        head = super()._read_head(fields)
+        head = super()._read_call_head(fields)
         if isinstance(head, MalformedHeaders):
             return head
         # Parsed headers are cached across connections, so modify a copy.
         return replace(head, caller=replace(head.caller, trace=trace))
+
+
+def _is_grpc(fields: list[Field]) -> bool:
+    return any(name == b"content-type" and GRPC_TYPE.match(value) for name, value in fields)
