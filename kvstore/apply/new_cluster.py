@@ -93,4 +93,4 @@ def convert_to_new_cluster(
     state.applied_index = max(1, state.applied_index)
     state.applied_term = max(1, state.applied_term)
     if bump_revision:
-        store.skip_revisions(bump_revision)
+        store.skip_revisions(bump_revision, state.state_format)

@@ -132,7 +132,12 @@ class StateMachine(ReplicatedState):
     @property
     def size_bytes(self) -> int:
         """The size counted against the quota."""
-        return self.store.size_bytes + LEASE_BYTES * len(self.lessor.leases)
+        return self.store.used_bytes + LEASE_BYTES * len(self.lessor.leases)
+
+    @property
+    def memory_bytes(self) -> int:
+        """The size counted against a memory limit."""
+        return self.store.memory_bytes + LEASE_BYTES * len(self.lessor.leases)
 
     def would_exceed(self, cost: int) -> bool:
         """Return whether a request of this ``request_cost`` must be rejected with NOSPACE."""
@@ -334,7 +339,9 @@ class StateMachine(ReplicatedState):
                 return (yield from self._lease_expire(body, command, entry.term))
             case CompactionRequest():
                 self._check_not_corrupt()
-                yield from self.store.retain(body.revision, command.time, self._budget)
+                yield from self.store.retain(
+                    body.revision, command.time, self._budget, self.state_format
+                )
                 self.store.compact(body.revision)
                 response: Record | None = CompactionResponse()
             case PolicySetRequest() | PolicyDeleteRequest():

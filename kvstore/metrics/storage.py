@@ -57,7 +57,7 @@ METRICS: Final[tuple[Metric[Parts], ...]] = (
         "kvstore_retained_history_bytes",
         "gauge",
         "Size of the compacted versions that policies keep, which counts against the quota",
-        lambda parts: parts.machine.store.retained.size_bytes,
+        lambda parts: parts.machine.store.retained.used_bytes,
     ),
     Metric(
         "kvstore_quota_used_ratio",

@@ -2,6 +2,9 @@
 
 Only History and Revisions read it, so etcd's API sees ordinary compaction. A key's retained
 versions always directly precede its versions in the log: they are dropped oldest first.
+
+A version counts the same against quotas here as in the log, and only in one of them at a time, so
+compaction never increases usage.
 """
 
 from collections.abc import Iterator
@@ -15,7 +18,7 @@ from sortedcontainers import SortedList
 
 from kvstore.mvcc.keyrange import prefix_area
 from kvstore.mvcc.policies import PolicyTable, keeps_history
-from kvstore.mvcc.revision_log import Attribution
+from kvstore.mvcc.revision_log import VERSION_OVERHEAD_BYTES, Attribution, version_bytes
 from kvstore.types import KeyValue, Policy
 from kvstore.util.time_slicing import Budget, Sliced
 
@@ -36,6 +39,7 @@ class PastVersion(msgspec.Struct, gc=False):
         replaced: When its retention period started: the time of the key's next write or, for a
             tombstone, its own time.
         expires: When the period ends under the current policy, or 0 for never.
+        in_log: Whether it is a put that the sweep has yet to remove from the log.
     """
 
     record: KeyValue
@@ -43,10 +47,18 @@ class PastVersion(msgspec.Struct, gc=False):
     attribution: Attribution | None
     replaced: int = 0
     expires: int = 0
+    in_log: bool = False
 
     @property
     def size_bytes(self) -> int:
-        """The size counted against quotas while it is retained."""
+        """The size that retaining it counts against the quotas of its prefixes."""
+        return 0 if self.in_log else version_bytes(self.record)
+
+    @property
+    def memory_bytes(self) -> int:
+        """The memory that retaining it uses."""
+        if self.in_log:
+            return RETAINED_OVERHEAD_BYTES - VERSION_OVERHEAD_BYTES
         text_bytes = 0 if self.attribution is None else self.attribution.size_bytes
         return len(self.record.key) + len(self.record.value) + text_bytes + RETAINED_OVERHEAD_BYTES
 
@@ -93,9 +105,18 @@ class RetainedHistory:
 
     Attributes:
         size_bytes: The size of all retained versions, including overhead.
+        used_bytes: The part of it that counts against the store's quota.
     """
 
-    __slots__ = ("_by_expiry", "_by_key", "_by_revision", "_policies", "_views", "size_bytes")
+    __slots__ = (
+        "_by_expiry",
+        "_by_key",
+        "_by_revision",
+        "_policies",
+        "_views",
+        "size_bytes",
+        "used_bytes",
+    )
 
     def __init__(self, policies: PolicyTable) -> None:
         self._policies = policies
@@ -103,7 +124,7 @@ class RetainedHistory:
         self._by_revision: SortedList[tuple[int, bytes]] = SortedList()
         self._by_expiry: SortedList[tuple[int, bytes, int]] = SortedList()
         self._views: WeakSet[RetainedView] = WeakSet()
-        self.size_bytes = 0
+        self.size_bytes = self.used_bytes = 0
 
     def __len__(self) -> int:
         return len(self._by_key)
@@ -148,9 +169,19 @@ class RetainedHistory:
         self._by_key.add(item)
         self._by_revision.add((revision, key))
         self._schedule(version, policy.keep_seconds)
-        self._resize(key, version.size_bytes)
+        self._count(version, 1)
         for view in self._views:
             view.on_add(item)
+
+    def take_over(self, record: KeyValue) -> None:
+        """Start counting a version that was swept from the log, if it is retained."""
+        items = self._by_key
+        position = record.key, record.mod_revision
+        item = next(_from(items, position), None) if items else None
+        if item is not None and item[2].in_log and item[2].record is record:
+            self._count(item[2], -1)
+            item[2].in_log = False
+            self._count(item[2], 1)
 
     def limit_count(self, key: bytes, count: int) -> None:
         """Drop a key's oldest versions beyond ``count``. Call it after every ``add``."""
@@ -181,6 +212,14 @@ class RetainedHistory:
                     self._remove(version)
                 else:
                     self._schedule(version, policy.keep_seconds)
+            if budget.spent():
+                yield
+
+    def drop(self, prefix: bytes, budget: Budget) -> Sliced[None]:
+        """Drop all versions under a prefix."""
+        for batch in self.under(prefix):
+            for version in batch:
+                self._remove(version)
             if budget.spent():
                 yield
 
@@ -222,13 +261,16 @@ class RetainedHistory:
         self._by_key.remove(item)
         self._by_revision.remove((revision, key))
         self._schedule(version, 0)
-        self._resize(key, -version.size_bytes)
+        self._count(version, -1)
         for view in self._views:
             view.on_remove(item)
 
-    def _resize(self, key: bytes, count: int) -> None:
-        self.size_bytes += count
-        self._policies.add_bytes(key, count)
+    def _count(self, version: PastVersion, sign: int) -> None:
+        self.size_bytes += sign * version.memory_bytes
+        if size := version.size_bytes:
+            share = 0 if version.attribution is None else version.attribution.share_bytes
+            self.used_bytes += sign * (size + share)
+            self._policies.add_bytes(version.record.key, sign * size)
 
 
 def _from(

@@ -16,10 +16,24 @@ from kvstore.mvcc.revision_log import RevisionLog, version_bytes
 from kvstore.types import SYSTEM_PREFIX, KeyValue, Policy
 from kvstore.util.time_slicing import Budget, Sliced
 
+FORMAT_WITHOUT_STATUS_HISTORY: Final = 5
+"""The first state format in which no policy retains the status of gateways."""
+
+_GATEWAY_STATUS: Final = b"gateway/members/"
 _STEP: Final = 16
 """Versions handled between budget checks."""
 _SLOTS_PER_KEY: Final = 4
 """Looking up a key costs about as much as skipping this many versions in the log."""
+
+
+def history_prefixes(policies: PolicyTable) -> list[bytes]:
+    """Return the outermost prefixes whose policies keep history, in order."""
+    prefixes: list[bytes] = []
+    for policy in policies:
+        is_nested = bool(prefixes) and policy.prefix.startswith(prefixes[-1])
+        if keeps_history(policy) and not is_nested:
+            prefixes.append(policy.prefix)
+    return prefixes
 
 
 class Retention:
@@ -46,7 +60,9 @@ class Retention:
                 yield
         return size
 
-    def retain(self, compacted: int, revision: int, now: int, budget: Budget) -> Sliced[None]:
+    def retain(
+        self, compacted: int, revision: int, now: int, budget: Budget, state_format: int
+    ) -> Sliced[None]:
         """Retain what the policies keep of the versions that a compaction will hide.
 
         Args:
@@ -54,9 +70,15 @@ class Retention:
             revision: The revision of this one.
             now: The time of the command, in Unix milliseconds.
             budget: Bounds each slice.
+            state_format: The cluster's state format.
         """
+        omits_status = state_format >= FORMAT_WITHOUT_STATUS_HISTORY
+        if omits_status:
+            yield from self._retained.drop(_GATEWAY_STATUS, budget)
         for records in self._writes(compacted, revision):
             for record in records:
+                if omits_status and record.key.startswith(_GATEWAY_STATUS):
+                    continue
                 policy = self._policies.match(record.key)
                 if policy is not None and keeps_history(policy):
                     self._retain_replaced(record, policy, revision, now)
@@ -86,7 +108,8 @@ class Retention:
             if past is not None:
                 written = past.mod_revision
                 details = self._log.time_of(written), self._log.attribution_of(written)
-                self._retained.add(PastVersion(past, *details, replaced), policy)
+                version = PastVersion(past, *details, replaced, in_log=past.version > 0)
+                self._retained.add(version, policy)
                 if count:
                     self._retained.limit_count(key, count)
 
@@ -95,11 +118,7 @@ class Retention:
 
         Each key's writes come in order. The log or the index is scanned, whichever is shorter.
         """
-        prefixes: list[bytes] = []
-        for policy in self._policies:
-            is_nested = bool(prefixes) and policy.prefix.startswith(prefixes[-1])
-            if keeps_history(policy) and not is_nested:
-                prefixes.append(policy.prefix)
+        prefixes = history_prefixes(self._policies)
         ordinal, stop = self._log.position(after + 1), self._log.position(upto + 1)
         key_count = 0
         for prefix in prefixes:

@@ -40,8 +40,8 @@ _SHARED_MAX: Final = 4096
 
 
 def version_bytes(record: KeyValue) -> int:
-    """Return the size of a version in the log, including overhead."""
-    return len(record.key) + len(record.value) + VERSION_OVERHEAD_BYTES
+    """Return the size of a version for quotas. A tombstone is free: deleting never adds usage."""
+    return len(record.key) + len(record.value) + VERSION_OVERHEAD_BYTES if record.version else 0
 
 
 class Attribution(FrozenRecord, frozen=True):
@@ -62,6 +62,11 @@ class Attribution(FrozenRecord, frozen=True):
         """The approximate size, or 0 if revisions share the object because it has no text."""
         length = len(self.message) + len(self.commit)
         return length and length + len(self.user) + VERSION_OVERHEAD_BYTES
+
+    @property
+    def share_bytes(self) -> int:
+        """The part of the size that each put of the revision counts against the store's quota."""
+        return self.size_bytes // max(self.versions, 1)
 
 
 class _Block:
@@ -97,6 +102,7 @@ class RevisionLog:
     Attributes:
         end: The ordinal of the next record.
         size_bytes: The size of all retained versions, including overhead and attributions.
+        free_bytes: The part of that size that no quota counts: tombstones and their attributions.
         on_remove: Called with each removed version.
     """
 
@@ -107,6 +113,7 @@ class RevisionLog:
         "_shared",
         "_tail",
         "end",
+        "free_bytes",
         "on_remove",
         "size_bytes",
     )
@@ -120,7 +127,7 @@ class RevisionLog:
         self._shared: dict[Attribution, Attribution] = {}
         self.on_remove: Callable[[KeyValue], None] | None = None
         self.end = 0
-        self.size_bytes = 0
+        self.size_bytes = self.free_bytes = 0
 
     @property
     def start(self) -> int:
@@ -137,6 +144,8 @@ class RevisionLog:
         tail.revisions.append(record.mod_revision)
         tail.times.append(time)
         self.size_bytes += len(record.key) + len(record.value) + VERSION_OVERHEAD_BYTES
+        if not record.version:
+            self.free_bytes += len(record.key) + VERSION_OVERHEAD_BYTES
         self.end = end + 1
 
     def extend(self, records: list[KeyValue], revisions: list[int], times: Sequence[int]) -> None:
@@ -154,6 +163,9 @@ class RevisionLog:
         self.size_bytes += VERSION_OVERHEAD_BYTES * len(records) + sum(
             [len(record.key) + len(record.value) for record in records]
         )
+        self.free_bytes += sum(
+            [len(record.key) + VERSION_OVERHEAD_BYTES for record in records if not record.version]
+        )
 
     def attribute(self, start: int, stop: int, attribution: Attribution) -> None:
         """Attribute the versions in ``[start, stop)``, which belong to one revision.
@@ -167,7 +179,12 @@ class RevisionLog:
             attribution = self._shared.setdefault(attribution, attribution)
         elif self.attribution_of(self.revision_of(start)) is None:
             self.size_bytes += size
+            self.free_bytes += size
         for block, low, high in self._spans(start, stop):
+            if size and (share := attribution.share_bytes):
+                self.free_bytes -= share * sum(
+                    [r.version > 0 for r in block.records[low:high] if r]
+                )
             block.attributions += [None] * (low - len(block.attributions))
             block.attributions += [attribution] * (high - low)
 
@@ -395,6 +412,11 @@ class RevisionLog:
         size = 0 if attribution is None else attribution.size_bytes
         if size and self.attribution_of(record.mod_revision) is None:
             self.size_bytes -= size
+            self.free_bytes -= size
+        if not record.version:
+            self.free_bytes -= len(record.key) + VERSION_OVERHEAD_BYTES
+        elif size and attribution is not None:
+            self.free_bytes += attribution.share_bytes
         if self.on_remove is not None:
             self.on_remove(record)
         return record

@@ -24,7 +24,7 @@ from kvstore.mvcc.policies import PolicyTable
 from kvstore.mvcc.range_query import read_chunk, read_range, read_small_range
 from kvstore.mvcc.restore import Restoration
 from kvstore.mvcc.retained import RetainedHistory
-from kvstore.mvcc.retention import Retention
+from kvstore.mvcc.retention import Retention, history_prefixes
 from kvstore.mvcc.revision_log import Attribution, RevisionLog
 from kvstore.mvcc.search import Search
 from kvstore.types import (
@@ -99,6 +99,26 @@ class Store:
     def size_bytes(self) -> int:
         """The size of all versions, policies and retained history, including overhead."""
         return self._log.size_bytes + self.retained.size_bytes + self.policies.size_bytes
+
+    @property
+    def used_bytes(self) -> int:
+        """The size counted against the quota. Deleting and compacting never increase it."""
+        log = self._log
+        return log.size_bytes - log.free_bytes + self.retained.used_bytes + self.policies.size_bytes
+
+    @property
+    def memory_bytes(self) -> int:
+        """The size counted against a memory limit.
+
+        Tombstones count three quarters. A compaction keeps those of its own revision, and under
+        NOSPACE there may be no later one, so deleting small keys would otherwise free nothing.
+        """
+        return self.size_bytes - self._log.free_bytes // 4
+
+    @property
+    def history_policy_bytes(self) -> int:
+        """The usage of the prefixes that keep history, which compaction may be unable to free."""
+        return sum(map(self.policies.size_of, history_prefixes(self.policies)))
 
     @property
     def key_count(self) -> int:
@@ -424,15 +444,15 @@ class Store:
         self.compacted_revision = Revision(compacted_revision)
         self.time = time
         self._sweeper = Sweeper(restored.log, restored.index, compacted_revision)
-        self._log.on_remove = self.policies.release if self.policies else None
+        self._log.on_remove = self._on_swept if self.policies else None
 
-    def skip_revisions(self, count: int) -> None:
+    def skip_revisions(self, count: int, state_format: int = 0) -> None:
         """Advance the revision by ``count`` and compact everything below it."""
         assert count > 0, "revisions must increase"
         assert not self.dirty, "cannot skip revisions during a command"
         self.revision = Revision(self.revision + count)
         budget = CountedBudget(1_000)
-        finish(self.retain(self.revision, self.time, budget), budget)
+        finish(self.retain(self.revision, self.time, budget, state_format), budget)
         self.compact(self.revision)
 
     # --- Policies -------------------------------------------------------------------------------
@@ -450,15 +470,22 @@ class Store:
             with self._retention() as retention:
                 policies.put(policy, (yield from retention.measure(prefix, budget)))
         policies.revision += 1
-        self._log.on_remove = policies.release if policies else None
+        self._log.on_remove = self._on_swept if policies else None
         yield from self.retained.reconsider(prefix, budget)
         yield from self.retained.expire(now, budget)
 
-    def retain(self, revision: int, now: int, budget: Budget) -> Sliced[None]:
+    def retain(self, revision: int, now: int, budget: Budget, state_format: int) -> Sliced[None]:
         """Retain what policies keep of the history before a revision. ``compact`` must follow."""
         if self.policies and self.compacted_revision < revision <= self.revision:
             with self._retention() as retention:
-                yield from retention.retain(self.compacted_revision, revision, now, budget)
+                yield from retention.retain(
+                    self.compacted_revision, revision, now, budget, state_format
+                )
+
+    def _on_swept(self, record: KeyValue) -> None:
+        if self.policies.match(record.key) is not None:
+            self.policies.release(record)
+            self.retained.take_over(record)
 
     @contextmanager
     def _retention(self) -> Iterator[Retention]:

@@ -85,7 +85,7 @@ class MaintenanceHandlers:
 
     def _status(self) -> t.StatusResponse:
         machine = self._backend.machine
-        size_bytes = max(machine.store.size_bytes, DB_BYTES_MIN)
+        size_bytes = max(machine.store.used_bytes, DB_BYTES_MIN)
         errors = ["etcdserver: no leader"] if self._backend.driver.is_leaderless else []
         if self._backend.rebuild.active:
             errors.append(ErrorKind.REBUILDING.error().message)

@@ -471,7 +471,7 @@ class SnapshotManager:
         try:
             while (chunk := await in_lane(self._lane, lambda: next(chunks, None))) is not None:
                 loader.feed(chunk)
-                size_bytes = self._applier.machine.size_bytes + loader.unshared_bytes
+                size_bytes = self._applier.machine.memory_bytes + loader.unshared_bytes
                 if size_bytes > self.memory_bytes_max:
                     self._reject_until = self._loop.time() + MEMORY_RETRY_SECONDS
                     raise StateError(_NO_MEMORY)

@@ -1,4 +1,4 @@
-"""A state machine rig in format 4 that validates nothing, but stamps writes as a member would."""
+"""A state machine rig that validates nothing, but stamps writes as a member would."""
 
 from __future__ import annotations
 
@@ -19,10 +19,10 @@ if TYPE_CHECKING:
 class PolicyRig(Rig):
     """A rig with a clock, in Unix milliseconds."""
 
-    def __init__(self, steps: int = 1 << 60) -> None:
+    def __init__(self, steps: int = 1 << 60, state_format: int = FORMAT) -> None:
         super().__init__(steps)
         self.time = 1_000_000
-        self.run(ClusterVersion("3.6.0", FORMAT))
+        self.run(ClusterVersion("3.6.0", state_format))
 
     def write(self, body: Body, message: str = "", **options: Any) -> Record | KvError | None:
         metadata = WriteMetadata(self.machine.policies.revision, message)

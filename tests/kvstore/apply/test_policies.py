@@ -153,8 +153,9 @@ def test_message_is_hashed_and_counted_until_its_revision_is_compacted() -> None
         for rig in (plain, noted):
             rig.put(key, b"")
             rig.compact()
-        extra.append((noted.machine.size_bytes - plain.machine.size_bytes) // 1000)
-    assert extra == [1, 1, 0]
+        extra.append(noted.machine.size_bytes - plain.machine.size_bytes)
+    # Each of the two versions counts half of it.
+    assert extra == [1256, 628, 0]
 
 
 def test_replay_into_the_middle_of_a_run_keeps_its_metadata() -> None:

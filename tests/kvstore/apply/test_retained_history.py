@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Generator
+from itertools import chain, pairwise
 from typing import Any
 
 import pytest
@@ -10,6 +12,7 @@ from hypothesis import strategies as st
 
 from kvstore.apply import convert_to_new_cluster, hash_versions
 from kvstore.client import op
+from kvstore.commands import ClusterVersion
 from kvstore.errors import ErrorKind, KvError
 from kvstore.mvcc.history import changes_at
 from kvstore.mvcc.revision_log import version_bytes
@@ -128,6 +131,73 @@ def test_history_matches_the_model(first: Policy, script: list[tuple[Any, ...]])
         other.sweep()
         loaded = rig.reload(captured(rig.machine)).machine
         assert other.machine.size_bytes == loaded.size_bytes
+
+
+def usage(rig: PolicyRig) -> list[int]:
+    return [rig.machine.size_bytes, *map(rig.machine.policies.size_of, PREFIXES)]
+
+
+@settings(max_examples=60)
+@given(
+    st.sampled_from([4, 5]),
+    st.lists(policies, max_size=2),
+    st.lists(steps, max_size=15),
+    st.lists(st.tuples(keys, st.sampled_from(["", "why" * 300])), max_size=4),
+    st.integers(0, 3),
+)
+def test_deleting_and_compacting_never_increase_usage(
+    state_format: int,
+    initial: list[Policy],
+    script: list[tuple[Any, ...]],
+    deletes: list[tuple[bytes, str]],
+    back: int,
+) -> None:
+    model, rig, other = Model(KEYS), PolicyRig(1, state_format), PolicyRig(1, state_format)
+    for step in [*[("set", policy) for policy in initial], *script]:
+        take(step, model, rig, other)
+    store, observed = rig.machine.store, [usage(rig)]
+    for key, message in deletes:
+        rig.write(DeleteRangeRequest(key), message)
+        observed.append(usage(rig))
+    compaction = command(rig.next_index, CompactionRequest(store.revision - back), time=rig.time)
+    work = rig.machine.apply(compaction, 0.0)
+    slices = chain(work if isinstance(work, Generator) else (), [None], store.sweep(rig.budget))
+    observed += [usage(rig) for _ in slices]
+    for before, after in pairwise([*observed, usage(rig)]):
+        assert all(new <= old for old, new in zip(before, after, strict=True))
+
+    # Nothing is left over once the history is gone too.
+    for policy in store.policies:
+        rig.write(PolicyDeleteRequest(policy.prefix))
+    rig.write(DeleteRangeRequest(b"a", OPEN_END), "why")
+    rig.compact()
+    assert rig.machine.size_bytes == 0
+
+
+def test_memory_counts_the_overhead_that_quotas_do_not() -> None:
+    rig = PolicyRig()
+    rig.set(b"a/", keep_seconds=60)
+    rig.put(b"a/k", b"v")
+    rig.write(DeleteRangeRequest(b"a/k"))
+    rig.put(b"z", b"")
+    rig.compact()
+    assert rig.machine.policies.size_of(b"a/") == 4 + 256
+    assert rig.machine.memory_bytes - rig.machine.size_bytes == 256 + (3 + 512)
+
+
+@pytest.mark.parametrize("prefix", [b"", b"gateway/"])
+def test_gateway_status_is_retained_only_before_format_5(prefix: bytes) -> None:
+    rig, status, route = PolicyRig(state_format=4), b"gateway/members/a/1", b"gateway/routes/a"
+    rig.set(prefix, keep_seconds=60)
+    rig.put(status, b"1", b"2")
+    rig.compact()
+    assert rig.values(status) == [b"1", b"2"]
+    rig.run(ClusterVersion("3.6.0", 5))
+    rig.put(route, b"1", b"2")
+    rig.put(status, b"3", b"4")
+    rig.compact()
+    assert (rig.values(status), rig.values(route)) == ([b"4"], [b"1", b"2"])
+    assert len(rig.machine.store.retained) == 1
 
 
 def test_count_keeps_past_versions_and_the_deletion() -> None:

@@ -45,10 +45,10 @@ def test_lookups_match_a_scan(
         assert table.match(key) == (None if longest is None else Policy(longest))
         assert table.get(key) == (Policy(key) if key in prefixes else None)
     matched = [key for key in keys if key.startswith(tuple(prefixes))]
-    assert table.charge([KeyValue(key) for key in keys]) == bool(matched)
+    assert table.charge([KeyValue(key, version=1) for key in keys]) == bool(matched)
     assert [key for key in keys if table.match(key)] == matched
     for prefix in prefixes:
-        sizes = [version_bytes(KeyValue(key)) for key in keys if key.startswith(prefix)]
+        sizes = [version_bytes(KeyValue(key, version=1)) for key in keys if key.startswith(prefix)]
         assert table.size_of(prefix) == sum(sizes)
     low, high = keys[0], upper_bound(keys[0], end)
     inside = [key for key in keys + prefixes if low <= key and (high is None or key < high)]
