@@ -6,6 +6,7 @@ import sys
 from typing import Final
 
 from kvstore.errors import ErrorKind, KvError, KvstoreError, UnknownOutcomeError
+from kvstore.util.space_advice import KEPT_HISTORY
 
 HINTS: Final = {
     kind.message: hint
@@ -35,7 +36,8 @@ HINTS: Final = {
         (
             ErrorKind.NO_SPACE,
             "'kvstore doctor' shows whether the quota or a disk is full; free disk space, raise "
-            "--quota-backend-bytes, or compact (which discards history)",
+            f"--quota-backend-bytes, or delete keys and compact (which discards history). "
+            f"{KEPT_HISTORY}",
         ),
         (ErrorKind.CORRUPT, "'kvstore endpoint hashkv --cluster' shows which member differs"),
         (ErrorKind.COMPACTED, "request a newer revision, or omit it to read the latest"),

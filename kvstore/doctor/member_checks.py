@@ -6,6 +6,7 @@ from typing import Final, TypeAlias
 from kvstore.doctor.connection_problems import missing_links, peer_port, unreachable_member
 from kvstore.doctor.formatting import DAY, MINUTE, argument, format_duration, size, took
 from kvstore.doctor.models import ClusterHealth, MemberHealth, Problem
+from kvstore.util.space_advice import KEPT_HISTORY
 
 LAG_ENTRIES_MAX: Final = 5000
 SYNC_WARNING_SECONDS: Final = 0.25
@@ -95,7 +96,8 @@ def _alarms(_: ClusterHealth, member: MemberHealth) -> Iterator[Problem]:
             title=f"{member.display_name} is out of space (alarm NOSPACE): writes that grow the "
             "store are rejected",
             advice="Delete keys and compact, or raise --quota-backend-bytes on all members. If its "
-            f"disk is full, free some space, but delete nothing in its data directory. {recovery}",
+            f"disk is full, free some space, but delete nothing in its data directory. {recovery}"
+            f"{_kept_history(member)}",
             command="kvstore endpoint status --cluster -w table",
             runbook="docs/runbooks/space.md#kvstorealarmraised",
         )
@@ -114,6 +116,26 @@ def _alarms(_: ClusterHealth, member: MemberHealth) -> Iterator[Problem]:
         )
 
 
+def _kept_history(member: MemberHealth) -> str:
+    return "" if member.history_policy_bytes == 0 else f" {KEPT_HISTORY}."
+
+
+def _freeing_step(cluster: ClusterHealth, member: MemberHealth) -> tuple[str, str]:
+    """Return the most useful command for freeing space, after a description of it."""
+    if 2 * (member.history_policy_bytes or 0) > (member.db_size_bytes or 0):
+        return "Prefixes that keep history use most of the space.", "kvstore policy list"
+    if member.compacted_revision >= cluster.revision > 0:
+        return (
+            "Nothing is left to compact; the command below shows the largest prefixes.",
+            "kvstore top",
+        )
+    return (
+        "The command below keeps current values and permanently discards earlier versions; take a "
+        "backup first if you need them.",
+        f"kvstore compaction {cluster.revision} --physical",
+    )
+
+
 def _replica_memory(member: MemberHealth) -> Problem | None:
     capacity = member.memory_capacity_bytes
     if member.role != "replica" or not capacity:
@@ -129,7 +151,7 @@ def _replica_memory(member: MemberHealth) -> Problem | None:
         "fit its memory limit",
         advice="A replica cannot stop writes. If the store grows beyond 100%, it fails its "
         "readiness check, then runs out of memory and cannot restart. Give it as much memory as "
-        "the voters and restart it, or delete keys and compact.",
+        f"the voters and restart it, or delete keys and compact.{_kept_history(member)}",
         command="kvstore endpoint status --cluster -w table",
         runbook="docs/operations/space.md#memory",
     )
@@ -146,6 +168,7 @@ def _quota(cluster: ClusterHealth, member: MemberHealth) -> Iterator[Problem]:
         return
     is_critical = used > QUOTA_CRITICAL
     heading = "etcddatabasequotalowspace" if is_critical else "kvstorequotafillsup"
+    description, command = _freeing_step(cluster, member)
     yield Problem(
         id="quota-fills-up",
         severity="critical" if is_critical else "warning",
@@ -153,9 +176,8 @@ def _quota(cluster: ClusterHealth, member: MemberHealth) -> Iterator[Problem]:
         title=f"{member.display_name} uses {used:.0%} of its quota "
         f"of {size(member.db_quota_bytes)}",
         advice="At 100% the cluster rejects writes. Raise --quota-backend-bytes on all members, "
-        "or compact. The command below keeps current values and permanently discards all earlier "
-        "versions; take a backup first if you need them.",
-        command=f"kvstore compaction {cluster.revision} --physical",
+        f"or delete keys and compact. {description}{_kept_history(member)}",
+        command=command,
         runbook=f"docs/runbooks/space.md#{heading}",
     )
 

@@ -97,6 +97,9 @@ class MemberHealth(msgspec.Struct, frozen=True, kw_only=True):
         started_unix_seconds: When its process started; distinguishes processes with one member ID.
         settings: Empty for older versions.
         memory_capacity_bytes: The largest store that fits its memory limit; None without a limit.
+        history_policy_bytes: The usage of the prefixes whose policies keep history; None for older
+            versions.
+        compacted_revision: The revision of its last compaction.
     """
 
     id: str = ""
@@ -137,6 +140,8 @@ class MemberHealth(msgspec.Struct, frozen=True, kw_only=True):
     peer_url_error: str = ""
     disk_full_error: str = ""
     memory_capacity_bytes: int | None = None
+    history_policy_bytes: int | None = None
+    compacted_revision: int = 0
     compaction_age_seconds: float | None = None
     started_unix_seconds: float | None = None
     settings: tuple[SettingValue, ...] = ()

@@ -1,7 +1,9 @@
 """Formatters for members and sizes in logs and error messages."""
 
 from kvstore.apply.members import MemberList
+from kvstore.mvcc.store import Store
 from kvstore.types import MemberId
+from kvstore.util.space_advice import KEPT_HISTORY
 
 AS_ROOT = "(with --user=root if authentication is enabled)"
 """Appended to a suggested command that requires the root user."""
@@ -19,3 +21,8 @@ def named(roster: MemberList, member_id: int) -> str:
 def mib(size_bytes: int) -> str:
     """Format a size as ``64.0 MiB``."""
     return f"{size_bytes / (1 << 20):.1f} MiB"
+
+
+def history_advice(store: Store) -> str:
+    """Return the sentence to append to "delete keys and compact" if policies keep history."""
+    return f". {KEPT_HISTORY}" if store.history_policy_bytes else ""

@@ -22,6 +22,7 @@ from kvstore.policy.checker import Checker, Value, ViolationError, checks_values
 from kvstore.policy.scope import is_lock_key
 from kvstore.rpc.backend import Backend, PendingProposal
 from kvstore.rpc.context import CallContext, Reply
+from kvstore.rpc.prefix_quota import quota_exceeded
 from kvstore.rpc.waiter import Tasks
 
 _Operation: TypeAlias = t.PutRequest | t.DeleteRangeRequest
@@ -247,11 +248,7 @@ def values_to_validate(
         cost += request_cost(operation)
         full = policies.over_quota(key, cost)
         if full is not None:
-            raise ErrorKind.PREFIX_QUOTA_EXCEEDED.detailed(
-                f"{key_text(full.prefix)} uses {policies.size_of(full.prefix)} of "
-                f"{full.quota_bytes} bytes, and the write needs {cost}; "
-                "delete keys and compact, or raise the quota"
-            )
+            raise quota_exceeded(policies, full, key, cost)
         if checks_values(policy) and not operation.ignore_value:
             values.append(Value(policy, key, operation.value))
     return values

@@ -11,6 +11,7 @@ from kvstore.api.response import HttpResponse, HttpStatusError
 from kvstore.errors import Code, ErrorKind, KvError, UnknownOutcomeError
 from kvstore.policy.checker import ViolationError
 from kvstore.types import Violation
+from kvstore.util.space_advice import KEPT_HISTORY
 
 CORS: Final = (
     b"Access-Control-Allow-Origin: *\r\n"
@@ -61,7 +62,8 @@ _ADVICE: Final = {
     ),
     ErrorKind.NO_SPACE: (
         "The store is full",
-        "Delete keys and compact, or raise --quota-backend-bytes; then disarm the alarm.",
+        "'kvstore doctor' shows whether the quota or a disk is full. Free disk space, raise "
+        f"--quota-backend-bytes, or delete keys and compact. {KEPT_HISTORY}.",
     ),
     ErrorKind.RESPONSE_TOO_LARGE: (
         "The response is too large",

@@ -12,7 +12,7 @@ from kvstore.cli.common.global_options import FORMS, ClientCommand, ClientGroup,
 from kvstore.cli.common.output import duration_text, show_lines
 from kvstore.cli.common.param_types import MEMBER_ID, cluster_option, target_client
 from kvstore.client import Client
-from kvstore.errors import KvError
+from kvstore.errors import ErrorKind, KvError
 from kvstore.types import DowngradeAction
 
 
@@ -30,7 +30,13 @@ def compaction(client: Client, revision: int, *, physical: bool, dry_run: bool) 
     if dry_run:
         preview_compaction(client, revision)
         return
-    response = client.compact(revision, physical=physical)
+    try:
+        response = client.compact(revision, physical=physical)
+    except KvError as error:
+        if error == ErrorKind.COMPACTED.error():
+            error.hint = "that history is already discarded; to free more, delete keys and compact "
+            error.hint += "at the new revision"
+        raise
     show_lines(response, f"compacted revision {revision}")
 
 

@@ -17,7 +17,7 @@ from typing import Final
 
 from kvstore.apply import StateMachine
 from kvstore.commands import Kind
-from kvstore.node.formatting import mib, named
+from kvstore.node.formatting import history_advice, mib, named
 from kvstore.node.internal_proposals import InternalProposals
 from kvstore.node.status import NodeStatus
 from kvstore.runtime.memory_limit import MemoryLimit
@@ -77,7 +77,7 @@ class Alarms:
 
     def _tick(self, now: float) -> None:
         self._warn()
-        if self._memory_limit is not None and self._used(1.0):
+        if self._memory_used(1.0):
             # Other members may have more memory, and would keep accepting writes.
             self.raise_own(AlarmType.NOSPACE)
         self._report()
@@ -93,7 +93,14 @@ class Alarms:
 
     def _used(self, fraction: float) -> bool:
         quota = self._quota_bytes
-        return quota is not None and self._machine.size_bytes >= fraction * quota
+        if quota is not None and self._machine.size_bytes >= fraction * quota:
+            return True
+        return self._memory_used(fraction)
+
+    def _memory_used(self, fraction: float) -> bool:
+        """Check the memory limit, which also counts what the quota does not, such as tombstones."""
+        capacity = self._view.memory_capacity_bytes
+        return capacity is not None and self._machine.memory_bytes >= fraction * capacity
 
     def _warn(self) -> None:
         if self.warning:
@@ -101,12 +108,14 @@ class Alarms:
         elif self._used(WARN_FRACTION):
             self.warning = True
             self.warnings_total += 1
+            machine, is_memory = self._machine, self._memory_used(WARN_FRACTION)
             log.warning(
                 "%s of the %s quota is used; at the quota, writes that grow the store are "
-                "rejected. Delete keys and compact, or raise %s",
-                mib(self._machine.size_bytes),
-                mib(self._quota_bytes or 0),
-                "--quota-backend-bytes" if self._memory_limit is None else "the memory limit",
+                "rejected. Delete keys and compact, or raise %s%s",
+                mib(machine.memory_bytes if is_memory else machine.size_bytes),
+                mib((self._view.memory_capacity_bytes if is_memory else self._quota_bytes) or 0),
+                "the memory limit" if is_memory else "--quota-backend-bytes",
+                history_advice(machine.store),
             )
 
     def _report(self) -> None:
@@ -123,32 +132,28 @@ class Alarms:
 
     def describe_no_space(self) -> str:
         """Describe the space shortage and how to fix it, or return "" if there is none."""
-        full = self._wal.spares.full
+        full, history = self._wal.spares.full, history_advice(self._machine.store)
         if full is not None:
             return (
                 f"{full}. Free space on that volume or enlarge it, but do not delete files in the "
                 "data directory. Alternatively, delete keys and compact to shrink the next "
-                "snapshot and the log"
+                f"snapshot and the log{history}"
             )
         if not self._used(CLEAR_FRACTION):
             return ""
-        if (limit := self._memory_limit) is not None:
+        if self._memory_used(CLEAR_FRACTION):
+            limit = self._memory_limit
+            source = "" if limit is None else f" of {mib(limit.size_bytes)} ({limit.source})"
             return (
-                f"{mib(self._machine.size_bytes)} is used of the {mib(self._quota_bytes or 0)} "
-                f"that fit the memory limit of {mib(limit.size_bytes)} ({limit.source}). Delete "
-                f"keys and compact, or raise the limit and restart{self._describe_retained()}"
+                f"{mib(self._machine.memory_bytes)} is used of the "
+                f"{mib(self._view.memory_capacity_bytes or 0)} that fit the memory limit{source}. "
+                f"Delete keys and compact, or raise the limit and restart{history}"
             )
         return (
             f"{mib(self._machine.size_bytes)} of the {mib(self._quota_bytes or 0)} quota "
             "(--quota-backend-bytes) is used. Delete keys and compact, or raise the quota on every "
-            f"member{self._describe_retained()}"
+            f"member{history}"
         )
-
-    def _describe_retained(self) -> str:
-        size_bytes = self._machine.store.retained.size_bytes
-        if not size_bytes:
-            return ""
-        return f". Policies retain {mib(size_bytes)} of history; shorten --keep-history to free it"
 
     # --- raising ----------------------------------------------------------------------------------
 

@@ -213,6 +213,8 @@ class MemberHealthSampler:
             peer_url_error=view.peer_url_error,
             disk_full_error=str(self._wal.spares.full or ""),
             memory_capacity_bytes=view.memory_capacity_bytes,
+            history_policy_bytes=machine.store.history_policy_bytes,
+            compacted_revision=max(machine.store.compacted_revision, 0),
         )
 
     def _series(self) -> Series:

@@ -7,7 +7,7 @@ replicating, because only the log can bring it the deletes and compactions that 
 import logging
 from typing import Final
 
-from kvstore.node.formatting import mib
+from kvstore.node.formatting import history_advice, mib
 from kvstore.node.maintenance.alarms import CLEAR_FRACTION
 from kvstore.node.maintenance.memory_budget import capacity_bytes
 from kvstore.node.status import NodeStatus
@@ -35,7 +35,7 @@ class ReplicaMemory:
         view = self._view
         fraction = CLEAR_FRACTION if view.memory_error else 1.0
         return (
-            view.machine.size_bytes >= fraction * self._capacity_bytes
+            view.machine.memory_bytes >= fraction * self._capacity_bytes
             # A joining member raises no alarm either, because it may turn out to be a replica.
             and (view.is_replica or view.is_joining)
             # During NOSPACE the store cannot grow, and reads must stay available.
@@ -49,6 +49,7 @@ class ReplicaMemory:
             view.memory_error = (
                 f"the store has outgrown the {mib(self._capacity_bytes)} that fit this member's "
                 f"memory limit of {mib(self._limit.size_bytes)} ({self._limit.source}). {_ADVICE}"
+                f"{history_advice(view.machine.store)}"
             )
             log.error("%s", view.memory_error)
         elif view.memory_error and not is_full:

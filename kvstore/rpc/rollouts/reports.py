@@ -6,6 +6,7 @@ from kvstore import types as t
 from kvstore.commands import Kind
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.mvcc.keyrange import prefix_end
+from kvstore.node.formatting import history_advice
 from kvstore.rpc.context import CallContext
 from kvstore.rpc.rollouts.access import SystemAccess
 from kvstore.rpc.rollouts.records import encode, instance_id, report_in, report_key, reports_of
@@ -116,7 +117,8 @@ class Reports:
             raise KvError(
                 Code.RESOURCE_EXHAUSTED,
                 f"reports are rejected while the store is over {QUOTA_FRACTION:.0%} of its quota; "
-                "compact it, or raise --quota-backend-bytes",
+                "delete keys and compact, or raise --quota-backend-bytes"
+                f"{history_advice(machine.store)}",
             )
         now = backend.loop.time()
         paid_until = max(self._paid_until.get(user, now), now) + size_bytes / BYTES_PER_SECOND

@@ -557,3 +557,27 @@ def test_report_from_another_version_may_have_other_fields() -> None:
     payload = {"id": "5", "mood": "good", "series": {"interval_seconds": 5}}
     result = msgspec.json.decode(msgspec.json.encode(payload), type=MemberHealth)
     assert (result.id, result.lag, result.series.interval_seconds) == ("5", None, 5)
+
+
+@pytest.mark.parametrize(
+    ("history_bytes", "compacted", "command"),
+    [
+        (0, 41, "kvstore compaction 42 --physical"),
+        (1, 41, "kvstore compaction 42 --physical"),
+        (None, 0, "kvstore compaction 42 --physical"),
+        (0, 42, "kvstore top"),
+        (GIB, 41, "kvstore policy list"),
+    ],
+)
+def test_quota_advice_fits_what_uses_the_space(
+    history_bytes: int | None, compacted: int, command: str
+) -> None:
+    member = a_member(
+        2,
+        db_size_bytes=int(1.7 * GIB),
+        history_policy_bytes=history_bytes,
+        compacted_revision=compacted,
+    )
+    [problem] = problems(a_cluster(member))
+    assert problem.command == command
+    assert ("--keep-history" in problem.advice) == (history_bytes != 0)

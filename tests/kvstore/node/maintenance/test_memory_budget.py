@@ -1,11 +1,14 @@
 """A memory limit lowers the quota, so that writes stop before memory runs out."""
 
 import asyncio
+import re
+from contextlib import suppress
 
 import msgspec
 import pytest
 
 from kvstore import types as t
+from kvstore.client import op
 from kvstore.config.server import ServerConfig
 from kvstore.doctor.cluster_checks import problems
 from kvstore.errors import ErrorKind, KvError
@@ -58,6 +61,41 @@ async def test_smallest_member_stops_writes_through_others_and_recovers(cluster:
     await leader.call("compact", t.CompactionRequest(leader.machine.store.revision))
     await cluster.wait(lambda: not leader.machine.alarms)
     await leader.put(b"k", b"v")
+
+
+@scenario(1, size=1)
+async def test_deleting_small_keys_and_compacting_clears_the_alarm(cluster: Cluster) -> None:
+    """The alarm prevents a later revision, so the compaction has to keep the tombstones."""
+    host = cluster[0]
+    host.crash()
+    host.memory_limit = MemoryLimit(MIB, "test")
+    await host.start()
+    await cluster.wait_leader()
+    with suppress(KvError):
+        for batch in range(50):
+            puts = [op.put(b"k%d/%d" % (batch, number), b"") for number in range(100)]
+            await host.call("txn", t.TxnRequest(success=puts))
+    await cluster.wait(lambda: host.machine.alarms)
+    await host.call("delete_range", t.DeleteRangeRequest(b"k", b"l"))
+    await host.call("compact", t.CompactionRequest(host.machine.store.revision))
+    await cluster.wait(lambda: not host.machine.alarms)
+
+
+@scenario(1, size=1, quota_backend_bytes=MIB)
+async def test_memory_that_the_quota_does_not_count_raises_the_alarm(cluster: Cluster) -> None:
+    host = cluster[0]
+    host.crash()
+    host.memory_limit = MemoryLimit(MIB, "test")
+    await host.start()
+    await cluster.wait_leader()
+    await host.call("policy_set", t.PolicySetRequest(t.Policy(b"k", keep_seconds=3600)))
+    for _ in range(22):
+        puts = [op.put(b"k%d" % number, b"") for number in range(100)]
+        await host.call("txn", t.TxnRequest(success=puts))
+    await host.call("compact", t.CompactionRequest(host.machine.store.revision))
+    await cluster.wait(lambda: host.machine.alarms)
+    assert host.machine.size_bytes < 0.6 * MIB
+    assert re.search("memory limit.*--keep-history", host.node.alarms.describe_no_space())
 
 
 @pytest.mark.parametrize("quota", [0, MIB], ids=["lowered quota", "quota that fits"])
