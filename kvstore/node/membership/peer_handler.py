@@ -12,7 +12,11 @@ from kvstore.node.replication.driver import Driver
 from kvstore.node.snapshots.manager import SnapshotManager
 from kvstore.node.startup import join
 from kvstore.node.status import NodeStatus
-from kvstore.node.transport.interfaces import Introduction
+from kvstore.node.transport.interfaces import (
+    HANDSHAKE_SECONDS_MAX,
+    OUTDATED_INTRODUCTION,
+    Introduction,
+)
 from kvstore.node.transport.peers import Peers
 from kvstore.types import MemberId
 from kvstore.version import VERSION
@@ -58,12 +62,15 @@ class PeerHandler:
         self.on_removed = membership.on_removed
         self.on_lost = lost.on_lost
         self._link_observers = link_observers
+        self._unused_since: dict[int, float] = {}
+        """When each published member first presented its own log as unused."""
 
     def on_link(self, member: int, *, up: bool) -> None:
         """Notify the observers and Raft of a link change."""
         for observer in self._link_observers:
             observer(member, up=up)
         if up:
+            self._unused_since.pop(member, None)
             self._driver.reachable(member)
 
     # --- published members ------------------------------------------------------------------------
@@ -130,6 +137,8 @@ class PeerHandler:
         published = self._unapplied_log_id(member)
         log_id = self._view.roster.log_ids.get(MemberId(member), 0)
         if introduction.blank and known is not None and (known.clientURLs or published):
+            if introduction.log_id == (log_id or published) and self._may_be_outdated(member):
+                return OUTDATED_INTRODUCTION
             state = "an unused log, but was already part of this cluster"
         elif introduction.log_id == (log_id or published or introduction.log_id):
             return ""
@@ -147,6 +156,16 @@ class PeerHandler:
         return f"{self.name_of(member)} has {state}: it lost its data; " + join.REPLACE.format(
             member=known.name
         )
+
+    def _may_be_outdated(self, member: int) -> bool:
+        """Return whether a member may have reported an unused log before it published itself.
+
+        In a new cluster, the publication can overtake the handshake by way of a third member. The
+        link is rejected either way, because an early copy of the directory looks the same. Data
+        loss is certain only once every handshake from before the publication has timed out.
+        """
+        now = self._view.now()
+        return now - self._unused_since.setdefault(member, now) <= HANDSHAKE_SECONDS_MAX
 
     # --- endpoints --------------------------------------------------------------------------------
 

@@ -50,6 +50,8 @@ from kvstore.node.transport.handshake import (
     removed_header,
 )
 from kvstore.node.transport.interfaces import (
+    HANDSHAKE_SECONDS_MAX,
+    OUTDATED_INTRODUCTION,
     PROBE_SECONDS_MAX,
     NetworkError,
     NetworkReceiver,
@@ -295,7 +297,7 @@ class HttpNetwork:
             *headers,
         )
         return await self._request(
-            url, path, lines, partial(self._check_upgrade, member), HEAD_SECONDS_MAX
+            url, path, lines, partial(self._check_upgrade, member), HANDSHAKE_SECONDS_MAX
         )
 
     async def probe(self, member: int, urls: tuple[str, ...]) -> None:
@@ -373,6 +375,8 @@ class HttpNetwork:
         if reason or not handshake.upgraded:
             raise NetworkError(reason or f"rejected with {handshake.status}: {handshake.body}")
         rejection = self._receiver.check_link(member, introduction)
+        if rejection == OUTDATED_INTRODUCTION:
+            raise NetworkError(rejection)
         if rejection and introduction.replace_me:
             self._receiver.on_lost(member, introduction)
         if rejection:
@@ -428,7 +432,7 @@ class HttpNetwork:
             if foreign:
                 self._note_rejected(rejection)
                 log.warning("rejected a peer: %s", rejection)
-            else:
+            elif rejection != OUTDATED_INTRODUCTION:
                 self._log_peer_error(member, f"connection rejected: {rejection}", logging.ERROR)
             removed = not foreign and self._receiver.was_removed(member)
             headers = (removed_header(member),) if removed else ()

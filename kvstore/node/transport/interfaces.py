@@ -11,6 +11,11 @@ import msgspec
 from raft.types import SnapshotMeta
 
 PROBE_SECONDS_MAX: Final = 3.0
+HANDSHAKE_SECONDS_MAX: Final = 5.0
+"""A dialer abandons a handshake after this long, which bounds the age of an ``Introduction``."""
+
+OUTDATED_INTRODUCTION: Final = "the handshake may predate the first election, and will be repeated"
+"""A reason to reject a link that is no evidence of a fault."""
 
 
 class SnapshotOffer(msgspec.Struct, frozen=True):

@@ -1,16 +1,26 @@
 """A member that lost its data cannot rejoin under its old ID, even if only stale peers are up."""
 
 import asyncio
+import itertools
+import logging
+from functools import partial
 
 import pytest
 
 from kvstore.commands import Kind, PublishMember, decode, decode_body
+from kvstore.node.identity import founding_identity
 from kvstore.node.startup.join import LostMemberError
+from kvstore.node.transport.interfaces import (
+    HANDSHAKE_SECONDS_MAX,
+    OUTDATED_INTRODUCTION,
+    Introduction,
+)
 from raft.types import EntryKind, Index
 from tests.support.cluster import Cluster
 from tests.support.host import Host
 from tests.support.losses import start_cut_off
 from tests.support.memory_disk import MemoryDisk
+from tests.support.scenario import scenario
 from tests.support.virtual_loop import VirtualLoop, run_virtual
 
 LOOK_SECONDS = 0.0001
@@ -89,3 +99,38 @@ def test_stale_peer_tells_a_member_that_it_lost_its_data() -> None:
             await lost.start()
 
     run_virtual(work, 600.0)
+
+
+@pytest.mark.parametrize(("sender", "receiver"), [*itertools.permutations(range(3), 2)])
+def test_delayed_handshake_in_a_new_cluster_is_not_data_loss(
+    sender: int, receiver: int, caplog: pytest.LogCaptureFixture
+) -> None:
+    """The sender's publication reaches the receiver through the third member first."""
+
+    async def work(loop: VirtualLoop) -> None:
+        cluster = Cluster(loop, 1, replace_damaged_member=True)
+        ids = [founding_identity(host.config).member_id for host in cluster.hosts]
+        for host in cluster.hosts:
+            await host.start()
+        cluster.wire.reset(ids[sender], ids[receiver])
+        cluster.wire.slow(ids[sender], ids[receiver], 4.0)
+        await asyncio.sleep(4.5)
+        assert not cluster[receiver].node.lost_members.waiting()
+        cluster.wire.heal()
+        await cluster.wait(lambda: cluster[receiver].node.view.is_linked(ids[sender]))
+        await cluster.wait_equal()
+
+    run_virtual(work, 600.0)
+    assert "lost its data" not in caplog.text
+    assert [each.message for each in caplog.records if each.levelno >= logging.ERROR] == []
+
+
+@scenario(1)
+async def test_unused_copy_of_a_published_log_is_never_admitted(cluster: Cluster) -> None:
+    await cluster.wait_equal()
+    copy = Introduction(blank=True, log_id=cluster[1].node.peer_handler.log_id)
+    check = partial(cluster[0].node.peer_handler.check_link, cluster[1].member_id)
+    assert "it lost its data" in check(Introduction(blank=True, log_id=copy.log_id + 1))
+    assert check(copy) == OUTDATED_INTRODUCTION
+    await asyncio.sleep(HANDSHAKE_SECONDS_MAX + 0.1)
+    assert "it lost its data" in check(copy)
