@@ -11,6 +11,7 @@ from typing import Any
 import httptools
 
 from kvstore.node.transport.interfaces import Introduction
+from kvstore.node.transport.misdirected import Http2Rejection
 
 HEAD_BYTES_MAX = 16 * 1024
 BODY_BYTES_MAX = 64 * 1024
@@ -39,6 +40,7 @@ class Handshake(asyncio.Protocol):
         client: Whether this side dialed, and therefore parses a response.
         on_head: Called once when the head, and the body of an error response, is complete.
         on_lost: Called with the reason if the connection ends or sends invalid HTTP before then.
+        explain: Returns the error message for a client that speaks HTTP/2.
     """
 
     def __init__(
@@ -47,7 +49,10 @@ class Handshake(asyncio.Protocol):
         client: bool,
         on_head: Callable[["Handshake"], None],
         on_lost: Callable[["Handshake", str], None],
+        explain: Callable[[], str] | None = None,
     ) -> None:
+        self._explain = explain
+        self._http2: Http2Rejection | None = None
         self._on_head = on_head
         self._on_lost = on_lost
         self._received_bytes = 0
@@ -107,9 +112,14 @@ class Handshake(asyncio.Protocol):
         if self._settled:
             self._keep(data)
             return
+        if self._explain is not None and not self._received_bytes and data.startswith(b"PRI "):
+            self._http2 = Http2Rejection(self._explain())
         self._received_bytes += len(data)
         try:
-            self._parser.feed_data(data)
+            if self._http2 is None:
+                self._parser.feed_data(data)
+            else:
+                self.write(self._http2.feed(data))
         except httptools.HttpParserUpgrade as upgrade:
             # The upgrade may follow a request that was already handled.
             if not self._settled:
@@ -141,6 +151,11 @@ class Handshake(asyncio.Protocol):
 
     def on_body(self, body: bytes) -> None:
         """Collect the body of an error response (httptools)."""
+        if not self._client:
+            # Only a misdirected client sends a body, and it reads the explanation after sending it
+            # all. The handshake's timeout limits the discarded input.
+            self._received_bytes -= len(body)
+            return
         self._body += body[: BODY_BYTES_MAX - len(self._body)]
 
     def on_message_complete(self) -> None:

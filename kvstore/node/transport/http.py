@@ -25,7 +25,7 @@ connection before the first frame. Two more headers can appear:
 
 The same port serves GET /members, GET /kvstore/cluster (for joining members) and GET /version,
 whose ``Kvstore-From`` header identifies the member to probes. For snapshots, see
-``snapshot_stream.py``.
+``snapshot_stream.py``. Any other request is told where the client port is (``misdirected.py``).
 """
 
 import asyncio
@@ -57,6 +57,7 @@ from kvstore.node.transport.interfaces import (
     NetworkReceiver,
     SnapshotOffer,
 )
+from kvstore.node.transport.misdirected import error_body, explanation
 from kvstore.node.transport.snapshot_stream import receive_snapshot, send_snapshot
 from kvstore.node.transport.tls import PeerConnectionLimit, connect
 
@@ -386,12 +387,18 @@ class HttpNetwork:
 
     def _accept(self) -> Handshake:
         handshake = Handshake(
-            client=False, on_head=self._on_request, on_lost=self._on_handshake_lost
+            client=False,
+            on_head=self._on_request,
+            on_lost=self._on_handshake_lost,
+            explain=self._explain,
         )
         self._incoming[handshake] = self._loop.call_later(
             HEAD_SECONDS_MAX, handshake.abort, "handshake timed out"
         )
         return handshake
+
+    def _explain(self) -> str:
+        return explanation(self._receiver.members_json(), self._member_id)
 
     def _no_longer_incoming(self, handshake: Handshake) -> None:
         timer = self._incoming.pop(handshake, None)
@@ -409,9 +416,12 @@ class HttpNetwork:
         if upgrade in (RAFT_PROTOCOL, SNAPSHOT_PROTOCOL):
             self._on_upgrade(handshake, upgrade)
         elif handshake.upgraded:
-            handshake.respond("426 Upgrade Required", b"", (f"Upgrade: {RAFT_PROTOCOL}",))
+            body = error_body(self._explain())
+            handshake.respond("426 Upgrade Required", body, (f"Upgrade: {RAFT_PROTOCOL}",))
         elif handshake.method != "GET":
-            handshake.respond("405 Method Not Allowed", b"", ("Allow: GET",))
+            handshake.respond(
+                "405 Method Not Allowed", error_body(self._explain()), ("Allow: GET",)
+            )
         elif handshake.path == "/members":
             cluster = f"X-Etcd-Cluster-ID: {self._cluster_id:x}"
             handshake.respond("200 OK", self._receiver.members_json(), (cluster,))
@@ -421,7 +431,7 @@ class HttpNetwork:
             sender = f"Kvstore-From: {self._member_id:x}"
             handshake.respond("200 OK", self._receiver.version_json(), (sender,))
         else:
-            handshake.respond("404 Not Found", b'{"error":"Not Found"}')
+            handshake.respond("404 Not Found", error_body(self._explain()))
 
     def _on_upgrade(self, handshake: Handshake, upgrade: str) -> None:
         member, foreign = self._identify(handshake.headers)
