@@ -16,6 +16,7 @@ from kvstore.cli.common.global_options import ClientCommand, client_command, cur
 from kvstore.cli.common.output import show, write_line, write_pair
 from kvstore.cli.common.param_types import key_range, range_options
 from kvstore.cli.common.pflag import FlagsCommand
+from kvstore.cli.common.stdin import announce_input
 from kvstore.cli.keys.following import StatusReporter
 from kvstore.cli.keys.txn_parser import words as words_of
 from kvstore.client import Client, ClusterChangedError
@@ -181,6 +182,7 @@ def _watch_lines(client: Client) -> int:
                     replaced.set()
 
     threads = []
+    announce_input("'watch KEY' lines")
     for data in sys.stdin.buffer:
         try:
             line = decode_text(data, "standard input")
