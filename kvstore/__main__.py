@@ -2,7 +2,7 @@
 
 import sys
 
-from kvstore.cli.__main__ import run
+from kvstore.cli.__main__ import run_as_module
 
 if __name__ == "__main__":
-    sys.exit(run())
+    sys.exit(run_as_module())

@@ -4,6 +4,9 @@ import gc
 import sys
 from typing import Final
 
+from kvstore.cli.common.import_path import runs_from_checkout
+from kvstore.runtime.hangup import block_hangup
+
 YOUNG_OBJECTS_MAX: Final = 50_000
 """Loading modules creates little garbage, so collecting every 700 objects would waste time.
 
@@ -13,6 +16,7 @@ A node sets its own threshold after its modules have loaded.
 
 def run() -> int:
     """Run the command line, and return the process's exit code."""
+    block_hangup()
     gc.set_threshold(YOUNG_OBJECTS_MAX)
     from kvstore.cli.main import main
 
@@ -22,5 +26,12 @@ def run() -> int:
     return code
 
 
+def run_as_module() -> int:
+    """Run under ``python -m``, without importing modules from the current directory."""
+    if not sys.flags.safe_path and not runs_from_checkout():
+        del sys.path[0]
+    return run()
+
+
 if __name__ == "__main__":
-    sys.exit(run())
+    sys.exit(run_as_module())

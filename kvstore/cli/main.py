@@ -15,6 +15,7 @@ import click
 
 from kvstore.cli.common import pflag
 from kvstore.errors import ConfigError, KvError, KvstoreError, UnknownOutcomeError
+from kvstore.runtime.hangup import unblock_hangup
 
 EXIT_ERROR: Final = 1
 EXIT_USAGE: Final = 2
@@ -171,6 +172,8 @@ def _print_version(ctx: click.Context, _: click.Parameter, requested: bool) -> N
 )
 def cli() -> None:
     """A strongly consistent key-value store, compatible with etcd's v3 API."""
+    if click.get_current_context().invoked_subcommand not in ("serve", "gateway"):
+        unblock_hangup()
 
 
 def main(arguments: list[str] | None = None) -> int:

@@ -134,3 +134,16 @@ def test_last_node_keeps_running_and_printed_command_restores_quorum(
 
 def test_readme_shows_start_command_once() -> None:
     assert (ROOT / "README.md").read_text().count("\nmake run ") == 1
+
+
+def test_modules_in_the_current_directory_are_not_imported(tmp_path: Path) -> None:
+    for name in ("secrets", "asyncio", "raft", "yaml"):
+        (tmp_path / f"{name}.py").write_text("raise SystemExit('imported from the project')\n")
+    port, peer_port = free_ports(2)
+    arguments = ["cluster", f"--client-ports={port}", f"--peer-ports={peer_port}"]
+    command = Foreground(arguments, tmp_path / "output", cwd=tmp_path)
+    try:
+        command.wait_output(LAST_STARTUP_LINE)
+        assert command.stop() == 0
+    finally:
+        command.discard()

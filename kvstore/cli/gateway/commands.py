@@ -29,6 +29,7 @@ from kvstore.client.transport.aio import AsyncTransport
 from kvstore.client.transport.token import credentials
 from kvstore.http.tls.settings import TlsSettings
 from kvstore.runtime.fd_limits import raise_fd_limit
+from kvstore.runtime.hangup import surviving_hangup, unblock_hangup
 from kvstore.runtime.log_levels import LEVELS
 from kvstore.runtime.portable import cpu_count
 
@@ -69,6 +70,8 @@ def gateway() -> None:
 
     Without a command, this runs a gateway.
     """
+    if click.get_current_context().invoked_subcommand != "run":
+        unblock_hangup()
 
 
 for _command in (
@@ -165,6 +168,7 @@ def run(
     request for the host NAME or NAME.internal is proxied with its path unchanged.
     """
     logs.set_up(log_level, log_format, sys.stderr)
+    click.get_current_context().with_resource(surviving_hangup())
     make_store = _store_factory()
     count = workers or cpu_count()
     from kvstore.gateway import worker

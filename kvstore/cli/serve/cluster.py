@@ -54,7 +54,11 @@ class PortsType(click.ParamType[tuple[int, ...]]):
 
 
 class StopSignals:
-    """Turns SIGINT, SIGTERM and SIGHUP into an event that can be waited for."""
+    """Turns SIGINT, SIGTERM and SIGHUP into an event that can be waited for.
+
+    The nodes have their own sessions, so they would outlive a closed terminal unless SIGHUP stopped
+    them. Under ``nohup``, it stays ignored.
+    """
 
     def __init__(self) -> None:
         self._reader, self._writer = os.pipe()
@@ -64,7 +68,8 @@ class StopSignals:
 
     def __enter__(self) -> Self:
         for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
-            self._previous[number] = signal.signal(number, self._on_signal)
+            if number != signal.SIGHUP or signal.getsignal(number) is not signal.SIG_IGN:
+                self._previous[number] = signal.signal(number, self._on_signal)
         signal.set_wakeup_fd(self._writer)
         return self
 
@@ -117,8 +122,9 @@ def cluster(
 ) -> int:
     """Run a local cluster for development.
 
-    The nodes listen on 127.0.0.1 and run until you press Ctrl-C. Arguments after -- are passed to
-    each node's `kvstore serve`, as in `kvstore cluster -- --log-level=debug`.
+    The nodes listen on 127.0.0.1 and run until you press Ctrl-C or close the terminal. Arguments
+    after -- are passed to each node's `kvstore serve`, as in
+    `kvstore cluster -- --log-level=debug`.
     """
     nodes = plan(base_dir, client_ports, peer_ports)
     check_ports(nodes)

@@ -10,6 +10,7 @@ from typing import Final
 
 import msgspec
 
+from kvstore.cli.common.import_path import runs_from_checkout
 from kvstore.cli.serve.processes import NodeProcess, port_is_free
 from kvstore.client import Client, UnreachableError
 from kvstore.errors import ConfigError, KvError, KvstoreError
@@ -89,6 +90,7 @@ def serve_arguments(node: LocalNode, nodes: Sequence[LocalNode]) -> list[str]:
     """Return the command that runs a node. It works from any directory."""
     return [
         sys.executable,
+        *([] if runs_from_checkout() else ["-P"]),
         "-m",
         "kvstore.cli",
         "serve",

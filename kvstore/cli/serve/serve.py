@@ -18,6 +18,7 @@ from kvstore.config.server import ServerConfig, default_text, rows
 from kvstore.config.sources import load, spellings, variables
 from kvstore.config.unsupported import UNSUPPORTED
 from kvstore.errors import ConfigError
+from kvstore.runtime.hangup import surviving_hangup
 from kvstore.version import KVSTORE_VERSION, VERSION
 
 _log = logging.getLogger("kvstore.serve")
@@ -83,7 +84,8 @@ def serve(**options: str | None) -> int:
     logs.set_up(loaded.config.log_level, loaded.config.log_format, sys.stderr)
     for warning in loaded.warnings:
         _log.warning(warning)
-    return _run(loaded.config)
+    with surviving_hangup():
+        return _run(loaded.config)
 
 
 def _read_file(path: str) -> bytes:
