@@ -493,7 +493,7 @@ class Failover(ABC, Generic[A]):
         hint = ""
         if any(map(is_tls_error, reasons)):
             hint = "; check the URL scheme, the CA, and the client certificate and key"
-            hint += " (--cacert, --cert, --key)"
+            hint += " (--cacert, --cert, --key), and that this is a client port, not a peer port"
         elif self._is_default:
             hint = "; is a node running there? Run 'kvstore cluster' to start a local cluster"
         message = f"no endpoint could be reached ({'; '.join(reasons)}){hint}"
