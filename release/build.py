@@ -22,7 +22,10 @@ CLIENT_FILES: Final = (
     "kvstore/util/yaml_hints.py",
     "kvstore/version.py",
 )
-"""The contents of kvstore-client."""
+"""The files that kvstore-client shares with kvstore."""
+FALLBACK: Final = "kvstore.py"
+"""The module that reports a damaged installation."""
+CLIENT_FALLBACK_DIRECTORY: Final = "_kvstore_client_fallback"
 
 
 def source_files(names: Iterable[str]) -> list[Path]:
@@ -45,7 +48,7 @@ def copy_sources(names: Iterable[str], target: Path) -> None:
 def build_product(scratch: Path, output: Path) -> tuple[Path, Path]:
     """Build the sdist, then the wheel from the sdist, and return both."""
     source = scratch / "source"
-    copy_sources((*PACKAGES, "pyproject.toml", "LICENSE", "README.md"), source)
+    copy_sources((*PACKAGES, FALLBACK, "pyproject.toml", "LICENSE", "README.md"), source)
     sdist = _build("sdist", source, output)
     with tarfile.open(sdist) as archive:
         for member in archive:
@@ -60,6 +63,11 @@ def build_client(scratch: Path, output: Path) -> Path:
     source = scratch / "client"
     copy_sources((*CLIENT_FILES, "LICENSE"), source)
     shutil.copyfile(ROOT / "release" / "client.toml", source / "pyproject.toml")
+    # At the same path as in kvstore, the fallback would be deleted along with the shared files. The
+    # .pth file adds its directory to the end of the import path, and runs no code.
+    (source / CLIENT_FALLBACK_DIRECTORY).mkdir()
+    shutil.copyfile(ROOT / FALLBACK, source / CLIENT_FALLBACK_DIRECTORY / FALLBACK)
+    (source / "kvstore_client.pth").write_text(f"{CLIENT_FALLBACK_DIRECTORY}\n")
     return _build("wheel", source, output)
 
 
