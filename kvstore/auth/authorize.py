@@ -483,7 +483,8 @@ def _upgrade(auth: AuthStore, identity: Identity, request: UpgradeRequest, _: Le
 def _user_get(
     auth: AuthStore, identity: Identity, request: AuthUserGetRequest, _: LeaseKeys
 ) -> None:
-    if not identity.user or request.name != identity.user:
+    # As in etcd, an anonymous caller may ask for the empty name, which no user has.
+    if request.name != identity.user:
         _root(auth, identity)
 
 

@@ -292,7 +292,7 @@ MATRIX: list[tuple[Record, str]] = [
     (AuthDisableRequest(), ROOT),
     (AuthUserAddRequest("u"), ROOT),
     (AuthUserGetRequest("partial"), "enyny"),
-    (AuthUserGetRequest(""), ROOT),
+    (AuthUserGetRequest(""), "ynnny"),
     (AuthUserListRequest(), ROOT),
     (AuthUserDeleteRequest("u"), ROOT),
     (AuthUserChangePasswordRequest("partial"), ROOT),
