@@ -67,8 +67,8 @@ run: $(RUN_STAMP) ## Start a local three-node cluster (data in ./data)
 	@exec $(BIN)/kvstore cluster $(ARGS)
 
 ##@ Check
-.PHONY: test test-long check lint types layers pytest pytest-quick coverage coverage-core format
-test: $(DEV_STAMP) ## Run lint, type checks, import contracts and all tests
+.PHONY: test test-extended test-searches test-long check lint lint-ci types layers pytest pytest-quick coverage coverage-core format
+test: $(DEV_STAMP) ## Run lint, type checks, import contracts and all but the long tests
 	@$(call each,lint types layers pytest)
 
 check: $(DEV_STAMP) ## Like test, but skip the tests that start real processes
@@ -78,6 +78,9 @@ lint: $(DEV_STAMP) ## Check lint rules and formatting
 	@$(BIN)/ruff check --quiet --output-format concise .
 	@$(BIN)/ruff format --check --quiet . \
 		|| { echo 'Some files are not formatted: run `make format`.' >&2; exit 1; }
+
+lint-ci: ## Check the GitHub workflow and .ci/run (needs actionlint and shellcheck)
+	@actionlint .github/workflows/*.yml && shellcheck .ci/run
 
 types: $(DEV_STAMP) ## Run mypy in strict mode
 	@$(BIN)/mypy --no-error-summary
@@ -100,7 +103,13 @@ endif
 pytest: $(DEV_STAMP)
 	@$(call run_tests,$(BIN)/python)
 
-test-long: $(DEV_STAMP) ## Run the long tests that `make test` skips (before a release)
+test-extended: $(DEV_STAMP) ## Run the long tests except the searches (CI does, after `make test`)
+	@$(BIN)/python -m pytest $(TWO_FILES) -m "long and not search" $(ARGS)
+
+test-searches: $(DEV_STAMP) ## Run the long tests that only add seeds or data (nightly)
+	@$(BIN)/python -m pytest $(TWO_FILES) -m search $(ARGS)
+
+test-long: $(DEV_STAMP) ## Run every test that `make test` skips: the two targets above
 	@$(BIN)/python -m pytest $(TWO_FILES) -m long $(ARGS)
 
 pytest-quick: $(DEV_STAMP)
@@ -178,7 +187,7 @@ gateway-suite: $(DEV_STAMP) ## Test the gateway on etcd with a self-registering 
 	@$(BIN)/python -m pytest tests/clients/gateway_suite.py $(ARGS)
 
 kubernetes: $(DEV_STAMP) ## Run kube-apiserver on three members, kill leaders, upgrade the chart (KUBE_BIN=, HELM=)
-	@$(BIN)/python -m pytest tests/kubernetes/failover_suite.py tests/kubernetes/chart_suite.py $(ARGS)
+	@REQUIRE_TOOLS=1 $(BIN)/python -m pytest tests/kubernetes $(ARGS)
 
 ##@ Release
 .PHONY: dist test-lowest test-pythons
@@ -235,7 +244,7 @@ clean: ## Remove the environment and all caches (keeps data)
 help: ## Show this list
 	@awk 'BEGIN { FS = ":.*## " } \
 		/^##@ / { printf "\n%s\n", substr($$0, 5) } \
-		/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+		/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 # Lock files contain only names and versions: no hosts, paths or kvstore itself.
 define freeze

@@ -1,18 +1,21 @@
-"""Shared pytest configuration: Hypothesis profiles, test order and timing by directory."""
+"""Shared pytest configuration: Hypothesis profiles, markers, test order and timing by directory."""
 
 from __future__ import annotations
 
 import logging
 import os
+import re
 import signal
 from collections import Counter, defaultdict
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
 from pathlib import Path
 
 import pytest
 from hypothesis import HealthCheck, settings
 
 TESTS = Path(__file__).parent
+MISSING_PREREQUISITE = re.compile(r"\bneeds\b|not installed|could not import|no commit|no \.venv")
+"""Matches the skip reasons that an installation can remove, unlike those about the kernel."""
 
 # Use the same examples on every machine and in every run, so that failures are reproducible. The
 # printed failure can be pasted into the test as a regression case.
@@ -55,16 +58,34 @@ def _part(path: str | Path) -> str:
 # Run before pytest's own hook, which deselects by marker and must see the markers added here.
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Mark the tests in tests/e2e, and run slow tests last so that cheap failures show first.
+    """Add the implied markers, and run slow tests last so that cheap failures show first.
 
     Among the slow tests, files with few tests have the longest ones. They run first, so that no
     core is left idle at the end.
     """
     for item in items:
-        if _part(item.path.relative_to(TESTS.parent)) == "e2e":
+        is_suite = item.path.name.endswith("_suite.py")
+        if is_suite or _part(item.path.relative_to(TESTS.parent)) == "e2e":
             item.add_marker("e2e")
+        if is_suite or item.get_closest_marker("search"):
+            item.add_marker("long")
     sizes = Counter(item.path for item in items if item.get_closest_marker("e2e"))
     items.sort(key=lambda item: sizes[item.path] if item.get_closest_marker("e2e") else 0)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport(
+    item: pytest.Item,
+) -> Generator[None, pytest.TestReport, pytest.TestReport]:
+    """With ``REQUIRE_TOOLS=1``, fail an end-to-end test that lacks a prerequisite."""
+    report = yield
+    is_required = os.environ.get("REQUIRE_TOOLS") == "1" and item.get_closest_marker("e2e")
+    if is_required and report.skipped and isinstance(report.longrepr, tuple):
+        reason = report.longrepr[2].removeprefix("Skipped: ")
+        if MISSING_PREREQUISITE.search(reason):
+            report.outcome = "failed"
+            report.longrepr = f"{reason}; REQUIRE_TOOLS=1 does not allow skipping this test"
+    return report
 
 
 def pytest_runtest_logreport(report: pytest.TestReport) -> None:

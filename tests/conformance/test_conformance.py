@@ -31,8 +31,8 @@ MORE_SEEDS = range(201, 401)
     [
         (Server, SEEDS),
         (GrpcServer, GRPC_SEEDS),
-        pytest.param(Server, MORE_SEEDS, marks=pytest.mark.long),
-        pytest.param(GrpcServer, MORE_SEEDS, marks=pytest.mark.long),
+        pytest.param(Server, MORE_SEEDS, marks=pytest.mark.search),
+        pytest.param(GrpcServer, MORE_SEEDS, marks=pytest.mark.search),
     ],
 )
 def test_etcd_and_kvstore_responses_match(tmp_path: Path, make: type[Server], seeds: range) -> None:

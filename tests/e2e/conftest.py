@@ -31,7 +31,7 @@ def pytest_asyncio_loop_factories(item: pytest.Item) -> dict[str, LoopFactory]:
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
-    """Defer asyncio loop variants to ``make test-long`` if uvloop, the default, is available."""
+    """Mark the asyncio loop variants ``long``, because uvloop is the default."""
     if item.get_closest_marker("both_loops") and "asyncio" in item.name:
         item.add_marker("long")
 

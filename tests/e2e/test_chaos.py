@@ -1,4 +1,4 @@
-"""Short runs of ``make chaos``: two minutes in ``make test-long``, interrupted in ``make test``.
+"""Short runs of ``make chaos``: complete ones as nightly searches, interrupted ones in CI.
 
 Set ``CHAOS_SEED`` to replay a run's decisions.
 """
@@ -28,7 +28,7 @@ END_SECONDS_MAX = 60.0
 INTERRUPTED = 130
 
 
-@pytest.mark.long
+@pytest.mark.search
 @pytest.mark.timeout(RUN_SECONDS_MAX + 20)
 def test_short_chaos_run_finds_no_violations(record_property: Record, tmp_path: Path) -> None:
     """Run ``make chaos`` briefly and report its seed and findings."""
@@ -51,7 +51,7 @@ def test_short_chaos_run_finds_no_violations(record_property: Record, tmp_path: 
     record_property("chaos", f"seed {SEED}: {summary}")
 
 
-@pytest.mark.long
+@pytest.mark.search
 @pytest.mark.timeout(RUN_SECONDS_MAX + 20)
 @pytest.mark.skipif(shutil.which("go") is None, reason="go is not installed")
 def test_chaos_detects_write_duplicated_by_go_client(tmp_path: Path) -> None:

@@ -19,7 +19,7 @@ from kvstore.gateway.config.route_parser import read_route
 from tests.e2e.nginx import NEEDS_NGINX, Proxy
 from tests.kvstore.gateway.messages import Fields, Message, RecordingInstance, call_http1
 from tests.kvstore.gateway.support import gateway
-from tests.support.length import only_long
+from tests.support.length import only_search
 
 pytestmark = [pytest.mark.e2e, pytest.mark.both_loops, NEEDS_NGINX]
 
@@ -130,7 +130,7 @@ def _compare(sent: Message, expected: Message, actual: Message) -> None:
     assert actual.trailers == sent.trailers
 
 
-@pytest.mark.parametrize(("seed", "count"), [(0, 200), *only_long((n, 3000) for n in (1, 2, 3))])
+@pytest.mark.parametrize(("seed", "count"), [(0, 200), *only_search((n, 3000) for n in (1, 2, 3))])
 async def test_requests_arrive_as_through_nginx(tmp_path: Path, seed: int, count: int) -> None:
     rng = random.Random(seed)
     outcomes: Counter[str] = Counter()

@@ -1,6 +1,6 @@
 """Tests that Debian's unmodified etcdctl behaves the same against kvstore and etcd.
 
-``make test`` and ``make test-long`` each run one configuration; ``make etcdctl`` runs all.
+``make test`` runs one configuration and CI two more; ``make etcdctl`` runs all.
 """
 
 from __future__ import annotations

@@ -17,18 +17,18 @@ from tests.support.certificates import Authority
 
 @pytest.fixture(scope="session", autouse=True)
 def require_tools() -> None:
-    """Fail the run if a tool is missing: a skipped suite would look like a success."""
+    """Skip the suites if a tool is missing. ``make kubernetes`` and CI fail instead."""
     tools = {"helm": chart.HELM, "kube-apiserver": PROGRAM}
     if missing := [name for name, path in tools.items() if path is None]:
-        pytest.exit(f"{' and '.join(missing)} not found: {chart.INSTALL_HINT}", 1)
+        pytest.skip(f"needs {' and '.join(missing)}: {chart.INSTALL_HINT}")
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def authority(tmp_path_factory: pytest.TempPathFactory) -> Authority:
     return Authority(tmp_path_factory.mktemp("certificates"))
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory, authority: Authority) -> Iterator[Cluster]:
     cert, key = authority.pair("member")
     options = [f"cert-file={cert}", f"key-file={key}", f"trusted-ca-file={authority.file}"]
@@ -41,7 +41,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory, authority: Authority) -> I
         print_logs(members)
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def api(
     tmp_path_factory: pytest.TempPathFactory, cluster: Cluster, authority: Authority
 ) -> Iterator[ApiServer]:

@@ -18,14 +18,14 @@ from tests.sim.run import Campaign, Report, conduct, minimise, run
 from tests.sim.schedule import Fault, draw
 from tests.sim.situations import SITUATIONS
 from tests.sim.workloads import WORKLOADS
-from tests.support.length import only_long
+from tests.support.length import only_long, only_search
 
 SEED = 1
 COMPARED = "default"
 """The profile with the most kinds of faults and workloads."""
 OTHERS = sorted(PROFILES.keys() - {COMPARED})
 MORE_SEEDS = range(2, 11)
-"""The seeds for ``make test-long``; ``make sim`` continues from there."""
+"""The seeds for ``make test-searches``; ``make sim`` continues from there."""
 DIGEST_OF = "from tests.sim.run import run; from tests.sim.profile import PROFILES; \
 import sys; print(run(int(sys.argv[2]), PROFILES[sys.argv[1]], messages=True).digest)"
 
@@ -48,7 +48,7 @@ def passes(report: Report) -> bool:
     ("name", "seed"),
     [
         *((name, SEED) for name in OTHERS),
-        *only_long((name, seed) for name in PROFILES for seed in MORE_SEEDS),
+        *only_search((name, seed) for name in PROFILES for seed in MORE_SEEDS),
     ],
 )
 def test_seed_passes_all_checkers(name: str, seed: int) -> None:

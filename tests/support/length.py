@@ -1,4 +1,4 @@
-"""Restricts slow test parameters to ``make test-long``."""
+"""Marks the test parameters that ``make test`` leaves out."""
 
 from __future__ import annotations
 
@@ -12,6 +12,15 @@ if TYPE_CHECKING:
 
 
 def only_long(values: Iterable[object]) -> list[ParameterSet]:
-    """Return parameters that only ``make test-long`` runs. Use tuples for several arguments."""
+    """Return parameters that CI runs after ``make test``. Use tuples for several arguments."""
+    return _marked(values, pytest.mark.long)
+
+
+def only_search(values: Iterable[object]) -> list[ParameterSet]:
+    """Return parameters that only add seeds or data, and therefore run nightly."""
+    return _marked(values, pytest.mark.search)
+
+
+def _marked(values: Iterable[object], mark: pytest.MarkDecorator) -> list[ParameterSet]:
     rows = [value if isinstance(value, tuple) else (value,) for value in values]
-    return [pytest.param(*row, marks=pytest.mark.long) for row in rows]
+    return [pytest.param(*row, marks=mark) for row in rows]

@@ -35,7 +35,7 @@ def scenario(
     """Turn a coroutine function that takes a running ``Cluster`` into a test.
 
     Args:
-        seeds: The seeds to run; all but the first only in ``make test-long``. The environment
+        seeds: The seeds to run; all but the first are marked ``long``. The environment
             variable KVSTORE_SEEDS adds that many more.
         size: The number of members.
         settings: Fields of ``ServerConfig``.

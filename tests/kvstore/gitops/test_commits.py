@@ -16,7 +16,7 @@ from kvstore.errors import ConfigError
 from kvstore.gitops.safeguards import protected_keys
 from kvstore.gitops.sources import SourceKeys, read_keys
 from tests.kvstore.gitops.repositories import LFS, commit, git, isolate, write
-from tests.support.length import only_long
+from tests.support.length import only_search
 
 SETTINGS = {"c/.kvstore.yaml": "prefix: c/\nexact: true\n"}
 HAS_LFS = shutil.which("git-lfs") is not None
@@ -104,7 +104,9 @@ def protected(stored: set[bytes], source: SourceKeys) -> set[bytes]:
     return protected_keys(stored, source.skipped, source.ignored)
 
 
-@pytest.mark.parametrize(("number", "examples"), [(1, 6), *only_long((n, 20) for n in range(2, 8))])
+@pytest.mark.parametrize(
+    ("number", "examples"), [(1, 6), *only_search((n, 20) for n in range(2, 8))]
+)
 def test_commit_has_the_keys_of_its_checkout(top, number, examples):
     @seed(number)
     # Shrinking would build hundreds of repositories.

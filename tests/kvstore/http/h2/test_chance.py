@@ -28,12 +28,12 @@ from kvstore.http.server import Server
 from kvstore.http.server_http2 import ServerProtocol
 from tests.kvstore.http.h2.raw import data, reset, setting, update
 from tests.kvstore.http.h2.test_client import OK, POST, Asker, Transport, Wire
-from tests.support.length import only_long
+from tests.support.length import only_search
 
 STEPS = 150
 HEAD = b"HTTP/1.1 200 OK\r\n"
 REQUEST = [(":method", "POST"), (":scheme", "http"), (":path", "/"), (":authority", "x")]
-SEEDS = [*range(3), *only_long(range(3, 300))]
+SEEDS = [*range(3), *only_search(range(3, 300))]
 
 
 class PendingRequest:
