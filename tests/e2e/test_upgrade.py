@@ -96,7 +96,7 @@ def use_ordinary_features(member: Member, state_format: int) -> None:
     with connect(member.client_url) as db, member.client() as client:
         with attributed(commit="abc"):
             db.put("app/k", "1")
-        with db.settings(Settings, "app/"):
+        with db.settings(Settings, "app/", instance="one"):
             wait_for("a report", lambda: [*db.items("__kvstore/reports/")] or None, 30.0)
         if state_format >= 4:
             client.policy_set(Policy(b"app/", keep_versions=2))
