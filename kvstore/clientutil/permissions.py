@@ -16,6 +16,9 @@ from kvstore.types import OPEN_END, DeleteRangeRequest, RequestOp
 BATCH_MAX: Final = 128
 """The servers' default limit on operations per transaction."""
 
+ROOT: Final = "root"
+"""The name of the root user and role."""
+
 DENIED: Final = ErrorKind.PERMISSION_DENIED.error()
 _TOO_MANY: Final = ErrorKind.TOO_MANY_OPS.error()
 

@@ -44,6 +44,11 @@ def some_of(names: Sequence[str]) -> str:
     return ", ".join(names[:NAMES_MAX]) + (f" and {more} more" if more > 0 else "")
 
 
+def counted(number: int, noun: str) -> str:
+    """Format a count with its noun: ``1 key``, ``1,300 keys``."""
+    return f"{number:,} {noun}{'' if number == 1 else 's'}"
+
+
 def _escape_unquoted(match: re.Match[str]) -> str:
     return f"\\x{ord(match[0]):02x}" if match[0] in _CONTROLS else _escape(match)
 

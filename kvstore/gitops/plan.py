@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from kvstore.client import Item, Store
+from kvstore.clientutil.consequences import KeyChanges, Reader, warnings_for
 from kvstore.clientutil.policies import Policies
 from kvstore.clientutil.quoting import escape_bytes, some_of
 from kvstore.errors import ConfigError, KvstoreError
@@ -100,6 +101,8 @@ def plan_for(store: Store, source: SourceKeys, *, prune: bool) -> Plan:
     notices += _syntax_warnings(changes)
     kept_keys = [] if prune else [change for change in changes if change.value is None]
     planned = changes if prune else [change for change in changes if change.value is not None]
+    action = KeyChanges.of((change.key, change.value) for change in planned)
+    notices += [f"warning: {each}" for each in warnings_for(Reader.of(store.transport), action)]
     is_emptying = prune and len(wanted) == len(reserved) and bool(stored)
     return Plan(prefix, items.revision, planned, kept_keys, is_emptying, notices, policies)
 

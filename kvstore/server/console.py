@@ -7,6 +7,7 @@ from typing import Final
 from aiohttp import web
 
 from kvstore.api.response import HttpResponse, HttpStatusError
+from kvstore.console.consequences import Consequences
 from kvstore.console.convert import Converter
 from kvstore.console.csrf import CsrfPolicy
 from kvstore.console.session import Browser, ConsoleSession, ConsoleSettings
@@ -23,7 +24,7 @@ _DISABLED: Final = "the web console is disabled on this node (--enable-ui=false)
 
 
 class Console:
-    """Serves the console's static files, sessions and file conversions."""
+    """Serves the console's static files, sessions, file conversions and consequence checks."""
 
     def __init__(
         self,
@@ -37,6 +38,7 @@ class Console:
         self._is_enabled = settings.is_enabled
         self._files = Files()
         self._converter = Converter()
+        self._consequences = Consequences(service)
         self._session = ConsoleSession(service, settings)
         self._browsers = browsers
         self._callers = callers
@@ -54,6 +56,7 @@ class Console:
             web.get(UI, self._redirect),
             web.route("*", UI + "/session", self._handle_session),
             web.post(UI + "/convert/{action:parse|render}", self._convert),
+            web.post(UI + "/consequences/{action:.*}", self._describe),
             web.get(UI + "/{path:.*}", self._file),
         ]
 
@@ -97,6 +100,13 @@ class Console:
             )
         else:
             response = await self._converter.render(body)
+        return self._responses.whole(request, response)
+
+    async def _describe(self, request: web.Request) -> web.StreamResponse:
+        caller = self._callers.of(request)
+        self._session.require_user(self._browser(request), caller)
+        body = await self._body_of(request)
+        response = await self._consequences.describe(request.match_info["action"], body, caller)
         return self._responses.whole(request, response)
 
     def _browser(self, request: web.Request) -> Browser:

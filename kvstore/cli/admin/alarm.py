@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import click
 
+from kvstore.cli.common.consequences import warn_about
 from kvstore.cli.common.global_options import ClientGroup, client_command
 from kvstore.cli.common.output import show_lines
 from kvstore.client import Client
-from kvstore.types import AlarmMember, AlarmResponse, AlarmType
+from kvstore.types import AlarmAction, AlarmMember, AlarmRequest, AlarmResponse, AlarmType
 
 
 @click.group(cls=ClientGroup)
@@ -30,6 +31,9 @@ def disarm(client: Client) -> None:
     Fix the cause first: a member that is still out of space raises its alarm again.
     """
     listed = client.alarm_list()
+    for raised in listed.alarms:
+        request = AlarmRequest(AlarmAction.DEACTIVATE, raised.memberID, raised.alarm)
+        warn_about(client.transport, request)
     cleared = AlarmResponse(listed.header)
     for raised in listed.alarms:
         response = client.alarm_disarm(raised)

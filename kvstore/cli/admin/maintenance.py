@@ -7,13 +7,14 @@ import time
 
 import click
 
+from kvstore.cli.common.consequences import warn_about
 from kvstore.cli.common.dry_run import dry_run_option, preview_compaction
 from kvstore.cli.common.global_options import FORMS, ClientCommand, ClientGroup, client_command
 from kvstore.cli.common.output import duration_text, show_lines
 from kvstore.cli.common.param_types import MEMBER_ID, cluster_option, target_client
 from kvstore.client import Client
 from kvstore.errors import ErrorKind, KvError
-from kvstore.types import DowngradeAction
+from kvstore.types import CompactionRequest, DowngradeAction
 
 
 @click.command(cls=ClientCommand)
@@ -27,10 +28,11 @@ def compaction(client: Client, revision: int, *, physical: bool, dry_run: bool) 
     Values that are current at REVISION are kept. To see the current revision, run 'kvstore get ""
     --prefix --limit=1 -w json'.
     """
-    if dry_run:
-        preview_compaction(client, revision)
-        return
+    warn_about(client.transport, CompactionRequest(revision))
     try:
+        if dry_run:
+            preview_compaction(client, revision)
+            return
         response = client.compact(revision, physical=physical)
     except KvError as error:
         if error == ErrorKind.COMPACTED.error():

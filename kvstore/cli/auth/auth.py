@@ -4,12 +4,10 @@ from __future__ import annotations
 
 import click
 
+from kvstore import types as t
 from kvstore.cli.auth.roles import show_role
-from kvstore.cli.common.dry_run import (
-    dry_run_option,
-    preview_role_revocation,
-    preview_user_deletion,
-)
+from kvstore.cli.common.consequences import warn_about
+from kvstore.cli.common.dry_run import dry_run_option, preview_access_change
 from kvstore.cli.common.global_options import ClientGroup, client_command, current_options
 from kvstore.cli.common.output import show_lines
 from kvstore.cli.common.passwords import new_password
@@ -36,6 +34,7 @@ def enable(client: Client) -> None:
 @client_command
 def disable(client: Client) -> None:
     """Disable authentication. Users and roles are kept."""
+    warn_about(client.transport, t.AuthDisableRequest())
     show_lines(client.auth_disable(), "Authentication Disabled")
 
 
@@ -115,8 +114,10 @@ def user_add(
 @client_command
 def user_delete(client: Client, name: str, *, dry_run: bool) -> None:
     """Delete a user."""
+    request = t.AuthUserDeleteRequest(name)
+    warn_about(client.transport, request)
     if dry_run:
-        preview_user_deletion(client, name)
+        preview_access_change(client, request)
         return
     show_lines(client.user_delete(name), f"User {name} deleted")
 
@@ -172,7 +173,9 @@ def user_grant_role(client: Client, name: str, role: str) -> None:
 @client_command
 def user_revoke_role(client: Client, name: str, role: str, *, dry_run: bool) -> None:
     """Revoke a role from a user."""
+    request = t.AuthUserRevokeRoleRequest(name, role)
+    warn_about(client.transport, request)
     if dry_run:
-        preview_role_revocation(client, name, role)
+        preview_access_change(client, request)
         return
     show_lines(client.user_revoke_role(name, role), f"Role {role} is revoked from user {name}")

@@ -7,11 +7,19 @@ from typing import BinaryIO, Final
 import click
 from msgspec.structs import replace
 
+from kvstore.cli.common.consequences import warn_about
 from kvstore.cli.common.global_options import ClientGroup, client_command
 from kvstore.cli.common.output import cell, show, show_lines, write_table
 from kvstore.client import Client
 from kvstore.errors import ConfigError, ErrorKind
-from kvstore.types import ClaimMatch, IssuerListResponse, RoleMapping, TrustedIssuer
+from kvstore.types import (
+    ClaimMatch,
+    IssuerDeleteRequest,
+    IssuerListResponse,
+    IssuerSetRequest,
+    RoleMapping,
+    TrustedIssuer,
+)
 from kvstore.util.text_encoding import decode_text
 
 _FORMS: Final = ("simple", "json")
@@ -151,6 +159,7 @@ def list_(client: Client) -> None:
 @client_command
 def delete(client: Client, name: str) -> None:
     """Stop trusting an issuer, and end the streams of its JWTs."""
+    warn_about(client.transport, IssuerDeleteRequest(name))
     show_lines(client.issuer_delete(name), f"Issuer {name} deleted")
 
 
@@ -162,6 +171,7 @@ def _find(response: IssuerListResponse, name: str) -> TrustedIssuer:
 
 
 def _store(client: Client, new: TrustedIssuer, message: str) -> None:
+    warn_about(client.transport, IssuerSetRequest(new))
     response = client.issuer_set(new)
     if response.warning:
         click.echo(f"Warning: {cell(response.warning)}", err=True)

@@ -4,16 +4,21 @@ from __future__ import annotations
 
 import click
 
-from kvstore.cli.common.dry_run import (
-    dry_run_option,
-    preview_permission_revocation,
-    preview_role_deletion,
-)
+from kvstore.cli.common.consequences import warn_about
+from kvstore.cli.common.dry_run import dry_run_option, preview_access_change
 from kvstore.cli.common.global_options import ClientGroup, client_command
 from kvstore.cli.common.output import show, show_lines, write_line
 from kvstore.cli.common.param_types import encoded, key_range, range_options
 from kvstore.client import Client, prefix_end
-from kvstore.types import OPEN_END, AuthRoleGetResponse, Permission, PermissionType
+from kvstore.types import (
+    OPEN_END,
+    AuthRoleDeleteRequest,
+    AuthRoleGetResponse,
+    AuthRoleGrantPermissionRequest,
+    AuthRoleRevokePermissionRequest,
+    Permission,
+    PermissionType,
+)
 
 
 @click.group(cls=ClientGroup)
@@ -39,8 +44,10 @@ def role_add(client: Client, name: str) -> None:
 @client_command
 def role_delete(client: Client, name: str, *, dry_run: bool) -> None:
     """Delete a role, and revoke it from all users, tokens and issuer mappings."""
+    request = AuthRoleDeleteRequest(name)
+    warn_about(client.transport, request)
     if dry_run:
-        preview_role_deletion(client, name)
+        preview_access_change(client, request)
         return
     response = client.role_delete(name)
     show_lines(response, f"Role {name} deleted")
@@ -82,7 +89,11 @@ def grant_permission(
 ) -> None:
     """Grant a role access to a key or a range of keys."""
     start, end = key_range(key, range_end, prefix=prefix, from_key=from_key)
-    response = client.role_grant_permission(name, PermissionType[kind.upper()], start, end)
+    access = PermissionType[kind.upper()]
+    # This replaces any permission for the same keys.
+    request = AuthRoleGrantPermissionRequest(name, Permission(access, start, end))
+    warn_about(client.transport, request)
+    response = client.role_grant_permission(name, access, start, end)
     show_lines(response, f"Role {name} updated")
 
 
@@ -108,8 +119,10 @@ def revoke_permission(
     Specify the key or range exactly as it was granted.
     """
     start, end = key_range(key, range_end, prefix=prefix, from_key=from_key)
+    request = AuthRoleRevokePermissionRequest(name, start, end)
+    warn_about(client.transport, request)
     if dry_run:
-        preview_permission_revocation(client, name, start, end)
+        preview_access_change(client, request)
         return
     response = client.role_revoke_permission(name, start, end)
     subject = b"range " + _range_text(start, end) if end else b"key " + start

@@ -7,11 +7,12 @@ from typing import Final
 
 import click
 
+from kvstore.cli.common.consequences import warn_about
 from kvstore.cli.common.global_options import ClientGroup, client_command
 from kvstore.cli.common.output import show, show_lines, write_table
 from kvstore.client import Client
 from kvstore.errors import UnknownOutcomeError
-from kvstore.types import TokenInfo
+from kvstore.types import TokenInfo, TokenRevokeRequest
 from kvstore.util.durations import seconds_with_days
 
 _FORMS: Final = ("simple", "json")
@@ -64,6 +65,7 @@ def list_(client: Client) -> None:
 @client_command
 def revoke(client: Client, name: str) -> None:
     """Delete a token, and end its logins and open streams."""
+    warn_about(client.transport, TokenRevokeRequest(name))
     show_lines(client.token_revoke(name), f"Token {name} revoked")
 
 

@@ -13,6 +13,7 @@ import click
 from kvstore.cli.common.escaping import escape_bytes, escape_text, write_lines
 from kvstore.cli.common.output import counted, show
 from kvstore.client import Client, KvError, Store
+from kvstore.clientutil.consequences import Reader, summary_of
 from kvstore.clientutil.permissions import (
     DENIED,
     check_deletable,
@@ -21,13 +22,21 @@ from kvstore.clientutil.permissions import (
     describe_range,
 )
 from kvstore.clientutil.policies import Policies
-from kvstore.errors import Code, ErrorKind
-from kvstore.types import DeleteRangeRequest, Member, RangeResponse
+from kvstore.errors import ErrorKind
+from kvstore.types import (
+    AuthRoleDeleteRequest,
+    AuthRoleRevokePermissionRequest,
+    AuthUserDeleteRequest,
+    AuthUserRevokeRoleRequest,
+    DeleteRangeRequest,
+    Member,
+    RangeResponse,
+    Record,
+)
 
 F = TypeVar("F", bound=Callable[..., Any])
 
 KEYS_LISTED_MAX: Final = 1000
-_ROOT: Final = "root"
 
 
 def dry_run_option(function: F) -> F:
@@ -89,54 +98,20 @@ def preview_compaction(client: Client, revision: int) -> None:
     )
 
 
-def preview_user_deletion(client: Client, name: str) -> None:
-    """Print which roles a user would lose."""
+def preview_access_change(client: Client, request: Record) -> None:
+    """Print whom a change to a user, role, token or issuer concerns."""
     check_root(client)
-    response = client.user_get(name)
-    _protect_root(client, name)
-    roles = f"has the roles {_names(response.roles)}" if response.roles else "has no role"
-    show(response, lambda: write_lines(f"would delete user {escape_text(name)}, who {roles}"))
-
-
-def preview_role_deletion(client: Client, name: str) -> None:
-    """Print which users, tokens and issuer mappings would lose a role."""
-    check_root(client)
-    response = client.role_get(name)
-    _protect_root(client, name)
-    message = f"would delete role {escape_text(name)}, which {_holders(client, name)}"
-    services = _service_holders(client, name)
-    show(response, lambda: write_lines(message, *services))
-
-
-def preview_role_revocation(client: Client, name: str, role: str) -> None:
-    """Print which roles a user would keep."""
-    check_root(client)
-    if role == _ROOT:
-        _protect_root(client, name)
-    response = client.user_get(name)
-    if role not in response.roles:
-        raise ErrorKind.ROLE_NOT_GRANTED.error()
-    remaining = _names(other for other in response.roles if other != role) or "no role"
-    message = (
-        f"would revoke role {escape_text(role)} from user {escape_text(name)}, "
-        f"who keeps {remaining}"
-    )
-    show(response, lambda: write_lines(message))
-
-
-def preview_permission_revocation(client: Client, role: str, key: bytes, range_end: bytes) -> None:
-    """Print which users, tokens and issuer mappings would lose a permission."""
-    check_root(client)
-    response = client.role_get(role)
-    if not any(
-        (key, range_end) == (permission.key, permission.range_end) for permission in response.perm
-    ):
-        raise ErrorKind.PERMISSION_NOT_GRANTED.error()
-    message = (
-        f"would revoke access to {describe_range(key, range_end)} from role {escape_text(role)}"
-    )
-    holders, services = _holders(client, role), _service_holders(client, role)
-    show(response, lambda: write_lines(f"{message}, which {holders}", *services))
+    lines = summary_of(Reader.of(client.transport), request)
+    response: Record
+    match request:
+        case AuthUserDeleteRequest(name) | AuthUserRevokeRoleRequest(name):
+            response = client.user_get(name)
+        case AuthRoleDeleteRequest(role) | AuthRoleRevokePermissionRequest(role):
+            response = client.role_get(role)
+        case _:
+            write_lines(*lines)
+            return
+    show(response, lambda: write_lines(*lines))
 
 
 def preview_member_removal(client: Client, member_id: int) -> None:
@@ -162,41 +137,7 @@ def _removal(member: Member, voters: int) -> Iterable[str]:
     )
 
 
-def _holders(client: Client, role: str) -> str:
-    users = [user for user in client.user_list().users if role in client.user_get(user).roles]
-    return f"{_names(users)} {'has' if len(users) == 1 else 'have'}" if users else "no user has"
-
-
-def _service_holders(client: Client, role: str) -> list[str]:
-    """Return a line for each token and issuer mapping that has a role."""
-    try:
-        tokens, issuers = client.token_list().tokens, client.issuer_list().issuers
-    except KvError as error:
-        # etcd and earlier versions have neither.
-        if error.code in (Code.NOT_FOUND, Code.UNIMPLEMENTED):
-            return []
-        raise
-    holders = [f"token {token.name}" for token in tokens if role in token.roles]
-    for issuer in issuers:
-        for mapping in issuer.mappings:
-            if role in mapping.roles:
-                conditions = [f"subject {mapping.subject}"] if mapping.subject else []
-                conditions += [f"claim {claim.name}={claim.pattern}" for claim in mapping.claims]
-                holders.append(f"the mapping of issuer {issuer.name} for {', '.join(conditions)}")
-    return [f"would affect {escape_text(holder)}" for holder in holders]
-
-
-def _protect_root(client: Client, name: str) -> None:
-    """Reject the removal of root while authentication is enabled."""
-    if name == _ROOT and client.auth_status().enabled:
-        raise ErrorKind.INVALID_AUTH_MANAGEMENT.error()
-
-
 def _listed(keys: list[bytes], count: int) -> Iterable[str]:
     yield from map(escape_bytes, keys[:KEYS_LISTED_MAX])
     if count > KEYS_LISTED_MAX:
         yield f"… and {count - KEYS_LISTED_MAX:,} more"
-
-
-def _names(names: Iterable[str]) -> str:
-    return ", ".join(map(escape_text, names))

@@ -6,6 +6,7 @@ import sys
 from collections.abc import Callable, Iterable, Sequence
 
 from kvstore.cli.common.global_options import current_options
+from kvstore.clientutil.quoting import counted as counted
 from kvstore.clientutil.quoting import quoted
 from kvstore.types import KeyValue, Record
 
@@ -90,8 +91,3 @@ def size_text(size_bytes: int) -> str:
 def duration_text(seconds: float) -> str:
     """Format a duration the way Go does."""
     return f"{seconds:.3f}s" if seconds >= 1 else f"{seconds * 1000:.3f}ms"
-
-
-def counted(number: int, noun: str) -> str:
-    """Format a count with its noun: ``1 key``, ``1,300 keys``."""
-    return f"{number:,} {noun}{'' if number == 1 else 's'}"

@@ -10,13 +10,15 @@ from typing import Final
 
 import click
 
+from kvstore.cli.common.consequences import warn_about
 from kvstore.cli.common.dry_run import check_message, dry_run_option
 from kvstore.cli.common.global_options import ClientCommand, client_command, current_options
 from kvstore.cli.common.message import message_option
+from kvstore.cli.common.param_types import encoded
 from kvstore.client import Client, Item, KvError, Store, op
-from kvstore.client.kv import KeyOperations
 from kvstore.client.recipes.gateway_status import gateways, wait_gateways
 from kvstore.client.transport.sync_bridge import run
+from kvstore.clientutil.consequences import KeyChanges
 from kvstore.clientutil.permissions import check_writable
 from kvstore.errors import ConfigError, ErrorKind
 from kvstore.gateway.config.document_types import (
@@ -27,9 +29,6 @@ from kvstore.gateway.config.document_types import (
     key_of_file,
     name_of,
 )
-from kvstore.gateway.config.route_parser import ROUTES
-from kvstore.gateway.dry_run import apply_fallbacks, build_table, document_errors
-from kvstore.gateway.routing.exposure import deletion_warnings
 from kvstore.types import Compare, RequestOp
 
 SIMPLE: Final = ("simple",)
@@ -64,6 +63,7 @@ def apply(client: Client, paths: tuple[Path, ...], *, wait: bool) -> int:
     """
     documents = read_files(paths)
     store = Store(client.transport)
+    _warn_about_files(store, documents)
     revisions = write(store, documents)
     return wait_until_applied(store, revisions) if wait else 0
 
@@ -74,7 +74,9 @@ def apply(client: Client, paths: tuple[Path, ...], *, wait: bool) -> int:
 def diff(client: Client, paths: tuple[Path, ...]) -> int:
     """Show what apply would change; exit with 1 on differences."""
     documents = read_files(paths)
-    stored = read_stored(Store(client.transport))
+    store = Store(client.transport)
+    stored = read_stored(store)
+    _warn_about_files(store, documents)
     changed = False
     for key, data in documents.items():
         item = stored.get(key)
@@ -121,17 +123,16 @@ def delete(
 ) -> int:
     """Delete documents atomically; fail if any does not exist.
 
-    Warns if deleting a route with allow exposes its service. Use --dry-run to check first.
+    Warns if this exposes a service or revokes credentials. Use --dry-run to check first.
     """
     store = Store(client.transport)
     keys = {_key_of(name): name for name in names}
-    warnings = [f"warning: {each}\n" for each in _exposure_warnings(store, keys)]
+    warn_about(store.transport, KeyChanges.of((encoded(key), None) for key in keys))
     if dry_run:
         _require_existing(store, keys)
         check_writable(store.transport, map(str.encode, keys))
         check_message(client, [key.encode() for key in keys], message)
         print(*(f"would delete {name_of(key)}" for key in keys), sep="\n")
-        sys.stderr.writelines(warnings)
         return 0
     done = _transact(store, [op.exists(key) for key in keys], [op.delete(key) for key in keys])
     if not done:
@@ -139,22 +140,12 @@ def delete(
         raise click.ClickException("the documents were modified concurrently; try again")
     for key in keys:
         print(f"{name_of(key)} deleted")
-    sys.stderr.writelines(warnings)
     return wait_until_applied(store, dict.fromkeys(keys, done)) if wait else 0
 
 
-def _exposure_warnings(store: Store, keys: Iterable[str]) -> list[str]:
-    names = [key.removeprefix(ROUTES) for key in keys if key.startswith(ROUTES)]
-    if not names:
-        return []
-    try:
-        stored = {item.key_bytes: item.value for item in store.items(ROUTES)}
-        run(apply_fallbacks(KeyOperations(store.transport), stored, document_errors(stored), 0))
-    except KvError as error:
-        if error != ErrorKind.PERMISSION_DENIED.error():
-            raise
-        return [f"cannot check whether this exposes a service without permission to read {ROUTES}"]
-    return deletion_warnings(build_table(stored), names)
+def _warn_about_files(store: Store, documents: Mapping[str, bytes]) -> None:
+    values = ((encoded(key), data) for key, data in documents.items())
+    warn_about(store.transport, KeyChanges.of(values))
 
 
 def _require_existing(store: Store, keys: Mapping[str, str]) -> None:

@@ -8,6 +8,7 @@ from typing import Final
 
 import click
 
+from kvstore.cli.common.consequences import warn_about
 from kvstore.cli.common.escaping import escape_bytes, escape_text, write_lines
 from kvstore.cli.common.global_options import ClientCommand, client_command, current_options
 from kvstore.cli.common.message import message_option
@@ -17,6 +18,7 @@ from kvstore.cli.keys.diff import difference, is_text, shortened
 from kvstore.cli.keys.editor import Draft
 from kvstore.cli.keys.merge import YOURS, is_marked, merge
 from kvstore.client import Client, Item, Store, attributed
+from kvstore.clientutil.consequences import KeyChanges
 from kvstore.clientutil.policies import Policies
 from kvstore.errors import ErrorKind, KvError
 
@@ -94,6 +96,7 @@ class Editing:
                     "closed, such as EDITOR='code --wait'"
                 )
             return True
+        warn_about(self._store.transport, KeyChanges.of([(self._key, value)]))
         try:
             revision, newer = self._save_with_message(value)
         except KvError as error:

@@ -10,6 +10,7 @@ from typing import Any
 import click
 
 import kvstore.types as t
+from kvstore.cli.common.consequences import warn_about
 from kvstore.cli.common.dry_run import dry_run_option, preview_deletion
 from kvstore.cli.common.global_options import ClientCommand, client_command, current_options
 from kvstore.cli.common.message import message_option
@@ -18,6 +19,7 @@ from kvstore.cli.common.param_types import LEASE_ID, encoded, key_range, range_o
 from kvstore.cli.common.time_options import revision_at, time_option
 from kvstore.client import Client
 from kvstore.client.transport import json_codec
+from kvstore.clientutil.consequences import Delete, KeyChanges
 
 
 @click.command(cls=ClientCommand)
@@ -38,6 +40,8 @@ def put(client: Client, **options: Any) -> None:
     from_stdin = options["value"] in (None, "-") and not options["ignore_value"]
     content = sys.stdin.buffer.read() if from_stdin else None
     request = put_request(options, content)
+    if not request.ignore_value:
+        warn_about(client.transport, KeyChanges.of([(request.key, request.value)]))
     response = client.put(
         request.key,
         request.value,
@@ -195,6 +199,7 @@ def _range(options: Mapping[str, Any]) -> tuple[bytes, bytes]:
 def delete(client: Client, *, dry_run: bool, **options: Any) -> None:
     """Delete KEY, or the keys from KEY up to RANGE_END."""
     request = delete_request(options)
+    warn_about(client.transport, KeyChanges(deletes=[Delete(request.key, request.range_end)]))
     if dry_run:
         preview_deletion(client, request, options["message"])
         return

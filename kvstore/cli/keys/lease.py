@@ -8,6 +8,7 @@ from functools import partial
 
 import click
 
+from kvstore.cli.common.consequences import warn_about
 from kvstore.cli.common.dry_run import dry_run_option, preview_revocation
 from kvstore.cli.common.global_options import ClientGroup, client_command
 from kvstore.cli.common.output import show_lines
@@ -16,7 +17,7 @@ from kvstore.cli.keys.following import StatusReporter
 from kvstore.client import Client, ClusterChangedError
 from kvstore.clientutil.retry import print_status
 from kvstore.errors import Code, KvError
-from kvstore.types import ResponseHeader
+from kvstore.types import LeaseRevokeRequest, ResponseHeader
 
 
 @click.group(cls=ClientGroup)
@@ -40,6 +41,7 @@ def grant(client: Client, ttl: int, lease_id: int) -> None:
 @client_command
 def revoke(client: Client, lease_id: int, *, dry_run: bool) -> None:
     """Revoke a lease and delete its keys."""
+    warn_about(client.transport, LeaseRevokeRequest(lease_id))
     if dry_run:
         preview_revocation(client, lease_id)
         return

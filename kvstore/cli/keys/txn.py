@@ -18,6 +18,7 @@ from typing import BinaryIO, Final
 import click
 
 import kvstore.types as t
+from kvstore.cli.common.consequences import print_warnings
 from kvstore.cli.common.dry_run import check_message, dry_run_option, preview_deletion
 from kvstore.cli.common.escaping import escape_bytes, write_lines
 from kvstore.cli.common.global_options import ClientCommand, client_command
@@ -27,6 +28,7 @@ from kvstore.cli.common.pflag import FlagsCommand
 from kvstore.cli.keys import kv
 from kvstore.cli.keys.txn_parser import comparison, trimmed, words
 from kvstore.client import Client
+from kvstore.clientutil.consequences import Delete, KeyChanges, Put, Reader, warnings_for
 from kvstore.util.text_encoding import decode_text
 
 _RESULTS: Final = {
@@ -92,11 +94,31 @@ def txn(client: Client, message: str, *, interactive: bool, dry_run: bool) -> No
         [request_of(line) for line in success],
         [request_of(line) for line in failure],
     )
+    _warn(client, request)
     if dry_run:
         _show_dry_run(client, request, message)
         return
     response = client.txn(request.compare, request.success, request.failure)
     show(response, lambda: _show(response))
+
+
+def _warn(client: Client, request: t.TxnRequest) -> None:
+    """Print the warnings about the branch that would run now."""
+    reader = Reader.of(client.transport)
+    success, failure = (
+        warnings_for(reader, _changes(branch)) for branch in (request.success, request.failure)
+    )
+    if success or failure:
+        print_warnings(success if client.txn(request.compare, []).succeeded else failure)
+
+
+def _changes(branch: list[t.RequestOp]) -> KeyChanges:
+    puts = [one.request_put for one in branch if one.request_put is not None]
+    deletes = [one.request_delete_range for one in branch if one.request_delete_range is not None]
+    return KeyChanges(
+        [Put(put.key, put.value) for put in puts if not put.ignore_value],
+        [Delete(each.key, each.range_end) for each in deletes],
+    )
 
 
 def _show_dry_run(client: Client, request: t.TxnRequest, message: str) -> None:

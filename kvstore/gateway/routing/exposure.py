@@ -1,8 +1,8 @@
-"""Warnings about the services that deleting a route with ``allow`` would expose."""
+"""Warnings about the services that deleting or changing a route with ``allow`` would expose."""
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Mapping
 from itertools import product, zip_longest
 
 from kvstore.gateway.routing.matchers import Conditions
@@ -16,30 +16,42 @@ _UNNAMED = b"?"
 
 def deletion_warnings(table: RoutingTable, names: Collection[str]) -> list[str]:
     """Describe each way to reach a protected service without credentials once routes are gone."""
-    warnings = [
-        f"route {name} is invalid but has allow; deleting it may let any client call its service"
-        for name in names
-        if name in table.invalid and "allow" in table.invalid[name].words
-    ]
+    return list(exposure_warnings(table, dict.fromkeys(names)))
+
+
+def exposure_warnings(
+    table: RoutingTable, changes: Mapping[str, GatewayRoute | None]
+) -> Iterator[str]:
+    """Describe what changes to routes expose. None deletes a route."""
+    verbs = {name: "changing" if new else "deleting" for name, new in changes.items()}
+    for name, new in changes.items():
+        is_open = new is None or not new.policy.rules
+        if is_open and name in table.invalid and "allow" in table.invalid[name].words:
+            yield (
+                f"route {name} is invalid but has allow; {verbs[name]} it may let any client call "
+                "its service"
+            )
     before = table.routes
-    routes = [before.by_name[name] for name in names if name in before.by_name]
+    routes = [before.by_name[name] for name in changes if name in before.by_name]
     protected = [route for route in routes if route.policy.rules]
     if not protected:
-        return warnings
-    after = table.with_routes(dict.fromkeys(names)).routes
+        return
+    after = table.with_routes(changes).routes
+    open_routes: dict[str, list[GatewayRoute]] = {}
+    for other in after.by_name.values():
+        for service in () if other.policy.rules else other.services:
+            open_routes.setdefault(service, []).append(other)
     for route in protected:
         for service in dict.fromkeys(target.service for target in route.targets):
-            exposes = f"deleting route {route.name} exposes service {service}: any client can"
+            exposes = f"{verbs[route.name]} route {route.name} exposes service {service}"
             if service not in after.closed:
-                warnings.append(f"{exposes} then call it by name, except on --listen-public")
-            warnings += [
-                f"{exposes} then reach it through route {other.name}, which has no allow"
-                for other in after.by_name.values()
-                if not other.policy.rules
-                and any(target.service == service for target in other.targets)
-                and _takes_over(other, route, before, after)
-            ]
-    return warnings
+                yield f"{exposes}: any client can then call it by name, except on --listen-public"
+            for other in open_routes.get(service, ()):
+                if _takes_over(other, route, before, after):
+                    yield (
+                        f"{exposes}: any client can then reach it through route {other.name}, "
+                        "which has no allow"
+                    )
 
 
 def _takes_over(other: GatewayRoute, deleted: GatewayRoute, before: Routes, after: Routes) -> bool:

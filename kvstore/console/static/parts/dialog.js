@@ -6,9 +6,10 @@ import { h } from "../lib/dom.js";
  * Show a dialog and wait until it closes.
  * @param {Array<{text, value, danger, plain}>} buttons the first is the default
  * @param {string} close the label of the dismiss button
+ * @param {Promise<boolean>} warned resolves to whether a pending check added a warning to the content
  * @returns {Promise<*>} the value of the chosen button; undefined if dismissed
  */
-export function showDialog(title, content, buttons, close = "Cancel") {
+export function showDialog(title, content, buttons, close = "Cancel", warned = null) {
   return new Promise((resolve) => {
     const heading = h("h2", { id: "dialog-title" }, title);
     const form = h("form", { method: "dialog" }, heading, content);
@@ -23,8 +24,14 @@ export function showDialog(title, content, buttons, close = "Cancel") {
         text,
       ),
     );
-    const choose = (value) => {
+    let pending = warned;
+    warned?.then(() => {
+      pending = null;
+    });
+    const choose = async (value) => {
       if (!form.reportValidity()) return;
+      // A choice made before a warning appeared does not count.
+      if (pending && (await pending)) return;
       response = value;
       dialog.close();
     };
@@ -44,8 +51,8 @@ export function showDialog(title, content, buttons, close = "Cancel") {
 }
 
 /** Ask for confirmation; return true if it is given. */
-export async function confirm(title, content, action, { danger = false } = {}) {
-  return (await showDialog(title, content, [{ text: action, value: true, danger }])) === true;
+export async function confirm(title, content, action, { danger = false, warned = null } = {}) {
+  return (await showDialog(title, content, [{ text: action, value: true, danger }], "Cancel", warned)) === true;
 }
 
 /** Show a message that the user must dismiss. */

@@ -4,7 +4,7 @@ import { printable } from "../lib/bytes.js";
 import { fill, h } from "../lib/dom.js";
 import { plural } from "../lib/format.js";
 import { kindOf, validatePlan } from "../lib/plan.js";
-import { confirm } from "./dialog.js";
+import { confirmAction, keyChanges, prefixDeletion } from "./consequences.js";
 import { messageField } from "./message_field.js";
 import { attempt } from "./notice.js";
 import { fitsOneTransaction, runPlan, splitWarning } from "./plan_run.js";
@@ -37,7 +37,7 @@ function labelOf(verb, entries) {
 /**
  * @param {Array<object>} entries at least one; see lib/plan.js
  * @param {object} options `verb` labels the button; `prefix` must be typed to confirm many deletions; `about`
- *     summarizes the selected entries; `refresh` rebuilds the plan; `runAll`, if given, applies the whole plan in one
+ *     summarizes the selected entries; `refresh` rebuilds the plan; `runAll`, if given, deletes the whole prefix in one
  *     request and receives the element to report into and the message; `policies` covers all keys of the plan; for
  *     `detail`, see `planView`
  * @returns {Array<Element>}
@@ -75,7 +75,8 @@ export function planForm(entries, { signal, verb, prefix, about, refresh, runAll
     const spanning = report.writes ? spanningWarning(report.writes, policies, signal) : h("p.quiet", {}, "The change is too large to check the rules that span keys.");
     const [label, deletions] = [labelOf(verb, chosen), deletionsIn(chosen)];
     const content = [about(chosen), spanning, typedConfirmation(prefix, deletions), message.element, h("p", {}, whole ? ATOMIC : IN_PARTS)];
-    if (!(await confirm(`${label}?`, content, label, { danger: deletions > 0 }))) return;
+    const action = isAll(chosen) ? prefixDeletion(prefix) : keyChanges(chosen);
+    if (!(await confirmAction(action, `${label}?`, content, label, { danger: deletions > 0 }))) return;
     button.disabled = true;
     fill(warning);
     // The button stays disabled: the plan is outdated whether or not it completes.

@@ -15,7 +15,7 @@ import { refreshOnChange } from "../lib/long_poll.js";
 import { copyAs } from "../parts/copy_as.js";
 import { breadcrumbs } from "../parts/breadcrumbs.js";
 import { denied, readOnly } from "../parts/denied.js";
-import { confirm } from "../parts/dialog.js";
+import { confirmAction, keyChanges } from "../parts/consequences.js";
 import { messageField } from "../parts/message_field.js";
 import { attempt, errorBox, notify } from "../parts/notice.js";
 import { updateCountdowns } from "../parts/countdown.js";
@@ -242,7 +242,8 @@ class KeyScreen {
     const { key, policies, signal } = this;
     const message = messageField(policies.requiresMessage(key));
     const parts = [content, spanningWarning([{ key, value }], policies, signal), message.element];
-    return (await confirm(title, parts, action, { danger: !value })) ? message.value() : null;
+    const changes = keyChanges([{ key, after: value && { value } }]);
+    return (await confirmAction(changes, title, parts, action, { danger: !value })) ? message.value() : null;
   }
 
   /** Write only if the key still matches what the user saw. */

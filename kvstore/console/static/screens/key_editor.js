@@ -5,6 +5,7 @@ import { fill, h } from "../lib/dom.js";
 import { count, plural } from "../lib/format.js";
 import { formatJson } from "../lib/json.js";
 import { replace } from "../lib/guarded_write.js";
+import { confirmAction, confirmIfWarned, keyChanges } from "../parts/consequences.js";
 import { confirm } from "../parts/dialog.js";
 import { restoreLineEndings, toLf } from "../parts/line_endings.js";
 import { messageField } from "../parts/message_field.js";
@@ -218,10 +219,11 @@ export class Editor {
   /** Show the diff, and ask for a message and confirmation. */
   #confirmSave(value) {
     const { key, item, policies, signal } = this;
-    if (!item) return this.message.input.reportValidity();
+    const [changes, title] = [keyChanges([{ key, after: { value } }]), `Save ${printable(key)}?`];
+    if (!item) return this.message.input.reportValidity() && confirmIfWarned(changes, title, "Save");
     const lease = item.lease === "0" ? null : h("p.quiet", {}, "The key stays attached to its lease and expires with it.");
     const content = [valueDiff(item.value, value), lease, spanningWarning([{ key, value }], policies, signal), this.message.element];
-    const confirmed = confirm(`Save ${printable(key)}?`, content, "Save");
+    const confirmed = confirmAction(changes, title, content, "Save", { danger: false });
     this.message.input.focus();
     return confirmed;
   }

@@ -8,7 +8,8 @@ import { link, navigate } from "../lib/router.js";
 import { command, curl } from "../lib/snippets.js";
 import { can, session } from "../lib/session.js";
 import { copyAs } from "../parts/copy_as.js";
-import { confirm, showMessage } from "../parts/dialog.js";
+import { confirmAction } from "../parts/consequences.js";
+import { showMessage } from "../parts/dialog.js";
 import { attempt, errorBox, notify } from "../parts/notice.js";
 import { emptyState, pagination, table } from "../parts/table.js";
 import { countdown, updateCountdowns } from "../parts/countdown.js";
@@ -284,9 +285,10 @@ async function revoke(lease, then) {
     h("p.quiet", {}, "Clients that hold the lease will notice. Most acquire a new one and write their keys again."),
   );
   const label = keys.length ? `Delete ${plural(keys.length, "key")}` : "Revoke";
-  if (!(await confirm(`Revoke lease ${lease.hex}?`, content, label, { danger: true }))) return undefined;
+  const json = { ID: lease.id };
+  if (!(await confirmAction({ path: "lease/revoke", json }, `Revoke lease ${lease.hex}?`, content, label))) return undefined;
   try {
-    await call("POST", "/v3/lease/revoke", { json: { ID: lease.id } });
+    await call("POST", "/v3/lease/revoke", { json });
     notify(`Lease revoked and ${plural(keys.length, "key")} deleted`);
   } catch (error) {
     await showMessage("Could not revoke the lease", errorBox(error));

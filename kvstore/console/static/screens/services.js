@@ -12,7 +12,7 @@ import { can } from "../lib/session.js";
 import { kvPath } from "../lib/store.js";
 import { refreshOnChange } from "../lib/long_poll.js";
 import { copyAs } from "../parts/copy_as.js";
-import { confirm } from "../parts/dialog.js";
+import { confirmIfWarned, keyChanges } from "../parts/consequences.js";
 import { attempt, notify } from "../parts/notice.js";
 import { emptyState, noWrap, pagination, table } from "../parts/table.js";
 import { countdown, updateCountdowns } from "../parts/countdown.js";
@@ -141,7 +141,7 @@ async function openService({ view, route, signal, title }) {
 
   const show = () => {
     const ready = instances.filter(isServing).length;
-    rows.show(instances.map((instance) => instanceRow(instance, gateways, (draining) => drain(instance, draining, ready))));
+    rows.show(instances.map((instance) => instanceRow(instance, gateways, (draining) => drain(instance, draining))));
     const rates = gateways?.length ? `, ${ratesOf(gateways, name)[0].toFixed(1)} requests per second` : "";
     fill(summary, `${plural(instances.length, "instance")}, ${count(ready)} serving${rates}`);
   };
@@ -158,8 +158,10 @@ async function openService({ view, route, signal, title }) {
     await times.refresh();
     return result.revision;
   };
-  const drain = async (instance, draining, ready) => {
-    if (draining && ready === 1 && isServing(instance) && !(await confirmLast(instance))) return;
+  const drain = async (instance, draining) => {
+    // For traffic, draining an instance is the same as deleting it.
+    const removal = keyChanges([{ key: instance.bytes, after: null }]);
+    if (draining && !(await confirmIfWarned(removal, `Drain ${printable(instance.name)}?`, "Drain"))) return;
     await attempt(failure, async () => {
       const path = `/v1/services/${encodeURIComponent(instance.service)}/${encodeURIComponent(instance.name)}`;
       await call("PUT", `${path}?draining=${draining}`);
@@ -185,15 +187,6 @@ function snippetsOf(name) {
     kvstore: command("service list", [], name),
     Python: program(`for instance in db.instances(${python(name)}):`, "    print(instance)"),
   };
-}
-
-function confirmLast(instance) {
-  return confirm(
-    `Drain the last instance of ${instance.service}?`,
-    h("p", {}, "No other instance is serving. Gateways will respond to requests for this service with 503."),
-    "Drain",
-    { danger: true },
-  );
 }
 
 function instanceRow(instance, gateways, drain) {

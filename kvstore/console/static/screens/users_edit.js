@@ -3,10 +3,18 @@
 import { printable, toBase64 } from "../lib/bytes.js";
 import { h } from "../lib/dom.js";
 import { call } from "../lib/http.js";
-import { ROOT, auth, describeRange, kindsOf, rangeOf, readUser } from "../lib/permissions.js";
+import { ROOT, auth, rangeOf, readUser } from "../lib/permissions.js";
 import { isRoot, session } from "../lib/session.js";
+import { confirmAction, confirmIfWarned } from "../parts/consequences.js";
 import { confirm } from "../parts/dialog.js";
 import { attempt, notify } from "../parts/notice.js";
+
+/** Make a call to the auth API if the user confirms its consequences; return whether it was made. */
+async function confirmed(path, json, title, label, content = null) {
+  if (!(await confirmAction({ path: `auth/${path}`, json }, title, content, label))) return false;
+  await auth(path, json);
+  return true;
+}
 
 // --- Users -------------------------------------------------------------------------------------
 
@@ -37,9 +45,7 @@ export async function changePassword(name) {
 }
 
 export async function deleteUser(name) {
-  const text = h("p", {}, "Clients will no longer be able to log in as this user.");
-  if (!(await confirm(`Delete the user ${printable(name)}?`, text, "Delete", { danger: true }))) return false;
-  await auth("user/delete", { name });
+  if (!(await confirmed("user/delete", { name }, `Delete the user ${printable(name)}?`, "Delete"))) return false;
   notify(`User ${name} deleted`);
   return true;
 }
@@ -51,12 +57,8 @@ export async function grantRole(name, roles) {
   return true;
 }
 
-export async function revokeRole(name, role) {
-  const loss = role === ROOT ? "no longer be able to manage users and members" : "have only the permissions of their other roles";
-  const text = h("p", {}, `This user will ${loss}.`);
-  if (!(await confirm(`Revoke the role ${printable(role)} from ${printable(name)}?`, text, "Revoke", { danger: true }))) return false;
-  await auth("user/revoke", { name, role });
-  return true;
+export function revokeRole(name, role) {
+  return confirmed("user/revoke", { name, role }, `Revoke the role ${printable(role)} from ${printable(name)}?`, "Revoke");
 }
 
 // --- Roles -------------------------------------------------------------------------------------
@@ -72,28 +74,23 @@ export async function addRole() {
   return true;
 }
 
-export async function deleteRole(role) {
-  const text = h("p", {}, "The role is revoked from all users who have it.");
-  if (!(await confirm(`Delete the role ${printable(role)}?`, text, "Delete", { danger: true }))) return false;
-  await auth("role/delete", { role });
-  return true;
+export function deleteRole(role) {
+  return confirmed("role/delete", { role }, `Delete the role ${printable(role)}?`, "Delete");
 }
 
 export async function grantPermission(role) {
   const permission = permissionFields();
   const text = h("p.quiet", {}, "This replaces any existing permission for the same keys.");
   if (!(await confirm(`Grant the role ${printable(role)} a permission`, [permission.element, text], "Grant"))) return false;
-  await auth("role/grant", { name: role, perm: permission.value() });
+  const json = { name: role, perm: permission.value() };
+  if (!(await confirmIfWarned({ path: "auth/role/grant", json }, `Replace a permission of ${printable(role)}?`, "Replace"))) return false;
+  await auth("role/grant", json);
   return true;
 }
 
-export async function revokePermission(role, permission) {
-  const keys = describeRange(permission);
-  const loss = `Users with this role will no longer be able to ${kindsOf(permission)} ${keys.label} `;
-  const text = h("p", {}, loss, h("code", {}, keys.text), ", unless another permission allows it.");
-  if (!(await confirm(`Revoke a permission of ${printable(role)}?`, text, "Revoke", { danger: true }))) return false;
-  await auth("role/revoke", { role, key: toBase64(permission.key), range_end: toBase64(permission.end) });
-  return true;
+export function revokePermission(role, { key, end }) {
+  const json = { role, key: toBase64(key), range_end: toBase64(end) };
+  return confirmed("role/revoke", json, `Revoke a permission of ${printable(role)}?`, "Revoke");
 }
 
 // --- Fields ------------------------------------------------------------------------------------
@@ -187,8 +184,5 @@ async function enableAuth({ users, roles }) {
 }
 
 async function disableAuth() {
-  const text = h("p", {}, "Any client that can reach this cluster will have full access. Users and roles are kept.");
-  if (!(await confirm("Disable authentication?", text, "Disable", { danger: true }))) return;
-  await auth("disable");
-  location.reload();
+  if (await confirmed("disable", {}, "Disable authentication?", "Disable", h("p", {}, "Users and roles are kept."))) location.reload();
 }

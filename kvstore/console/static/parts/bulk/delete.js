@@ -8,8 +8,8 @@ import { KEYS_MAX, countPrefix, listPrefix } from "../../lib/listing.js";
 import { readPolicies } from "../../lib/policies.js";
 import { command, curl, program, python } from "../../lib/snippets.js";
 import { kvPath } from "../../lib/store.js";
+import { confirmAction, prefixDeletion } from "../consequences.js";
 import { copyAs } from "../copy_as.js";
-import { confirm } from "../dialog.js";
 import { messageField } from "../message_field.js";
 import { attempt, errorBox } from "../notice.js";
 import { planForm, typedConfirmation } from "../plan_form.js";
@@ -43,7 +43,7 @@ async function showSample(prefix, { number, revision, policies, signal, runAll }
   const remove = async () => {
     const message = messageField(policies.requiresMessageUnder(prefix));
     const content = [deletionSummary(prefix, number), typedConfirmation(prefix, number), message.element];
-    if (!(await confirm("Delete these keys?", content, `Delete ${plural(number, "key")}`, { danger: true }))) return;
+    if (!(await confirmAction(prefixDeletion(prefix), "Delete these keys?", content, `Delete ${plural(number, "key")}`))) return;
     button.disabled = true;
     await runAll(outcome, message.value());
   };

@@ -6,6 +6,7 @@ import { plural } from "../../lib/format.js";
 import { ApiError } from "../../lib/http.js";
 import { itemsOf, listUserKeys, nameOf } from "../../lib/listing.js";
 import { readPolicies } from "../../lib/policies.js";
+import { consequences, keyChanges } from "../consequences.js";
 import { canAccessPrefix, prefixField } from "../prefix.js";
 import { planForm } from "../plan_form.js";
 import { tally } from "../plan_view.js";
@@ -62,17 +63,11 @@ async function planned({ prefix, target, overwrite, isRename, signal, refresh })
   const form = entries.length ? planForm(entries, { signal, verb: isRename ? "Rename" : "Copy", about, refresh, policies }) : null;
   return [
     prefix.at(-1) === SLASH ? slashWarning(target, entries.map(({ key }) => key.subarray(target.length))) : null,
-    exposureWarning(entries.filter(({ key, after }) => policies.isSecret(after.source.key) && !policies.isSecret(key)).length),
+    consequences(keyChanges(entries)).element,
     skippedList(`${plural(skipped.length, "key")} skipped because the new name exists`, skipped),
     summary(entries, isRename),
     form,
   ];
-}
-
-function exposureWarning(number) {
-  if (!number) return null;
-  const advice = "The target has no secret policy. Create one first to keep the values masked.";
-  return h("div.problem.warning", {}, h("strong", {}, `${plural(number, "secret")} will not be masked under the new name`), h("p", {}, advice));
 }
 
 function summary(entries, isRename) {

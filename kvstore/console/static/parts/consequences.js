@@ -1,0 +1,66 @@
+// The consequences of an action, which the node computes with the same code as the command line.
+//
+// An action is {path, json}: the /v3 call that is about to be made, or the result of `keyChanges`.
+
+import { bytesOf, equal, startsWith, toBase64 } from "../lib/bytes.js";
+import { fill, h } from "../lib/dom.js";
+import { fetchJson } from "../lib/http.js";
+import { endOf } from "../lib/session.js";
+import { confirm } from "./dialog.js";
+
+const CHECK_MS = 12000;
+/** The node looks at values only under these prefixes, so others are not sent. */
+const INTERPRETED = ["gateway/", "services/"].map(bytesOf);
+
+/**
+ * Describe changes to keys as an action; null if there is nothing to check.
+ * @param {Array<{key, end, after, removes}>} entries as in lib/plan.js; `end` extends a deletion to a range
+ */
+export function keyChanges(entries) {
+  const [puts, deletes] = [[], []];
+  for (const { key, end, after, removes } of entries) {
+    const isCopy = after?.source && !equal(after.source.key, key);
+    if (!after) deletes.push({ key: toBase64(key), range_end: end && toBase64(end) });
+    else if (isCopy || INTERPRETED.some((prefix) => startsWith(key, prefix))) puts.push({ key: toBase64(key), ...contentOf(after) });
+    if (removes) deletes.push({ key: toBase64(removes.key) });
+  }
+  return puts.length || deletes.length ? { path: "keys", json: { puts, deletes } } : null;
+}
+
+/** Describe the deletion of all keys under a prefix as an action. */
+export const prefixDeletion = (prefix) => keyChanges([{ key: prefix, end: endOf(prefix), after: null }]);
+
+const contentOf = ({ value, source }) => (source ? { source: toBase64(source.key), revision: source.revision } : { value: toBase64(value) });
+
+/**
+ * Ask the node for the consequences of an action.
+ * @returns {{element, warned}} `element` shows them once they arrive; `warned` resolves to whether it has a warning
+ */
+export function consequences(action) {
+  if (!action) return { element: null, warned: null };
+  const element = h("div.consequences", { "aria-live": "polite" }, h("p.quiet", {}, "Checking the consequences…"));
+  const options = { json: action.json, reads: true, signal: AbortSignal.timeout(CHECK_MS) };
+  const warned = fetchJson("POST", `/ui/consequences/${action.path}`, options)
+    .catch((error) => ({ summary: [], warnings: [`cannot check the consequences: ${error.detail || error.message}`] }))
+    .then(({ summary, warnings }) => {
+      const list = h("ul.violations", { "aria-label": "Warnings" }, warnings.map((warning) => h("li", {}, warning)));
+      const box = warnings.length ? h("div.problem.warning", {}, h("strong", {}, "Warning"), list) : null;
+      fill(element, summary.map((line) => h("p", {}, `This ${line}.`)), box);
+      return warnings.length > 0;
+    });
+  return { element, warned };
+}
+
+/** Ask for confirmation with the consequences of an action above `content`. */
+export function confirmAction(action, title, content, label, { danger = true } = {}) {
+  const { element, warned } = consequences(action);
+  return confirm(title, [element, content], label, { danger, warned });
+}
+
+/** Ask for confirmation only if an action has warnings; return true to proceed. */
+export async function confirmIfWarned(action, title, label) {
+  const { element, warned } = consequences(action);
+  const place = location.hash;
+  if (!(await warned)) return true;
+  return location.hash === place && !document.querySelector("dialog[open]") && confirm(title, element, label, { danger: true });
+}

@@ -1,0 +1,402 @@
+"""Commands warn about what they break or expose, with and without ``--dry-run``."""
+
+from __future__ import annotations
+
+import io
+import json
+import shlex
+import sys
+
+import pytest
+
+from kvstore import types as t
+from kvstore.client import Client, UnreachableError, op
+from kvstore.clientutil import consequences
+from kvstore.clientutil.consequences import Delete, KeyChanges, Put, Reader, warnings_for
+from kvstore.clientutil.consequences import reader as limits
+from kvstore.errors import Code, ErrorKind, KvError
+from tests.kvstore.cli.conftest import ask_in_memory
+from tests.kvstore.rpc.credentials.support import key_set
+
+pytest_plugins = ["kvstore.testing.fixtures"]
+
+OPEN = "path: /invoices/*\nservice: billing\n"
+PROTECTED = OPEN + "allow: {groups: [staff], consumers: [bob, 'id:eve']}\n"
+ROUTE = "gateway/routes/invoices"
+EXPOSED = "route invoices exposes service billing: any client can then "
+BY_NAME = f"{EXPOSED}call it by name, except on --listen-public"
+LAST = "service web loses its last available instance: gateways respond to its requests with 503"
+ISSUER = "issuer: https://id.test\naudience: shop\nkeys: []\n"
+
+
+def api_keys(*digits):
+    return "keys:\n" + "".join(f"  - sha256: '{str(digit) * 64}'\n" for digit in digits)
+
+
+@pytest.fixture
+def warned(run):
+    """Return a function that runs a command, expects it to succeed, and returns its warnings."""
+
+    def warned(command):
+        code, out, err = run(*shlex.split(command))
+        assert (code, b"warning" in out) == (0, False), err
+        lines = err.splitlines()
+        return [line.removeprefix("warning: ") for line in lines if line.startswith("warning: ")]
+
+    return warned
+
+
+def rename(db, old, new):
+    changes = KeyChanges([Put(new.encode(), source=old.encode())], [Delete(old.encode())])
+    return warnings_for(Reader.of(db.transport), changes)
+
+
+# --- Gateway documents ----------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        "gateway delete invoices",
+        f"del {ROUTE}",
+        "del gateway/ --prefix",
+        "del g h",
+        "del a --from-key",
+        "del '' --prefix",
+        "lease revoke 7",
+        "revert 2",
+        "apply {empty} --prefix gateway/routes/ --prune --yes",
+    ],
+)
+def test_every_way_to_delete_a_protected_route_warns(warned, db, tmp_path, command):
+    lease = "--lease 7" if command.startswith("lease") else ""
+    (tmp_path / "routes.yaml").write_text("other: 'service: web'")
+    command = command.format(empty=tmp_path / "routes.yaml")
+    warned("lease grant 60 --id 7")
+    warned(f"put {ROUTE} {shlex.quote(PROTECTED)} {lease}")
+    assert warned(f"{command} --dry-run") == [f"deleting {BY_NAME}"]
+    assert db.get(ROUTE) is not None
+    assert warned(command) == [f"deleting {BY_NAME}"]
+    assert db.get(ROUTE) is None
+
+
+def test_transaction_warns_only_about_the_branch_that_runs(warned, db, monkeypatch):
+    db.put(ROUTE, PROTECTED)
+    for version, expected in ((1, []), (0, [f"deleting {BY_NAME}"])):
+        typed = f'ver("absent") = "{version}"\n\ndel {ROUTE}\n\nput a b\n\n'
+        monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO(typed.encode())))
+        assert warned("txn") == expected
+
+
+def test_removing_allow_from_a_route_warns(warned, db, run, tmp_path):
+    expected = [
+        f"changing {BY_NAME}",
+        f"changing {EXPOSED}reach it through route invoices, which has no allow",
+    ]
+    (file := tmp_path / "invoices.yaml").write_text(OPEN)
+    for command in (f"put {ROUTE} {shlex.quote(OPEN)}", f"gateway apply -f {file}"):
+        db.put(ROUTE, PROTECTED)
+        assert run("gateway", "diff", "-f", str(file))[2].count("warning: changing") == 2
+        assert warned(command) == expected
+    assert warned(f"put {ROUTE} {shlex.quote(PROTECTED)}") == []
+    assert warned(f"put {ROUTE} {shlex.quote(PROTECTED + '# a comment')}") == []
+
+
+def test_renaming_a_route_warns_only_if_it_stops_being_one(db):
+    db.put(ROUTE, PROTECTED)
+    assert rename(db, ROUTE, "gateway/routes/bills") == []
+    assert rename(db, ROUTE, "archive/invoices") == [f"deleting {BY_NAME}"]
+
+
+def test_consumer_changes_name_the_lost_credentials_and_routes(warned, db):
+    db.put(ROUTE, PROTECTED)
+    db.put("gateway/consumers/ada", "groups: [staff]\n" + api_keys(1, 2, 3))
+    db.put("gateway/consumers/bob", api_keys(4))
+    assert warned("gateway consumer add-key bob") == []
+    assert warned(f"put gateway/consumers/ada {shlex.quote(api_keys(1, 2))}") == [
+        "changing consumer ada revokes 1 API key",
+        "consumer ada loses access to route invoices",
+    ]
+    assert warned("gateway delete consumers/ada") == ["deleting consumer ada revokes 2 API keys"]
+    assert rename(db, "gateway/consumers/bob", "gateway/consumers/rob") == [
+        "consumer bob loses access to route invoices"
+    ]
+
+
+def test_invalid_edit_warns_that_it_revokes_nothing(warned, db):
+    db.put("gateway/consumers/ada", api_keys(1))
+    (warning,) = warned("put gateway/consumers/ada 'kees: []'")
+    assert warning.startswith("gateways keep the last valid version, if any, of an invalid doc")
+    assert warned("del gateway/consumers/ada") == ["deleting consumer ada revokes 1 API key"]
+
+
+def test_issuer_changes_name_the_tokens_consumers_and_routes(warned, db):
+    db.put(ROUTE, PROTECTED)
+    db.put("gateway/issuers/id", ISSUER)
+    db.put("gateway/consumers/ada", "tokens: [{issuer: id, subject: ada}]")
+    references = [
+        "the tokens of issuer id no longer identify consumer ada",
+        "the subjects of issuer id lose access to route invoices",
+    ]
+    assert rename(db, "gateway/issuers/id", "gateway/issuers/new") == references
+    assert warned("gateway delete issuers/id --dry-run") == [
+        "deleting issuer id revokes the tokens that it accepts from https://id.test",
+        *references,
+    ]
+    (warning,) = warned("gateway delete consumers/ada")
+    assert warning.startswith("deleting consumer ada does not revoke its JWTs")
+
+
+def test_compaction_warns_if_it_discards_a_last_valid_version(warned, db):
+    db.put(ROUTE, PROTECTED)
+    still_valid = db.put("other", "")
+    invalid = db.put(ROUTE, "servce: billing")
+    assert warned(f"compaction {still_valid}") == []
+    (warning,) = warned(f"compaction {invalid}")
+    assert warning.startswith(f"this discards the last valid version of {ROUTE}")
+    assert warned(f"compaction {db.put('other', '')}") == []
+
+
+# --- Instances and other keys ---------------------------------------------------------------------
+
+
+def test_only_the_last_available_instance_warns(warned, db):
+    for name in "abc":
+        db.put(f"services/web/{name}", f"{name}:80")
+    db.put("services/web/invalid", "{")
+    db.put("services/web2/a", "a:80")
+    assert warned("del services/web/ --prefix --dry-run") == [LAST]
+    assert warned("del services/web/a") == []
+    assert warned("""put services/web/b '{"address": "b:80", "weight": 0}'""") == []
+    assert warned("put services/web/c c:81") == []
+    assert warned("""put services/web/c '{"address": "c:80", "draining": true}'""") == [LAST]
+    assert warned("del services/web/ --prefix") == []
+
+
+def test_last_tcp_instance_warns_about_dns(warned, db):
+    db.put("services/db/a", "tcp://a:5432")
+    assert warned("del services/db/a") == [
+        "service db loses its last available instance: DNS returns no address for it"
+    ]
+
+
+def test_last_instance_of_a_routed_version_warns(warned, db):
+    for version in ("v1", "v2"):
+        db.put(f"services/web/{version}", f'{{"address": "a:80", "version": "{version}"}}')
+    db.put("gateway/routes/beta", "path: /beta\ntargets: [{service: web, version: v2}]")
+    assert warned("del services/web/v1 --dry-run") == []
+    (warning,) = warned("del services/web/v2")
+    assert warning.startswith("route beta loses the last available instance of service web")
+
+
+def test_releasing_a_lock_warns(warned, db):
+    warned("lease grant 60 --id 12345678abc")
+    for key in ("jobs/\x1b/12345678abc", "jobs/fffffffffff"):
+        warned(f"put {key} x --lease 12345678abc")
+    assert warned("del jobs/fffffffffff") == []
+    for command in ("del jobs/\x1b/12345678abc --dry-run", "lease revoke 12345678abc"):
+        (warning,) = warned(command)
+        assert warning.startswith(r"deleting jobs/\x1b/12345678abc releases a lock or election")
+
+
+def test_renaming_a_secret_warns_unless_the_target_is_secret(warned, db):
+    warned("policy set vault/ --secret")
+    db.put("vault/a", "x")
+    assert rename(db, "vault/a", "vault/b") == []
+    (warning,) = rename(db, "vault/a", "plain/a")
+    assert warning.startswith("1 secret will not be masked under the new name")
+
+
+def test_deleting_reserved_keys_warns(warned, db):
+    db.put("__kvstore/x", "")
+    (warning,) = warned("del '' --prefix")
+    assert warning.startswith("this deletes 1 key under __kvstore/")
+
+
+# --- Access control -------------------------------------------------------------------------------
+
+
+@pytest.fixture
+def log_in(kvstore_server, db, warned, monkeypatch, tmp_path):
+    """Enable authentication and log in as root. Return a function that logs in as a user."""
+    (keys := tmp_path / "keys.json").write_text(key_set(0))
+    for command in (
+        "user add root:root", "role add root", "user grant-role root root",
+        "role add app", "role grant-permission app readwrite app/ --prefix",
+        "role add reader", "role grant-permission reader read a --prefix",
+        "user add ann:ann", "user grant-role ann app", "user grant-role ann reader",
+        "user add bob:bob", "user grant-role bob app", "user grant-role root app",
+        "token create web --role app",
+        f"issuer set ci --issuer https://id.test --audience a --keys-file {keys}",
+        "issuer map ci --subject repo --role reader", "auth enable",
+    ):  # fmt: skip
+        assert warned(command) == []
+
+    def log_in(name):
+        store = kvstore_server.connect(user=name, password=name)
+        ask_in_memory(store, monkeypatch)
+        return store
+
+    log_in("root")
+    return log_in
+
+
+APP = "all keys that begin with app/"
+APP_LOST = [
+    f"user ann loses the permission to write {APP}",
+    f"user bob, token web lose the permission to read and write {APP}",
+]
+CI_LOST = [
+    "the mapping of issuer ci for subject repo loses the permission to read all keys that begin "
+    "with a"
+]
+
+
+@pytest.mark.parametrize(
+    ("command", "expected"),
+    [
+        ("role delete app", APP_LOST),
+        ("role revoke-permission app app/ --prefix", APP_LOST),
+        (
+            "role grant-permission app read app/ --prefix",
+            [f"user ann, user bob, token web lose the permission to write {APP}"],
+        ),
+        ("role grant-permission reader readwrite a --prefix", []),
+        ("user revoke-role ann app", APP_LOST[:1]),
+        ("user revoke-role root app", []),
+        ("user delete bob", [f"user bob loses the permission to read and write {APP}"]),
+        ("token revoke web", [f"token web loses the permission to read and write {APP}"]),
+        ("issuer delete ci", CI_LOST),
+        ("issuer unmap ci --subject repo", CI_LOST),
+        ("issuer map ci --subject repo --role reader --role app", []),
+        ("auth disable", ["any client that can reach the cluster then has full access"]),
+    ],
+)
+def test_access_changes_name_who_loses_which_permission(warned, log_in, command, expected):
+    assert warned(command) == expected
+
+
+def test_losing_the_root_role_warns(warned, log_in):
+    warned("user grant-role ann root")
+    assert warned("user revoke-role ann root --dry-run") == [
+        "user ann loses the root role, which grants full access"
+    ]
+
+
+@pytest.mark.parametrize(
+    ("user", "command"),
+    [("root", "user delete root"), ("root", "role delete none"), ("ann", "role delete app")],
+)
+def test_rejected_access_change_gives_only_its_error(run, log_in, user, command):
+    log_in(user)
+    code, _, err = run(*command.split())
+    assert (code, err.startswith("error: ")) == (1, True)
+
+
+def test_checks_reveal_nothing_that_the_user_cannot_read(warned, log_in):
+    root = log_in("root")
+    root.put(ROUTE, PROTECTED)
+    root.put("gateway/consumers/bob", api_keys(1))
+    root.put("services/web/a", "a:80")
+    for key in ("gateway/consumers/bob", "services/web/a"):
+        warned(f"role grant-permission app readwrite {key}")
+    warned(f"role grant-permission app write {ROUTE}")
+    log_in("bob")
+    assert warned("put services/web/a a:81") == []
+    assert warned("del services/web/a") == [
+        "cannot check whether this leaves a service without instances without permission to read "
+        "all its instances under services/"
+    ]
+    assert warned("del gateway/consumers/bob") == [
+        "deleting consumer bob revokes 1 API key",
+        "cannot check which routes allow consumer bob without permission to read gateway/routes/",
+    ]
+    assert warned(f"del {ROUTE}") == [
+        "cannot check whether this exposes a service without permission to read gateway/routes/"
+    ]
+
+
+# --- Maintenance, failures and limits -------------------------------------------------------------
+
+
+def failing(error):
+    def send(row, request):
+        raise error
+
+    return Reader(send)
+
+
+@pytest.mark.parametrize(
+    ("voters", "removed", "expected"),
+    [(3, 1, "no failure"), (5, 1, "only 1 failure"), (4, 1, ""), (1, 1, ""), (3, 9, "")],
+)
+def test_member_removal_warns_if_fewer_failures_are_tolerated(voters, removed, expected):
+    members = [*map(t.Member, range(1, voters + 1)), t.Member(9, isLearner=True)]
+    reader = Reader(lambda *_: t.MemberListResponse(members=members))
+    warning = f"with {voters - 1} voting members, the cluster tolerates {expected}; add another"
+    assert warnings_for(reader, t.MemberRemoveRequest(removed)) == [warning] * bool(expected)
+
+
+@pytest.mark.parametrize(("size", "quota", "count"), [(9, 8, 1), (7, 8, 0), (9, 0, 0)])
+def test_clearing_nospace_warns_while_the_quota_is_exceeded(size, quota, count):
+    reader = Reader(lambda *_: t.StatusResponse(dbSize=size, dbSizeQuota=quota))
+    request = t.AlarmRequest(t.AlarmAction.DEACTIVATE, 1, t.AlarmType.NOSPACE)
+    assert len(warnings_for(reader, request)) == count
+
+
+def test_clearing_corrupt_warns(warned, db):
+    client = Client()
+    client.transport = db.transport
+    member = client.member_list().members[0].ID
+    request = {"action": "ACTIVATE", "memberID": str(member), "alarm": "CORRUPT"}
+    db.transport.call("/v3/maintenance/alarm", json.dumps(request).encode(), safe=True)
+    (warning,) = warned("alarm disarm")
+    assert warning.startswith(f"clearing CORRUPT does not repair member {member:x}")
+
+
+def test_ordinary_keys_need_no_request():
+    changes = KeyChanges([Put(b"app/a", b"x")], [Delete(b"app/b"), Delete(b"c/", b"c0")])
+    assert warnings_for(failing(AssertionError()), changes) == []
+
+
+def test_failed_check_is_reported_unless_the_action_must_fail_too():
+    action = t.LeaseRevokeRequest(1)
+    assert warnings_for(failing(ErrorKind.NO_LEADER.error()), action) == [
+        "cannot check which keys this deletes: etcdserver: no leader"
+    ]
+    for error in (UnreachableError(Code.UNAVAILABLE, "down"), ErrorKind.AUTH_FAILED.error()):
+        with pytest.raises(KvError) as raised:
+            warnings_for(failing(error), action)
+        assert raised.value is error
+
+
+def test_servers_without_tokens_and_issuers_are_checked(log_in):
+    real = Reader.of(log_in("root").transport)
+
+    def send(row, request):
+        if row.service.startswith("kvstorepb."):
+            raise KvError(Code.NOT_FOUND, "Not Found")
+        return real.read(request, row.response)
+
+    assert warnings_for(Reader(send), t.AuthRoleDeleteRequest("app")) == [
+        APP_LOST[0],
+        f"user bob loses the permission to read and write {APP}",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("module", "limit", "enough", "message"),
+    [
+        (limits, "KEYS_MAX", 5, "it involves over 4 keys"),
+        (limits, "READS_MAX", 8, "it takes over 7 requests"),
+        (consequences, "WARNINGS_MAX", 5, "only the first 4 warnings are shown"),
+    ],
+)
+def test_exceeded_limit_is_reported(warned, db, monkeypatch, module, limit, enough, message):
+    db.txn(then=[op.put(f"services/s{number}/a", "a:80") for number in range(5)])
+    monkeypatch.setattr(limits, "PAGE_KEYS", 2)
+    monkeypatch.setattr(module, limit, enough)
+    warnings = warned("del services/ --prefix --dry-run")
+    assert [warning.split()[1] for warning in warnings] == [f"s{number}" for number in range(5)]
+    monkeypatch.setattr(module, limit, enough - 1)
+    assert warned("del services/ --prefix")[-1].endswith(message)
