@@ -11,7 +11,8 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from kvstore.types import LeaseId, LeaseLeasesRequest, PutRequest
+from kvstore.apply.snapshot_format import FORMAT
+from kvstore.types import LeaseId, LeaseLeasesRequest, PutRequest, UpgradeRequest
 from tests.checking.all_checks import check_history
 from tests.checking.history import Outcome
 from tests.checking.leases import LATE_SECONDS
@@ -33,6 +34,7 @@ from tests.support.cluster import Cluster
 from tests.support.host import Host
 from tests.support.memory_disk import PowerCutError
 from tests.support.operator import Operator
+from tests.support.upgrades import created_at, formats
 from tests.support.virtual_loop import current_process
 
 if TYPE_CHECKING:
@@ -44,6 +46,9 @@ if TYPE_CHECKING:
 
 NO_MEMBER = -1
 """The member number for events of the network or the run itself."""
+UPGRADE_EVERY = 7
+"""One seed in this many starts at the previous state format."""
+UPGRADE_PAUSE_SECONDS_MAX = 5.0
 READY_SECONDS_MAX = 30.0
 RECOVERY_SECONDS_MAX = 60.0
 """How long the cluster may take to serve and converge after the last fault."""
@@ -220,14 +225,20 @@ class World(Site):
     async def _run_phases(self) -> None:
         for host in self.cluster.hosts:
             self.situation_observer.follow_disk(host)
+        is_upgraded = self.seed % UPGRADE_EVERY == UPGRADE_EVERY - 1
         async with asyncio.timeout(READY_SECONDS_MAX):
-            await self.cluster.start()
+            with created_at(FORMAT - 1 if is_upgraded else FORMAT):
+                await self.cluster.start()
+                if is_upgraded:
+                    await self.cluster.wait(lambda: 0 not in formats(self.cluster))
             for _ in range(random.Random(f"replicas {self.seed}").choice(self.profile.replicas)):
                 host = self.cluster.new_host()
                 self.replicas.add(host)
                 await Operator(self.cluster).add(host, replica=True)
         self.working = True
         clients = self._start_workloads()
+        if is_upgraded:
+            clients.append(self.loop.create_task(self._finalize_upgrade(), name="upgrade"))
         await self._work()
         await self._recover()
         self.working = False
@@ -237,6 +248,14 @@ class World(Site):
         for client in clients:
             client.result()
         await self._check()
+
+    async def _finalize_upgrade(self) -> None:
+        """Try to raise the state format at random moments, amid the workloads and faults."""
+        rng = random.Random(f"upgrade {self.seed}")
+        client = Client(self, rng)
+        while self.working and FORMAT not in formats(self.cluster):
+            await asyncio.sleep(rng.uniform(0, UPGRADE_PAUSE_SECONDS_MAX))
+            await client.call(UpgradeRequest(finalize=True))
 
     def _start_workloads(self) -> list[asyncio.Task[None]]:
         """Start the workloads. Each is drawn independently, so removing one affects no other."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import AbstractContextManager, ExitStack
 from typing import Any
 from unittest import mock
 
@@ -13,20 +14,22 @@ from tests.support.host import Host
 from tests.support.scenario import run_scenario
 
 
+def created_at(state_format: int) -> AbstractContextManager[object]:
+    """Make all members support only an earlier format, which a new cluster then starts at."""
+    return mock.patch.object(cluster_version, "FORMAT", state_format)
+
+
 def run_upgraded(scenario: Scenario, state_format: int, **settings: Any) -> None:
     """Create a cluster at an earlier format, upgrade all members, and run a scenario."""
-    earlier = mock.patch.object(cluster_version, "FORMAT", state_format)
 
     async def upgrade(cluster: Cluster) -> None:
         await cluster.wait(lambda: formats(cluster) == {state_format})
-        earlier.stop()
+        earlier.close()
         await scenario(cluster)
 
-    earlier.start()
-    try:
+    with ExitStack() as earlier:
+        earlier.enter_context(created_at(state_format))
         run_scenario(upgrade, seed=1, **settings)
-    finally:
-        earlier.stop()
 
 
 def formats(cluster: Cluster) -> set[int]:
