@@ -283,7 +283,7 @@ def test_import_reports_the_line_of_an_invalid_document(page: Page, db: Store) -
 
 @pytest.mark.long
 def test_yaml_larger_than_one_write_is_exported_and_imported_up_to_a_limit(
-    page: Page, db: Store
+    page: Page, db: Store, tmp_path: Path
 ) -> None:
     large = {b"%d" % number: b"keys:\n" + b"x" * 700_000 for number in range(4)}
     for name, value in large.items():
@@ -293,9 +293,12 @@ def test_yaml_larger_than_one_write_is_exported_and_imported_up_to_a_limit(
     assert exported == write_document(Document(b"bulk/", large))
     db.delete(b"bulk/0")
     open_action(page, "import")
-    choose_file(page, "huge.yaml", exported + b"#" * FILE_BYTES_MAX)
+    # Pass paths: Playwright decodes a payload byte by byte in the page, which takes many seconds.
+    (tmp_path / "huge.yaml").write_bytes(exported + b"#" * FILE_BYTES_MAX)
+    (tmp_path / "keys.yaml").write_bytes(exported)
+    page.get_by_label("Choose files").set_input_files(tmp_path / "huge.yaml")
     expect(page.get_by_role("alert")).to_contain_text("exceeds the limit of 32")
-    choose_file(page, "keys.yaml", exported)
+    page.get_by_label("Choose files").set_input_files(tmp_path / "keys.yaml")
     expect(page.get_by_role("button", name="Import 1 key")).to_be_visible()
 
 
