@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING, Any
 from kvstore.auth.passwords import SALT_BYTES, check_password, check_password_length, hash_password
 from kvstore.auth.simple_tokens import SimpleTokens
 from kvstore.auth.token_config import FLAG, parse
-from kvstore.errors import Code, ErrorKind, KvError
+from kvstore.errors import ErrorKind, KvError
+from kvstore.node.internal_errors import INTERNAL_ERRORS
 from kvstore.node.login_queue import Login, LoginQueue
 from kvstore.node.sliced_task import deliver
 
@@ -130,7 +131,7 @@ class AuthWorker:
             if isinstance(result, BaseException):
                 # Log only the exception type, because the message may contain secrets.
                 log.error("failed to process a password or token: %s", type(result).__name__)
-                result = KvError(Code.INTERNAL, "kvstore: internal error")
+                result = INTERNAL_ERRORS.error()
             reply(result)
 
         if self._lane is None:

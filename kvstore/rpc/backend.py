@@ -10,7 +10,8 @@ from kvstore.apply import CommandOutcome, StateMachine
 from kvstore.auth.authorize import ANONYMOUS, Identity
 from kvstore.commands import NO_METADATA, Body, Kind, WriteMetadata
 from kvstore.config.server import ServerConfig
-from kvstore.errors import Code, ErrorKind, KvError, UnknownOutcomeError
+from kvstore.errors import ErrorKind, KvError, UnknownOutcomeError
+from kvstore.node.internal_errors import INTERNAL_ERRORS
 from kvstore.node.replication.applier import Applier
 from kvstore.node.replication.driver import Driver
 from kvstore.node.replication.proposals import Proposals
@@ -358,7 +359,7 @@ class Backend:
                 reply(self.with_compaction_hint(result))
             elif isinstance(result, BaseException):
                 log.error("internal error during a read", exc_info=result)
-                reply(KvError(Code.INTERNAL, "kvstore: internal error"))
+                reply(INTERNAL_ERRORS.error())
             else:
                 # Report the revision that was read, so a watch from the next one misses nothing.
                 result.header = self.header(revision)

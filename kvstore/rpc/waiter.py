@@ -7,7 +7,8 @@ from collections.abc import Callable, Coroutine
 from functools import partial
 from typing import Any, Final
 
-from kvstore.errors import Code, ErrorKind, KvError
+from kvstore.errors import ErrorKind, KvError
+from kvstore.node.internal_errors import INTERNAL_ERRORS
 from kvstore.rpc.context import CallContext, Reply
 from kvstore.types import Record
 
@@ -40,7 +41,7 @@ class Tasks:
             # Omit the exception's message, which may quote a secret value.
             trace = "".join(traceback.format_tb(error.__traceback__))
             log.error("internal error while handling an RPC: %s\n%s", type(error).__name__, trace)
-            reply(KvError(Code.INTERNAL, "kvstore: internal error"))
+            reply(INTERNAL_ERRORS.error())
 
     async def stop(self) -> None:
         """Give the coroutines a moment to finish, then cancel them."""

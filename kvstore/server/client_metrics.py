@@ -9,6 +9,7 @@ from kvstore.api.rpc_stats import MethodTotals
 from kvstore.errors import Code
 from kvstore.http.connection_limit import ConnectionLimit
 from kvstore.metrics.definition import Metric, Samples
+from kvstore.node.internal_errors import INTERNAL_ERRORS
 from kvstore.rpc.fairness.lane import Lane
 from kvstore.server.counters import Counters
 from kvstore.util.prometheus import buckets, labels
@@ -280,7 +281,7 @@ CONNECTIONS: Final[tuple[Metric[Clients], ...]] = (
         "kvstore_http_internal_errors_total",
         "counter",
         "Requests that failed with an internal error",
-        lambda stats: stats.counts.internal_errors,
+        lambda stats: stats.counts.internal_errors + INTERNAL_ERRORS.total,
         alert="any: report a bug",
     ),
     Metric(
