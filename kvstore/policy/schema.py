@@ -26,7 +26,7 @@ _MAPS: Final = frozenset(
     ("$defs", "definitions", "dependencies", "dependentSchemas", "patternProperties", "properties")
 )
 _RESOLVED: Final = frozenset(("$schema", "$id", "id", "$ref", "$defs", "definitions"))
-"""Keywords that are removed. With ``$schema``, jsonschema would switch to its unbounded class."""
+"""Keywords that only the compiler needs."""
 _DRAFTS: Final[tuple[Any, ...]] = (
     jsonschema.Draft202012Validator,
     jsonschema.Draft201909Validator,
@@ -44,7 +44,7 @@ class Node(dict[str, Any]):
     """A compiled subschema. Its patterns are compiled, and it may contain itself."""
 
     def __repr__(self) -> str:
-        # jsonschema formats subschemas into messages, which takes exponential time on a graph.
+        # Formatting a graph as a tree would take exponential time.
         return "<schema>"
 
 

@@ -130,14 +130,14 @@ def _declared_types(node: Node) -> frozenset[str] | None:
 
 
 def _all_of(schemas: Iterable[Schema]) -> Schema:
-    rest = [schema for schema in schemas if schema is not True]
+    rest = list({id(schema): schema for schema in schemas if schema is not True}.values())
     if any(schema is False for schema in rest):
         return False
     return Node(allOf=rest) if len(rest) > 1 else rest[0] if rest else True
 
 
 def _any_of(schemas: Iterable[Schema]) -> Schema:
-    rest = [schema for schema in schemas if schema is not False]
+    rest = list({id(schema): schema for schema in schemas if schema is not False}.values())
     if any(schema is True for schema in rest):
         return True
     return Node(anyOf=rest) if len(rest) > 1 else rest[0] if rest else False

@@ -181,11 +181,6 @@ def test_invalid_schema_is_rejected(schema, reason) -> None:
         validator_of(schema, check=True)
 
 
-def doubling(levels: int) -> dict[str, Any]:
-    steps = {f"d{n}": {"allOf": [{"$ref": f"#/$defs/d{n + 1}"}] * 2} for n in range(levels)}
-    return {"$defs": {**steps, f"d{levels}": {"minimum": 0}}, "$ref": "#/$defs/d0"}
-
-
 SLOW_PATTERN = "^(a|aa)+$"
 SLOW_TEXT = "a" * 80 + "!"
 
@@ -200,11 +195,12 @@ SLOW_TEXT = "a" * 80 + "!"
         ),
         ({"patternProperties": {SLOW_PATTERN: {}}}, f"{SLOW_TEXT}: 1"),
         ({"unevaluatedProperties": {}, "patternProperties": {SLOW_PATTERN: {}}}, f"{SLOW_TEXT}: 1"),
-        (doubling(50), "1"),
+        ({"items": {"minimum": 0}}, json.dumps([0] * 200_000)),
     ],
+    ids=["pattern", "draft 7", "patternProperties", "unevaluatedProperties", "large"],
 )
 def test_slow_value_exceeds_the_time_limit(schema, value) -> None:
-    root = {"$defs": schema.get("$defs", {}), "properties": {"key": schema}}
+    root = {"properties": {"key": schema}}
     with pytest.raises(TimeLimitExceeded):
         check(validator_of(root), "key", value, seconds=0.02)
 
@@ -275,10 +271,22 @@ VALUES = st.recursive(
     max_leaves=5,
 )
 TYPES = st.sampled_from(["object", "array", "integer", "string"])
+BOUNDS = st.sampled_from(
+    [
+        *(end + unit for end in ("min", "max") for unit in ("Items", "Length", "Properties")),
+        *("minimum", "maximum", "exclusiveMinimum", "exclusiveMaximum", "multipleOf"),
+    ]
+)
 SCHEMAS = st.recursive(
     st.booleans()
     | st.builds(dict, type=TYPES)
     | st.builds(dict, const=VALUES)
+    | st.builds(dict, enum=st.lists(VALUES, min_size=1, max_size=2))
+    | st.dictionaries(BOUNDS, st.integers(1, 2), max_size=2)
+    | st.dictionaries(st.sampled_from(["minContains", "maxContains"]), st.integers(0, 2)).map(
+        lambda counts: {"contains": {"type": "integer"}, **counts}
+    )
+    | st.just({"dependentRequired": {"a": ["b"]}})
     | st.sampled_from([{"uniqueItems": True}, {"pattern": "^a"}, {"required": ["a"]}]),
     lambda inner: st.lists(
         st.tuples(
@@ -304,7 +312,7 @@ SCHEMAS = st.recursive(
 )
 
 
-@settings(max_examples=30)
+@settings(max_examples=200)
 @given(SCHEMAS, st.lists(VALUES, min_size=1, max_size=5))
 def test_bounded_keywords_agree_with_the_library(schema, values) -> None:
     limit = TimeLimit(10)
