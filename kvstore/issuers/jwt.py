@@ -5,6 +5,7 @@ The token only selects an issuer. That issuer's document sets the audience, algo
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from datetime import UTC, datetime
 from typing import Any, Final
@@ -22,6 +23,8 @@ NAME_CHARACTERS_MAX: Final = 256
 GROUPS_MAX: Final = 200
 
 _SECONDS_MAX: Final = 1 << 53
+_CONTACT_CLAIM: Final = re.compile(r"(?:^|[./:])(email|phone_number)$")
+"""The claims that users can set themselves, also when they are nested or have a namespace."""
 
 
 class InvalidTokenError(Exception):
@@ -81,6 +84,11 @@ def verify_token(
     subject = claim_at(claims, issuer.name_claim)
     if not isinstance(subject, str) or not 0 < len(subject) <= NAME_CHARACTERS_MAX:
         raise InvalidTokenError(f"The token has no valid subject in claim {issuer.name_claim!r}.")
+    if is_unverified(claims, issuer.name_claim):
+        raise InvalidTokenError(
+            f"The issuer has not verified the token's {issuer.name_claim!r}. Verify it there, and "
+            "request a new token."
+        )
     return Token(issuer, subject, _groups(issuer, claims), expires_at, claims)
 
 
@@ -145,8 +153,24 @@ def claim_at(claims: Mapping[str, Any], path: str) -> Any:
     return None
 
 
+def is_unverified(claims: Mapping[str, Any], path: str) -> bool:
+    """Return whether a claim is an email address or phone number that is marked as unverified.
+
+    Anyone can enter such a value, so it must not grant access (OpenID Connect Core §5.1, §5.7). As
+    in kube-apiserver, a token without the flag passes, because many issuers never send it. Some
+    send it as a string.
+    """
+    contact = _CONTACT_CLAIM.search(path)
+    if contact is None:
+        return False
+    flags = [claims.get(f"{contact[1]}_verified", True)]
+    if (sibling := claim_at(claims, f"{path}_verified")) is not None:
+        flags.append(sibling)
+    return any(str(flag).lower() != "true" for flag in flags)
+
+
 def _groups(issuer: Issuer, claims: Mapping[str, Any]) -> tuple[str, ...]:
-    if not issuer.groups_claim:
+    if not issuer.groups_claim or is_unverified(claims, issuer.groups_claim):
         return ()
     value = claim_at(claims, issuer.groups_claim)
     # The ``scope`` claim is a space-separated string (RFC 8693 §4.2).

@@ -2,7 +2,7 @@
 
 from kvstore.issuers.issuer import Issuer
 from kvstore.issuers.jwks import ALGORITHMS, read_key_text
-from kvstore.issuers.jwt import Token, claim_at
+from kvstore.issuers.jwt import Token, claim_at, is_unverified
 from kvstore.issuers.key_source import DISCOVERY_PATH, context_trusting, is_url, url_problem
 from kvstore.types import RoleMapping, TrustedIssuer
 
@@ -47,7 +47,8 @@ def matches(mapping: RoleMapping, token: Token) -> bool:
     if mapping.subject and not matches_pattern(mapping.subject, token.subject):
         return False
     return all(
-        any(
+        not is_unverified(token.claims, claim.name)
+        and any(
             matches_pattern(claim.pattern, text)
             for text in _strings(claim_at(token.claims, claim.name))
         )

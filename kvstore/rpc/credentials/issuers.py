@@ -12,7 +12,7 @@ from kvstore.auth.service_accounts import subject_principal
 from kvstore.errors import ErrorKind, KvError
 from kvstore.issuers.issuer import Issuer
 from kvstore.issuers.jwks_cache import IssuerKeys
-from kvstore.issuers.jwt import InvalidTokenError, verify_token
+from kvstore.issuers.jwt import InvalidTokenError, is_unverified, verify_token
 from kvstore.issuers.trusted import matches, settings_of
 from kvstore.node.status import NodeStatus
 from kvstore.rpc.credentials.tokens import invalid
@@ -106,6 +106,10 @@ class IssuerVerifier:
         if not matched:
             denied = ErrorKind.PERMISSION_DENIED.error()
             denied.hint = f"No mapping of issuer {trusted.name} matches {token.subject}."
+            names = {claim.name for mapping in trusted.mappings for claim in mapping.claims}
+            for name in sorted(names):
+                if is_unverified(token.claims, name):
+                    denied.hint += f" The issuer has not verified the token's {name!r}."
             raise denied
         if len(self._verified) >= VERIFIED_MAX:
             self._verified.clear()

@@ -201,3 +201,27 @@ def test_malformed_signature_is_rejected(algorithm: str, signature: bytes) -> No
 def test_private_key_is_rejected() -> None:
     with pytest.raises(ValueError, match="private key"):
         read_key_set(json.dumps({"keys": [public_jwk("ES256", d="AA")]}).encode())
+
+
+@pytest.mark.parametrize("flag", [False, "false", "False", 0, 1, "", [True]])
+@pytest.mark.parametrize("claim", ["email", "phone_number", "https://shop.test/email"])
+def test_unverified_address_is_no_subject_or_group(claim: str, flag: object) -> None:
+    claims: dict[str, Any] = {claim: "ada@example.org", f"{claim}_verified": flag}
+    assert "has not verified" in reason(token(**claims), claims={"name": claim})
+    result = verified(token(**claims), claims={"groups": claim})
+    assert (result.subject, result.groups) == ("ada", ())
+
+
+@pytest.mark.parametrize("flag", [True, "true", None])
+def test_address_is_the_subject_if_verified_or_without_the_flag(flag: object) -> None:
+    text = token(email="ada@example.org", email_verified=flag)
+    assert verified(text, claims={"name": "email"}).subject == "ada@example.org"
+
+
+def test_nested_address_follows_its_own_flag_and_the_standard_one() -> None:
+    profile = {"email": "ada@example.org"}
+    for text in (
+        token(profile={**profile, "email_verified": False}, email_verified=True),
+        token(profile=profile, email_verified=False),
+    ):
+        assert "has not verified" in reason(text, claims={"name": "profile.email"})

@@ -182,3 +182,23 @@ async def test_requests_wait_for_rotated_keys_and_withdrawn_keys_end_streams(
         await cluster[2].call("authenticate", t.AuthenticateRequest("ci", new.token or ""))
         assert_ended(streams)
         await assert_rejected(cluster, old, INVALID)
+
+
+@scenario(1)
+async def test_unverified_address_gets_no_roles(cluster: Cluster) -> None:
+    root, host = await set_up(cluster), cluster[0]
+    address, put = "ada@example.org", t.PutRequest(b"app/k")
+    unverified = jwt(host, sub="eve", email=address, email_verified="false")
+    await trust(host, root, t.RoleMapping(address, [], ["app"]), subject_claim="email")
+    await host.call("put", put, jwt(host, email=address, email_verified=True))
+    await assert_rejected(cluster, unverified, INVALID)
+
+    by_address = t.RoleMapping("", [t.ClaimMatch("email", "*@example.org")], ["root"])
+    await trust(host, root, by_address)
+    await host.put(b"other", b"", caller=jwt(host, email=address))
+    error = await error_of(host, "put", put, unverified)
+    assert (error, "has not verified the token's 'email'" in error.hint) == (DENIED, True)
+
+    await trust(host, root, by_address, t.RoleMapping("eve", [], ["app"]))
+    await host.call("put", put, unverified)
+    assert await error_of(host, "put", t.PutRequest(b"other"), unverified) == DENIED
