@@ -7,6 +7,7 @@ if policies have changed since, and it is then validated and proposed again.
 import asyncio
 import re
 from collections.abc import Iterable, Iterator
+from functools import partial
 from typing import Any, Final, NamedTuple, TypeAlias
 
 import msgspec
@@ -22,6 +23,7 @@ from kvstore.policy.checker import Checker, Value, ViolationError, checks_values
 from kvstore.policy.scope import is_lock_key
 from kvstore.rpc.backend import Backend, PendingProposal
 from kvstore.rpc.context import CallContext, Reply
+from kvstore.rpc.fairness.scheduler import Call
 from kvstore.rpc.prefix_quota import quota_exceeded
 from kvstore.rpc.waiter import Tasks
 
@@ -105,11 +107,11 @@ class WriteGuard:
             self._reject(write, error)
             return
         if not values:
-            self._conclude(write, [])
+            self._propose(write)
         elif not self._backend.reject_if_unavailable(write.caller, write.reply):
-            self._tasks.start(
-                self._validate(write, values), lambda result: self._conclude(write, result)
-            )
+            if isinstance(write.reply, Call):
+                write.reply.pause()
+            self._tasks.start(self._validate(write, values), partial(self._conclude, write))
 
     async def _validate(self, write: "_Write", values: list[Value]) -> list[t.Violation]:
         client = (write.identity.user, write.caller.address, values[0].policy.prefix)
@@ -126,16 +128,21 @@ class WriteGuard:
             write.reply(result)
         elif result:
             self._reject(write, ViolationError(result))
+        elif isinstance(write.reply, Call):
+            write.reply.resume(partial(self._propose, write), write.deadline)
         else:
-            self._backend.propose(
-                write.kind,
-                write.body,
-                write.caller,
-                write.reply,
-                identity=write.identity,
-                metadata=write.metadata,
-                deadline=write.deadline,
-            )
+            self._propose(write)
+
+    def _propose(self, write: "_Write") -> None:
+        self._backend.propose(
+            write.kind,
+            write.body,
+            write.caller,
+            write.reply,
+            identity=write.identity,
+            metadata=write.metadata,
+            deadline=write.deadline,
+        )
 
     def _reject(self, write: "_Write", rejection: KvError) -> None:
         """Reject a write after catching up, since the policy may just have been relaxed."""

@@ -122,6 +122,23 @@ class Call(msgspec.Struct):
         error = self._late_error(self.began) if is_late else _overloaded("the queue is full")
         deliver(self.reply, error)
 
+    def pause(self) -> None:
+        """Leave the window while waiting for another thread, so that other calls can start."""
+        self.lane.finish(self.share, self.cost, self.cost)
+        self.cost = 0.0
+        self.lane.occupy(self.share, 0.0)
+
+    def resume(self, then: Callable[[], None], deadline: float) -> None:
+        """Continue a paused call in its client's next turn, or fail it at the deadline."""
+        self.lane.finish(self.share, self.cost, self.cost)
+        self.cost = self.own_cost
+        self.handler = lambda *_: then()
+        if self.lane.admit(self.share, self.cost):
+            self.run(self.caller)
+        else:
+            self.began, self.deadline = self.scheduler.now(), deadline
+            self.scheduler.enqueue(self)
+
     def cancel(self) -> None:
         """Drop the call unless it has started."""
         self.deadline = -inf
@@ -220,10 +237,14 @@ class Scheduler:
         limit = LIST_WAIT_SECONDS_MAX if kind == LISTS else self._backend.view.timeout_seconds
         own = caller.timeout_seconds
         call.deadline = call.began + (limit if own is None else min(own, limit))
-        lane.enqueue(share, call)
+        self.enqueue(call)
+        return call.cancel if kind == LISTS else None
+
+    def enqueue(self, call: Call) -> None:
+        """Queue a call that its lane did not admit, until its turn or its deadline."""
+        call.lane.enqueue(call.share, call)
         if self._timer is None:
             self._timer = self._loop.call_later(TICK_SECONDS, self._tick)
-        return call.cancel if kind == LISTS else None
 
     def sending(self, caller: CallContext, response: object) -> Callable[[], None]:
         """Account for a large response until the returned function is called, exactly once."""

@@ -170,3 +170,42 @@ async def test_scan_is_charged_for_keys_that_it_does_not_return(cluster: Cluster
     scan_us = 10 * keys * SCAN_SECONDS * 1e6
     heavy = {each.address for each in report.clients if each.reads and each.cost_us >= scan_us}
     assert heavy == calls.keys() - {"first"}
+
+
+@scenario(1, size=1)
+async def test_writes_leave_the_window_during_validation(cluster: Cluster) -> None:
+    host = cluster[0]
+    await host.call("policy_set", t.PolicySetRequest(t.Policy(b"text/", "{}")), HEAVY)
+    await host.put(b"light", b"", caller=LIGHT)
+    resume = host.disk.hang("validation")
+    large = b"x" * 500_000
+    slow = [
+        host.begin("put", t.PutRequest(b"text/a", large), HEAVY),
+        host.begin("txn", t.TxnRequest(success=[op.put(b"text/b", large)]), HEAVY),
+        *(host.begin("put", t.PutRequest(b"text/c", large[:8192]), HEAVY) for _ in range(BURST)),
+    ]
+    await asyncio.gather(*flood(host))
+    assert not any(each.done() for each in slow)
+
+    # Once they are valid, they take turns again.
+    queued = host.service.lanes[WRITES].queued_total
+    resume()
+    await asyncio.gather(*slow)
+    assert host.service.lanes[WRITES].queued_total > queued
+
+
+@scenario(1, size=1)
+async def test_failed_validation_keeps_the_window_intact(cluster: Cluster) -> None:
+    host = cluster[0]
+    policy = t.Policy(b"number", '{"type": "integer"}')
+    await host.call("policy_set", t.PolicySetRequest(policy), HEAVY)
+    await host.put(b"light", b"", caller=LIGHT)
+    with pytest.raises(KvError, match="is not an integer"):
+        await host.put(b"number", b"x" * 500_000, caller=HEAVY)
+    resume = host.disk.hang("validation")
+    with pytest.raises(KvError, match="deadline exceeded"):
+        await host.put(b"number", b"x" * 500_000, caller=replace(HEAVY, timeout_seconds=0.1))
+    resume()
+    burst = flood(host)
+    assert BURST // 2 < waiting(host) < BURST
+    await asyncio.gather(*burst)
