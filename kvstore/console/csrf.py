@@ -1,19 +1,18 @@
 """CSRF protection for the console's session cookie.
 
 A browser attaches the cookie to every request for this host, whichever page sends it, and cookies
-are not isolated by port. It also identifies that page in headers that scripts cannot set:
-``Origin`` (RFC 6454 §7) and ``Sec-Fetch-Site`` (Fetch Metadata). The cookie authenticates only
-same-origin requests, regardless of ``--cors``.
+are not isolated by port. The cookie authenticates only same-origin requests, regardless of
+``--cors``.
 """
 
 import re
 from typing import Final
-from urllib.parse import urlsplit
 
 import msgspec
 from multidict import MultiMapping, istr
 
 from kvstore.api.rest.basic_auth import is_basic
+from kvstore.http.origins import OTHER_SITES, is_own_origin, is_read
 from kvstore.rpc.context import CallContext
 
 COOKIE: Final = "kvstore-session"
@@ -24,17 +23,12 @@ PAGE: Final = istr("X-Kvstore-Console")
 """The header that marks console requests. ``--cors`` never allows other origins to send it."""
 
 _COOKIES: Final = istr("Cookie")
-_FORWARDED_HOST: Final = istr("X-Forwarded-Host")
 _HOST: Final = istr("Host")
 _MODE: Final = istr("Sec-Fetch-Mode")
 _ORIGIN: Final = istr("Origin")
 _SITE: Final = istr("Sec-Fetch-Site")
-_UPGRADE: Final = istr("Upgrade")
 
-_DEFAULT_PORTS: Final = {"http": 80, "https": 443}
 _PORT: Final = re.compile(r":([0-9]{1,5})$")
-_SAFE_METHODS: Final = ("GET", "HEAD")
-_OTHER_SITES: Final = ("same-site", "cross-site")
 _REMOVED_HEADERS: Final = (b"Access-Control-", b"WWW-Authenticate:")
 _PRIVATE_HEADERS: Final = (b"Cross-Origin-Resource-Policy: same-origin", b"Cache-Control: no-store")
 
@@ -125,50 +119,16 @@ def _rejection_reason(
     method: str, origin: str | None, headers: MultiMapping[str], *, is_same_origin: bool
 ) -> str:
     """Return why the cookie is rejected, or an empty string if it is accepted."""
-    is_read = method in _SAFE_METHODS and headers.get(_UPGRADE, "").lower() != "websocket"
-    if is_same_origin or (is_read and origin is None and headers.get(_SITE) not in _OTHER_SITES):
+    is_safe = is_read(method, headers)
+    if is_same_origin or (is_safe and origin is None and headers.get(_SITE) not in OTHER_SITES):
         return ""
-    if origin is None and not is_read:
+    if origin is None and not is_safe:
         return _WITHOUT_ORIGIN
     source = "another origin" if origin is None else f"the origin {origin!r}"
     return (
         f"the console's cookie is not valid for requests from {source}: the Host header is "
         f"{headers.get(_HOST, '')!r}. {PROXY_HINT}"
     )
-
-
-# --- Origins --------------------------------------------------------------------------------------
-
-
-def is_own_origin(origin: str | None, headers: MultiMapping[str]) -> bool:
-    """Check whether an origin matches the server's scheme, host and port as the browser sees them.
-
-    Behind a proxy that rewrites the Host header, this relies on ``X-Forwarded-Host`` or
-    ``Sec-Fetch-Site``.
-    """
-    site = headers.get(_SITE)
-    if origin is None or site in _OTHER_SITES:
-        return False
-    forwarded = headers.get(_FORWARDED_HOST, "").partition(",")[0].strip()
-    return (
-        site == "same-origin"
-        or is_origin_of(origin, headers.get(_HOST, ""))
-        or is_origin_of(origin, forwarded)
-    )
-
-
-def is_origin_of(origin: str, host: str) -> bool:
-    """Check whether an Origin header matches a Host header."""
-    scheme, _, authority = origin.partition("://")
-    try:
-        page, target = urlsplit(f"//{authority}"), urlsplit(f"//{host}")
-        port = _DEFAULT_PORTS.get(scheme)
-        return bool(page.hostname) and (page.hostname, page.port or port) == (
-            target.hostname,
-            target.port or port,
-        )
-    except ValueError:
-        return False
 
 
 def _is_same_origin_fetch(headers: MultiMapping[str]) -> bool:

@@ -9,9 +9,10 @@ from kvstore.api.await_reply import response_to
 from kvstore.api.response import HttpResponse, HttpStatusError
 from kvstore.api.rest.request import bad_request
 from kvstore.api.rest.serialize import named_bytes
-from kvstore.console.csrf import PROXY_HINT, Claim, cookie_name, is_own_origin
+from kvstore.console.csrf import PROXY_HINT, Claim, cookie_name
 from kvstore.console.static_files import GUARDS
 from kvstore.errors import Code, ErrorKind, KvError
+from kvstore.http.origins import is_own_origin
 from kvstore.rpc.context import CallContext
 from kvstore.rpc.service import Service
 from kvstore.types import AuthenticateRequest, AuthenticateResponse, Permission, PermissionType

@@ -10,7 +10,8 @@ from urllib.parse import urlsplit
 from multidict import MultiMapping, istr
 
 from kvstore.api.response import HttpResponse
-from kvstore.console.csrf import CsrfPolicy, is_own_origin, private
+from kvstore.console.csrf import CsrfPolicy, private
+from kvstore.http.origins import foreign_origin, is_own_origin
 
 ALL: Final = "*"
 
@@ -42,6 +43,7 @@ class AccessRules:
     ) -> None:
         self._hosts = _names(hosts)
         self._origins = _names(origins)
+        self._listed = frozenset(name.strip() for name in origins.split(",")) - {ALL, ""}
         self.browsers = browsers
         self.is_open = self._hosts is None and self._origins is None
         """Whether everything is allowed, so the checks can be skipped."""
@@ -73,6 +75,14 @@ class AccessRules:
             return None
         text = f"The origin {origin!r} may not open WebSockets; add it to --cors.\n"
         return HttpResponse(text.encode("utf-8", "backslashreplace"), None, 403, _TEXT_HEAD)
+
+    def untrusted_origin(self, headers: MultiMapping[str]) -> str | None:
+        """Return the origin of a page that may not use the browser's credentials, otherwise None.
+
+        As in CORS, ``*`` does not extend to credentials.
+        """
+        origin = foreign_origin(headers)
+        return None if origin in self._listed else origin
 
     def head(self, head: bytes, headers: MultiMapping[str]) -> bytes:
         """Return a response's header lines with CORS adjusted for the request's origin."""

@@ -238,6 +238,7 @@ class Authenticator:
         names = [name for name in certificate_names if name in self._consumers]
         matches = [self._lookup("certificate", name) for name in names]
         secrets = []
+        is_ambient = True
         for name, value in credentials:
             try:
                 known = self._from_header(name, value, now, is_open=is_open)
@@ -253,12 +254,15 @@ class Authenticator:
             if known is not None:
                 matches.append(known)
                 secrets += [] if known.is_token else [name]
+                is_ambient &= name == AUTHORIZATION and value.lower().startswith(b"basic")
         if not matches:
             return None
         if len({known.consumer.name for known in matches}) > 1:
             _reject("The credentials belong to two consumers", "Send credentials for only one.")
         first = min(matches, key=lambda known: known.expires_at)
-        consumer = msgspec.structs.replace(first.consumer, secrets=frozenset(secrets))
+        consumer = msgspec.structs.replace(
+            first.consumer, secrets=frozenset(secrets), is_ambient=is_ambient
+        )
         return _Authenticated(consumer, first.expires_at)
 
     def _from_header(

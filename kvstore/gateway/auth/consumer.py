@@ -37,6 +37,8 @@ class Consumer(msgspec.Struct, frozen=True, gc=False):
         name: The document's name, or ``<issuer>:<subject>`` for a token.
         secrets: The request headers that carry an API key or password. They are never forwarded,
             because an instance could use them to impersonate the consumer.
+        is_ambient: Whether it sent only a password or a certificate, which a browser adds to the
+            requests of any page.
         fields: The headers that identify the consumer to an instance.
         lines: The same headers in HTTP/1 wire format.
     """
@@ -44,6 +46,7 @@ class Consumer(msgspec.Struct, frozen=True, gc=False):
     name: str
     groups: tuple[str, ...] = ()
     secrets: frozenset[bytes] = frozenset()
+    is_ambient: bool = False
     fields: Fields = ()
     lines: bytes = b""
 

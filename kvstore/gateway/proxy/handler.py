@@ -15,6 +15,7 @@ from kvstore.gateway.auth.passwords import PasswordCheck
 from kvstore.gateway.errors import GatewayError
 from kvstore.gateway.proxy.client_ip import Networks, origin_of
 from kvstore.gateway.proxy.dispatcher import Dispatcher, closing_error_response
+from kvstore.gateway.proxy.forgery import forgery_error
 from kvstore.gateway.proxy.rate_limit import RateLimits, counted_by, rate_limit_error
 from kvstore.gateway.proxy.relay import Relay
 from kvstore.gateway.proxy.request_headers import forwarded_request_headers, with_origin
@@ -171,9 +172,16 @@ class Proxy:
         if isinstance(consumer, GatewayError):
             relay.reject(consumer)
             return
+        rules = decision.policy.rules
+        if consumer is not None and consumer.is_ambient:
+            forged = forgery_error(relay.request.head, decision.policy)
+            if forged is not None and rules is not None:
+                relay.reject(forged)
+                return
+            # An open route serves anyone, but the instance must not take it for the consumer.
+            consumer = consumer if forged is None else None
         if consumer is not None:
             relay.consumer = consumer.name
-        rules = decision.policy.rules
         name, groups = (None, ()) if consumer is None else (consumer.name, consumer.groups)
         if rules is not None and not rules.allow(name, groups):
             relay.reject(access_error(consumer))

@@ -1,0 +1,38 @@
+"""Protection against other sites that write with a browser's password or client certificate."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+from multidict import CIMultiDict
+
+from kvstore.gateway.errors import GatewayError
+from kvstore.gateway.routing.cors import ANY_ORIGIN
+from kvstore.gateway.routing.matchers import shown
+from kvstore.gateway.routing.policy import Policy
+from kvstore.http.origins import foreign_origin, is_read
+from kvstore.http.request_head import RequestHead
+
+
+def forgery_error(head: RequestHead, policy: Policy) -> GatewayError | None:
+    """Return an error for a write or a WebSocket from another origin that the route does not list.
+
+    As in CORS, ``*`` does not extend to credentials.
+    """
+    if head.first(b"origin") is None and head.first(b"sec-fetch-site") is None:
+        return None
+    headers = CIMultiDict(
+        (name.decode("latin-1"), value.decode("latin-1")) for name, value in head.headers
+    )
+    text = foreign_origin(headers)
+    if text is None or head.method == b"OPTIONS" or is_read(head.method.decode(), headers):
+        return None
+    origin = text.encode("latin-1")
+    cors = policy.cors
+    if cors and replace(cors, origins=cors.origins - {ANY_ORIGIN}).allows(origin):
+        return None
+    return GatewayError(
+        403,
+        "Cross-origin request rejected",
+        f"A page on {shown(origin)} may not write with the browser's password or certificate. "
+        "List it in the route's cors.origins, or send an API key or a token.",
+    )

@@ -1,0 +1,69 @@
+"""The page behind a browser's request, for protection against cross-site request forgery.
+
+A browser attaches cookies, a cached password and a client certificate to a request, whichever page
+sends it. It identifies that page in headers that scripts cannot set: ``Origin`` (RFC 6454 §7) and
+``Sec-Fetch-Site`` (Fetch Metadata). Other clients normally send neither.
+"""
+
+from typing import Final
+from urllib.parse import urlsplit
+
+from multidict import MultiMapping, istr
+
+OTHER_SITES: Final = ("same-site", "cross-site")
+"""The values of ``Sec-Fetch-Site`` for a page on another origin."""
+
+_FORWARDED_HOST: Final = istr("X-Forwarded-Host")
+_HOST: Final = istr("Host")
+_ORIGIN: Final = istr("Origin")
+_SITE: Final = istr("Sec-Fetch-Site")
+_UPGRADE: Final = istr("Upgrade")
+
+_DEFAULT_PORTS: Final = {"http": 80, "https": 443}
+
+
+def is_read(method: str, headers: MultiMapping[str]) -> bool:
+    """Check whether a request only reads. A WebSocket opens with a GET, but can write."""
+    return method in ("GET", "HEAD") and "websocket" not in headers.get(_UPGRADE, "").lower()
+
+
+def foreign_origin(headers: MultiMapping[str]) -> str | None:
+    """Return the origin of the page that sent a request, or None unless it is another one.
+
+    A page whose origin is withheld counts as ``null``.
+    """
+    origin = headers.get(_ORIGIN)
+    if origin is None:
+        return "null" if headers.get(_SITE) in OTHER_SITES else None
+    return None if is_own_origin(origin, headers) else origin
+
+
+def is_own_origin(origin: str | None, headers: MultiMapping[str]) -> bool:
+    """Check whether an origin matches the server's scheme, host and port as the browser sees them.
+
+    Behind a proxy that rewrites the Host header, this relies on ``X-Forwarded-Host`` or
+    ``Sec-Fetch-Site``.
+    """
+    site = headers.get(_SITE)
+    if origin is None or site in OTHER_SITES:
+        return False
+    forwarded = headers.get(_FORWARDED_HOST, "").partition(",")[0].strip()
+    return (
+        site == "same-origin"
+        or is_origin_of(origin, headers.get(_HOST, ""))
+        or is_origin_of(origin, forwarded)
+    )
+
+
+def is_origin_of(origin: str, host: str) -> bool:
+    """Check whether an Origin header matches a Host header."""
+    scheme, _, authority = origin.partition("://")
+    try:
+        page, target = urlsplit(f"//{authority}"), urlsplit(f"//{host}")
+        port = _DEFAULT_PORTS.get(scheme)
+        return bool(page.hostname) and (page.hostname, page.port or port) == (
+            target.hostname,
+            target.port or port,
+        )
+    except ValueError:
+        return False
