@@ -41,6 +41,7 @@ from kvstore.errors import Code, KvError
 from kvstore.mvcc.keyrange import prefix_end
 from kvstore.rpc.service import Service
 from kvstore.server.aiohttp_responses import ResponseExchange, Responses
+from kvstore.server.ambient_credentials import reject_forged
 from kvstore.server.authentication import RequestCallers
 from kvstore.server.console import PARSE_PATH, UI, Console
 from kvstore.server.cors import AccessRules
@@ -191,6 +192,7 @@ class Application:
         rejection = self._access.check_host(request.headers)
         if rejection is not None:
             return self._responses.whole(request, rejection)
+        reject_forged(request, self._access, has_auth=self._service.machine.auth.enabled)
         if request.method == "OPTIONS":
             # Under /v3, respond like etcd unless the page asks to send one of kvstore's headers.
             is_extended = "x-kvstore-" in request.headers.get("Access-Control-Request-Headers", "")

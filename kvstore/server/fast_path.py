@@ -14,6 +14,7 @@ from kvstore.api.caller_headers import caller_of
 from kvstore.api.json.decode import decode
 from kvstore.api.json.keep_alive import NotSingleError
 from kvstore.api.response import HttpResponse, Leave, Outcome, Reply, error_response
+from kvstore.api.rest.basic_auth import is_basic
 from kvstore.api.rpc_stats import CallCounts
 from kvstore.errors import Code, KvError
 from kvstore.http.bodies import CHUNKED
@@ -114,6 +115,9 @@ class FastPath:
             caller = caller_of(headers)
         except KvError:
             # aiohttp responds with the error.
+            return False
+        if (caller.token is None or is_basic(caller)) and self._access.untrusted_origin(headers):
+            # aiohttp checks for credentials that the browser has added.
             return False
         browsers = self._access.browsers
         claim = browsers.claim("POST", headers)
