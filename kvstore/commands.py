@@ -65,7 +65,7 @@ class WriteMetadata(msgspec.Struct, frozen=True, gc=False):
 
     Attributes:
         policy_revision: A put, delete or transaction is rejected with POLICY_CHANGED unless this
-            is ``EXEMPT`` or the policy revision at apply time.
+            is ``EXEMPT``, or no policy that can affect the write has changed since this revision.
         message: The user's reason for the write.
         commit: The Git commit that the write comes from.
     """

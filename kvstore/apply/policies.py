@@ -1,30 +1,41 @@
 """The state machine's part in policies: changing them, rejecting stale writes, and attribution.
 
 Values are validated before they are proposed, because validation is neither cheap nor guaranteed to
-be the same in all versions. Apply only checks that the policies have not changed since.
+be the same in all versions. Apply only checks that their policies have not changed since.
 """
 
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
+from msgspec.structs import replace
+
 from kvstore.apply.rolling_hash import extend_by_attribution
 from kvstore.auth.identity import name_of
-from kvstore.commands import EXEMPT, RUN_KINDS, SYSTEM_AUTH_REVISION, Command
+from kvstore.commands import EXEMPT, RUN_KINDS, SYSTEM_AUTH_REVISION, Body, Command
 from kvstore.errors import ErrorKind
-from kvstore.mvcc.policies import POLICIES_MAX, check_policy
+from kvstore.mvcc.policies import POLICIES_MAX, PolicyTable, check_policy
+from kvstore.mvcc.policy_changes import EVERY_KEY, ChangedKeys
 from kvstore.mvcc.revision_log import Attribution
 from kvstore.types import (
     SYSTEM_PREFIX,
+    DeleteRangeRequest,
     KeyValue,
+    Policy,
     PolicyDeleteRequest,
     PolicyDeleteResponse,
     PolicySetRequest,
     PolicySetResponse,
+    PutRequest,
+    TxnRequest,
+    real_key,
 )
 from kvstore.util.time_slicing import Budget, Sliced
 
 if TYPE_CHECKING:
     from kvstore.apply.state import ReplicatedState
+
+FORMAT_WITH_POLICY_CHANGES: Final = 5
+"""The state format from which a policy change rejects only the writes that it can affect."""
 
 _STEP: Final = 128
 """Versions counted between budget checks."""
@@ -45,6 +56,7 @@ def change_policy(
     if isinstance(request, PolicyDeleteRequest):
         if policies.get(request.prefix) is None:
             raise ErrorKind.POLICY_NOT_FOUND.error()
+        _record_change(state, request.prefix, None)
         yield from state.store.change_policy(request.prefix, None, now, budget)
         return PolicyDeleteResponse(None, policies.revision)
     policy = check_policy(request.policy)
@@ -52,8 +64,47 @@ def change_policy(
         raise ErrorKind.INVALID_POLICY.detailed(
             f"a cluster can have at most {POLICIES_MAX} policies; delete one first"
         )
+    _record_change(state, policy.prefix, policy)
     yield from state.store.change_policy(policy.prefix, policy, now, budget)
     return PolicySetResponse(None, policies.revision)
+
+
+def _record_change(state: "ReplicatedState", prefix: bytes, policy: Policy | None) -> None:
+    """Record which writes in flight the next policy revision invalidates."""
+    policies = state.policies
+    if state.state_format < FORMAT_WITH_POLICY_CHANGES:
+        policies.changes.add(EVERY_KEY, policies.revision + 1)
+    elif _write_rules(policy) != _write_rules(policies.get(prefix)):
+        policies.changes.add(prefix, policies.revision + 1)
+
+
+def _write_rules(policy: Policy | None) -> Policy | None:
+    """Return a policy without the rules that never reject a write."""
+    return policy and replace(policy, keep_versions=0, keep_seconds=0, secret=False)
+
+
+def changed_since(policies: PolicyTable, revision: int) -> ChangedKeys:
+    """Return the keys whose rules may differ from those at another policy revision."""
+    if revision > policies.revision:
+        return ChangedKeys([EVERY_KEY])
+    return policies.changes.since(revision) if revision < policies.revision else ChangedKeys([])
+
+
+def is_affected(write: Body, changed: ChangedKeys) -> bool:
+    """Return whether a write may change one of some keys, in any branch of a transaction."""
+    if changed.is_everything:
+        return True
+    pending: list[Body | None] = [write]
+    while pending:
+        each = pending.pop()
+        if isinstance(each, TxnRequest):
+            for op in (*each.success, *each.failure):
+                pending += (op.request_put, op.request_delete_range, op.request_txn)
+        elif isinstance(each, PutRequest | DeleteRangeRequest):
+            end = each.range_end if isinstance(each, DeleteRangeRequest) else b""
+            if changed.overlaps(each.key, end) or changed.overlaps(real_key(each.key)):
+                return True
+    return False
 
 
 def is_outdated(command: Command, policy_revision: int) -> bool:

@@ -15,6 +15,7 @@ order. The stream may be split into chunks anywhere; files and transfers add che
     LEASES, as granted    [7, [[id, ttl, remaining, granted_index], ...]]
     SECTION               [10, name, [row, ...]]
       "policy_revision"   [revision]
+      "policy_changes"    [prefix, policy revision], oldest first; from format 5
       "policies"          [prefix, schema, keep_versions, keep_seconds, require_message, secret,
                            quota_bytes, format], by prefix
       "retained"          [version, time, attribution or nil, time replaced], by key and revision

@@ -9,8 +9,10 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 
 import msgspec
 
+from kvstore.apply.policies import FORMAT_WITH_POLICY_CHANGES
 from kvstore.commands import ServiceToken
 from kvstore.errors import KvError, StateError
+from kvstore.mvcc.policy_changes import EVERY_KEY
 from kvstore.mvcc.retained import PastVersion
 from kvstore.mvcc.revision_log import Attribution
 from kvstore.types import KeyValue, MemberId, Policy, TrustedIssuer
@@ -42,6 +44,18 @@ def _export_policy_revision(state: "ReplicatedState") -> list[Row]:
 
 def _load_policy_revision(state: "ReplicatedState", rows: Sequence[Any]) -> None:
     [(state.policies.revision,)] = msgspec.convert(rows, list[tuple[int]])
+    # Earlier formats have no "policy_changes" section to replace this.
+    state.policies.changes.add(EVERY_KEY, state.policies.revision)
+
+
+def _export_policy_changes(state: "ReplicatedState") -> Sequence[Row]:
+    is_tracked = state.policies.revision and state.state_format >= FORMAT_WITH_POLICY_CHANGES
+    return state.policies.changes.export() if is_tracked else []
+
+
+def _load_policy_changes(state: "ReplicatedState", rows: Sequence[Any]) -> None:
+    for prefix, revision in msgspec.convert(rows, list[tuple[bytes, int]]):
+        state.policies.changes.add(prefix, revision)
 
 
 def _export_policies(state: "ReplicatedState") -> Iterator[Row]:
@@ -114,6 +128,7 @@ def _load_issuers(state: "ReplicatedState", rows: Sequence[Any]) -> None:
 
 SECTIONS: Final = {
     "policy_revision": Section(_export_policy_revision, _load_policy_revision),
+    "policy_changes": Section(_export_policy_changes, _load_policy_changes),
     "policies": Section(_export_policies, _load_policies),
     "retained": Section(_export_retained, _load_retained),
     "replicas": Section(_export_replicas, _load_replicas),

@@ -13,7 +13,14 @@ import msgspec
 from kvstore.apply.admin import administer
 from kvstore.apply.dedup import Verdict
 from kvstore.apply.leases import matching_leases, take_checkpoint
-from kvstore.apply.policies import attribute_each, attribute_unpublished, change_policy, is_outdated
+from kvstore.apply.policies import (
+    attribute_each,
+    attribute_unpublished,
+    change_policy,
+    changed_since,
+    is_affected,
+    is_outdated,
+)
 from kvstore.apply.put_batch import are_plain, put_each
 from kvstore.apply.result import Applied, CommandOutcome, RunOutcome
 from kvstore.apply.rolling_hash import (
@@ -75,6 +82,7 @@ if TYPE_CHECKING:
     from kvstore.apply.publisher import Publisher
     from kvstore.auth.tokens import TokenSink
     from kvstore.lease.lessor import Lessor
+    from kvstore.mvcc.policy_changes import ChangedKeys
     from raft.types import Entry
 
 DEFAULT_QUOTA_BYTES: Final = 2 << 30
@@ -106,7 +114,7 @@ class StateMachine(ReplicatedState):
         tokens: Notified when tokens are issued or revoked. Tokens are not replicated state.
     """
 
-    __slots__ = ("_attributed", "_budget", "_busy", "_hub", "_is_outdated", "_limits")
+    __slots__ = ("_attributed", "_budget", "_busy", "_changed", "_hub", "_limits")
 
     def __init__(
         self,
@@ -124,8 +132,8 @@ class StateMachine(ReplicatedState):
         self._busy = False
         self._attributed: Command | None = None
         """The current command, if its revisions may need an attribution."""
-        self._is_outdated = False
-        """Whether the current command was validated against other policies."""
+        self._changed: ChangedKeys | None = None
+        """The keys whose policies changed after the current command was validated, if any did."""
 
     # --- queries ----------------------------------------------------------------------------------
 
@@ -207,7 +215,9 @@ class StateMachine(ReplicatedState):
         if command.time > self.store.time and self.state_format > FORMAT_WITHOUT_TIMES:
             self.store.time = command.time
         revision = self.policies.revision
-        self._is_outdated = command.policy_revision != revision and is_outdated(command, revision)
+        self._changed = None
+        if command.policy_revision != revision and is_outdated(command, revision):
+            self._changed = changed_since(self.policies, command.policy_revision)
         self._attributed = command if revision or command.message or command.commit else None
 
     def _resume(
@@ -229,7 +239,7 @@ class StateMachine(ReplicatedState):
         verdicts = self.origins.admit_run(
             *origin, command.sequence, len(bodies), command.low_watermark
         )
-        may_put = not (self._puts_blocked or self._is_outdated)
+        may_put = not self._puts_blocked and self._changed is None
         if verdicts is None and may_put and are_plain(bodies) and self._permits(command, bodies):
             written, responses = put_each(self.store, self.lessor, bodies)
             self.effects_hash = extend_by_versions(self.effects_hash, written)
@@ -310,7 +320,7 @@ class StateMachine(ReplicatedState):
 
     def _apply_fast(self, body: Body) -> Record | None:
         """Apply a put or a simple transaction without slicing; return None for anything else."""
-        if self._is_outdated:
+        if self._changed is not None and is_affected(body, self._changed):
             raise ErrorKind.POLICY_CHANGED.error()
         if type(body) is PutRequest:
             return self._put(body)

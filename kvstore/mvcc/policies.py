@@ -8,6 +8,7 @@ import msgspec
 
 from kvstore.errors import ErrorKind
 from kvstore.mvcc.keyrange import prefix_area, upper_bound
+from kvstore.mvcc.policy_changes import PolicyChanges
 from kvstore.mvcc.revision_log import version_bytes
 from kvstore.types import SYSTEM_PREFIX, KeyValue, Policy, real_key
 
@@ -69,10 +70,11 @@ class PolicyTable:
 
     Attributes:
         revision: The number of policy changes so far.
+        changes: The recent changes that affect which writes are allowed.
         size_bytes: The size of the policies themselves.
     """
 
-    __slots__ = ("_bounds", "_entries", "_prefixes", "revision", "size_bytes")
+    __slots__ = ("_bounds", "_entries", "_prefixes", "changes", "revision", "size_bytes")
 
     def __init__(self) -> None:
         self._prefixes: list[bytes] = []
@@ -83,6 +85,7 @@ class PolicyTable:
         A key without a policy sorts after an even number of them.
         """
         self.revision = 0
+        self.changes = PolicyChanges()
         self.size_bytes = 0
 
     def __len__(self) -> int:

@@ -1,7 +1,7 @@
 """Enforcement of prefix policies on writes, between authorization and proposal.
 
 Each command carries the policy revision that it was validated against. The state machine rejects it
-if policies have changed since, and it is then validated and proposed again.
+if its policies have changed since, and it is then validated and proposed again.
 """
 
 import asyncio
@@ -13,6 +13,7 @@ from typing import Any, Final, NamedTuple, TypeAlias
 import msgspec
 
 from kvstore import types as t
+from kvstore.apply.policies import changed_since, is_affected
 from kvstore.auth.identity import Identity
 from kvstore.commands import NO_METADATA, Body, Kind, WriteMetadata
 from kvstore.errors import ErrorKind, KvError
@@ -148,10 +149,11 @@ class WriteGuard:
         """Reject a write after catching up, since the policy may just have been relaxed."""
 
         def current() -> None:
-            if self._applier.machine.policies.revision == write.metadata.policy_revision:
-                write.reply(rejection)
-            else:
+            changed = changed_since(self._applier.machine.policies, write.metadata.policy_revision)
+            if is_affected(write.body, changed):
                 self._retry(write)
+            else:
+                write.reply(rejection)
 
         self._backend.read(write.caller, write.reply, current)
 

@@ -67,8 +67,8 @@ def test_write_validated_against_other_policies_has_no_effect(
 ) -> None:
     rig = PolicyRig()
     rig.put(b"z", b"before")
-    rig.set(b"a/")
-    rig.write(PolicyDeleteRequest(b"a/"))
+    rig.set(b"z")
+    rig.write(PolicyDeleteRequest(b"z"))
     assert rig.ask(body, metadata=WriteMetadata(validated_at)) == CHANGED
     assert rig.machine.store.revision == 2
     assert rig.run(body, metadata=WriteMetadata(2)).revision == 3
@@ -77,7 +77,7 @@ def test_write_validated_against_other_policies_has_no_effect(
 def test_run_proposed_before_the_first_policy_has_no_effect() -> None:
     rig = PolicyRig()
     rig.set(b"a/")
-    outcome = rig.machine.apply(run_of(rig, [b"a/1", b"z"], WriteMetadata()), 0.0)
+    outcome = rig.machine.apply(run_of(rig, [b"a/1", b"a/2"], WriteMetadata()), 0.0)
     assert isinstance(outcome, RunOutcome)
     assert outcome.results == [(CHANGED, 1), (CHANGED, 1)]
 
@@ -182,7 +182,7 @@ def test_golden_bytes_of_commands() -> None:
 
 
 def snapshot() -> list[bytes]:
-    rig = PolicyRig()
+    rig = PolicyRig(state_format=4)
     rig.set(b"a", keep_versions=1)
     rig.write(PutRequest(b"a", b"1"), "m", identity=EVE)
     rig.time += 5
