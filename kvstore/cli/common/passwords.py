@@ -34,7 +34,7 @@ def new_password(name: str, *, from_stdin: bool) -> str:
         click.UsageError: The password is empty, or there is no terminal.
     """
     if from_stdin:
-        is_typed = sys.stdin.isatty()
+        is_typed = sys.stdin.buffer.isatty()
         password = _prompt(f"Password of {name}") if is_typed else _first_line(sys.stdin.buffer)
     elif sys.stdin.isatty():
         password = _prompt(f"Password of {name}", again=f"Type password of {name} again")
