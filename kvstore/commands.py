@@ -66,6 +66,7 @@ class WriteMetadata(msgspec.Struct, frozen=True, gc=False):
     Attributes:
         policy_revision: A put, delete or transaction is rejected with POLICY_CHANGED unless this
             is ``EXEMPT``, or no policy that can affect the write has changed since this revision.
+            A policy change carries a digest instead (``kvstore/apply/policy_conflicts.py``).
         message: The user's reason for the write.
         commit: The Git commit that the write comes from.
     """

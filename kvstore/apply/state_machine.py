@@ -21,6 +21,7 @@ from kvstore.apply.policies import (
     is_affected,
     is_outdated,
 )
+from kvstore.apply.policy_conflicts import check_basis
 from kvstore.apply.put_batch import are_plain, put_each
 from kvstore.apply.result import Applied, CommandOutcome, RunOutcome
 from kvstore.apply.rolling_hash import (
@@ -356,7 +357,9 @@ class StateMachine(ReplicatedState):
                 response: Record | None = CompactionResponse()
             case PolicySetRequest() | PolicyDeleteRequest():
                 self._check_not_corrupt()
-                response = yield from change_policy(self, body, command.time, self._budget)
+                previous = check_basis(self, command, body)
+                changed = yield from change_policy(self, body, command.time, self._budget)
+                response = msgspec.structs.replace(changed, previous=previous)
             case LeaseGrantRequest():
                 self._check_puts_allowed()
                 lease = self.lessor.grant(LeaseId(body.ID), body.TTL, now, entry.index)

@@ -5,6 +5,8 @@ from __future__ import annotations
 import json
 import math
 import re
+from collections.abc import Callable
+from functools import partial
 from typing import Any, BinaryIO, Final
 
 import click
@@ -14,11 +16,10 @@ from kvstore.cli.common.output import cell, show, show_lines, size_text, write_t
 from kvstore.cli.common.param_types import encoded
 from kvstore.client import Client
 from kvstore.errors import ConfigError, ErrorKind, KvError
-from kvstore.types import Policy, PolicySetResponse
+from kvstore.types import Policy, PolicyLoss, PolicySetResponse, history_limit_text
 from kvstore.util.durations import seconds_with_days
 from kvstore.util.text_encoding import decode_text
 
-_DAY_SECONDS: Final = 86_400
 _COUNT: Final = re.compile(r"[0-9]{1,12}")
 _SIZE: Final = re.compile(r"([0-9]{1,12}(?:\.[0-9]{1,6})?) ?(?:([kmg])(i)?)?b?", re.IGNORECASE)
 _FORMS: Final = ("simple", "json")
@@ -30,25 +31,44 @@ def policy() -> None:
     """Validate, attribute, retain and mask the keys under a prefix."""
 
 
-@policy.command("set", forms=_FORMS)
-@click.argument("prefix")
-@click.option(
+_schema_option: Final = click.option(
     "--schema",
     type=click.File("rb"),
     help="A JSON Schema file that describes the prefix as one object, or - for standard input.",
 )
-@click.option("--gateway", is_flag=True, help="Validate gateway routes, consumers and issuers.")
-@click.option(
+_history_option: Final = click.option(
     "--keep-history",
     metavar="COUNT|DURATION",
     multiple=True,
-    help="Keep past versions after compaction, such as 50 or 90d. Repeat it to set both limits.",
+    help="Keep past versions after compaction, such as 50 or 90d. Repeat it to set both limits. "
+    "If omitted, the keys keep their current limit; 0 deletes the retained versions.",
 )
-@click.option("--require-message", is_flag=True, help="Reject writes without a message.")
-@click.option("--secret", is_flag=True, help="Mask the values unless a user asks to reveal them.")
-@click.option("--quota", metavar="SIZE", help="Limit the prefix and its history, such as 100MB.")
-@click.option("--force", is_flag=True, help="Set the policy even if existing values violate it.")
-@click.option("--dry-run", is_flag=True, help="Only list the existing values that violate it.")
+_quota_option: Final = click.option(
+    "--quota", metavar="SIZE", help="Limit the prefix and its history, such as 100MB; 0 for none."
+)
+_force_option: Final = click.option(
+    "--force", is_flag=True, help="Set the policy even if existing values violate it."
+)
+_dry_run_option: Final = click.option(
+    "--dry-run",
+    is_flag=True,
+    help="Only list the existing values that violate it, and the rules that keys would lose.",
+)
+_GATEWAY_HELP: Final = "Validate gateway routes, consumers and issuers."
+_MESSAGE_HELP: Final = "Reject writes without a message."
+_SECRET_HELP: Final = "Mask the values unless a user asks to reveal them."  # noqa: S105 # help text
+
+
+@policy.command("set", forms=_FORMS)
+@click.argument("prefix")
+@_schema_option
+@click.option("--gateway", is_flag=True, help=_GATEWAY_HELP)
+@_history_option
+@click.option("--require-message", is_flag=True, help=_MESSAGE_HELP)
+@click.option("--secret", is_flag=True, help=_SECRET_HELP)
+@_quota_option
+@_force_option
+@_dry_run_option
 @client_command
 def set_(
     client: Client,
@@ -63,34 +83,82 @@ def set_(
     force: bool,
     dry_run: bool,
 ) -> None:
-    """Create the policy of PREFIX, or replace all of its rules."""
+    """Create the policy of PREFIX, or replace its rules.
+
+    Omitted rules are turned off, except for the history limit. Each rule that keys lose is named.
+    To change only some rules, use 'kvstore policy update'.
+    """
+    versions, seconds = _history_limits(keep_history)
     new = Policy(
-        encoded(prefix),
-        _read_schema(schema) if schema else "",
-        *_history_limits(keep_history),
-        require_message,
-        secret,
-        _size_bytes(quota) if quota else 0,
-        "gateway" if gateway else "",
+        prefix=encoded(prefix),
+        schema=_read_schema(schema) if schema else "",
+        keep_versions=versions,
+        keep_seconds=seconds,
+        require_message=require_message,
+        secret=secret,
+        quota_bytes=_size_bytes(quota) if quota else 0,
+        format="gateway" if gateway else "",
     )
-    try:
-        response = client.policy_set(new, force=force, dry_run=dry_run)
-    except KvError as error:
-        if not ErrorKind.POLICY_VIOLATION.matches(error):
-            raise
-        # The error has room for only a few violations.
-        _print_violations(client.policy_set(new, dry_run=True))
-        raise click.ClickException(
-            "the policy was not set, because existing values violate it; fix them, or use --force"
-        ) from None
-    _print_violations(response)
-    if dry_run and response.violations:
-        raise click.ClickException("existing values violate the policy")
+    removes = bool(keep_history) and not (versions or seconds)
+    change = partial(client.policy_set, new, force=force, remove_history=removes)
+    response = _run_change(change, dry_run=dry_run)
     if not prefix.endswith("/") and prefix:
         click.echo(
             f"Warning: the policy covers every key that starts with {cell(prefix)}", err=True
         )
     show_lines(response, "No existing value violates it" if dry_run else "Policy set")
+
+
+@policy.command(forms=_FORMS)
+@click.argument("prefix")
+@_schema_option
+@click.option("--no-schema", is_flag=True, help="Remove the schema.")
+@click.option("--gateway", type=click.BOOL, help=_GATEWAY_HELP)
+@click.option("--no-gateway", is_flag=True, help="Stop validating gateway documents.")
+@_history_option
+@click.option("--require-message", type=click.BOOL, help=_MESSAGE_HELP)
+@click.option("--no-require-message", is_flag=True, help="Accept writes without a message.")
+@click.option("--secret", type=click.BOOL, help=_SECRET_HELP)
+@click.option("--no-secret", is_flag=True, help="Stop masking the values.")
+@_quota_option
+@_force_option
+@_dry_run_option
+@client_command
+def update(
+    client: Client,
+    prefix: str,
+    schema: BinaryIO | None,
+    keep_history: tuple[str, ...],
+    quota: str | None,
+    *,
+    no_schema: bool,
+    gateway: bool | None,
+    no_gateway: bool,
+    require_message: bool | None,
+    no_require_message: bool,
+    secret: bool | None,
+    no_secret: bool,
+    force: bool,
+    dry_run: bool,
+) -> None:
+    """Change the given rules of the policy of PREFIX, and keep the others."""
+    has_schema = _switch("schema", on=True if schema else None, off=no_schema)
+    gateway = _switch("gateway", on=gateway, off=no_gateway)
+    versions, seconds = _history_limits(keep_history) if keep_history else (None, None)
+    rules: dict[str, Any] = {
+        "schema": None if has_schema is None else _read_schema(schema) if schema else "",
+        "format": None if gateway is None else "gateway" if gateway else "",
+        "keep_versions": versions,
+        "keep_seconds": seconds,
+        "require_message": _switch("require-message", on=require_message, off=no_require_message),
+        "secret": _switch("secret", on=secret, off=no_secret),
+        "quota_bytes": None if quota is None else _size_bytes(quota),
+    }
+    if all(value is None for value in rules.values()):
+        raise click.UsageError("no rule to change; pass one, such as --quota 100MB or --no-secret")
+    change = partial(client.policy_update, encoded(prefix), force=force, **rules)
+    response = _run_change(change, dry_run=dry_run)
+    show_lines(response, "Policy would be updated" if dry_run else "Policy updated")
 
 
 @policy.command(forms=_FORMS)
@@ -124,10 +192,23 @@ def list_(client: Client, prefix: str) -> None:
 
 @policy.command(forms=_FORMS)
 @click.argument("prefix")
+@click.option("--dry-run", is_flag=True, help="Only list the rules that keys would lose.")
 @client_command
-def delete(client: Client, prefix: str) -> None:
-    """Delete the policy of PREFIX, and the history that only it retained. The keys stay."""
-    show_lines(client.policy_delete(encoded(prefix)), "Policy deleted")
+def delete(client: Client, prefix: str, *, dry_run: bool) -> None:
+    """Delete the policy of PREFIX, and the history that only it retained.
+
+    The keys stay, and follow the enclosing policy if there is one. Each lost rule is named.
+    """
+    response = client.policy_delete(encoded(prefix), dry_run=dry_run)
+    _print_losses(response.losses)
+    show_lines(response, "Policy would be deleted" if dry_run else "Policy deleted")
+
+
+def _switch(name: str, *, on: bool | None, off: bool) -> bool | None:
+    """Combine ``--NAME`` and ``--no-NAME``; return None if neither was given."""
+    if on and off:
+        raise click.UsageError(f"--{name} and --no-{name} cannot be used together")
+    return False if off else on
 
 
 def _read_schema(file: BinaryIO) -> str:
@@ -167,14 +248,10 @@ def _size_bytes(text: str) -> int:
 
 def _row(stored: Policy, used_bytes: int) -> list[Any]:
     checks = ["schema" if stored.schema else "", stored.format]
-    limits = [
-        f"{stored.keep_versions} versions" if stored.keep_versions else "",
-        _duration_text(stored.keep_seconds),
-    ]
     return [
         stored.prefix.decode(errors="backslashreplace"),
         ", ".join(filter(None, checks)) or "any",
-        ", ".join(filter(None, limits)) or "until compaction",
+        history_limit_text(stored) or "until compaction",
         "required" if stored.require_message else "optional",
         "yes" if stored.secret else "no",
         size_text(used_bytes),
@@ -182,12 +259,28 @@ def _row(stored: Policy, used_bytes: int) -> list[Any]:
     ]
 
 
-def _duration_text(seconds: int) -> str:
-    text = ""
-    for unit, length in (("d", _DAY_SECONDS), ("h", 3600), ("m", 60), ("s", 1)):
-        count, seconds = divmod(seconds, length)
-        text += f"{count}{unit}" if count else ""
-    return text
+def _run_change(change: Callable[..., PolicySetResponse], *, dry_run: bool) -> PolicySetResponse:
+    """Set or update a policy, and print the violations and the lost rules."""
+    try:
+        response = change(dry_run=dry_run)
+    except KvError as error:
+        if not ErrorKind.POLICY_VIOLATION.matches(error):
+            raise
+        # The error has room for only a few violations.
+        _print_violations(change(dry_run=True))
+        raise click.ClickException(
+            "the policy was not set, because existing values violate it; fix them, or use --force"
+        ) from None
+    _print_violations(response)
+    _print_losses(response.losses)
+    if dry_run and response.violations:
+        raise click.ClickException("existing values violate the policy")
+    return response
+
+
+def _print_losses(losses: list[PolicyLoss]) -> None:
+    for loss in losses:
+        click.echo(f"Warning: {cell(loss.message)}", err=True)
 
 
 def _print_violations(response: PolicySetResponse) -> None:

@@ -201,7 +201,7 @@ def only_reads(request: t.Record) -> bool:
         return is_read_only(request)
     if isinstance(request, t.AlarmRequest):
         return request.action == t.AlarmAction.GET
-    if isinstance(request, t.PolicySetRequest):
+    if isinstance(request, t.PolicySetRequest | t.PolicyChangeRequest):
         return request.dry_run
     if isinstance(request, t.UpgradeRequest):
         return not request.finalize

@@ -54,6 +54,7 @@ _ENUMS: Final[Mapping[tuple[type, str], type[enum.IntEnum]]] = {
     (t.AlarmRequest, "action"): t.AlarmAction,
     (t.AlarmRequest, "alarm"): t.AlarmType,
     (t.DowngradeRequest, "action"): t.DowngradeAction,
+    (t.PolicyChangeRequest, "action"): t.PolicyAction,
     (t.RolloutUpdateRequest, "action"): t.RolloutAction,
     (t.Permission, "permType"): t.PermissionType,
 }
@@ -114,6 +115,9 @@ def line(
         reason = response.summary if isinstance(response, ViolationError) else response.message
     elif (header := getattr(response, "header", None)) is not None:
         revision = header.revision
+    if isinstance(request, t.PolicyChangeRequest) and request.action in list(t.PolicyAction):
+        # One name per operation, whichever RPC a client uses for it.
+        call = f"Policies/{t.PolicyAction(request.action).name.title()}"
     parts = (time, user, address, call, outcome, reason, revision)
     if type(request) is t.PutRequest and not request.lease:
         return AuditLine(*parts, text_of(request.key))
@@ -141,7 +145,7 @@ def _keys(request: t.Record) -> tuple[str, str]:
         subject = request.perm
     elif isinstance(request, t.LockRequest | t.CampaignRequest | t.LeaderRequest):
         return text_of(request.name), ""
-    elif isinstance(request, t.PolicySetRequest):
+    elif isinstance(request, t.PolicySetRequest | t.PolicyChangeRequest):
         subject = request.policy
     elif isinstance(request, t.RolloutStartRequest):
         subject = request.rollout
@@ -154,10 +158,19 @@ def _arguments(request: t.Record, response: Any) -> dict[str, Any]:
     arguments = _logged_fields(request)
     if isinstance(request, t.AuthRoleGrantPermissionRequest) and request.perm is not None:
         arguments |= _logged_fields(request.perm)
-    if isinstance(request, t.PolicySetRequest) and request.policy is not None:
+    if (
+        isinstance(request, t.PolicySetRequest | t.PolicyChangeRequest)
+        and request.policy is not None
+    ):
         arguments |= _logged_fields(request.policy)
         if request.policy.schema:
             arguments["schema_sha256"] = hashlib.sha256(request.policy.schema.encode()).hexdigest()
+    if isinstance(request, t.PolicyChangeRequest):
+        del arguments["action"]
+        if rules := [name for name in t.POLICY_RULES if name in request.rules]:
+            arguments["rules"] = rules
+    if isinstance(response, t.PolicySetResponse | t.PolicyDeleteResponse) and response.losses:
+        arguments["lost_rules"] = [loss.rule for loss in response.losses]
     if isinstance(request, t.IssuerSetRequest) and request.issuer is not None:
         arguments |= _issuer_fields(request.issuer)
     # The cluster chooses these IDs.

@@ -1,4 +1,4 @@
-"""The Policies service: Set, Delete, List and Validate."""
+"""The Policies service: Set, Delete, Change, List and Validate."""
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Coroutine, Hashable, Sequence
@@ -9,16 +9,15 @@ from typing import Any, Final
 from kvstore import types as t
 from kvstore.auth.authorize import Identity
 from kvstore.auth.store import Access
-from kvstore.commands import Kind
 from kvstore.errors import ErrorKind, KvError
 from kvstore.mvcc.keyrange import KeyRanges, prefix_area, prefix_end, upper_bound
-from kvstore.mvcc.policies import check_policy
 from kvstore.node.sliced_task import run_sliced
 from kvstore.policy.checker import VIOLATIONS_MAX, Checker, Value, ViolationError, checks_values
 from kvstore.policy.scope import PrefixValues, is_lock_key
 from kvstore.rpc.backend import Backend
 from kvstore.rpc.context import CallContext, Reply
-from kvstore.rpc.waiter import Tasks, call_async
+from kvstore.rpc.policy_proposer import PolicyProposer
+from kvstore.rpc.waiter import Tasks
 
 PREFIX_KEYS_MAX: Final = 50_000
 PREFIX_BYTES_MAX: Final = 32 * 1024 * 1024
@@ -27,6 +26,8 @@ SCAN_SECONDS_MAX: Final = 60.0
 """The maximum duration of a call that validates stored values."""
 SCANS_MAX: Final = 64
 """The maximum number of such calls in progress."""
+CHANGE_ATTEMPTS_MAX: Final = 64
+"""How often a policy change starts over because another one was applied first."""
 
 _GATEWAY: Final = b"gateway/"
 _CHUNK_KEYS: Final = 256
@@ -40,13 +41,17 @@ class PolicyHandlers:
         self._backend = backend
         self._checker = checker
         self._tasks = tasks
+        self._proposer = PolicyProposer(backend)
         self._scans = 0
 
     def policy_set(
         self, request: t.PolicySetRequest, caller: CallContext, reply: Reply[t.PolicySetResponse]
     ) -> None:
         """Set the policy of a prefix, unless existing values violate it."""
-        self._scan(partial(self._set, request, caller), request, caller, reply)
+        change = t.PolicyChangeRequest(
+            policy=request.policy, force=request.force, dry_run=request.dry_run
+        )
+        self.policy_change(change, caller, reply)
 
     def policy_delete(
         self,
@@ -55,7 +60,14 @@ class PolicyHandlers:
         reply: Reply[t.PolicyDeleteResponse],
     ) -> None:
         """Delete the policy of a prefix."""
-        self._propose(Kind.POLICY_DELETE, request, caller, reply)
+        change = t.PolicyChangeRequest(t.PolicyAction.DELETE, t.Policy(prefix=request.prefix))
+        self._scan(partial(self._delete, change, caller), request, caller, reply)
+
+    def policy_change(
+        self, request: t.PolicyChangeRequest, caller: CallContext, reply: Reply[t.PolicySetResponse]
+    ) -> None:
+        """Set, update or delete the policy of a prefix, and report the rules that keys lose."""
+        self._scan(partial(self._change, request, caller), request, caller, reply)
 
     def policy_list(
         self, request: t.PolicyListRequest, caller: CallContext, reply: Reply[t.PolicyListResponse]
@@ -170,30 +182,44 @@ class PolicyHandlers:
         more = len(violations) > VIOLATIONS_MAX
         return t.PolicyValidateResponse(header, violations[:VIOLATIONS_MAX], more)
 
-    async def _set(
-        self, request: t.PolicySetRequest, caller: CallContext, identity: Identity
+    async def _delete(
+        self, request: t.PolicyChangeRequest, caller: CallContext, identity: Identity
+    ) -> t.PolicyDeleteResponse:
+        done = await self._change(request, caller, identity)
+        return t.PolicyDeleteResponse(done.header, done.policy_revision, done.losses, done.previous)
+
+    async def _change(
+        self, request: t.PolicyChangeRequest, caller: CallContext, identity: Identity
     ) -> t.PolicySetResponse:
-        policy, client = check_policy(request.policy), (identity.user, caller.address)
-        if policy.format and policy.prefix[: len(_GATEWAY)] != _GATEWAY[: len(policy.prefix)]:
-            raise ErrorKind.INVALID_POLICY.detailed("gateway documents are under gateway/")
-        if checks_values(policy):
-            await self._checker.check_policy(client, policy)
-        scanned = self._backend.machine.store.revision
-        violations = await self._existing_violations(policy, 0, client)
-        response = t.PolicySetResponse(self._backend.header())
-        if not request.dry_run:
-            if violations and not request.force:
-                advice = "; fix them, or force the policy"
-                raise ViolationError(violations, "existing values violate the policy: ", advice)
-            response = await call_async(partial(self._propose, Kind.POLICY_SET), request, caller)
-            if self._backend.machine.store.revision > scanned:
-                # Writes during the scan were validated against the previous policy.
-                with suppress(KvError):
-                    late = await self._existing_violations(policy, scanned, client)
-                    violations += [each for each in late if each not in violations]
-        response.violations = violations[:VIOLATIONS_MAX]
-        response.more = len(violations) > VIOLATIONS_MAX
-        return response
+        client = (identity.user, caller.address)
+        for _ in range(CHANGE_ATTEMPTS_MAX):
+            response = self._proposer.preview(request)
+            checked = response.policy if _sets_checks(request) else None
+            scanned = self._backend.machine.store.revision
+            violations: list[t.Violation] = []
+            if checked is not None:
+                if checked.format and not _GATEWAY.startswith(checked.prefix[: len(_GATEWAY)]):
+                    raise ErrorKind.INVALID_POLICY.detailed("gateway documents are under gateway/")
+                if checks_values(checked):
+                    await self._checker.check_policy(client, checked)
+                violations = await self._existing_violations(checked, 0, client)
+            if not request.dry_run:
+                if violations and not request.force:
+                    advice = "; fix them, or force the policy"
+                    raise ViolationError(violations, "existing values violate the policy: ", advice)
+                committed = await self._proposer.commit(request, checked, caller)
+                if committed is None:
+                    continue
+                response = committed
+                if checked is not None and self._backend.machine.store.revision > scanned:
+                    # Writes during the scan were validated against the previous policy.
+                    with suppress(KvError):
+                        late = await self._existing_violations(checked, scanned, client)
+                        violations += [each for each in late if each not in violations]
+            response.violations = violations[:VIOLATIONS_MAX]
+            response.more = len(violations) > VIOLATIONS_MAX
+            return response
+        raise ErrorKind.POLICY_CHANGED.error()
 
     async def _existing_violations(
         self, policy: t.Policy, after: int, client: Hashable
@@ -263,14 +289,6 @@ class PolicyHandlers:
         admit = partial(self._backend.admit, request, caller, reply, admitted)
         self._backend.read(caller, reply, admit)
 
-    def _propose(self, kind: Kind, request: Any, caller: CallContext, reply: Reply[Any]) -> None:
-        self._backend.admit(
-            request,
-            caller,
-            reply,
-            lambda user: self._backend.propose(kind, request, caller, reply, identity=user),
-        )
-
     def _may_see(self, access: Access | None, violation: t.Violation) -> bool:
         """Return whether a user may learn of a violation, which can quote a stored value."""
         keys = (violation.key, self.subject_of(violation))
@@ -283,6 +301,14 @@ class PolicyHandlers:
         auth = self._backend.machine.auth
         is_restricted = auth.enabled and not auth.is_root(identity.user)
         return auth.access(identity.user) if is_restricted else None
+
+
+def _sets_checks(request: t.PolicyChangeRequest) -> bool:
+    """Return whether a change must pass the existing values. Changing a quota need not."""
+    given = {"schema", "format"}.intersection(request.rules)
+    return request.action == t.PolicyAction.SET or any(
+        getattr(request.policy, name) for name in given
+    )
 
 
 def _range_of(prefix: bytes) -> tuple[bytes, bytes]:

@@ -58,6 +58,7 @@ class Service:
 
         self.policy_set = wrap("policy_set", handlers.policies.policy_set)
         self.policy_delete = wrap("policy_delete", handlers.policies.policy_delete)
+        self.policy_change = wrap("policy_change", handlers.policies.policy_change)
         self.policy_list = wrap("policy_list", handlers.policies.policy_list)
         self.policy_validate = wrap("policy_validate", handlers.policies.policy_validate)
 

@@ -19,6 +19,7 @@ from kvstore.types.lease import *
 from kvstore.types.maintenance import *
 from kvstore.types.password_header import *
 from kvstore.types.policy import *
+from kvstore.types.policy_change import *
 from kvstore.types.redaction import *
 from kvstore.types.rollout import *
 from kvstore.types.usage import *

@@ -107,6 +107,13 @@ CALLS: Final = (
     _read("/kv/revisions", "kvstorepb.Keys/Revisions", "revisions", t.RevisionsRequest),
     _call("/policy/set", "kvstorepb.Policies/Set", "policy_set", t.PolicySetRequest),
     _call("/policy/delete", "kvstorepb.Policies/Delete", "policy_delete", t.PolicyDeleteRequest),
+    _call(
+        "/policy/change",
+        "kvstorepb.Policies/Change",
+        "policy_change",
+        t.PolicyChangeRequest,
+        t.PolicySetResponse,
+    ),
     _read("/policy/list", "kvstorepb.Policies/List", "policy_list", t.PolicyListRequest),
     _read(
         "/policy/validate",

@@ -1,5 +1,6 @@
 """Messages for prefix policies, and the namespace that kvstore reserves for its own keys."""
 
+import enum
 from typing import Final
 
 from kvstore.types.base import FrozenRecord, Int64, Record, ResponseHeader
@@ -59,12 +60,59 @@ class Violation(Record):
     message: str = ""
 
 
+class PolicyLoss(Record):
+    """A rule that keys lose through a policy change.
+
+    Attributes:
+        rule: ``schema``, ``gateway``, ``require_message``, ``secret``, ``history`` or ``quota``.
+        message: A sentence that names the keys, the rule and the effect.
+    """
+
+    rule: str = ""
+    message: str = ""
+
+
+class PolicyAction(enum.IntEnum):
+    """The type of a policy change."""
+
+    SET = 0
+    """Create the policy, or replace its rules."""
+    UPDATE = 1
+    """Change some rules of an existing policy."""
+    DELETE = 2
+
+
+class PolicyChangeRequest(Record):
+    """Set, update or delete the policy of a prefix.
+
+    This extends ``PolicySetRequest`` and ``PolicyDeleteRequest``. Those are also log entries, and
+    an older member would ignore a new field in them, whereas it rejects an unknown call.
+
+    Attributes:
+        policy: The prefix, and the new rules.
+        rules: The fields of ``policy`` that apply even if they are zero or empty. UPDATE changes
+            only these. SET keeps the current history limit if both ``keep_versions`` and
+            ``keep_seconds`` are zero and neither is listed.
+        force: Change the policy even if existing values violate it.
+        dry_run: Only report the violations and the lost rules.
+    """
+
+    action: PolicyAction = PolicyAction.SET
+    policy: Policy | None = None
+    rules: list[str] = []
+    force: bool = False
+    dry_run: bool = False
+
+
 class PolicySetRequest(Record):
     """Create or replace the policy of a prefix.
 
+    If the policy has no history limit, the keys keep their current one. The member fills it in
+    before proposing, so in a log entry, zero means no limit.
+
     Attributes:
         force: Set the policy even if existing values violate it.
-        dry_run: Only report the existing values that violate it.
+        dry_run: Only report the violations and the lost rules.
     """
 
     policy: Policy | None = None
@@ -73,18 +121,24 @@ class PolicySetRequest(Record):
 
 
 class PolicySetResponse(Record):
-    """The result of setting a policy.
+    """The result of setting or changing a policy.
 
     Attributes:
         policy_revision: The new policy revision, or 0 if the policy was not set.
         violations: Violations by existing values.
         more: Whether there are more violations than listed.
+        losses: The rules that keys lose.
+        policy: The resulting policy; None after a deletion.
+        previous: The policy that this prefix had before, if any.
     """
 
     header: ResponseHeader | None = None
     policy_revision: Int64 = 0
     violations: list[Violation] = []
     more: bool = False
+    losses: list[PolicyLoss] = []
+    policy: Policy | None = None
+    previous: Policy | None = None
 
 
 class PolicyDeleteRequest(Record):
@@ -94,10 +148,18 @@ class PolicyDeleteRequest(Record):
 
 
 class PolicyDeleteResponse(Record):
-    """The policy revision after a deletion."""
+    """The result of deleting a policy.
+
+    Attributes:
+        policy_revision: The new policy revision, or 0 after a dry run.
+        losses: The rules that keys lose.
+        previous: The deleted policy.
+    """
 
     header: ResponseHeader | None = None
     policy_revision: Int64 = 0
+    losses: list[PolicyLoss] = []
+    previous: Policy | None = None
 
 
 class PolicyListRequest(Record):

@@ -57,7 +57,7 @@ CALLS = {
         "authenticate",
     },
     "visitor": {"put", "range", "delete_range", "txn"},
-    "policies": {"policy_set", "policy_delete", "put", "txn", "delete_range"},
+    "policies": {"policy_set", "policy_change", "policy_delete", "put", "txn", "delete_range"},
     "noisy": {"put"},
     "compaction": {"compact", "defragment"},
     "backups": set(),

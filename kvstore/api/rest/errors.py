@@ -15,7 +15,7 @@ from kvstore.util.space_advice import KEPT_HISTORY
 
 CORS: Final = (
     b"Access-Control-Allow-Origin: *\r\n"
-    b"Access-Control-Allow-Methods: GET, HEAD, PUT, POST, DELETE, OPTIONS\r\n"
+    b"Access-Control-Allow-Methods: GET, HEAD, PUT, PATCH, POST, DELETE, OPTIONS\r\n"
     b"Access-Control-Allow-Headers: accept, content-type, authorization, "
     b"if-match, if-none-match, last-event-id, x-kvstore-message, x-kvstore-commit\r\n"
     b"Access-Control-Expose-Headers: etag, x-kvstore-revision, x-kvstore-create-revision, "

@@ -17,7 +17,7 @@ from kvstore.api.rest.openapi_schemas import (
     Json,
     reference,
 )
-from kvstore.api.rest.policies import POLICIES_PARAMETERS, SET_PARAMETERS
+from kvstore.api.rest.policies import DELETE_POLICY_PARAMETERS, POLICIES_PARAMETERS, SET_PARAMETERS
 from kvstore.api.rest.revisions import REVISIONS_PARAMETERS
 from kvstore.api.rest.rollouts import (
     CONFIG_PARAMETERS,
@@ -244,17 +244,30 @@ PATHS: Final[Json] = {
         ),
         "put": _operation(
             "put_policy",
-            "Create or replace the policy of a prefix.",
+            "Create or replace the policy of a prefix. An omitted history limit is kept.",
             SET_PARAMETERS,
-            {200: _response("Violations by existing values.", json=reference("Violations"))},
+            {200: _response("Violations and lost rules.", json=reference("PolicyChange"))},
+            path=("prefix",),
+            body={"application/json": {"schema": reference("PolicyRules")}},
+        ),
+        "patch": _operation(
+            "patch_policy",
+            "Change only the given rules of a policy.",
+            SET_PARAMETERS,
+            {200: _response("Violations and lost rules.", json=reference("PolicyChange"))},
             path=("prefix",),
             body={"application/json": {"schema": reference("PolicyRules")}},
         ),
         "delete": _operation(
             "delete_policy",
             "Delete the policy of a prefix.",
-            {},
-            {204: _response("The policy was deleted.")},
+            DELETE_POLICY_PARAMETERS,
+            {
+                200: _response("The result of a dry run.", json=reference("PolicyLosses")),
+                204: _response(
+                    "The policy was deleted. X-Kvstore-Lost-Rules names the lost rules."
+                ),
+            },
             path=("prefix",),
         ),
     },

@@ -74,6 +74,7 @@ _RULES: Final[Json] = {
     **dict.fromkeys(("require_message", "secret"), FLAG),
     "format": {"type": "string", "enum": ["", "gateway"]},
 }
+_LOSSES: Final = {"losses": _list(_object({"rule": TEXT, "message": TEXT}))}
 _BYTES_IN: Final = reference("Bytes")
 _OPERATIONS: Final[Json] = {
     "type": "array",
@@ -132,6 +133,10 @@ SCHEMAS: Final[Json] = {
     "PolicyRules": _object({}, {**_RULES, **_named("prefix"), "used_bytes": NUMBER}),
     "Policy": _object({**_RULES, "used_bytes": NUMBER}, _named("prefix")),
     "Policies": _object({"policy_revision": NUMBER, "policies": _list(reference("Policy"))}),
+    "PolicyChange": _object(
+        {"policy_revision": NUMBER, "violations": _VIOLATIONS, "more": FLAG}, _LOSSES
+    ),
+    "PolicyLosses": _object(_LOSSES),
     "Writes": _object(
         {},
         {
@@ -140,7 +145,7 @@ SCHEMAS: Final[Json] = {
             "whole": FLAG,
         },
     ),
-    "Violations": _object({"violations": _VIOLATIONS, "more": FLAG}, {"policy_revision": NUMBER}),
+    "Violations": _object({"violations": _VIOLATIONS, "more": FLAG}),
     "Key": _object(_REVISIONS, {**_named("key"), **_named("value"), "lease": TEXT}),
     "Deleted": _object({"revision": NUMBER, "deleted": NUMBER}),
     "Listing": _object(

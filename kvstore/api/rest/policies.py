@@ -3,6 +3,7 @@
 from typing import Annotated, Any, Final
 
 import msgspec
+from msgspec import UNSET, UnsetType
 
 from kvstore import types as t
 from kvstore.api.await_reply import response_to
@@ -30,23 +31,28 @@ POLICIES_PARAMETERS: Final = {
 }
 SET_PARAMETERS: Final = {
     "force": "set the policy even if existing values violate it",
-    "dry_run": "only report the existing values that violate it",
+    "dry_run": "only report the existing values that violate it, and the rules that keys lose",
 }
+DELETE_POLICY_PARAMETERS: Final = {"dry_run": "only report the rules that keys lose"}
 WRITES_MAX: Final = 10_000
 """The maximum number of puts, and of deletes, in a request to validate."""
+
+_LOST_RULES: Final = (
+    b"X-Kvstore-Lost-Rules: %s\r\nAccess-Control-Expose-Headers: x-kvstore-lost-rules\r\n"
+)
 
 _Count = Annotated[int, msgspec.Meta(ge=0, le=INT64_MAX)]
 _Key = Annotated[str, msgspec.Meta(min_length=1)]
 
 
 class _PolicyBody(msgspec.Struct, forbid_unknown_fields=True):
-    schema: msgspec.Raw = msgspec.Raw(b"null")
-    keep_versions: _Count = 0
-    keep_seconds: _Count = 0
-    require_message: bool = False
-    secret: bool = False
-    quota_bytes: _Count = 0
-    format: str = ""
+    schema: msgspec.Raw = msgspec.Raw()
+    keep_versions: _Count | UnsetType = UNSET
+    keep_seconds: _Count | UnsetType = UNSET
+    require_message: bool | UnsetType = UNSET
+    secret: bool | UnsetType = UNSET
+    quota_bytes: _Count | UnsetType = UNSET
+    format: str | UnsetType = UNSET
     # These are ignored, so that the response to a GET can be edited and sent back.
     prefix: str = ""
     prefix_base64: str = ""
@@ -94,29 +100,48 @@ class RestPolicies:
 
     async def put(self, request: RestRequest, caller: CallContext) -> HttpResponse:
         """Create or replace the policy of the prefix in the path."""
+        return await self._change(t.PolicyAction.SET, request, caller)
+
+    async def patch(self, request: RestRequest, caller: CallContext) -> HttpResponse:
+        """Change only the given rules of the policy of the prefix in the path."""
+        return await self._change(t.PolicyAction.UPDATE, request, caller)
+
+    async def _change(
+        self, action: t.PolicyAction, request: RestRequest, caller: CallContext
+    ) -> HttpResponse:
         parameters = Parameters(request.query, SET_PARAMETERS)
-        body = decode_body(request.body, _PolicyBody)
-        schema = bytes(body.schema).decode()
-        policy = t.Policy(
-            decode_key(request.path),
-            "" if schema == "null" else schema,
-            body.keep_versions,
-            body.keep_seconds,
-            body.require_message,
-            body.secret,
-            body.quota_bytes,
-            body.format,
+        body = msgspec.structs.asdict(decode_body(request.body, _PolicyBody))
+        given = {name: body[name] for name in t.POLICY_RULES if body[name] is not UNSET}
+        if schema := bytes(given.pop("schema")).decode():
+            given["schema"] = "" if schema == "null" else schema
+        query = t.PolicyChangeRequest(
+            action=action,
+            policy=t.Policy(prefix=decode_key(request.path), **given),
+            rules=list(given),
+            force=parameters.flag("force"),
+            dry_run=parameters.flag("dry_run"),
         )
-        query = t.PolicySetRequest(policy, parameters.flag("force"), parameters.flag("dry_run"))
-        response: t.PolicySetResponse = await response_to(self._service.policy_set, query, caller)
-        return json_response({"policy_revision": response.policy_revision, **_violations(response)})
+        response: t.PolicySetResponse = await response_to(
+            self._service.policy_change, query, caller
+        )
+        fields = {"policy_revision": response.policy_revision, **_violations(response)}
+        return json_response(fields | (_losses(response) if response.losses else {}))
 
     async def delete(self, request: RestRequest, caller: CallContext) -> HttpResponse:
         """Delete the policy of the prefix in the path."""
-        Parameters(request.query, {})
-        query = t.PolicyDeleteRequest(decode_key(request.path))
-        await response_to(self._service.policy_delete, query, caller)
-        return HttpResponse(b"", None, 204, CORS)
+        query = t.PolicyChangeRequest(
+            action=t.PolicyAction.DELETE,
+            policy=t.Policy(prefix=decode_key(request.path)),
+            dry_run=Parameters(request.query, DELETE_POLICY_PARAMETERS).flag("dry_run"),
+        )
+        response: t.PolicySetResponse = await response_to(
+            self._service.policy_change, query, caller
+        )
+        if query.dry_run:
+            return json_response(_losses(response))
+        # Clients expect 204, which has no body.
+        rules = ", ".join(loss.rule for loss in response.losses)
+        return HttpResponse(b"", None, 204, CORS + (_LOST_RULES % rules.encode() if rules else b""))
 
     async def validate(self, request: RestRequest, caller: CallContext) -> HttpResponse:
         """Check writes against the schemas without applying them."""
@@ -140,3 +165,7 @@ def _policy(policy: t.Policy, used_bytes: int) -> dict[str, Any]:
 
 def _violations(response: t.PolicySetResponse | t.PolicyValidateResponse) -> dict[str, Any]:
     return {"violations": list(map(violation_fields, response.violations)), "more": response.more}
+
+
+def _losses(response: t.PolicySetResponse) -> dict[str, Any]:
+    return {"losses": list(map(msgspec.structs.asdict, response.losses))}

@@ -113,6 +113,7 @@ class RestRouter:
                 "GET": policies.get,
                 "HEAD": policies.get,
                 "PUT": policies.put,
+                "PATCH": policies.patch,
                 "DELETE": policies.delete,
             },
             VALIDATE_PATH: {"POST": policies.validate},

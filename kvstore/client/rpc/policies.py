@@ -4,30 +4,81 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from msgspec.structs import replace
+
 import kvstore.types as t
 from kvstore.client.base import ClientMethods, record
-from kvstore.client.transport.json_codec import Data
+from kvstore.client.transport.json_codec import Data, as_bytes
+from kvstore.errors import Code, ErrorKind, KvError
 
 
 class PolicyMethods(ClientMethods):
     """Methods for prefix policies. etcd and older versions raise ``KvError`` (NOT_FOUND)."""
 
     def policy_set(
-        self, policy: t.Policy, *, force: bool = False, dry_run: bool = False
+        self,
+        policy: t.Policy,
+        *,
+        force: bool = False,
+        dry_run: bool = False,
+        remove_history: bool = False,
     ) -> t.PolicySetResponse:
         """Create or replace the policy of a prefix. This requires the root role.
 
-        If existing values violate the policy, this raises ``KvError`` unless ``force`` is set.
-        With ``dry_run``, the response only lists the violations.
-        """
-        request = t.PolicySetRequest(policy, force, dry_run)
-        call = self._read if dry_run else self._write
-        return call("/v3/policy/set", request, t.PolicySetResponse)
+        If the policy has no history limit, the keys keep their current one, unless
+        ``remove_history`` is set. The response lists the rules that keys lose.
 
-    def policy_delete(self, prefix: Data) -> t.PolicyDeleteResponse:
-        """Delete the policy of exactly this prefix. This requires the root role."""
-        request = record(t.PolicyDeleteRequest, prefix=prefix)
-        return self._write("/v3/policy/delete", request, t.PolicyDeleteResponse)
+        If existing values violate the policy, this raises ``KvError`` unless ``force`` is set.
+        With ``dry_run``, nothing changes, and the response lists the violations.
+        """
+        rules = list(t.HISTORY_RULES) if remove_history else []
+        return self._change(
+            t.PolicyChangeRequest(t.PolicyAction.SET, policy, rules, force=force, dry_run=dry_run)
+        )
+
+    def policy_update(
+        self,
+        prefix: Data,
+        *,
+        schema: str | None = None,
+        format: str | None = None,  # noqa: A002 # the name of the policy's field
+        keep_versions: int | None = None,
+        keep_seconds: int | None = None,
+        require_message: bool | None = None,
+        secret: bool | None = None,
+        quota_bytes: int | None = None,
+        force: bool = False,
+        dry_run: bool = False,
+    ) -> t.PolicySetResponse:
+        """Change only the given rules of an existing policy. This requires the root role.
+
+        Zero, ``False`` or an empty string turns a rule off. See ``policy_set`` for the rest.
+        """
+        rules = {
+            "schema": schema,
+            "format": format,
+            "keep_versions": keep_versions,
+            "keep_seconds": keep_seconds,
+            "require_message": require_message,
+            "secret": secret,
+            "quota_bytes": quota_bytes,
+        }
+        given = {name: value for name, value in rules.items() if value is not None}
+        policy = record(t.Policy, prefix=prefix, **given)
+        return self._change(
+            t.PolicyChangeRequest(
+                t.PolicyAction.UPDATE, policy, list(given), force=force, dry_run=dry_run
+            )
+        )
+
+    def policy_delete(self, prefix: Data, *, dry_run: bool = False) -> t.PolicyDeleteResponse:
+        """Delete the policy of exactly this prefix. This requires the root role.
+
+        The response lists the rules that keys lose. With ``dry_run``, nothing changes.
+        """
+        policy = record(t.Policy, prefix=prefix)
+        done = self._change(t.PolicyChangeRequest(t.PolicyAction.DELETE, policy, dry_run=dry_run))
+        return t.PolicyDeleteResponse(done.header, done.policy_revision, done.losses, done.previous)
 
     def policy_list(
         self, prefix: Data = "", *, exact: bool = False, serializable: bool = False
@@ -49,3 +100,41 @@ class PolicyMethods(ClientMethods):
         """
         request = t.PolicyValidateRequest(list(puts), list(deletes), whole)
         return self._read("/v3/policy/validate", request, t.PolicyValidateResponse)
+
+    def _change(self, request: t.PolicyChangeRequest) -> t.PolicySetResponse:
+        call = self._read if request.dry_run else self._write
+        try:
+            return call("/v3/policy/change", request, t.PolicySetResponse)
+        except KvError as error:
+            is_unknown_call = error.code in (Code.NOT_FOUND, Code.UNIMPLEMENTED)
+            if not is_unknown_call or ErrorKind.POLICY_NOT_FOUND.matches(error):
+                raise
+        return self._change_on_older_member(request)
+
+    def _change_on_older_member(self, request: t.PolicyChangeRequest) -> t.PolicySetResponse:
+        """Plan a change here, for a member that would drop an omitted history limit."""
+        assert request.policy is not None, "every caller passes a policy"
+        prefix = as_bytes("prefix", request.policy.prefix)
+        listed = self.policy_list(prefix[:-1])
+        if request.action == t.PolicyAction.UPDATE:
+            raise KvError(
+                Code.UNIMPLEMENTED,
+                "kvstore: this member is too old to update a policy",
+                hint="upgrade it, or set the policy with all of its rules",
+            )
+        request = replace(request, policy=replace(request.policy, prefix=prefix))
+        policy, losses = t.plan_policy(request, listed.policies)
+        response = t.PolicySetResponse(listed.header)
+        if policy is not None:
+            call = self._read if request.dry_run else self._write
+            query = t.PolicySetRequest(policy, force=request.force, dry_run=request.dry_run)
+            response = call("/v3/policy/set", query, t.PolicySetResponse)
+            if response.policy not in (None, policy):
+                # An upgraded member received this call, and kept the history limit.
+                raise ErrorKind.POLICY_CHANGED.error()
+        elif not request.dry_run:
+            deletion = t.PolicyDeleteRequest(prefix)
+            deleted = self._write("/v3/policy/delete", deletion, t.PolicyDeleteResponse)
+            response = t.PolicySetResponse(deleted.header, deleted.policy_revision)
+        previous = next((each for each in listed.policies if each.prefix == prefix), None)
+        return replace(response, losses=losses, policy=policy, previous=previous)

@@ -222,6 +222,34 @@ def test_root_creates_edits_and_deletes_a_policy(
     expect(page.get_by_role("table", name="Policies").get_by_role("link")).to_have_text(["a/"])
 
 
+def test_lost_rules_are_confirmed_and_an_empty_history_field_keeps_the_limit(
+    open_page: OpenPage, node: Cluster, root: Client
+) -> None:
+    nested = f"a/{MARKUP}/"
+    page = open_as(open_page, node, "root", "policies/")
+    button(page, "New policy").click()
+    page.get_by_role("textbox", name="Prefix", exact=True).fill(nested)
+    page.get_by_label("Mask the values").check()
+    button(page, "Save").click()
+    dialog = page.get_by_role("dialog")
+    losses = root.policy_set(Policy(prefix=nested.encode(), secret=True), dry_run=True).losses
+    assert [loss.rule for loss in losses] == ["schema", "require_message"]
+    expect(dialog.locator("p")).to_have_text([loss.message for loss in losses])
+    button(dialog, "Save").click()
+    expect(button(page, "Edit")).to_be_visible()
+    assert root.policy_list(nested, exact=True).policies[0].keep_versions == 1000
+    button(page, "Edit").click()
+    page.get_by_role("spinbutton", name="Keep versions").fill("")
+    button(page, "Save").click()
+    expect(dialog).to_contain_text("all retained versions are deleted permanently")
+    button(dialog, "Save").click()
+    button(page, "Delete").click()
+    expect(dialog).to_contain_text("lose the secret masking")
+    button(dialog, "Cancel").click()
+    expected = Policy(prefix=nested.encode(), secret=True)
+    assert root.policy_list(nested, exact=True).policies == [expected]
+
+
 def test_other_users_only_read_policies(open_page: OpenPage, node: Cluster, root: Client) -> None:
     page = open_as(open_page, node, "ann", "policies/a/?do=edit")
     expect(page.get_by_role("region", name="Schema")).to_contain_text("12345678901234567891")

@@ -1,14 +1,21 @@
 """``kvstore policy`` against an in-memory server."""
 
+import base64
 import json
+import re
+from typing import Any
 
 import pytest
 
 from kvstore.client import KvError
+from kvstore.client.rpc.policies import PolicyMethods
+from kvstore.errors import Code
+from kvstore.types import Policy
 
 pytest_plugins = ["kvstore.testing.fixtures"]
 
 SCHEMA = {"properties": {"größe": {"type": "integer"}}}
+NEW_FIELDS = {"losses", "policy", "previous"}
 
 
 def test_policy_is_set_shown_enforced_and_deleted(db, run, tmp_path) -> None:
@@ -47,3 +54,113 @@ def test_gateway_policy_rejects_an_invalid_route(db, run) -> None:
 @pytest.mark.parametrize("option", ["--keep-history=soon", "--keep-history=1.5d", "--quota=1XB"])
 def test_invalid_limit_is_a_usage_error(fake, run, option) -> None:
     assert run("policy", "set", "shop/", option)[0] == 2
+
+
+def stored(db) -> list[Policy]:
+    return PolicyMethods(db.transport).policy_list().policies
+
+
+def lost(result) -> list[str]:
+    """Return the first word of each rule that a successful command warns about."""
+    code, _, errors = result
+    assert code == 0, errors
+    return re.findall(r"^Warning: Keys under .* lose the (\w+)", errors, re.MULTILINE)
+
+
+@pytest.fixture
+def older_member(db, monkeypatch) -> list[tuple[str, dict]]:
+    """Make the server reject the Change call, and return the other policy changes that it gets."""
+    calls, call = [], db.transport.call
+
+    def older(path, body, **options):
+        if path == "/v3/policy/change":
+            raise KvError(Code.NOT_FOUND, "Not Found")
+        if path not in ("/v3/policy/set", "/v3/policy/delete"):
+            return call(path, body, **options)
+        calls.append((path, json.loads(body)))
+        response = json.loads(call(path, body, **options))
+        return json.dumps({name: response[name] for name in response.keys() - NEW_FIELDS}).encode()
+
+    monkeypatch.setattr(db.transport, "call", older)
+    return calls
+
+
+@pytest.mark.parametrize("is_older", [False, True])
+def test_set_and_delete_name_lost_rules_and_keep_omitted_history(
+    db, run, request, is_older
+) -> None:
+    if is_older:
+        request.getfixturevalue("older_member")
+    first = Policy(prefix=b"app/", keep_seconds=90 * 86_400, require_message=True, secret=True)
+    PolicyMethods(db.transport).policy_set(first)
+    assert lost(run("policy", "set", "app/", "--dry-run")) == ["message", "secret"]
+    assert lost(run("policy", "delete", "app/", "--dry-run")) == ["message", "secret", "history"]
+    assert stored(db) == [first]
+    assert lost(run("policy", "set", "app/db/", "--secret")) == ["message"]
+    assert lost(run("policy", "set", "app/", "--quota", "10MB")) == ["message", "secret"]
+    assert [policy.keep_seconds for policy in stored(db)] == [first.keep_seconds] * 2
+    assert lost(run("policy", "set", "app/", "--keep-history", "1h")) == ["history", "quota"]
+    assert lost(run("policy", "delete", "app/db/")) == ["secret", "history"]
+    if not is_older:
+        assert lost(run("policy", "set", "app/", "--keep-history", "0")) == ["history"]
+        assert stored(db) == [Policy(prefix=b"app/")]
+
+
+def test_older_member_gets_the_history_limit_and_no_unknown_field(db, run, older_member) -> None:
+    assert run("policy", "set", "app/", "--keep-history", "5")[0] == 0
+    older_member.clear()
+    assert run("policy", "delete", "app/", "--dry-run")[0] == 0
+    code, _, errors = run("policy", "update", "app/", "--secret")
+    assert (code, "too old to update a policy" in errors) == (1, True)
+    assert run("policy", "set", "app/")[0] == 0
+    ((path, body),) = older_member
+    assert (path, base64.b64decode(body["policy"]["prefix"])) == ("/v3/policy/set", b"app/")
+    assert int(body["policy"]["keep_versions"]) == 5
+
+
+def test_removal_fails_if_an_upgraded_member_keeps_the_limit(
+    db, run, older_member, monkeypatch
+) -> None:
+    assert run("policy", "set", "app/", "--keep-history", "5")[0] == 0
+    monkeypatch.setitem(globals(), "NEW_FIELDS", set())
+    assert run("policy", "set", "app/", "--keep-history", "0")[0] == 1
+
+
+@pytest.mark.parametrize(
+    ("on", "off", "rules", "name"),
+    [
+        ("--schema=schema.json", "--no-schema", {"schema": "{}"}, "schema"),
+        ("--gateway", "--no-gateway", {"format": "gateway"}, "gateway"),
+        ("--keep-history=1m", "--keep-history=0", {"keep_seconds": 60}, "history"),
+        ("--require-message", "--no-require-message", {"require_message": True}, "message"),
+        ("--secret", "--no-secret", {"secret": True}, "secret"),
+        ("--secret=true", "--secret=false", {"secret": True}, "secret"),
+        ("--quota=1kB", "--quota=0", {"quota_bytes": 1000}, "quota"),
+    ],
+)
+def test_update_turns_one_rule_on_and_off(
+    db, run, tmp_path, monkeypatch, on, off, rules, name
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "schema.json").write_text("{}")
+    every: dict[str, Any] = {
+        "schema": "{}",
+        "format": "gateway",
+        "keep_seconds": 60,
+        "quota_bytes": 1000,
+    }
+    every |= {"require_message": True, "secret": True}
+    PolicyMethods(db.transport).policy_set(Policy(prefix=b"gateway/", **every))
+    assert lost(run("policy", "update", "gateway/", off, "--dry-run")) == [name]
+    assert lost(run("policy", "update", "gateway/", off)) == [name]
+    others = {field: value for field, value in every.items() if field not in rules}
+    assert stored(db) == [Policy(prefix=b"gateway/", **others)]
+    assert run("policy", "update", "gateway/", on) == (0, b"Policy updated\n", "")
+    assert stored(db) == [Policy(prefix=b"gateway/", **every)]
+
+
+def test_update_needs_a_policy_and_a_rule(db, run) -> None:
+    code, _, errors = run("policy", "update", "app/", "--secret")
+    assert (code, '"app/" has no policy of its own' in errors, stored(db)) == (1, True, [])
+    assert run("policy", "update", "app/")[0] == 2
+    assert run("policy", "update", "app/", "--secret", "--no-secret")[0] == 2

@@ -63,6 +63,7 @@ ROWS: list[tuple[str, Any, Iterable[str]]] = [
     ("history", t.HistoryRequest(b"z"), ROOT),
     ("revisions", t.RevisionsRequest(), USERS),
     ("policy_set", t.PolicySetRequest(t.Policy(b"k"), dry_run=True), ROOT),
+    ("policy_change", t.PolicyChangeRequest(policy=t.Policy(b"k"), dry_run=True), ROOT),
     ("policy_delete", t.PolicyDeleteRequest(b"k"), ROOT),
     ("token_create", t.TokenCreateRequest("service", ["root"]), ROOT),
     ("token_list", t.TokenListRequest(), ROOT),

@@ -25,7 +25,7 @@ RUSH_SECONDS_MAX = 0.02
 
 
 async def policies(world: World, client: Client) -> None:
-    """Set and delete policies. Each change races with writes that only some policies allow."""
+    """Change policies. Each change races with writes that only some policies allow."""
     del world
     rivals = [client.another() for _ in range(RIVALS)]
     while await client.turn(0.0, 0.5):
@@ -36,9 +36,18 @@ def _change(rng: random.Random) -> t.Record:
     prefix = rng.choices(PREFIXES, (3, 1))[0]
     if rng.random() < 0.1:
         return t.PolicyDeleteRequest(prefix)
-    versions, seconds = rng.choice([(2, 0), (5, 0), (0, 2), (0, 60), (3, 4)])
+    if rng.random() < 0.2:
+        update = t.Policy(prefix=prefix, require_message=rng.random() < 0.2)
+        return t.PolicyChangeRequest(t.PolicyAction.UPDATE, update, ["require_message"])
+    versions, seconds = rng.choice([(2, 0), (5, 0), (0, 2), (0, 60), (3, 4), (0, 0)])
     schema = rng.choice(["", INTEGERS])
-    policy = t.Policy(prefix, schema, versions, seconds, require_message=rng.random() < 0.2)
+    policy = t.Policy(
+        prefix=prefix,
+        schema=schema,
+        keep_versions=versions,
+        keep_seconds=seconds,
+        require_message=rng.random() < 0.2,
+    )
     return t.PolicySetRequest(policy, force=True)
 
 

@@ -118,12 +118,24 @@ export function fieldsOf(policy) {
   };
 }
 
-/** Create or replace a policy, and return the violations by existing values; see `validate`. */
-export async function setPolicy(policy, { dryRun = false, force = false, signal }) {
-  return reportOf(await policyCall("set", { policy: fieldsOf(policy), dry_run: dryRun, force }, { signal }));
+/**
+ * Create or replace a policy. Without a history limit, the keys keep their current one unless `removeHistory` is set.
+ * @returns {Promise<object>} the violations by existing values (see `validate`), and `losses`: a sentence per rule that keys lose
+ */
+export function setPolicy(policy, { removeHistory = false, dryRun = false, force = false, signal }) {
+  const rules = removeHistory ? ["keep_versions", "keep_seconds"] : [];
+  return changePolicy({ action: "SET", policy: fieldsOf(policy), rules, dry_run: dryRun, force }, signal);
 }
 
-export const deletePolicy = (prefix, signal) => policyCall("delete", { prefix: toBase64(prefix) }, { signal });
+/** Delete a policy, and return its `losses`; see `setPolicy`. */
+export function deletePolicy(prefix, { dryRun = false, signal }) {
+  return changePolicy({ action: "DELETE", policy: { prefix: toBase64(prefix) }, dry_run: dryRun }, signal);
+}
+
+async function changePolicy(request, signal) {
+  const response = await policyCall("change", request, { signal });
+  return { ...reportOf(response), losses: (response.losses ?? []).map((loss) => loss.message) };
+}
 
 /**
  * Check writes without applying them.

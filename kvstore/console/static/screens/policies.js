@@ -86,14 +86,10 @@ function showPolicy({ view, signal, title, shortcut }, policy) {
 }
 
 async function remove(policy, signal) {
-  const consequences = [
-    "The keys are kept, and follow the policy of a shorter prefix if there is one.",
-    policy.secret && "Their values are no longer masked by this policy.",
-    (policy.keepVersions || policy.keepSeconds) && "History that only this policy retains is deleted permanently.",
-  ];
-  const content = consequences.filter(Boolean).map((text) => h("p", {}, text));
+  const { losses } = await deletePolicy(policy.prefix, { dryRun: true, signal });
+  const content = ["The keys are kept, and follow the policy of a shorter prefix if there is one.", ...losses].map((text) => h("p", {}, text));
   if (!(await confirm(`Delete the policy of ${prefixName(policy.prefix)}?`, content, "Delete", { danger: true }))) return;
-  await deletePolicy(policy.prefix, signal);
+  await deletePolicy(policy.prefix, { signal });
   notify("Policy deleted");
   navigate(link("policies"));
 }

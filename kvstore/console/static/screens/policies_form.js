@@ -56,7 +56,7 @@ export class PolicyForm {
       h("label.inline", {}, this.requireMessage, "Require a message for every write"),
       h("label.inline", {}, this.secret, "Mask the values as secrets"),
       h("div.amounts", {}, this.versions.element, this.seconds.element, this.quota.element),
-      h("p.quiet", {}, "Past versions are kept after compaction. If both limits are set, both apply."),
+      h("p.quiet", {}, "Past versions are kept after compaction. If both limits are set, both apply. A new policy without a limit keeps the current one; 0 removes it."),
       h("div.buttons", {}, buttons, cancel),
       this.report,
     );
@@ -101,46 +101,50 @@ export class PolicyForm {
     this.report.scrollIntoView({ block: "nearest" });
   }
 
-  /** Report the existing values that violate a policy, and return whether there are none. */
+  /** Save a policy, or preview that. Empty history fields remove only a limit that the form showed; 0 removes any. */
+  #send(policy, options) {
+    const removeHistory = Boolean(this.stored?.keepVersions || this.stored?.keepSeconds) || this.versions.isSet() || this.seconds.isSet();
+    return setPolicy(policy, { ...options, removeHistory, signal: this.signal });
+  }
+
+  /** Show the existing values that violate a policy and the rules that keys would lose, and return them. */
   async #check(policy = this.#policy()) {
     fill(this.report, h("p.quiet", {}, "Checking existing values"));
-    const report = await setPolicy(policy, { dryRun: true, signal: this.signal });
+    const report = await this.#send(policy, { dryRun: true });
+    const losses = report.losses.map((text) => h("p", {}, text));
     if (!report.violations.length) {
-      fill(this.report, h("p.good", {}, "No existing value violates this policy."));
-      return true;
+      fill(this.report, h("p.good", {}, "No existing value violates this policy."), losses);
+      return report;
     }
     const force = () => this.#run(() => this.#save({ force: true }));
     fill(
       this.report,
       violationList("Existing values violate this policy, so it was not saved", report),
+      losses,
       h("div.buttons", {}, h("button.danger", { type: "button", on: { click: force } }, "Save anyway"), "The values stay, and only new writes must be valid."),
     );
-    return false;
+    return report;
   }
 
   async #save({ force = false } = {}) {
     const policy = this.#policy();
-    if (!force && !(await this.#check(policy))) return;
+    const { violations, losses } = await this.#check(policy);
+    if (violations.length && !force) return;
     const current = (await readPolicies(policy.prefix, this.signal)).get(policy.prefix);
-    const warnings = this.#warnings(policy, current).map((text) => h("p", {}, text));
+    const warnings = [...this.#warnings(policy, current), ...losses].map((text) => h("p", {}, text));
     if (warnings.length && !(await confirm(`Save the policy of ${prefixName(policy.prefix)}?`, warnings, "Save", { danger: true }))) return;
-    await setPolicy(policy, { force, signal: this.signal });
+    await this.#send(policy, { force });
     this.initial = rulesText(this.#policy());
     notify("Policy saved");
     navigate(link("policies", policy.prefix, { do: "show" }));
   }
 
-  /** List what saving would overwrite, expose or delete. */
+  /** Warn if the form would overwrite a policy that it did not show, or cover all keys. */
   #warnings(policy, current) {
-    const keeps = ({ keepVersions, keepSeconds }) => keepVersions > 0 || keepSeconds > 0;
-    const isShorter = (name) => (policy[name] || Infinity) < (current[name] || Infinity);
-    const losesHistory = current && keeps(current) && (!keeps(policy) || isShorter("keepVersions") || isShorter("keepSeconds"));
     const replaced = this.stored ? "Someone else has changed or deleted this policy since you opened it." : "This prefix already has a policy.";
     return [
-      rulesText(current) !== rulesText(this.stored) && `${replaced} Saving replaces all of its rules.`,
+      rulesText(current) !== rulesText(this.stored) && `${replaced} Saving replaces its rules.`,
       !policy.prefix.length && !current && "The prefix is empty, so the policy applies to all keys that have no other.",
-      current?.secret && !policy.secret && "The values will no longer be masked.",
-      losesHistory && "Retained history beyond the new limits is deleted permanently.",
     ].filter(Boolean);
   }
 }
@@ -153,6 +157,7 @@ function amountField(label, number, units = null, usual = null) {
   const select = units && h("select", { "aria-label": `Unit: ${label}` }, Object.keys(units).map(option));
   return {
     element: h("div.amount", {}, h("label", {}, label, input), select),
+    isSet: () => input.value !== "",
     value: () => Number(input.value) * (units?.[select.value] ?? 1),
   };
 }

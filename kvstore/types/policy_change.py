@@ -1,0 +1,122 @@
+"""Plans a policy change: the policy that results, and the rules that keys lose.
+
+Members plan every change. The client does so only for members that are too old for that.
+"""
+
+from collections.abc import Iterator, Sequence
+from typing import Final, NamedTuple
+
+from msgspec.structs import replace
+
+from kvstore.errors import ErrorKind
+from kvstore.types.policy import Policy, PolicyAction, PolicyChangeRequest, PolicyLoss
+
+__all__ = ["HISTORY_RULES", "POLICY_RULES", "PolicyPlan", "history_limit_text", "plan_policy"]
+
+POLICY_RULES: Final = tuple(name for name in Policy.__struct_fields__ if name != "prefix")
+"""The names that ``PolicyChangeRequest.rules`` accepts."""
+HISTORY_RULES: Final = ("keep_versions", "keep_seconds")
+
+_GATEWAY: Final = b"gateway/"
+_NESTED_NAMES_MAX: Final = 5
+
+
+class PolicyPlan(NamedTuple):
+    """The outcome of a policy change. ``policy`` is None for a deletion."""
+
+    policy: Policy | None
+    losses: list[PolicyLoss]
+
+
+def plan_policy(request: PolicyChangeRequest, policies: Sequence[Policy]) -> PolicyPlan:
+    """Compute the outcome of a change.
+
+    Args:
+        request: The change.
+        policies: The current policies, sorted by prefix. Those that apply to a key under the
+            request's prefix without its last byte are enough.
+
+    Raises:
+        KvError: INVALID_POLICY or POLICY_NOT_FOUND.
+    """
+    given = request.policy
+    if given is None:
+        raise ErrorKind.INVALID_POLICY.detailed("the request has no policy")
+    if request.action not in list(PolicyAction):
+        raise ErrorKind.INVALID_POLICY.detailed("action must be SET, UPDATE or DELETE")
+    if not set(request.rules) <= set(POLICY_RULES):
+        raise ErrorKind.INVALID_POLICY.detailed(f"rules must be among {', '.join(POLICY_RULES)}")
+    prefix = given.prefix
+    matching = [each for each in policies if prefix.startswith(each.prefix)]
+    before = matching[-1] if matching else Policy()
+    exists = bool(matching) and before.prefix == prefix
+    if not exists and request.action != PolicyAction.SET:
+        error = ErrorKind.POLICY_NOT_FOUND.error()
+        error.hint = f"{_quoted(prefix)} has no policy of its own; list the policies, or set one"
+        raise error
+    policy: Policy | None
+    if request.action == PolicyAction.DELETE:
+        policy, after = None, matching[-2] if len(matching) > 1 else Policy()
+    elif request.action == PolicyAction.UPDATE:
+        policy = after = replace(before, **{name: getattr(given, name) for name in request.rules})
+    elif any(getattr(given, name) or name in request.rules for name in HISTORY_RULES):
+        policy = after = given
+    else:
+        policy = after = replace(given, **{name: getattr(before, name) for name in HISTORY_RULES})
+    subject = f"Keys under {_quoted(prefix)}" if prefix else "Keys without a more specific policy"
+    source = "" if exists else f" of the policy on {_quoted(before.prefix)}"
+    losses = [
+        PolicyLoss(rule, f"{subject} lose {name}{source}: {effect}.")
+        for rule, name, effect in _lost_rules(prefix, before, after)
+    ]
+    # Unlike the other rules, a quota also applies to the keys of nested policies.
+    if exists and before.quota_bytes and not (policy and policy.quota_bytes):
+        quota = f"the quota of {before.quota_bytes:,} bytes{_nested_text(prefix, policies)}"
+        losses.append(PolicyLoss("quota", f"{subject} lose {quota}."))
+    return PolicyPlan(policy, losses)
+
+
+def history_limit_text(policy: Policy) -> str:
+    """Describe a policy's history limit, such as ``5 versions, 90d``; empty if it has none."""
+    duration, seconds = "", policy.keep_seconds
+    for unit, length in (("d", 86_400), ("h", 3600), ("m", 60), ("s", 1)):
+        count, seconds = divmod(seconds, length)
+        duration += f"{count}{unit}" if count else ""
+    versions = f"{policy.keep_versions} version{'s' * (policy.keep_versions != 1)}"
+    return ", ".join(filter(None, (versions if policy.keep_versions else "", duration)))
+
+
+def _lost_rules(prefix: bytes, before: Policy, after: Policy) -> Iterator[tuple[str, str, str]]:
+    """Yield the ID, name and effect of each rule that keys lose when ``after`` takes over."""
+    # A schema describes its own prefix, so the same text means something else under another.
+    if before.schema and (before.prefix, before.schema) != (after.prefix, after.schema):
+        effect = (
+            "another schema replaces it" if after.schema else "values are not checked against it"
+        )
+        yield "schema", "the schema", effect
+    has_documents = prefix.startswith(_GATEWAY) or _GATEWAY.startswith(prefix)
+    if before.format and not after.format and has_documents:
+        yield "gateway", "the gateway validation", "invalid documents are accepted"
+    if before.require_message and not after.require_message:
+        yield "require_message", "the message requirement", "writes need no message"
+    if before.secret and not after.secret:
+        yield "secret", "the secret masking", "values are no longer masked"
+    if old := history_limit_text(before):
+        limits = [(getattr(before, name), getattr(after, name)) for name in HISTORY_RULES]
+        name = f"the history limit ({old})"
+        if not (new := history_limit_text(after)):
+            yield "history", name, "all retained versions are deleted permanently"
+        elif any(now and (now < was or not was) for was, now in limits):
+            yield "history", name, f"retained versions beyond {new} are deleted permanently"
+
+
+def _nested_text(prefix: bytes, policies: Sequence[Policy]) -> str:
+    nested = [p.prefix for p in policies if p.prefix.startswith(prefix) and p.prefix != prefix]
+    names = ", ".join(map(_quoted, nested[:_NESTED_NAMES_MAX]))
+    more = f" and {len(nested) - _NESTED_NAMES_MAX} more" * (len(nested) > _NESTED_NAMES_MAX)
+    return f", and so do those of the nested policies on {names}{more}" if nested else ""
+
+
+def _quoted(prefix: bytes) -> str:
+    text = prefix.decode(errors="backslashreplace")
+    return '"' + "".join(each if each.isprintable() else ascii(each)[1:-1] for each in text) + '"'

@@ -1,0 +1,129 @@
+"""The policy that a change produces, and the rules that keys lose through it."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+from hypothesis import assume, given
+from hypothesis import strategies as st
+
+from kvstore import types as t
+from kvstore.errors import KvError
+from kvstore.mvcc.policies import PolicyTable
+
+SET, UPDATE, DELETE = t.PolicyAction
+PREFIXES = (b"", b"gateway/", b"gateway/a/", b"gateway/a/b/", b"gateway/c/")
+ALL = t.Policy(
+    prefix=b"app/",
+    schema="{}",
+    keep_seconds=90 * 86_400,
+    require_message=True,
+    secret=True,
+    quota_bytes=5000,
+)
+POLICIES = st.builds(
+    t.Policy,
+    prefix=st.sampled_from(PREFIXES),
+    schema=st.sampled_from(["", "{}", "true"]),
+    keep_versions=st.integers(0, 2),
+    keep_seconds=st.integers(0, 2),
+    require_message=st.booleans(),
+    secret=st.booleans(),
+    quota_bytes=st.sampled_from([0, 100]),
+    format=st.sampled_from(["", "gateway"]),
+)
+
+
+def messages(action: t.PolicyAction, policies: list[t.Policy], **fields: Any) -> list[str]:
+    request = t.PolicyChangeRequest(action, t.Policy(**fields))
+    return [loss.message for loss in t.plan_policy(request, policies).losses]
+
+
+def guarantees(policies: list[t.Policy], key: bytes) -> set[tuple[Any, ...]]:
+    """Return what the policies enforce for a key, and which old versions they retain."""
+    table = PolicyTable()
+    for each in policies:
+        table.put(each, 0)
+    policy = table.match(key) or t.Policy()
+    rules: dict[tuple[Any, ...], object] = {
+        ("schema", policy.prefix, policy.schema): policy.schema,
+        ("gateway",): policy.format,
+        ("require_message",): policy.require_message,
+        ("secret",): policy.secret,
+    }
+    rules |= {("quota", p.prefix): p.quota_bytes for p in policies if key.startswith(p.prefix)}
+    if policy.keep_versions or policy.keep_seconds:
+        for count in range(1, (policy.keep_versions or 3) + 1):
+            rules |= {("history", count, age + 1): True for age in range(policy.keep_seconds or 3)}
+    return {rule for rule, is_on in rules.items() if is_on}
+
+
+@given(
+    st.lists(POLICIES, unique_by=lambda policy: policy.prefix),
+    st.sampled_from(t.PolicyAction),
+    POLICIES,
+    st.lists(st.sampled_from(t.POLICY_RULES), unique=True),
+)
+def test_exactly_the_rules_that_any_key_loses_are_named(
+    before: list[t.Policy], action: t.PolicyAction, policy: t.Policy, rules: list[str]
+) -> None:
+    before.sort(key=lambda each: each.prefix)
+    others = [each for each in before if each.prefix != policy.prefix]
+    assume(action == SET or others != before)
+    plan = t.plan_policy(t.PolicyChangeRequest(action, policy, rules), before)
+    after = [*others, plan.policy] if plan.policy else others
+    keys = [prefix + b"key" for prefix in PREFIXES]
+    lost = {rule[0] for key in keys for rule in guarantees(before, key) - guarantees(after, key)}
+    assert sorted(loss.rule for loss in plan.losses) == sorted(lost)
+    gives_limit = action == SET and (policy.keep_versions or policy.keep_seconds)
+    if action != DELETE and not gives_limit and not set(rules) & set(t.HISTORY_RULES):
+        assert "history" not in lost
+
+
+def test_replaced_rules_are_described() -> None:
+    nested = [t.Policy(prefix=b"app/%d/" % number) for number in range(7)]
+    assert messages(SET, [ALL, *nested], prefix=b"app/", keep_versions=1) == [
+        'Keys under "app/" lose the schema: values are not checked against it.',
+        'Keys under "app/" lose the message requirement: writes need no message.',
+        'Keys under "app/" lose the secret masking: values are no longer masked.',
+        'Keys under "app/" lose the history limit (90d): retained versions beyond 1 version are '
+        "deleted permanently.",
+        'Keys under "app/" lose the quota of 5,000 bytes, and so do those of the nested policies '
+        'on "app/0/", "app/1/", "app/2/", "app/3/", "app/4/" and 2 more.',
+    ]
+
+
+def test_new_nested_policy_names_the_policy_that_it_overrides() -> None:
+    assert messages(SET, [ALL], prefix=b"app/\x1b\xff", schema="{}", require_message=True) == [
+        r'Keys under "app/\x1b\xff" lose the schema of the policy on "app/": another schema '
+        "replaces it.",
+        r'Keys under "app/\x1b\xff" lose the secret masking of the policy on "app/": values are '
+        "no longer masked.",
+    ]
+
+
+def test_deletion_is_compared_with_the_enclosing_policy() -> None:
+    nested = t.Policy(prefix=b"app/db/", keep_seconds=365 * 86_400, secret=True)
+    assert messages(DELETE, [ALL, nested], prefix=b"app/db/") == [
+        'Keys under "app/db/" lose the history limit (365d): retained versions beyond 90d are '
+        "deleted permanently."
+    ]
+
+
+def test_keys_outside_the_gateway_lose_no_gateway_validation() -> None:
+    assert messages(SET, [t.Policy(format="gateway")], prefix=b"app/") == []
+
+
+@pytest.mark.parametrize(
+    ("change", "message"),
+    [
+        (t.PolicyChangeRequest(), "the request has no policy"),
+        (t.PolicyChangeRequest(UPDATE, ALL, ["prefix"]), "rules must be among schema, "),
+        (t.PolicyChangeRequest(UPDATE, t.Policy(prefix=b"app/db/")), "policy not found"),
+        (t.PolicyChangeRequest(DELETE, t.Policy(prefix=b"app")), "policy not found"),
+    ],
+)
+def test_invalid_change_is_rejected(change: t.PolicyChangeRequest, message: str) -> None:
+    with pytest.raises(KvError, match=message):
+        t.plan_policy(change, [ALL])
