@@ -34,6 +34,12 @@ def not_received(size_bytes: int, bytes_max: int) -> KvError:
     return KvError(Code.RESOURCE_EXHAUSTED, message, hint=RECEIVE_HINT)
 
 
+def message_exceeds(bytes_max: int) -> KvError:
+    """Create the error for a streamed message that exceeds the limit by an unknown amount."""
+    message = f"grpc: received message larger than max {bytes_max}"
+    return KvError(Code.RESOURCE_EXHAUSTED, message, hint=RECEIVE_HINT)
+
+
 def _field(length: int) -> int:
     """Return the encoded size of a length-delimited field, which is 0 if it is empty."""
     if not length:

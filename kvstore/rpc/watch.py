@@ -1,5 +1,6 @@
 """The Watch service, which adds authorization and response headers to the hub's streams."""
 
+import logging
 from collections import deque
 from collections.abc import Callable
 from typing import TypeAlias
@@ -10,11 +11,15 @@ from kvstore.node.status import NodeStatus
 from kvstore.rpc.authorization import Authorizer
 from kvstore.rpc.backend import Backend
 from kvstore.rpc.context import CallContext, nothing
+from kvstore.runtime.throttled_log import ThrottledLog
 from kvstore.types import ResponseHeader, WatchCreateRequest, WatchRequest, WatchResponse
 from kvstore.util.time_slicing import Budget
 from kvstore.watch.hub import WatchHub
+from kvstore.watch.stream import TOO_MANY_WATCHERS
 from kvstore.watch.watcher import Watcher
 from raft.types import NO_NODE
+
+log = logging.getLogger("kvstore.api")
 
 LEADERLESS_ELECTIONS = 3
 """A stream that requires a leader ends after this many election timeouts without one."""
@@ -22,6 +27,7 @@ LEADERLESS_ELECTIONS = 3
 WATCHERS_BETWEEN_CHECKS = 64
 EXPIRY_CHECK_SECONDS = 1.0
 """How soon an idle stream ends after its credential. No event is delivered in between."""
+WATCH_STREAMS_HINT = "--max-watch-streams allows"
 AUTH_ENABLED = "kvstore: authentication has been enabled; log in and resume the watch"
 
 Admit: TypeAlias = Callable[
@@ -43,6 +49,7 @@ class ServiceWatch:
         admit: Authorizes each new watcher while authentication is enabled.
         on_ready: Called when ``take`` has something to return again.
         on_close: Called once when the stream closes.
+        warnings: Logs rejected watchers.
     """
 
     __slots__ = (
@@ -64,6 +71,7 @@ class ServiceWatch:
         "_user",
         "_user_revision",
         "_view",
+        "_warnings",
         "_working",
     )
 
@@ -76,7 +84,9 @@ class ServiceWatch:
         admit: Admit,
         on_ready: Callable[[], None],
         on_close: Callable[["ServiceWatch"], None],
+        warnings: ThrottledLog,
     ) -> None:
+        self._warnings = warnings
         self._view = view
         self._hub = hub
         self._authorizer = authorizer
@@ -215,7 +225,17 @@ class ServiceWatch:
             response.header = ResponseHeader(
                 identity.cluster_id, identity.member_id, revision, term
             )
+            if response.cancel_reason == TOO_MANY_WATCHERS:
+                self._log_watcher_limit()
         return responses
+
+    def _log_watcher_limit(self) -> None:
+        limits = self._hub.limits
+        self._warnings.warn(
+            "watchers",
+            f"rejected a watcher: --max-watchers-per-stream allows "
+            f"{limits.watchers_per_stream_max}, and a member allows {limits.watchers_max} in total",
+        )
 
     def _reauthorize(self, budget: Budget) -> bool:
         """Cancel watchers that lost permission. Return False if some remain to be checked."""
@@ -311,6 +331,7 @@ class WatchGuard:
         self._seen = (False, 0)
         self._leaderless_since: float | None = None
         self._next_expiry_check = 0.0
+        self._warnings = ThrottledLog(log, view.loop.time)
         view.on_tick(self._tick)
         authorizer.issuers.on_keys_changed.append(self._wake_all)
         authorizer.revocations.on_settled.append(self._wake_all)
@@ -321,9 +342,16 @@ class WatchGuard:
         Raises:
             KvError: There are too many streams.
         """
-        watch = ServiceWatch(
-            self._view, self._hub, self._authorizer, caller, admit, on_ready, self._forget
-        )
+        view, hub, warnings = self._view, self._hub, self._warnings
+        try:
+            watch = ServiceWatch(
+                view, hub, self._authorizer, caller, admit, on_ready, self._forget, warnings
+            )
+        except KvError as error:
+            # Lock waiters and event streams hide this error from the server's own log.
+            error.hint = f"{WATCH_STREAMS_HINT} {hub.limits.streams_max} watches and lock waiters"
+            warnings.warn("streams", f"rejected a watch stream: {error.hint}")
+            raise
         self._open[watch] = None
         return watch
 

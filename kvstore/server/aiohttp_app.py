@@ -26,7 +26,14 @@ from kvstore.api.json.streams import Stream, StreamLimits, Streams
 from kvstore.api.json.unary import UnaryCall
 from kvstore.api.limits import ApiLimits
 from kvstore.api.openapi import document
-from kvstore.api.response import CORS, JSON_HEAD, V3_HEAD, HttpResponse, error_response
+from kvstore.api.response import (
+    CORS,
+    JSON_HEAD,
+    V3_HEAD,
+    HttpResponse,
+    HttpStatusError,
+    error_response,
+)
 from kvstore.api.rest import txn
 from kvstore.api.rest.errors import CORS as REST_CORS
 from kvstore.api.rest.errors import rest_error
@@ -64,6 +71,14 @@ _LISTS: Final = re.compile(r"(?:^|&)(?:prefix|children|search)(?:=|&|$)")
 _REST_ERROR_PATHS: Final = (REST_ROOT, UI)
 """Errors under these paths include a human-readable title and detail."""
 _CONTINUE: Final = b"HTTP/1.1 100 Continue\r\n\r\n"
+_NO_GRPC: Final = error_response(
+    HttpStatusError(
+        505,
+        Code.UNIMPLEMENTED,
+        "gRPC is served only over HTTP/2, at --listen-client-urls",
+        hint="configure any proxy in between to use HTTP/2 (h2 or h2c) for this member",
+    )
+)
 
 
 class Application:
@@ -129,6 +144,7 @@ class Application:
             self._callers.of,
             slow_requests,
             service.sending,
+            self._note_limit,
         )
         self.monitoring = web.Application(middlewares=[self._recover])
         self.monitoring.add_routes(self._monitoring_routes())
@@ -170,10 +186,12 @@ class Application:
         try:
             response = await handler(request)
         except web.HTTPNotFound:
-            response = self._responses.whole(request, unknown_path())
+            is_grpc = request.content_type.partition("+")[0] == "application/grpc"
+            response = self._responses.whole(request, _NO_GRPC if is_grpc else unknown_path())
         except web.HTTPMethodNotAllowed:
             response = self._responses.whole(request, wrong_method())
         except KvError as error:
+            self._note_limit(request, error)
             response = self._responses.whole(request, to_response(error))
             closes = isinstance(error, ClosingError)
         except (ConnectionError, web.HTTPException):
@@ -185,6 +203,9 @@ class Application:
         if closes or self.running.is_stopping:
             response.force_close()
         return response
+
+    def _note_limit(self, request: web.Request, error: KvError) -> None:
+        self._counters.limit_log.note(error, request.remote or "")
 
     @web.middleware
     async def _check_access(self, request: web.Request, handler: Handler) -> web.StreamResponse:
@@ -279,6 +300,8 @@ class Application:
         try:
             await self.running.stream(stream(exchange, caller), caller.timeout_seconds)
         except KvError as error:
+            if exchange.is_open or not isinstance(error, Malformed):
+                self._note_limit(request, error)
             if not exchange.is_open and not isinstance(error, Malformed):
                 response = HttpResponse(
                     stream_error_line(error), None, http_status(error.code), V3_HEAD
@@ -325,6 +348,8 @@ class Application:
             except KvError as error:
                 if response.always_opens and not exchange.is_open:
                     await exchange.send([response.first])
+                if exchange.is_open:
+                    self._note_limit(request, error)
                 await _end(exchange, error, response.encode_error)
         return exchange.response
 

@@ -6,15 +6,20 @@ import re
 from collections.abc import Callable
 from typing import Any, Final
 
-from aiohttp import web
+from aiohttp import StreamReader, web
 from aiohttp.http import RawRequestMessage
 from aiohttp.http_exceptions import HttpProcessingError
 from multidict import CIMultiDict, CIMultiDictProxy
 from yarl import URL
 
+from kvstore.api.error_map import error_body
 from kvstore.api.limits import ApiLimits
+from kvstore.errors import Code
 from kvstore.http.connection_limit import ConnectionLimit
+from kvstore.http.head_parser import HEAD_BYTES_MAX, HEADERS_MAX
+from kvstore.http.peer import address_of
 from kvstore.server.counters import Counters
+from kvstore.server.errors import closing_response
 from kvstore.server.request_target import target_of
 
 log = logging.getLogger("kvstore.api")
@@ -24,6 +29,9 @@ _NEVER_SECONDS: Final = 10 * 365 * 86_400.0
 """Disables aiohttp's keep-alive timeout, for which 0 means "close immediately"."""
 _ANY_HEAD_END: Final = re.compile(rb"\n\r?\n")
 """Matches the end of the headers, including the bare LF line endings that Go accepts."""
+_LONG_HEAD: Final = (
+    f"a request's URL and headers may have {HEAD_BYTES_MAX} bytes, in {HEADERS_MAX} headers"
+)
 
 
 class Http1Server:
@@ -67,6 +75,10 @@ class Http1Server:
         async def handler(request: web.BaseRequest) -> web.StreamResponse:
             connection = request.protocol
             assert isinstance(connection, Http1Connection), "unexpected protocol type"
+            if _is_too_long(request):
+                self.counters.limit_log.reached("headers", _LONG_HEAD, request.remote or "")
+                body = error_body(Code.INVALID_ARGUMENT, _LONG_HEAD)
+                return web.Response(body=body, status=431, content_type="application/json")
             connection.begin_request(request)
             try:
                 return await handle(request)
@@ -109,9 +121,11 @@ class Http1Connection(web.RequestHandler):
     __slots__ = (
         "_event_loop",
         "_handling",
+        "_head_bytes",
         "_idle_since",
         "_idle_timer",
         "_is_new",
+        "_newest_body",
         "_on_lost",
         "_owner",
         "_stalled",
@@ -128,10 +142,17 @@ class Http1Connection(web.RequestHandler):
             keepalive_timeout=_NEVER_SECONDS,
             lingering_time=owner.limits.linger_seconds,
             logger=log,
+            # aiohttp limits each line, and we limit their sum. Its own errors are not JSON.
+            max_line_size=2 * HEAD_BYTES_MAX,
+            max_field_size=2 * HEAD_BYTES_MAX,
+            max_headers=2 * HEADERS_MAX,
         )
         self._owner = owner
         self._on_lost = on_lost
         self._is_new = True
+        self._head_bytes = 0
+        """A lower bound on the size of the incomplete request head."""
+        self._newest_body: StreamReader | None = None
         self._stalled: asyncio.TimerHandle | None = None
         self._event_loop = loop
         self._handling: web.BaseRequest | None = None
@@ -171,17 +192,33 @@ class Http1Connection(web.RequestHandler):
             # The handover includes the complete headers of the first request.
             self._is_new = False
             data = with_crlf(data)
+        queued = len(self._messages)
+        is_head = self._newest_body is None or self._newest_body.is_eof()
         super().data_received(data)
+        if len(self._messages) > queued:
+            self._head_bytes, self._newest_body = 0, self._messages[-1][1]
+        elif is_head and self._payload_parser is None:
+            self._count_head(len(data))
         request = self._handling
         if request is not None and not request.content.is_eof():
             error = self._queued_parse_error()
             if error is not None:
                 request.content.set_exception(web.RequestPayloadError(error))
 
+    def _count_head(self, size: int) -> None:
+        """Close the connection before an endless head can use much memory."""
+        self._head_bytes += size
+        transport = self.transport
+        if self._head_bytes > HEAD_BYTES_MAX and transport is not None:
+            self._owner.counters.limit_log.reached("headers", _LONG_HEAD, address_of(transport))
+            if self._idle_since is not None and not self._messages:
+                transport.write(closing_response(431, Code.INVALID_ARGUMENT, _LONG_HEAD))
+            self.force_close()
+
     def _queued_parse_error(self) -> str | None:
         """Return the message of the parse error that aiohttp has just queued, if any.
 
-        This is our only use of aiohttp's private state, and the reason its minor version is
+        This and ``data_received`` use aiohttp's private state, so its minor version is
         pinned. No public hook reports the error until the current handler has returned.
         """
         if not self._messages:
@@ -255,6 +292,13 @@ class Http1Connection(web.RequestHandler):
         is_disconnect = isinstance(error, RuntimeError) and "handler is closed" in str(error)
         if not is_disconnect and not isinstance(error, _CLIENT_ERRORS):
             super().log_exception(*args, **kw)
+
+
+def _is_too_long(request: web.BaseRequest) -> bool:
+    """Return whether a request's head exceeds the limits of the other protocols."""
+    headers = request.raw_headers
+    size = sum([len(name) + len(value) for name, value in headers]) + 4 * len(headers)
+    return len(headers) > HEADERS_MAX or size + len(request.raw_path) > HEAD_BYTES_MAX
 
 
 def with_plain_target(message: RawRequestMessage) -> RawRequestMessage:

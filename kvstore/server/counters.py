@@ -9,6 +9,7 @@ from kvstore.api.rpc_stats import CallCounts, CallDetails, CountedCalls, MethodT
 from kvstore.errors import Code, KvError
 from kvstore.http.h2.connection import Connection
 from kvstore.http.h2.limits import StreamCounters
+from kvstore.server.limit_log import LimitLog
 
 
 @contextmanager
@@ -88,6 +89,7 @@ class Counters:
         "internal_errors",
         "json_calls",
         "late_heads",
+        "limit_log",
         "malformed",
         "requests",
         "responses",
@@ -108,6 +110,7 @@ class Counters:
         self.json_calls: CountedCalls = defaultdict(CallCounts)
         """JSON calls by gRPC path."""
         self.late_heads = 0
+        self.limit_log = LimitLog()
         self.malformed = 0
         """Malformed HTTP requests."""
         self.requests = 0

@@ -261,6 +261,8 @@ class InflightCall:
             log.exception("internal error while encoding a response")
             response = error_response(path.counters.internal_error())
         path.counters.responses[response.status] += 1
+        if response.code and isinstance(outcome, KvError):
+            path.counters.limit_log.note(outcome, self.caller.address)
         now = path.now()
         self._outcome, self._leave = outcome, None
         parsed.call.counts.end(response.code, now - self._began, self)

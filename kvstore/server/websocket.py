@@ -14,7 +14,7 @@ from inspect import signature
 from typing import Any, Final
 
 import msgspec
-from aiohttp import WSMsgType, web
+from aiohttp import WSCloseCode, WSMsgType, web
 
 from kvstore.api.error_map import error_body, stream_error_line
 from kvstore.api.json.decode import Malformed
@@ -23,6 +23,7 @@ from kvstore.api.json.unary import UnaryCall
 from kvstore.api.limits import ApiLimits
 from kvstore.errors import Code, KvError
 from kvstore.rpc.context import CallContext, Sending
+from kvstore.rpc.request_size import message_exceeds
 from kvstore.server.counters import timed
 from kvstore.server.inflight import InflightRequests
 from kvstore.server.slow_requests import SlowRequests
@@ -53,6 +54,16 @@ def websocket_caller(request: web.BaseRequest, caller: CallContext) -> CallConte
     return caller if token is None else msgspec.structs.replace(caller, token=token)
 
 
+class _Socket(web.WebSocketResponse):
+    """A WebSocket that records an oversized message, which aiohttp handles by closing."""
+
+    is_too_large = False
+
+    async def close(self, *, code: int = WSCloseCode.OK, **options: Any) -> bool:
+        self.is_too_large |= code == WSCloseCode.MESSAGE_TOO_BIG
+        return await super().close(code=code, **options)
+
+
 class Websockets:
     """The WebSocket handler for all v3 paths.
 
@@ -64,6 +75,7 @@ class Websockets:
         caller_of: Builds a call context from a request's standard headers.
         slow_requests: The slow request log.
         sending: Accounts for large responses.
+        note_limit: Logs a request's error if a limit caused it.
     """
 
     def __init__(
@@ -75,7 +87,9 @@ class Websockets:
         caller_of: Callable[[web.BaseRequest], CallContext],
         slow_requests: SlowRequests,
         sending: Sending,
+        note_limit: Callable[[web.Request, KvError], None],
     ) -> None:
+        self._note_limit = note_limit
         self._slow_requests = slow_requests
         self._sending = sending
         self._caller_of = caller_of
@@ -94,11 +108,12 @@ class Websockets:
         """
         caller = websocket_caller(request, self._caller_of(request))
         offered = request.headers.get("Sec-WebSocket-Protocol", "").split(",")
-        socket = web.WebSocketResponse(
+        socket = _Socket(
             # Like etcd, silently ignore other subprotocols.
             protocols=(_BEARER,) if offered[0].strip() == _BEARER else (),
             compress=False,
-            max_msg_size=self._limits.json_body_bytes_max,
+            # aiohttp's bound is exclusive.
+            max_msg_size=self._limits.json_body_bytes_max + 1,
             timeout=self._limits.linger_seconds,
             **_UNDECODED,
         )
@@ -110,6 +125,8 @@ class Websockets:
         try:
             await asyncio.wait([conversation, reading], return_when=asyncio.FIRST_COMPLETED)
         finally:
+            if socket.is_too_large:
+                self._note_limit(request, message_exceeds(self._limits.json_body_bytes_max))
             for task in (conversation, reading):
                 task.cancel()
             await asyncio.gather(conversation, reading, return_exceptions=True)
@@ -144,6 +161,7 @@ class Websockets:
                 finally:
                     release()
         except KvError as error:
+            self._note_limit(request, error)
             if exchange.is_within_message:
                 return
             if stream is None or (isinstance(error, Malformed) and not exchange.is_open):

@@ -10,6 +10,7 @@ import pytest
 
 from kvstore.api.limits import ApiLimits
 from kvstore.errors import ErrorKind
+from kvstore.http.head_parser import HEAD_BYTES_MAX
 from kvstore.types import KeyValue
 from tests.e2e.sockets import KIB, SECONDS, post, request, serving, until
 
@@ -479,3 +480,25 @@ async def test_shutdown_is_bounded_by_grace_period():
         async with asyncio.timeout(SECONDS):
             await rig.server.stop(0.0)
         assert await connection.is_closed()
+
+
+async def test_head_size_is_limited_on_a_reused_connection():
+    async with serving() as rig:
+        connection = await rig.connect()
+        for size, status in ((HEAD_BYTES_MAX - 100, 200), (HEAD_BYTES_MAX, 431), (1, 200)):
+            connection.send(request("GET", "/version", None, "X-Long: " + "v" * size))
+            response = await connection.read_response()
+            assert response.status == status
+            if connection.reader.at_eof() or "connection" in response.headers:
+                connection = await rig.connect()
+        # A head that never ends must not be buffered.
+        connection.send(b"GET /version HTTP/1.1\r\n" + (b"X-Long: %b\r\n" % (b"v" * KIB)) * 65)
+        assert (await connection.read_response()).status == 431
+
+
+async def test_grpc_over_http1_is_explained():
+    async with serving() as rig:
+        raw = post("/etcdserverpb.KV/Range", b"", "Content-Type: application/grpc")
+        response = await rig.fetch(raw)
+        assert response.status == 505
+        assert "only over HTTP/2" in response.json["message"]

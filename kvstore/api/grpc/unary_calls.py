@@ -11,6 +11,7 @@ from kvstore.api.grpc.decode import decode
 from kvstore.api.grpc.encode import (
     KEPT_BYTES,
     LONE_KEPT_BYTES,
+    SLICE_BYTES,
     encode,
     encode_bounded,
     encode_short,
@@ -74,7 +75,8 @@ def _encode_any(
     service: Service, new_budget: Callable[[], Budget], response: Struct
 ) -> bytes | Long:
     message = encode_short(response)
-    if message is not None:
+    # Without the C codec, a single large value counts as short, but it too must be able to wait.
+    if message is not None and len(message) <= SLICE_BYTES:
         return message
     budget = new_budget()
     kept_bytes = KEPT_BYTES if any(lane.held_bytes for lane in service.lanes) else LONE_KEPT_BYTES

@@ -15,10 +15,18 @@ class JsonSequence:
         object_bytes_max: Maximum size of one object.
 
     ``is_broken`` is set after an oversized object or anything that is not an object. All further
-    input is dropped.
+    input is dropped. ``is_too_large`` tells the two apart.
     """
 
-    __slots__ = ("_buffer", "_depth", "_in_string", "_object_bytes_max", "_scanned", "is_broken")
+    __slots__ = (
+        "_buffer",
+        "_depth",
+        "_in_string",
+        "_object_bytes_max",
+        "_scanned",
+        "is_broken",
+        "is_too_large",
+    )
 
     def __init__(self, object_bytes_max: int) -> None:
         self._object_bytes_max = object_bytes_max
@@ -26,7 +34,7 @@ class JsonSequence:
         self._scanned = 0
         self._depth = 0
         self._in_string = False
-        self.is_broken = False
+        self.is_broken = self.is_too_large = False
 
     def feed(self, data: bytes) -> list[bytes]:
         """Add bytes, and return the objects that they complete."""
@@ -34,12 +42,12 @@ class JsonSequence:
         if self.is_broken:
             return objects
         self._buffer += data
-        while (end := self._scan()) is not None:
+        while (end := self._scan()) is not None and end <= self._object_bytes_max:
             objects.append(bytes(self._buffer[:end]))
             del self._buffer[:end]
             self._scanned = 0
-        if len(self._buffer) > self._object_bytes_max:
-            self.is_broken = True
+        if self._buffer.startswith(b"{") and len(self._buffer) > self._object_bytes_max:
+            self.is_broken = self.is_too_large = True
         if self.is_broken:
             self._buffer.clear()
         return objects

@@ -2,7 +2,7 @@
 
 As in etcd's gateway, the end of the body ends a keep-alive stream after its last response, but a
 watch lasts until the connection closes. Reading stops at the first malformed request; earlier
-requests stay in effect.
+requests stay in effect. An oversized request ends the stream with an error.
 """
 
 import asyncio
@@ -22,6 +22,7 @@ from kvstore.api.json.fast_codec import shared_header
 from kvstore.api.json.splitter import JsonSequence
 from kvstore.errors import KvError
 from kvstore.rpc.context import CallContext
+from kvstore.rpc.request_size import message_exceeds
 from kvstore.rpc.service import Service
 from kvstore.rpc.watch import ServiceWatch
 from kvstore.types import (
@@ -44,6 +45,8 @@ EVENTS_PER_SLICE: Final = 256
 """A response with more events is encoded in slices."""
 BUFFERED_BYTES_MAX: Final = 1024 * 1024
 """A longer response is encoded twice, to measure and to send it, so a slow client holds no copy."""
+WATCH_REQUESTS_PER_SLICE: Final = 32
+"""Watch requests to read before yielding to the event loop. One chunk can hold thousands."""
 _LINE_START: Final = b'{"result":'
 _LINE_END: Final = b"}\n"
 
@@ -164,21 +167,31 @@ class Streams:
             body += chunk
             if strings := sequence.feed(chunk):
                 return decode(message, strings[0])
+        self._check_size(sequence)
         return decode(message, body)
+
+    def _check_size(self, sequence: JsonSequence) -> None:
+        if sequence.is_too_large:
+            raise message_exceeds(self._limits.request_bytes_max)
 
     async def _read_watch_requests(
         self, conversation: JsonConversation, feed: ServiceWatch, ready: asyncio.Event
     ) -> KvError | None:
         """Forward requests until the body ends or one is rejected, which ends the stream."""
         requests = self._requests(WatchRequest, conversation)
-        with contextlib.suppress(ConnectionError):
+        taken = 0
+        try:
             async with contextlib.aclosing(requests):
                 async for request in requests:
-                    try:
-                        feed.request(request)
-                    except KvError as rejection:
-                        return rejection
+                    feed.request(request)
                     ready.set()
+                    taken += 1
+                    if not taken % WATCH_REQUESTS_PER_SLICE:
+                        await asyncio.sleep(0)
+        except KvError as rejection:
+            return rejection
+        except ConnectionError:
+            pass
         return None
 
     async def _requests(
@@ -193,6 +206,7 @@ class Streams:
                 except KvError:
                     return
                 yield request
+        self._check_size(sequence)
 
     async def _send(self, conversation: JsonConversation, responses: list[WatchResponse]) -> None:
         lines: list[bytes] = []

@@ -1,7 +1,7 @@
 """HTTP/2 limits and counters.
 
 Each server sets its own ``Http2Limits``; the constants apply to all. They are listed for operators
-in ``docs/operations/cluster.md``.
+in ``docs/reference/limits.md``.
 """
 
 from typing import Final

@@ -11,8 +11,11 @@ from collections.abc import Callable
 from typing import Final
 
 from kvstore.http.h2.connection import Connection
+from kvstore.http.h2.frames import ErrorCode
 from kvstore.http.h2.limits import Http2Limits, StreamCounters
 from kvstore.http.h2.read_scheduler import ReadScheduler
+from kvstore.http.peer import address_of
+from kvstore.runtime.throttled_log import ThrottledLog
 from kvstore.util.time_slicing import Budget
 
 log = logging.getLogger("kvstore.http")
@@ -183,6 +186,9 @@ class Http2Protocol(asyncio.Protocol):
         if transport is None:
             return
         self._is_ending = True
+        fault = self._connection.fault
+        if fault is not None and fault.code is ErrorCode.ENHANCE_YOUR_CALM:
+            self.log_limit(fault.message)
         if self._timer is not None:
             self._timer.cancel()
         self._lingering_size = transport.get_write_buffer_size()
@@ -192,6 +198,11 @@ class Http2Protocol(asyncio.Protocol):
             transport.write_eof()
         else:
             transport.close()
+
+    def log_limit(self, reason: str) -> None:
+        """Log that the connection is being closed because the peer exceeded a limit."""
+        address = address_of(self._transport) if self._transport is not None else ""
+        self._group.warnings.warn(reason, f"closed the HTTP/2 connection of {address}: {reason}")
 
     def _linger(self) -> None:
         """Abort the connection unless the peer is still reading."""
@@ -247,6 +258,7 @@ class Http2Protocol(asyncio.Protocol):
         now = self._now()
         if self._has_stalled(now):
             self._group.counters.untaken += 1
+            self.log_limit("responses were not read in time")
             self.abort()
             return
         connection = self._connection
@@ -290,6 +302,7 @@ class Connections:
         self.now = loop.time
         self.call_later = loop.call_later
         self.is_stopping = False
+        self.warnings = ThrottledLog(log, loop.time)
         self.scheduler = ReadScheduler(loop.call_soon, budget)
         self._connections: dict[Connection, Http2Protocol] = {}
         self._call_soon = loop.call_soon

@@ -38,6 +38,8 @@ from kvstore.http.h2.rate_limits import TokenBucket
 
 H = TypeVar("H")
 
+TOO_MANY_PINGS: Final = "too_many_pings"
+"""The GOAWAY message after which gRPC clients ping less often."""
 DRAIN_PING: Final = b"kvdrain\0"
 BDP_PING: Final = bytes((2, 4, 16, 16, 9, 14, 7, 7))
 """The PING with which grpc-go estimates the bandwidth-delay product.
@@ -209,7 +211,7 @@ class Http2Connection(Connection, Generic[H]):
         heard_at = self._keepalive.heard_at
         if not self._keepalive.on_ping(heard_at, has_streams=has_streams, was_served=was_served):
             self.counters.floods += 1
-            raise ConnectionFault(ErrorCode.ENHANCE_YOUR_CALM, "too_many_pings")
+            raise ConnectionFault(ErrorCode.ENHANCE_YOUR_CALM, TOO_MANY_PINGS)
 
     def _count_reset(self) -> None:
         if not self._allows(self._resets):

@@ -37,9 +37,14 @@ class StreamSlots:
         self._idle: dict[Hashable, Idle] = {}
         """The idle calls, longest-idle first."""
 
+    @property
+    def is_full(self) -> bool:
+        """Whether the next call evicts another or is rejected."""
+        return len(self._taken) >= self.calls_max
+
     def take(self, call: Hashable) -> bool:
         """Take a slot, or return False if active calls hold them all."""
-        if len(self._taken) >= self.calls_max:
+        if self.is_full:
             longest_idle = next(iter(self._idle.values()), None)
             if longest_idle is None:
                 return False

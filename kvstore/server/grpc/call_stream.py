@@ -1,5 +1,7 @@
 """The base class of unary and streaming calls, which receives messages and sends errors."""
 
+from typing import Final
+
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.http.h2.connection import Connection, Stream
 from kvstore.http.h2.frames import WINDOW_BYTES_DEFAULT
@@ -7,6 +9,8 @@ from kvstore.server.grpc import responses
 from kvstore.server.grpc.connections import GrpcConnections
 from kvstore.server.grpc.framing import Message, MessageBuffer, decompress
 from kvstore.server.grpc.metadata import CallHead, HeadError
+
+STREAMS_FLAG: Final = "--max-concurrent-streams"
 
 
 def read_timeout_error(what: str) -> KvError:
@@ -79,12 +83,24 @@ class CallStream(Stream):
         bytes_max = self._shared.limits.raw_body_bytes_max
         return decompress(message, bytes_max, is_gzip=self._head.is_gzip)
 
+    def take_slot(self) -> bool:
+        """Take a slot for a long-lived call, or fail the call and return False."""
+        slots = self.connection.slots
+        if slots.is_full:
+            text = f"{slots.calls_max} long-lived calls on a connection; see {STREAMS_FLAG}"
+            self._shared.limit_log.reached(STREAMS_FLAG, text, self._head.caller.address)
+        if slots.take(self):
+            return True
+        self.fail(slots.limit_error())
+        return False
+
     def fail(self, error: KvError, status: int = 200, more: bytes = b"") -> None:
         """Send a Trailers-Only error. Nothing may have been sent yet."""
         self.is_responded = True
         ending = responses.error_only(self.id, error, status, more)
         self.connection.outbox.finish(self, ending)
         self.count(error.code)
+        self._shared.limit_log.note(error, self._head.caller.address)
         self._shared.wake(self.connection)
 
 

@@ -52,6 +52,7 @@ class GrpcConnections(Connections):
         self.new_future = loop.create_future
         self.new_task = loop.create_task
         self.internal_error = counters.internal_error
+        self.limit_log = counters.limit_log
         self._counters = counters
         self.call_soon = RoundRobin(loop.call_soon, loop.time).call_soon
         """Schedules one slice of long work, round-robin with other such work."""
@@ -72,7 +73,13 @@ class GrpcConnections(Connections):
         """Queue a large response for encoding, after the connection's earlier ones."""
         queue = self._large_responses.get(connection)
         if queue is None:
-            queue = LargeResponses(self.call_soon, self.internal_error)
+            outbox, bytes_max = connection.outbox, self.limits.unsent_bytes_max
+            queue = LargeResponses(
+                self.call_soon,
+                self.call_later,
+                lambda: outbox.pending_bytes > bytes_max,
+                self.internal_error,
+            )
             self._large_responses[connection] = queue
         queue.add(call, response)
 

@@ -12,7 +12,7 @@ from collections import deque
 from typing import Final, NamedTuple
 
 from kvstore.errors import Code, KvError
-from kvstore.rpc.request_size import not_received
+from kvstore.rpc.request_size import RECEIVE_HINT, not_received
 from kvstore.server.grpc.responses import PREFIX, PREFIX_BYTES
 
 _GZIP: Final = 16 + zlib.MAX_WBITS
@@ -133,7 +133,7 @@ def decompress(message: Message, bytes_max: int, *, is_gzip: bool) -> bytes:
         raise KvError(Code.INTERNAL, reason) from None
     if len(body) > bytes_max:
         reason = f"grpc: received message after decompression larger than max {bytes_max}"
-        raise KvError(Code.RESOURCE_EXHAUSTED, reason)
+        raise KvError(Code.RESOURCE_EXHAUSTED, reason, hint=RECEIVE_HINT)
     if not decompressor.eof or decompressor.unused_data:
         reason = "grpc: failed to decompress the received message: expected a single gzip stream"
         raise KvError(Code.INTERNAL, reason)

@@ -14,14 +14,14 @@ from kvstore.http.h2.header_blocks import MalformedHeaders
 from kvstore.http.h2.hpack_decode import Field
 from kvstore.http.h2.messages import Requests, read_request_fields
 from kvstore.http.h2.protocol import Http2Protocol
-from kvstore.http.h2.server_connection import Http2Connection
+from kvstore.http.h2.server_connection import TOO_MANY_PINGS, Http2Connection
 from kvstore.http.head_parser import GRPC_TYPE
 from kvstore.http.peer import address_of
 from kvstore.http.server_state import NewConnection
 from kvstore.http.tls.hostnames import common_name
 from kvstore.rpc.context import Sending, unaccounted
 from kvstore.server.counters import Counters
-from kvstore.server.grpc.call_stream import RejectedCall
+from kvstore.server.grpc.call_stream import STREAMS_FLAG, RejectedCall
 from kvstore.server.grpc.connections import GrpcConnections
 from kvstore.server.grpc.metadata import CallHead, HeaderParser
 from kvstore.server.grpc.streaming import StreamingCall
@@ -126,6 +126,7 @@ class GrpcProtocol(Http2Protocol):
         self._shared = shared
         self._http1 = http1
         self._serves_grpc = serves_grpc
+        self._last_stream = shared.limits.max_streams - 1
         self._common_name: str | None = None
         self._address = ""
         connection: Http2Connection[_Head] = Http2Connection(
@@ -145,6 +146,11 @@ class GrpcProtocol(Http2Protocol):
         self._common_name = common_name(transport.get_extra_info("peercert"))
         super().connection_made(transport)
 
+    def log_limit(self, reason: str) -> None:
+        """See ``Http2Protocol``."""
+        advice = "; see --grpc-keepalive-min-time" if reason == TOO_MANY_PINGS else ""
+        self._shared.limit_log.reached(reason, f"{reason} (disconnected){advice}", self._address)
+
     def _read_head(self, fields: list[Field]) -> _Head | bytes | MalformedHeaders:
         if self._http1 is None or (self._serves_grpc and (_GRPC in fields or _is_grpc(fields))):
             return self._read_call_head(fields)
@@ -156,6 +162,10 @@ class GrpcProtocol(Http2Protocol):
     def _open_stream(
         self, connection: Http2Connection[_Head], stream_id: int, head: _Head
     ) -> Stream:
+        if len(connection.streams) == self._last_stream:
+            # Further calls wait inside the client, without an error.
+            text = f"{self._last_stream + 1} calls in flight on a connection; see {STREAMS_FLAG}"
+            self._shared.limit_log.reached(STREAMS_FLAG, text, self._address)
         if not isinstance(head, CallHead):
             assert self._http1 is not None, "only gRPC calls are read without it"
             assert self._transport is not None, "a closed connection opens no stream"

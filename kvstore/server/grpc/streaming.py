@@ -231,9 +231,7 @@ class StreamingCall(CallStream):
         if caller.timeout_seconds == 0:
             self.fail(deadline_error())
             return
-        slots = self.connection.slots
-        if not slots.take(self):
-            self.fail(slots.limit_error())
+        if not self.take_slot():
             return
         if caller.timeout_seconds is not None:
             self._timer = shared.call_later(caller.timeout_seconds, self._expire)
@@ -391,6 +389,8 @@ class StreamingCall(CallStream):
         ending = responses.end(self.id) if error is None else responses.error_end(self.id, error)
         outbox.finish(self, ending)
         self.count(Code.OK if error is None else error.code)
+        if error is not None:
+            self._shared.limit_log.note(error, self._head.caller.address)
         self._shared.wake(self.connection)
 
 

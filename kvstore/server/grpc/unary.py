@@ -151,8 +151,7 @@ class UnaryStream(CallStream):
             if self._shared.is_stopping:
                 self.fail(ErrorKind.STOPPED.error())
                 return
-            if not self.connection.slots.take(self):
-                self.fail(self.connection.slots.limit_error())
+            if not self.take_slot():
                 return
         try:
             leave = call.begin(message, caller, self)
@@ -234,13 +233,22 @@ class UnaryStream(CallStream):
             outbox.pending_bytes > self._shared.limits.unsent_bytes_max
             and size > SMALL_RESPONSE_BYTES
         ):
-            self._shared.counters.untaken += 1
-            self.fail(_unread_error(outbox.pending_bytes, may_write=self._call.may_write))
+            self._drop_response()
             return
         self.count(Code.OK)
         outbox.frames.append(responses.head(self.id))
         outbox.send(self, [PREFIX.pack(0, length), *chunks], size, self._shared.now())
         outbox.finish(self, responses.end(self.id))
+
+    def _drop_response(self) -> None:
+        self._shared.counters.untaken += 1
+        # The earlier responses may just have been dropped too.
+        unread_bytes = max(
+            self.connection.outbox.pending_bytes, self._shared.limits.unsent_bytes_max
+        )
+        error = _unread_error(unread_bytes, may_write=self._call.may_write)
+        self._shared.limit_log.reached("unread", error.message, self.caller.address)
+        self.fail(error)
 
     def on_sent(self) -> None:
         """Schedule the follow-up work once everything has been sent."""
@@ -274,6 +282,11 @@ class UnaryStream(CallStream):
                 self.fail(deadline_error())
             elif waited >= limits.body_seconds:
                 self.fail(read_timeout_error("the request"))
+        elif self._release is not None and not self.is_responded:
+            # The response waits to be encoded, which is pointless if the client reads nothing.
+            moved_at = max(self.connection.outbox.moved_at, self.opened_at)
+            if now >= moved_at + limits.stall_seconds:
+                self._drop_response()
         elif self.connection.outbox.has_stalled(self, now, limits.stall_seconds):
             self._shared.counters.untaken += 1
             # gRPC reports CANCEL as Canceled, which etcd's Go client retries even for writes.

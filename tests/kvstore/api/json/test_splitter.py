@@ -55,3 +55,10 @@ def test_each_byte_is_scanned_once():
     for at in range(len(body)):
         result += sequence.feed(body[at : at + 1])
     assert result == [body]
+
+
+def test_size_limit_does_not_depend_on_chunking():
+    for chunks in ([b'{}{"a":1}'], [b'{}{"a"', b":1}"]):
+        sequence = JsonSequence(6)
+        assert [text for chunk in chunks for text in sequence.feed(chunk)] == [b"{}"]
+        assert sequence.is_too_large

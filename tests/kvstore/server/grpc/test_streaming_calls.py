@@ -354,6 +354,26 @@ async def test_too_much_unread_data_fails_large_responses():
     assert small.status is None
 
 
+@pytest.mark.parametrize("reads", [True, False])
+@in_virtual_time
+async def test_sliced_response_waits_while_too_much_is_unread(reads):
+    client = Rig(unsent_bytes_max=100_000, stall_seconds=60.0).connect()
+    client.takes = False
+    client.call("/a.B/Big", prefixed(b"200000"))
+    waiting = client.call("/a.B/Long", prefixed(b"70000"))
+    await asyncio.sleep(30.0)
+    client.flush()
+    assert not waiting.headers
+    if reads:
+        client.takes = True
+        for stream_id in (None, 1):
+            client.h2.increment_flow_control_window(65_535, stream_id)
+    for _ in range(8):
+        client.flush()
+        await asyncio.sleep(5.0)
+    assert waiting.status[0] is (Code.OK if reads else Code.RESOURCE_EXHAUSTED)
+
+
 @in_virtual_time
 async def test_protocol_error_is_reported_before_closing():
     rig = Rig(linger_seconds=2.0)
