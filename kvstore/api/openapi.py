@@ -14,7 +14,8 @@ from kvstore.api.error_map import HTTP_STATUS, reason
 from kvstore.api.openapi_operational import PLAIN_PATHS
 from kvstore.api.rest import openapi_paths as rest
 from kvstore.api.rest.openapi_schemas import SCHEMAS
-from kvstore.types.calls import CALLS, PREFIXES, Row, Shape
+from kvstore.types.calls import CALLS, PREFIXES
+from kvstore.types.rows import Row, Shape
 from kvstore.types.schema import Field, FieldKind, fields_of
 
 Json: TypeAlias = dict[str, Any]

@@ -12,7 +12,8 @@ from typing import Final, NamedTuple, Protocol, TypeAlias
 from kvstore.errors import Code
 from kvstore.rpc.context import CallContext
 from kvstore.types import Record
-from kvstore.types.calls import CALLS, Shape
+from kvstore.types.calls import CALLS
+from kvstore.types.rows import Shape
 
 SECONDS_BOUNDS: Final = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0)
 """Upper bounds of the latency buckets, the same as etcd's."""

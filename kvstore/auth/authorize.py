@@ -14,19 +14,19 @@ from kvstore.commands import (
     SYSTEM_AUTH_REVISION,
     AuthToken,
     ClusterVersion,
+    Downgrade,
     LeaseCheckpoint,
     LeaseExpire,
+    MembershipChange,
     PublishMember,
+    ServiceToken,
 )
 from kvstore.errors import ErrorKind, KvError
 from kvstore.mvcc.keyrange import Area, prefix_area, prefix_end
 from kvstore.types import (
     OPEN_END,
-    AlarmAction,
     AlarmRequest,
-    AuthenticateRequest,
     AuthRoleGetRequest,
-    AuthStatusRequest,
     AuthUserGetRequest,
     CampaignRequest,
     ChildrenRequest,
@@ -36,14 +36,12 @@ from kvstore.types import (
     HistoryRequest,
     LeaderKey,
     LeaderRequest,
-    LeaseGrantRequest,
     LeaseId,
     LeaseKeepAliveRequest,
     LeaseLeasesRequest,
     LeaseRevokeRequest,
     LeaseTimeToLiveRequest,
     LockRequest,
-    MemberListRequest,
     PolicyListRequest,
     PolicyValidateRequest,
     ProclaimRequest,
@@ -51,18 +49,18 @@ from kvstore.types import (
     RangeRequest,
     Record,
     ResignRequest,
-    RevisionsRequest,
     RolloutStartRequest,
     RolloutStatusRequest,
     RolloutUpdateRequest,
     SearchRequest,
-    StatusRequest,
     TxnRequest,
     UnlockRequest,
     UpgradeRequest,
     WatchCreateRequest,
     WatchRequest,
+    rows,
 )
+from kvstore.types.calls import CALLS
 from kvstore.util.time_slicing import Budget, CountedBudget, Sliced, finish
 
 __all__ = [
@@ -466,18 +464,13 @@ def _only_members(_: AuthStore, __: Identity, ___: Record, ____: LeaseKeys) -> N
     _require(False)
 
 
-def _alarm(auth: AuthStore, identity: Identity, request: AlarmRequest, _: LeaseKeys) -> None:
-    if request.action == AlarmAction.GET:
+def _root_to_change(
+    auth: AuthStore, identity: Identity, request: AlarmRequest | UpgradeRequest, _: LeaseKeys
+) -> None:
+    if request.is_read_only:
         _user(auth, identity)
     else:
         _root(auth, identity)
-
-
-def _upgrade(auth: AuthStore, identity: Identity, request: UpgradeRequest, _: LeaseKeys) -> None:
-    if request.finalize:
-        _root(auth, identity)
-    else:
-        _user(auth, identity)
 
 
 def _user_get(
@@ -497,47 +490,38 @@ def _role_get(
 
 _Rule: TypeAlias = Callable[[AuthStore, Identity, Any, LeaseKeys], None]
 
-_RULES: Final[dict[type[Record], _Rule]] = {
-    RangeRequest: _range,
-    ChildrenRequest: _below,
-    SearchRequest: _below,
-    HistoryRequest: _history,
-    RevisionsRequest: _any_user,
-    PolicyListRequest: _policy_list,
-    PolicyValidateRequest: _policy_validate,
-    ConfigViewRequest: _instance,
-    ConfigReportRequest: _instance,
-    RolloutStatusRequest: _below,
-    RolloutStartRequest: _rollout,
-    RolloutUpdateRequest: _rollout,
-    PutRequest: _put,
-    DeleteRangeRequest: _delete_range,
-    TxnRequest: _txn,
-    WatchRequest: _watch_stream,
-    WatchCreateRequest: _watch,
-    LeaseGrantRequest: _any_user,
-    LeaseRevokeRequest: _revoke_or_renew_lease,
-    LeaseKeepAliveRequest: _revoke_or_renew_lease,
-    LeaseTimeToLiveRequest: _lease_time_to_live,
-    LeaseLeasesRequest: _lease_list,
-    LockRequest: _candidate,
-    UnlockRequest: _unlock,
-    CampaignRequest: _candidate,
-    ProclaimRequest: _as_leader,
-    LeaderRequest: _leader,
-    ResignRequest: _as_leader,
-    MemberListRequest: _any_user,
-    StatusRequest: _any_user,
-    AlarmRequest: _alarm,
-    UpgradeRequest: _upgrade,
-    AuthenticateRequest: _anyone,
-    AuthToken: _anyone,
-    LeaseExpire: _only_members,
-    LeaseCheckpoint: _only_members,
-    PublishMember: _only_members,
-    ClusterVersion: _only_members,
-    AuthStatusRequest: _anyone,
-    AuthUserGetRequest: _user_get,
-    AuthRoleGetRequest: _role_get,
+_IMPLEMENTATIONS: Final[dict[rows.Access, _Rule]] = {
+    rows.Access.ANYONE: _anyone,
+    rows.Access.ANY_USER: _any_user,
+    rows.Access.ROOT: _only_root,
+    rows.Access.ROOT_TO_CHANGE: _root_to_change,
+    rows.Access.OWN_USER: _user_get,
+    rows.Access.OWN_ROLE: _role_get,
+    rows.Access.FILTERED: _policy_list,
+    rows.Access.READ_RANGE: _range,
+    rows.Access.READ_KEY: _history,
+    rows.Access.READ_UNDER_PREFIX: _below,
+    rows.Access.READ_LAYERS: _instance,
+    rows.Access.WATCH: _watch_stream,
+    rows.Access.PUT: _put,
+    rows.Access.DELETE: _delete_range,
+    rows.Access.TXN: _txn,
+    rows.Access.VALIDATE: _policy_validate,
+    rows.Access.ROLLOUT: _rollout,
+    rows.Access.READ_LEASE: _lease_time_to_live,
+    rows.Access.READ_LEASES: _lease_list,
+    rows.Access.WRITE_LEASE: _revoke_or_renew_lease,
+    rows.Access.CANDIDATE: _candidate,
+    rows.Access.UNLOCK: _unlock,
+    rows.Access.READ_LEADER: _leader,
+    rows.Access.AS_LEADER: _as_leader,
 }
-"""The rule for each request type. Unlisted types require the root role."""
+
+_RULES: Final[dict[type[Record], _Rule]] = {
+    **{row.request: _IMPLEMENTATIONS[row.access] for row in CALLS},
+    WatchCreateRequest: _watch,
+    AuthToken: _anyone,
+    **dict.fromkeys((MembershipChange, Downgrade, ServiceToken), _only_root),
+    **dict.fromkeys((LeaseExpire, LeaseCheckpoint, PublishMember, ClusterVersion), _only_members),
+}
+"""The rule for each RPC's request, and for the commands that are not requests."""

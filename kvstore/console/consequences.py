@@ -21,7 +21,8 @@ from kvstore.errors import Code, KvError
 from kvstore.rpc.context import CallContext
 from kvstore.rpc.service import Service
 from kvstore.types import Record
-from kvstore.types.calls import CALLS, Row
+from kvstore.types.calls import CALLS
+from kvstore.types.rows import Row
 
 PENDING_MAX: Final = 16
 """Maximum number of checks that are running or queued."""

@@ -11,12 +11,7 @@ from kvstore.rpc.audit import only_reads
 from kvstore.rpc.context import CallContext, Reply
 from kvstore.rpc.interceptor import GetHandler, Handler
 from kvstore.types import Record
-from kvstore.types.calls import Row
-
-_HARMLESS: Final = ("authenticate", "snapshot")
-"""The audit log does not count these as reads, but they change nothing."""
-_RENEWALS: Final = ("lease_keep_alive", "config_report")
-"""The audit log counts these as reads, but they prevent keys from expiring."""
+from kvstore.types.rows import Effect, Row
 
 READ_ONLY: Final = "kvstore: the console is read-only on this node"
 _HINT: Final = "This node runs with --ui-read-only. Use the CLI or another node to make changes."
@@ -29,7 +24,7 @@ class ReadOnlyInterceptor:
 
     def wrap(self, row: Row, handler: Handler) -> Handler:
         """Return a handler that checks its caller, unless the RPC never writes."""
-        if row.method not in _RENEWALS and (row.is_read or row.method in _HARMLESS):
+        if row.effect in (Effect.READ, Effect.SENSITIVE_READ):
             return handler
 
         def guarded(request: Record, caller: CallContext, reply: Reply[Any]) -> Any:

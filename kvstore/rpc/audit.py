@@ -16,7 +16,7 @@ from kvstore.rpc.context import CallContext, Reply
 from kvstore.rpc.interceptor import GetHandler, Handler
 from kvstore.rpc.watch import ServiceWatch
 from kvstore.runtime.json_log import BATCH_SECONDS, JsonLog, timestamp
-from kvstore.types.calls import Row, Shape
+from kvstore.types.rows import Row, Shape
 
 CLOSE_SECONDS: Final = 2.0
 """How long shutdown waits for the last lines to be written."""
@@ -199,12 +199,4 @@ def only_reads(request: t.Record) -> bool:
     """Return whether a request is read-only although its RPC can write."""
     if isinstance(request, t.TxnRequest):
         return is_read_only(request)
-    if isinstance(request, t.AlarmRequest):
-        return request.action == t.AlarmAction.GET
-    if isinstance(request, t.PolicySetRequest | t.PolicyChangeRequest):
-        return request.dry_run
-    if isinstance(request, t.UpgradeRequest):
-        return not request.finalize
-    if isinstance(request, t.LogLevelRequest):
-        return not request.level
-    return isinstance(request, t.DowngradeRequest) and request.action == t.DowngradeAction.VALIDATE
+    return bool(getattr(request, "is_read_only", False))

@@ -25,18 +25,17 @@ from kvstore.runtime.json_log import timestamp
 from kvstore.types import (
     ChildrenRequest,
     HistoryRequest,
-    LogLevelRequest,
     PolicyListRequest,
     RangeRequest,
     Record,
     ResponseHeader,
     RevisionsRequest,
     SearchRequest,
-    SnapshotRequest,
     StatusRequest,
-    TopRequest,
     TxnRequest,
 )
+from kvstore.types.calls import CALLS
+from kvstore.types.rows import Learners
 from kvstore.util.time_slicing import Budget, RoundRobin, Sliced
 from raft.types import Role
 
@@ -46,6 +45,8 @@ _TIMEOUT: Final = ErrorKind.TIMEOUT.error()
 _POLICY_CHANGED: Final = ErrorKind.POLICY_CHANGED.error()
 _CLOCK_ERROR_SECONDS: Final = 0.002
 """uvloop rounds its clock down to milliseconds; a caller's deadline must never expire early."""
+
+_LEARNERS: Final = {row.request: row.learners for row in CALLS}
 
 AnyRead: TypeAlias = (
     RangeRequest
@@ -368,8 +369,7 @@ class Backend:
         SlicedTask(turns or self.round_robin, work, budget, done)
 
 
-def _is_for_learners(request: Record) -> bool:
+def _is_for_learners(request: Any) -> bool:
     """Return whether a learner may serve a request: local operations and stale reads."""
-    if isinstance(request, AnyRead):
-        return request.serializable
-    return isinstance(request, StatusRequest | SnapshotRequest | LogLevelRequest | TopRequest)
+    rule = _LEARNERS.get(type(request))
+    return rule is Learners.YES or (rule is Learners.IF_SERIALIZABLE and request.serializable)

@@ -5,7 +5,8 @@ from typing import Any, Protocol, TypeAlias, TypeVar, cast
 
 from kvstore.rpc.context import CallContext, Reply
 from kvstore.types import RangeResponse
-from kvstore.types.calls import CALLS, Row
+from kvstore.types.calls import CALLS
+from kvstore.types.rows import Row
 
 Handler: TypeAlias = Callable[..., Any]
 """The handler of one RPC. Its signature depends on the RPC's ``Shape``."""

@@ -8,7 +8,7 @@ from kvstore.rpc.context import CallContext, Reply
 from kvstore.rpc.interceptor import GetHandler, Handler
 from kvstore.tracing.context import Context
 from kvstore.types import RangeResponse
-from kvstore.types.calls import Row
+from kvstore.types.rows import Row
 
 _RANGE = "etcdserverpb.KV/Range"
 

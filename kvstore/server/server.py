@@ -40,7 +40,7 @@ from kvstore.server.errors import closing_response
 from kvstore.server.fast_path import DetailedFastPath, FastCall, FastPath
 from kvstore.server.grpc.server import GrpcServer
 from kvstore.server.slow_requests import SlowRequests
-from kvstore.types.calls import CALLS
+from kvstore.types.calls import RANGE
 from kvstore.util.time_slicing import Budget
 
 log = logging.getLogger("kvstore.api")
@@ -50,7 +50,7 @@ CONSOLE: Final = ConsoleSettings()
 """The default console settings."""
 IDLE_GRACE_SECONDS: Final = 0.2
 """How long idle HTTP/1 connections stay open at shutdown."""
-_RANGE: Final = next(row.rpc for row in CALLS if row.method == "range")
+_RANGE: Final = RANGE.rpc
 _NO_HTTP2: Final = closing_response(
     505,
     Code.UNIMPLEMENTED,

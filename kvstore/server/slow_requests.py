@@ -18,7 +18,8 @@ from kvstore.policy.checker import key_text
 from kvstore.rpc.context import ANONYMOUS_CALLER, CallContext, nothing
 from kvstore.rpc.fairness.costs import key_range, response_size
 from kvstore.types import Record
-from kvstore.types.calls import CALLS, Row, Shape
+from kvstore.types.calls import CALLS
+from kvstore.types.rows import Row, Shape
 
 log = logging.getLogger("kvstore.api")
 

@@ -1,258 +1,511 @@
-"""The table of all RPCs that a member serves over JSON and gRPC.
+"""The table of all RPCs that a member serves. CONTRIBUTING.md explains how to add one.
 
-To add a unary RPC, define its messages in this package, add a row here (with ``_read`` if it
-changes nothing), and implement the handler method that the row names in ``kvstore.rpc``. Routes,
-codecs, metrics, OpenAPI and gRPC reflection are derived from the table. An RPC requires the root
-role unless ``kvstore/auth/authorize.py`` has a rule for it.
+Routes, codecs, permissions, scheduling, auditing, metrics, OpenAPI, gRPC reflection and the
+client's retries derive from it. Services in the package ``kvstorepb`` extend etcd's API.
 """
 
-import enum
-from functools import partial
-from typing import Final, NamedTuple
+from typing import Final
+
+from msgspec.structs import replace
 
 from kvstore import types as t
-
-
-class Shape(enum.Enum):
-    """The streaming pattern of an RPC."""
-
-    UNARY = "unary"
-    """One request, one response."""
-    BLOCKING = "patient"
-    """Unary, but it may block for a long time, and the client may disconnect first."""
-    SERVER_STREAM = "server stream"
-    """One request, many responses."""
-    BIDI_STREAM = "bidirectional stream"
-    """Many requests, many responses."""
-
-    @property
-    def is_stream(self) -> bool:
-        """Whether the RPC can return several responses."""
-        return self in (Shape.SERVER_STREAM, Shape.BIDI_STREAM)
-
-
-class Row(NamedTuple):
-    """The definition of one RPC."""
-
-    path: str
-    """The JSON path under each of ``PREFIXES``, or empty if the RPC is gRPC only."""
-    rpc: str
-    """The gRPC path, such as ``/etcdserverpb.KV/Put``."""
-    method: str
-    """The name of the handler method."""
-    request: type[t.Record]
-    response: type[t.Record]
-    shape: Shape = Shape.UNARY
-    is_read: bool = False
-    """Whether the RPC is read-only, in which case the audit log may omit it.
-
-    Backups and logins do not count as reads, because they expose all data or identify a user.
-    """
-
-    @property
-    def service(self) -> str:
-        """The gRPC service name, such as ``etcdserverpb.KV``."""
-        return self.rpc[1:].partition("/")[0]
-
+from kvstore.types.rows import Access, Effect, Lane, Learners, Retry, Row, Rpc, Shape
 
 PREFIXES: Final = ("/v3", "/v3beta")
 """The JSON path prefixes. ``/v3beta`` is a legacy alias."""
 
+# fmt: off
 
-def _call(
-    path: str,
-    rpc: str,
-    method: str,
-    request: type[t.Record],
-    response: type[t.Record] | None = None,
-    shape: Shape = Shape.UNARY,
-    *,
-    is_read: bool = False,
-) -> Row:
-    """Build a row. The package defaults to etcdserverpb, and ``FooRequest`` to ``FooResponse``."""
-    if response is None:
-        response = getattr(t, request.__name__.removesuffix("Request") + "Response")
-    package = "" if "." in rpc else "etcdserverpb."
-    return Row(path, f"/{package}{rpc}", method, request, response, shape, is_read)
+# --- etcdserverpb.KV ------------------------------------------------------------------------------
 
-
-_read: Final = partial(_call, is_read=True)
-
-
-CALLS: Final = (
-    # KV
-    _read("/kv/range", "KV/Range", "range", t.RangeRequest),
-    _call("/kv/put", "KV/Put", "put", t.PutRequest),
-    _call("/kv/deleterange", "KV/DeleteRange", "delete_range", t.DeleteRangeRequest),
-    _call("/kv/txn", "KV/Txn", "txn", t.TxnRequest),
-    _call("/kv/compaction", "KV/Compact", "compact", t.CompactionRequest),
-    _read(
-        "",
-        "KV/RangeStream",
-        "range_stream",
-        t.RangeRequest,
-        t.RangeStreamResponse,
-        Shape.SERVER_STREAM,
-    ),
-    # Extensions to etcd's API have their own package.
-    _read("/kv/children", "kvstorepb.Keys/Children", "children", t.ChildrenRequest),
-    _read(
-        "/kv/search",
-        "kvstorepb.Keys/Search",
-        "search",
-        t.SearchRequest,
-        shape=Shape.SERVER_STREAM,
-    ),
-    _read("/kv/history", "kvstorepb.Keys/History", "history", t.HistoryRequest),
-    _read("/kv/revisions", "kvstorepb.Keys/Revisions", "revisions", t.RevisionsRequest),
-    _call("/policy/set", "kvstorepb.Policies/Set", "policy_set", t.PolicySetRequest),
-    _call("/policy/delete", "kvstorepb.Policies/Delete", "policy_delete", t.PolicyDeleteRequest),
-    _call(
-        "/policy/change",
-        "kvstorepb.Policies/Change",
-        "policy_change",
-        t.PolicyChangeRequest,
-        t.PolicySetResponse,
-    ),
-    _read("/policy/list", "kvstorepb.Policies/List", "policy_list", t.PolicyListRequest),
-    _read(
-        "/policy/validate",
-        "kvstorepb.Policies/Validate",
-        "policy_validate",
-        t.PolicyValidateRequest,
-    ),
-    _read(
-        "/config/view",
-        "kvstorepb.Rollouts/View",
-        "config_view",
-        t.ConfigViewRequest,
-        shape=Shape.BLOCKING,
-    ),
-    # Like a lease renewal, a report is repeated every few seconds and changes no user's keys.
-    _read("/config/report", "kvstorepb.Rollouts/Report", "config_report", t.ConfigReportRequest),
-    _read("/rollout/status", "kvstorepb.Rollouts/Status", "rollout_status", t.RolloutStatusRequest),
-    _call("/rollout/start", "kvstorepb.Rollouts/Start", "rollout_start", t.RolloutStartRequest),
-    _call("/rollout/update", "kvstorepb.Rollouts/Update", "rollout_update", t.RolloutUpdateRequest),
-    # Watch
-    _read("/watch", "Watch/Watch", "open_watch", t.WatchRequest, shape=Shape.BIDI_STREAM),
-    # Lease
-    _call("/lease/grant", "Lease/LeaseGrant", "lease_grant", t.LeaseGrantRequest),
-    _call("/lease/revoke", "Lease/LeaseRevoke", "lease_revoke", t.LeaseRevokeRequest),
-    _read(
-        "/lease/timetolive", "Lease/LeaseTimeToLive", "lease_time_to_live", t.LeaseTimeToLiveRequest
-    ),
-    _read("/lease/leases", "Lease/LeaseLeases", "lease_leases", t.LeaseLeasesRequest),
-    _call("/kv/lease/revoke", "Lease/LeaseRevoke", "lease_revoke", t.LeaseRevokeRequest),
-    _read(
-        "/kv/lease/timetolive",
-        "Lease/LeaseTimeToLive",
-        "lease_time_to_live",
-        t.LeaseTimeToLiveRequest,
-    ),
-    _read("/kv/lease/leases", "Lease/LeaseLeases", "lease_leases", t.LeaseLeasesRequest),
-    _read(
-        "/lease/keepalive",
-        "Lease/LeaseKeepAlive",
-        "lease_keep_alive",
-        t.LeaseKeepAliveRequest,
-        shape=Shape.BIDI_STREAM,
-    ),
-    # Cluster
-    _call("/cluster/member/add", "Cluster/MemberAdd", "member_add", t.MemberAddRequest),
-    _call("/cluster/member/remove", "Cluster/MemberRemove", "member_remove", t.MemberRemoveRequest),
-    _call("/cluster/member/update", "Cluster/MemberUpdate", "member_update", t.MemberUpdateRequest),
-    _read("/cluster/member/list", "Cluster/MemberList", "member_list", t.MemberListRequest),
-    _call(
-        "/cluster/member/promote", "Cluster/MemberPromote", "member_promote", t.MemberPromoteRequest
-    ),
-    # Maintenance
-    _call("/maintenance/alarm", "Maintenance/Alarm", "alarm", t.AlarmRequest),
-    _read("/maintenance/status", "Maintenance/Status", "status", t.StatusRequest),
-    _call("/maintenance/defragment", "Maintenance/Defragment", "defragment", t.DefragmentRequest),
-    _read("/maintenance/hash", "Maintenance/Hash", "hash", t.HashRequest),
-    _read("/maintenance/hashkv", "Maintenance/HashKV", "hash_kv", t.HashKVRequest),
-    _call(
-        "/maintenance/transfer-leadership",
-        "Maintenance/MoveLeader",
-        "move_leader",
-        t.MoveLeaderRequest,
-    ),
-    _call("/maintenance/downgrade", "Maintenance/Downgrade", "downgrade", t.DowngradeRequest),
-    _call(
-        "/maintenance/snapshot",
-        "Maintenance/Snapshot",
-        "snapshot",
-        t.SnapshotRequest,
-        shape=Shape.SERVER_STREAM,
-    ),
-    # Extensions to etcd's API.
-    _call("/maintenance/log-level", "kvstorepb.Log/Level", "log_level", t.LogLevelRequest),
-    _read("/maintenance/top", "kvstorepb.Usage/Top", "top", t.TopRequest),
-    _call("/maintenance/upgrade", "kvstorepb.Upgrades/Upgrade", "upgrade", t.UpgradeRequest),
-    # Auth
-    _call("/auth/enable", "Auth/AuthEnable", "auth_enable", t.AuthEnableRequest),
-    _call("/auth/disable", "Auth/AuthDisable", "auth_disable", t.AuthDisableRequest),
-    _read("/auth/status", "Auth/AuthStatus", "auth_status", t.AuthStatusRequest),
-    _call("/auth/authenticate", "Auth/Authenticate", "authenticate", t.AuthenticateRequest),
-    _call("/auth/user/add", "Auth/UserAdd", "user_add", t.AuthUserAddRequest),
-    _read("/auth/user/get", "Auth/UserGet", "user_get", t.AuthUserGetRequest),
-    _read("/auth/user/list", "Auth/UserList", "user_list", t.AuthUserListRequest),
-    _call("/auth/user/delete", "Auth/UserDelete", "user_delete", t.AuthUserDeleteRequest),
-    _call(
-        "/auth/user/changepw",
-        "Auth/UserChangePassword",
-        "user_change_password",
-        t.AuthUserChangePasswordRequest,
-    ),
-    _call("/auth/user/grant", "Auth/UserGrantRole", "user_grant_role", t.AuthUserGrantRoleRequest),
-    _call(
-        "/auth/user/revoke", "Auth/UserRevokeRole", "user_revoke_role", t.AuthUserRevokeRoleRequest
-    ),
-    _call("/auth/role/add", "Auth/RoleAdd", "role_add", t.AuthRoleAddRequest),
-    _read("/auth/role/get", "Auth/RoleGet", "role_get", t.AuthRoleGetRequest),
-    _read("/auth/role/list", "Auth/RoleList", "role_list", t.AuthRoleListRequest),
-    _call("/auth/role/delete", "Auth/RoleDelete", "role_delete", t.AuthRoleDeleteRequest),
-    _call(
-        "/auth/role/grant",
-        "Auth/RoleGrantPermission",
-        "role_grant_permission",
-        t.AuthRoleGrantPermissionRequest,
-    ),
-    _call(
-        "/auth/role/revoke",
-        "Auth/RoleRevokePermission",
-        "role_revoke_permission",
-        t.AuthRoleRevokePermissionRequest,
-    ),
-    # Extensions to etcd's API.
-    _call("/auth/token/create", "kvstorepb.Tokens/Create", "token_create", t.TokenCreateRequest),
-    _read("/auth/token/list", "kvstorepb.Tokens/List", "token_list", t.TokenListRequest),
-    _call("/auth/token/revoke", "kvstorepb.Tokens/Revoke", "token_revoke", t.TokenRevokeRequest),
-    _call("/auth/issuer/set", "kvstorepb.Issuers/Set", "issuer_set", t.IssuerSetRequest),
-    _read("/auth/issuer/list", "kvstorepb.Issuers/List", "issuer_list", t.IssuerListRequest),
-    _call(
-        "/auth/issuer/delete", "kvstorepb.Issuers/Delete", "issuer_delete", t.IssuerDeleteRequest
-    ),
-    # Lock
-    _call("/lock/lock", "v3lockpb.Lock/Lock", "lock", t.LockRequest, shape=Shape.BLOCKING),
-    _call("/lock/unlock", "v3lockpb.Lock/Unlock", "unlock", t.UnlockRequest),
-    # Election
-    _call(
-        "/election/campaign",
-        "v3electionpb.Election/Campaign",
-        "campaign",
-        t.CampaignRequest,
-        shape=Shape.BLOCKING,
-    ),
-    _call("/election/proclaim", "v3electionpb.Election/Proclaim", "proclaim", t.ProclaimRequest),
-    _read("/election/leader", "v3electionpb.Election/Leader", "leader", t.LeaderRequest),
-    _call("/election/resign", "v3electionpb.Election/Resign", "resign", t.ResignRequest),
-    _read(
-        "/election/observe",
-        "v3electionpb.Election/Observe",
-        "observe",
-        t.LeaderRequest,
-        shape=Shape.SERVER_STREAM,
-    ),
+RANGE: Final = Rpc(
+    "range", t.RangeRequest, t.RangeResponse, Shape.UNARY,
+    rpc="/etcdserverpb.KV/Range", path="/kv/range", rest=(),
+    access=Access.READ_RANGE, lane=Lane.BY_REQUEST, effect=Effect.READ,
+    learners=Learners.IF_SERIALIZABLE, retry=Retry.SAFE,
 )
-"""All RPCs. Some lease RPCs have two JSON paths, and therefore two rows."""
+PUT: Final = Rpc(
+    "put", t.PutRequest, t.PutResponse, Shape.UNARY,
+    rpc="/etcdserverpb.KV/Put", path="/kv/put", rest=(),
+    access=Access.PUT, lane=Lane.BY_REQUEST, effect=Effect.WRITE,
+    learners=Learners.NO, retry=Retry.UNSAFE,
+)
+DELETE_RANGE: Final = Rpc(
+    "delete_range", t.DeleteRangeRequest, t.DeleteRangeResponse, Shape.UNARY,
+    rpc="/etcdserverpb.KV/DeleteRange", path="/kv/deleterange", rest=(),
+    access=Access.DELETE, lane=Lane.WRITES, effect=Effect.WRITE,
+    learners=Learners.NO, retry=Retry.UNSAFE,
+)
+TXN: Final = Rpc(
+    "txn", t.TxnRequest, t.TxnResponse, Shape.UNARY,
+    rpc="/etcdserverpb.KV/Txn", path="/kv/txn", rest=(),
+    access=Access.TXN, lane=Lane.BY_REQUEST, effect=Effect.WRITE,
+    learners=Learners.NO, retry=Retry.UNSAFE,
+)
+COMPACT: Final = Rpc(
+    "compact", t.CompactionRequest, t.CompactionResponse, Shape.UNARY,
+    rpc="/etcdserverpb.KV/Compact", path="/kv/compaction", rest=(),
+    access=Access.ROOT, lane=Lane.WRITES, effect=Effect.WRITE,
+    learners=Learners.NO, retry=Retry.UNSAFE,
+)
+RANGE_STREAM: Final = Rpc(
+    "range_stream", t.RangeRequest, t.RangeStreamResponse, Shape.SERVER_STREAM,
+    rpc="/etcdserverpb.KV/RangeStream", path="", rest=(),
+    access=Access.READ_RANGE, lane=Lane.BY_REQUEST, effect=Effect.READ,
+    learners=Learners.IF_SERIALIZABLE, retry=Retry.SAFE,
+)
+
+# --- kvstorepb.Keys -------------------------------------------------------------------------------
+
+CHILDREN: Final = Rpc(
+    "children", t.ChildrenRequest, t.ChildrenResponse, Shape.UNARY,
+    rpc="/kvstorepb.Keys/Children", path="/kv/children", rest=(),
+    access=Access.READ_UNDER_PREFIX, lane=Lane.LISTS, effect=Effect.READ,
+    learners=Learners.IF_SERIALIZABLE, retry=Retry.SAFE,
+)
+SEARCH: Final = Rpc(
+    "search", t.SearchRequest, t.SearchResponse, Shape.SERVER_STREAM,
+    rpc="/kvstorepb.Keys/Search", path="/kv/search", rest=(),
+    access=Access.READ_UNDER_PREFIX, lane=Lane.EXEMPT, effect=Effect.READ,
+    learners=Learners.IF_SERIALIZABLE, retry=Retry.SAFE,
+)
+HISTORY: Final = Rpc(
+    "history", t.HistoryRequest, t.HistoryResponse, Shape.UNARY,
+    rpc="/kvstorepb.Keys/History", path="/kv/history", rest=(),
+    access=Access.READ_KEY, lane=Lane.LISTS, effect=Effect.READ,
+    learners=Learners.IF_SERIALIZABLE, retry=Retry.SAFE,
+)
+REVISIONS: Final = Rpc(
+    "revisions", t.RevisionsRequest, t.RevisionsResponse, Shape.UNARY,
+    rpc="/kvstorepb.Keys/Revisions", path="/kv/revisions", rest=(),
+    access=Access.ANY_USER, lane=Lane.LISTS, effect=Effect.READ,
+    learners=Learners.IF_SERIALIZABLE, retry=Retry.SAFE,
+)
+
+# --- kvstorepb.Policies ---------------------------------------------------------------------------
+
+POLICY_SET: Final = Rpc(
+    "policy_set", t.PolicySetRequest, t.PolicySetResponse, Shape.UNARY,
+    rpc="/kvstorepb.Policies/Set", path="/policy/set", rest=(),
+    access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.WRITE,
+    learners=Learners.NO, retry=Retry.IF_READ_ONLY,
+)
+POLICY_DELETE: Final = Rpc(
+    "policy_delete", t.PolicyDeleteRequest, t.PolicyDeleteResponse, Shape.UNARY,
+    rpc="/kvstorepb.Policies/Delete", path="/policy/delete", rest=(),
+    access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.WRITE,
+    learners=Learners.NO, retry=Retry.UNSAFE,
+)
+POLICY_CHANGE: Final = Rpc(
+    "policy_change", t.PolicyChangeRequest, t.PolicySetResponse, Shape.UNARY,
+    rpc="/kvstorepb.Policies/Change", path="/policy/change", rest=(),
+    access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.WRITE,
+    learners=Learners.NO, retry=Retry.IF_READ_ONLY,
+)
+POLICY_LIST: Final = Rpc(
+    "policy_list", t.PolicyListRequest, t.PolicyListResponse, Shape.UNARY,
+    rpc="/kvstorepb.Policies/List", path="/policy/list", rest=(),
+    access=Access.FILTERED, lane=Lane.READS, effect=Effect.READ,
+    learners=Learners.IF_SERIALIZABLE, retry=Retry.SAFE,
+)
+POLICY_VALIDATE: Final = Rpc(
+    "policy_validate", t.PolicyValidateRequest, t.PolicyValidateResponse, Shape.UNARY,
+    rpc="/kvstorepb.Policies/Validate", path="/policy/validate", rest=(),
+    access=Access.VALIDATE, lane=Lane.EXEMPT, effect=Effect.READ,
+    learners=Learners.NO, retry=Retry.SAFE,
+)
+
+# --- kvstorepb.Rollouts ---------------------------------------------------------------------------
+
+CONFIG_VIEW: Final = Rpc(
+    "config_view", t.ConfigViewRequest, t.ConfigViewResponse, Shape.BLOCKING,
+    rpc="/kvstorepb.Rollouts/View", path="/config/view", rest=(),
+    access=Access.READ_LAYERS, lane=Lane.EXEMPT, effect=Effect.READ,
+    learners=Learners.NO, retry=Retry.SAFE,
+)
+CONFIG_REPORT: Final = Rpc(
+    "config_report", t.ConfigReportRequest, t.ConfigReportResponse, Shape.UNARY,
+    rpc="/kvstorepb.Rollouts/Report", path="/config/report", rest=(),
+    access=Access.READ_LAYERS, lane=Lane.EXEMPT, effect=Effect.RENEWAL,
+    learners=Learners.NO, retry=Retry.SAFE,
+)
+ROLLOUT_STATUS: Final = Rpc(
+    "rollout_status", t.RolloutStatusRequest, t.RolloutStatusResponse, Shape.UNARY,
+    rpc="/kvstorepb.Rollouts/Status", path="/rollout/status", rest=(),
+    access=Access.READ_UNDER_PREFIX, lane=Lane.LISTS, effect=Effect.READ,
+    learners=Learners.NO, retry=Retry.SAFE,
+)
+ROLLOUT_START: Final = Rpc(
+    "rollout_start", t.RolloutStartRequest, t.RolloutStartResponse, Shape.UNARY,
+    rpc="/kvstorepb.Rollouts/Start", path="/rollout/start", rest=(),
+    access=Access.ROLLOUT, lane=Lane.EXEMPT, effect=Effect.WRITE,
+    learners=Learners.NO, retry=Retry.UNSAFE,
+)
+ROLLOUT_UPDATE: Final = Rpc(
+    "rollout_update", t.RolloutUpdateRequest, t.RolloutUpdateResponse, Shape.UNARY,
+    rpc="/kvstorepb.Rollouts/Update", path="/rollout/update", rest=(),
+    access=Access.ROLLOUT, lane=Lane.EXEMPT, effect=Effect.WRITE,
+    learners=Learners.NO, retry=Retry.SAFE,
+)
+
+# --- etcdserverpb.Watch ---------------------------------------------------------------------------
+
+WATCH: Final = Rpc(
+    "open_watch", t.WatchRequest, t.WatchResponse, Shape.BIDI_STREAM,
+    rpc="/etcdserverpb.Watch/Watch", path="/watch", rest=(),
+    access=Access.WATCH, lane=Lane.EXEMPT, effect=Effect.READ,
+    learners=Learners.NO, retry=Retry.SAFE,
+)
+
+# --- etcdserverpb.Lease ---------------------------------------------------------------------------
+
+LEASE_GRANT: Final = Rpc(
+    "lease_grant", t.LeaseGrantRequest, t.LeaseGrantResponse, Shape.UNARY,
+    rpc="/etcdserverpb.Lease/LeaseGrant", path="/lease/grant", rest=(),
+    access=Access.ANY_USER, lane=Lane.WRITES, effect=Effect.WRITE,
+    learners=Learners.NO, retry=Retry.UNSAFE,
+)
+LEASE_REVOKE: Final = Rpc(
+    "lease_revoke", t.LeaseRevokeRequest, t.LeaseRevokeResponse, Shape.UNARY,
+    rpc="/etcdserverpb.Lease/LeaseRevoke", path="/lease/revoke", rest=(),
+    access=Access.WRITE_LEASE, lane=Lane.WRITES, effect=Effect.WRITE,
+    learners=Learners.NO, retry=Retry.UNSAFE,
+)
+LEASE_TIME_TO_LIVE: Final = Rpc(
+    "lease_time_to_live", t.LeaseTimeToLiveRequest, t.LeaseTimeToLiveResponse, Shape.UNARY,
+    rpc="/etcdserverpb.Lease/LeaseTimeToLive", path="/lease/timetolive", rest=(),
+    access=Access.READ_LEASE, lane=Lane.READS, effect=Effect.READ,
+    learners=Learners.NO, retry=Retry.SAFE,
+)
+LEASE_LEASES: Final = Rpc(
+    "lease_leases", t.LeaseLeasesRequest, t.LeaseLeasesResponse, Shape.UNARY,
+    rpc="/etcdserverpb.Lease/LeaseLeases", path="/lease/leases", rest=(),
+    access=Access.READ_LEASES, lane=Lane.LISTS, effect=Effect.READ,
+    learners=Learners.NO, retry=Retry.SAFE,
+)
+LEASE_KEEP_ALIVE: Final = Rpc(
+    "lease_keep_alive", t.LeaseKeepAliveRequest, t.LeaseKeepAliveResponse, Shape.BIDI_STREAM,
+    rpc="/etcdserverpb.Lease/LeaseKeepAlive", path="/lease/keepalive", rest=(),
+    access=Access.WRITE_LEASE, lane=Lane.EXEMPT, effect=Effect.RENEWAL,
+    learners=Learners.NO, retry=Retry.SAFE,
+)
+
+# --- etcdserverpb.Cluster -------------------------------------------------------------------------
+
+MEMBER_ADD: Final = Rpc(
+    "member_add", t.MemberAddRequest, t.MemberAddResponse, Shape.UNARY,
+    rpc="/etcdserverpb.Cluster/MemberAdd", path="/cluster/member/add", rest=(),
+    access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.WRITE,
+    learners=Learners.NO, retry=Retry.UNSAFE,
+)
+MEMBER_REMOVE: Final = Rpc(
+    "member_remove", t.MemberRemoveRequest, t.MemberRemoveResponse, Shape.UNARY,
+    rpc="/etcdserverpb.Cluster/MemberRemove", path="/cluster/member/remove", rest=(),
+    access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.WRITE,
+    learners=Learners.NO, retry=Retry.UNSAFE,
+)
+MEMBER_UPDATE: Final = Rpc(
+    "member_update", t.MemberUpdateRequest, t.MemberUpdateResponse, Shape.UNARY,
+    rpc="/etcdserverpb.Cluster/MemberUpdate", path="/cluster/member/update", rest=(),
+    access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.WRITE,
+    learners=Learners.NO, retry=Retry.UNSAFE,
+)
+MEMBER_LIST: Final = Rpc(
+    "member_list", t.MemberListRequest, t.MemberListResponse, Shape.UNARY,
+    rpc="/etcdserverpb.Cluster/MemberList", path="/cluster/member/list", rest=(),
+    access=Access.ANY_USER, lane=Lane.EXEMPT, effect=Effect.READ,
+    learners=Learners.NO, retry=Retry.SAFE,
+)
+MEMBER_PROMOTE: Final = Rpc(
+    "member_promote", t.MemberPromoteRequest, t.MemberPromoteResponse, Shape.UNARY,
+    rpc="/etcdserverpb.Cluster/MemberPromote", path="/cluster/member/promote", rest=(),
+    access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.WRITE,
+    learners=Learners.NO, retry=Retry.UNSAFE,
+)
+
+# --- etcdserverpb.Maintenance ---------------------------------------------------------------------
+
+ALARM: Final = Rpc(
+    "alarm", t.AlarmRequest, t.AlarmResponse, Shape.UNARY,
+    rpc="/etcdserverpb.Maintenance/Alarm", path="/maintenance/alarm", rest=(),
+    access=Access.ROOT_TO_CHANGE, lane=Lane.EXEMPT, effect=Effect.WRITE,
+    learners=Learners.NO, retry=Retry.IF_READ_ONLY,
+)
+STATUS: Final = Rpc(
+    "status", t.StatusRequest, t.StatusResponse, Shape.UNARY,
+    rpc="/etcdserverpb.Maintenance/Status", path="/maintenance/status", rest=(),
+    access=Access.ANY_USER, lane=Lane.EXEMPT, effect=Effect.READ,
+    learners=Learners.YES, retry=Retry.SAFE,
+)
+DEFRAGMENT: Final = Rpc(
+    "defragment", t.DefragmentRequest, t.DefragmentResponse, Shape.UNARY,
+    rpc="/etcdserverpb.Maintenance/Defragment", path="/maintenance/defragment", rest=(),
+    access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.WRITE,
+    learners=Learners.NO, retry=Retry.UNSAFE,
+)
+HASH: Final = Rpc(
+    "hash", t.HashRequest, t.HashResponse, Shape.UNARY,
+    rpc="/etcdserverpb.Maintenance/Hash", path="/maintenance/hash", rest=(),
+    access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.READ,
+    learners=Learners.NO, retry=Retry.SAFE,
+)
+HASH_KV: Final = Rpc(
+    "hash_kv", t.HashKVRequest, t.HashKVResponse, Shape.UNARY,
+    rpc="/etcdserverpb.Maintenance/HashKV", path="/maintenance/hashkv", rest=(),
+    access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.READ,
+    learners=Learners.NO, retry=Retry.SAFE,
+)
+MOVE_LEADER: Final = Rpc(
+    "move_leader", t.MoveLeaderRequest, t.MoveLeaderResponse, Shape.UNARY,
+    rpc="/etcdserverpb.Maintenance/MoveLeader", path="/maintenance/transfer-leadership", rest=(),
+    access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.WRITE,
+    learners=Learners.NO, retry=Retry.UNSAFE,
+)
+DOWNGRADE: Final = Rpc(
+    "downgrade", t.DowngradeRequest, t.DowngradeResponse, Shape.UNARY,
+    rpc="/etcdserverpb.Maintenance/Downgrade", path="/maintenance/downgrade", rest=(),
+    access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.WRITE,
+    learners=Learners.NO, retry=Retry.IF_READ_ONLY,
+)
+SNAPSHOT: Final = Rpc(
+    "snapshot", t.SnapshotRequest, t.SnapshotResponse, Shape.SERVER_STREAM,
+    rpc="/etcdserverpb.Maintenance/Snapshot", path="/maintenance/snapshot", rest=(),
+    access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.SENSITIVE_READ,
+    learners=Learners.YES, retry=Retry.SAFE,
+)
+
+# --- kvstorepb.Log --------------------------------------------------------------------------------
+
+LOG_LEVEL: Final = Rpc(
+    "log_level", t.LogLevelRequest, t.LogLevelResponse, Shape.UNARY,
+    rpc="/kvstorepb.Log/Level", path="/maintenance/log-level", rest=(),
+    access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.WRITE,
+    learners=Learners.YES, retry=Retry.SAFE,
+)
+
+# --- kvstorepb.Usage ------------------------------------------------------------------------------
+
+TOP: Final = Rpc(
+    "top", t.TopRequest, t.TopResponse, Shape.UNARY,
+    rpc="/kvstorepb.Usage/Top", path="/maintenance/top", rest=(),
+    access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.READ,
+    learners=Learners.YES, retry=Retry.SAFE,
+)
+
+# --- kvstorepb.Upgrades ---------------------------------------------------------------------------
+
+UPGRADE: Final = Rpc(
+    "upgrade", t.UpgradeRequest, t.UpgradeResponse, Shape.UNARY,
+    rpc="/kvstorepb.Upgrades/Upgrade", path="/maintenance/upgrade", rest=(),
+    access=Access.ROOT_TO_CHANGE, lane=Lane.EXEMPT, effect=Effect.WRITE,
+    learners=Learners.NO, retry=Retry.SAFE,
+)
+
+# --- etcdserverpb.Auth ----------------------------------------------------------------------------
+
+AUTH_ENABLE: Final = Rpc(
+    "auth_enable", t.AuthEnableRequest, t.AuthEnableResponse, Shape.UNARY,
+    rpc="/etcdserverpb.Auth/AuthEnable", path="/auth/enable", rest=(),
+    access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.WRITE,
+    learners=Learners.NO, retry=Retry.UNSAFE,
+)
+AUTH_DISABLE: Final = Rpc(
+    "auth_disable", t.AuthDisableRequest, t.AuthDisableResponse, Shape.UNARY,
+    rpc="/etcdserverpb.Auth/AuthDisable", path="/auth/disable", rest=(),
+    access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.WRITE,
+    learners=Learners.NO, retry=Retry.UNSAFE,
+)
+AUTH_STATUS: Final = Rpc(
+    "auth_status", t.AuthStatusRequest, t.AuthStatusResponse, Shape.UNARY,
+    rpc="/etcdserverpb.Auth/AuthStatus", path="/auth/status", rest=(),
+    access=Access.ANYONE, lane=Lane.EXEMPT, effect=Effect.READ,
+    learners=Learners.NO, retry=Retry.SAFE,
+)
+AUTHENTICATE: Final = Rpc(
+    "authenticate", t.AuthenticateRequest, t.AuthenticateResponse, Shape.UNARY,
+    rpc="/etcdserverpb.Auth/Authenticate", path="/auth/authenticate", rest=(),
+    access=Access.ANYONE, lane=Lane.EXEMPT, effect=Effect.SENSITIVE_READ,
+    learners=Learners.NO, retry=Retry.SAFE,
+)
+USER_ADD: Final = Rpc(
+    "user_add", t.AuthUserAddRequest, t.AuthUserAddResponse, Shape.UNARY,
+    rpc="/etcdserverpb.Auth/UserAdd", path="/auth/user/add", rest=(),
+    access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.WRITE,
+    learners=Learners.NO, retry=Retry.UNSAFE,
+)
+USER_GET: Final = Rpc(
+    "user_get", t.AuthUserGetRequest, t.AuthUserGetResponse, Shape.UNARY,
+    rpc="/etcdserverpb.Auth/UserGet", path="/auth/user/get", rest=(),
+    access=Access.OWN_USER, lane=Lane.EXEMPT, effect=Effect.READ,
+    learners=Learners.NO, retry=Retry.SAFE,
+)
+USER_LIST: Final = Rpc(
+    "user_list", t.AuthUserListRequest, t.AuthUserListResponse, Shape.UNARY,
+    rpc="/etcdserverpb.Auth/UserList", path="/auth/user/list", rest=(),
+    access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.READ,
+    learners=Learners.NO, retry=Retry.SAFE,
+)
+USER_DELETE: Final = Rpc(
+    "user_delete", t.AuthUserDeleteRequest, t.AuthUserDeleteResponse, Shape.UNARY,
+    rpc="/etcdserverpb.Auth/UserDelete", path="/auth/user/delete", rest=(),
+    access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.WRITE,
+    learners=Learners.NO, retry=Retry.UNSAFE,
+)
+USER_CHANGE_PASSWORD: Final = Rpc(
+    "user_change_password", t.AuthUserChangePasswordRequest, t.AuthUserChangePasswordResponse,
+    Shape.UNARY,
+    rpc="/etcdserverpb.Auth/UserChangePassword", path="/auth/user/changepw", rest=(),
+    access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.WRITE,
+    learners=Learners.NO, retry=Retry.UNSAFE,
+)
+USER_GRANT_ROLE: Final = Rpc(
+    "user_grant_role", t.AuthUserGrantRoleRequest, t.AuthUserGrantRoleResponse, Shape.UNARY,
+    rpc="/etcdserverpb.Auth/UserGrantRole", path="/auth/user/grant", rest=(),
+    access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.WRITE,
+    learners=Learners.NO, retry=Retry.UNSAFE,
+)
+USER_REVOKE_ROLE: Final = Rpc(
+    "user_revoke_role", t.AuthUserRevokeRoleRequest, t.AuthUserRevokeRoleResponse, Shape.UNARY,
+    rpc="/etcdserverpb.Auth/UserRevokeRole", path="/auth/user/revoke", rest=(),
+    access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.WRITE,
+    learners=Learners.NO, retry=Retry.UNSAFE,
+)
+ROLE_ADD: Final = Rpc(
+    "role_add", t.AuthRoleAddRequest, t.AuthRoleAddResponse, Shape.UNARY,
+    rpc="/etcdserverpb.Auth/RoleAdd", path="/auth/role/add", rest=(),
+    access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.WRITE,
+    learners=Learners.NO, retry=Retry.UNSAFE,
+)
+ROLE_GET: Final = Rpc(
+    "role_get", t.AuthRoleGetRequest, t.AuthRoleGetResponse, Shape.UNARY,
+    rpc="/etcdserverpb.Auth/RoleGet", path="/auth/role/get", rest=(),
+    access=Access.OWN_ROLE, lane=Lane.EXEMPT, effect=Effect.READ,
+    learners=Learners.NO, retry=Retry.SAFE,
+)
+ROLE_LIST: Final = Rpc(
+    "role_list", t.AuthRoleListRequest, t.AuthRoleListResponse, Shape.UNARY,
+    rpc="/etcdserverpb.Auth/RoleList", path="/auth/role/list", rest=(),
+    access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.READ,
+    learners=Learners.NO, retry=Retry.SAFE,
+)
+ROLE_DELETE: Final = Rpc(
+    "role_delete", t.AuthRoleDeleteRequest, t.AuthRoleDeleteResponse, Shape.UNARY,
+    rpc="/etcdserverpb.Auth/RoleDelete", path="/auth/role/delete", rest=(),
+    access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.WRITE,
+    learners=Learners.NO, retry=Retry.UNSAFE,
+)
+ROLE_GRANT_PERMISSION: Final = Rpc(
+    "role_grant_permission", t.AuthRoleGrantPermissionRequest, t.AuthRoleGrantPermissionResponse,
+    Shape.UNARY,
+    rpc="/etcdserverpb.Auth/RoleGrantPermission", path="/auth/role/grant", rest=(),
+    access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.WRITE,
+    learners=Learners.NO, retry=Retry.UNSAFE,
+)
+ROLE_REVOKE_PERMISSION: Final = Rpc(
+    "role_revoke_permission", t.AuthRoleRevokePermissionRequest, t.AuthRoleRevokePermissionResponse,
+    Shape.UNARY,
+    rpc="/etcdserverpb.Auth/RoleRevokePermission", path="/auth/role/revoke", rest=(),
+    access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.WRITE,
+    learners=Learners.NO, retry=Retry.UNSAFE,
+)
+
+# --- kvstorepb.Tokens -----------------------------------------------------------------------------
+
+TOKEN_CREATE: Final = Rpc(
+    "token_create", t.TokenCreateRequest, t.TokenCreateResponse, Shape.UNARY,
+    rpc="/kvstorepb.Tokens/Create", path="/auth/token/create", rest=(),
+    access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.WRITE,
+    learners=Learners.NO, retry=Retry.UNSAFE,
+)
+TOKEN_LIST: Final = Rpc(
+    "token_list", t.TokenListRequest, t.TokenListResponse, Shape.UNARY,
+    rpc="/kvstorepb.Tokens/List", path="/auth/token/list", rest=(),
+    access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.READ,
+    learners=Learners.NO, retry=Retry.SAFE,
+)
+TOKEN_REVOKE: Final = Rpc(
+    "token_revoke", t.TokenRevokeRequest, t.TokenRevokeResponse, Shape.UNARY,
+    rpc="/kvstorepb.Tokens/Revoke", path="/auth/token/revoke", rest=(),
+    access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.WRITE,
+    learners=Learners.NO, retry=Retry.UNSAFE,
+)
+
+# --- kvstorepb.Issuers ----------------------------------------------------------------------------
+
+ISSUER_SET: Final = Rpc(
+    "issuer_set", t.IssuerSetRequest, t.IssuerSetResponse, Shape.UNARY,
+    rpc="/kvstorepb.Issuers/Set", path="/auth/issuer/set", rest=(),
+    access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.WRITE,
+    learners=Learners.NO, retry=Retry.UNSAFE,
+)
+ISSUER_LIST: Final = Rpc(
+    "issuer_list", t.IssuerListRequest, t.IssuerListResponse, Shape.UNARY,
+    rpc="/kvstorepb.Issuers/List", path="/auth/issuer/list", rest=(),
+    access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.READ,
+    learners=Learners.NO, retry=Retry.SAFE,
+)
+ISSUER_DELETE: Final = Rpc(
+    "issuer_delete", t.IssuerDeleteRequest, t.IssuerDeleteResponse, Shape.UNARY,
+    rpc="/kvstorepb.Issuers/Delete", path="/auth/issuer/delete", rest=(),
+    access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.WRITE,
+    learners=Learners.NO, retry=Retry.UNSAFE,
+)
+
+# --- v3lockpb.Lock --------------------------------------------------------------------------------
+
+LOCK: Final = Rpc(
+    "lock", t.LockRequest, t.LockResponse, Shape.BLOCKING,
+    rpc="/v3lockpb.Lock/Lock", path="/lock/lock", rest=(),
+    access=Access.CANDIDATE, lane=Lane.EXEMPT, effect=Effect.WRITE,
+    learners=Learners.NO, retry=Retry.UNSAFE,
+)
+UNLOCK: Final = Rpc(
+    "unlock", t.UnlockRequest, t.UnlockResponse, Shape.UNARY,
+    rpc="/v3lockpb.Lock/Unlock", path="/lock/unlock", rest=(),
+    access=Access.UNLOCK, lane=Lane.WRITES, effect=Effect.WRITE,
+    learners=Learners.NO, retry=Retry.UNSAFE,
+)
+
+# --- v3electionpb.Election ------------------------------------------------------------------------
+
+CAMPAIGN: Final = Rpc(
+    "campaign", t.CampaignRequest, t.CampaignResponse, Shape.BLOCKING,
+    rpc="/v3electionpb.Election/Campaign", path="/election/campaign", rest=(),
+    access=Access.CANDIDATE, lane=Lane.EXEMPT, effect=Effect.WRITE,
+    learners=Learners.NO, retry=Retry.UNSAFE,
+)
+PROCLAIM: Final = Rpc(
+    "proclaim", t.ProclaimRequest, t.ProclaimResponse, Shape.UNARY,
+    rpc="/v3electionpb.Election/Proclaim", path="/election/proclaim", rest=(),
+    access=Access.AS_LEADER, lane=Lane.WRITES, effect=Effect.WRITE,
+    learners=Learners.NO, retry=Retry.UNSAFE,
+)
+LEADER: Final = Rpc(
+    "leader", t.LeaderRequest, t.LeaderResponse, Shape.UNARY,
+    rpc="/v3electionpb.Election/Leader", path="/election/leader", rest=(),
+    access=Access.READ_LEADER, lane=Lane.READS, effect=Effect.READ,
+    learners=Learners.NO, retry=Retry.SAFE,
+)
+RESIGN: Final = Rpc(
+    "resign", t.ResignRequest, t.ResignResponse, Shape.UNARY,
+    rpc="/v3electionpb.Election/Resign", path="/election/resign", rest=(),
+    access=Access.AS_LEADER, lane=Lane.WRITES, effect=Effect.WRITE,
+    learners=Learners.NO, retry=Retry.UNSAFE,
+)
+OBSERVE: Final = Rpc(
+    "observe", t.LeaderRequest, t.LeaderResponse, Shape.SERVER_STREAM,
+    rpc="/v3electionpb.Election/Observe", path="/election/observe", rest=(),
+    access=Access.READ_LEADER, lane=Lane.EXEMPT, effect=Effect.READ,
+    learners=Learners.NO, retry=Retry.SAFE,
+)
+
+# fmt: on
+
+CALLS: Final[tuple[Row, ...]] = (
+    *[row for row in globals().values() if isinstance(row, Rpc)],
+    *[
+        replace(row, path="/kv" + row.path)
+        for row in (LEASE_REVOKE, LEASE_TIME_TO_LIVE, LEASE_LEASES)
+    ],
+)
+"""The rows above, and the second JSON path that etcd has for some lease RPCs."""

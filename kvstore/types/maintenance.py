@@ -52,6 +52,11 @@ class AlarmRequest(Record):
     memberID: Uint64 = 0
     alarm: AnyAlarmType = AlarmType.NONE
 
+    @property
+    def is_read_only(self) -> bool:
+        """Whether the request only lists the alarms."""
+        return self.action == AlarmAction.GET
+
 
 class AlarmResponse(Record):
     """The listed or affected alarms."""
@@ -156,6 +161,11 @@ class LogLevelRequest(Record):
 
     level: str = ""
 
+    @property
+    def is_read_only(self) -> bool:
+        """Whether the request only gets the level."""
+        return not self.level
+
 
 class LogLevelResponse(Record):
     """The member's current log level. This is an extension to etcd's API."""
@@ -168,6 +178,11 @@ class UpgradeRequest(Record):
     """Report the state formats or, with ``finalize``, raise the cluster's to the newest."""
 
     finalize: bool = False
+
+    @property
+    def is_read_only(self) -> bool:
+        """Whether the request only reports the formats."""
+        return not self.finalize
 
 
 class UpgradeResponse(Record):
@@ -201,6 +216,11 @@ class DowngradeRequest(Record):
 
     action: AnyDowngradeAction = DowngradeAction.VALIDATE
     version: str = ""
+
+    @property
+    def is_read_only(self) -> bool:
+        """Whether the request only validates the downgrade."""
+        return self.action == DowngradeAction.VALIDATE
 
 
 class DowngradeResponse(Record):

@@ -103,6 +103,11 @@ class PolicyChangeRequest(Record):
     force: bool = False
     dry_run: bool = False
 
+    @property
+    def is_read_only(self) -> bool:
+        """Whether the request is a dry run."""
+        return self.dry_run
+
 
 class PolicySetRequest(Record):
     """Create or replace the policy of a prefix.
@@ -118,6 +123,11 @@ class PolicySetRequest(Record):
     policy: Policy | None = None
     force: bool = False
     dry_run: bool = False
+
+    @property
+    def is_read_only(self) -> bool:
+        """Whether the request is a dry run."""
+        return self.dry_run
 
 
 class PolicySetResponse(Record):

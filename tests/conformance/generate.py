@@ -15,7 +15,8 @@ import msgspec
 
 from kvstore.client import prefix_end
 from kvstore.types import AuthenticateRequest, Compare, Permission
-from kvstore.types.calls import CALLS, Row, Shape
+from kvstore.types.calls import CALLS
+from kvstore.types.rows import Row, Shape
 from kvstore.types.schema import Field, FieldKind, fields_of
 from tests.conformance.calls import LOGIN, ROOT, WATCH, Call, Revision
 
@@ -269,7 +270,8 @@ class Draw:
     def malformed(self, row: Row) -> Call:
         """Generate a call with invalid JSON, the wrong message or an unknown path."""
         roll = self.rng.random()
-        fields = fields_of(row.request)
+        message: type[Record] = row.request
+        fields = fields_of(message)
         if row.shape is Shape.BIDI_STREAM:
             # 3.4 reports a malformed first stream message; newer versions send nothing.
             return Call(row.path, [self.message(row.request)], raw=b"{")

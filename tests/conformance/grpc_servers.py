@@ -16,7 +16,8 @@ from google.protobuf import json_format
 
 from kvstore.api.error_map import http_status
 from kvstore.errors import Code
-from kvstore.types.calls import CALLS, Row, Shape
+from kvstore.types.calls import CALLS
+from kvstore.types.rows import Row, Shape
 from tests.conformance.calls import WATCH, Call
 from tests.conformance.responses import Response
 from tests.conformance.servers import CALL_SECONDS, OK, Reply, Server

@@ -5,7 +5,7 @@ The messages here are the subset of ``google/protobuf/descriptor.proto`` that we
 
 from collections.abc import Iterable
 from enum import IntEnum
-from typing import Annotated, Final
+from typing import Annotated, Any, Final
 
 from msgspec import Struct
 
@@ -23,7 +23,7 @@ from kvstore.types import (
     UserAddOptions,
 )
 from kvstore.types.base import numbered
-from kvstore.types.calls import Row, Shape
+from kvstore.types.rows import GrpcMethod, Shape
 from kvstore.types.schema import Field, FieldKind, fields_of, json_name
 
 _SHARED: Final[dict[type[Struct], str]] = {
@@ -133,7 +133,7 @@ class Descriptors:
         calls: The RPCs to describe, along with every type that they use.
     """
 
-    def __init__(self, calls: Iterable[Row]) -> None:
+    def __init__(self, calls: Iterable[GrpcMethod[Any, Any]]) -> None:
         self.files: dict[str, FileDescriptorProto] = {}
         self.services: dict[str, ServiceDescriptorProto] = {}
         self.messages: dict[str, DescriptorProto] = {}
@@ -143,7 +143,7 @@ class Descriptors:
             if row.rpc[1:].replace("/", ".") not in self.symbols:
                 self._add_call(row)
 
-    def _add_call(self, row: Row) -> None:
+    def _add_call(self, row: GrpcMethod[Any, Any]) -> None:
         full_name, name = row.service, row.rpc.rpartition("/")[2]
         package, _, service = full_name.rpartition(".")
         file = self._file(package)

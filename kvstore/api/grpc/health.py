@@ -21,7 +21,7 @@ from kvstore.api.response import Leave, Reply
 from kvstore.errors import Code, KvError
 from kvstore.rpc.context import CallContext
 from kvstore.types import Record
-from kvstore.types.calls import Row, Shape
+from kvstore.types.rows import GrpcMethod, Shape
 
 
 class ServingStatus(enum.IntEnum):
@@ -51,8 +51,8 @@ class HealthCheckResponse(Record):
 _CHECK: Final = "/grpc.health.v1.Health/Check"
 _WATCH: Final = "/grpc.health.v1.Health/Watch"
 CALLS: Final = (
-    Row("", _CHECK, "check", HealthCheckRequest, HealthCheckResponse),
-    Row("", _WATCH, "watch", HealthCheckRequest, HealthCheckResponse, Shape.SERVER_STREAM),
+    GrpcMethod("check", HealthCheckRequest, HealthCheckResponse, Shape.UNARY, _CHECK),
+    GrpcMethod("watch", HealthCheckRequest, HealthCheckResponse, Shape.SERVER_STREAM, _WATCH),
 )
 
 

@@ -5,7 +5,7 @@ etcd does not offer reflection. It exposes only the public API definition.
 
 from collections.abc import Iterable
 from functools import cached_property
-from typing import Annotated, ClassVar, Final
+from typing import Annotated, Any, ClassVar, Final
 
 import msgspec
 
@@ -17,7 +17,7 @@ from kvstore.errors import Code
 from kvstore.rpc.context import CallContext
 from kvstore.types import Int64, Record
 from kvstore.types.base import numbered
-from kvstore.types.calls import Row, Shape
+from kvstore.types.rows import GrpcMethod, Shape
 
 VERSIONS: Final = ("v1", "v1alpha")
 """Both versions use the same messages and field numbers."""
@@ -91,13 +91,12 @@ class ServerReflectionResponse(Record):
 
 
 CALLS: Final = tuple(
-    Row(
-        "",
-        f"/grpc.reflection.{version}.ServerReflection/ServerReflectionInfo",
+    GrpcMethod(
         "converse",
         ServerReflectionRequest,
         ServerReflectionResponse,
         Shape.BIDI_STREAM,
+        f"/grpc.reflection.{version}.ServerReflection/ServerReflectionInfo",
     )
     for version in VERSIONS
 )
@@ -110,7 +109,7 @@ class Reflection:
         rows: The RPCs to describe.
     """
 
-    def __init__(self, rows: Iterable[Row]) -> None:
+    def __init__(self, rows: Iterable[GrpcMethod[Any, Any]]) -> None:
         self._rows = rows
 
     def calls(self) -> dict[str, Call]:

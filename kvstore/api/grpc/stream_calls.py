@@ -28,7 +28,8 @@ from kvstore.types import (
     WatchRequest,
     WatchResponse,
 )
-from kvstore.types.calls import CALLS, Row, Shape
+from kvstore.types.calls import CALLS
+from kvstore.types.rows import Row, Shape
 from kvstore.util.time_slicing import Budget
 
 R = TypeVar("R", bound=Record)

@@ -23,7 +23,8 @@ from kvstore.errors import ErrorKind, KvError
 from kvstore.rpc.context import CallContext
 from kvstore.rpc.service import Service
 from kvstore.types import RangeRequest, RangeResponse
-from kvstore.types.calls import CALLS, Shape
+from kvstore.types.calls import CALLS
+from kvstore.types.rows import Shape
 from kvstore.types.schema import fields_of
 from kvstore.util.time_slicing import Budget
 
@@ -148,7 +149,8 @@ def unary_calls(
             if row.method == "txn":
                 decoder = partial(decode, row.request, fields_max=fields_max)
             call = UnaryHandler(getattr(service, row.method), decoder)
-            may_be_long = any(field.repeated for field in fields_of(row.response))
+            message: type[Record] = row.response
+            may_be_long = any(field.repeated for field in fields_of(message))
             encoder = encode_any if may_be_long else encode
             is_blocking = row.shape is Shape.BLOCKING
             calls[row.rpc] = Unary(call.begin, encoder, is_blocking, may_write=not row.is_read)

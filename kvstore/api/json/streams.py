@@ -33,7 +33,8 @@ from kvstore.types import (
     WatchRequest,
     WatchResponse,
 )
-from kvstore.types.calls import CALLS, PREFIXES, Row, Shape
+from kvstore.types.calls import CALLS, PREFIXES
+from kvstore.types.rows import Row, Shape
 from kvstore.util.time_slicing import Budget
 
 R = TypeVar("R", bound=Record)

@@ -24,7 +24,8 @@ from kvstore.api.rpc_stats import CallCounts, CountedCalls
 from kvstore.errors import KvError
 from kvstore.rpc.context import CallContext
 from kvstore.rpc.service import Service
-from kvstore.types.calls import CALLS, PREFIXES, Shape
+from kvstore.types.calls import CALLS, PREFIXES
+from kvstore.types.rows import Shape
 
 _Decode = Callable[[bytes], Any]
 _Encode = Callable[[Any], bytes | Iterator[bytes]]

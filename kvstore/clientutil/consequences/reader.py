@@ -10,7 +10,8 @@ from kvstore.client import UnreachableError, prefix_end
 from kvstore.client.transport import json_codec
 from kvstore.clientutil.quoting import escape_text
 from kvstore.errors import Code, ErrorKind, KvError
-from kvstore.types.calls import CALLS, Row
+from kvstore.types.calls import CALLS
+from kvstore.types.rows import Row
 
 if TYPE_CHECKING:
     from kvstore.client.transport.sync import Transport
@@ -42,7 +43,8 @@ class Reader:
 
         def send(row: Row, request: t.Record) -> t.Record:
             body = transport.call("/v3" + row.path, json_codec.encode(request), safe=True)
-            return json_codec.decode(row.response, body)
+            response: t.Record = json_codec.decode(row.response, body)
+            return response
 
         return cls(send)
 

@@ -18,7 +18,8 @@ from kvstore.rpc.fairness.clients import LISTS, READS, WRITES
 from kvstore.rpc.fairness.costs import READ_SECONDS, WRITE_BYTE_SECONDS, WRITE_SECONDS
 from kvstore.rpc.fairness.scheduler import Scheduler
 from kvstore.rpc.interceptor import GetHandler, Handler
-from kvstore.types.calls import Row
+from kvstore.types import calls
+from kvstore.types.rows import Lane, Row
 
 _Cancel: TypeAlias = Callable[[], None] | None
 
@@ -26,15 +27,7 @@ LIST_KEYS_MIN: Final = 256
 """A range of at least this many keys is a list."""
 SMALL_VALUE_BYTES: Final = 16 * 1024
 
-_OTHER_LANES: Final = {
-    **dict.fromkeys(("delete_range", "compact", "lease_grant", "lease_revoke"), WRITES),
-    **dict.fromkeys(("unlock", "proclaim", "resign"), WRITES),
-    **dict.fromkeys(("leader", "lease_time_to_live"), READS),
-    **dict.fromkeys(("children", "history", "revisions", "lease_leases"), LISTS),
-}
-"""Calls that are not listed here or in ``wrap`` never wait: keep-alives, watches, calls that block,
-logins, and those that an operator needs to diagnose and repair an overloaded cluster.
-"""
+_LANES: Final = {Lane.READS: READS, Lane.LISTS: LISTS, Lane.WRITES: WRITES}
 
 
 class FairInterceptor:
@@ -52,18 +45,18 @@ class FairInterceptor:
 
     def wrap(self, row: Row, handler: Handler) -> Handler:
         """Return a handler that waits for its client's turn, unless the RPC is exempt."""
-        if row.method == "put":
+        if row.lane is Lane.EXEMPT:
+            return handler
+        if row.lane is not Lane.BY_REQUEST:
+            return partial(self._other, _LANES[row.lane], handler)
+        if row is calls.PUT:
             return self._wrap_put(handler)
-        special: dict[str, Handler] = {
-            "range": self._range,
-            "txn": self._txn,
-            "range_stream": self._range_stream,
+        by_request: dict[Row, Handler] = {
+            calls.RANGE: self._range,
+            calls.TXN: self._txn,
+            calls.RANGE_STREAM: self._range_stream,
         }
-        if row.method in special:
-            return partial(special[row.method], handler)
-        if row.method in _OTHER_LANES:
-            return partial(self._other, _OTHER_LANES[row.method], handler)
-        return handler
+        return partial(by_request[row], handler)
 
     def wrap_get(self, get: GetHandler) -> GetHandler:
         """Return a single-key read handler that waits for its client's turn."""

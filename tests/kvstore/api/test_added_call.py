@@ -3,6 +3,7 @@
 import sys
 from collections import defaultdict
 
+import msgspec
 import pytest
 
 from kvstore.api.grpc.encode import encode
@@ -32,8 +33,14 @@ class ExampleResponse(Record):
     seconds: Int64 = 0
 
 
-ROW = calls.Row(
-    "/kv/example", "/etcdserverpb.KV/Example", "example", ExampleRequest, ExampleResponse
+ROW = msgspec.structs.replace(
+    calls.HISTORY,
+    method="example",
+    request=ExampleRequest,
+    response=ExampleResponse,
+    rpc="/etcdserverpb.KV/Example",
+    path="/kv/example",
+    rest=(),
 )
 
 

@@ -210,7 +210,8 @@ def test_the_server_needs_no_protobuf():
 def test_each_rpc_reaches_its_method(path, data):
     service = FakeService()
     row = ROWS[path]
-    request = data.draw(oracle.records(row.request))
+    message: type = row.request
+    request = data.draw(oracle.records(message))
     caller = CallContext(token="t")
     simple = {t.RangeRequest, t.PutRequest, t.DeleteRangeRequest, t.TxnRequest}
     if row.request in simple:
