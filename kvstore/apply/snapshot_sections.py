@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 import msgspec
 
 from kvstore.apply.policies import FORMAT_WITH_POLICY_CHANGES
+from kvstore.command_formats import oldest_form
 from kvstore.commands import ServiceToken
 from kvstore.errors import KvError, StateError
 from kvstore.mvcc.policy_changes import EVERY_KEY
@@ -38,6 +39,11 @@ class Section(NamedTuple):
     load: Callable[["ReplicatedState", Sequence[Any]], None]
 
 
+def _row_of(record: msgspec.Struct) -> Row:
+    """Return a record as a row that earlier formats can hold, unless it uses a newer field."""
+    return tuple(msgspec.to_builtins(oldest_form(record)[0], builtin_types=(bytes,)))
+
+
 def _export_policy_revision(state: "ReplicatedState") -> list[Row]:
     return [(state.policies.revision,)] if state.policies.revision else []
 
@@ -59,7 +65,7 @@ def _load_policy_changes(state: "ReplicatedState", rows: Sequence[Any]) -> None:
 
 
 def _export_policies(state: "ReplicatedState") -> Iterator[Row]:
-    return map(_astuple, state.policies)
+    return map(_row_of, state.policies)
 
 
 def _load_policies(state: "ReplicatedState", rows: Sequence[Any]) -> None:
@@ -106,7 +112,7 @@ def _load_replicas(state: "ReplicatedState", rows: Sequence[Any]) -> None:
 
 
 def _export_tokens(state: "ReplicatedState") -> Iterator[Row]:
-    return map(_astuple, list(state.auth.services.tokens.values()))
+    return map(_row_of, list(state.auth.services.tokens.values()))
 
 
 def _load_tokens(state: "ReplicatedState", rows: Sequence[Any]) -> None:
@@ -118,7 +124,7 @@ def _load_tokens(state: "ReplicatedState", rows: Sequence[Any]) -> None:
 
 
 def _export_issuers(state: "ReplicatedState") -> Iterator[Row]:
-    return map(msgspec.to_builtins, state.auth.services.issuers.values())
+    return map(_row_of, state.auth.services.issuers.values())
 
 
 def _load_issuers(state: "ReplicatedState", rows: Sequence[Any]) -> None:

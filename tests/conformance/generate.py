@@ -270,7 +270,7 @@ class Draw:
     def malformed(self, row: Row) -> Call:
         """Generate a call with invalid JSON, the wrong message or an unknown path."""
         roll = self.rng.random()
-        message: type[Record] = row.request
+        message: type = row.request
         fields = fields_of(message)
         if row.shape is Shape.BIDI_STREAM:
             # 3.4 reports a malformed first stream message; newer versions send nothing.

@@ -149,7 +149,7 @@ def unary_calls(
             if row.method == "txn":
                 decoder = partial(decode, row.request, fields_max=fields_max)
             call = UnaryHandler(getattr(service, row.method), decoder)
-            message: type[Record] = row.response
+            message: type = row.response
             may_be_long = any(field.repeated for field in fields_of(message))
             encoder = encode_any if may_be_long else encode
             is_blocking = row.shape is Shape.BLOCKING
