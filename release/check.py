@@ -53,15 +53,40 @@ def check_installed(scratch: Path, product: Path, client: Path) -> None:
             sys.exit("the installed node does not serve the console")
         # The help imports every command, so it fails if a dependency is undeclared.
         _run(scratch, kvstore, "--help")
+    _check_conflict(scratch / "with-product", product, client)
+    _check_conflict(scratch / "with-client", client, product)
+
+
+def _check_conflict(environment: Path, installed: Path, other: Path) -> None:
+    """Add the other wheel and remove it, and check that the reported repair works."""
+
+    def expect(message: str) -> None:
+        command = (environment / "bin" / "python", "-c", "from kvstore import connect")
+        output = subprocess.run(
+            command, cwd=environment, env=_VARIABLES, capture_output=True, text=True, check=False
+        ).stderr
+        if message not in output or bool(output) != bool(message):
+            sys.exit(f"with {installed.name}, expected {message or 'no output'}, but got: {output}")
+
+    _pip(environment, "install", "--no-deps", other)
+    expect("RuntimeWarning: kvstore and kvstore-client are both installed")
+    _pip(environment, "uninstall", "--yes", other.name.partition("-")[0])
+    expect("ImportError: the kvstore installation is incomplete")
+    _pip(environment, "uninstall", "--yes", "kvstore", "kvstore-client")
+    _pip(environment, "install", "--no-deps", installed)
+    expect("")
 
 
 def _install(environment: Path, wheel: Path) -> Path:
     """Install a wheel into a new environment, and return the directory of its programs."""
     _run(environment.parent, sys.executable, "-m", "venv", "--without-pip", environment)
-    pip = (sys.executable, "-m", "pip", "--python", environment / "bin" / "python")
-    options = ("--quiet", "--no-compile", "--constraint", ROOT / "requirements.lock")
-    _run(environment.parent, *pip, "install", *options, wheel)
+    _pip(environment, "install", "--no-compile", "--constraint", ROOT / "requirements.lock", wheel)
     return environment / "bin"
+
+
+def _pip(environment: Path, *arguments: str | Path) -> None:
+    pip = (sys.executable, "-m", "pip", "--python", environment / "bin" / "python")
+    _run(environment.parent, *pip, "--quiet", "--quiet", *arguments)
 
 
 @contextmanager
