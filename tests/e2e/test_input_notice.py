@@ -3,7 +3,7 @@
 import pytest
 
 from tests.e2e.cluster import Cluster
-from tests.e2e.commands import KVSTORE
+from tests.e2e.commands import KVSTORE, kvstore
 from tests.e2e.terminal import Terminal
 
 CTRL_C, CTRL_D = "\x03", "\x04"
@@ -14,9 +14,22 @@ def environ(calm_cluster: Cluster) -> dict[str, str]:
     return {"KVSTORE_ENDPOINTS": ",".join(calm_cluster.urls)}
 
 
+def test_put_announces_only_a_typed_value(environ: dict[str, str]) -> None:
+    assert kvstore("put", "typed/a", environ=environ, stdin=b"piped").stderr == b""
+    with Terminal([*KVSTORE, "put", "typed/a"], environ) as terminal:
+        terminal.wait("Reading the value from standard input; press Ctrl-D to finish")
+        terminal.type(f"one\n{CTRL_D}", "OK")
+        assert terminal.end() == 0
+    assert kvstore("get", "typed/a", environ=environ).stdout == b"typed/a\none\n\n"
+
+
 @pytest.mark.parametrize(
     ("line", "subject"),
-    [("watch -i", "'watch KEY' lines"), ("policy set typed/ --schema -", "--schema")],
+    [
+        ("txn", "the transaction"),
+        ("watch -i", "'watch KEY' lines"),
+        ("policy set typed/ --schema -", "--schema"),
+    ],
 )
 def test_notice_names_the_input(environ: dict[str, str], line: str, subject: str) -> None:
     with Terminal([*KVSTORE, *line.split()], environ) as terminal:

@@ -16,6 +16,7 @@ from kvstore.cli.common.global_options import ClientCommand, client_command, cur
 from kvstore.cli.common.message import message_option
 from kvstore.cli.common.output import show, write_line, write_pair
 from kvstore.cli.common.param_types import LEASE_ID, encoded, key_range, range_options
+from kvstore.cli.common.stdin import announce_input
 from kvstore.cli.common.time_options import revision_at, time_option
 from kvstore.client import Client
 from kvstore.client.transport import json_codec
@@ -38,6 +39,8 @@ def put(client: Client, **options: Any) -> None:
     starts with a dash.
     """
     from_stdin = options["value"] in (None, "-") and not options["ignore_value"]
+    if from_stdin:
+        announce_input("the value")
     content = sys.stdin.buffer.read() if from_stdin else None
     request = put_request(options, content)
     if not request.ignore_value:

@@ -10,7 +10,7 @@ import click
 
 from kvstore.cli.common.consequences import warn_about
 from kvstore.cli.common.dry_run import dry_run_option, preview_revocation
-from kvstore.cli.common.global_options import ClientGroup, client_command
+from kvstore.cli.common.global_options import ClientGroup, TtlType, client_command
 from kvstore.cli.common.output import show_lines
 from kvstore.cli.common.param_types import LEASE_ID
 from kvstore.cli.keys.following import StatusReporter
@@ -26,11 +26,11 @@ def lease() -> None:
 
 
 @lease.command()
-@click.argument("ttl", type=int)
+@click.argument("ttl", type=TtlType())
 @click.option("--id", "lease_id", type=LEASE_ID, default=0, help="ID to use (hexadecimal).")
 @client_command
 def grant(client: Client, ttl: int, lease_id: int) -> None:
-    """Create a lease of TTL seconds."""
+    """Create a lease with a TTL such as 60 (seconds) or 5m."""
     response = client.lease_grant(ttl, lease_id)
     show_lines(response, f"lease {response.ID:016x} granted with TTL({response.TTL}s)")
 

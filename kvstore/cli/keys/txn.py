@@ -25,6 +25,7 @@ from kvstore.cli.common.global_options import ClientCommand, client_command
 from kvstore.cli.common.message import message_option
 from kvstore.cli.common.output import show, write_line, write_pair
 from kvstore.cli.common.pflag import FlagsCommand
+from kvstore.cli.common.stdin import announce_input
 from kvstore.cli.keys import kv
 from kvstore.cli.keys.txn_parser import comparison, trimmed, words
 from kvstore.client import Client
@@ -81,6 +82,8 @@ def txn(client: Client, message: str, *, interactive: bool, dry_run: bool) -> No
         "success requests (get, put, del):",
         "failure requests (get, put, del):",
     )
+    if not interactive:
+        announce_input("the transaction")
     typed = b""
     for prompt in prompts:
         if interactive:

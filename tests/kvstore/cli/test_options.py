@@ -83,8 +83,6 @@ def test_every_duration_accepts_a_unit_and_bare_seconds():
     params = dict(durations())
     assert {"lock --ttl", "service register --ttl", "member replace --wait"} <= params.keys()
     for name, param in params.items():
-        if name == "lease grant ttl":
-            continue
         assert [param.type(text) for text in ("30s", "30", "1m30s")] == [30, 30, 90], name
 
 
