@@ -328,7 +328,7 @@ class Application:
         details = self._slow_requests.begin()
         path, _, query = request.raw_path.partition("?")
         route = self._rest_calls.route(request.method, path)
-        body = await self._body(request) if request.method in ("PUT", "POST") else b""
+        body = await self._body(request) if request.method in ("PUT", "POST", "PATCH") else b""
         rest_request = RestRequest(request.method, route.rest, query, request.headers, body)
         self._counters.rest_reads += request.method == "GET" and path.startswith(KEYS_PATH)
         caller = check_deadline(self._callers.of(request, self._now() - began))
