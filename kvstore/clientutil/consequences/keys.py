@@ -10,6 +10,7 @@ from typing import Final
 from kvstore import types as t
 from kvstore.clientutil.consequences.changes import KeyChanges
 from kvstore.clientutil.consequences.reader import Reader, checked
+from kvstore.clientutil.permissions import BATCH_MAX
 from kvstore.clientutil.policies import Policies
 from kvstore.clientutil.quoting import counted, escape_bytes, some_of
 from kvstore.policy.scope import is_lock_key
@@ -69,13 +70,17 @@ def _unmasked(reader: Reader, changes: KeyChanges) -> Iterator[str]:
 
 
 def _deleted_locks(reader: Reader, changes: KeyChanges) -> Iterator[str]:
-    locks = [
-        pair.key
+    reads = [
+        t.RequestOp(request_range=t.RangeRequest(delete.key))
         for delete in changes.deletes
         if not delete.range_end and _may_be_lock(delete.key)
-        for pair in reader.read(t.RangeRequest(delete.key), t.RangeResponse).kvs
-        if _is_lock(pair.key, pair.lease)
     ]
+    locks = []
+    for start in range(0, len(reads), BATCH_MAX):
+        batch = t.TxnRequest(success=reads[start : start + BATCH_MAX])
+        for response in reader.read(batch, t.TxnResponse).responses:
+            pairs = response.response_range.kvs if response.response_range else []
+            locks += [pair.key for pair in pairs if _is_lock(pair.key, pair.lease)]
     yield from _released(locks)
 
 

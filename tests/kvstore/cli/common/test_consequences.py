@@ -199,6 +199,12 @@ def test_releasing_a_lock_warns(warned, db):
         assert warning.startswith(r"deleting jobs/\x1b/12345678abc releases a lock or election")
 
 
+def test_many_keys_named_like_locks_are_read_in_batches(db, monkeypatch):
+    monkeypatch.setattr(limits, "READS_MAX", 3)
+    changes = KeyChanges.of((b"events/%d" % (10**9 + number), None) for number in range(300))
+    assert warnings_for(Reader.of(db.transport), changes) == []
+
+
 def test_renaming_a_secret_warns_unless_the_target_is_secret(warned, db):
     warned("policy set vault/ --secret")
     db.put("vault/a", "x")
