@@ -28,10 +28,10 @@ def basis_digest(policies: PolicyTable, prefix: bytes) -> int:
     digest = hashlib.sha256()
     for policy in (policies.match(prefix), policies.match(prefix[:-1])):
         if policy is not None:
-            texts = policy.prefix, policy.schema.encode(), policy.format.encode()
+            strings = policy.prefix, policy.schema.encode(), policy.format.encode()
             limits = policy.keep_versions, policy.keep_seconds, policy.quota_bytes
-            numbers = (*map(len, texts), *limits, policy.require_message, policy.secret)
-            digest.update(b"".join([*(b"%d," % number for number in numbers), *texts]))
+            numbers = (*map(len, strings), *limits, policy.require_message, policy.secret)
+            digest.update(b"".join([*(b"%d," % number for number in numbers), *strings]))
         digest.update(b";")
     return EXEMPT - 1 - int.from_bytes(digest.digest()[:7])
 
