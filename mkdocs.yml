@@ -81,6 +81,7 @@ nav:
           - docs/runbooks/gateway.md
   - Reference:
       - CLI: docs/reference/cli.md
+      - Warnings: docs/reference/warnings.md
       - Configuration: docs/reference/configuration.md
       - REST API: docs/reference/rest.md
       - etcd API: docs/reference/api.md

@@ -5,9 +5,11 @@ from __future__ import annotations
 import click
 
 from kvstore.cli.common.consequences import warn_about
+from kvstore.cli.common.dry_run import dry_run_option
 from kvstore.cli.common.global_options import ClientGroup, client_command
 from kvstore.cli.common.output import show_lines
 from kvstore.client import Client
+from kvstore.clientutil.permissions import check_root
 from kvstore.types import AlarmAction, AlarmMember, AlarmRequest, AlarmResponse, AlarmType
 
 
@@ -24,8 +26,9 @@ def list_(client: Client) -> None:
 
 
 @alarm.command()
+@dry_run_option
 @client_command
-def disarm(client: Client) -> None:
+def disarm(client: Client, *, dry_run: bool) -> None:
     """Clear all active alarms.
 
     Fix the cause first: a member that is still out of space raises its alarm again.
@@ -34,6 +37,11 @@ def disarm(client: Client) -> None:
     for raised in listed.alarms:
         request = AlarmRequest(AlarmAction.DEACTIVATE, raised.memberID, raised.alarm)
         warn_about(client.transport, request)
+    if dry_run:
+        if listed.alarms:
+            check_root(client)
+        _write(listed, "would clear ")
+        return
     cleared = AlarmResponse(listed.header)
     for raised in listed.alarms:
         response = client.alarm_disarm(raised)
@@ -42,10 +50,11 @@ def disarm(client: Client) -> None:
     _write(cleared)
 
 
-def _write(response: AlarmResponse) -> None:
+def _write(response: AlarmResponse, prefix: str = "") -> None:
     # Print IDs in hexadecimal, to match `member list`.
     lines = [
-        f"memberID:{raised.memberID:x} alarm:{alarm_name(raised)}" for raised in response.alarms
+        f"{prefix}memberID:{raised.memberID:x} alarm:{alarm_name(raised)}"
+        for raised in response.alarms
     ]
     show_lines(response, *lines)
 

@@ -10,6 +10,7 @@ from kvstore.cli.admin.replace import (
     Replacement,
     start_instructions,
 )
+from kvstore.cli.common.consequences import warn_about
 from kvstore.cli.common.dry_run import dry_run_option, preview_member_removal
 from kvstore.cli.common.global_options import (
     FORMS,
@@ -22,7 +23,7 @@ from kvstore.cli.common.output import show_lines, write_table
 from kvstore.cli.common.param_types import MEMBER_ID
 from kvstore.client import Client
 from kvstore.clientutil.permissions import check_root
-from kvstore.types import ResponseHeader
+from kvstore.types import MemberRemoveRequest, ResponseHeader
 
 
 @click.group(cls=ClientGroup)
@@ -132,6 +133,7 @@ def remove(client: Client, member_id: int, *, dry_run: bool) -> None:
 
     The member's process exits, and its ID is never reused.
     """
+    warn_about(client.transport, MemberRemoveRequest(member_id))
     if dry_run:
         preview_member_removal(client, member_id)
         return

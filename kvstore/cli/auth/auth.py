@@ -12,6 +12,7 @@ from kvstore.cli.common.global_options import ClientGroup, client_command, curre
 from kvstore.cli.common.output import show_lines
 from kvstore.cli.common.passwords import new_password
 from kvstore.client import Client
+from kvstore.clientutil.permissions import check_root
 
 
 @click.group(cls=ClientGroup)
@@ -31,10 +32,15 @@ def enable(client: Client) -> None:
 
 
 @auth.command()
+@dry_run_option
 @client_command
-def disable(client: Client) -> None:
+def disable(client: Client, *, dry_run: bool) -> None:
     """Disable authentication. Users and roles are kept."""
     warn_about(client.transport, t.AuthDisableRequest())
+    if dry_run:
+        check_root(client)
+        print("would disable authentication")
+        return
     show_lines(client.auth_disable(), "Authentication Disabled")
 
 

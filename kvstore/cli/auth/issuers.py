@@ -8,6 +8,7 @@ import click
 from msgspec.structs import replace
 
 from kvstore.cli.common.consequences import warn_about
+from kvstore.cli.common.dry_run import dry_run_option, preview_access_change
 from kvstore.cli.common.global_options import ClientGroup, client_command
 from kvstore.cli.common.output import cell, show, show_lines, write_table
 from kvstore.client import Client
@@ -109,8 +110,11 @@ def map_(
 @click.argument("name")
 @_subject
 @_claims
+@dry_run_option
 @client_command
-def unmap(client: Client, name: str, subject: str, claims: tuple[str, ...]) -> None:
+def unmap(
+    client: Client, name: str, subject: str, claims: tuple[str, ...], *, dry_run: bool
+) -> None:
     """Delete the mapping with exactly these conditions."""
     stored = _find(client.issuer_list(), name)
     remaining = _others(stored, RoleMapping(subject, _parse_claims(claims)))
@@ -118,7 +122,12 @@ def unmap(client: Client, name: str, subject: str, claims: tuple[str, ...]) -> N
         raise click.ClickException(
             f"no mapping has exactly these conditions; see 'kvstore issuer get {name}'"
         )
-    _store(client, replace(stored, mappings=remaining), "Mapping deleted")
+    new = replace(stored, mappings=remaining)
+    if dry_run:
+        warn_about(client.transport, IssuerSetRequest(new))
+        print(f"would delete the mapping from issuer {cell(name)}")
+        return
+    _store(client, new, "Mapping deleted")
 
 
 @issuer.command(forms=_FORMS)
@@ -156,10 +165,15 @@ def list_(client: Client) -> None:
 
 @issuer.command(forms=_FORMS)
 @click.argument("name")
+@dry_run_option
 @client_command
-def delete(client: Client, name: str) -> None:
+def delete(client: Client, name: str, *, dry_run: bool) -> None:
     """Stop trusting an issuer, and end the streams of its JWTs."""
-    warn_about(client.transport, IssuerDeleteRequest(name))
+    request = IssuerDeleteRequest(name)
+    warn_about(client.transport, request)
+    if dry_run:
+        preview_access_change(client, request)
+        return
     show_lines(client.issuer_delete(name), f"Issuer {name} deleted")
 
 

@@ -9,6 +9,7 @@ import click
 
 from kvstore.api.rest.drain import clear_draining, mark_draining
 from kvstore.cli.common import child_process
+from kvstore.cli.common.consequences import warn_about
 from kvstore.cli.common.dry_run import dry_run_option
 from kvstore.cli.common.escaping import escape_bytes, write_lines
 from kvstore.cli.common.global_options import ClientGroup, DurationType, TtlType, client_command
@@ -21,6 +22,7 @@ from kvstore.cli.services.registration import InstanceRegistration, parse_addres
 from kvstore.client import Client, KvError, Resynced, Store
 from kvstore.client.recipes.registry import SERVICES, draining, wait_drained
 from kvstore.client.transport.sync_bridge import run
+from kvstore.clientutil.consequences import KeyChanges
 from kvstore.clientutil.permissions import check_writable
 from kvstore.clientutil.retry import print_status, with_retries
 
@@ -213,6 +215,8 @@ def _drain(
     client: Client, key: bytes, change: Callable[[bytes], bytes], seconds: float, dry_run: bool
 ) -> int:
     """Mark an instance as draining and wait until gateways have no requests in flight to it."""
+    # For traffic, draining an instance is the same as deleting it.
+    warn_about(client.transport, KeyChanges.of([(key, None)]))
     until = client.transport.clock() + seconds
     revision = _change(client, key, change, dry_run=dry_run)
     if dry_run:

@@ -132,6 +132,7 @@ def test_signal_ends_a_registration_without_a_command(monkeypatch):
 def test_leave_works_for_any_registration_format(run, db):
     with db.lease(60) as lease:
         db.put("services/web/a", "a:1", lease=lease)
+        db.put("services/web/other", "other:1")
         assert run("service", "leave", "web", "a") == (0, b"", "")
         left = db.get("services/web/a")
         assert (left.json(), left.lease) == ({"address": "a:1", "draining": True}, lease.id)
@@ -142,13 +143,16 @@ def test_leave_works_for_any_registration_format(run, db):
 
 def test_drain_persists_until_undone(run, db):
     before = db.put("services/web/a", "a:1")
+    last = (
+        "service web loses its last available instance: gateways respond to its requests with 503"
+    )
     assert run("service", "drain", "web", "a", "--dry-run") == (
         0,
         b"would stop new gateway requests to services/web/a\n",
-        "",
+        f"warning: {last}\n",
     )
     assert db.get("services/web/a").revision == before
-    assert run("service", "drain", "web", "a") == (0, b"", "")
+    assert run("service", "drain", "web", "a") == (0, b"", f"warning: {last}\n")
     drained = db.get("services/web/a")
     assert drained.json() == {
         "address": "a:1",
@@ -168,9 +172,9 @@ def test_gateways_that_do_not_drain_in_time_are_named(run, db, ran):
     db.put("gateway/members/x", '{"address": "b:80"}')
     db.put("services/web/a", "a:1")
     code, _, err = run("service", "leave", "web", "a", "--drain-timeout=0.01")
-    assert (code, err) == (
+    assert (code, err.splitlines()[-1]) == (
         1,
-        "gateways that did not drain the instance in time: x (b:80)\n",
+        "gateways that did not drain the instance in time: x (b:80)",
     )
     code, _, err = run(*REGISTER, "--address=a:2", "--drain-timeout=0.01", "serve")
     assert (code, "x (b:80)" in err) == (7, True)

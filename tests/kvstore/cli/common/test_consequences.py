@@ -282,6 +282,24 @@ def test_access_changes_name_who_loses_which_permission(warned, log_in, command,
     assert warned(command) == expected
 
 
+@pytest.mark.parametrize(
+    ("command", "summary"),
+    [
+        ("token revoke web", "would revoke token web, which has the roles app"),
+        ("issuer delete ci", "would delete issuer ci"),
+        ("issuer unmap ci --subject repo", "would delete the mapping from issuer ci"),
+        ("auth disable", "would disable authentication"),
+    ],
+)
+def test_dry_run_gives_the_same_warnings_and_changes_nothing(run, log_in, command, summary):
+    code, out, err = run(*command.split(), "--dry-run")
+    assert (code, out.decode().splitlines()[0], err[:8]) == (0, summary, "warning:")
+    log_in("ann")
+    assert run(*command.split(), "--dry-run")[0] == run(*command.split())[0] == 1
+    log_in("root")
+    assert run(*command.split())[::2] == (0, err)
+
+
 def test_losing_the_root_role_warns(warned, log_in):
     warned("user grant-role ann root")
     assert warned("user revoke-role ann root --dry-run") == [
@@ -356,7 +374,8 @@ def test_clearing_corrupt_warns(warned, db):
     member = client.member_list().members[0].ID
     request = {"action": "ACTIVATE", "memberID": str(member), "alarm": "CORRUPT"}
     db.transport.call("/v3/maintenance/alarm", json.dumps(request).encode(), safe=True)
-    (warning,) = warned("alarm disarm")
+    (warning,) = warned("alarm disarm --dry-run")
+    assert warned("alarm disarm") == [warning]
     assert warning.startswith(f"clearing CORRUPT does not repair member {member:x}")
 
 

@@ -139,6 +139,7 @@ def test_gateway_and_service_commands_are_denied(run, log_in):
     root = log_in("root")
     root.put("gateway/routes/shop", "path: /a\nservice: shop\n")
     root.put("services/web/w1", "10.0.0.7:80")
+    root.put("services/web/w2", "10.0.0.8:80")
     log_in("ann")
     assert run("gateway", "delete", "shop", "--dry-run")[2] == missing("gateway/routes/shop")
     for command in ("leave", "drain"):
