@@ -15,6 +15,7 @@ from kvstore.commands import (
     FORMAT_WITH_CREDENTIALS,
     FORMAT_WITH_POLICIES,
     FORMAT_WITH_REPLICAS,
+    FORMAT_WITH_REWINDS,
     SYSTEM_AUTH_REVISION,
     Body,
     Kind,
@@ -44,6 +45,7 @@ SINCE_FORMAT: Final[dict[Kind, Need]] = {
     Kind.TOKEN_REVOKE: _TOKENS,
     Kind.ISSUER_SET: _ISSUERS,
     Kind.ISSUER_DELETE: _ISSUERS,
+    Kind.REWIND_TIME: Need(FORMAT_WITH_REWINDS, "the repair of revision times"),
 }
 """The command kinds that were added after the first release."""
 

@@ -19,8 +19,8 @@ entry. Its commands have consecutive sequences and are applied in order, each at
 - ``user`` and ``auth_revision`` are checked again at apply time ("" and 0 while authentication is
   disabled). Internal commands carry ``SYSTEM_AUTH_REVISION``, which no client can obtain.
 - ``body`` is the message in array form. IDs, times and random values are chosen before proposing.
-- ``time`` is the proposer's clock in Unix milliseconds, and becomes the timestamp of the resulting
-  revisions. Older versions neither write nor read it.
+- ``time`` is in Unix milliseconds, and becomes the timestamp of the resulting revisions. The leader
+  bounds it by the voters' clocks. Older versions neither write nor read it.
 - The last three fields are the ``WriteMetadata``, and are omitted if all of them are empty.
 """
 
@@ -58,6 +58,8 @@ FORMAT_WITH_REPLICAS: Final = 4
 
 FORMAT_WITH_CREDENTIALS: Final = 4
 """The state format that service tokens and trusted issuers need."""
+FORMAT_WITH_REWINDS: Final = 5
+"""The state format that ``RewindTime`` needs."""
 
 
 class WriteMetadata(msgspec.Struct, frozen=True, gc=False):
@@ -100,6 +102,7 @@ class Kind(enum.IntEnum):
     DOWNGRADE = 13
     POLICY_SET = 14
     POLICY_DELETE = 15
+    REWIND_TIME = 16
     AUTH_ENABLE = 32
     AUTH_DISABLE = 33
     AUTH_TOKEN = 34
@@ -201,6 +204,12 @@ class Downgrade(t.Record):
     target_version: str = ""
 
 
+class RewindTime(t.Record):
+    """Lowers the store's time, and all timestamps after ``time`` (Unix milliseconds), to it."""
+
+    time: t.Int64
+
+
 class AuthToken(t.Record):
     """Issues a token to a user.
 
@@ -243,6 +252,7 @@ Body: TypeAlias = (
     | ClusterVersion
     | MembershipChange
     | Downgrade
+    | RewindTime
     | t.PolicySetRequest
     | t.PolicyDeleteRequest
     | t.AuthEnableRequest
@@ -277,6 +287,7 @@ BODIES: Final[dict[Kind, type[Body]]] = {
     Kind.CLUSTER_VERSION: ClusterVersion,
     Kind.MEMBERSHIP: MembershipChange,
     Kind.DOWNGRADE: Downgrade,
+    Kind.REWIND_TIME: RewindTime,
     Kind.POLICY_SET: t.PolicySetRequest,
     Kind.POLICY_DELETE: t.PolicyDeleteRequest,
     Kind.AUTH_ENABLE: t.AuthEnableRequest,

@@ -47,6 +47,7 @@ class Capture:
         "_rows",
         "_sections",
         "_store",
+        "_times",
         "_users",
         "index",
         "is_abandoned",
@@ -58,6 +59,7 @@ class Capture:
         self.index = state.applied_index
         self.term = state.applied_term
         self._store = store
+        self._times = store.times_view()
         self._log_end = store.log_end
         self._compacted = store.compacted_revision
         self._leases = state.lessor.export()
@@ -184,7 +186,7 @@ class Capture:
             records, ordinal = store.log_slice(start, _SLOTS, self._log_end)
             survivors = store.survivors(records, self._compacted)
             # Read the timestamps now: these versions may be swept at the next yield.
-            timestamps = store.times(survivors) if self._has_times else [0] * len(survivors)
+            timestamps = self._times.of(survivors) if self._has_times else [0] * len(survivors)
             if attributions := store.attributions(start, ordinal):
                 kept = attributions.keys() & {record.mod_revision for record in survivors}
                 self._attributions.update({each: attributions[each] for each in kept})

@@ -43,6 +43,7 @@ from kvstore.commands import (
     Command,
     LeaseCheckpoint,
     LeaseExpire,
+    RewindTime,
     decode,
     decode_body,
     decode_run,
@@ -366,6 +367,9 @@ class StateMachine(ReplicatedState):
                 response = LeaseGrantResponse(None, lease.id, lease.ttl_seconds)
             case LeaseCheckpoint():
                 take_checkpoint(self.lessor, body, entry.term)
+                response = None
+            case RewindTime():
+                yield from self.store.rewind(body.time, self._budget)
                 response = None
             case PutRequest():
                 raise AssertionError("a put needs no slices")

@@ -19,6 +19,7 @@ from kvstore.commands import (
     LeaseExpire,
     MembershipChange,
     PublishMember,
+    RewindTime,
     ServiceToken,
 )
 from kvstore.errors import ErrorKind, KvError
@@ -522,6 +523,7 @@ _RULES: Final[dict[type[Record], _Rule]] = {
     WatchCreateRequest: _watch,
     AuthToken: _anyone,
     **dict.fromkeys((MembershipChange, Downgrade, ServiceToken), _only_root),
-    **dict.fromkeys((LeaseExpire, LeaseCheckpoint, PublishMember, ClusterVersion), _only_members),
+    **dict.fromkeys((LeaseExpire, LeaseCheckpoint, PublishMember), _only_members),
+    **dict.fromkeys((ClusterVersion, RewindTime), _only_members),
 }
 """The rule for each RPC's request, and for the commands that are not requests."""

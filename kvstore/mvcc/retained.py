@@ -80,6 +80,7 @@ class RetainedView:
         self._next: _Position = (b"", 0)
         self._added: set[_Position] = set()
         self._removed: SortedList[_Item | _Position] = SortedList()
+        self._rewound: dict[_Position, PastVersion] = {}
 
     def on_add(self, item: _Item) -> None:
         """Hide a version that was retained later."""
@@ -90,6 +91,11 @@ class RetainedView:
         if item > self._next and item[:2] not in self._added:
             self._removed.add(item)
 
+    def on_rewind(self, version: PastVersion) -> None:
+        """Keep a copy of a version whose times are about to change."""
+        position = version.record.key, version.record.mod_revision
+        self._rewound.setdefault(position, msgspec.structs.replace(version))
+
     def __iter__(self) -> Iterator[list[PastVersion]]:
         while True:
             sources = _from(self._items, self._next), _from(self._removed, self._next)
@@ -97,7 +103,11 @@ class RetainedView:
             if not batch:
                 return
             self._next = batch[-1][0], batch[-1][1] + 1
-            yield [item[2] for item in batch if item[:2] not in self._added]
+            yield [
+                self._rewound.get(item[:2], item[2])
+                for item in batch
+                if item[:2] not in self._added
+            ]
 
 
 class RetainedHistory:
@@ -154,6 +164,11 @@ class RetainedHistory:
             start = batch[-1][0], batch[-1][1] + 1
             yield [item[2] for item in batch]
 
+    @property
+    def oldest_time(self) -> int:
+        """The timestamp of the oldest version, or 0 if there is none or it is unknown."""
+        return self.written_at(self._by_revision[0][0], 1)[0].time if self._by_revision else 0
+
     def view(self) -> RetainedView:
         """Return the current versions, sorted by key and revision, unaffected by later changes."""
         view = RetainedView(self._by_key)
@@ -196,6 +211,20 @@ class RetainedHistory:
             self._remove(self.since(self._by_expiry[0][1], 0, 1)[0])
             steps += 1
             if not steps % _STEP and budget.spent():
+                yield
+
+    def rewind(self, time: int, budget: Budget) -> Sliced[None]:
+        """Lower the times after ``time`` to it. A retention period then starts at that time."""
+        for batch in self.under(b""):
+            for version in batch:
+                if max(version.time, version.replaced) > time:
+                    for view in self._views:
+                        view.on_rewind(version)
+                    period = version.expires and version.expires - version.replaced
+                    version.time = min(version.time, time)
+                    version.replaced = min(version.replaced, time)
+                    self._schedule(version, period // 1000)
+            if budget.spent():
                 yield
 
     def reconsider(self, prefix: bytes, budget: Budget) -> Sliced[None]:

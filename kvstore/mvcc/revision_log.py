@@ -20,6 +20,7 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterator, Sequence
 from itertools import compress
 from typing import Final
+from weakref import WeakSet
 
 from kvstore.mvcc.incremental_free import empty_list
 from kvstore.types import FrozenRecord, KeyValue
@@ -96,6 +97,25 @@ class _Block:
         self.attributions = [self.attributions[index] for index in attributed]
 
 
+class TimesView:
+    """The timestamps that a log had when the view was created, unaffected by later rewinds."""
+
+    def __init__(self, log: "RevisionLog") -> None:
+        self._log = log
+        self.rewound: list[tuple[array[int], array[int]]] = []
+        """The revisions that each rewind changed, and their previous timestamps."""
+
+    def of(self, records: Sequence[KeyValue]) -> list[int]:
+        """Return the timestamps of retained versions, given in write order."""
+        revisions = [record.mod_revision for record in records]
+        times = self._log.times(revisions)
+        for changed, previous in reversed(self.rewound):
+            for position, revision in enumerate(revisions):
+                if changed and changed[0] <= revision <= changed[-1]:
+                    times[position] = previous[bisect_left(changed, revision)]
+        return times
+
+
 class RevisionLog:
     """An append-only sequence of versions, from which compaction removes entries.
 
@@ -112,6 +132,7 @@ class RevisionLog:
         "_firsts",
         "_shared",
         "_tail",
+        "_views",
         "end",
         "free_bytes",
         "on_remove",
@@ -125,6 +146,7 @@ class RevisionLog:
         self._firsts: array[int] = array("q")
         self._tail = _Block()
         self._shared: dict[Attribution, Attribution] = {}
+        self._views: WeakSet[TimesView] = WeakSet()
         self.on_remove: Callable[[KeyValue], None] | None = None
         self.end = 0
         self.size_bytes = self.free_bytes = 0
@@ -295,6 +317,34 @@ class RevisionLog:
                 at = bisect_right(block.times, time) - 1
                 return block.revisions[at], block.times[at]
         return 0, 0
+
+    def first_after(self, time: int) -> int:
+        """Return the first timestamp after ``time``, or 0. Its revision may have been compacted."""
+        for block in self._blocks:
+            if block is not None and block.times and block.times[-1] > time:
+                return block.times[bisect_right(block.times, time)]
+        return 0
+
+    def times_view(self) -> TimesView:
+        """Return a view of the current timestamps."""
+        view = TimesView(self)
+        self._views.add(view)
+        return view
+
+    def rewind(self, time: int, budget: Budget) -> Sliced[None]:
+        """Lower the timestamps after ``time`` to it, oldest first so that they stay sorted."""
+        changed, previous = array("q"), array("q")
+        for view in self._views:
+            view.rewound.append((changed, previous))
+        # The sweep may drop blocks between slices.
+        for block in list(filter(None, self._blocks)):
+            at = bisect_right(block.times, time)
+            if self._views:
+                changed += block.revisions[at:]
+                previous += block.times[at:]
+            block.times[at:] = array("q", (time,)) * (len(block.times) - at)
+            if budget.spent():
+                yield
 
     def _block_of(self, revision: int) -> _Block:
         """Return the block that holds a revision's first retained version."""

@@ -25,7 +25,7 @@ from kvstore.mvcc.range_query import read_chunk, read_range, read_small_range
 from kvstore.mvcc.restore import Restoration
 from kvstore.mvcc.retained import RetainedHistory
 from kvstore.mvcc.retention import Retention, history_prefixes
-from kvstore.mvcc.revision_log import Attribution, RevisionLog
+from kvstore.mvcc.revision_log import Attribution, RevisionLog, TimesView
 from kvstore.mvcc.search import Search
 from kvstore.types import (
     ChildrenRequest,
@@ -293,6 +293,17 @@ class Store:
         """Return the timestamps (Unix milliseconds, 0 if unknown) of versions in write order."""
         return self._log.times([record.mod_revision for record in records])
 
+    def times_view(self) -> TimesView:
+        """Return the current timestamps, unaffected by a later ``rewind``."""
+        return self._log.times_view()
+
+    def first_time_after(self, time: int) -> int | None:
+        """Return the store's first time after ``time``, or None if it has only later versions."""
+        has_earlier = self._log.last_by(time)[1] or 0 < self.retained.oldest_time <= time
+        if has_earlier or self.revision == FIRST_REVISION:
+            return self._log.first_after(time) or self.time
+        return None
+
     @property
     def oldest_revision(self) -> Revision:
         """The oldest readable revision."""
@@ -445,6 +456,12 @@ class Store:
         self.time = time
         self._sweeper = Sweeper(restored.log, restored.index, compacted_revision)
         self._log.on_remove = self._on_swept if self.policies else None
+
+    def rewind(self, time: int, budget: Budget) -> Sliced[None]:
+        """Lower the store's time, and all timestamps after ``time``, to it."""
+        yield from self._log.rewind(time, budget)
+        yield from self.retained.rewind(time, budget)
+        self.time = min(self.time, time)
 
     def skip_revisions(self, count: int, state_format: int = 0) -> None:
         """Advance the revision by ``count`` and compact everything below it."""

@@ -37,6 +37,7 @@ from kvstore.node.maintenance.memory_budget import (
 )
 from kvstore.node.maintenance.memory_sweeper import MemorySweeper
 from kvstore.node.maintenance.replica_memory import ReplicaMemory
+from kvstore.node.maintenance.time_repair import TimeRepair
 from kvstore.node.membership.changes import MembershipChanges
 from kvstore.node.membership.cluster_version import VersionNegotiator
 from kvstore.node.membership.data_loss import LostMembers
@@ -49,11 +50,13 @@ from kvstore.node.membership.reconciler import MembershipReconciler
 from kvstore.node.membership.reconfig_check import ReconfigCheck
 from kvstore.node.membership.replacements import Replacements
 from kvstore.node.replication.applier import Applier
+from kvstore.node.replication.command_times import CommandTimes
 from kvstore.node.replication.driver import Driver
 from kvstore.node.replication.latency_trace import EntryTimes
 from kvstore.node.replication.proposals import Proposals
 from kvstore.node.replication.reads import Reads
 from kvstore.node.replication.rtt import RoundTrips
+from kvstore.node.replication.voter_clocks import VoterClocks
 from kvstore.node.revocations import Revocations
 from kvstore.node.snapshots.manager import SnapshotManager
 from kvstore.node.startup.publish import publish_member
@@ -202,6 +205,10 @@ class Node:
             driver.unreachable,
             first_call=rng.getrandbits(62),
         )
+        self.voter_clocks = VoterClocks(
+            self.member_id, raft, self.peers, self.network.is_up, self.wall_clock, self.clock
+        )
+        driver.on_tick(self.voter_clocks.tick)
         self.proposals = Proposals(
             self.member_id,
             recovery.recovered.metadata.incarnation,
@@ -210,7 +217,7 @@ class Node:
             count_max=config.max_inflight_proposals,
             bytes_max=config.max_inflight_bytes,
             first_sequence=rng.getrandbits(SEQUENCE_BITS),
-            wall_clock=environment.wall_clock or loop.time,
+            wall_clock=self.voter_clocks.now,
             state_format=lambda: self.applier.machine.agreed_format,
             request_format=self._request_format,
         )
@@ -301,6 +308,7 @@ class Node:
             applier=self.applier,
             proposals=self.proposals,
             reads=self.reads,
+            command_times=CommandTimes(self.driver.raft, self.applier, self.voter_clocks),
             send_snapshot=self.snapshots.send_to,
             install_snapshot=self.snapshots.install,
         )
@@ -344,6 +352,7 @@ class Node:
                 self.reconfig_check.on_link,
                 self.lost_members.on_link,
                 peers.on_link,
+                self.voter_clocks.on_link,
                 self.revocations.on_link,
                 self.cluster_health.on_link,
                 self.reachability.on_link,
@@ -375,6 +384,7 @@ class Node:
             alarms=self.alarms,
             election_seconds=config.election_timeout_ms / 1000,
         )
+        self.time_repair = TimeRepair(view, self.proposals, self.voter_clocks)
         self.auto_compaction = AutoCompaction(
             view, self.internal_proposals, new_rule(config.retention, self.loop.time())
         )

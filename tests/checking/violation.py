@@ -34,6 +34,7 @@ CHECKERS = {
     "auth": "a revoked permission allows no further reads or writes",
     "policy": "every write satisfies the policy in effect when it is applied",
     "history": "a key's history has exactly the uncompacted and the retained versions",
+    "time": "one wrong clock among three or more voters dates no command in the future",
     "replica": "a replica never votes or raises an alarm, and its reads have bounded staleness",
     "fairness": "a light client does not wait for another's burst, which stays in order",
     "equality": "members that applied the same entries have the same state",

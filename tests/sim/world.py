@@ -22,6 +22,7 @@ from tests.sim.checkers.disk_truth import DiskTruth
 from tests.sim.checkers.policies import Policies
 from tests.sim.checkers.replicas import Replicas
 from tests.sim.checkers.states import States
+from tests.sim.checkers.times import Times
 from tests.sim.client import Client, Site
 from tests.sim.faults import FAULTS
 from tests.sim.faults.processes import DRIFT_MAX
@@ -114,6 +115,8 @@ class World(Site):
         self.observer.checkers = [self.truth, disks, consensus, self.situation_observer]
         if "policies" in profile.workloads:
             self.observer.checkers.insert(0, Policies(self))
+        self.times = Times(self)
+        self.observer.checkers.append(self.times)
         self.replicas = Replicas(self)
         if any(profile.replicas):
             self.observer.checkers.insert(0, self.replicas)

@@ -1,7 +1,7 @@
 """Offline replay of log entries up to a revision or time.
 
 A target revision is reached exactly: an entry that creates several revisions is applied in part.
-Times come from the proposing member's clock (``kvstore/commands.py``).
+Times are those of the commands (``kvstore/commands.py``).
 """
 
 from __future__ import annotations

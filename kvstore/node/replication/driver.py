@@ -39,6 +39,7 @@ from raft.types import NO_NODE, Index, NodeId, Role, Seq, SnapshotMeta, Term
 
 if TYPE_CHECKING:
     from kvstore.node.replication.applier import Applier
+    from kvstore.node.replication.command_times import CommandTimes
     from kvstore.node.replication.proposals import Proposals
     from kvstore.node.replication.reads import Reads
     from kvstore.node.transport.peers import Peers
@@ -115,6 +116,7 @@ class Driver:
         applier: "Applier",
         proposals: "Proposals",
         reads: "Reads",
+        command_times: "CommandTimes",
         send_snapshot: Callable[[NodeId, Term], None],
         install_snapshot: Callable[[SnapshotMeta], None],
     ) -> None:
@@ -128,6 +130,7 @@ class Driver:
             self._loop, self.raft, proposals, reads, self.round_trips, self.wake
         )
         self._reads = reads
+        self._command_times = command_times
         self._send_snapshot = send_snapshot
         self._install_snapshot = install_snapshot
 
@@ -231,6 +234,7 @@ class Driver:
         self._events.append(Tick())
         try:
             self._batches.tick()
+            self._command_times.tick()
             self._proposals.tick(now)
             self._reads.tick(now)
             for callback in self._on_tick:
@@ -267,16 +271,24 @@ class Driver:
         if self._events:
             events, self._events = self._events, []
             self._step_each(events)
-        forwarded, proposals = self._batches.take()
-        if forwarded:
-            self._step_each([Receive(message) for message in forwarded])
-        step = self.raft.step
-        if proposals:
-            step(Propose(proposals))
+        self._propose()
         if self._reads.unsent:
             context = self._reads.take_context()
             if context is not None:
-                step(ReadIndex(context))
+                self.raft.step(ReadIndex(context))
+
+    def _propose(self) -> None:
+        """Step Raft with the proposals that are due. A leader bounds their times first."""
+        leads, command_times = self.raft.role is Role.LEADER, self._command_times
+        if leads and not command_times.is_ready:
+            return
+        forwarded, proposals = self._batches.take()
+        if forwarded:
+            if leads:
+                forwarded = [command_times.bound_forwarded(message) for message in forwarded]
+            self._step_each([Receive(message) for message in forwarded])
+        if proposals:
+            self.raft.step(Propose(command_times.bound(proposals) if leads else proposals))
 
     def _step_each(self, events: list[Event]) -> None:
         step = self.raft.step

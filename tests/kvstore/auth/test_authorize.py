@@ -28,6 +28,7 @@ from kvstore.commands import (
     MembershipAction,
     MembershipChange,
     PublishMember,
+    RewindTime,
     ServiceToken,
 )
 from kvstore.errors import ErrorKind, KvError
@@ -322,6 +323,7 @@ MATRIX: list[tuple[Record, str]] = [
     (LeaseCheckpoint(1, [1], [1]), "nnnnn"),
     (PublishMember(7, "n", []), "nnnnn"),
     (ClusterVersion("3.7.0"), "nnnnn"),
+    (RewindTime(1), "nnnnn"),
 ]
 
 

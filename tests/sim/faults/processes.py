@@ -155,6 +155,7 @@ def _set_rate(host: Host, rate: float) -> None:
 async def wall_clock_jump(world: World, fault: Fault, rng: random.Random) -> None:
     """Move one machine's wall clock forward or backward, and correct it later."""
     host = world.victim(fault)
+    world.times.wrong_clocks.add(host.number)
     host.wall_offset_seconds = rng.uniform(-WALL_JUMP_SECONDS_MAX, WALL_JUMP_SECONDS_MAX)
     await asyncio.sleep(fault.amount * DRIFT_SECONDS_MAX)
     host.wall_offset_seconds = 0.0

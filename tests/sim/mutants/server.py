@@ -10,6 +10,7 @@ from kvstore.apply.dedup import DedupTable
 from kvstore.apply.state_machine import StateMachine
 from kvstore.node.replication.driver import Driver
 from kvstore.node.replication.reads import Reads
+from kvstore.node.replication.voter_clocks import VoterClocks
 from kvstore.node.snapshots.manager import SnapshotManager
 from kvstore.rpc.kv import KvHandlers
 from kvstore.types import TxnRequest
@@ -128,3 +129,9 @@ def late_acknowledgement_goes_to_the_new_leader(original: Original, self: Driver
             if late and message.term < self.raft.term and self.leader != NO_NODE:
                 messages[place] = replace(message, receiver=self.leader, term=self.raft.term)
     original(self, seq)
+
+
+@mutant("time", VoterClocks.now, "leases")
+def leader_trusts_its_own_clock(_: Original, self: VoterClocks) -> float:
+    """The leader dates commands by its own wall clock, without comparing it with the voters'."""
+    return self._wall_clock()

@@ -132,6 +132,7 @@ class _Member:
             applier=self.applier,  # type: ignore[arg-type]
             proposals=self.writes,  # type: ignore[arg-type]
             reads=_Waiting(self.reads),  # type: ignore[arg-type]
+            command_times=SimpleNamespace(is_ready=True, bound=list, tick=lambda: None),  # type: ignore[arg-type]
             send_snapshot=lambda _member, _term: None,
             install_snapshot=lambda _meta: None,
         )
