@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from kvstore import types as t
 from kvstore.errors import Code, ErrorKind, KvError
+from kvstore.node.internal_errors import INTERNAL_ERRORS
 from kvstore.node.sliced_task import deliver
 from kvstore.rpc.backend import Backend
 from kvstore.rpc.context import CallContext, Reply, nothing
@@ -115,7 +116,7 @@ class Call(msgspec.Struct):
         except Exception:
             log.exception("internal error while handling an RPC")
             if not self.is_done:
-                deliver(self, KvError(Code.INTERNAL, "kvstore: internal error"))
+                deliver(self, INTERNAL_ERRORS.error())
 
     def reject(self, *, is_late: bool) -> None:
         """Fail a call that has not started."""

@@ -9,6 +9,7 @@ import pytest
 from kvstore import types as t
 from kvstore.errors import Code, KvError
 from kvstore.mvcc.store import Store
+from kvstore.rpc.context import CallContext
 from kvstore.rpc.waiter import Tasks
 from kvstore.server.counters import Counters
 from tests.kvstore.server.test_client_metrics import samples_of
@@ -60,3 +61,12 @@ async def test_bug_in_a_coroutine_is_counted() -> None:
     failed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
     Tasks().start(work(), failed.set_exception)
     await assert_counted(failed)
+
+
+@scenario(1, size=1)
+async def test_bug_in_a_scheduled_handler_is_counted(cluster: Cluster) -> None:
+    request = t.RangeRequest(b"a", b"z", serializable=True)
+    caller = CallContext(address="10.0.0.1")
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(Store, "range_now", bug)
+        await assert_counted(cluster[0].call("range", request, caller))
