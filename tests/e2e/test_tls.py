@@ -95,13 +95,13 @@ def strict(strict_of_module: MutualTlsNode) -> MutualTlsNode:
     return strict_of_module
 
 
-def test_curl_with_certificate_is_served_over_http1(strict: MutualTlsNode) -> None:
+def test_curl_with_certificate_is_served_over_both_versions(strict: MutualTlsNode) -> None:
     url = f"{strict.member.client_url}/v1/kv/curl"
     own = ("--cert", strict.tls.cert_file, "--key", strict.tls.key_file)
     assert strict.curl(*own, "-X", "PUT", "-d", "hello", url).returncode == 0
-    # curl also offers HTTP/2, which the server reserves for gRPC.
-    response = strict.curl(*own, "--write-out", " %{http_version}", url)
-    assert response.stdout == "hello 1.1", response.stderr
+    for options, version in (((), "2"), (("--http1.1",), "1.1")):
+        response = strict.curl(*own, *options, "--write-out", " %{http_version}", url)
+        assert response.stdout == f"hello {version}", response.stderr
 
 
 def test_cli_accepts_etcdctl_tls_options(strict: MutualTlsNode) -> None:

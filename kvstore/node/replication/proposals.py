@@ -204,7 +204,7 @@ class Proposals:
             or self.congested
         ):
             self.rejected_total += 1
-            reply(ErrorKind.TOO_MANY_REQUESTS.error())
+            reply(self._overload_error())
             return
         if internal:
             identity = SYSTEM
@@ -253,6 +253,14 @@ class Proposals:
         if len(unsent) in (1, commands.RUN_COMMANDS_MAX):
             # The first command starts a batch, and the last one fills it.
             self._wake()
+
+    def _overload_error(self) -> KvError:
+        error = ErrorKind.TOO_MANY_REQUESTS.error()
+        if len(self._pending) >= self._count_max:
+            error.hint = f"--max-inflight-proposals allows {self._count_max} pending writes"
+        elif self.bytes_waiting >= self._bytes_max:
+            error.hint = f"--max-inflight-bytes allows {self._bytes_max} bytes of pending writes"
+        return error
 
     def _defer(self, deferred: _Deferred) -> None:
         if len(self._deferred) >= self._count_max:

@@ -148,6 +148,7 @@ def test_count_limit_applies_only_to_clients() -> None:
     for number in (1, 2, 3):
         rig.submit(number)
     assert rig.responses == [(3, ErrorKind.TOO_MANY_REQUESTS.error())]
+    assert "--max-inflight-proposals" in rig.responses[0][1].hint
     assert not isinstance(rig.responses[0][1], UnknownOutcomeError)
     rig.submit(4, internal=True)
     assert len(rig.proposals) == 3
@@ -163,6 +164,7 @@ def test_byte_limit_applies_only_to_clients() -> None:
     for number in (1, 2, 3):
         rig.submit(number)
     assert rig.responses == [(3, ErrorKind.TOO_MANY_REQUESTS.error())]
+    assert "--max-inflight-bytes" in rig.responses[0][1].hint
     rig.submit(4, internal=True)
     assert len(rig.proposals) == 3
 
