@@ -1,4 +1,4 @@
-"""A client that connects to the peer port is told where the client port is."""
+"""A client that connects to the peer port gets an error that names the client port."""
 
 import shutil
 import subprocess

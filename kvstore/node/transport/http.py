@@ -25,7 +25,7 @@ connection before the first frame. Two more headers can appear:
 
 The same port serves GET /members, GET /kvstore/cluster (for joining members) and GET /version,
 whose ``Kvstore-From`` header identifies the member to probes. For snapshots, see
-``snapshot_stream.py``. Any other request is told where the client port is (``misdirected.py``).
+``snapshot_stream.py``. Any other request gets an error naming the client port (``misdirected.py``).
 """
 
 import asyncio
