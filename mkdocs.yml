@@ -83,6 +83,7 @@ nav:
       - CLI: docs/reference/cli.md
       - Warnings: docs/reference/warnings.md
       - Configuration: docs/reference/configuration.md
+      - Limits: docs/reference/limits.md
       - REST API: docs/reference/rest.md
       - etcd API: docs/reference/api.md
       - Conformance: docs/reference/conformance.md

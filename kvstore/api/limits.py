@@ -12,6 +12,10 @@ ENVELOPE_BYTES: Final = 512 * KIB
 class ApiLimits(Http2Limits, frozen=True, kw_only=True):
     """Client resource limits. Each has a test at its boundary."""
 
+    max_streams: int = 16_384
+    """Maximum concurrent calls per connection. Some clients open a stream per watch and per lease,
+    so one connection has room for all of ``--max-watch-streams`` and thousands of leases.
+    """
     max_request_bytes: int = 1536 * KIB
     """Maximum size of one write."""
     max_txn_ops: int = 128
@@ -25,7 +29,7 @@ class ApiLimits(Http2Limits, frozen=True, kw_only=True):
     connections that stay idle this long are closed too.
     """
     unsent_bytes_max: int = 64 * 1024 * KIB
-    """Maximum unsent response bytes per gRPC client, beyond which large responses are dropped."""
+    """Maximum unsent response bytes per gRPC client, beyond which large responses wait."""
 
     @property
     def raw_body_bytes_max(self) -> int:

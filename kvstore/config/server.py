@@ -239,7 +239,7 @@ class ServerConfig(TlsConfig, frozen=True, kw_only=True):
     ui_read_only: Annotated[bool, Setting("Make the console read-only.")] = False
     max_concurrent_streams: Annotated[
         int, Setting("Maximum concurrent gRPC streams per connection.", minimum=1)
-    ] = 4096
+    ] = 16_384
     grpc_keepalive_min_time_ms: Annotated[
         int, Setting("Minimum interval between pings from a gRPC client.", duration=True)
     ] = 5_000

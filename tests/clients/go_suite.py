@@ -6,7 +6,7 @@ import subprocess
 from pathlib import Path
 from typing import Final
 
-STEPS: Final = 10
+STEPS: Final = 14
 CLIENT_SECONDS: Final = 300
 
 

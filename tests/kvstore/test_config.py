@@ -301,7 +301,7 @@ def test_metrics_urls_are_optional_and_client_urls_required():
 def test_etcd_grpc_settings_are_supported():
     defaults = ServerConfig()
     assert defaults.listen_client_http_urls == ()
-    assert defaults.max_concurrent_streams == 4096
+    assert defaults.max_concurrent_streams == 16_384
     assert defaults.grpc_keepalive_min_time_ms == 5_000
     assert defaults.grpc_keepalive_interval_ms == 7_200_000
     assert defaults.grpc_keepalive_timeout_ms == 20_000

@@ -16,7 +16,7 @@ import (
 	"go.etcd.io/etcd/client/v3/concurrency"
 )
 
-const stepTimeout = 30 * time.Second
+const stepTimeout = 120 * time.Second
 
 type step struct {
 	name string
@@ -33,7 +33,8 @@ func main() {
 	for _, each := range []step{
 		{"put and get", putAndGet}, {"range", manyKeys}, {"txn", txn}, {"watch", watch},
 		{"lease", lease}, {"lock", lock}, {"election", election}, {"errors", errors},
-		{"maintenance", maintenance},
+		{"maintenance", maintenance}, {"canceled streams", canceledStreams},
+		{"many streams", manyStreams}, {"large reads", largeReads}, {"enabling auth", enablingAuth},
 	} {
 		ctx, cancel := context.WithTimeout(context.Background(), stepTimeout)
 		check(each.name, each.do(ctx, client))

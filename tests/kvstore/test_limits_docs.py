@@ -1,0 +1,132 @@
+"""docs/reference/limits.md matches the limits defined in code."""
+
+import re
+from pathlib import Path
+
+from kvstore.api.grpc import decode, stream_calls
+from kvstore.api.json import encode, streams
+from kvstore.api.limits import ApiLimits
+from kvstore.api.rest.watch import WAIT_SECONDS_MAX
+from kvstore.config.server import QUOTA_DEFAULT_BYTES, ServerConfig, settings
+from kvstore.http import head_parser
+from kvstore.http.h2 import frames, send_queue
+from kvstore.http.h2 import limits as h2
+from kvstore.http.h2.stream_slots import StreamSlots
+from kvstore.http.tls.transport import HANDSHAKE_SECONDS_MAX
+from kvstore.node import lease_manager, login_queue, node
+from kvstore.node.backup.snapshot_export import EXPORTS_MAX
+from kvstore.rpc import lock_waiters, maintenance
+from kvstore.rpc.fairness.fair_queue import JOBS_MAX
+from kvstore.runtime.throttled_log import INTERVAL_SECONDS
+from kvstore.server import fast_path, inflight
+from kvstore.server.grpc import framing
+from kvstore.watch.limits import WatchLimits
+
+PAGE = (Path(__file__).parents[2] / "docs" / "reference" / "limits.md").read_text()
+API, WATCH, CONFIG = ApiLimits(), WatchLimits(), ServerConfig()
+
+
+def size(size_bytes: int) -> str:
+    for unit, name in ((2**30, "GiB"), (2**20, "MiB")):
+        if size_bytes % unit == 0:
+            return f"{size_bytes // unit} {name}"
+    return f"{size_bytes // 1024} KiB"
+
+
+def seconds(value: float) -> str:
+    return f"{value:g} s"
+
+
+def rate(burst: int, per_second: int) -> str:
+    return f"{burst:,}, then {per_second:,} per second"
+
+
+DEFAULTS: dict[str, int | str] = {
+    "Write": size(CONFIG.max_request_bytes),
+    "gRPC message, before and after decompression; REST value": size(API.raw_body_bytes_max),
+    "JSON body, or one message of a JSON stream": size(API.json_body_bytes_max),
+    "Operations per transaction": CONFIG.max_txn_ops,
+    "gRPC fields or JSON values per request": API.fields_max,
+    "Fields in a gRPC message without repeated fields": decode.FLAT_FIELDS_MAX,
+    "Nesting of messages": decode.DEPTH_MAX,
+    "Response to a read": size(CONFIG.response_bytes_max),
+    "Store": size(QUOTA_DEFAULT_BYTES),
+    "URL and headers": size(head_parser.HEAD_BYTES_MAX),
+    "Headers of a JSON or REST request": head_parser.HEADERS_MAX,
+    "Connections": CONFIG.max_connections,
+    "Calls per HTTP/2 connection": CONFIG.max_concurrent_streams,
+    "Long-lived gRPC calls per connection": StreamSlots(CONFIG.max_concurrent_streams).calls_max,
+    "Watch streams, including event streams, long polls and lock waiters": CONFIG.max_watch_streams,
+    "Watchers per stream": CONFIG.max_watchers_per_stream,
+    "Watchers": WATCH.watchers_max,
+    "Unread responses to watch requests, per stream": WATCH.control_responses_max,
+    "Lock waiters and election observers": lock_waiters.WAITING_MAX,
+    "Pending writes": CONFIG.max_inflight_proposals,
+    "Size of pending writes": size(CONFIG.max_inflight_bytes),
+    "Calls in a [fair scheduling](../operations/fairness.md) queue": JOBS_MAX,
+    "Pending linearizable reads": node.READS_MAX,
+    "Pending lease renewals and lookups": lease_manager.PENDING_MAX,
+    "Waiting logins": login_queue.LOGINS_MAX,
+    "Concurrent backups": EXPORTS_MAX,
+    "TLS handshake": seconds(HANDSHAKE_SECONDS_MAX),
+    "Request headers, or one HTTP/2 frame": seconds(API.head_seconds),
+    "Request body, or one gRPC message": seconds(API.body_seconds),
+    "Unread response": seconds(API.stall_seconds),
+    "Idle HTTP/1 connection": seconds(API.idle_seconds),
+    "HTTP/2 connection without calls": seconds(API.idle_connection_seconds),
+    "Silent HTTP/2 connection": seconds(CONFIG.grpc_keepalive_interval_ms / 1000),
+    "Response to that ping": seconds(CONFIG.grpc_keepalive_timeout_ms / 1000),
+    "REST long poll": seconds(WAIT_SECONDS_MAX),
+    "Premature resets": rate(h2.RESET_BURST, h2.RESETS_PER_SECOND),
+    "Frames without content": rate(h2.IDLE_BURST, h2.IDLE_PER_SECOND),
+    "Window updates": rate(h2.UPDATE_BURST, h2.UPDATES_PER_SECOND),
+    "Interval between a gRPC client's pings": seconds(CONFIG.grpc_keepalive_min_time_ms / 1000),
+    "Frames per header block": h2.CONTINUATIONS_MAX,
+    "Body of a JSON call on the fast path": size(fast_path.BODY_BYTES_MAX),
+    "Records per slice of a JSON response": encode.SLICE_RECORDS,
+    "Events per slice of a watch response": streams.EVENTS_PER_SLICE,
+    "Buffered JSON watch response": size(streams.BUFFERED_BYTES_MAX),
+    "Events encoded at a time per stream": size(CONFIG.watch_bytes_max),
+    "Events buffered per watcher": WATCH.pending_events_max,
+    "Watch response": size(CONFIG.max_request_bytes + node.RESPONSE_MARGIN_BYTES),
+    "Silence on an event stream": seconds(inflight.IDLE_SECONDS),
+    "Keep-alives in flight per gRPC stream": stream_calls.KEEP_ALIVES_MAX,
+    "Chunk of a backup": size(maintenance.SNAPSHOT_CHUNK_BYTES),
+    "HTTP/2 frame": size(frames.FRAME_BYTES_MAX),
+    "HTTP/2 receive window": size(h2.WINDOW_IN_BYTES),
+    "Large incoming gRPC messages per connection": size(h2.GRANT_BYTES),
+    "Unprocessed stream messages per connection": size(API.stream_held_bytes_max),
+    "Unread data per gRPC stream, beyond its window": size(send_queue.AHEAD_BYTES),
+    "Unread stream data per connection": size(API.stream_unsent_bytes_max),
+    "Unread gRPC responses per connection": size(API.unsent_bytes_max),
+}
+
+
+def test_every_row_has_the_default_in_the_code():
+    rows = dict(re.findall(r"^\| (?!Limit \|)(.+?) \| (.+?) \|", PAGE, re.MULTILINE))
+    assert rows == {
+        name: value if isinstance(value, str) else f"{value:,}" for name, value in DEFAULTS.items()
+    }
+
+
+def test_numbers_in_the_text_match_the_code():
+    text = " ".join(PAGE.split())
+    assert f"every {INTERVAL_SECONDS:g} seconds" in text
+    assert f"canceled within {seconds(h2.PREMATURE_SECONDS)} " in text
+    assert f"one per {h2.BYTES_PER_UPDATE} bytes sent" in text
+    assert f"{framing.FREE_CHUNKS} frames, plus one per {framing.CHUNK_BYTES} bytes" in text
+
+
+def test_flags_exist_and_every_client_limit_is_listed():
+    listed = set(re.findall(r"`--([a-z-]+)`", PAGE))
+    assert listed <= set(settings())
+    assert {flag for flag in settings() if flag.startswith("max-")} - listed == {"max-learners"}
+
+
+def test_protocols_share_their_limits():
+    assert h2.HEADER_LIST_BYTES_MAX == head_parser.HEAD_BYTES_MAX
+    assert stream_calls.EVENTS_PER_SLICE == streams.EVENTS_PER_SLICE
+    assert API.max_streams == CONFIG.max_concurrent_streams
+    # One gRPC connection can reach the limits of a member.
+    calls_max = StreamSlots(API.max_streams).calls_max
+    assert calls_max > max(CONFIG.max_watch_streams, lock_waiters.WAITING_MAX)
