@@ -87,11 +87,11 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
     """Scheduled requests that did not overflow."""
     done: int
     """Responses with status 200."""
-    refused: int
+    rejected: int
     """Responses with any other status."""
     broken: int
     """The connection closed before the response."""
-    unanswered: int
+    in_flight: int
     """Still in flight at the end of the run, after a 10 s grace period in fixed-rate runs."""
     overflowed: int
     """Never sent because the queue was full."""
@@ -99,7 +99,7 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def errors(self) -> int:
         """Number of scheduled requests that did not succeed."""
-        return self.refused + self.broken + self.unanswered + self.overflowed
+        return self.rejected + self.broken + self.in_flight + self.overflowed
 
 
 class Puts(Outcome, frozen=True, kw_only=True):
@@ -170,7 +170,7 @@ class Leases(Outcome, frozen=True, kw_only=True):
     @property
     def errors(self) -> int:
         """Number of completed requests that did not succeed."""
-        return self.refused + self.broken + self.wrong
+        return self.rejected + self.broken + self.wrong
 
 
 class Confirm(msgspec.Struct, frozen=True, kw_only=True):

@@ -90,7 +90,7 @@ def parse(output: str, times_us: Sequence[int]) -> Run | None:
         duration_us=round(float(duration[1]) * (1e6 if duration[2] == "s" else 1e3)),
         p50_us=times[len(times) // 2],
         p99_us=times[len(times) * 99 // 100],
-        refused=done - succeeded,
+        rejected=done - succeeded,
         broken=0,
         bytes=int(data[1]),
     )

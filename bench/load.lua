@@ -17,16 +17,16 @@ local position
 -- Keys have nine bytes, so that their base64 needs no padding.
 local function key(number)
   local text = string.format("key-%05d", number)
-  local found = {}
+  local digits = {}
   for first = 1, #text, 3 do
     local a, b, c = text:byte(first, first + 2)
     local bits = a * 65536 + b * 256 + c
     for shift = 18, 0, -6 do
       local digit = math.floor(bits / 2 ^ shift) % 64
-      found[#found + 1] = ALPHABET:sub(digit + 1, digit + 1)
+      digits[#digits + 1] = ALPHABET:sub(digit + 1, digit + 1)
     end
   end
-  return table.concat(found)
+  return table.concat(digits)
 end
 
 local function post(path, body)
@@ -49,10 +49,10 @@ end
 
 -- The comparison always succeeds, so that every response corresponds to one write.
 function calls.txn(number)
-  local found = key(number)
+  local encoded = key(number)
   return post("/v3/kv/txn",
-    '{"compare":[{"key":"' .. found .. '","target":"VERSION","result":"GREATER","version":"0"}],'
-    .. '"success":[{"requestPut":{"key":"' .. found .. '","value":"' .. VALUE .. '"}}]}')
+    '{"compare":[{"key":"' .. encoded .. '","target":"VERSION","result":"GREATER","version":"0"}],'
+    .. '"success":[{"requestPut":{"key":"' .. encoded .. '","value":"' .. VALUE .. '"}}]}')
 end
 
 function calls.range(number)
@@ -92,7 +92,7 @@ end
 function done(summary, latency)
   local errors = summary.errors
   io.write(string.format(
-    'RESULT {"requests":%d,"duration_us":%d,"p50_us":%d,"p99_us":%d,"refused":%d,"broken":%d,'
+    'RESULT {"requests":%d,"duration_us":%d,"p50_us":%d,"p99_us":%d,"rejected":%d,"broken":%d,'
     .. '"bytes":%.0f}\n',
     summary.requests, summary.duration, latency:percentile(50), latency:percentile(99),
     errors.status, errors.connect + errors.read + errors.write + errors.timeout, summary.bytes))

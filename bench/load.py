@@ -32,13 +32,13 @@ _WRITES_EVERY: Final = {"put": 1, "txn": 1, "mixed": PUT_EVERY}
 
 
 class Run(msgspec.Struct, frozen=True):
-    """The result of one run. ``refused`` counts HTTP errors, and ``broken`` socket errors."""
+    """The result of one run. ``rejected`` counts HTTP errors, and ``broken`` socket errors."""
 
     requests: int
     duration_us: int
     p50_us: int
     p99_us: int
-    refused: int
+    rejected: int
     broken: int
     bytes: int = 0
     """Total response bytes, including headers; 0 if not measured."""
@@ -57,12 +57,12 @@ class Run(msgspec.Struct, frozen=True):
     @property
     def succeeded(self) -> int:
         """Number of successful responses."""
-        return self.requests - self.refused
+        return self.requests - self.rejected
 
     @property
     def errors(self) -> int:
         """Number of failed requests."""
-        return self.refused + self.broken
+        return self.rejected + self.broken
 
 
 def wrk() -> str:
@@ -93,7 +93,7 @@ def run(urls: Sequence[str], call: str, connections: int, seconds: int, seed: in
             zip(urls, shares(connections, len(urls)), strict=True)
         )
     ]
-    result = combine(_run_wrk(commands, seconds + START_SECONDS_MAX))
+    result = combine(run_wrk(commands, seconds + START_SECONDS_MAX))
     check(result, call, connections, writes=_revision(urls[0]) - before)
     return result
 
@@ -127,7 +127,7 @@ def run_paths(
         *("--", "service", "1", str(services), page),
     ]
     before = cpu_seconds(pids)
-    (result,) = _run_wrk([command], seconds + START_SECONDS_MAX)
+    (result,) = run_wrk([command], seconds + START_SECONDS_MAX)
     if not result.succeeded:
         raise BenchError(f"{url}: no request succeeded ({result.errors} errors)")
     return msgspec.structs.replace(result, cpu_us=round((cpu_seconds(pids) - before) * 1e6))
@@ -145,7 +145,7 @@ def combine(runs: Sequence[Run]) -> Run:
         duration_us=max(run.duration_us for run in runs),
         p50_us=max(run.p50_us for run in runs),
         p99_us=max(run.p99_us for run in runs),
-        refused=sum(run.refused for run in runs),
+        rejected=sum(run.rejected for run in runs),
         broken=sum(run.broken for run in runs),
         bytes=sum(run.bytes for run in runs),
     )
@@ -215,7 +215,7 @@ def _revision(url: str) -> int:
     return header.revision if header is not None else 0
 
 
-def _run_wrk(command_lines: Iterable[Sequence[str]], seconds: float) -> list[Run]:
+def run_wrk(command_lines: Iterable[Sequence[str]], seconds: float) -> list[Run]:
     """Run the commands concurrently and return their results."""
     processes = [
         subprocess.Popen(one, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)

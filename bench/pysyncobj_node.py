@@ -69,7 +69,7 @@ class Load:
             duration_us=round((time.monotonic() - began_s) * 1e6),
             p50_us=times[len(times) // 2] if times else 0,
             p99_us=times[len(times) * 99 // 100] if times else 0,
-            refused=self._rejected,
+            rejected=self._rejected,
             broken=self._in_flight,
         )
 

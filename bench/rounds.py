@@ -115,7 +115,7 @@ def take_turns(
                     disk.wait()
                 run = _turn(system, case, seconds, number, relays)
                 results[case][system.name].append(run)
-                say(f"round {number + 1}: {system.name}: {case.title}: {_describe(run)}")
+                say(f"round {number + 1}: {system.name}: {case.title}: {describe(run)}")
         for system in order:
             system.compact()
     return results
@@ -137,7 +137,8 @@ def _turn(system: System, case: Case, seconds: int, seed: int, relays: Sequence[
     )
 
 
-def _describe(run: Run) -> str:
+def describe(run: Run) -> str:
+    """Return a progress message for a run."""
     summary = f"{run.rate:,.0f}/s, p50 {run.p50_us / 1000:.2f} ms, p99 {run.p99_us / 1000:.2f} ms"
     summary += f", {run.errors} errors" if run.errors else ""
     return summary + (", the leader changed" if run.leader_moved else "")

@@ -36,7 +36,7 @@ func (c *closedLoop) completed(call call, got response, at time.Duration) {
 	case got.status == 200:
 		c.wrong++
 	default:
-		c.Refused++
+		c.Rejected++
 	}
 	if c.firstBad == "" {
 		c.firstBad = fmt.Sprintf("status %d: %s", got.status, got.body)
@@ -63,7 +63,7 @@ func (c *closedLoop) run(loop *loop, until time.Duration) error {
 			return c.calls.failed
 		}
 	}
-	c.Unanswered = c.Sent - c.finished
+	c.InFlight = c.Sent - c.finished
 	c.Due = c.Sent
 	return nil
 }

@@ -26,7 +26,7 @@ func testOptions(t *testing.T, serve http.HandlerFunc) (*loop, options) {
 	}
 }
 
-func TestPutsThatAreRefusedOrBrokenAreCounted(t *testing.T) {
+func TestRejectedAndBrokenPutsAreCounted(t *testing.T) {
 	var turn int
 	loop, load := testOptions(t, func(w http.ResponseWriter, r *http.Request) {
 		turn++
@@ -45,7 +45,7 @@ func TestPutsThatAreRefusedOrBrokenAreCounted(t *testing.T) {
 		t.Fatal(err)
 	}
 	puts := got.(putsResult)
-	want := outcome{Due: 20, Sent: 20, Done: 18, Refused: 1, Broken: 1}
+	want := outcome{Due: 20, Sent: 20, Done: 18, Rejected: 1, Broken: 1}
 	if puts.outcome != want || puts.Latency.Count != 18 {
 		t.Errorf("%+v", puts)
 	}
@@ -142,7 +142,7 @@ func TestKeepAlivesOfExpiredLeasesAreWrong(t *testing.T) {
 	}
 	leases := got.(leasesResult)
 	if leases.Wrong == 0 || leases.Done == 0 || leases.Wrong > leases.Done/8 ||
-		leases.Sent != leases.Done+leases.Wrong+leases.Unanswered || leases.FirstBad == "" {
+		leases.Sent != leases.Done+leases.Wrong+leases.InFlight || leases.FirstBad == "" {
 		t.Errorf("%+v", leases)
 	}
 }

@@ -9,16 +9,16 @@ const graceTime = 10 * time.Second
 type outcome struct {
 	// Due counts scheduled calls.
 	Due int `json:"due"`
-	// Sent is the sum of Done, Refused, Broken and Unanswered.
+	// Sent is the sum of Done, Rejected, Broken and InFlight.
 	Sent int `json:"sent"`
 	// Done counts responses with status 200.
 	Done int `json:"done"`
-	// Refused counts responses with any other status.
-	Refused int `json:"refused"`
+	// Rejected counts responses with any other status.
+	Rejected int `json:"rejected"`
 	// Broken counts calls that lost their connection.
 	Broken int `json:"broken"`
-	// Unanswered counts calls that were still in flight at the end.
-	Unanswered int `json:"unanswered"`
+	// InFlight counts calls that were still in flight at the end.
+	InFlight int `json:"in_flight"`
 	// Overflowed counts calls that were never sent because the queue was full.
 	Overflowed int `json:"overflowed"`
 }
@@ -96,7 +96,7 @@ func (o *openLoop) over(at time.Duration) bool {
 
 // end counts the calls that got no response.
 func (o *openLoop) end() {
-	o.Unanswered = o.Sent - o.finished
+	o.InFlight = o.Sent - o.finished
 	o.Overflowed += len(o.waiting)
 	o.waiting = nil
 }
@@ -113,7 +113,7 @@ func (o *openLoop) elapsed() time.Duration {
 func (o *openLoop) completed(call call, got response, at time.Duration) {
 	o.finished++
 	if got.status != 200 {
-		o.Refused++
+		o.Rejected++
 		return
 	}
 	o.Done++

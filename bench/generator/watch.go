@@ -30,7 +30,7 @@ type watchRun struct {
 	watchers []*watcher
 	created  int
 	ended    int // Streams that the server closed or canceled.
-	refused  error
+	rejected error
 
 	sentAt       []time.Duration // Indexed by put number.
 	acknowledged []bool
@@ -82,8 +82,8 @@ func (w *watchRun) waitCreated(loop *loop) error {
 		if err := loop.poll(deadline - now()); err != nil {
 			return err
 		}
-		if w.refused != nil {
-			return w.refused
+		if w.rejected != nil {
+			return w.rejected
 		}
 		if w.ended > 0 || now() >= deadline {
 			return fmt.Errorf("%d of %d watchers were created, %d ended",
@@ -106,13 +106,13 @@ func (w *watcher) received(data []byte, at time.Duration) {
 			err = fmt.Errorf("unexpected watch response %q", w.head)
 		}
 		if err != nil {
-			w.run.refused = err
+			w.run.rejected = err
 			return
 		}
 		w.headSeen, data, w.head = true, w.head[got.size:], nil
 	}
 	if err := w.payloads(data, at); err != nil {
-		w.run.refused = err
+		w.run.rejected = err
 	}
 }
 
@@ -275,8 +275,8 @@ func runWatch(loop *loop, load options) (any, error) {
 		if err := loop.poll(puts.step(at)); err != nil {
 			return nil, err
 		}
-		if puts.calls.failed != nil || run.refused != nil {
-			return nil, firstOf(puts.calls.failed, run.refused)
+		if puts.calls.failed != nil || run.rejected != nil {
+			return nil, firstOf(puts.calls.failed, run.rejected)
 		}
 	}
 	puts.end()
@@ -298,7 +298,7 @@ func (w *watchRun) over(puts *openLoop, at time.Duration) bool {
 		return false
 	}
 	// A put whose connection broke has an unknown outcome, so its events may still arrive.
-	wanted := (puts.Sent - puts.Refused) * len(w.watchers)
+	wanted := (puts.Sent - puts.Rejected) * len(w.watchers)
 	return w.events >= wanted || at > puts.due(puts.Due)+graceTime
 }
 

@@ -44,7 +44,7 @@ func (m *memory) OptimisticPut(_ context.Context, key string, value []byte, revi
 	m.lock.Lock()
 	defer m.lock.Unlock()
 	at, item := m.find(key)
-	if found := item.GetModRevision(); found != revision && !m.accepts {
+	if actual := item.GetModRevision(); actual != revision && !m.accepts {
 		return kubernetes.PutResponse{KV: item, Revision: m.revision}, nil
 	}
 	m.revision++
@@ -101,23 +101,23 @@ func (m *memory) GetStream(context.Context, string, ...clientv3.OpOption) (clien
 func written(t *testing.T, store *memory, count int) *objects {
 	t.Helper()
 	all := newObjects(context.Background(), store, count, 7)
-	if found := measure("create", count, writers, all.create); found.Errors != 0 || found.Calls != count {
-		t.Fatalf("%+v", found)
+	if result := measure("create", count, writers, all.create); result.Errors != 0 || result.Calls != count {
+		t.Fatalf("%+v", result)
 	}
 	return all
 }
 
 func TestEachPhaseSucceedsOnACorrectStore(t *testing.T) {
 	all := written(t, &memory{}, 1_100)
-	for _, found := range []phase{
+	for _, result := range []phase{
 		measure("update", 1_100, writers, all.update),
 		measure("stale update", 1_100, writers, all.updateStale),
 		measure("get", 1_100, writers, all.get),
 		measure("list", 3, 2, all.list),
 		measure("stream", 3, 1, all.stream),
 	} {
-		if found.Errors != 0 || found.P50Us > found.P99Us {
-			t.Errorf("%+v", found)
+		if result.Errors != 0 || result.P50Us > result.P99Us {
+			t.Errorf("%+v", result)
 		}
 	}
 }
@@ -137,7 +137,7 @@ func TestIncorrectResponsesAreErrors(t *testing.T) {
 		t.Error("a stale update was accepted")
 	}
 	if err := newObjects(context.Background(), &memory{}, 1, 1).get(0); err == nil {
-		t.Error("an object that is not there was found")
+		t.Error("the get of a missing object succeeded")
 	}
 }
 
@@ -171,14 +171,14 @@ func TestWritersWriteUntilTheyAreStopped(t *testing.T) {
 }
 
 func TestFailuresAreCountedAndTheFirstIsKept(t *testing.T) {
-	found := measure("x", 10, 3, func(number int) error {
+	result := measure("x", 10, 3, func(number int) error {
 		if number%2 == 0 {
 			return nil
 		}
 		return errors.New(strings.Repeat("i", number))
 	})
-	if found.Errors != 5 || found.FirstError != "i" {
-		t.Errorf("%+v", found)
+	if result.Errors != 5 || result.FirstError != "i" {
+		t.Errorf("%+v", result)
 	}
 }
 
@@ -210,8 +210,8 @@ func TestDuplicateEventsAndMissingPreviousValuesAreFaults(t *testing.T) {
 		cancel() // Otherwise the end of the watch also counts as a fault.
 		all := &watches{}
 		all.follow(ctx, responses)
-		if found := all.newFaults(); found != test.faults || all.newFaults() != 0 {
-			t.Errorf("%s: %d faults", name, found)
+		if faults := all.newFaults(); faults != test.faults || all.newFaults() != 0 {
+			t.Errorf("%s: %d faults", name, faults)
 		}
 	}
 }

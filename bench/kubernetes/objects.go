@@ -107,28 +107,28 @@ func (o *objects) get(number int) error {
 // list reads all objects in pages, at the revision of the first page.
 func (o *objects) list(int) error {
 	options := kubernetes.ListOptions{Limit: pageObjects}
-	found := 0
+	listed := 0
 	for {
 		page, err := o.store.List(o.ctx, prefix, options)
 		if err != nil {
 			return err
 		}
-		if found == 0 && page.Count != int64(len(o.revisions)) {
+		if listed == 0 && page.Count != int64(len(o.revisions)) {
 			return fmt.Errorf("counted %d objects, want %d", page.Count, len(o.revisions))
 		}
-		found += len(page.Kvs)
-		if len(page.Kvs) < pageObjects || found >= len(o.revisions) {
+		listed += len(page.Kvs)
+		if len(page.Kvs) < pageObjects || listed >= len(o.revisions) {
 			break
 		}
 		options.Continue = string(page.Kvs[len(page.Kvs)-1].Key) + "\x00"
 		options.Revision = page.Revision
 	}
-	return o.complete(found)
+	return o.complete(listed)
 }
 
-func (o *objects) complete(found int) error {
-	if found != len(o.revisions) {
-		return fmt.Errorf("listed %d objects, want %d", found, len(o.revisions))
+func (o *objects) complete(listed int) error {
+	if listed != len(o.revisions) {
+		return fmt.Errorf("listed %d objects, want %d", listed, len(o.revisions))
 	}
 	return nil
 }
@@ -139,14 +139,14 @@ func (o *objects) stream(int) error {
 	if err != nil {
 		return err
 	}
-	found := 0
+	listed := 0
 	for part := range parts {
 		if part.Err() != nil {
 			return part.Err()
 		}
-		found += len(part.Kvs)
+		listed += len(part.Kvs)
 	}
-	return o.complete(found)
+	return o.complete(listed)
 }
 
 // canStream reports whether the server supports RangeStream, which etcd added in 3.7.

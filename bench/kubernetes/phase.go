@@ -42,17 +42,17 @@ func measure(name string, count, workers int, call func(number int) error) phase
 		})
 	}
 	running.Wait()
-	found := phase{Name: name, Calls: count, ElapsedUs: time.Since(start).Microseconds()}
+	result := phase{Name: name, Calls: count, ElapsedUs: time.Since(start).Microseconds()}
 	for _, err := range failures {
 		if err != nil {
-			if found.Errors == 0 {
-				found.FirstError = err.Error()
+			if result.Errors == 0 {
+				result.FirstError = err.Error()
 			}
-			found.Errors++
+			result.Errors++
 		}
 	}
 	slices.Sort(took)
-	found.P50Us = took[count/2].Microseconds()
-	found.P99Us = took[count*99/100].Microseconds()
-	return found
+	result.P50Us = took[count/2].Microseconds()
+	result.P99Us = took[count*99/100].Microseconds()
+	return result
 }

@@ -149,7 +149,7 @@ def _as_run(phase: Phase, objects: int) -> Run:
         duration_us=phase.elapsed_us,
         p50_us=phase.p50_us,
         p99_us=phase.p99_us,
-        refused=0,
+        rejected=0,
         broken=phase.watch_faults,
         cpu_us=sum(phase.cpu_us),
     )

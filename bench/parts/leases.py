@@ -83,7 +83,7 @@ def table(results: Mapping[str, Sequence[Leases]]) -> Table:
         ["range over the rounds", *(_spread(each) for each in runs)],
         ["p50, ms", *(_percentile(each, 50.0) for each in runs)],
         ["p99, ms", *(_percentile(each, 99.0) for each in runs)],
-        ["rejected", *(str(sum(run.refused for run in each)) for each in runs)],
+        ["rejected", *(str(sum(run.rejected for run in each)) for each in runs)],
         [
             "responses without the full TTL",
             *(str(sum(run.wrong for run in each)) for each in runs),

@@ -10,7 +10,8 @@ from typing import Final, Protocol
 
 import msgspec
 
-from bench import grpc_load, load, yardsticks
+from bench import baselines, grpc_load, load
+from bench.baselines import PySyncObj, Redis
 from bench.figures import BenchError, Section, Table
 from bench.growth import both, running
 from bench.load import Run, cpu_seconds
@@ -18,7 +19,6 @@ from bench.machine import machine, measured_on
 from bench.parts import Options, say
 from bench.processes import wait_quiet
 from bench.systems import System, ours
-from bench.yardsticks import PySyncObj, Redis
 
 FIRST_PORT: Final = 17_000
 APART: Final = 300
@@ -166,7 +166,7 @@ def _start_one(stack: contextlib.ExitStack, base_dir: Path, quick: bool) -> Grou
         system.fill()
         group.stores += protocol_rows(system, ("JSON",) if quick else ("JSON", "gRPC"))
         group.versions.append(system.version)
-    if yardsticks.redis() is None:
+    if baselines.redis() is None:
         group.missing.append(
             "Redis is not installed (apt-get install redis-server), so it was skipped."
         )
@@ -186,7 +186,7 @@ def _start_three(stack: contextlib.ExitStack, base_dir: Path, quick: bool) -> Gr
     system.fill()
     group = Group(systems=[system], stores=protocol_rows(system, ("JSON",)))
     group.versions.append(system.version)
-    source = yardsticks.pysyncobj()
+    source = baselines.pysyncobj()
     if source is None:
         group.missing.append(
             "PySyncObj is not installed (pip install pysyncobj), so it was skipped."
@@ -204,7 +204,7 @@ def _start_three(stack: contextlib.ExitStack, base_dir: Path, quick: bool) -> Gr
             group.versions.append(store.version)
             group.claims = [
                 [claim.guarantee, store.version, f"`{claim.file}`"]
-                for claim in yardsticks.verified_claims(source)
+                for claim in baselines.verified_claims(source)
             ]
     return group
 

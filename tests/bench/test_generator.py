@@ -25,7 +25,7 @@ def _latency(p99_us: int, count: int = 2_000) -> Latency:
 
 
 def _counts(done: int, **changes: int) -> dict[str, int]:
-    none = dict.fromkeys(("refused", "broken", "unanswered", "overflowed"), 0)
+    none = dict.fromkeys(("rejected", "broken", "in_flight", "overflowed"), 0)
     return {"due": done, "sent": done, "done": done, **none, **changes}
 
 
@@ -82,7 +82,7 @@ def test_parse_accepts_only_result_lines() -> None:
 
 
 def test_scheduled_requests_that_did_not_succeed_are_errors() -> None:
-    run = _puts(8_000, refused=1, broken=2, unanswered=4, overflowed=8)
+    run = _puts(8_000, rejected=1, broken=2, in_flight=4, overflowed=8)
     assert run.errors == 15
     # Renewals that are still in flight at the end are not errors.
     assert _leases(100, wrong=3).errors == 3
@@ -96,7 +96,7 @@ def test_latency_goal_is_the_ratio_of_medians() -> None:
     assert not latency.goal({"kvstore": [_puts(14_100)] * 3, "etcd": theirs}).met
     assert not latency.goal({"kvstore": [_puts(1)]}).met
     # Failed puts are excluded from the percentiles, which then understate the latency.
-    failed = latency.goal({"kvstore": [_puts(1_000, refused=2)], "etcd": theirs})
+    failed = latency.goal({"kvstore": [_puts(1_000, rejected=2)], "etcd": theirs})
     assert not failed.met
     assert failed.found.endswith(", 2 errors")
 

@@ -154,7 +154,7 @@ def test_incomplete_run_does_not_meet_the_memory_goal() -> None:
 
 
 def turns(costs: list[float]) -> list[Turn]:
-    run = Run(requests=10, duration_us=10**6, p50_us=1, p99_us=2, refused=1, broken=0)
+    run = Run(requests=10, duration_us=10**6, p50_us=1, p99_us=2, rejected=1, broken=0)
     return [Turn(run, cost) for cost in costs]
 
 

@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
-from bench import pysyncobj_node, yardsticks
+from bench import baselines, pysyncobj_node
+from bench.baselines import Claim
 from bench.figures import BenchError
-from bench.yardsticks import Claim
 
 CSV = """\
 "test","rps","avg_latency_ms","min_latency_ms","p50_latency_ms","p95_latency_ms","p99_latency_ms",\
@@ -20,16 +20,16 @@ STATS = "# Commandstats\r\ncmdstat_set:calls={},usec=9,usec_per_call=1.0,rejecte
 
 
 def test_redis_benchmark_output_is_parsed() -> None:
-    run = yardsticks.parse_redis(CSV, 40_000)
+    run = baselines.parse_redis(CSV, 40_000)
     assert run is not None
     assert (run.rate, run.p50_us, run.p99_us, run.errors) == (20_000, 1_125, 4_500, 0)
 
 
 def test_rejected_redis_puts_are_detected() -> None:
-    assert yardsticks.sets_done("# Commandstats\r\n") == 0
-    assert yardsticks.sets_done(STATS.format(17, 0, "failed_calls=0")) == 17
+    assert baselines.sets_done("# Commandstats\r\n") == 0
+    assert baselines.sets_done(STATS.format(17, 0, "failed_calls=0")) == 17
     with pytest.raises(BenchError, match="rejected"):
-        yardsticks.sets_done(STATS.format(17, 0, "failed_calls=2"))
+        baselines.sets_done(STATS.format(17, 0, "failed_calls=2"))
 
 
 def test_claim_is_kept_only_while_the_source_supports_it(tmp_path: Path) -> None:
@@ -37,7 +37,7 @@ def test_claim_is_kept_only_while_the_source_supports_it(tmp_path: Path) -> None
     absent = Claim(guarantee="a", file="journal.py", text="fsync", present=False)
     present = Claim(guarantee="b", file="journal.py", text="fsync", present=True)
     lost = Claim(guarantee="c", file="gone.py", text="fsync", present=False)
-    assert yardsticks.verified_claims(tmp_path, [absent, present, lost]) == [present]
+    assert baselines.verified_claims(tmp_path, [absent, present, lost]) == [present]
 
 
 class _Dict:

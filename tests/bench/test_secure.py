@@ -12,8 +12,8 @@ LIGHT = Load("light client beside writers", "put", 512, goal=0.1, light=True)
 
 
 def _result(rate: int, light_p99_ms: int = 0) -> Result:
-    heavy = Run(rate, 1_000_000, 1, 1, refused=0, broken=0, cpu_us=1_000_000)
-    return Result(heavy, Run(100, 1_000_000, 1, light_p99_ms * 1000, refused=0, broken=0))
+    heavy = Run(rate, 1_000_000, 1, 1, rejected=0, broken=0, cpu_us=1_000_000)
+    return Result(heavy, Run(100, 1_000_000, 1, light_p99_ms * 1000, rejected=0, broken=0))
 
 
 RESULTS = {

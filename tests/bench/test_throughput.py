@@ -21,7 +21,7 @@ def _run(rate: int, **changes: int) -> Run:
         duration_us=1_000_000,
         p50_us=1_500,
         p99_us=9_000,
-        refused=0,
+        rejected=0,
         broken=0,
         bytes=rate * 1_000,
         cpu_us=rate * 50,
@@ -34,7 +34,7 @@ RESULTS = {
         "kvstore": [_run(4_000), _run(5_000), _run(9_000)],
         "etcd": [_run(1_100), _run(2_000), _run(1_500)],
     },
-    GET: {"kvstore": [_run(100)], "etcd": [_run(200, refused=50, broken=2)]},
+    GET: {"kvstore": [_run(100)], "etcd": [_run(200, rejected=50, broken=2)]},
 }
 
 
@@ -77,15 +77,15 @@ def test_goal_uses_the_unrounded_ratio() -> None:
 
 
 def test_concurrent_runs_sum_counts_and_use_the_slowest_latency() -> None:
-    result = load.combine([_run(100, p99_us=5), _run(200, refused=1), _run(300, broken=2)])
-    assert (result.requests, result.refused, result.broken, result.bytes) == (600, 1, 2, 600_000)
+    result = load.combine([_run(100, p99_us=5), _run(200, rejected=1), _run(300, broken=2)])
+    assert (result.requests, result.rejected, result.broken, result.bytes) == (600, 1, 2, 600_000)
     assert (result.p50_us, result.p99_us) == (1_500, 9_000)
     assert result.rate == 599
 
 
 def test_acknowledged_but_unapplied_writes_are_detected() -> None:
     load.check(_run(1_000), "put", 64, writes=1_000)
-    load.check(_run(1_000, refused=10), "txn", 64, writes=990)
+    load.check(_run(1_000, rejected=10), "txn", 64, writes=990)
     with pytest.raises(BenchError, match="1000 writes were acknowledged, 999 were applied"):
         load.check(_run(1_000), "txn", 64, writes=999)
 
@@ -98,7 +98,7 @@ def test_reads_without_a_value_are_detected(call: str) -> None:
 
 def test_run_with_only_errors_fails() -> None:
     with pytest.raises(BenchError, match="no request succeeded"):
-        load.check(_run(10, refused=10), "get", 1, writes=0)
+        load.check(_run(10, rejected=10), "get", 1, writes=0)
 
 
 H2LOAD = """
@@ -116,7 +116,7 @@ def test_h2load_output_is_parsed() -> None:
         duration_us=2_010_000,
         p50_us=51,
         p99_us=100,
-        refused=1,
+        rejected=1,
         broken=0,
         bytes=286_720,
     )

@@ -24,7 +24,7 @@ type operation func(context.Context, *clientv3.Client) error
 // outcome has the fields of Run in ../../load.py.
 type outcome struct {
 	Requests   int   `json:"requests"`
-	Rejected   int   `json:"refused"`
+	Rejected   int   `json:"rejected"`
 	Broken     int   `json:"broken"`
 	DurationUs int64 `json:"duration_us"`
 	P50Us      int64 `json:"p50_us"`

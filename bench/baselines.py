@@ -143,7 +143,7 @@ def parse_redis(output: str, puts: int) -> Run | None:
             duration_us=round(puts / float(row["rps"]) * 1e6),
             p50_us=round(float(row["p50_latency_ms"]) * 1e3),
             p99_us=round(float(row["p99_latency_ms"]) * 1e3),
-            refused=0,
+            rejected=0,
             broken=0,
         )
     except (ValueError, KeyError, ZeroDivisionError):
