@@ -24,6 +24,7 @@ from kvstore.errors import KvstoreError
 HERE: Final = Path(__file__).parent
 PAGE: Final = HERE / "RESULTS.md"
 PARTS: Final = {
+    "rest": "REST requests beside etcd and Consul, and 10,000 clients that wait for a change",
     "secure": "throughput and a light client's p99 over gRPC with TLS and authentication",
     "throughput": "requests per second over HTTP/JSON and gRPC, at 1 to 256 connections",
     "relayed": "puts per second with 2 ms between the nodes",
@@ -54,7 +55,8 @@ QUICK_SECONDS: Final = 1
 
 @click.command(
     epilog="Running all parts takes an hour or more, or a few minutes with --quick. "
-    "Requires wrk, h2load and Go, plus Redis for comparison (see .ci/packages.txt)."
+    "Requires wrk, h2load and Go, plus Redis for comparison (see .ci/packages.txt). "
+    "The rest part uses the consul in PATH, or installs it with micromamba or conda."
 )
 @click.argument("parts", nargs=-1, metavar="[PART]...")
 @click.option("--quick", is_flag=True, help="Run a short smoke test and save no results.")

@@ -1,0 +1,56 @@
+-- wrk script that cycles through prepared requests and gives each its own traceparent header.
+-- Usage: wrk -s rest.lua URL -- FILE START CONNECTIONS
+-- FILE has one request per line: the method, the target and the body, separated by tabs.
+-- Responses before START (CLOCK_MONOTONIC, in seconds) are not counted, to exclude TLS handshakes.
+local ffi = require("ffi")
+ffi.cdef("int clock_gettime(int clock, long *time);")
+local CLOCK_MONOTONIC = 1
+
+local heads, tails = {}, {}
+local sent = 0
+local connections, started, worker
+
+local function now()
+  local time = ffi.new("long[2]")
+  ffi.C.clock_gettime(CLOCK_MONOTONIC, time)
+  return tonumber(time[0]) + tonumber(time[1]) / 1e9
+end
+
+function setup(thread)
+  worker = thread
+end
+
+function init(arguments)
+  -- These are global, so that done() can read them from the thread.
+  start, skipped = tonumber(arguments[2]), 0
+  connections = tonumber(arguments[3])
+  wrk.headers["User-Agent"] = "service/1.0"
+  wrk.headers["Accept"] = "*/*"
+  for line in io.lines(arguments[1]) do
+    local method, target, body = line:match("^(.-)\t(.-)\t(.*)$")
+    local text = wrk.format(method, target, nil, body ~= "" and body or nil)
+    heads[#heads + 1], tails[#tails + 1] = text:match("^(.-\r\n)(.*)$")
+  end
+end
+
+function request()
+  sent = sent + 1
+  if not started then
+    started = now() >= start
+    skipped = started and skipped or math.max(sent - connections, 0)
+  end
+  local position = sent % #heads + 1
+  local trace = string.format("traceparent: 00-%016x%016x-%016x-00\r\n", sent, sent * 7919, sent)
+  return heads[position] .. trace .. tails[position]
+end
+
+function done(summary, latency)
+  local errors = summary.errors
+  local requests = math.max(summary.requests - worker:get("skipped"), 0)
+  io.write(string.format(
+    'RESULT {"requests":%d,"duration_us":%d,"p50_us":%d,"p99_us":%d,"rejected":%d,"broken":%d,'
+    .. '"bytes":%.0f}\n',
+    requests, (now() - worker:get("start")) * 1e6, latency:percentile(50), latency:percentile(99),
+    errors.status, errors.connect + errors.read + errors.write + errors.timeout,
+    summary.bytes * requests / math.max(summary.requests, 1)))
+end
