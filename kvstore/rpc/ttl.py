@@ -8,10 +8,9 @@ leaves an empty lease, which simply expires.
 
 import hashlib
 import secrets
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from kvstore.rpc.context import CallContext
-from kvstore.rpc.service import Service
 from kvstore.rpc.waiter import call_async
 from kvstore.types import (
     LeaseGrantRequest,
@@ -19,6 +18,9 @@ from kvstore.types import (
     LeaseKeepAliveRequest,
     LeaseKeepAliveResponse,
 )
+
+if TYPE_CHECKING:
+    from kvstore.rpc.service import Service
 
 _MARK_BITS: Final = 24
 _RANDOM_BITS: Final = 63 - _MARK_BITS
@@ -40,7 +42,7 @@ def _marked(number: int, key: bytes, seconds: int) -> int:
     return number << _MARK_BITS | int.from_bytes(mark)
 
 
-async def renew(service: Service, lease: int, caller: CallContext) -> bool:
+async def renew(service: "Service", lease: int, caller: CallContext) -> bool:
     """Renew a lease, and return whether it still exists.
 
     The leader serves this from memory, without writing to the log.
@@ -54,7 +56,7 @@ async def renew(service: Service, lease: int, caller: CallContext) -> bool:
     return response.TTL > 0
 
 
-async def grant(service: Service, key: bytes, seconds: int, caller: CallContext) -> int:
+async def grant(service: "Service", key: bytes, seconds: int, caller: CallContext) -> int:
     """Grant a lease for a key, and return its ID.
 
     Raises:

@@ -1,9 +1,9 @@
 """``PUT …?ttl=``: keys that expire unless they are written again."""
 
-import asyncio
 import math
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from typing import Final
 
 from kvstore.api.await_reply import await_response, response_to
@@ -14,50 +14,13 @@ from kvstore.api.rest.request import RestRequest, required_key
 from kvstore.api.rest.serialize import revision_of
 from kvstore.errors import ErrorKind, KvError, UnknownOutcomeError
 from kvstore.rpc.context import CallContext
+from kvstore.rpc.interim_renewals import TtlWrite
 from kvstore.rpc.service import Service
 from kvstore.rpc.ttl import grant, is_lease_of, renew
-from kvstore.types import LeaseKeepAliveRequest, LeaseRevokeRequest, RangeRequest, RangeResponse
-
-SLOW_SECONDS: Final = 0.25
-"""A request that takes this long starts to renew its key's lease while it waits."""
+from kvstore.types import LeaseRevokeRequest, RangeRequest, RangeResponse
 
 _DENIED: Final = ErrorKind.PERMISSION_DENIED.error()
 _NO_LEASE: Final = ErrorKind.LEASE_NOT_FOUND.error()
-
-
-class _InterimRenewal:
-    """Renews a key's lease for as long as a request to write that key is delayed.
-
-    The request's read and write wait for this member to apply every earlier command. The leader
-    postpones expiry only for its own delays, and this member may be slower. The key may be stale,
-    so these renewals never affect the response.
-    """
-
-    def __init__(
-        self, service: Service, request: RestRequest, seconds: int, caller: CallContext
-    ) -> None:
-        self._service = service
-        self._request = request
-        self._seconds = seconds
-        self._caller = caller
-        self._timer = asyncio.get_running_loop().call_later(SLOW_SECONDS, self._renew)
-
-    def stop(self) -> None:
-        """Stop renewing."""
-        self._timer.cancel()
-
-    def _renew(self) -> None:
-        self._timer = asyncio.get_running_loop().call_later(self._seconds / 3, self._renew)
-        key = required_key(self._request.path)
-        item = self._service.machine.store.get(key)
-        if (
-            item is not None
-            and is_lease_of(item.lease, key, self._seconds)
-            and _passes(self._request, item.mod_revision)
-        ):
-            # The keep-alive is authorized like any other.
-            request = LeaseKeepAliveRequest(item.lease)
-            self._service.lease_keep_alive(request, self._caller, lambda _: None)
 
 
 async def put_for(
@@ -80,11 +43,12 @@ async def put_for(
     seconds = math.ceil(ttl_seconds)
     # Validate the request before granting a lease.
     keys.put_under(0, request, caller)
-    interim = _InterimRenewal(service, request, seconds, caller)
+    write = TtlWrite(required_key(request.path), seconds, caller, partial(_passes, request))
+    service.interim_renewals.add(write)
     try:
         return await _renew_or_write(service, keys, request, seconds, caller, merge)
     finally:
-        interim.stop()
+        service.interim_renewals.remove(write)
 
 
 async def _renew_or_write(
