@@ -87,7 +87,15 @@ def release(api: ApiServer, source: Path) -> LiveRelease:
     return LiveRelease(api, source)
 
 
-@pytest.mark.parametrize("name", UPGRADES)
+@pytest.mark.parametrize(
+    ("source", "name"),
+    [
+        *(("current", name) for name in UPGRADES),
+        # The previous chart cannot install read replicas.
+        *(("previous", name) for name, it in UPGRADES.items() if "readReplicas" not in it.before),
+    ],
+    indirect=["source"],
+)
 def test_upgrade_is_applied_or_rejected_with_manual_steps(release: LiveRelease, name: str) -> None:
     chart_upgrades.check_upgrade(release, UPGRADES[name])
 
@@ -100,8 +108,11 @@ def test_scaling_down_and_up(release: LiveRelease) -> None:
     chart_upgrades.check_scaling_down_and_up(release)
 
 
-def test_scaling_with_reused_values_restarts_no_member(release: LiveRelease) -> None:
+def test_scaling_with_reused_values_restarts_no_member(release: LiveRelease, source: Path) -> None:
     release.install(f"{ROOT},{BACKUPS}")
+    if source != chart.CHART:
+        # A new chart version has a new pod template, with or without scaling.
+        release.upgrade(DEFAULTS, "--reuse-values")
     before = chart.only(release.objects(), "StatefulSet")["spec"]
     release.upgrade("replicaCount=5", "--reuse-values")
     assert chart.only(release.objects(), "StatefulSet")["spec"] == before | {"replicas": 5}
