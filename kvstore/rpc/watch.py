@@ -98,7 +98,7 @@ class ServiceWatch:
         self._user = ""
         self._user_revision = 0
         self._service: Identity | None = None
-        self._predates_auth = not view.machine.auth.enabled
+        self._predates_auth = not authorizer.is_active
         """Whether the stream has been served without authentication since its last check."""
         self._requests: deque[WatchRequest] = deque()
         self._admitting = False
