@@ -60,7 +60,7 @@ class Goal(msgspec.Struct, frozen=True, kw_only=True):
     """The workload, such as ``put, 64 connections``."""
     wanted: str
     """The target, such as ``at least 4 times etcd``."""
-    found: str
+    result: str
     """The result, readable without the target: ``4.31 times etcd's rate``."""
     met: bool
 

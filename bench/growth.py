@@ -173,7 +173,7 @@ def goal_of_ratio(
 ) -> Goal:
     """Return a goal of at most ``most`` times etcd's value. Without etcd, it is not met."""
     met = theirs is not None and ours_value <= most * theirs
-    return Goal(what=what, wanted=wanted, found=times(ours_value, theirs), met=met)
+    return Goal(what=what, wanted=wanted, result=times(ours_value, theirs), met=met)
 
 
 def section(

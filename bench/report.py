@@ -61,7 +61,7 @@ def _peer(section: Section) -> str:
 
 def _result(section: Section, goal: Goal) -> str:
     """Return a goal's result with the etcd version, since summaries mix several runs."""
-    return re.sub(r"\betcd\b", _peer(section) or "etcd", goal.found)
+    return re.sub(r"\betcd\b", _peer(section) or "etcd", goal.result)
 
 
 def summary(sections: Sequence[Section]) -> list[str]:

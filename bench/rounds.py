@@ -230,7 +230,7 @@ def goals(results: Results[T], names: Sequence[str], where: str = "") -> list[Go
                 Goal(
                     what=where + case.title,
                     wanted=f"at least {case.goal:g} times {names[1]}",
-                    found=f"{reached:.2f} times {names[1]}'s rate",
+                    result=f"{reached:.2f} times {names[1]}'s rate",
                     met=reached >= case.goal,
                 )
             )

@@ -181,19 +181,19 @@ def goals(browsed: BrowseLatencies, quiet_ms: float, busy_ms: float) -> list[Goa
         Goal(
             what="listing the top level of a million keys",
             wanted=f"within {LEVEL_MS_MAX:.0f} ms",
-            found=f"{level:.0f} ms",
+            result=f"{level:.0f} ms",
             met=level <= LEVEL_MS_MAX,
         ),
         Goal(
             what="first match of a search in a million values",
             wanted=f"within {HIT_MS_MAX / 1000:.0f} s",
-            found=f"{hit / 1000:.2f} s",
+            result=f"{hit / 1000:.2f} s",
             met=hit <= HIT_MS_MAX,
         ),
         Goal(
             what="put p99 during browsing",
             wanted=f"at most {P99_RATIO_MAX:g} times the quiet p99",
-            found=f"{ratio:.2f} times the p99 without browsing",
+            result=f"{ratio:.2f} times the p99 without browsing",
             met=ratio <= P99_RATIO_MAX,
         ),
     ]

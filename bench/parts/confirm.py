@@ -76,6 +76,6 @@ def goal(run: Confirm) -> Goal:
     return Goal(
         what=f"a change reaches {run.instances:,} instances and is confirmed",
         wanted=f"within {GOAL_SECONDS:g} s",
-        found=f"{slowest:.2f} s",
+        result=f"{slowest:.2f} s",
         met=slowest <= GOAL_SECONDS,
     )

@@ -317,6 +317,6 @@ def _goal(curve: Curve, by_size: dict[int, list[Turn]], start: int) -> Goal:
     return Goal(
         what=f"CPU time per put, {start:,} to {max(by_size):,} {curve.unit}",
         wanted="at most 1.5 times the baseline",
-        found=summary,
+        result=summary,
         met=growth <= RATIO_MAX,
     )

@@ -226,7 +226,7 @@ def _goals(results: dict[str, list[Failover]]) -> list[Goal]:
         Goal(
             what="writes acknowledged before the leader was killed",
             wanted="none lost",
-            found="none lost" if not lost else f"{lost} lost",
+            result="none lost" if not lost else f"{lost} lost",
             met=not lost,
         ),
     ]

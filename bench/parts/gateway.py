@@ -205,7 +205,7 @@ def goals_of(results: Results, what: str, to_nginx_min: float = TO_NGINX_MIN) ->
 
 
 def _goal(what: str, wanted: str, result: str, *, met: bool) -> Goal:
-    return Goal(what=what, wanted=wanted, found=result, met=met)
+    return Goal(what=what, wanted=wanted, result=result, met=met)
 
 
 @contextlib.contextmanager

@@ -124,7 +124,7 @@ def _goals(restarts: list[Usage], written: list[float], unit: int) -> list[Goal]
         Goal(
             what=what,
             wanted=f"at most {most:g} times {of}",
-            found=f"{ratio:.2f} times {of}",
+            result=f"{ratio:.2f} times {of}",
             met=ratio <= most,
         )
         for what, ratio, most, of in (

@@ -215,7 +215,7 @@ def overall_goals(turns: PhaseResults, first_writes: Mapping[str, Sequence[float
         Goal(
             what=f"Kubernetes: first write after startup, slowest of {len(times)}",
             wanted=f"at most {FIRST_WRITE_MS_MAX:g} ms",
-            found=f"{slowest:.1f} ms",
+            result=f"{slowest:.1f} ms",
             met=slowest <= FIRST_WRITE_MS_MAX,
         ),
     ]

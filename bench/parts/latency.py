@@ -218,7 +218,7 @@ def _figure(by_name: Mapping[str, Sequence[Puts]]) -> Figure:
 def goal(by_name: Mapping[str, Sequence[Puts]]) -> Goal:
     """Compare the p99 with etcd's at one rate. Any kvstore error fails the goal."""
     mine, theirs = by_name["kvstore"], by_name.get("etcd")
-    result = goal_of_ratio(
+    goal = goal_of_ratio(
         f"put, p99 at {GOAL_RATE:,}/s (open loop)",
         f"at most {GOAL_RATIO:g} times etcd's",
         median_ms(mine, 99.0),
@@ -227,5 +227,5 @@ def goal(by_name: Mapping[str, Sequence[Puts]]) -> Goal:
     )
     errors = sum(run.errors for run in mine)
     if not errors:
-        return result
-    return msgspec.structs.replace(result, found=f"{result.found}, {errors} errors", met=False)
+        return goal
+    return msgspec.structs.replace(goal, result=f"{goal.result}, {errors} errors", met=False)

@@ -122,6 +122,6 @@ def goal(results: Mapping[str, Sequence[Leases]]) -> Goal:
     return Goal(
         what=f"lease keep-alives, {LEASES:,} leases, {CONNECTIONS} connections",
         wanted=f"at least {GOAL_RATIO:g} times etcd",
-        found=summary + (f", {errors} errors" if errors else ""),
+        result=summary + (f", {errors} errors" if errors else ""),
         met=ratio is not None and ratio >= GOAL_RATIO and not errors,
     )

@@ -207,6 +207,6 @@ def _goal(kind: str, by_size: dict[int, list[float]]) -> Goal:
     return Goal(
         what=f"a page of {PAGE_KEYS} at the {KINDS[kind]}, {smallest:,} to {largest:,} keys",
         wanted=f"at most {RATIO_MAX} times as long",
-        found=f"{growth:.2f} times as long",
+        result=f"{growth:.2f} times as long",
         met=growth <= RATIO_MAX,
     )

@@ -307,7 +307,7 @@ def _goals(results: dict[str, MemoryRun], keys: int) -> list[Goal]:
         Goal(
             what=f"{size}: memory per key",
             wanted="under 700 bytes",
-            found=f"{per_key:,.0f} bytes",
+            result=f"{per_key:,.0f} bytes",
             met=per_key < KEY_BYTES_MAX,
         ),
         goal_of_ratio(
@@ -320,19 +320,19 @@ def _goals(results: dict[str, MemoryRun], keys: int) -> list[Goal]:
         Goal(
             what=f"{size}: restart to ready",
             wanted="within 5 s",
-            found=f"{ready:.2f} s",
+            result=f"{ready:.2f} s",
             met=ready <= READY_SECONDS_MAX,
         ),
         Goal(
             what=f"{size}: longest stall during snapshot and compaction",
             wanted="at most 10 ms",
-            found=f"{stall * 1000:.1f} ms, measured externally",
+            result=f"{stall * 1000:.1f} ms, measured externally",
             met=stall <= STALL_SECONDS_MAX,
         ),
         Goal(
             what=f"{size}: typical p99 of puts during snapshot and compaction",
             wanted="at most 2 times the quiet p99",
-            found=f"{busy / quiet:.2f} times the quiet p99",
+            result=f"{busy / quiet:.2f} times the quiet p99",
             met=busy <= P99_RATIO_MAX * quiet,
         ),
     ]

@@ -175,6 +175,6 @@ def goal(unwatched: Sequence[Turn], watched: Sequence[Turn]) -> Goal:
     return Goal(
         what=f"the leader's CPU per put with {watched[0].run.watchers:,} watchers on two replicas",
         wanted=f"at most {GOAL_RATIO:g} times that without watchers",
-        found=f"{ratio:.2f} times",
+        result=f"{ratio:.2f} times",
         met=ratio <= GOAL_RATIO and not any(turn.faults for turn in watched),
     )

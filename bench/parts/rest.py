@@ -263,13 +263,13 @@ def waiting_goals(waits: Mapping[str, Sequence[Notification]], clients: int) -> 
             Goal(
                 what=f"{PLAIN}notifying {clients:,} clients, {title}",
                 wanted=f"at most {NOTIFY_SECONDS_GOAL:g} s",
-                found=f"{seconds:.2f} s",
+                result=f"{seconds:.2f} s",
                 met=seconds <= NOTIFY_SECONDS_GOAL,
             ),
             Goal(
                 what=f"{PLAIN}memory per waiting client, {title}",
                 wanted=f"at most {CLIENT_BYTES_GOAL / 1e3:g} KB",
-                found=f"{size / 1e3:.1f} KB",
+                result=f"{size / 1e3:.1f} KB",
                 met=size <= CLIENT_BYTES_GOAL,
             ),
         ]

@@ -258,6 +258,6 @@ def _goal(mine: RevisionRun, wanted: int) -> Goal:
     return Goal(
         what=f"{wanted:,} revisions with automatic compaction: memory growth",
         wanted="grows under 2 % over the last third",
-        found=f"{mine.growth * 100:+.1f} %{rest}",
+        result=f"{mine.growth * 100:+.1f} %{rest}",
         met=complete and mine.growth < GROWTH_MAX,
     )

@@ -189,7 +189,7 @@ def goals(results: Results, names: Sequence[str]) -> list[Goal]:
         Goal(
             what=f"{WHERE}p99 of a {load.title}",
             wanted=f"at most {load.goal:g} times etcd's",
-            found=f"{_p99_ratio(by_name):.2f} times etcd's",
+            result=f"{_p99_ratio(by_name):.2f} times etcd's",
             met=_p99_ratio(by_name) <= load.goal,
         )
         for load, by_name in results.items()

@@ -108,4 +108,4 @@ def _spread(values: Sequence[float]) -> str:
 
 def _goal(what: str, timings: dict[str, list[float]], most: float) -> Goal:
     median = statistics.median(timings["kvstore"])
-    return Goal(what=what, wanted=f"under {most} s", found=f"{median:.2f} s", met=median < most)
+    return Goal(what=what, wanted=f"under {most} s", result=f"{median:.2f} s", met=median < most)

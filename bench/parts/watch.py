@@ -293,8 +293,8 @@ def goals(results: Results) -> list[Goal]:
             ),
         ):
             if faults:
-                summary = f"{goal.found}, {faults} faults"
-                rate_goals.append(msgspec.structs.replace(goal, found=summary, met=False))
+                summary = f"{goal.result}, {faults} faults"
+                rate_goals.append(msgspec.structs.replace(goal, result=summary, met=False))
             else:
                 rate_goals.append(goal)
     return rate_goals
@@ -311,6 +311,6 @@ def _goal_of_events(
     return Goal(
         what=where + "events/s",
         wanted=f"at least {EVENTS_RATIO:g} times etcd, or all delivered",
-        found=summary,
+        result=summary,
         met=complete or (other is not None and ours_rate >= EVENTS_RATIO * other),
     )

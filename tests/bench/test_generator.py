@@ -92,13 +92,13 @@ def test_latency_goal_is_the_ratio_of_medians() -> None:
     theirs = [_puts(10_000), _puts(20_000), _puts(90_000)]
     met = latency.goal({"kvstore": [_puts(14_000)] * 3, "etcd": theirs})
     assert met.met
-    assert met.found == "0.70 times etcd's"
+    assert met.result == "0.70 times etcd's"
     assert not latency.goal({"kvstore": [_puts(14_100)] * 3, "etcd": theirs}).met
     assert not latency.goal({"kvstore": [_puts(1)]}).met
     # Failed puts are excluded from the percentiles, which then understate the latency.
     failed = latency.goal({"kvstore": [_puts(1_000, rejected=2)], "etcd": theirs})
     assert not failed.met
-    assert failed.found.endswith(", 2 errors")
+    assert failed.result.endswith(", 2 errors")
 
 
 def test_delivering_every_event_meets_the_goal() -> None:
@@ -106,7 +106,7 @@ def test_delivering_every_event_meets_the_goal() -> None:
     results = {100: {"kvstore": all_of_it, "etcd": all_of_it}}
     events, cpu, delay = watch.goals(results)
     assert (events.met, cpu.met, delay.met) == (True, False, True)
-    assert events.found == "1.00 times etcd's, all delivered"
+    assert events.result == "1.00 times etcd's, all delivered"
     assert watch.remarks(results, 0) == ["At 100 puts/s kvstore and etcd kept up in all rounds."]
 
 
@@ -119,7 +119,7 @@ def test_watch_goals_are_ratios_and_any_fault_fails_them() -> None:
     lost = [_turn(events=80_000, cpu_us=900_000, p99_us=8_000, missing=1)]
     goals = watch.goals({1_000: {"kvstore": lost, "etcd": theirs}})
     assert not any(goal.met for goal in goals)
-    assert all(goal.found.endswith(", 1 faults") for goal in goals)
+    assert all(goal.result.endswith(", 1 faults") for goal in goals)
     assert not any(goal.met for goal in watch.goals({1_000: {"kvstore": mine}}))
 
 
@@ -129,7 +129,7 @@ def test_lease_goal_counts_wrong_responses() -> None:
     assert {len(row) for row in leases.table(results).rows} == {3}
     wrong = leases.goal({**results, "kvstore": [_leases(40_000, wrong=1)]})
     assert not wrong.met
-    assert wrong.found == "4.00 times etcd's, 1 errors"
+    assert wrong.result == "4.00 times etcd's, 1 errors"
     assert not leases.goal({"kvstore": [_leases(30_000)]}).met
 
 

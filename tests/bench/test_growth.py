@@ -69,7 +69,7 @@ def test_final_outlier_counts_only_partly_as_growth() -> None:
 
 def test_goal_is_not_met_without_etcd() -> None:
     goal = growth.goal_of_ratio("memory", "at most twice", 1.0, None, 2.0)
-    assert (goal.met, goal.found) == (False, "no etcd to compare with")
+    assert (goal.met, goal.result) == (False, "no etcd to compare with")
     assert growth.goal_of_ratio("memory", "at most twice", 4.0, 2.0, 2.0).met
     assert not growth.goal_of_ratio("memory", "at most twice", 4.1, 2.0, 2.0).met
 
@@ -119,7 +119,7 @@ def memory_run(filled: int, restarted: int, ready: float) -> MemoryRun:
 def test_memory_goals_use_the_worse_measurement() -> None:
     result = {"kvstore": memory_run(500, 700, 4.0), "etcd": memory_run(400, 300, 1.5)}
     goals = memory._goals(result, 1_000_000)
-    assert [goal.found for goal in goals] == [
+    assert [goal.result for goal in goals] == [
         "2.33 times etcd's",
         "650 bytes",
         "2.67 times etcd's",
@@ -146,7 +146,7 @@ def test_incomplete_run_does_not_meet_the_memory_goal() -> None:
     assert revisions._goal(revision_run(3_000, flat), 3_000).met
     cut = revisions._goal(revision_run(1_500, flat), 3_000)
     assert not cut.met
-    assert cut.found == "+0.0 %, after only 1,500"
+    assert cut.result == "+0.0 %, after only 1,500"
     rising = revisions._goal(
         revision_run(3_000, [10**8 + number * 10**6 for number in range(30)]), 3_000
     )
@@ -161,13 +161,13 @@ def turns(costs: list[float]) -> list[Turn]:
 def test_curve_is_compared_with_its_baseline() -> None:
     by_size = {10: turns([20, 21, 90]), 100: turns([30, 30, 1]), 1_000: turns([25])}
     goal = curves._goal(CURVES[0], by_size, 10)
-    assert (goal.found, goal.met) == ("1.43 times the baseline at 100", True)
+    assert (goal.result, goal.met) == ("1.43 times the baseline at 100", True)
 
 
 def test_points_below_the_baseline_are_shown_but_not_judged() -> None:
     by_size = {1: turns([80]), 64: turns([20]), 512: turns([19]), 5_000: turns([40])}
     goal = curves._goal(CURVES[-1], by_size, 64)
-    assert (goal.found, goal.met) == ("2.00 times the baseline at 5,000; 4.00 times at 1", False)
+    assert (goal.result, goal.met) == ("2.00 times the baseline at 5,000; 4.00 times at 1", False)
 
 
 def test_lost_write_fails_the_failover_goal() -> None:
@@ -176,7 +176,7 @@ def test_lost_write_fails_the_failover_goal() -> None:
     assert all(goal.met for goal in failover._goals({"kvstore": kept, "etcd": theirs}))
     lost = [*kept, Failover(seconds=3.5, kept=False)]
     goals = failover._goals({"kvstore": lost, "etcd": theirs})
-    assert [(goal.met, goal.found) for goal in goals] == [
+    assert [(goal.met, goal.result) for goal in goals] == [
         (False, "1.25 times etcd's"),
         (False, "1 lost"),
     ]

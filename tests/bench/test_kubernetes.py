@@ -53,8 +53,8 @@ def test_goals_use_median_cpu_and_slowest_first_write() -> None:
         "etcd": [_phases(1, cpu_us=100)] * 3,
     }
     cpu, first = kubernetes.overall_goals(turns, {"kvstore": [5.0, 21.0], "etcd": [1.0, 1.0]})
-    assert (cpu.found, cpu.met) == ("0.90 times etcd's", True)
-    assert (first.found, first.met) == ("21.0 ms", False)
+    assert (cpu.result, cpu.met) == ("0.90 times etcd's", True)
+    assert (first.result, first.met) == ("21.0 ms", False)
     alone, _ = kubernetes.overall_goals({"kvstore": turns["kvstore"]}, {"kvstore": [5.0]})
     assert not alone.met
 

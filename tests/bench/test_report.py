@@ -22,7 +22,7 @@ def test_saved_section_renders_with_results_first_and_targets_last(tmp_path) -> 
         measured_on="2026-12-01",
         machine=["- a processor"],
         tables=[Table(header=["a | b", "c"], rows=[["x", "1"]])],
-        goals=[Goal(what="get", wanted="at least 6 times", found="5.99 times", met=False)],
+        goals=[Goal(what="get", wanted="at least 6 times", result="5.99 times", met=False)],
     )
     save(section, tmp_path)
     assert load("watch", tmp_path) == section
@@ -34,7 +34,7 @@ def test_saved_section_renders_with_results_first_and_targets_last(tmp_path) -> 
 
 def test_results_name_their_etcd_and_older_versions_are_flagged() -> None:
     def section(title: str, versions: str) -> Section:
-        goal = Goal(what="get", wanted="2", found="3 times etcd's", met=True)
+        goal = Goal(what="get", wanted="2", result="3 times etcd's", met=True)
         return Section(
             part="", title=title, text="", measured_on=versions, machine=[], tables=[], goals=[goal]
         )

@@ -41,7 +41,7 @@ def test_one_get_is_compared_with_both_consul_reads() -> None:
     runs = {(name, call): [_run(100)] for name, calls in rest_load.CALLS.items() for call in calls}
     runs |= {("kvstore", "get"): [_run(300)], ("Consul", "get"): [_run(400)]}
     goals = rounds.goals(rest.paired(runs, "Consul"), ("kvstore", "Consul"))
-    assert [(goal.found, goal.met) for goal in goals[:2]] == [
+    assert [(goal.result, goal.met) for goal in goals[:2]] == [
         ("0.75 times Consul's rate", False),
         ("3.00 times Consul's rate", True),
     ]
@@ -55,7 +55,7 @@ def test_waiting_goals_use_the_slowest_change_and_the_first_memory_sample() -> N
         for seconds, size in ((1.0, 30_000), (2.5, 80_000), (1.5, 80_000))
     ]
     goals = rest.waiting_goals({"poll": changes}, 10_000)
-    assert [(goal.found, goal.met) for goal in goals] == [("2.50 s", False), ("30.0 KB", True)]
+    assert [(goal.result, goal.met) for goal in goals] == [("2.50 s", False), ("30.0 KB", True)]
     table = rest.waiting_table({"poll": changes}, 10_000)
     assert table.rows == [["poll", "1.50", "2.50", "100", "30.0", "90.0"]]
 

@@ -26,7 +26,7 @@ RESULTS = {
 
 
 def test_rates_must_be_high_and_latencies_low() -> None:
-    assert [(goal.found, goal.met) for goal in secure.goals(RESULTS, NAMES)] == [
+    assert [(goal.result, goal.met) for goal in secure.goals(RESULTS, NAMES)] == [
         ("2.40 times etcd's rate", False),
         ("0.09 times etcd's", True),
     ]

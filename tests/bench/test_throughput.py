@@ -67,9 +67,9 @@ def test_single_system_has_no_ratio_or_goal() -> None:
 def test_goal_uses_the_unrounded_ratio() -> None:
     (missed,) = rounds.goals(RESULTS, NAMES, "far: ")
     assert (missed.what, missed.wanted) == ("far: put, 64 connections", "at least 4 times etcd")
-    assert (missed.found, missed.met) == ("3.64 times etcd's rate", False)
+    assert (missed.result, missed.met) == ("3.64 times etcd's rate", False)
     almost = {PUT: {"kvstore": [_run(39_999)], "etcd": [_run(10_000)]}}
-    assert [(goal.found, goal.met) for goal in rounds.goals(almost, NAMES)] == [
+    assert [(goal.result, goal.met) for goal in rounds.goals(almost, NAMES)] == [
         ("4.00 times etcd's rate", False)
     ]
     reached = {PUT: {"kvstore": [_run(40_000)], "etcd": [_run(10_000)]}}
