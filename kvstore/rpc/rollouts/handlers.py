@@ -3,17 +3,18 @@
 from collections.abc import Callable, Sequence
 
 from kvstore import types as t
-from kvstore.errors import ErrorKind
-from kvstore.rpc.context import CallContext, Reply
+from kvstore.errors import KvError
+from kvstore.rpc.context import CallContext, Reply, nothing
 from kvstore.rpc.kv import KvHandlers
 from kvstore.rpc.policies import PolicyHandlers
 from kvstore.rpc.rollouts.access import SystemAccess
 from kvstore.rpc.rollouts.control import RolloutControl
+from kvstore.rpc.rollouts.poll import ViewPoll
 from kvstore.rpc.rollouts.records import StoredRollout
 from kvstore.rpc.rollouts.reports import Reports
 from kvstore.rpc.rollouts.snapshot import Changes
 from kvstore.rpc.rollouts.views import ConfigViews
-from kvstore.rpc.waiter import CancellableWait, Tasks
+from kvstore.rpc.waiter import Tasks
 from kvstore.rpc.watch import WatchHandlers
 from kvstore.watch.hub import WatchHub
 
@@ -45,9 +46,13 @@ class RolloutHandlers:
         Returns:
             A callback to call if the client disconnects first, which cancels the wait.
         """
-        wait = CancellableWait()
-        self._tasks.start(self._views.view(request, caller, wait), reply)
-        return lambda: wait.end(ErrorKind.CANCELED.error())
+        try:
+            poll = ViewPoll(self._views, request, caller, reply)
+        except KvError as error:
+            reply(error)
+            return nothing
+        poll.start()
+        return poll.cancel
 
     def config_report(
         self,
