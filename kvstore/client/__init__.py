@@ -41,6 +41,8 @@ from kvstore.client.search import AsyncSearchResults, SearchResult, SearchResult
 from kvstore.client.settings.live import AsyncLiveSettings, LiveSettings
 from kvstore.client.store import Store
 from kvstore.client.transport.attribution import attributed
+from kvstore.client.transport.pool import Endpoint
+from kvstore.client.transport.retry import is_transient
 from kvstore.client.transport.tls import Tls
 from kvstore.client.watch.changes import AsyncChanges, Changes
 from kvstore.client.watch.watcher import ClusterChangedError
@@ -78,6 +80,7 @@ __all__ = [
     "Conflict",
     "ConflictError",
     "DoubleBarrier",
+    "Endpoint",
     "ErrorKind",
     "Hit",
     "Hits",
@@ -117,6 +120,7 @@ __all__ = [
     "aconnect",
     "attributed",
     "connect",
+    "is_transient",
     "op",
     "prefix_end",
 ]

@@ -6,14 +6,14 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from kvstore.client.transport import json_codec
 from kvstore.client.transport.json_codec import Data, as_bytes
 from kvstore.client.transport.retry import error_for
 from kvstore.client.transport.sync import Endpoint, Transport
+from kvstore.client.transport.sync_bridge import run
 from kvstore.errors import Code, KvError
-from kvstore.types import OPEN_END, Record
+from kvstore.types import OPEN_END
+from kvstore.types.rows import RequestT, ResponseT, Rpc
 
-R = TypeVar("R", bound=Record)
 S = TypeVar("S", bound=msgspec.Struct)
 
 
@@ -34,17 +34,22 @@ class ClientMethods:
     def __init__(self, transport: Transport) -> None:
         self.transport = transport
 
-    def _read(
-        self, path: str, request: Record, response: type[R], *, only: Endpoint | None = None
-    ) -> R:
-        body = self.transport.call(path, json_codec.encode(request), safe=True, only=only)
-        return json_codec.decode(response, body)
+    def call(
+        self, row: Rpc[RequestT, ResponseT], request: RequestT, endpoint: Endpoint | None = None
+    ) -> ResponseT:
+        """Make any unary call in ``kvstore.types.calls``, and retry it as its row allows.
 
-    def _write(
-        self, path: str, request: Record, response: type[R], *, only: Endpoint | None = None
-    ) -> R:
-        body = self.transport.call(path, json_codec.encode(request), safe=False, only=only)
-        return json_codec.decode(response, body)
+        Args:
+            row: The RPC, such as ``calls.RANGE``.
+            request: Its request message.
+            endpoint: One of ``transport.endpoints``, to use without failover.
+
+        Raises:
+            ValueError: The RPC is a stream.
+        """
+        if row.shape.is_stream:
+            raise ValueError(f"{row.rpc} is a stream; use the client's method for it")
+        return run(self.transport.invoke(row, request, only=endpoint))
 
 
 def parse_stream_line(line: bytes) -> Any:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Sequence
 from datetime import UTC, datetime, timedelta
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import msgspec
 
@@ -13,16 +13,10 @@ import kvstore.types as t
 from kvstore.client.base import ClientMethods, record
 from kvstore.client.models import Item
 from kvstore.client.search import SearchResults
-from kvstore.client.transport import json_codec
 from kvstore.client.transport.base import Failover
 from kvstore.client.transport.json_codec import Data, as_bytes
 from kvstore.client.transport.sync_bridge import AsyncIteratorBase, BlockingIterator
-
-R = TypeVar("R", bound=t.Record)
-
-CHILDREN: Final = "/v3/kv/children"
-HISTORY: Final = "/v3/kv/history"
-REVISIONS: Final = "/v3/kv/revisions"
+from kvstore.types import calls
 
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _MILLISECOND: Final = timedelta(milliseconds=1)
@@ -66,7 +60,7 @@ class BrowsingMethods(ClientMethods):
             serializable=serializable,
             reveal=reveal,
         )
-        return self._read(CHILDREN, request, t.ChildrenResponse)
+        return self.call(calls.CHILDREN, request)
 
     def history(
         self,
@@ -89,7 +83,7 @@ class BrowsingMethods(ClientMethods):
             serializable=serializable,
             reveal=reveal,
         )
-        return self._read(HISTORY, request, t.HistoryResponse)
+        return self.call(calls.HISTORY, request)
 
     def revisions(
         self,
@@ -109,7 +103,7 @@ class BrowsingMethods(ClientMethods):
         request = t.RevisionsRequest(
             milliseconds(time), revision, serializable, list(revisions), changes, reveal
         )
-        return self._read(REVISIONS, request, t.RevisionsResponse)
+        return self.call(calls.REVISIONS, request)
 
     def search(
         self,
@@ -215,16 +209,10 @@ class Revisions(msgspec.Struct, frozen=True, gc=False):
         return self.asked
 
 
-async def _call(transport: Failover[Any], path: str, request: t.Record, response: type[R]) -> R:
-    return json_codec.decode(
-        response, await transport.request(path, json_codec.encode(request), safe=True)
-    )
-
-
 async def read_revisions(transport: Failover[Any], time: datetime | None) -> Revisions:
     """Implement ``Store.revisions``."""
     request = t.RevisionsRequest(milliseconds(time))
-    response = await _call(transport, REVISIONS, request, t.RevisionsResponse)
+    response = await transport.invoke(calls.REVISIONS, request)
     assert response.current is not None, "response has no current revision"
     assert response.oldest is not None, "response has no oldest revision"
     at_time = None if response.asked is None else _revision_time(response.asked)
@@ -238,7 +226,7 @@ async def read_history(
     request = t.HistoryRequest(as_bytes("key", key), reveal=reveal)
     versions: list[KeyVersion] = []
     while True:
-        page = await _call(transport, HISTORY, request, t.HistoryResponse)
+        page = await transport.invoke(calls.HISTORY, request)
         versions += [_key_version(request.key, version) for version in page.versions]
         if not page.more or not page.versions:
             return versions
@@ -262,7 +250,7 @@ class BaseChildren:
 
     async def _next(self) -> Child | None:
         while not self._buffer and not self._is_read:
-            page = await _call(self._transport, CHILDREN, self._request, t.ChildrenResponse)
+            page = await self._transport.invoke(calls.CHILDREN, self._request)
             self.revision = self._request.revision = page.revision
             self._request.from_name = page.next_name
             self._is_read = not page.next_name

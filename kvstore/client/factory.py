@@ -6,7 +6,7 @@ import logging
 import os
 import ssl
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 from kvstore.client.async_store import AsyncStore
 from kvstore.client.config import (
@@ -88,6 +88,18 @@ def aconnect(
 
     options = _resolve(endpoints, user, password, token, token_file, tls, timeout, config)
     return AsyncStore(AsyncTransport(*options, clock=since_boot))
+
+
+def async_store_factory(transport: Transport) -> Callable[[], AsyncStore]:
+    """Return a function that creates asyncio clients with exactly this transport's settings."""
+    from kvstore.client.transport.aio import AsyncTransport
+
+    login = transport.login.arguments() if transport.login else {}
+    urls = [endpoint.url for endpoint in transport.endpoints]
+    timeout, tls = transport.timeout_seconds, transport.tls
+    return lambda: AsyncStore(
+        AsyncTransport(urls, timeout, credentials(**login), tls, clock=since_boot)
+    )
 
 
 def _resolve(

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 import kvstore.types as t
 from kvstore.client.lease import BaseLease
@@ -16,11 +16,9 @@ from kvstore.client.models import (
     range_of,
     recipe_name,
 )
-from kvstore.client.transport import json_codec
 from kvstore.client.transport.base import Failover
 from kvstore.client.transport.json_codec import Data, as_bytes
-
-R = TypeVar("R", bound=t.Record)
+from kvstore.types import calls
 
 
 class KeyOperations:
@@ -29,14 +27,10 @@ class KeyOperations:
     def __init__(self, transport: Failover[Any]) -> None:
         self._transport = transport
 
-    async def _call(self, path: str, request: t.Record, response: type[R], *, safe: bool) -> R:
-        body = await self._transport.request(path, json_codec.encode(request), safe=safe)
-        return json_codec.decode(response, body)
-
     async def get(self, key: Data, revision: int = 0) -> Item | None:
         """Read a key."""
         request = t.RangeRequest(key=as_bytes("key", key), revision=revision)
-        response = await self._call("/v3/kv/range", request, t.RangeResponse, safe=True)
+        response = await self._transport.invoke(calls.RANGE, request)
         return item_of(response.kvs[0]) if response.kvs else None
 
     async def put(
@@ -47,7 +41,8 @@ class KeyOperations:
         lease_id = 0 if lease is None else lease.checked_id()
         request = t.PutRequest(key=name, value=as_bytes("value", value), lease=lease_id)
         if if_revision is None:
-            return _revision(await self._call("/v3/kv/put", request, t.PutResponse, safe=False))
+            response = await self._transport.invoke(calls.PUT, request)
+            return _revision(response)
         return _revision(await self._write_if(name, if_revision, t.RequestOp(request_put=request)))
 
     async def delete(self, key: Data, if_revision: int | None) -> bool:
@@ -55,8 +50,7 @@ class KeyOperations:
         name = as_bytes("key", key)
         request = t.DeleteRangeRequest(key=name)
         if if_revision is None:
-            path = "/v3/kv/deleterange"
-            return (await self._call(path, request, t.DeleteRangeResponse, safe=False)).deleted > 0
+            return (await self._transport.invoke(calls.DELETE_RANGE, request)).deleted > 0
         await self._write_if(name, if_revision, t.RequestOp(request_delete_range=request))
         return if_revision > 0
 
@@ -66,8 +60,7 @@ class KeyOperations:
             raise ValueError("an empty prefix would delete every key")
         start, end = range_of(prefix)
         request = t.DeleteRangeRequest(key=start, range_end=end)
-        path = "/v3/kv/deleterange"
-        return (await self._call(path, request, t.DeleteRangeResponse, safe=False)).deleted
+        return (await self._transport.invoke(calls.DELETE_RANGE, request)).deleted
 
     async def update(self, key: Data, change: Callable[[Item | None], Data]) -> Item:
         """Update a value with compare-and-swap, retrying on conflict."""
@@ -100,7 +93,7 @@ class KeyOperations:
             sort_order=t.SortOrder.ASCEND,
             sort_target=t.SortTarget.CREATE,
         )
-        response = await self._call("/v3/kv/range", request, t.RangeResponse, safe=True)
+        response = await self._transport.invoke(calls.RANGE, request)
         return item_of(response.kvs[0]) if response.kvs else None
 
     async def txn(
@@ -109,11 +102,11 @@ class KeyOperations:
         then: Sequence[t.RequestOp],
         otherwise: Sequence[t.RequestOp] = (),
         *,
-        safe: bool = False,
+        idempotent: bool = False,
     ) -> TxnResult:
-        """Run a transaction. Set ``safe`` if it is idempotent, so that it may be retried."""
+        """Run a transaction. Set ``idempotent`` if it may be retried after an unknown outcome."""
         request = t.TxnRequest(compare=list(when), success=list(then), failure=list(otherwise))
-        response = await self._call("/v3/kv/txn", request, t.TxnResponse, safe=safe)
+        response = await self._transport.invoke(calls.TXN, request, idempotent=idempotent)
         ranges = [each.response_range for each in response.responses if each.response_range]
         items = [item_of(each.kvs[0]) if each.kvs else None for each in ranges]
         return TxnResult(response.succeeded, _revision(response), items)
@@ -124,7 +117,7 @@ class KeyOperations:
             success=[write],
             failure=[t.RequestOp(request_range=t.RangeRequest(key=key))],
         )
-        response = await self._call("/v3/kv/txn", request, t.TxnResponse, safe=False)
+        response = await self._transport.invoke(calls.TXN, request)
         if not response.succeeded:
             result = response.responses[0].response_range
             current = item_of(result.kvs[0]) if result is not None and result.kvs else None

@@ -9,13 +9,13 @@ from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
 import kvstore.types as t
-from kvstore.client.rpc.lease import parse_keep_alive
-from kvstore.client.transport import json_codec
+from kvstore.client.rpc.lease import keep_alive
 from kvstore.client.transport.base import Failover, Rest
 from kvstore.client.transport.sync_bridge import AsyncScope, BlockingScope, run_callback
 from kvstore.client.watch.status import FollowStatus
 from kvstore.client.watch.wait import wait_event, wait_quorum
 from kvstore.errors import Code, ErrorKind, KvError
+from kvstore.types import calls
 
 TTL_SECONDS: Final = 10
 RENEWALS_PER_TTL: Final = 3
@@ -127,18 +127,20 @@ class BaseLease:
     async def _grant(self) -> tuple[float, t.LeaseGrantResponse]:
         """Request a lease, and return the send time and the response."""
         sent = self._transport.clock()
-        request = json_codec.encode(t.LeaseGrantRequest(TTL=self.ttl))
-        response = await self._transport.request("/v3/lease/grant", request, safe=True)
-        return sent, json_codec.decode(t.LeaseGrantResponse, response)
+        request = t.LeaseGrantRequest(TTL=self.ttl)
+        # A lease that was granted twice has no keys, and expires.
+        return sent, await self._transport.invoke(calls.LEASE_GRANT, request, idempotent=True)
 
     async def _revoke(self) -> None:
         if not self.id or self._forks != self._transport.forks:
             return
-        request = json_codec.encode(t.LeaseRevokeRequest(ID=self.id))
+        request = t.LeaseRevokeRequest(ID=self.id)
         # The lease expires after its TTL anyway, so there is no point in trying for longer.
         seconds = min(self.ttl, self._transport.timeout_seconds)
         with contextlib.suppress(KvError):
-            await self._transport.request("/v3/lease/revoke", request, safe=True, seconds=seconds)
+            await self._transport.invoke(
+                calls.LEASE_REVOKE, request, idempotent=True, seconds=seconds
+            )
 
     def _renewed(self, sent: float, ttl: int) -> None:
         self.ttl = ttl
@@ -218,11 +220,7 @@ class BaseLease:
 
     async def _renew(self, seconds: float) -> int:
         """Renew the lease once and return its new TTL."""
-        request = json_codec.encode(t.LeaseKeepAliveRequest(ID=self.id))
-        response = await self._transport.request(
-            "/v3/lease/keepalive", request, safe=True, seconds=seconds
-        )
-        return parse_keep_alive(response).TTL
+        return (await keep_alive(self._transport, self.id, seconds)).TTL
 
 
 class Lease(BaseLease, BlockingScope):

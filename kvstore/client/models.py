@@ -12,7 +12,7 @@ from kvstore.client.transport import json_codec
 from kvstore.client.transport.base import Failover
 from kvstore.client.transport.json_codec import as_bytes
 from kvstore.errors import Code, ErrorKind, KvError
-from kvstore.types import Event, KeyValue, RangeRequest, RangeResponse
+from kvstore.types import Event, KeyValue, RangeRequest, calls
 
 T = TypeVar("T")
 
@@ -212,15 +212,12 @@ class Pages:
             key=self._start, range_end=self._end, limit=self._limit, revision=self.revision
         )
         try:
-            response = await self._transport.request(
-                "/v3/kv/range", json_codec.encode(request), safe=True
-            )
+            page = await self._transport.invoke(calls.RANGE, request)
         except KvError as error:
             if error != ErrorKind.RESPONSE_TOO_LARGE.error() or self._limit == 1:
                 raise
             self._limit = max(self._limit // 10, 1)
             return
-        page = json_codec.decode(RangeResponse, response)
         assert page.header is not None, "response has no header"
         self.revision = self.revision or page.header.revision
         self.cluster_id = self.cluster_id or page.header.cluster_id

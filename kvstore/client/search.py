@@ -21,9 +21,8 @@ from kvstore.client.transport.sync_bridge import (
     BlockingScope,
 )
 from kvstore.errors import Code, KvError
-from kvstore.types import SearchPlace, SearchRequest, SearchResponse
+from kvstore.types import SearchPlace, SearchRequest, SearchResponse, calls
 
-PATH: Final = "/v3/kv/search"
 LINE_BYTES_MAX: Final = 64 * 1024 * 1024
 
 
@@ -176,7 +175,7 @@ class BaseSearch:
         connection: Connection = await self._transport.dial(endpoint, seconds)
         try:
             connection.allow(seconds)
-            await connection.send(PATH, self._body, headers(token))
+            await connection.send(json_codec.path_of(calls.SEARCH), self._body, headers(token))
             status = await connection.status()
             response = b"" if status == http.HTTPStatus.OK else await connection.read()
         except OSError as error:

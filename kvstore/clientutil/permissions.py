@@ -6,9 +6,7 @@ from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
 from kvstore.client import Client, prefix_end
-from kvstore.client.kv import KeyOperations
-from kvstore.client.transport.base import Failover
-from kvstore.client.transport.sync_bridge import run
+from kvstore.client.lowlevel import Failover, KeyOperations, run
 from kvstore.clientutil.quoting import escape_bytes
 from kvstore.errors import ErrorKind, KvError
 from kvstore.types import OPEN_END, DeleteRangeRequest, RequestOp
@@ -44,7 +42,7 @@ def check_deletable(transport: Failover[Any], requests: Sequence[DeleteRangeRequ
 def _check_batch(transport: Failover[Any], requests: Sequence[DeleteRangeRequest]) -> None:
     operations = [RequestOp(request_delete_range=request) for request in requests]
     try:
-        run(KeyOperations(transport).txn((), (), operations, safe=True))
+        run(KeyOperations(transport).txn((), (), operations, idempotent=True))
     except KvError as error:
         if len(requests) > 1 and error in (DENIED, _TOO_MANY):
             half = len(requests) // 2

@@ -6,13 +6,13 @@ import os.path
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING
 
-from kvstore.client.rpc.policies import PolicyMethods
+from kvstore.client import Client
 from kvstore.clientutil.quoting import escape_bytes
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.types import SYSTEM_PREFIX, Policy, real_key
 
 if TYPE_CHECKING:
-    from kvstore.client.transport.sync import Transport
+    from kvstore.client.lowlevel import Transport
 
 
 class Policies:
@@ -26,7 +26,7 @@ class Policies:
     def read(cls, transport: Transport, prefix: bytes) -> Policies:
         """Fetch the policies for the keys under a prefix. etcd and older members have none."""
         try:
-            return cls(PolicyMethods(transport).policy_list(real_key(prefix)).policies)
+            return cls(Client.of(transport).policy_list(real_key(prefix)).policies)
         except KvError as error:
             if error.code in (Code.NOT_FOUND, Code.UNIMPLEMENTED):
                 return cls()

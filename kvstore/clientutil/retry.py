@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable
 from typing import Final, TypeVar
 
-from kvstore.client import UnreachableError
+from kvstore.client import is_transient
 from kvstore.errors import KvError, UnknownOutcomeError
 
 T = TypeVar("T")
@@ -44,7 +44,7 @@ def with_retries(
         try:
             return call()
         except KvError as error:
-            if not is_transient(error) or time.monotonic() >= deadline:
+            if not may_repeat(error) or time.monotonic() >= deadline:
                 raise
             if not reported:
                 on_wait(f"waiting: {error.message}")
@@ -52,6 +52,6 @@ def with_retries(
         pause(RETRY_SECONDS)
 
 
-def is_transient(error: KvError) -> bool:
-    """Check whether retrying the same call may succeed."""
-    return isinstance(error, UnreachableError | UnknownOutcomeError) or error.retryable
+def may_repeat(error: KvError) -> bool:
+    """Return whether an idempotent call that failed with this error should be repeated."""
+    return is_transient(error) or isinstance(error, UnknownOutcomeError)

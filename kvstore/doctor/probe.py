@@ -9,10 +9,8 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from kvstore.client import Client
-from kvstore.client.transport.error_text import describe_error
-from kvstore.client.transport.retry import error_from_response, is_stale_token
-from kvstore.client.transport.sync import Endpoint
+from kvstore.client import Client, Endpoint
+from kvstore.client.lowlevel import describe_error, error_from_response, is_stale_token
 from kvstore.doctor.models import ClusterHealth, EndpointStatus, MemberHealth
 from kvstore.errors import Code, KvError
 from kvstore.types import StatusResponse

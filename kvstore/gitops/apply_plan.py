@@ -16,7 +16,7 @@ from kvstore.types import (
 )
 
 if TYPE_CHECKING:
-    from kvstore.client.models import Item
+    from kvstore.client import Item
     from kvstore.gitops.yaml_file import Document
 
 OPERATION_BYTES: Final = 64

@@ -9,9 +9,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final, TypeVar
 
-from kvstore.client import Store, attributed
-from kvstore.client.rpc.kv import KvMethods
-from kvstore.client.rpc.maintenance import MaintenanceMethods
+from kvstore.client import Client, Store, attributed
 from kvstore.clientutil.hints import describe_error
 from kvstore.clientutil.retry import with_retries
 from kvstore.errors import KvError, KvstoreError
@@ -121,7 +119,7 @@ class ApplyLoop:
         """Return the commit's subject, unless a message would make an upgrade permanent."""
         # Earlier versions and etcd lack this call, and the write reports any other failure.
         with suppress(KvError):
-            formats = MaintenanceMethods(self._store.transport).upgrade()
+            formats = Client.of(self._store.transport).upgrade()
             if formats.state_format < FORMAT_WITH_MESSAGES:
                 return ""
         return state.message()[:SUBJECT_LENGTH_MAX]
@@ -141,7 +139,7 @@ class ApplyLoop:
 
     def _check_cluster(self) -> None:
         """Make a linearizable read, and forget the applied state if the cluster was replaced."""
-        client = KvMethods(self._store.transport)
+        client = Client.of(self._store.transport)
         # The user may read only keys under the prefix.
         header = self._retry(lambda: client.get(self._prefix or b"\0", count_only=True)).header
         assert header is not None

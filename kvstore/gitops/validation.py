@@ -5,8 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from kvstore.client import Store
-from kvstore.client.rpc.policies import PolicyMethods
+from kvstore.client import Client, Store
 from kvstore.clientutil.policies import Policies
 from kvstore.clientutil.quoting import escape_bytes, escape_text
 from kvstore.errors import ErrorKind, KvError, KvstoreError
@@ -104,7 +103,7 @@ def _validate_in_parts(store: Store, changes: Sequence[PlannedChange]) -> None:
 def _validate(store: Store, changes: Sequence[PlannedChange], *, whole: bool) -> None:
     puts = [PutRequest(key, value) for key, _, value in changes if value is not None]
     deletes = [DeleteRangeRequest(key) for key, _, value in changes if value is None]
-    response = PolicyMethods(store.transport).policy_validate(puts, deletes, whole=whole)
+    response = Client.of(store.transport).policy_validate(puts, deletes, whole=whole)
     _raise_if_any(response.violations, more=response.more)
 
 

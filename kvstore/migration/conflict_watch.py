@@ -11,7 +11,7 @@ import threading
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from kvstore.client.rpc.watch import WatchCanceledError
+from kvstore.client import WatchCanceledError
 from kvstore.errors import KvError
 from kvstore.migration.import_revision import SCRATCH_KEY
 from kvstore.migration.replicator import SourcePrefix, revision_of

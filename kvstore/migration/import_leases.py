@@ -15,8 +15,7 @@ from typing import Final
 
 import msgspec
 
-from kvstore.client import Client
-from kvstore.clientutil.retry import is_transient
+from kvstore.client import Client, is_transient
 from kvstore.errors import ErrorKind, KvError
 
 POLL_SECONDS: Final = 0.5

@@ -12,7 +12,7 @@ from typing import Any, Final
 
 import msgspec
 
-from kvstore.client.rpc.watch import WatchCanceledError
+from kvstore.client import WatchCanceledError
 from kvstore.clientutil.retry import with_retries
 from kvstore.errors import ErrorKind, KvError
 from kvstore.migration.conflict_watch import PROGRESS_KEY

@@ -15,9 +15,8 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from operator import itemgetter
 from typing import Final
 
-from kvstore.client import Client, ClusterChangedError, prefix_end
-from kvstore.client.rpc.watch import Watch
-from kvstore.clientutil.retry import is_transient, with_retries
+from kvstore.client import Client, ClusterChangedError, Watch, is_transient, prefix_end
+from kvstore.clientutil.retry import with_retries
 from kvstore.errors import Code, KvError
 from kvstore.types import (
     SYSTEM_PREFIX,

@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable
 from typing import Any, Final, TypeVar
 
 import kvstore.types as t
-from kvstore.client.transport.retry import is_transient
+from kvstore.client import is_transient
 from kvstore.clientutil.quoting import escape_text, some_of
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.rollout.api import RolloutApi

@@ -8,7 +8,7 @@ from typing import Final
 
 import kvstore.types as t
 from kvstore.client import Store
-from kvstore.client.transport.sync_bridge import run
+from kvstore.client.lowlevel import run
 from kvstore.clientutil.quoting import escape_bytes, escape_text, some_of
 from kvstore.clientutil.retry import with_retries
 from kvstore.errors import KvstoreError

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from kvstore.client.async_store import AsyncStore
-from kvstore.client.store import Store
+from kvstore.client import AsyncStore, Store
 from kvstore.client.transport.base import TIMEOUT_SECONDS
 from kvstore.client.transport.token import credentials
 from kvstore.testing.node import MemoryMember

@@ -22,7 +22,7 @@ from kvstore.rpc.service import Service
 from kvstore.types import RangeRequest, RangeResponse
 
 if TYPE_CHECKING:
-    from kvstore.client.models import Item
+    from kvstore.client import Item
 
 ROUTES_PATH: Final = "/v1/gateway/routes"
 EXPLAIN_PATH: Final = "/v1/gateway/explain"

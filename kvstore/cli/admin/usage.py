@@ -10,15 +10,12 @@ import msgspec
 
 from kvstore.cli.common.escaping import escape_bytes, escape_text
 from kvstore.cli.common.output import size_text
-from kvstore.client.transport import json_codec
 from kvstore.errors import Code, KvError
-from kvstore.types import ClientUsage, PrefixUsage, TopRequest, TopResponse
+from kvstore.types import ClientUsage, PrefixUsage, TopRequest, TopResponse, calls
 
 if TYPE_CHECKING:
-    from kvstore.client import Client
-    from kvstore.client.transport.sync import Endpoint
+    from kvstore.client import Client, Endpoint
 
-PATH: Final = "/v3/maintenance/top"
 ROWS_MAX: Final = 100
 """Each member's longest list. A client may be heavy in total without leading on any member."""
 SIZES_SECONDS: Final = 30.0
@@ -102,10 +99,9 @@ class UsageReader:
         return combine(results, self._sizes, self._limit)
 
     def _query(self, endpoint: Endpoint, sizes: bool) -> None:
-        body = json_codec.encode(TopRequest(ROWS_MAX, self._depth, sizes))
+        request = TopRequest(ROWS_MAX, self._depth, sizes=sizes)
         try:
-            data = self._client.transport.call(PATH, body, safe=True, only=endpoint)
-            report = json_codec.decode(TopResponse, data)
+            report = self._client.call(calls.TOP, request, endpoint)
         except KvError as error:
             self._results[endpoint.url] = _reason(error)
             return

@@ -15,8 +15,7 @@ from kvstore.apply import StateMachine
 from kvstore.cli.backup.restore import cluster_options, disk_errors, no_loop, print_restored
 from kvstore.cli.common.dry_run import dry_run_option
 from kvstore.cli.common.global_options import ClientCommand, connect, current_options
-from kvstore.client import Client
-from kvstore.clientutil.retry import is_transient
+from kvstore.client import Client, is_transient
 from kvstore.config.server import ServerConfig
 from kvstore.config.sources import load
 from kvstore.errors import KvError, KvstoreError

@@ -9,7 +9,7 @@ from kvstore.cli.common.escaping import write_lines
 from kvstore.clientutil.consequences import Action, Reader, warnings_for
 
 if TYPE_CHECKING:
-    from kvstore.client.transport.sync import Transport
+    from kvstore.client.lowlevel import Transport
 
 
 def warn_about(transport: Transport, action: Action) -> None:

@@ -20,7 +20,7 @@ from click.core import ParameterSource
 from kvstore.cli.common import passwords, pflag
 from kvstore.client import Client, Tls, TlsError
 from kvstore.client import config as client_config
-from kvstore.client.transport.token import Bearer
+from kvstore.client.lowlevel import Bearer
 from kvstore.errors import ConfigError
 
 T = TypeVar("T")

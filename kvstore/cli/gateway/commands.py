@@ -24,9 +24,7 @@ from kvstore.cli.gateway import config, consumers, explain, status
 from kvstore.cli.gateway.supervisor import Supervisor
 from kvstore.cli.gateway.tls import instance_tls_options, tls_options
 from kvstore.client import AsyncStore
-from kvstore.client.factory import since_boot
-from kvstore.client.transport.aio import AsyncTransport
-from kvstore.client.transport.token import credentials
+from kvstore.client.lowlevel import async_store_factory
 from kvstore.http.tls.settings import TlsSettings
 from kvstore.runtime.fd_limits import raise_fd_limit
 from kvstore.runtime.hangup import surviving_hangup, unblock_hangup
@@ -284,14 +282,8 @@ def _check_writable(access_log: str, data_dir: Path | None) -> None:
 
 def _store_factory() -> Callable[[], AsyncStore]:
     with connect(current_options()) as client:
-        transport = client.transport
-    login = transport.login.arguments() if transport.login else {}
-    urls = [endpoint.url for endpoint in transport.endpoints]
-    timeout, tls = transport.timeout_seconds, transport.tls
-    # Not aconnect(), which would read the variables that the flags have overridden.
-    return lambda: AsyncStore(
-        AsyncTransport(urls, timeout, credentials(**login), tls, clock=since_boot)
-    )
+        # Not aconnect(), which would read the variables that the flags have overridden.
+        return async_store_factory(client.transport)
 
 
 def _run_worker(

@@ -16,8 +16,8 @@ from kvstore.cli.common.global_options import ClientCommand, client_command, cur
 from kvstore.cli.common.message import message_option
 from kvstore.cli.common.param_types import encoded
 from kvstore.client import Client, Item, KvError, Store, op
+from kvstore.client.lowlevel import run
 from kvstore.client.recipes.gateway_status import gateways, wait_gateways
-from kvstore.client.transport.sync_bridge import run
 from kvstore.clientutil.consequences import KeyChanges
 from kvstore.clientutil.permissions import check_writable
 from kvstore.errors import ConfigError, ErrorKind

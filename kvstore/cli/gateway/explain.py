@@ -12,9 +12,8 @@ import msgspec
 
 from kvstore.cli.common.global_options import ClientCommand, client_command, current_options
 from kvstore.client import Client, Store
-from kvstore.client.kv import KeyOperations
+from kvstore.client.lowlevel import KeyOperations, run
 from kvstore.client.recipes.gateway_status import gateways
-from kvstore.client.transport.sync_bridge import run
 from kvstore.errors import ConfigError
 from kvstore.gateway.auth.authenticator import KeyRefresh
 from kvstore.gateway.auth.consumer_registry import ConsumerRegistry

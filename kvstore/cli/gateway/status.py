@@ -11,12 +11,11 @@ import msgspec
 
 from kvstore.cli.common.global_options import ClientCommand, client_command, current_options
 from kvstore.cli.common.output import write_line, write_table
-from kvstore.client import Client, Item, KvError, Store
-from kvstore.client.kv import KeyOperations
+from kvstore.client import Client, Item, KvError, Store, is_transient
+from kvstore.client.lowlevel import KeyOperations, run
 from kvstore.client.models import item_of, range_of
 from kvstore.client.recipes.gateway_status import GATEWAYS, Gateway, gateways, wait_gateways
-from kvstore.client.transport.sync_bridge import run
-from kvstore.clientutil.retry import is_transient, print_status
+from kvstore.clientutil.retry import print_status
 from kvstore.gateway.config.document_types import READERS, name_of, validation_error
 from kvstore.gateway.config.last_known_good import last_valid_value
 from kvstore.gateway.discovery.instances import (

@@ -11,7 +11,7 @@ from typing import TypeVar
 
 from kvstore.client import Client, ClusterChangedError, UnreachableError
 from kvstore.clientutil import retry
-from kvstore.clientutil.retry import is_transient, print_status
+from kvstore.clientutil.retry import may_repeat, print_status
 from kvstore.errors import KvError
 
 T = TypeVar("T")
@@ -47,7 +47,7 @@ class StatusReporter:
             try:
                 result = call()
             except KvError as error:
-                if not is_transient(error) or not (
+                if not may_repeat(error) or not (
                     self._has_connected or self._any_member_responds()
                 ):
                     raise

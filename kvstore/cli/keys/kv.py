@@ -19,8 +19,8 @@ from kvstore.cli.common.param_types import LEASE_ID, encoded, key_range, range_o
 from kvstore.cli.common.stdin import announce_input
 from kvstore.cli.common.time_options import revision_at, time_option
 from kvstore.client import Client
-from kvstore.client.transport import json_codec
 from kvstore.clientutil.consequences import Delete, KeyChanges
+from kvstore.types import calls
 
 
 @click.command(cls=ClientCommand)
@@ -141,8 +141,7 @@ def get(client: Client, *, moment: datetime | None, **options: Any) -> None:
         raise click.UsageError("--print-value-only requires --write-out=simple")
     request = range_request(options)
     request.revision = revision_at(client, request.revision, moment)
-    body = client.transport.call("/v3/kv/range", json_codec.encode(request), safe=True)
-    response = json_codec.decode(t.RangeResponse, body)
+    response = client.call(calls.RANGE, request)
 
     def simple() -> None:
         if request.count_only:

@@ -19,8 +19,7 @@ from kvstore.cli.common.pflag import FlagsCommand
 from kvstore.cli.common.stdin import announce_input
 from kvstore.cli.keys.following import StatusReporter
 from kvstore.cli.keys.txn_parser import words as words_of
-from kvstore.client import Client, ClusterChangedError
-from kvstore.client.rpc.watch import Watch
+from kvstore.client import Client, ClusterChangedError, Watch
 from kvstore.clientutil.quoting import quoted
 from kvstore.errors import KvstoreError
 from kvstore.types import Event, EventType, WatchResponse

@@ -14,9 +14,9 @@ import click
 from kvstore.cli.common.escaping import escape_bytes
 from kvstore.cli.common.global_options import DurationType
 from kvstore.client import Client
+from kvstore.client.lowlevel import run
 from kvstore.client.recipes.config_feed import BaseConfigFeed, ConfigView
 from kvstore.client.settings.layers import describe_violations, is_folder_marker, layer_prefix
-from kvstore.client.transport.sync_bridge import run
 from kvstore.clientutil.retry import print_status, with_retries
 
 F = TypeVar("F", bound=Callable[..., Any])

@@ -24,7 +24,7 @@ from kvstore.cli.gitops.common import (
 )
 from kvstore.cli.rollout.output import outcome_of, resume_hint, write_status
 from kvstore.client import Client, Store, attributed
-from kvstore.client.transport.sync_bridge import run
+from kvstore.client.lowlevel import run
 from kvstore.clientutil.quoting import escape_bytes, some_of
 from kvstore.clientutil.retry import print_status, with_retries
 from kvstore.errors import ErrorKind, KvError

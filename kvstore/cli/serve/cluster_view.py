@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Protocol, Self
 
 from kvstore.cli.serve.cluster_nodes import LocalNode, NodeState
 from kvstore.cli.serve.processes import NodeProcess
+from kvstore.types import calls
 
 if TYPE_CHECKING:
     from rich.table import Table
@@ -38,13 +39,14 @@ class View(Protocol):
 def examples(nodes: Sequence[LocalNode]) -> list[str]:
     """Return example commands that are ready to paste."""
     urls = [node.client_url for node in nodes]
+    put, read = (calls.PREFIXES[0] + row.path for row in (calls.PUT, calls.RANGE))
     key = base64.b64encode(b"greeting").decode()
     value = base64.b64encode(b"hello").decode()
     return [
         f"curl -X PUT {urls[0]}/v1/kv/config/db -d 'host=db1'",
         f"curl {urls[-1]}/v1/kv/config/db",
-        f'curl {urls[0]}/v3/kv/put -d \'{{"key":"{key}","value":"{value}"}}\'',
-        f'curl {urls[-1]}/v3/kv/range -d \'{{"key":"{key}"}}\'',
+        f'curl {urls[0]}{put} -d \'{{"key":"{key}","value":"{value}"}}\'',
+        f'curl {urls[-1]}{read} -d \'{{"key":"{key}"}}\'',
     ]
 
 

@@ -20,8 +20,8 @@ from kvstore.cli.keys.lock import terminable
 from kvstore.cli.services.output import ChangePrinter, write_list, write_services
 from kvstore.cli.services.registration import InstanceRegistration, parse_address, report_busy
 from kvstore.client import Client, KvError, Resynced, Store
+from kvstore.client.lowlevel import run
 from kvstore.client.recipes.registry import SERVICES, draining, wait_drained
-from kvstore.client.transport.sync_bridge import run
 from kvstore.clientutil.consequences import KeyChanges
 from kvstore.clientutil.permissions import check_writable
 from kvstore.clientutil.retry import print_status, with_retries

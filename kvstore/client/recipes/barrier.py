@@ -11,13 +11,13 @@ from kvstore.client.kv import KeyOperations
 from kvstore.client.lease import BaseLease, LeaseLostError
 from kvstore.client.models import quote_key, range_of, recipe_name
 from kvstore.client.recipes.lock import NotAcquiredError
-from kvstore.client.transport import json_codec
 from kvstore.client.transport.base import Failover
 from kvstore.client.transport.json_codec import Data
 from kvstore.client.transport.sync_bridge import AsyncScope, BlockingScope
 from kvstore.client.watch.status import FollowStatus
 from kvstore.client.watch.wait import wait_event, wait_quorum
 from kvstore.errors import Code, KvError
+from kvstore.types import calls
 
 COUNT_MAX: Final = 128
 """One transaction starts all participants, so this is the limit on operations per transaction."""
@@ -50,7 +50,7 @@ class BaseBarrier(BaseLease):
         # Write only once, even if the response is lost: a second write would start a round.
         put = t.PutRequest(key=self._key, lease=self.id)
         keys = KeyOperations(self._transport)
-        await keys.txn([op.missing(self._key)], [t.RequestOp(request_put=put)], safe=True)
+        await keys.txn([op.missing(self._key)], [t.RequestOp(request_put=put)], idempotent=True)
 
 
 async def wait_lifted(transport: Failover[Any], name: Data, seconds: float | None) -> None:
@@ -158,7 +158,7 @@ class BaseDoubleBarrier(BaseBarrier):
                 t.RequestOp(request_put=t.PutRequest(each.key, ignore_lease=True))
                 for each in waiting
             ],
-            safe=True,
+            idempotent=True,
         )
 
 
@@ -200,7 +200,6 @@ async def _wait_until_empty(
 
 
 async def _read(transport: Failover[Any], request: t.RangeRequest) -> tuple[list[t.KeyValue], int]:
-    body = await transport.request("/v3/kv/range", json_codec.encode(request), safe=True)
-    response = json_codec.decode(t.RangeResponse, body)
+    response = await transport.invoke(calls.RANGE, request)
     assert response.header is not None, "response has no header"
     return response.kvs, response.header.revision

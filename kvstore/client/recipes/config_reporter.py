@@ -8,13 +8,12 @@ from typing import Any, Final
 import kvstore.types as t
 from kvstore.client.lease import PAUSE_SECONDS, RENEWALS_PER_TTL
 from kvstore.client.recipes.config_view import is_unsupported
-from kvstore.client.transport import json_codec
 from kvstore.client.transport.base import Failover, Rest
 from kvstore.client.transport.retry import is_transient
 from kvstore.client.watch.status import log
 from kvstore.errors import KvError
+from kvstore.types import calls
 
-REPORT_PATH: Final = "/v3/config/report"
 REMOVE_SECONDS: Final = 2.0
 """How long an exiting instance tries to remove its report, which expires anyway."""
 
@@ -81,5 +80,4 @@ class ReportSender:
         return interval
 
     async def _request(self, report: t.ConfigReportRequest, seconds: float) -> None:
-        body = json_codec.encode(report)
-        await self._transport.request(REPORT_PATH, body, safe=True, seconds=seconds)
+        await self._transport.invoke(calls.CONFIG_REPORT, report, seconds=seconds)

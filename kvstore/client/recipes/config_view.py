@@ -18,8 +18,8 @@ from kvstore.client.watch.status import FollowStatus
 from kvstore.client.watch.wait import first_event
 from kvstore.client.watch.watcher import ResumingWatch
 from kvstore.errors import Code, ErrorKind, KvError
+from kvstore.types import calls
 
-VIEW_PATH: Final = "/v3/config/view"
 WAIT_SECONDS: Final = 10
 SLACK_SECONDS: Final = 4
 """How much longer than its wait a long poll may take before the member counts as frozen."""
@@ -100,7 +100,7 @@ class ViewReader:
             KvError: No member could serve it.
         """
         try:
-            body = await self._transport.request(VIEW_PATH, self._request(0), safe=True)
+            response = await self._transport.invoke(calls.CONFIG_VIEW, self._request(0))
         except KvError as error:
             if not is_unsupported(error):
                 raise
@@ -108,7 +108,7 @@ class ViewReader:
             self._view = await _read_keys(self._transport, self._reporter.prefixes)
             return self._view
         self._is_supported = True
-        return self._accept(body)
+        return self._accept(response)
 
     async def wait(self) -> ConfigView | None:
         """Wait for a while for a newer view. Return None if the caller must ``read`` instead.
@@ -122,15 +122,14 @@ class ViewReader:
         with contextlib.suppress(OSError, KvError):
             # ``read`` finds another member, refreshes the token, or raises the error.
             if (body := await self._poll()) is not None:
-                return self._accept(body)
+                return self._accept(json_codec.decode(t.ConfigViewResponse, body))
         self.disconnect()
         return None
 
-    def _request(self, wait_seconds: int) -> bytes:
-        request = t.ConfigViewRequest(
+    def _request(self, wait_seconds: int) -> t.ConfigViewRequest:
+        return t.ConfigViewRequest(
             self._reporter, self._view.revision, self._digest, wait_seconds * 1000
         )
-        return json_codec.encode(request)
 
     async def _poll(self) -> bytes | None:
         # A dedicated connection leaves the pool to the application, and ``close`` can end it.
@@ -143,11 +142,11 @@ class ViewReader:
         if self._closed:
             return None
         connection.allow(WAIT_SECONDS + SLACK_SECONDS)
-        await connection.send(VIEW_PATH, self._request(WAIT_SECONDS), headers(token))
+        body = json_codec.encode(self._request(WAIT_SECONDS))
+        await connection.send(json_codec.path_of(calls.CONFIG_VIEW), body, headers(token))
         return await connection.read() if await connection.status() == http.HTTPStatus.OK else None
 
-    def _accept(self, body: bytes) -> ConfigView:
-        response = json_codec.decode(t.ConfigViewResponse, body)
+    def _accept(self, response: t.ConfigViewResponse) -> ConfigView:
         self._digest = response.digest
         if response.unchanged:
             self._view = msgspec.structs.replace(

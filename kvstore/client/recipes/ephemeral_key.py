@@ -9,7 +9,6 @@ from typing import Any, Final
 from kvstore.client import op
 from kvstore.client.kv import KeyOperations
 from kvstore.client.lease import BaseLease
-from kvstore.client.transport import json_codec
 from kvstore.client.transport.base import Failover, Rest
 from kvstore.client.transport.retry import is_transient
 from kvstore.client.transport.sync_bridge import AsyncScope
@@ -17,7 +16,7 @@ from kvstore.client.watch.status import log
 from kvstore.client.watch.wait import first_event
 from kvstore.client.watch.watcher import ResumingWatch
 from kvstore.errors import ErrorKind, KvError
-from kvstore.types import FilterType, PutRequest, PutResponse, RequestOp, WatchCreateRequest
+from kvstore.types import FilterType, PutRequest, RequestOp, WatchCreateRequest, calls
 
 RETRY_SECONDS: Final = 1.0
 
@@ -76,10 +75,10 @@ class BaseEphemeralKey(BaseLease):
     async def _write_if_missing(self) -> int:
         """Write the key if it is missing, and return a revision at which it exists."""
         keys = KeyOperations(self._transport)
-        result = await keys.txn([op.exists(self.key)], [], safe=True)
+        result = await keys.txn([op.exists(self.key)], [], idempotent=True)
         if not result:
             put = RequestOp(request_put=PutRequest(self.key.encode(), self.value, self.id))
-            result = await keys.txn([op.missing(self.key)], [put], safe=True)
+            result = await keys.txn([op.missing(self.key)], [put], idempotent=True)
         return result.revision
 
     async def _establish(self) -> None:
@@ -95,11 +94,11 @@ class BaseEphemeralKey(BaseLease):
         while True:
             value = self.value
             put = PutRequest(key=self.key.encode(), value=value, lease=self.id)
-            body = await self._transport.request(
-                "/v3/kv/put", json_codec.encode(put), safe=True, seconds=seconds
+            response = await self._transport.invoke(
+                calls.PUT, put, idempotent=True, seconds=seconds
             )
             if value == self.value and put.lease == self.id:
-                header = json_codec.decode(PutResponse, body).header
+                header = response.header
                 return header.revision if header is not None else 0
 
     async def _keep(self, rest: Rest) -> None:

@@ -13,11 +13,11 @@ import kvstore.types as t
 from kvstore.client.base import prefix_end
 from kvstore.client.lease import BaseLease, LeaseLostError
 from kvstore.client.models import quote_key, recipe_name
-from kvstore.client.transport import json_codec
 from kvstore.client.transport.base import Failover
 from kvstore.client.transport.json_codec import Data, as_bytes
 from kvstore.client.transport.sync_bridge import AsyncScope, BlockingScope, run
 from kvstore.errors import Code, KvError
+from kvstore.types import calls
 
 SHARED: Final = b"shared/"
 
@@ -110,20 +110,15 @@ class BaseLock(BaseLease):
             success=[t.RequestOp(request_put=put), read_own, first],
             failure=[read_own, first],
         )
-        response = await self._transport.request(
-            "/v3/kv/txn", json_codec.encode(request), safe=True
-        )
-        responses = json_codec.decode(t.TxnResponse, response).responses[-2:]
+        response = await self._transport.invoke(calls.TXN, request, idempotent=True)
+        responses = response.responses[-2:]
         own_kvs, oldest = (each.response_range.kvs for each in responses if each.response_range)
         self.fence = own_kvs[0].create_revision
         if not oldest or oldest[0].create_revision >= self.fence:
             return None
         # Watch only the predecessor, so that a release does not wake every waiter.
         query = self._queue_range(t.SortOrder.DESCEND, self.fence - 1)
-        response = await self._transport.request(
-            "/v3/kv/range", json_codec.encode(query), safe=True
-        )
-        ahead = json_codec.decode(t.RangeResponse, response)
+        ahead = await self._transport.invoke(calls.RANGE, query)
         assert ahead.header is not None, "response has no header"
         return (ahead.kvs[0], ahead.header.revision) if ahead.kvs else None
 
@@ -142,10 +137,8 @@ class BaseLock(BaseLease):
     async def _proclaim(self, value: Data) -> None:
         put = t.PutRequest(key=self.key, value=as_bytes("value", value), lease=self.checked_id())
         request = t.TxnRequest(compare=[self.held()], success=[t.RequestOp(request_put=put)])
-        response = await self._transport.request(
-            "/v3/kv/txn", json_codec.encode(request), safe=True
-        )
-        if not json_codec.decode(t.TxnResponse, response).succeeded:
+        response = await self._transport.invoke(calls.TXN, request, idempotent=True)
+        if not response.succeeded:
             raise LeaseLostError(self._name)
 
 

@@ -12,11 +12,11 @@ from kvstore.client.kv import KeyOperations
 from kvstore.client.lease import BaseLease, LeaseLostError
 from kvstore.client.models import Item, item_of, quote_key, range_of, recipe_name
 from kvstore.client.recipes.lock import AsyncLock, BaseLock
-from kvstore.client.transport import json_codec
 from kvstore.client.transport.base import Failover
 from kvstore.client.transport.json_codec import Data
 from kvstore.client.transport.sync_bridge import AsyncScope, BlockingScope
 from kvstore.errors import Code, KvError
+from kvstore.types import calls
 
 TASKS: Final = b"/tasks/"
 CLAIMS: Final = b"/claims/"
@@ -31,7 +31,7 @@ async def push(transport: Failover[Any], name: Data, value: Data) -> None:
     key = recipe_name("a queue", name) + TASKS + secrets.token_hex(8).encode()
     request = op.put(key, value).request_put
     assert request is not None, "op.put returned no request"
-    await transport.request("/v3/kv/put", json_codec.encode(request), safe=True)
+    await transport.invoke(calls.PUT, request, idempotent=True)
 
 
 class BaseTask(BaseLease):
@@ -96,7 +96,7 @@ class BaseTask(BaseLease):
             [op.has_value(self._claim, b"%x" % self.id)],
             [op.delete(task), op.delete(self._claim)],
             [op.get(task)],
-            safe=True,
+            idempotent=True,
         )
         if not done and done.items != [None]:
             # The task is still queued, so another worker has claimed it or will.
@@ -141,7 +141,7 @@ class BaseTask(BaseLease):
             [op.missing(self._claim), op.exists(task)],
             [t.RequestOp(request_put=t.PutRequest(self._claim, owner, self.id)), op.get(task)],
             [op.get(self._claim), op.get(task)],
-            safe=True,
+            idempotent=True,
         )
         *claim, self._item = outcome.items
         # If an earlier response was lost, the existing claim is this one.
@@ -151,8 +151,7 @@ class BaseTask(BaseLease):
         return False
 
     async def _read(self, request: t.RangeRequest) -> tuple[list[Item], int]:
-        body = await self._transport.request("/v3/kv/range", json_codec.encode(request), safe=True)
-        response = json_codec.decode(t.RangeResponse, body)
+        response = await self._transport.invoke(calls.RANGE, request)
         assert response.header is not None, "response has no header"
         return list(map(item_of, response.kvs)), response.header.revision
 
@@ -184,6 +183,6 @@ async def once(
         if await keys.get(name) is not None:
             return False
         await work(lock)
-        if not await keys.txn([lock.held()], [op.put(name, b"done")], safe=True):
+        if not await keys.txn([lock.held()], [op.put(name, b"done")], idempotent=True):
             raise LeaseLostError(f"the lock of {name!r}")
         return True

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 import kvstore.types as t
 from kvstore.client.base import ClientMethods, record
 from kvstore.client.transport.json_codec import Data
+from kvstore.types import calls
 
 
 class AuthMethods(ClientMethods):
@@ -17,23 +18,23 @@ class AuthMethods(ClientMethods):
 
         This client logs in on its next request.
         """
-        response = self._write("/v3/auth/enable", t.AuthEnableRequest(), t.AuthEnableResponse)
+        response = self.call(calls.AUTH_ENABLE, t.AuthEnableRequest())
         if self.transport.login is not None:
             self.transport.login.token = None
         return response
 
     def auth_disable(self) -> t.AuthDisableResponse:
         """Disable authentication. Users and roles are kept."""
-        return self._write("/v3/auth/disable", t.AuthDisableRequest(), t.AuthDisableResponse)
+        return self.call(calls.AUTH_DISABLE, t.AuthDisableRequest())
 
     def auth_status(self) -> t.AuthStatusResponse:
         """Return whether authentication is enabled. This does not require a login."""
-        return self._read("/v3/auth/status", t.AuthStatusRequest(), t.AuthStatusResponse)
+        return self.call(calls.AUTH_STATUS, t.AuthStatusRequest())
 
     def authenticate(self, name: str, password: str) -> t.AuthenticateResponse:
         """Return a token for a user. A client created with ``user`` does this automatically."""
         request = t.AuthenticateRequest(name, password)
-        return self._read("/v3/auth/authenticate", request, t.AuthenticateResponse)
+        return self.call(calls.AUTHENTICATE, request)
 
     # --- Users ---
 
@@ -43,54 +44,54 @@ class AuthMethods(ClientMethods):
         """Create a user. With ``no_password``, the user cannot log in with a password."""
         options = t.UserAddOptions(no_password) if no_password else None
         request = t.AuthUserAddRequest(name, password, options)
-        return self._write("/v3/auth/user/add", request, t.AuthUserAddResponse)
+        return self.call(calls.USER_ADD, request)
 
     def user_get(self, name: str) -> t.AuthUserGetResponse:
         """Return a user's roles."""
-        return self._read("/v3/auth/user/get", t.AuthUserGetRequest(name), t.AuthUserGetResponse)
+        return self.call(calls.USER_GET, t.AuthUserGetRequest(name))
 
     def user_list(self) -> t.AuthUserListResponse:
         """List all users."""
-        return self._read("/v3/auth/user/list", t.AuthUserListRequest(), t.AuthUserListResponse)
+        return self.call(calls.USER_LIST, t.AuthUserListRequest())
 
     def user_delete(self, name: str) -> t.AuthUserDeleteResponse:
         """Delete a user and invalidate their tokens."""
         request = t.AuthUserDeleteRequest(name)
-        return self._write("/v3/auth/user/delete", request, t.AuthUserDeleteResponse)
+        return self.call(calls.USER_DELETE, request)
 
     def user_change_password(self, name: str, password: str) -> t.AuthUserChangePasswordResponse:
         """Change a user's password and invalidate their tokens."""
         request = t.AuthUserChangePasswordRequest(name, password)
-        return self._write("/v3/auth/user/changepw", request, t.AuthUserChangePasswordResponse)
+        return self.call(calls.USER_CHANGE_PASSWORD, request)
 
     def user_grant_role(self, name: str, role: str) -> t.AuthUserGrantRoleResponse:
         """Grant a role to a user."""
         request = t.AuthUserGrantRoleRequest(name, role)
-        return self._write("/v3/auth/user/grant", request, t.AuthUserGrantRoleResponse)
+        return self.call(calls.USER_GRANT_ROLE, request)
 
     def user_revoke_role(self, name: str, role: str) -> t.AuthUserRevokeRoleResponse:
         """Revoke a role from a user."""
         request = t.AuthUserRevokeRoleRequest(name, role)
-        return self._write("/v3/auth/user/revoke", request, t.AuthUserRevokeRoleResponse)
+        return self.call(calls.USER_REVOKE_ROLE, request)
 
     # --- Roles ---
 
     def role_add(self, name: str) -> t.AuthRoleAddResponse:
         """Create a role with no permissions."""
-        return self._write("/v3/auth/role/add", t.AuthRoleAddRequest(name), t.AuthRoleAddResponse)
+        return self.call(calls.ROLE_ADD, t.AuthRoleAddRequest(name))
 
     def role_get(self, role: str) -> t.AuthRoleGetResponse:
         """Return a role's permissions."""
-        return self._read("/v3/auth/role/get", t.AuthRoleGetRequest(role), t.AuthRoleGetResponse)
+        return self.call(calls.ROLE_GET, t.AuthRoleGetRequest(role))
 
     def role_list(self) -> t.AuthRoleListResponse:
         """List all roles."""
-        return self._read("/v3/auth/role/list", t.AuthRoleListRequest(), t.AuthRoleListResponse)
+        return self.call(calls.ROLE_LIST, t.AuthRoleListRequest())
 
     def role_delete(self, role: str) -> t.AuthRoleDeleteResponse:
         """Delete a role and revoke it from all users."""
         request = t.AuthRoleDeleteRequest(role)
-        return self._write("/v3/auth/role/delete", request, t.AuthRoleDeleteResponse)
+        return self.call(calls.ROLE_DELETE, request)
 
     def role_grant_permission(
         self, role: str, kind: t.PermissionType, key: Data, range_end: Data = b""
@@ -98,14 +99,14 @@ class AuthMethods(ClientMethods):
         """Grant a permission on a key or range, replacing any on the same range."""
         permission = record(t.Permission, permType=kind, key=key, range_end=range_end)
         request = t.AuthRoleGrantPermissionRequest(role, permission)
-        return self._write("/v3/auth/role/grant", request, t.AuthRoleGrantPermissionResponse)
+        return self.call(calls.ROLE_GRANT_PERMISSION, request)
 
     def role_revoke_permission(
         self, role: str, key: Data, range_end: Data = b""
     ) -> t.AuthRoleRevokePermissionResponse:
         """Revoke a role's permission on exactly this key or range."""
         request = record(t.AuthRoleRevokePermissionRequest, role=role, key=key, range_end=range_end)
-        return self._write("/v3/auth/role/revoke", request, t.AuthRoleRevokePermissionResponse)
+        return self.call(calls.ROLE_REVOKE_PERMISSION, request)
 
     # --- Service tokens and trusted issuers (kvstore only) ---
 
@@ -115,26 +116,26 @@ class AuthMethods(ClientMethods):
         The response has the only copy of the secret.
         """
         request = t.TokenCreateRequest(name, [roles] if isinstance(roles, str) else [*roles], ttl)
-        return self._write("/v3/auth/token/create", request, t.TokenCreateResponse)
+        return self.call(calls.TOKEN_CREATE, request)
 
     def token_list(self) -> t.TokenListResponse:
         """List the service tokens, with their approximate last use."""
-        return self._read("/v3/auth/token/list", t.TokenListRequest(), t.TokenListResponse)
+        return self.call(calls.TOKEN_LIST, t.TokenListRequest())
 
     def token_revoke(self, name: str) -> t.TokenRevokeResponse:
         """Delete a service token, which ends its logins and streams."""
         request = t.TokenRevokeRequest(name)
-        return self._write("/v3/auth/token/revoke", request, t.TokenRevokeResponse)
+        return self.call(calls.TOKEN_REVOKE, request)
 
     def issuer_set(self, issuer: t.TrustedIssuer) -> t.IssuerSetResponse:
         """Create or replace a trusted issuer of JWTs, with all of its role mappings."""
-        return self._write("/v3/auth/issuer/set", t.IssuerSetRequest(issuer), t.IssuerSetResponse)
+        return self.call(calls.ISSUER_SET, t.IssuerSetRequest(issuer))
 
     def issuer_list(self) -> t.IssuerListResponse:
         """List the trusted issuers."""
-        return self._read("/v3/auth/issuer/list", t.IssuerListRequest(), t.IssuerListResponse)
+        return self.call(calls.ISSUER_LIST, t.IssuerListRequest())
 
     def issuer_delete(self, name: str) -> t.IssuerDeleteResponse:
         """Stop trusting an issuer, which ends the streams of its JWTs."""
         request = t.IssuerDeleteRequest(name)
-        return self._write("/v3/auth/issuer/delete", request, t.IssuerDeleteResponse)
+        return self.call(calls.ISSUER_DELETE, request)

@@ -7,6 +7,7 @@ import ssl
 from collections.abc import Sequence
 from typing import Self
 
+from kvstore.client.base import ClientMethods
 from kvstore.client.browse import BrowsingMethods
 from kvstore.client.rpc.auth import AuthMethods
 from kvstore.client.rpc.cluster import ClusterMethods
@@ -71,6 +72,13 @@ class Client(
     ) -> None:
         login = credentials(user, password, token, token_file)
         super().__init__(Transport(endpoints, timeout, login, tls))
+
+    @classmethod
+    def of(cls, transport: Transport) -> Self:
+        """Return a client that shares the connections and credentials of a store's transport."""
+        client = cls.__new__(cls)
+        ClientMethods.__init__(client, transport)
+        return client
 
     def clone(self, endpoints: Sequence[str] = ()) -> Client:
         """Return a copy with its own connections, to ``endpoints`` if given."""

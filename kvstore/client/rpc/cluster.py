@@ -7,6 +7,7 @@ from collections.abc import Sequence
 import kvstore.types as t
 from kvstore.client.base import ClientMethods
 from kvstore.errors import ErrorKind
+from kvstore.types import calls
 
 
 class ClusterMethods(ClientMethods):
@@ -15,7 +16,7 @@ class ClusterMethods(ClientMethods):
     def member_list(self, *, linearizable: bool = False) -> t.MemberListResponse:
         """List all members."""
         request = t.MemberListRequest(linearizable=linearizable)
-        return self._read("/v3/cluster/member/list", request, t.MemberListResponse)
+        return self.call(calls.MEMBER_LIST, request)
 
     def member_add(
         self, peer_urls: Sequence[str], *, learner: bool = False, replica: bool = False
@@ -30,7 +31,7 @@ class ClusterMethods(ClientMethods):
         """
         # etcd and older versions ignore isReplica, and must not add a voter instead.
         request = t.MemberAddRequest(list(peer_urls), learner or replica, replica)
-        response = self._write("/v3/cluster/member/add", request, t.MemberAddResponse)
+        response = self.call(calls.MEMBER_ADD, request)
         if replica and response.member is not None and not response.member.isReplica:
             self.member_remove(response.member.ID)
             raise ErrorKind.UPGRADE_REQUIRED.error()
@@ -39,14 +40,14 @@ class ClusterMethods(ClientMethods):
     def member_remove(self, member_id: int) -> t.MemberRemoveResponse:
         """Remove a member permanently. The member then shuts down."""
         request = t.MemberRemoveRequest(member_id)
-        return self._write("/v3/cluster/member/remove", request, t.MemberRemoveResponse)
+        return self.call(calls.MEMBER_REMOVE, request)
 
     def member_update(self, member_id: int, peer_urls: Sequence[str]) -> t.MemberUpdateResponse:
         """Change a member's peer URLs."""
         request = t.MemberUpdateRequest(member_id, list(peer_urls))
-        return self._write("/v3/cluster/member/update", request, t.MemberUpdateResponse)
+        return self.call(calls.MEMBER_UPDATE, request)
 
     def member_promote(self, member_id: int) -> t.MemberPromoteResponse:
         """Promote a learner that has caught up to a voting member."""
         request = t.MemberPromoteRequest(member_id)
-        return self._write("/v3/cluster/member/promote", request, t.MemberPromoteResponse)
+        return self.call(calls.MEMBER_PROMOTE, request)

@@ -7,7 +7,7 @@ import functools
 import itertools
 import math
 from collections.abc import Iterator
-from typing import Final, TypeVar
+from typing import Any, Final, TypeVar
 
 import kvstore.types as t
 from kvstore.client.base import ClientMethods, record
@@ -25,10 +25,11 @@ from kvstore.client.transport.sync import PAUSE_SECONDS_MAX, UnreachableError
 from kvstore.client.transport.sync_bridge import run
 from kvstore.client.watch.status import FollowStatus, OnStatus
 from kvstore.errors import Code, ErrorKind, KvError, UnknownOutcomeError
+from kvstore.types import calls
+from kvstore.types.rows import Rpc
 
 R = TypeVar("R", bound=t.Record)
 
-OBSERVE: Final = "/v3/election/observe"
 OBSERVE_IDLE_SECONDS: Final = 30.0
 RECHECK_SECONDS: Final = 1.0
 _NO_QUORUM: Final = frozenset(
@@ -60,33 +61,31 @@ class ConcurrencyMethods(ClientMethods):
                 another has a quorum. Revoke the lease to release the lock.
         """
         request = record(t.LockRequest, name=name, lease=lease)
-        return self._wait("/v3/lock/lock", request, t.LockResponse, wait_seconds)
+        return self._wait(calls.LOCK, request, wait_seconds)
 
     def unlock(self, key: Data) -> t.UnlockResponse:
         """Release the lock that ``key`` represents."""
-        return self._write("/v3/lock/unlock", record(t.UnlockRequest, key=key), t.UnlockResponse)
+        return self.call(calls.UNLOCK, record(t.UnlockRequest, key=key))
 
     def campaign(
         self, name: Data, value: Data, lease: int = 0, *, wait_seconds: float | None = None
     ) -> t.CampaignResponse:
         """Wait to be elected, with ``value`` as the leader value. Otherwise like ``lock``."""
         request = record(t.CampaignRequest, name=name, lease=lease, value=value)
-        return self._wait("/v3/election/campaign", request, t.CampaignResponse, wait_seconds)
+        return self._wait(calls.CAMPAIGN, request, wait_seconds)
 
     def proclaim(self, leader: t.LeaderKey, value: Data) -> t.ProclaimResponse:
         """Publish a new leader value without another election."""
         request = record(t.ProclaimRequest, leader=leader, value=value)
-        return self._write("/v3/election/proclaim", request, t.ProclaimResponse)
+        return self.call(calls.PROCLAIM, request)
 
     def leader(self, name: Data) -> t.LeaderResponse:
         """Return the current leader of an election."""
-        return self._read(
-            "/v3/election/leader", record(t.LeaderRequest, name=name), t.LeaderResponse
-        )
+        return self.call(calls.LEADER, record(t.LeaderRequest, name=name))
 
     def resign(self, leader: t.LeaderKey) -> t.ResignResponse:
         """Give up leadership, so that the next candidate is elected."""
-        return self._write("/v3/election/resign", t.ResignRequest(leader), t.ResignResponse)
+        return self.call(calls.RESIGN, t.ResignRequest(leader))
 
     def observe(
         self,
@@ -144,8 +143,8 @@ class ConcurrencyMethods(ClientMethods):
 
         with ResponseStream(
             self.transport,
-            OBSERVE,
-            json_codec.encode(t.LeaderRequest(name=name)),
+            calls.OBSERVE,
+            t.LeaderRequest(name=name),
             only=endpoint,
             silence_seconds=idle_seconds,
             extra_headers=REQUIRE_LEADER,
@@ -188,26 +187,24 @@ class ConcurrencyMethods(ClientMethods):
 
     def _wait(
         self,
-        path: str,
+        row: Rpc[Any, R],
         request: t.LockRequest | t.CampaignRequest,
-        response: type[R],
         wait_seconds: float | None,
     ) -> R:
         headers, silence = {}, None
         if wait_seconds is not None:
             headers["Grpc-Timeout"] = f"{max(math.ceil(wait_seconds * 1000), 1)}m"
             silence = wait_seconds + self.transport.timeout_seconds
-        body = json_codec.encode(request)
         try:
             with ResponseStream(
                 self.transport,
-                path,
-                body,
+                row,
+                request,
                 silence_seconds=silence,
                 extra_headers=headers,
                 on_silence=functools.partial(self._check_wait, request.name),
             ) as stream:
-                return json_codec.decode(response, stream.read())
+                return json_codec.decode(row.response, stream.read())
         except UnreachableError:
             raise
         except StreamLostError as error:

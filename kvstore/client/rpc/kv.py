@@ -9,6 +9,7 @@ from kvstore.client.base import ClientMethods, record
 from kvstore.client.rpc.watch import IDLE_SECONDS, Watch
 from kvstore.client.transport.json_codec import Data
 from kvstore.client.watch.status import OnStatus
+from kvstore.types import calls
 
 
 class KvMethods(ClientMethods):
@@ -40,7 +41,7 @@ class KvMethods(ClientMethods):
             keys_only=keys_only,
             count_only=count_only,
         )
-        return self._read("/v3/kv/range", request, t.RangeResponse)
+        return self.call(calls.RANGE, request)
 
     def put(
         self,
@@ -62,14 +63,14 @@ class KvMethods(ClientMethods):
             ignore_value=ignore_value,
             ignore_lease=ignore_lease,
         )
-        return self._write("/v3/kv/put", request, t.PutResponse)
+        return self.call(calls.PUT, request)
 
     def delete(
         self, key: Data, range_end: Data = b"", *, prev_kv: bool = False
     ) -> t.DeleteRangeResponse:
         """Delete a key or a range of keys."""
         request = record(t.DeleteRangeRequest, key=key, range_end=range_end, prev_kv=prev_kv)
-        return self._write("/v3/kv/deleterange", request, t.DeleteRangeResponse)
+        return self.call(calls.DELETE_RANGE, request)
 
     def txn(
         self,
@@ -79,12 +80,12 @@ class KvMethods(ClientMethods):
     ) -> t.TxnResponse:
         """Run ``success`` if all comparisons hold, and ``failure`` otherwise, atomically."""
         request = t.TxnRequest(compare=compare, success=success, failure=failure or [])
-        return self._write("/v3/kv/txn", request, t.TxnResponse)
+        return self.call(calls.TXN, request)
 
     def compact(self, revision: int, *, physical: bool = False) -> t.CompactionResponse:
         """Discard the history before a revision."""
         request = t.CompactionRequest(revision=revision, physical=physical)
-        return self._write("/v3/kv/compaction", request, t.CompactionResponse)
+        return self.call(calls.COMPACT, request)
 
     def watch(
         self,

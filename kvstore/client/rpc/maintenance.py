@@ -12,8 +12,8 @@ from kvstore.client.rpc.stream import ResponseStream, StreamLostError
 from kvstore.client.transport import json_codec
 from kvstore.client.transport.sync import Endpoint
 from kvstore.errors import Code, ErrorKind, KvError
+from kvstore.types import calls
 
-SNAPSHOT = "/v3/maintenance/snapshot"
 SNAPSHOT_SILENCE_SECONDS: Final = 300.0
 """A member measures the whole snapshot before it sends the first byte."""
 
@@ -31,19 +31,17 @@ class MaintenanceMethods(ClientMethods):
 
     def status(self, endpoint: Endpoint | None = None) -> t.StatusResponse:
         """Return a member's status."""
-        return self._read(
-            "/v3/maintenance/status", t.StatusRequest(), t.StatusResponse, only=endpoint
-        )
+        return self.call(calls.STATUS, t.StatusRequest(), endpoint)
 
     def alarm_list(self, endpoint: Endpoint | None = None) -> t.AlarmResponse:
         """List the active alarms."""
         request = t.AlarmRequest(action=t.AlarmAction.GET, alarm=t.AlarmType.NONE)
-        return self._read("/v3/maintenance/alarm", request, t.AlarmResponse, only=endpoint)
+        return self.call(calls.ALARM, request, endpoint)
 
     def alarm_disarm(self, raised: t.AlarmMember) -> t.AlarmResponse:
         """Clear an alarm returned by ``alarm_list``."""
         request = t.AlarmRequest(t.AlarmAction.DEACTIVATE, raised.memberID, raised.alarm)
-        return self._write("/v3/maintenance/alarm", request, t.AlarmResponse)
+        return self.call(calls.ALARM, request)
 
     def check_health(self, endpoint: Endpoint | None = None) -> None:
         """Check that a member can complete a linearizable read.
@@ -53,7 +51,7 @@ class MaintenanceMethods(ClientMethods):
         """
         request = t.RangeRequest(b"health")
         try:
-            self._read("/v3/kv/range", request, t.RangeResponse, only=endpoint)
+            self.call(calls.RANGE, request, endpoint)
         except KvError as error:
             # The member needed a quorum to deny the read, so it is healthy.
             if error != ErrorKind.PERMISSION_DENIED.error():
@@ -62,28 +60,26 @@ class MaintenanceMethods(ClientMethods):
     def hash_kv(self, revision: int = 0, endpoint: Endpoint | None = None) -> t.HashKVResponse:
         """Return the hash of a member's keys at a revision, or at the latest if it is 0."""
         request = t.HashKVRequest(revision)
-        return self._read("/v3/maintenance/hashkv", request, t.HashKVResponse, only=endpoint)
+        return self.call(calls.HASH_KV, request, endpoint)
 
     def defragment(self, endpoint: Endpoint | None = None) -> t.DefragmentResponse:
         """Release a member's unused storage space."""
-        path = "/v3/maintenance/defragment"
-        return self._write(path, t.DefragmentRequest(), t.DefragmentResponse, only=endpoint)
+        return self.call(calls.DEFRAGMENT, t.DefragmentRequest(), endpoint)
 
     def log_level(self, level: str = "", endpoint: Endpoint | None = None) -> t.LogLevelResponse:
         """Return a member's log level. If ``level`` is given, set it first, until restart."""
         request = t.LogLevelRequest(level)
-        path = "/v3/maintenance/log-level"
-        return self._read(path, request, t.LogLevelResponse, only=endpoint)
+        return self.call(calls.LOG_LEVEL, request, endpoint)
 
     def upgrade(self, *, finalize: bool = False) -> t.UpgradeResponse:
         """Return the state formats. With ``finalize``, then raise the cluster's permanently."""
         request = t.UpgradeRequest(finalize=finalize)
-        return self._read("/v3/maintenance/upgrade", request, t.UpgradeResponse)
+        return self.call(calls.UPGRADE, request)
 
     def downgrade(self, action: t.DowngradeAction, version: str = "") -> t.DowngradeResponse:
         """Validate, enable or cancel a downgrade to a version such as ``3.6``."""
         request = t.DowngradeRequest(action, version)
-        return self._write("/v3/maintenance/downgrade", request, t.DowngradeResponse)
+        return self.call(calls.DOWNGRADE, request)
 
     def leader_endpoint(self) -> Endpoint | None:
         """Return the leader's endpoint, or None if the leader is not among the endpoints."""
@@ -99,8 +95,7 @@ class MaintenanceMethods(ClientMethods):
     def move_leader(self, target: int, leader: Endpoint | None = None) -> t.MoveLeaderResponse:
         """Transfer leadership to the member ``target``. ``leader`` is the leader's endpoint."""
         request = t.MoveLeaderRequest(target)
-        path = "/v3/maintenance/transfer-leadership"
-        return self._write(path, request, t.MoveLeaderResponse, only=leader)
+        return self.call(calls.MOVE_LEADER, request, leader)
 
     def save_snapshot(
         self,
@@ -123,11 +118,14 @@ class MaintenanceMethods(ClientMethods):
         previous: t.SnapshotResponse | None = None
         size = 0
         version = ""
-        body = json_codec.encode(t.SnapshotRequest())
         silence = max(self.transport.timeout_seconds, SNAPSHOT_SILENCE_SECONDS)
         why = ""
         with ResponseStream(
-            self.transport, SNAPSHOT, body, only=endpoint, silence_seconds=silence
+            self.transport,
+            calls.SNAPSHOT,
+            t.SnapshotRequest(),
+            only=endpoint,
+            silence_seconds=silence,
         ) as stream:
             try:
                 for result in stream.results():

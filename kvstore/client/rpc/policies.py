@@ -10,6 +10,7 @@ import kvstore.types as t
 from kvstore.client.base import ClientMethods, record
 from kvstore.client.transport.json_codec import Data, as_bytes
 from kvstore.errors import Code, ErrorKind, KvError
+from kvstore.types import calls
 
 
 class PolicyMethods(ClientMethods):
@@ -85,7 +86,7 @@ class PolicyMethods(ClientMethods):
     ) -> t.PolicyListResponse:
         """List the policies that apply to any key under a prefix, or only the ``exact`` one."""
         request = record(t.PolicyListRequest, prefix=prefix, exact=exact, serializable=serializable)
-        return self._read("/v3/policy/list", request, t.PolicyListResponse)
+        return self.call(calls.POLICY_LIST, request)
 
     def policy_validate(
         self,
@@ -99,12 +100,11 @@ class PolicyMethods(ClientMethods):
         With ``whole``, also check the rules that span keys on the state that would result.
         """
         request = t.PolicyValidateRequest(list(puts), list(deletes), whole)
-        return self._read("/v3/policy/validate", request, t.PolicyValidateResponse)
+        return self.call(calls.POLICY_VALIDATE, request)
 
     def _change(self, request: t.PolicyChangeRequest) -> t.PolicySetResponse:
-        call = self._read if request.dry_run else self._write
         try:
-            return call("/v3/policy/change", request, t.PolicySetResponse)
+            return self.call(calls.POLICY_CHANGE, request)
         except KvError as error:
             is_unknown_call = error.code in (Code.NOT_FOUND, Code.UNIMPLEMENTED)
             if not is_unknown_call or ErrorKind.POLICY_NOT_FOUND.matches(error):
@@ -126,15 +126,14 @@ class PolicyMethods(ClientMethods):
         policy, losses = t.plan_policy(request, listed.policies)
         response = t.PolicySetResponse(listed.header)
         if policy is not None:
-            call = self._read if request.dry_run else self._write
             query = t.PolicySetRequest(policy, force=request.force, dry_run=request.dry_run)
-            response = call("/v3/policy/set", query, t.PolicySetResponse)
+            response = self.call(calls.POLICY_SET, query)
             if response.policy not in (None, policy):
                 # An upgraded member received this call, and kept the history limit.
                 raise ErrorKind.POLICY_CHANGED.error()
         elif not request.dry_run:
             deletion = t.PolicyDeleteRequest(prefix)
-            deleted = self._write("/v3/policy/delete", deletion, t.PolicyDeleteResponse)
+            deleted = self.call(calls.POLICY_DELETE, deletion)
             response = t.PolicySetResponse(deleted.header, deleted.policy_revision)
         previous = next((each for each in listed.policies if each.prefix == prefix), None)
         return replace(response, losses=losses, policy=policy, previous=previous)

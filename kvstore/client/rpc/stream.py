@@ -10,11 +10,13 @@ from typing import Any, Final, Self
 
 from kvstore.client.base import parse_stream_line
 from kvstore.client.transport.error_text import describe_error
+from kvstore.client.transport.json_codec import encode, path_of
 from kvstore.client.transport.pool import Endpoint
 from kvstore.client.transport.retry import error_from_response, is_stale_token
 from kvstore.client.transport.sync import Transport, UnreachableError, headers
 from kvstore.client.transport.sync_bridge import run
 from kvstore.errors import Code, KvError
+from kvstore.types.rows import RequestT, Rpc
 
 LINE_BYTES_MAX: Final = 16 * 1024 * 1024
 KEEPALIVE_IDLE_SECONDS: Final = 20
@@ -29,8 +31,8 @@ class ResponseStream:
 
     Args:
         transport: The client's transport.
-        path: The request path, such as ``/v3/maintenance/snapshot``.
-        body: The JSON request body.
+        row: The RPC.
+        request: Its request message.
         only: Use this endpoint, without failover.
         silence_seconds: The idle timeout, or None for no timeout.
         extra_headers: Additional request headers.
@@ -46,8 +48,8 @@ class ResponseStream:
     def __init__(
         self,
         transport: Transport,
-        path: str,
-        body: bytes,
+        row: Rpc[RequestT, Any],
+        request: RequestT,
         *,
         only: Endpoint | None = None,
         silence_seconds: float | None = None,
@@ -55,6 +57,7 @@ class ResponseStream:
         on_silence: Callable[[Endpoint], None] | None = None,
     ) -> None:
         self._on_silence = on_silence
+        path, body = path_of(row), encode(request)
         extra = extra_headers or {}
         token = transport.token()
         try:

@@ -31,16 +31,20 @@ import msgspec
 from kvstore.client.transport.address import Address, OpenStream
 from kvstore.client.transport.attribution import MESSAGE_HEADER, attribution_headers
 from kvstore.client.transport.error_text import describe_error, is_certificate_alert, is_tls_error
+from kvstore.client.transport.json_codec import decode, encode, path_of
 from kvstore.client.transport.retry import (
     UnreachableError,
     error_from_response,
     is_from_learner,
+    is_repeatable,
     is_stale_token,
 )
 from kvstore.client.transport.tls import TlsOption, context_of
 from kvstore.client.transport.token import Bearer, Login
 from kvstore.client.transport.tracing import add_trace
 from kvstore.errors import Code, ErrorKind, KvError, UnknownOutcomeError
+from kvstore.types import calls
+from kvstore.types.rows import RequestT, ResponseT, Rpc
 
 ENDPOINT_DEFAULT: Final = "http://127.0.0.1:2379"
 TIMEOUT_SECONDS: Final = 10.0
@@ -48,25 +52,25 @@ TIMEOUT_SECONDS: Final = 10.0
 PAUSES_SECONDS: Final = (0.05, 0.1, 0.2, 0.4)
 PAUSE_SECONDS_MAX: Final = 0.5
 
-LOG_IN: Final = "/v3/auth/authenticate"
+LOG_IN: Final = path_of(calls.AUTHENTICATE)
 WITHOUT_LOG_IN: Final = frozenset(
     {
         LOG_IN,
-        "/v3/auth/status",
-        "/v3/cluster/member/list",
-        "/v3/lease/leases",
-        "/v3/maintenance/status",
+        path_of(calls.AUTH_STATUS),
+        path_of(calls.MEMBER_LIST),
+        path_of(calls.LEASE_LEASES),
+        path_of(calls.STATUS),
     }
 )
 """Requests that are first tried without logging in. Logging in requires a leader, but members serve
 these even when there is none: anonymously, or after asking for the password.
 """
 
-WRITES: Final = frozenset({"/v3/kv/put", "/v3/kv/txn"})
+WRITES: Final = frozenset({path_of(calls.PUT), path_of(calls.TXN)})
 """Requests whose outcome can be unknown, even when they are safe to retry."""
 
 POLICY_PROBE: Final = (
-    "/v3/policy/list",
+    path_of(calls.POLICY_LIST),
     b'{"prefix": "AA==", "exact": true, "serializable": true}',
 )
 """A cheap request that only the members that record messages support."""
@@ -275,6 +279,26 @@ class Failover(ABC, Generic[A]):
         """The index of the endpoint that worked last."""
         return self._first
 
+    async def invoke(
+        self,
+        row: Rpc[RequestT, ResponseT],
+        request: RequestT,
+        *,
+        idempotent: bool = False,
+        only: A | None = None,
+        seconds: float | None = None,
+    ) -> ResponseT:
+        """Make a unary call. Its row provides the path, the response type and the retry rule.
+
+        Set ``idempotent`` if this write may be repeated although its row says otherwise. See
+        ``request`` for the other arguments and the errors.
+        """
+        safe = idempotent or is_repeatable(row, request)
+        body = await self.request(
+            path_of(row), encode(request), safe=safe, only=only, seconds=seconds
+        )
+        return decode(row.response, body)
+
     async def request(
         self,
         path: str,
@@ -287,7 +311,7 @@ class Failover(ABC, Generic[A]):
         """Send a POST request and return the response body.
 
         Args:
-            path: The request path, such as ``/v3/kv/put``.
+            path: The request path.
             body: The JSON request body.
             safe: Whether the request is idempotent, so that it may be retried.
             only: Use this endpoint, without failover.

@@ -16,6 +16,8 @@ from typing import Any, TypeAlias, TypeVar
 import msgspec
 
 from kvstore.errors import Code, KvError
+from kvstore.types.calls import PREFIXES
+from kvstore.types.rows import Row
 from kvstore.types.schema import Field, FieldKind, fields_of
 
 R = TypeVar("R", bound=msgspec.Struct)
@@ -53,6 +55,11 @@ def as_bytes(name: str, value: Data) -> bytes:
     if isinstance(value, bytearray | memoryview):
         return bytes(value)
     raise TypeError(f"{name} must be str or bytes, not {type(value).__name__}")
+
+
+def path_of(row: Row) -> str:
+    """Return the JSON path of an RPC."""
+    return PREFIXES[0] + row.path
 
 
 def encode(message: msgspec.Struct) -> bytes:

@@ -9,12 +9,11 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from kvstore.client.transport import json_codec
 from kvstore.client.transport.address import Address
 from kvstore.client.transport.base import Failover
 from kvstore.client.transport.retry import is_transient
 from kvstore.errors import KvError
-from kvstore.types import RangeRequest, RangeResponse, ResponseHeader
+from kvstore.types import RangeRequest, ResponseHeader, calls
 
 CHECK_INTERVAL_SECONDS: Final = 3.0
 CHECK_TIMEOUT_SECONDS: Final = 4.0
@@ -37,15 +36,13 @@ async def check_member(
         UnhealthyMemberError: The read did not complete in time.
         KvError: The member rejected it, for example because the user may not read the key.
     """
-    request = json_codec.encode(RangeRequest(key=key or b"\0", count_only=True))
+    request = RangeRequest(key=key or b"\0", count_only=True)
     try:
-        body = await transport.request(
-            "/v3/kv/range", request, safe=True, only=endpoint, seconds=seconds
-        )
+        response = await transport.invoke(calls.RANGE, request, only=endpoint, seconds=seconds)
     except KvError as error:
         if not is_transient(error):
             raise
         raise UnhealthyMemberError(
             "the member did not complete a linearizable read; it is unresponsive or has no quorum"
         ) from error
-    return json_codec.decode(RangeResponse, body).header or ResponseHeader()
+    return response.header or ResponseHeader()

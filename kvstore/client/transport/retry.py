@@ -5,11 +5,12 @@ applied.
 from __future__ import annotations
 
 import contextlib
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 
 from kvstore.errors import RETRYABLE, Code, ErrorKind, KvError, UnknownOutcomeError
+from kvstore.types.rows import Retry, Row
 
 _AMBIGUOUS_CODES: Final = frozenset(
     {Code.CANCELED, Code.UNKNOWN, Code.DEADLINE_EXCEEDED, Code.INTERNAL, Code.UNAVAILABLE}
@@ -112,6 +113,12 @@ def _is_not_applied(code: Code, message: str) -> bool:
         return False
     # Locks and elections report every error with the code Unknown, but keep its message.
     return kind in _NOT_APPLIED or (code == Code.UNKNOWN and kind.code not in _AMBIGUOUS_CODES)
+
+
+def is_repeatable(row: Row, request: Any) -> bool:
+    """Return whether a request may be sent again after an unknown outcome."""
+    retry = row.retry
+    return retry is Retry.SAFE or (retry is Retry.IF_READ_ONLY and request.is_read_only)
 
 
 def is_transient(error: KvError) -> bool:

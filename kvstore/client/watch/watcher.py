@@ -32,7 +32,7 @@ from kvstore.client.watch.multiplexer import ALL_WATCHES, ASK_PROGRESS
 from kvstore.client.watch.shared_stream import SharedConnection
 from kvstore.client.watch.status import FollowStatus
 from kvstore.errors import Code, ErrorKind, KvError
-from kvstore.types import ResponseHeader, WatchCreateRequest, WatchRequest, WatchResponse
+from kvstore.types import ResponseHeader, WatchCreateRequest, WatchRequest, WatchResponse, calls
 
 LINE_BYTES_MAX: Final = 256 * 1024 * 1024
 IDLE_SECONDS: Final = 4.0
@@ -374,7 +374,9 @@ class ResumingWatch:
             raise StreamLost("closed")
         self._caught_up = 0
         connection.allow(seconds)
-        await connection.send("/v3/watch", body, headers(token) | REQUIRE_LEADER)
+        await connection.send(
+            json_codec.path_of(calls.WATCH), body, headers(token) | REQUIRE_LEADER
+        )
         # The response head arrives only with the first message.
         status = await connection.status()
         if status != http.HTTPStatus.OK:

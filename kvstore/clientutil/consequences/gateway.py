@@ -6,8 +6,9 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import Final, TypeAlias, TypeVar
 
 from kvstore import types as t
-from kvstore.client.models import Item, item_of
-from kvstore.client.transport.sync_bridge import run
+from kvstore.client import Item
+from kvstore.client.lowlevel import run
+from kvstore.client.models import item_of
 from kvstore.clientutil.consequences.changes import KeyChanges
 from kvstore.clientutil.consequences.reader import Reader, checked
 from kvstore.clientutil.quoting import counted, escape_bytes, escape_text, some_of

@@ -7,14 +7,14 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from kvstore import types as t
 from kvstore.client import UnreachableError, prefix_end
-from kvstore.client.transport import json_codec
+from kvstore.client.lowlevel import run
 from kvstore.clientutil.quoting import escape_text
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.types.calls import CALLS
 from kvstore.types.rows import Row
 
 if TYPE_CHECKING:
-    from kvstore.client.transport.sync import Transport
+    from kvstore.client.lowlevel import Transport
 
 R = TypeVar("R", bound=t.Record)
 T = TypeVar("T")
@@ -40,13 +40,8 @@ class Reader:
     @classmethod
     def of(cls, transport: Transport) -> Reader:
         """Return a reader that uses a client's connection and credentials."""
-
-        def send(row: Row, request: t.Record) -> t.Record:
-            body = transport.call("/v3" + row.path, json_codec.encode(request), safe=True)
-            response: t.Record = json_codec.decode(row.response, body)
-            return response
-
-        return cls(send)
+        # Its transactions only read.
+        return cls(lambda row, request: run(transport.invoke(row, request, idempotent=True)))
 
     def read(self, request: t.Record, response: type[R]) -> R:
         """Return the response to a read.

@@ -18,15 +18,9 @@ from kvstore.config.sources import CLIENT_VARIABLES
 
 
 class FakeTransport:
-    def __init__(self, endpoints, client):
+    def __init__(self, endpoints):
         self.endpoints = [Endpoint(url) for url in endpoints]
         self.timeout_seconds = 5.0
-        self._client = client
-
-    def call(self, path, body, **more):
-        """Dispatch a raw request to the fake's method that is named after the path."""
-        name = path.rpartition("/")[2]
-        return json_codec.encode(getattr(self._client, name)(msgspec.json.decode(body)))
 
 
 class FakeClient:
@@ -36,8 +30,12 @@ class FakeClient:
     calls: ClassVar[list[Any]]
 
     def __init__(self, endpoints, timeout, **login):
-        self.transport = FakeTransport(endpoints, self)
+        self.transport = FakeTransport(endpoints)
         self.calls.append(("connect", tuple(endpoints), timeout, *login.values()))
+
+    def call(self, row, request, endpoint=None):
+        """Dispatch a call, in its JSON form, to the method that is named after its row."""
+        return getattr(self, row.method)(msgspec.json.decode(json_codec.encode(request)))
 
     def clone(self, endpoints=()):
         return type(self)(endpoints or [found.url for found in self.transport.endpoints], 0)

@@ -70,18 +70,18 @@ def lost(result) -> list[str]:
 @pytest.fixture
 def older_member(db, monkeypatch) -> list[tuple[str, dict]]:
     """Make the server reject the Change call, and return the other policy changes that it gets."""
-    calls, call = [], db.transport.call
+    calls, call = [], db.transport.request
 
-    def older(path, body, **options):
+    async def older(path, body, **options):
         if path == "/v3/policy/change":
             raise KvError(Code.NOT_FOUND, "Not Found")
         if path not in ("/v3/policy/set", "/v3/policy/delete"):
-            return call(path, body, **options)
+            return await call(path, body, **options)
         calls.append((path, json.loads(body)))
-        response = json.loads(call(path, body, **options))
+        response = json.loads(await call(path, body, **options))
         return json.dumps({name: response[name] for name in response.keys() - NEW_FIELDS}).encode()
 
-    monkeypatch.setattr(db.transport, "call", older)
+    monkeypatch.setattr(db.transport, "request", older)
     return calls
 
 

@@ -14,7 +14,7 @@ import pytest
 from kvstore.client import Client, UnreachableError
 from kvstore.client.transport.sync import Endpoint
 from kvstore.errors import Code, ErrorKind, KvError, UnknownOutcomeError
-from kvstore.types import DowngradeAction, KeyValue, LeaderKey
+from kvstore.types import DowngradeAction, KeyValue, LeaderKey, calls
 
 A = "http://a:1"
 B = "http://b:1"
@@ -242,7 +242,7 @@ def test_stream_can_be_closed_from_another_thread(script, monkeypatch, stream):
 
     script.on(A, stream(leads(b"1", 5)), script.silence)
     with Client([A]) as client:
-        waiting = ResponseStream(client.transport, "/v3/election/observe", b"{}")
+        waiting = ResponseStream(client.transport, calls.OBSERVE, calls.OBSERVE.request())
         lines = waiting.lines()
         next(lines)
         ended: list[BaseException] = []

@@ -1,0 +1,31 @@
+"""Building blocks for code that extends the client. Most applications do not need them.
+
+A coroutine that takes a ``Failover`` transport works with both clients: await it with an
+``AsyncStore``'s transport, or pass it to ``run`` with that of a ``Store`` or a ``Client``::
+
+    async def count(transport: Failover[Any], key: bytes) -> int:
+        return (await transport.invoke(calls.RANGE, RangeRequest(key, count_only=True))).count
+
+    run(count(db.transport, b"greeting"))
+"""
+
+from kvstore.client.factory import async_store_factory
+from kvstore.client.kv import KeyOperations
+from kvstore.client.transport.base import Failover
+from kvstore.client.transport.error_text import describe_error
+from kvstore.client.transport.retry import error_from_response, is_stale_token
+from kvstore.client.transport.sync import Transport
+from kvstore.client.transport.sync_bridge import run
+from kvstore.client.transport.token import Bearer
+
+__all__ = [
+    "Bearer",
+    "Failover",
+    "KeyOperations",
+    "Transport",
+    "async_store_factory",
+    "describe_error",
+    "error_from_response",
+    "is_stale_token",
+    "run",
+]
