@@ -12,8 +12,7 @@ from msgspec import Struct
 
 from kvstore.api.error_map import HTTP_STATUS, reason
 from kvstore.api.openapi_operational import PLAIN_PATHS
-from kvstore.api.rest import openapi_paths as rest
-from kvstore.api.rest.openapi_schemas import SCHEMAS
+from kvstore.api.rest.openapi import TAG, RestDescription
 from kvstore.types.calls import CALLS, PREFIXES
 from kvstore.types.rows import Row, Shape
 from kvstore.types.schema import Field, FieldKind, fields_of
@@ -128,13 +127,17 @@ def document(version: str) -> Json:
     rows = [row for row in CALLS if row.path]
     paths: Json = {PREFIXES[0] + row.path: {"post": _operation(row, schemas)} for row in rows}
     services = dict.fromkeys(_tag(row) for row in rows)
+    rest = RestDescription()
+    assert rest.schemas.keys().isdisjoint(schemas.by_name), "schema names are unique"
     return {
         "openapi": "3.1.0",
         "info": {"title": "kvstore", "description": _DESCRIPTION, "version": version},
-        "tags": [{"name": name} for name in (*services, rest.TAG, "Server")],
-        "paths": paths | rest.PATHS | PLAIN_PATHS,
+        "tags": [{"name": name} for name in (*services, TAG, "Server")],
+        "paths": paths | rest.paths | PLAIN_PATHS,
         "components": {
-            "schemas": {"Error": _ERROR, "StreamError": _STREAM_ERROR} | SCHEMAS | schemas.by_name,
+            "schemas": {"Error": _ERROR, "StreamError": _STREAM_ERROR}
+            | rest.schemas
+            | schemas.by_name,
             "parameters": _PARAMETERS,
             "securitySchemes": {"token": _TOKEN, "password": {"type": "http", "scheme": "basic"}},
         },

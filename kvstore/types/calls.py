@@ -9,7 +9,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from kvstore import types as t
-from kvstore.types.rows import Access, Effect, Lane, Learners, Retry, Row, Rpc, Shape
+from kvstore.types.rows import Access, Effect, Lane, Learners, Rest, Retry, Row, Rpc, Shape
 
 PREFIXES: Final = ("/v3", "/v3beta")
 """The JSON path prefixes. ``/v3beta`` is a legacy alias."""
@@ -38,7 +38,8 @@ DELETE_RANGE: Final = Rpc(
 )
 TXN: Final = Rpc(
     "txn", t.TxnRequest, t.TxnResponse, Shape.UNARY,
-    rpc="/etcdserverpb.KV/Txn", path="/kv/txn", rest=(),
+    rpc="/etcdserverpb.KV/Txn", path="/kv/txn",
+    rest=(Rest("POST", "/v1/txn"),),
     access=Access.TXN, lane=Lane.BY_REQUEST, effect=Effect.WRITE,
     learners=Learners.NO, retry=Retry.UNSAFE,
 )
@@ -77,7 +78,8 @@ HISTORY: Final = Rpc(
 )
 REVISIONS: Final = Rpc(
     "revisions", t.RevisionsRequest, t.RevisionsResponse, Shape.UNARY,
-    rpc="/kvstorepb.Keys/Revisions", path="/kv/revisions", rest=(),
+    rpc="/kvstorepb.Keys/Revisions", path="/kv/revisions",
+    rest=(Rest("GET", "/v1/revisions"),),
     access=Access.ANY_USER, lane=Lane.LISTS, effect=Effect.READ,
     learners=Learners.IF_SERIALIZABLE, retry=Retry.SAFE,
 )
@@ -98,19 +100,22 @@ POLICY_DELETE: Final = Rpc(
 )
 POLICY_CHANGE: Final = Rpc(
     "policy_change", t.PolicyChangeRequest, t.PolicySetResponse, Shape.UNARY,
-    rpc="/kvstorepb.Policies/Change", path="/policy/change", rest=(),
+    rpc="/kvstorepb.Policies/Change", path="/policy/change",
+    rest=tuple(Rest(method, "/v1/policies/{prefix}") for method in ("PUT", "PATCH", "DELETE")),
     access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.WRITE,
     learners=Learners.NO, retry=Retry.IF_READ_ONLY,
 )
 POLICY_LIST: Final = Rpc(
     "policy_list", t.PolicyListRequest, t.PolicyListResponse, Shape.UNARY,
-    rpc="/kvstorepb.Policies/List", path="/policy/list", rest=(),
+    rpc="/kvstorepb.Policies/List", path="/policy/list",
+    rest=(Rest("GET", "/v1/policies"), Rest("GET", "/v1/policies/{prefix}")),
     access=Access.FILTERED, lane=Lane.READS, effect=Effect.READ,
     learners=Learners.IF_SERIALIZABLE, retry=Retry.SAFE,
 )
 POLICY_VALIDATE: Final = Rpc(
     "policy_validate", t.PolicyValidateRequest, t.PolicyValidateResponse, Shape.UNARY,
-    rpc="/kvstorepb.Policies/Validate", path="/policy/validate", rest=(),
+    rpc="/kvstorepb.Policies/Validate", path="/policy/validate",
+    rest=(Rest("POST", "/v1/validate"),),
     access=Access.VALIDATE, lane=Lane.EXEMPT, effect=Effect.READ,
     learners=Learners.NO, retry=Retry.SAFE,
 )
@@ -119,19 +124,22 @@ POLICY_VALIDATE: Final = Rpc(
 
 CONFIG_VIEW: Final = Rpc(
     "config_view", t.ConfigViewRequest, t.ConfigViewResponse, Shape.BLOCKING,
-    rpc="/kvstorepb.Rollouts/View", path="/config/view", rest=(),
+    rpc="/kvstorepb.Rollouts/View", path="/config/view",
+    rest=(Rest("GET", "/v1/config"),),
     access=Access.READ_LAYERS, lane=Lane.EXEMPT, effect=Effect.READ,
     learners=Learners.NO, retry=Retry.SAFE,
 )
 CONFIG_REPORT: Final = Rpc(
     "config_report", t.ConfigReportRequest, t.ConfigReportResponse, Shape.UNARY,
-    rpc="/kvstorepb.Rollouts/Report", path="/config/report", rest=(),
+    rpc="/kvstorepb.Rollouts/Report", path="/config/report",
+    rest=(Rest("PUT", "/v1/instances/{instance}"), Rest("DELETE", "/v1/instances/{instance}")),
     access=Access.READ_LAYERS, lane=Lane.EXEMPT, effect=Effect.RENEWAL,
     learners=Learners.NO, retry=Retry.SAFE,
 )
 ROLLOUT_STATUS: Final = Rpc(
     "rollout_status", t.RolloutStatusRequest, t.RolloutStatusResponse, Shape.UNARY,
-    rpc="/kvstorepb.Rollouts/Status", path="/rollout/status", rest=(),
+    rpc="/kvstorepb.Rollouts/Status", path="/rollout/status",
+    rest=(Rest("GET", "/v1/rollouts/{prefix}"),),
     access=Access.READ_UNDER_PREFIX, lane=Lane.LISTS, effect=Effect.READ,
     learners=Learners.NO, retry=Retry.SAFE,
 )
@@ -173,7 +181,8 @@ LEASE_REVOKE: Final = Rpc(
 )
 LEASE_TIME_TO_LIVE: Final = Rpc(
     "lease_time_to_live", t.LeaseTimeToLiveRequest, t.LeaseTimeToLiveResponse, Shape.UNARY,
-    rpc="/etcdserverpb.Lease/LeaseTimeToLive", path="/lease/timetolive", rest=(),
+    rpc="/etcdserverpb.Lease/LeaseTimeToLive", path="/lease/timetolive",
+    rest=(Rest("GET", "/v1/leases/{lease}"),),
     access=Access.READ_LEASE, lane=Lane.READS, effect=Effect.READ,
     learners=Learners.NO, retry=Retry.SAFE,
 )
@@ -287,7 +296,8 @@ LOG_LEVEL: Final = Rpc(
 
 TOP: Final = Rpc(
     "top", t.TopRequest, t.TopResponse, Shape.UNARY,
-    rpc="/kvstorepb.Usage/Top", path="/maintenance/top", rest=(),
+    rpc="/kvstorepb.Usage/Top", path="/maintenance/top",
+    rest=(Rest("GET", "/v1/top"),),
     access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.READ,
     learners=Learners.YES, retry=Retry.SAFE,
 )
@@ -413,19 +423,22 @@ ROLE_REVOKE_PERMISSION: Final = Rpc(
 
 TOKEN_CREATE: Final = Rpc(
     "token_create", t.TokenCreateRequest, t.TokenCreateResponse, Shape.UNARY,
-    rpc="/kvstorepb.Tokens/Create", path="/auth/token/create", rest=(),
+    rpc="/kvstorepb.Tokens/Create", path="/auth/token/create",
+    rest=(Rest("POST", "/v1/tokens"),),
     access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.WRITE,
     learners=Learners.NO, retry=Retry.UNSAFE,
 )
 TOKEN_LIST: Final = Rpc(
     "token_list", t.TokenListRequest, t.TokenListResponse, Shape.UNARY,
-    rpc="/kvstorepb.Tokens/List", path="/auth/token/list", rest=(),
+    rpc="/kvstorepb.Tokens/List", path="/auth/token/list",
+    rest=(Rest("GET", "/v1/tokens"),),
     access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.READ,
     learners=Learners.NO, retry=Retry.SAFE,
 )
 TOKEN_REVOKE: Final = Rpc(
     "token_revoke", t.TokenRevokeRequest, t.TokenRevokeResponse, Shape.UNARY,
-    rpc="/kvstorepb.Tokens/Revoke", path="/auth/token/revoke", rest=(),
+    rpc="/kvstorepb.Tokens/Revoke", path="/auth/token/revoke",
+    rest=(Rest("DELETE", "/v1/tokens/{name}"),),
     access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.WRITE,
     learners=Learners.NO, retry=Retry.UNSAFE,
 )
@@ -434,19 +447,22 @@ TOKEN_REVOKE: Final = Rpc(
 
 ISSUER_SET: Final = Rpc(
     "issuer_set", t.IssuerSetRequest, t.IssuerSetResponse, Shape.UNARY,
-    rpc="/kvstorepb.Issuers/Set", path="/auth/issuer/set", rest=(),
+    rpc="/kvstorepb.Issuers/Set", path="/auth/issuer/set",
+    rest=(Rest("PUT", "/v1/issuers/{name}"),),
     access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.WRITE,
     learners=Learners.NO, retry=Retry.UNSAFE,
 )
 ISSUER_LIST: Final = Rpc(
     "issuer_list", t.IssuerListRequest, t.IssuerListResponse, Shape.UNARY,
-    rpc="/kvstorepb.Issuers/List", path="/auth/issuer/list", rest=(),
+    rpc="/kvstorepb.Issuers/List", path="/auth/issuer/list",
+    rest=(Rest("GET", "/v1/issuers"), Rest("GET", "/v1/issuers/{name}")),
     access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.READ,
     learners=Learners.NO, retry=Retry.SAFE,
 )
 ISSUER_DELETE: Final = Rpc(
     "issuer_delete", t.IssuerDeleteRequest, t.IssuerDeleteResponse, Shape.UNARY,
-    rpc="/kvstorepb.Issuers/Delete", path="/auth/issuer/delete", rest=(),
+    rpc="/kvstorepb.Issuers/Delete", path="/auth/issuer/delete",
+    rest=(Rest("DELETE", "/v1/issuers/{name}"),),
     access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.WRITE,
     learners=Learners.NO, retry=Retry.UNSAFE,
 )

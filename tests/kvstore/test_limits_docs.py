@@ -6,7 +6,7 @@ from pathlib import Path
 from kvstore.api.grpc import decode, stream_calls
 from kvstore.api.json import encode, streams
 from kvstore.api.limits import ApiLimits
-from kvstore.api.rest.watch import WAIT_SECONDS_MAX
+from kvstore.api.rest.query import WAIT_SECONDS_MAX
 from kvstore.config.server import QUOTA_DEFAULT_BYTES, ServerConfig, settings
 from kvstore.http import head_parser
 from kvstore.http.h2 import frames, send_queue

@@ -1,93 +1,120 @@
 """The ``/v1/tokens`` and ``/v1/issuers`` endpoints."""
 
-from typing import Annotated, Any, Final
-
 import msgspec
+from msgspec import UNSET
 
 from kvstore import types as t
 from kvstore.api.await_reply import response_to
 from kvstore.api.response import HttpResponse
 from kvstore.api.rest.errors import CORS, JSON_HEAD
-from kvstore.api.rest.request import (
-    INT64_MAX,
-    Parameters,
-    RestRequest,
-    bad_request,
-    decode_body,
-    decode_key,
-)
-from kvstore.api.rest.serialize import json_response
+from kvstore.api.rest.fields import Count, Maybe, Timestamp
+from kvstore.api.rest.query import Query
+from kvstore.api.rest.request import RestRequest, bad_request, decode_body, decode_key
+from kvstore.api.rest.route import Handlers, Response, Returns, route
+from kvstore.api.rest.serialize import format_time, json_response
 from kvstore.errors import ErrorKind
 from kvstore.rpc.context import CallContext
-from kvstore.rpc.service import Service
-from kvstore.runtime.json_log import timestamp
+from kvstore.types import calls
 
-TOKENS_PATH: Final = "/v1/tokens"
-ISSUERS_PATH: Final = "/v1/issuers"
-
-_Count = Annotated[int, msgspec.Meta(ge=0, le=INT64_MAX)]
+_LIST_ISSUERS, _GET_ISSUER = calls.ISSUER_LIST.rest
 
 
-class _TokenBody(msgspec.Struct, forbid_unknown_fields=True):
+class NewToken(msgspec.Struct, forbid_unknown_fields=True):
+    """A service token to create. `ttl` is in seconds, or 0 for no expiry."""
+
     name: str
     roles: list[str]
-    ttl: _Count = 0
+    ttl: Count = 0
 
 
-class _MappingBody(msgspec.Struct, forbid_unknown_fields=True):
+class CreatedToken(msgspec.Struct):
+    """A new token, with the only copy of its secret."""
+
+    name: str
+    token: str
+    expires: Timestamp | None
+
+
+class _Token(msgspec.Struct):
+    name: str
+    roles: list[str]
+    created: Timestamp | None
+    expires: Timestamp | None
+    last_used: Timestamp | None
+
+
+class Tokens(msgspec.Struct):
+    """The tokens, without their secrets."""
+
+    tokens: list[_Token]
+
+
+class _Mapping(msgspec.Struct, forbid_unknown_fields=True):
     roles: list[str]
     subject: str = ""
     claims: dict[str, str] = {}
 
 
-class _IssuerBody(msgspec.Struct, forbid_unknown_fields=True):
+class Issuer(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
+    """A trusted issuer. A PUT ignores `name`, so that a response can be edited and sent back."""
+
+    name: str = ""
     issuer: str
     audiences: list[str]
     keys_url: str = ""
     keys: str = ""
     ca: str = ""
     subject_claim: str = ""
-    mappings: list[_MappingBody] = []
-    revision: _Count = 0
-    # This is ignored, so that the response to a GET can be edited and sent back.
-    name: str = ""
+    mappings: list[_Mapping] = []
+    revision: Count = 0
 
 
-class RestCredentials:
+class Issuers(msgspec.Struct):
+    """The trusted issuers."""
+
+    issuers: list[Issuer]
+
+
+class IssuerStored(msgspec.Struct):
+    """The result of storing an issuer."""
+
+    warning: Maybe[str] = UNSET
+
+
+class RestCredentials(Handlers):
     """REST handlers for service tokens and trusted issuers."""
 
-    def __init__(self, service: Service) -> None:
-        self._service = service
-
-    async def tokens(self, request: RestRequest, caller: CallContext) -> HttpResponse:
-        """List the tokens."""
-        Parameters(request.query, {})
+    @route(calls.TOKEN_LIST, Returns(Tokens))
+    async def get_tokens(self, _: RestRequest, __: Query, caller: CallContext) -> Response:
+        """List the service tokens."""
         response = await response_to(self._service.token_list, t.TokenListRequest(), caller)
-        return json_response({"tokens": list(map(_token, response.tokens))})
+        return json_response(Tokens(list(map(_token, response.tokens))))
 
-    async def create_token(self, request: RestRequest, caller: CallContext) -> HttpResponse:
-        """Create a token, and return its secret."""
-        Parameters(request.query, {})
-        body = decode_body(request.body, _TokenBody)
-        query = t.TokenCreateRequest(body.name, body.roles, body.ttl)
-        response = await response_to(self._service.token_create, query, caller)
-        fields = {"name": body.name, "token": response.token, "expires": _time(response.expires_at)}
+    @route(calls.TOKEN_CREATE, Returns(CreatedToken, status=201), body=NewToken)
+    async def create_token(self, request: RestRequest, _: Query, caller: CallContext) -> Response:
+        """Create a service token."""
+        body = decode_body(request.body, NewToken)
+        create = t.TokenCreateRequest(body.name, body.roles, body.ttl)
+        response = await response_to(self._service.token_create, create, caller)
+        created = CreatedToken(body.name, response.token, format_time(response.expires_at * 1000))
         head = JSON_HEAD + b"Cache-Control: no-store\r\n"
-        return HttpResponse(msgspec.json.encode(fields) + b"\n", None, 201, head)
+        return HttpResponse(msgspec.json.encode(created) + b"\n", None, 201, head)
 
-    async def revoke_token(self, request: RestRequest, caller: CallContext) -> HttpResponse:
-        """Revoke the token that the path names."""
+    @route(calls.TOKEN_REVOKE, Returns(status=204, description="The token was revoked."))
+    async def revoke_token(self, request: RestRequest, _: Query, caller: CallContext) -> Response:
+        """Revoke a service token, and end its streams."""
         await response_to(self._service.token_revoke, t.TokenRevokeRequest(_name(request)), caller)
         return HttpResponse(b"", None, 204, CORS)
 
-    async def issuers(self, request: RestRequest, caller: CallContext) -> HttpResponse:
-        """List the issuers."""
-        Parameters(request.query, {})
+    @route(_LIST_ISSUERS, Returns(Issuers))
+    async def get_issuers(self, _: RestRequest, __: Query, caller: CallContext) -> Response:
+        """List the trusted issuers of JWTs."""
         response = await response_to(self._service.issuer_list, t.IssuerListRequest(), caller)
-        return json_response({"issuers": list(map(_issuer, response.issuers))})
+        return json_response(Issuers(list(map(_issuer, response.issuers))))
 
-    async def issuer(self, request: RestRequest, caller: CallContext) -> HttpResponse:
-        """Return the issuer that the path names."""
+    @route(_GET_ISSUER, Returns(Issuer))
+    async def get_issuer(self, request: RestRequest, _: Query, caller: CallContext) -> Response:
+        """Read a trusted issuer."""
         name = _name(request)
         response = await response_to(self._service.issuer_list, t.IssuerListRequest(), caller)
         for issuer in response.issuers:
@@ -95,9 +122,10 @@ class RestCredentials:
                 return json_response(_issuer(issuer))
         raise ErrorKind.ISSUER_NOT_FOUND.error()
 
-    async def put_issuer(self, request: RestRequest, caller: CallContext) -> HttpResponse:
-        """Create or replace the issuer that the path names."""
-        body = decode_body(request.body, _IssuerBody)
+    @route(calls.ISSUER_SET, Returns(IssuerStored), body=Issuer)
+    async def put_issuer(self, request: RestRequest, _: Query, caller: CallContext) -> Response:
+        """Create or replace a trusted issuer, with its role mappings."""
+        body = decode_body(request.body, Issuer)
         mappings = [
             t.RoleMapping(
                 each.subject, [t.ClaimMatch(*pair) for pair in each.claims.items()], each.roles
@@ -105,42 +133,33 @@ class RestCredentials:
             for each in body.mappings
         ]
         fields = msgspec.structs.asdict(body) | {"name": _name(request), "mappings": mappings}
-        query = t.IssuerSetRequest(t.TrustedIssuer(**fields))
-        response = await response_to(self._service.issuer_set, query, caller)
-        return json_response({"warning": response.warning} if response.warning else {})
+        change = t.IssuerSetRequest(t.TrustedIssuer(**fields))
+        response = await response_to(self._service.issuer_set, change, caller)
+        return json_response(IssuerStored(response.warning or UNSET))
 
-    async def delete_issuer(self, request: RestRequest, caller: CallContext) -> HttpResponse:
-        """Delete the issuer that the path names."""
-        query = t.IssuerDeleteRequest(_name(request))
-        await response_to(self._service.issuer_delete, query, caller)
+    @route(calls.ISSUER_DELETE, Returns(status=204, description="The issuer was deleted."))
+    async def delete_issuer(self, request: RestRequest, _: Query, caller: CallContext) -> Response:
+        """Delete a trusted issuer, and end the streams of its JWTs."""
+        delete = t.IssuerDeleteRequest(_name(request))
+        await response_to(self._service.issuer_delete, delete, caller)
         return HttpResponse(b"", None, 204, CORS)
 
 
 def _name(request: RestRequest) -> str:
-    Parameters(request.query, {})
     try:
         return decode_key(request.path).decode()
     except UnicodeDecodeError:
         raise bad_request("the name must be UTF-8") from None
 
 
-def _time(seconds: int) -> str | None:
-    return timestamp(seconds * 1000) if seconds else None
+def _token(token: t.TokenInfo) -> _Token:
+    times = (token.created_at, token.expires_at, token.last_used_at)
+    return _Token(token.name, token.roles, *(format_time(seconds * 1000) for seconds in times))
 
 
-def _token(token: t.TokenInfo) -> dict[str, Any]:
-    return {
-        "name": token.name,
-        "roles": token.roles,
-        "created": _time(token.created_at),
-        "expires": _time(token.expires_at),
-        "last_used": _time(token.last_used_at),
-    }
-
-
-def _issuer(issuer: t.TrustedIssuer) -> dict[str, Any]:
+def _issuer(issuer: t.TrustedIssuer) -> Issuer:
     mappings = [
-        _MappingBody(each.roles, each.subject, {claim.name: claim.pattern for claim in each.claims})
+        _Mapping(each.roles, each.subject, {claim.name: claim.pattern for claim in each.claims})
         for each in issuer.mappings
     ]
-    return msgspec.structs.asdict(issuer) | {"mappings": mappings}
+    return Issuer(**msgspec.structs.asdict(issuer) | {"mappings": mappings})

@@ -1,13 +1,15 @@
 """REST error responses: the common error fields, plus a human-readable title and detail."""
 
-from typing import Any, Final
+from collections.abc import Iterable
+from typing import Final
 
 import msgspec
+from msgspec import UNSET
 
 from kvstore.api.error_map import error_fields as common_fields
 from kvstore.api.error_map import http_status, reason
-from kvstore.api.json import base64
 from kvstore.api.response import HttpResponse, HttpStatusError
+from kvstore.api.rest.fields import Base64, Maybe, text_field
 from kvstore.errors import Code, ErrorKind, KvError, UnknownOutcomeError
 from kvstore.policy.checker import ViolationError
 from kvstore.types import Violation
@@ -90,8 +92,30 @@ KIND_OF: Final = {kind.message: kind for kind in ErrorKind}
 """Error kinds by message, since a canceled watch reports only the message."""
 
 
-def error_fields(error: KvError) -> dict[str, Any]:
-    """Return the fields of a REST error body."""
+class RestViolation(msgspec.Struct, kw_only=True):
+    """A rule that a value violates."""
+
+    key: Maybe[str] = UNSET
+    key_base64: Maybe[Base64] = UNSET
+    location: str
+    rule: str
+    message: str
+
+
+class RestError(msgspec.Struct, kw_only=True):
+    """An error. `code` is its gRPC code, and `detail` says how to fix it."""
+
+    error: str
+    message: str
+    code: int
+    details: Maybe[list[dict[str, str]]] = UNSET
+    title: str
+    detail: str
+    violations: Maybe[list[RestViolation]] = UNSET
+
+
+def error_fields(error: KvError) -> RestError:
+    """Return the body of a REST error."""
     title, detail = _BY_TEXT.get(error.message, ("", ""))
     if error.hint:
         detail = error.hint
@@ -102,32 +126,24 @@ def error_fields(error: KvError) -> dict[str, Any]:
         detail = _RETRY
     elif not detail and status_of(error) == 412:
         detail = _READ_FIRST
-    fields = {
+    return RestError(
         **common_fields(error.code, error.message, error.hint),
-        "title": title or reason(status_of(error)),
-        "detail": detail or error.message,
-    }
-    if isinstance(error, ViolationError):
-        fields["violations"] = list(map(violation_fields, error.violations))
-    return fields
+        title=title or reason(status_of(error)),
+        detail=detail or error.message,
+        violations=rest_violations(error.violations)
+        if isinstance(error, ViolationError)
+        else UNSET,
+    )
 
 
-def violation_fields(violation: Violation) -> dict[str, str]:
-    """Return the JSON fields of a violation."""
-    return {
-        **text_field("key", violation.key),
-        "location": violation.location,
-        "rule": violation.rule,
-        "message": violation.message,
-    }
-
-
-def text_field(name: str, value: bytes) -> dict[str, str]:
-    """Return a field as text, or as base64 under ``<name>_base64`` if it is not UTF-8."""
-    try:
-        return {name: value.decode()}
-    except UnicodeDecodeError:
-        return {f"{name}_base64": base64.encode(value).decode()}
+def rest_violations(violations: Iterable[Violation]) -> list[RestViolation]:
+    """Convert violations to their REST form."""
+    return [
+        RestViolation(
+            **text_field("key", it.key), location=it.location, rule=it.rule, message=it.message
+        )
+        for it in violations
+    ]
 
 
 def status_of(error: KvError) -> int:

@@ -11,21 +11,24 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
+from msgspec import UNSET
 
 from kvstore.api.await_reply import response_to
 from kvstore.api.response import HttpResponse
-from kvstore.api.rest.request import Parameters, RestRequest, bad_request, below
+from kvstore.api.rest.fields import Maybe
+from kvstore.api.rest.query import Query
+from kvstore.api.rest.request import RestRequest, bad_request, below
+from kvstore.api.rest.route import Handlers, Response, Returns, route
 from kvstore.api.rest.serialize import json_response, revision_of
+from kvstore.api.rest.watch import RestWatches
 from kvstore.errors import Code, ConfigError, ErrorKind, KvError
 from kvstore.rpc.context import CallContext
 from kvstore.rpc.service import Service
 from kvstore.types import RangeRequest, RangeResponse
+from kvstore.types.rows import Rest
 
 if TYPE_CHECKING:
     from kvstore.client import Item
-
-ROUTES_PATH: Final = "/v1/gateway/routes"
-EXPLAIN_PATH: Final = "/v1/gateway/explain"
 
 KEYS_MAX: Final = 20_000
 """Maximum number of instances and documents. More would take seconds; use the CLI for that."""
@@ -46,8 +49,8 @@ _CONFIG_PREFIXES: Final = (
 _MEMBERS: Final = b"gateway/members/"
 
 
-class ExplainRequest(msgspec.Struct, forbid_unknown_fields=True):
-    """The body of ``POST /v1/gateway/explain``."""
+class GatewayQuestion(msgspec.Struct, forbid_unknown_fields=True):
+    """A request to explain."""
 
     url: str
     method: str = "GET"
@@ -57,35 +60,86 @@ class ExplainRequest(msgspec.Struct, forbid_unknown_fields=True):
     public: bool = False
 
 
-_decode_explain_request: Final = msgspec.json.Decoder(ExplainRequest).decode
+_decode_explain_request: Final = msgspec.json.Decoder(GatewayQuestion).decode
 
 
-class GatewayHandlers:
+class _Target(msgspec.Struct):
+    service: str
+    version: str
+    weight: int
+
+
+class _GatewayRoute(msgspec.Struct):
+    name: str
+    problem: Maybe[str] = UNSET
+    hosts: Maybe[list[str]] = UNSET
+    path: Maybe[str] = UNSET
+    methods: Maybe[list[str]] = UNSET
+    headers: Maybe[list[str]] = UNSET
+    targets: Maybe[list[_Target]] = UNSET
+    consumers: Maybe[list[str]] = UNSET
+    groups: Maybe[list[str]] = UNSET
+
+
+class GatewayRoutes(msgspec.Struct):
+    """The routes by name. An invalid one has only its name and problem."""
+
+    revision: int
+    routes: list[_GatewayRoute]
+
+
+class _Reason(msgspec.Struct):
+    name: str
+    why_not: str
+    address: str
+
+
+class GatewayAnswer(msgspec.Struct):
+    """How the gateways would handle a request."""
+
+    revision: int
+    consumer: str | None
+    route: str
+    service: str
+    refusal: dict[str, Any] | None
+    routes: list[_Reason]
+    callers: list[str]
+    shares: list[dict[str, Any]]
+    instances: list[_Reason]
+    sent: dict[str, Any] | None
+    response: dict[str, Any]
+    warnings: list[str]
+    problems: list[str]
+
+
+class RestGateway(Handlers):
     """REST handlers for inspecting the gateway configuration."""
 
-    def __init__(self, service: Service) -> None:
-        self._service = service
+    def __init__(self, service: Service, watches: RestWatches) -> None:
+        super().__init__(service, watches)
         self._lock = asyncio.Lock()
         self._waiting = 0
 
-    async def routes(self, request: RestRequest, caller: CallContext) -> HttpResponse:
-        """List the routes by name, with the problems of any invalid ones."""
-        Parameters(request.query, {})
+    @route(Rest("GET", "/v1/gateway/routes"), Returns(GatewayRoutes))
+    async def get_gateway_routes(self, _: RestRequest, __: Query, caller: CallContext) -> Response:
+        """List the gateway routes."""
         return await self._one_at_a_time(self._routes(caller))
 
-    async def explain(self, request: RestRequest, caller: CallContext) -> HttpResponse:
-        """Explain how the gateways would handle a request."""
-        Parameters(request.query, {})
+    @route(Rest("POST", "/v1/gateway/explain"), Returns(GatewayAnswer), body=GatewayQuestion)
+    async def explain_gateway(
+        self, request: RestRequest, _: Query, caller: CallContext
+    ) -> Response:
+        """Explain how the gateways would handle a request, without sending it."""
         try:
             query = _decode_explain_request(request.body)
         except (msgspec.DecodeError, RecursionError) as error:
-            names = ", ".join(ExplainRequest.__struct_fields__)
+            names = ", ".join(GatewayQuestion.__struct_fields__)
             raise bad_request(
                 f"invalid explain request: {error}; allowed fields: {names}"
             ) from None
         return await self._one_at_a_time(self._explain(query, caller))
 
-    async def _one_at_a_time(self, response: Coroutine[Any, Any, dict[str, Any]]) -> HttpResponse:
+    async def _one_at_a_time(self, response: Coroutine[Any, Any, object]) -> HttpResponse:
         """Run requests serially, since they share one worker thread."""
         if self._waiting >= WAITING_MAX:
             response.close()
@@ -105,16 +159,14 @@ class GatewayHandlers:
             self._waiting -= 1
         return json_response(body)
 
-    async def _routes(self, caller: CallContext) -> dict[str, Any]:
+    async def _routes(self, caller: CallContext) -> GatewayRoutes:
         from kvstore.gateway.dry_run import describe_routes
 
         stored, revision = await self._stored(_CONFIG_PREFIXES[1:2], 0, caller)
-        return {
-            "revision": revision,
-            "routes": await asyncio.to_thread(describe_routes, stored),
-        }
+        routes = await asyncio.to_thread(describe_routes, stored)
+        return GatewayRoutes(revision, [_GatewayRoute(**fields) for fields in routes])
 
-    async def _explain(self, query: ExplainRequest, caller: CallContext) -> dict[str, Any]:
+    async def _explain(self, query: GatewayQuestion, caller: CallContext) -> GatewayAnswer:
         from kvstore.gateway import dry_run as asked
         from kvstore.http.tls.server import wall_clock
 
@@ -126,7 +178,7 @@ class GatewayHandlers:
         problems = await asked.apply_fallbacks(versions, stored, invalid_docs, revision)
         running = [] if query.revision else await self._running(caller)
 
-        def evaluate() -> dict[str, Any]:
+        def evaluate() -> GatewayAnswer:
             name = query.consumer
             named = asked.named_consumer(stored, name) if name else None
             consumer, explanation = asked.explain_dry_run(
@@ -143,12 +195,10 @@ class GatewayHandlers:
                     part: getattr(explanation.refusal, part)
                     for part in ("status", "title", "detail")
                 }
-            return {
-                "revision": revision,
-                "consumer": consumer and consumer.name,
-                **body,
-                "problems": [*problems.values(), *asked.fallback_notes(stored, running)],
-            }
+            notes = [*problems.values(), *asked.fallback_notes(stored, running)]
+            return GatewayAnswer(
+                revision, consumer.name if consumer else None, **body, problems=notes
+            )
 
         return await asyncio.to_thread(evaluate)
 

@@ -1,28 +1,50 @@
-"""The ``/v1/kv/`` endpoints. Each request maps to one RPC.
+"""Reads and writes of keys. Each request maps to one RPC.
 
 A conditional write is a single transaction.
 """
 
 from collections.abc import Callable
 from functools import partial
-from typing import Final
+from typing import Annotated, Final
 
 import msgspec
+from msgspec import UNSET
 
-from kvstore.api.caller_headers import check_deadline
 from kvstore.api.response import HttpResponse, HttpStatusError, Outcome, PendingCall, Reply
 from kvstore.api.rest.errors import CORS, NO_SNIFF, rest_error
+from kvstore.api.rest.fields import Base64, Maybe, text_field
 from kvstore.api.rest.preconditions import Tags, conditions_of, precondition_error
-from kvstore.api.rest.prefixes import delete_below
+from kvstore.api.rest.query import (
+    Bytes,
+    Flag,
+    Number,
+    Query,
+    Serializable,
+    Syntax,
+    UnixMs,
+    Wait,
+    Watch,
+)
 from kvstore.api.rest.request import (
-    Parameters,
     RestRequest,
     bad_request,
     below,
     decode_key,
     required_key,
 )
-from kvstore.api.rest.serialize import as_of, page, record, revision_of, versions
+from kvstore.api.rest.serialize import (
+    Key,
+    Page,
+    Version,
+    as_of,
+    json_as_of,
+    key_version,
+    listed,
+    page_fields,
+    record,
+    revision_of,
+    sliced,
+)
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.rpc.context import CallContext
 from kvstore.rpc.service import Service
@@ -40,6 +62,7 @@ from kvstore.types import (
     RangeResponse,
     RequestOp,
     ResponseOp,
+    SearchPlace,
     TxnRequest,
     TxnResponse,
 )
@@ -54,165 +77,156 @@ _VALUE_TYPES: Final[dict[str, Callable[[bytes], object]]] = {
 }
 """Validators that raise if a value is not of the media type."""
 
-_READ_PARAMETERS: Final = {
-    "revision": "read at this revision; with 'watch' or 'wait', report changes after it",
-    "serializable": "read from this member only, which may be stale",
+_PLACES: Final = {
+    b"": SearchPlace.ANYWHERE,
+    b"keys": SearchPlace.KEYS,
+    b"values": SearchPlace.VALUES,
 }
-GET_PARAMETERS: Final = {
-    "prefix": "list the keys that start with the path",
-    "from": "start at this key",
-    "limit": "return at most this many results",
-    "keys_only": "omit the values",
-    **_READ_PARAMETERS,
-    "watch": "send each change as a server-sent event",
-    "wait": "respond at the next change, or with 304 after this duration",
-    "history": "list the key's versions, with their authors and messages",
-    "children": "list one level of keys under the path, up to the next separator",
-    "separator": "the separator between levels (default: a slash)",
-    "search": "search for this string in the keys under the path and in their values",
-    "in": "search only in 'keys', or only in 'values'",
-    "ignore_case": "ignore case when searching",
-    "time": "read at this time, such as 2026-12-22T14:03:00Z",
-    "reveal": "with 'history', 'children' or 'search', do not mask secret values",
-    "raw": "return only the value (the default)",
-}
-PUT_PARAMETERS: Final = {
-    "ttl": "expire the key after this duration, unless it is written again",
-    "lease": "attach the key to this lease ID (decimal, or hexadecimal with 0x)",
-}
-DELETE_PARAMETERS: Final = {"prefix": "delete all keys that start with the path"}
 
 
-class KeyHandlers:
-    """REST handlers for keys."""
+def _place(value: bytes, what: str) -> SearchPlace:
+    if value not in _PLACES:
+        raise bad_request(f"{what} must be 'keys' or 'values'; omit it to search both")
+    return _PLACES[value]
 
-    def __init__(self, service: Service) -> None:
-        self._service = service
-        self._calls: dict[str, Callable[[RestRequest, CallContext], PendingCall]] = {
-            "GET": self._get,
-            "HEAD": self._get,
-            "PUT": self._put,
-            "DELETE": self._delete,
-        }
 
-    def pending(self, request: RestRequest, caller: CallContext) -> PendingCall:
-        """Validate a request and return the call that serves it.
+_Place = Annotated[SearchPlace, Syntax(_place, {"type": "string", "enum": ["", "keys", "values"]})]
 
-        Raises:
-            KvError: The request is invalid, or its deadline has passed.
-        """
-        pending = self._calls[request.method](request, caller)
-        check_deadline(caller)
-        return pending
 
-    def _get(self, request: RestRequest, caller: CallContext) -> PendingCall:
-        parameters = Parameters(request.query, GET_PARAMETERS)
-        if parameters.flag("prefix"):
-            return self._list(request, parameters, caller)
-        for name in ("from", "limit", "keys_only"):
-            if name in parameters:
-                raise bad_request(f"parameter {name!r} requires 'prefix'")
-        key = required_key(request.path)
-        if_match, if_none_match = conditions_of(request)
-        query = _range_request(key, parameters)
-        begin = partial(self._service.range, query, caller)
-        accepted = request.accepted()
-        return PendingCall(
-            begin, partial(_value_response, query, if_match, if_none_match, accepted)
-        )
+class KeyQuery(Query, frozen=True):
+    """The parameters of ``GET /v1/kv/``."""
 
-    def history(
-        self, request: RestRequest, parameters: Parameters, caller: CallContext
-    ) -> PendingCall:
-        """Prepare a read of a key's versions, optionally after a revision.
+    prefix: Annotated[Flag, "list the keys that start with the path"] = False
+    from_: Annotated[Bytes, "start at this key"] = b""
+    limit: Annotated[Number, "return at most this many results"] = 0
+    keys_only: Annotated[Flag, "omit the values"] = False
+    revision: Annotated[Number, "read at this revision, or 'watch' or 'wait' after it"] = 0
+    serializable: Serializable = False
+    watch: Watch = False
+    wait: Wait = 0
+    history: Annotated[Flag, "list the key's versions, with their authors and messages"] = False
+    children: Annotated[Flag, "list one level of keys, up to the next separator"] = False
+    separator: Annotated[Bytes, "the separator between levels (default: a slash)"] = b""
+    search: Annotated[Bytes, "search for this string in the keys and values under the path"] = b""
+    in_: Annotated[_Place, "search only in 'keys', or only in 'values'"] = SearchPlace.ANYWHERE
+    ignore_case: Annotated[Flag, "ignore case when searching"] = False
+    time: Annotated[UnixMs, "read at this time, such as 2026-12-22T14:03:00Z"] = 0
+    reveal: Annotated[Flag, "with 'history', 'children' or 'search', do not mask secrets"] = False
+    raw: Annotated[Flag, "return only the value (the default)"] = False
 
-        Raises:
-            KvError: The request is invalid.
-        """
-        query = HistoryRequest(
-            required_key(request.path),
-            parameters.number("revision", 0),
-            parameters.number("limit", 0),
-            parameters.flag("serializable"),
-            parameters.flag("reveal"),
-        )
-        return PendingCall(partial(self._service.history, query, caller), partial(_versions, query))
 
-    def _list(
-        self, request: RestRequest, parameters: Parameters, caller: CallContext
-    ) -> PendingCall:
-        query = list_request(request, parameters)
-        limit = query.limit
+class Listing(Page, kw_only=True):
+    """A page of the keys under a prefix."""
+
+    kvs: list[Key]
+
+
+class History(msgspec.Struct, kw_only=True):
+    """The versions of a key."""
+
+    revision: int
+    key: Maybe[str] = UNSET
+    key_base64: Maybe[Base64] = UNSET
+    more: bool
+    versions: list[Version]
+
+
+def get(
+    service: Service, request: RestRequest, query: KeyQuery, caller: CallContext
+) -> PendingCall:
+    """Validate and prepare a read of a key, or of the keys under a prefix."""
+    if query.prefix:
+        read = list_request(request, query)
+        limit = read.limit
         # Read one extra key, which marks the start of the next page.
-        query.limit = limit + 1 if limit else 0
-        begin = partial(self._service.range, query, caller)
-        return PendingCall(begin, partial(_list_response, query, limit))
+        read.limit = limit + 1 if limit else 0
+        return PendingCall(
+            partial(service.range, read, caller), partial(_list_response, read, limit)
+        )
+    for name in ("from", "limit", "keys_only"):
+        if name in query.given:
+            raise bad_request(f"parameter {name!r} requires 'prefix'")
+    key = required_key(request.path)
+    if_match, if_none_match = conditions_of(request)
+    read = _range_request(key, query)
+    finish = partial(_value_response, read, if_match, if_none_match, request.accepted())
+    return PendingCall(partial(service.range, read, caller), finish)
 
-    def _put(self, request: RestRequest, caller: CallContext) -> PendingCall:
-        return self.put_under(Parameters(request.query, PUT_PARAMETERS).lease(), request, caller)
 
-    def put_under(self, lease: int, request: RestRequest, caller: CallContext) -> PendingCall:
-        """Prepare a put that attaches the key to a lease (0 for none).
+def history(
+    service: Service, request: RestRequest, query: KeyQuery, caller: CallContext
+) -> PendingCall:
+    """Validate and prepare a read of a key's versions, optionally after a revision."""
+    read = HistoryRequest(
+        required_key(request.path),
+        after=query.revision,
+        limit=query.limit,
+        serializable=query.serializable,
+        reveal=query.reveal,
+    )
+    return PendingCall(partial(service.history, read, caller), partial(_versions, read))
 
-        Raises:
-            KvError: The request is invalid.
-        """
-        key = required_key(request.path)
-        _check_body(request)
-        # The previous record distinguishes 201 from 200. It is not sent to the client.
-        put = PutRequest(key, request.body, lease, prev_kv=True)
-        condition = _condition(request, key, RequestOp(request_put=put))
-        if condition is not None:
-            return PendingCall(partial(self._service.txn, condition, caller), _conditional_response)
-        return PendingCall(partial(self._put_unconditionally, put, caller), partial(_put_done, put))
 
-    def _put_unconditionally(self, put: PutRequest, caller: CallContext, reply: Reply) -> None:
-        """Put a key, retrying without ``prev_kv`` if the caller may write it but not read it."""
+def put(service: Service, request: RestRequest, lease: int, caller: CallContext) -> PendingCall:
+    """Validate and prepare a put that attaches the key to a lease (0 for none)."""
+    key = required_key(request.path)
+    _check_body(request)
+    # The previous record distinguishes 201 from 200. It is not sent to the client.
+    write = PutRequest(key, request.body, lease, prev_kv=True)
+    condition = _condition(request, key, RequestOp(request_put=write))
+    if condition is not None:
+        return PendingCall(partial(service.txn, condition, caller), _conditional_response)
+    begin = partial(_put_unconditionally, service, write, caller)
+    return PendingCall(begin, partial(_put_done, write))
 
-        def done(outcome: Outcome) -> None:
-            if put.prev_kv and isinstance(outcome, KvError) and outcome == _DENIED:
-                put.prev_kv = False
-                self._service.put(put, caller, reply)
-            else:
-                reply(outcome)
 
-        self._service.put(put, caller, done)
+def _put_unconditionally(
+    service: Service, put: PutRequest, caller: CallContext, reply: Reply
+) -> None:
+    """Put a key, retrying without ``prev_kv`` if the caller may write it but not read it."""
 
-    def _delete(self, request: RestRequest, caller: CallContext) -> PendingCall:
-        if Parameters(request.query, DELETE_PARAMETERS).flag("prefix"):
-            return delete_below(self._service, request, caller)
-        key = required_key(request.path)
-        delete = DeleteRangeRequest(key)
-        condition = _condition(request, key, RequestOp(request_delete_range=delete))
-        if condition is not None:
-            return PendingCall(partial(self._service.txn, condition, caller), _conditional_response)
-        return PendingCall(partial(self._service.delete_range, delete, caller), _deleted)
+    def done(outcome: Outcome) -> None:
+        if put.prev_kv and isinstance(outcome, KvError) and outcome == _DENIED:
+            put.prev_kv = False
+            service.put(put, caller, reply)
+        else:
+            reply(outcome)
+
+    service.put(put, caller, done)
+
+
+def delete(service: Service, request: RestRequest, caller: CallContext) -> PendingCall:
+    """Validate and prepare the deletion of one key."""
+    key = required_key(request.path)
+    write = DeleteRangeRequest(key)
+    condition = _condition(request, key, RequestOp(request_delete_range=write))
+    if condition is not None:
+        return PendingCall(partial(service.txn, condition, caller), _conditional_response)
+    return PendingCall(partial(service.delete_range, write, caller), _deleted)
 
 
 # --- Requests -------------------------------------------------------------------------------------
 
 
-def _range_request(key: bytes, parameters: Parameters) -> RangeRequest:
+def _range_request(key: bytes, query: KeyQuery) -> RangeRequest:
     return RangeRequest(
         key,
         # With 'wait', the revision is where the wait starts; the read itself is current.
-        revision=0 if "wait" in parameters else parameters.number("revision", 0),
-        serializable=parameters.flag("serializable"),
+        revision=0 if "wait" in query.given else query.revision,
+        serializable=query.serializable,
     )
 
 
-def list_request(request: RestRequest, parameters: Parameters) -> RangeRequest:
+def list_request(request: RestRequest, query: KeyQuery) -> RangeRequest:
     """Build the range request for the keys that start with the path.
 
     Raises:
         KvError: The request is invalid.
     """
     first, end = below(decode_key(request.path))
-    query = _range_request(max(first, parameters.raw("from")), parameters)
-    query.range_end = end
-    query.keys_only = parameters.flag("keys_only")
-    query.limit = parameters.number("limit", 0)
-    return query
+    read = _range_request(max(first, query.from_), query)
+    read.range_end, read.keys_only, read.limit = end, query.keys_only, query.limit
+    return read
 
 
 def _check_body(request: RestRequest) -> None:
@@ -299,15 +313,20 @@ def _list_response(query: RangeRequest, limit: int, outcome: Outcome) -> HttpRes
     following = items[limit].key if limit and len(items) > limit else b""
     visible = items[:limit] if limit else items
     records = (record(item, keys_only=query.keys_only) for item in visible)
-    return page(revision, response.count, following, b"kvs", records)
+    page = Listing(**page_fields(revision, response.count, following), kvs=[])
+    return json_as_of(revision, listed(page, records))
 
 
 def _versions(query: HistoryRequest, outcome: Outcome) -> HttpResponse:
-    history: HistoryResponse = outcome
+    response: HistoryResponse = outcome
+    revision = revision_of(response)
     # An empty result after a given revision does not mean that the key is missing.
-    if not history.versions and not query.after:
-        return _missing(revision_of(history))
-    return versions(history, query.key)
+    if not response.versions and not query.after:
+        return _missing(revision)
+    body = History(
+        revision=revision, **text_field("key", query.key), more=response.more, versions=[]
+    )
+    return json_as_of(revision, sliced(body, map(key_version, response.versions)))
 
 
 def _put_done(put: PutRequest, outcome: Outcome) -> HttpResponse:

@@ -9,7 +9,8 @@ from typing import Final
 
 from kvstore.api.response import HttpResponse, HttpStatusError
 from kvstore.api.rest.errors import rest_error
-from kvstore.api.rest.request import INT64_MAX, RestRequest, bad_request
+from kvstore.api.rest.fields import INT64_MAX
+from kvstore.api.rest.request import RestRequest, bad_request
 from kvstore.api.rest.serialize import as_of
 from kvstore.errors import Code
 
@@ -54,7 +55,7 @@ def parse_tags(text: str | None, header: str) -> Tags | None:
     if text is None:
         return None
     if text.strip() == "*":
-        return Tags(True, frozenset(), frozenset())
+        return Tags(anything=True, strong=frozenset(), weak=frozenset())
     strong: set[int] = set()
     weak: set[int] = set()
     count = at = 0
@@ -74,7 +75,7 @@ def parse_tags(text: str | None, header: str) -> Tags | None:
                 strong.add(int(opaque))
     if not count or count > TAGS_MAX:
         raise bad_request(f"{header} must name between 1 and {TAGS_MAX} entity tags, or be *")
-    return Tags(False, frozenset(strong), frozenset(weak))
+    return Tags(anything=False, strong=frozenset(strong), weak=frozenset(weak))
 
 
 def conditions_of(request: RestRequest) -> tuple[Tags | None, Tags | None]:

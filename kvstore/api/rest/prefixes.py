@@ -9,8 +9,9 @@ import msgspec
 from kvstore.api.await_reply import response_to
 from kvstore.api.response import HttpResponse, Outcome, PendingCall
 from kvstore.api.rest.errors import CORS, JSON_HEAD, NO_SNIFF, error_fields
+from kvstore.api.rest.fields import INT64_MAX
 from kvstore.api.rest.preconditions import Tags, parse_tags, precondition_error
-from kvstore.api.rest.request import INT64_MAX, RestRequest, bad_request, below, decode_key
+from kvstore.api.rest.request import RestRequest, bad_request, below, decode_key
 from kvstore.api.rest.serialize import as_of, record, revision_of, slices
 from kvstore.api.rest.watch import Streaming
 from kvstore.errors import KvError
@@ -31,6 +32,13 @@ from kvstore.types import (
 
 LINES: Final = "application/x-ndjson"
 LINES_HEAD: Final = b"Content-Type: application/x-ndjson\r\n" + NO_SNIFF + CORS
+
+
+class Deleted(msgspec.Struct):
+    """The number of keys deleted."""
+
+    revision: int
+    deleted: int
 
 
 def delete_below(service: Service, request: RestRequest, caller: CallContext) -> PendingCall:
@@ -95,7 +103,7 @@ def _conditional_response(outcome: Outcome) -> HttpResponse:
 
 
 def _counted(response: DeleteRangeResponse, revision: int) -> HttpResponse:
-    body = b'{"revision":%d,"deleted":%d}\n' % (revision, response.deleted)
+    body = msgspec.json.encode(Deleted(revision, response.deleted)) + b"\n"
     return HttpResponse(body, None, 200, JSON_HEAD + as_of(revision))
 
 

@@ -4,21 +4,19 @@ import re
 from collections.abc import Iterable, Iterator
 from typing import Final
 
-import msgspec
-
 from kvstore.gateway.discovery.instances import ServiceInstance, read_instance
 from kvstore.types import KeyValue
 
 _NOT_IN_LABEL_NAMES: Final = re.compile(r"[^A-Za-z0-9_]")
 
 
-def target_groups(items: Iterable[KeyValue]) -> Iterator[bytes]:
-    """Yield one encoded target group per valid instance."""
+def target_groups(items: Iterable[KeyValue]) -> Iterator[tuple[list[str], dict[str, str]]]:
+    """Yield the targets and labels of each valid instance."""
     for item in items:
         instance = read_instance(item.key, item.value)
         # One invalid target would make Prometheus discard the whole response.
         if isinstance(instance, ServiceInstance):
-            yield msgspec.json.encode({"targets": [instance.address], "labels": _labels(instance)})
+            yield [instance.address], _labels(instance)
 
 
 def _labels(instance: ServiceInstance) -> dict[str, str]:

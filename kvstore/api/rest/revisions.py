@@ -1,93 +1,136 @@
 """The ``time`` parameter and ``/v1/revisions``, which map between times and revisions."""
 
-from typing import Any, Final
+from collections.abc import Iterable
+from typing import Annotated, Final
 
 import msgspec
+from msgspec import UNSET
 
+from kvstore import types as t
 from kvstore.api.await_reply import response_to
-from kvstore.api.response import HttpResponse
-from kvstore.api.rest.errors import text_field
-from kvstore.api.rest.request import Parameters, RestRequest, bad_request
-from kvstore.api.rest.serialize import attribution, format_time, json_response, key_version
+from kvstore.api.rest.fields import INT64_MAX, Base64, Maybe, Timestamp, text_field
+from kvstore.api.rest.keys import KeyQuery
+from kvstore.api.rest.query import (
+    Flag,
+    Number,
+    Query,
+    Serializable,
+    Syntax,
+    UnixMs,
+    matching,
+    parser_of,
+)
+from kvstore.api.rest.request import DECIMAL, RestRequest, bad_request
+from kvstore.api.rest.route import Handlers, Response, Returns, route
+from kvstore.api.rest.serialize import Version, attribution, format_time, json_response, key_version
 from kvstore.rpc.context import CallContext
 from kvstore.rpc.service import Service
-from kvstore.types import KeyChange, RevisionsRequest, RevisionsResponse, RevisionTime
-
-REVISIONS_PATH: Final = "/v1/revisions"
-REVISIONS_PARAMETERS: Final = {
-    "time": "return the revision that was current at this time",
-    "revision": "return the time at which this revision was written",
-    "revisions": "also return the times and authors of these revisions (comma-separated)",
-    "changes": "with 'revision' or 'time', also return the keys that the revision changed",
-    "reveal": "with 'changes', do not mask secret values",
-    "serializable": "read from this member only, which may be stale",
-}
+from kvstore.types import calls
 
 _NOT_WITH_TIME: Final = ("revision", "watch", "wait", "history")
 
 
-class RevisionHandlers:
-    """REST handlers that map between times and revisions."""
+def _numbers(value: bytes, what: str) -> list[int]:
+    items = value.split(b",") if value else []
+    if not all(DECIMAL.fullmatch(item) and 0 < int(item) <= INT64_MAX for item in items):
+        raise bad_request(f"{what} must be positive numbers separated by commas")
+    return list(map(int, items))
 
-    def __init__(self, service: Service) -> None:
-        self._service = service
 
-    async def revisions(self, request: RestRequest, caller: CallContext) -> HttpResponse:
-        """Return the newest and oldest readable revisions, and the requested one, if any."""
-        parameters = Parameters(request.query, REVISIONS_PARAMETERS)
-        if "time" in parameters:
-            parameters.reject(("revision",), "time")
-        elif parameters.flag("changes") and not parameters.number("revision", 0):
+class _RevisionsQuery(Query, frozen=True):
+    time: Annotated[UnixMs, "return the revision that was current at this time"] = 0
+    revision: Annotated[Number, "return the time at which this revision was written"] = 0
+    revisions: Annotated[
+        Iterable[int],
+        Syntax(_numbers, matching("([1-9][0-9]{0,18}(,[1-9][0-9]{0,18})*)?")),
+        "also return the times and authors of these revisions (comma-separated)",
+    ] = ()
+    changes: Annotated[Flag, "with 'revision' or 'time', also return the changed keys"] = False
+    reveal: Annotated[Flag, "with 'changes', do not mask secret values"] = False
+    serializable: Serializable = False
+
+
+class _Revision(msgspec.Struct):
+    revision: int
+    time: Timestamp | None
+    user: Maybe[str] = UNSET
+    message: Maybe[str] = UNSET
+    commit: Maybe[str] = UNSET
+
+
+class _Change(msgspec.Struct, kw_only=True):
+    key: Maybe[str] = UNSET
+    key_base64: Maybe[Base64] = UNSET
+    written: Version
+    previous: Version | None
+
+
+class Revisions(msgspec.Struct):
+    """The newest and oldest readable revisions, and the requested ones."""
+
+    current: _Revision
+    oldest: _Revision
+    asked: Maybe[_Revision] = UNSET
+    revisions: Maybe[list[_Revision]] = UNSET
+    changes: Maybe[list[_Change]] = UNSET
+    more: Maybe[bool] = UNSET
+
+
+class RestRevisions(Handlers):
+    """The REST handler that maps between times and revisions."""
+
+    @route(calls.REVISIONS, Returns(Revisions))
+    async def get_revisions(
+        self, _: RestRequest, query: _RevisionsQuery, caller: CallContext
+    ) -> Response:
+        """Get the range of readable revisions, or the revision at a given time."""
+        if "time" in query.given:
+            query.reject(("revision",), "time")
+        elif query.changes and not query.revision:
             raise bad_request("parameter 'changes' requires 'revision' or 'time'")
-        response = await self._lookup(parameters, caller)
-        body: dict[str, Any] = {
-            "current": _to_json(response.current),
-            "oldest": _to_json(response.oldest),
-        }
+        lookup = t.RevisionsRequest(
+            time=query.time,
+            revision=query.revision,
+            serializable=query.serializable,
+            revisions=list(query.revisions),
+            changes=query.changes,
+            reveal=query.reveal,
+        )
+        response: t.RevisionsResponse = await response_to(self._service.revisions, lookup, caller)
+        body = Revisions(_revision(response.current), _revision(response.oldest))
         if response.asked is not None:
-            body["asked"] = _to_json(response.asked)
-        if "revisions" in parameters:
-            body["revisions"] = list(map(_to_json, response.revisions))
-        if parameters.flag("changes"):
-            body |= {"changes": list(map(_change, response.changes)), "more": response.more}
+            body.asked = _revision(response.asked)
+        if "revisions" in query.given:
+            body.revisions = list(map(_revision, response.revisions))
+        if query.changes:
+            body.changes, body.more = list(map(_change, response.changes)), response.more
         return json_response(body)
 
-    async def with_revision(
-        self, request: RestRequest, parameters: Parameters, caller: CallContext
-    ) -> RestRequest:
-        """Return a copy of the request with ``time`` replaced by the matching revision.
 
-        Raises:
-            KvError: The time is invalid, or its revision has been compacted.
-        """
-        parameters.reject(_NOT_WITH_TIME, "time")
-        response = await self._lookup(parameters, caller)
-        assert response.asked is not None, "the request has a time"
-        pairs = [pair for pair in request.query.split("&") if pair.partition("=")[0] != "time"]
-        query = "&".join([*pairs, f"revision={response.asked.revision}"])
-        return RestRequest(request.method, request.path, query, request.headers, request.body)
+async def with_revision(service: Service, query: KeyQuery, caller: CallContext) -> KeyQuery:
+    """Return a copy of a query with ``time`` replaced by the matching revision.
 
-    async def _lookup(self, parameters: Parameters, caller: CallContext) -> RevisionsResponse:
-        request = RevisionsRequest(
-            parameters.moment("time"),
-            parameters.number("revision", 0),
-            parameters.flag("serializable"),
-            parameters.numbers("revisions"),
-            parameters.flag("changes"),
-            parameters.flag("reveal"),
-        )
-        response: RevisionsResponse = await response_to(self._service.revisions, request, caller)
-        return response
+    Raises:
+        KvError: The time is invalid, or its revision has been compacted.
+    """
+    query.reject(_NOT_WITH_TIME, "time")
+    lookup = t.RevisionsRequest(query.time, serializable=query.serializable, reveal=query.reveal)
+    response = await response_to(service.revisions, lookup, caller)
+    given = query.given | {"revision": b"%d" % response.asked.revision}
+    del given["time"]
+    resolved: KeyQuery = parser_of(KeyQuery).convert(given)
+    return resolved
 
 
-def _to_json(entry: RevisionTime | None) -> dict[str, Any]:
+def _revision(entry: t.RevisionTime | None) -> _Revision:
     assert entry is not None, "the service always sets this field"
-    return {"revision": entry.revision, "time": format_time(entry.time), **attribution(entry)}
+    return _Revision(entry.revision, format_time(entry.time), **attribution(entry))
 
 
-def _change(change: KeyChange) -> dict[str, Any]:
-    versions = {"written": change.written, "previous": change.previous}
-    return text_field("key", change.key) | {
-        name: None if version is None else msgspec.Raw(key_version(version))
-        for name, version in versions.items()
-    }
+def _change(change: t.KeyChange) -> _Change:
+    assert change.written is not None, "a change has a new version"
+    return _Change(
+        **text_field("key", change.key),
+        written=key_version(change.written),
+        previous=None if change.previous is None else key_version(change.previous),
+    )

@@ -1,17 +1,21 @@
 """The REST endpoints for configuration views, instance reports and rollouts."""
 
 import math
-from collections.abc import Iterator, Mapping
-from typing import Any, Final
+from collections.abc import Iterator, Sequence
+from typing import Annotated, Any, Final, Literal
 
 import msgspec
+from msgspec import UNSET
 
 from kvstore import types as t
 from kvstore.api.await_reply import response_to
 from kvstore.api.json.encode import SLICE_BYTES, SLICE_RECORDS
 from kvstore.api.response import HttpResponse
-from kvstore.api.rest.errors import JSON_HEAD
-from kvstore.api.rest.request import INT64_MAX, Parameters, RestRequest, bad_request, decode_key
+from kvstore.api.rest.errors import JSON_HEAD, RestViolation
+from kvstore.api.rest.fields import INT64_MAX, Base64, Maybe, Timestamp, text_field
+from kvstore.api.rest.query import Flag, Number, Query, Syntax, Wait, duration
+from kvstore.api.rest.request import RestRequest, bad_request, decode_key
+from kvstore.api.rest.route import REVISION, TIMED_OUT, Handlers, Response, Returns, route
 from kvstore.api.rest.serialize import (
     as_of,
     format_time,
@@ -21,119 +25,218 @@ from kvstore.api.rest.serialize import (
     named_bytes,
     revision_of,
 )
-from kvstore.api.rest.watch import WAIT_SECONDS_MAX, unchanged
+from kvstore.api.rest.watch import unchanged
 from kvstore.rpc.context import CallContext
-from kvstore.rpc.service import Service
+from kvstore.types import calls
 
-CONFIG_PATH: Final = "/v1/config"
-INSTANCES_PATH: Final = "/v1/instances/"
-ROLLOUTS_PATH: Final = "/v1/rollouts/"
-
-REPORTER_PARAMETERS: Final = {
-    "prefix": "a prefix to read; repeat it for layers, of which the last wins",
-    "session": "a random string that changes when the instance restarts",
-}
-CONFIG_PARAMETERS: Final = {
-    **REPORTER_PARAMETERS,
-    "instance": "the instance's name, so that it gets the candidates when it is a canary",
-    "revision": "the revision of the previous response",
-    "digest": "the digest of the previous response; equal values are not sent again",
-    "wait": "respond at the next change after 'revision', or with 304 after this duration",
-}
-REPORT_PARAMETERS: Final = {
-    **REPORTER_PARAMETERS,
-    "ttl": "expire the report after this duration (default 10s), unless it is repeated",
-}
-ROLLOUTS_PARAMETERS: Final = {"reveal": "show secret candidates instead of the mask"}
+_PUT_REPORT, _DELETE_REPORT = calls.CONFIG_REPORT.rest
 
 
-class ReportBody(msgspec.Struct, forbid_unknown_fields=True):
-    """The body of a report."""
-
-    revision: int
-    rollout: str = ""
-    error: str = ""
-
-
-_decode_report: Final = msgspec.json.Decoder(ReportBody).decode
-_json: Final = msgspec.json.Encoder().encode
-
-
-class RestRollouts:
-    """REST handlers for the Rollouts service."""
-
-    def __init__(self, service: Service) -> None:
-        self._service = service
-
-    async def config(self, request: RestRequest, caller: CallContext) -> HttpResponse:
-        """Return an instance's values, or wait for newer ones."""
-        prefixes, parameters = _parse(request.query, CONFIG_PARAMETERS)
-        name, session = _text(parameters.raw("instance")), _text(parameters.raw("session"))
-        query = t.ConfigViewRequest(
-            t.Reporter(prefixes, name, session),
-            parameters.number("revision", 0),
-            _text(parameters.raw("digest")),
-            math.ceil((parameters.seconds("wait", WAIT_SECONDS_MAX) or 0) * 1000),
-        )
-        view: t.ConfigViewResponse = await response_to(self._service.config_view, query, caller)
-        is_known = view.revision == query.revision and (view.unchanged or not query.digest)
-        if query.wait_ms and is_known:
-            return unchanged(view.revision)
-        if _is_large(view):
-            return json_as_of(view.revision, _view(view))
-        # One write is cheaper than a chunked response, and all instances ask together.
-        return HttpResponse(b"".join(_view(view)), None, 200, JSON_HEAD + as_of(view.revision))
-
-    async def report(self, request: RestRequest, caller: CallContext) -> HttpResponse:
-        """Write or renew a report, or remove it."""
-        is_removal = request.method == "DELETE"
-        known = REPORTER_PARAMETERS if is_removal else REPORT_PARAMETERS
-        prefixes, parameters = _parse(request.query, known)
-        name, session = _text(decode_key(request.path)), _text(parameters.raw("session"))
-        report = t.ConfigReportRequest(t.Reporter(prefixes, name, session), remove=is_removal)
-        if not is_removal:
-            try:
-                body = _decode_report(request.body)
-            except ValueError as error:
-                example = '{"revision": 42, "rollout": "", "error": ""}'
-                raise bad_request(f"invalid report: {error}; expected {example}") from None
-            if body.revision > INT64_MAX:
-                raise bad_request("revision must be copied from the view")
-            report.revision, report.rollout, report.error = body.revision, body.rollout, body.error
-            report.ttl = math.ceil(parameters.seconds("ttl", t.REPORT_TTL_SECONDS_MAX) or 0)
-        response = await response_to(self._service.config_report, report, caller)
-        return json_response({"revision": revision_of(response)})
-
-    async def status(self, request: RestRequest, caller: CallContext) -> HttpResponse:
-        """List the instances and rollouts under a prefix."""
-        reveal = Parameters(request.query, ROLLOUTS_PARAMETERS).flag("reveal")
-        query = t.RolloutStatusRequest(decode_key(request.path), values=True, reveal=reveal)
-        response = await response_to(self._service.rollout_status, query, caller)
-        return json_as_of(revision_of(response), _status(response))
-
-
-def _parse(query: str, known: Mapping[str, str]) -> tuple[list[bytes], Parameters]:
-    """Split a query into its prefixes, which may repeat, and its other parameters."""
-    pairs = query.split("&", t.INSTANCE_PREFIXES_MAX + len(known))
-    others = [pair for pair in pairs if not pair.startswith("prefix=")]
-    prefixes = [
-        Parameters(pair, known).raw("prefix") for pair in pairs if pair.startswith("prefix=")
-    ]
-    if not prefixes:
-        raise bad_request("parameter 'prefix' is missing, as in prefix=config/shop/")
-    return prefixes, Parameters("&".join(others), known)
-
-
-def _text(value: bytes) -> str:
+def _text(value: bytes, _: str = "") -> str:
     try:
         return value.decode()
     except UnicodeDecodeError:
         raise bad_request("instance names, sessions and digests must be UTF-8") from None
 
 
-def _opened(fields: dict[str, Any], *more: bytes) -> bytes:
-    """Encode an object without its closing brace, followed by more encoded fields."""
-    return b",".join([_json(fields)[:-1], *more])
+_Text = Annotated[str, Syntax(_text, {"type": "string"})]
+_PREFIXES: Final = Syntax(
+    lambda values, _: values,
+    {"type": "array", "items": {"type": "string"}, "minItems": 1, "examples": [["config/shop/"]]},
+    repeats=t.INSTANCE_PREFIXES_MAX,
+)
+
+
+class _ReporterQuery(Query, frozen=True):
+    prefix: Annotated[
+        Sequence[bytes], _PREFIXES, "a prefix to read; repeat it for layers, of which the last wins"
+    ] = ()
+    session: Annotated[_Text, "a random string that changes when the instance restarts"] = ""
+
+
+class _ConfigQuery(_ReporterQuery, frozen=True):
+    instance: Annotated[_Text, "the instance's name, so that a canary gets the candidates"] = ""
+    revision: Annotated[Number, "the revision of the previous response"] = 0
+    digest: Annotated[_Text, "the previous response's digest; equal values are not sent again"] = ""
+    wait: Wait = 0
+
+
+class _ReportQuery(_ReporterQuery, frozen=True):
+    ttl: Annotated[
+        float,
+        duration(t.REPORT_TTL_SECONDS_MAX),
+        "expire the report after this duration (default 10s), unless it is repeated",
+    ] = 0
+
+
+class _RolloutsQuery(Query, frozen=True):
+    reveal: Annotated[Flag, "show secret candidates instead of the mask"] = False
+
+
+class _Item(msgspec.Struct, kw_only=True):
+    key: Maybe[str] = UNSET
+    key_base64: Maybe[Base64] = UNSET
+    value: Maybe[str] = UNSET
+    value_base64: Maybe[Base64] = UNSET
+    secret: bool
+
+
+class _Layer(msgspec.Struct, kw_only=True):
+    prefix: Maybe[str] = UNSET
+    prefix_base64: Maybe[Base64] = UNSET
+    items: list[_Item]
+
+
+class ConfigView(msgspec.Struct):
+    """An instance's values at one revision."""
+
+    revision: int
+    digest: str
+    rollout: str
+    unchanged: bool
+    violations: list[RestViolation]
+    layers: list[_Layer]
+
+
+class Report(msgspec.Struct, forbid_unknown_fields=True):
+    """The revision that an instance applied, or rejected with an error."""
+
+    revision: int
+    rollout: str = ""
+    error: str = ""
+
+
+class Reported(msgspec.Struct):
+    """The store's revision after the report."""
+
+    revision: int
+
+
+class ReportedInstance(msgspec.Struct):
+    """An instance's latest report."""
+
+    id: str
+    name: str
+    user: str
+    prefixes: list[str]
+    state: Literal["starting", "applied", "rejected"]
+    revision: int
+    applied_revision: int
+    rollout: str
+    error: str
+
+
+class _Canary(msgspec.Struct):
+    id: str
+    name: str
+
+
+class _Change(msgspec.Struct, kw_only=True):
+    deleted: bool
+    masked: bool
+    key: Maybe[str] = UNSET
+    key_base64: Maybe[Base64] = UNSET
+    value: Maybe[str] = UNSET
+    value_base64: Maybe[Base64] = UNSET
+
+
+class StagedRollout(msgspec.Struct, kw_only=True):
+    """A rollout. Its changes have values only while it is in progress."""
+
+    id: str
+    steps: list[str]
+    step: int
+    bake_ms: int
+    timeout_ms: int
+    has_check: bool
+    revision: int
+    reason: str
+    user: str
+    message: str
+    commit: str
+    state: Literal["running", "paused", "committed", "rolled_back", "aborted"]
+    canaries: list[_Canary]
+    rejection: ReportedInstance | None
+    time: Timestamp | None
+    prefix: Maybe[str] = UNSET
+    prefix_base64: Maybe[Base64] = UNSET
+    changes: list[_Change]
+
+
+class Rollouts(msgspec.Struct):
+    """The instances and rollouts under a prefix."""
+
+    revision: int
+    instances: list[ReportedInstance]
+    rollouts: list[StagedRollout]
+
+
+_decode_report: Final = msgspec.json.Decoder(Report).decode
+_json: Final = msgspec.json.Encoder().encode
+
+
+class RestRollouts(Handlers):
+    """REST handlers for the Rollouts service."""
+
+    @route(calls.CONFIG_VIEW, Returns(ConfigView, REVISION), TIMED_OUT)
+    async def get_config(
+        self, _: RestRequest, query: _ConfigQuery, caller: CallContext
+    ) -> Response:
+        """Read an instance's values at one revision, or wait for newer ones."""
+        reporter = t.Reporter(list(query.prefix), query.instance, query.session)
+        read = t.ConfigViewRequest(
+            reporter, query.revision, query.digest, math.ceil(query.wait * 1000)
+        )
+        view: t.ConfigViewResponse = await response_to(self._service.config_view, read, caller)
+        is_known = view.revision == read.revision and (view.unchanged or not read.digest)
+        if read.wait_ms and is_known:
+            return unchanged(view.revision)
+        if _is_large(view):
+            return json_as_of(view.revision, _view(view))
+        # One write is cheaper than a chunked response, and all instances ask together.
+        return HttpResponse(b"".join(_view(view)), None, 200, JSON_HEAD + as_of(view.revision))
+
+    @route(_PUT_REPORT, Returns(Reported), body=Report)
+    async def put_report(
+        self, request: RestRequest, query: _ReportQuery, caller: CallContext
+    ) -> Response:
+        """Report that an instance applied or rejected a revision, or renew the report."""
+        report = t.ConfigReportRequest(_reporter(request, query))
+        try:
+            body = _decode_report(request.body)
+        except ValueError as error:
+            example = '{"revision": 42, "rollout": "", "error": ""}'
+            raise bad_request(f"invalid report: {error}; expected {example}") from None
+        if body.revision > INT64_MAX:
+            raise bad_request("revision must be copied from the view")
+        report.revision, report.rollout, report.error = body.revision, body.rollout, body.error
+        report.ttl = math.ceil(query.ttl)
+        response = await response_to(self._service.config_report, report, caller)
+        return json_response(Reported(revision_of(response)))
+
+    @route(_DELETE_REPORT, Returns(Reported))
+    async def delete_report(
+        self, request: RestRequest, query: _ReporterQuery, caller: CallContext
+    ) -> Response:
+        """Remove the report of an instance that is exiting."""
+        report = t.ConfigReportRequest(_reporter(request, query), remove=True)
+        response = await response_to(self._service.config_report, report, caller)
+        return json_response(Reported(revision_of(response)))
+
+    @route(calls.ROLLOUT_STATUS, Returns(Rollouts, REVISION))
+    async def get_rollouts(
+        self, request: RestRequest, query: _RolloutsQuery, caller: CallContext
+    ) -> Response:
+        """List the instances that read keys under a prefix, and its rollouts."""
+        read = t.RolloutStatusRequest(
+            reveal=query.reveal, prefix=decode_key(request.path), values=True
+        )
+        response = await response_to(self._service.rollout_status, read, caller)
+        return json_as_of(revision_of(response), _status(response))
+
+
+def _reporter(request: RestRequest, query: _ReporterQuery) -> t.Reporter:
+    return t.Reporter(list(query.prefix), _text(decode_key(request.path)), query.session)
 
 
 def _is_large(view: t.ConfigViewResponse) -> bool:
@@ -144,13 +247,18 @@ def _is_large(view: t.ConfigViewResponse) -> bool:
 
 
 def _view(view: t.ConfigViewResponse) -> Iterator[bytes]:
+    """Encode a ``ConfigView``. The layers are written by hand, for speed."""
     violations = [
-        {"key": each.key.decode(errors="replace")}
-        | {"location": each.location, "rule": each.rule, "message": each.message}
-        for each in view.violations
+        RestViolation(
+            key=it.key.decode(errors="replace"),
+            location=it.location,
+            rule=it.rule,
+            message=it.message,
+        )
+        for it in view.violations
     ]
-    fields = {"revision": view.revision, "digest": view.digest, "rollout": view.rollout}
-    yield _opened(fields | {"unchanged": view.unchanged, "violations": violations}, b'"layers":[')
+    head = ConfigView(view.revision, view.digest, view.rollout, view.unchanged, violations, [])
+    yield _json(head)[:-2]
     for position, layer in enumerate(view.layers):
         yield b'%b{%b,"items":[' % (b"," if position else b"", named_bytes("prefix", layer.prefix))
         yield from joined(map(_item, layer.items))
@@ -172,13 +280,13 @@ def _status(status: t.RolloutStatusResponse) -> Iterator[bytes]:
 
 
 def _rollout(rollout: t.Rollout) -> bytes:
-    fields = rollout.described() | {"time": format_time(rollout.time)}
-    changes = b",".join(_change(each, has_value=rollout.in_progress) for each in rollout.changes)
-    return _opened(fields, named_bytes("prefix", rollout.prefix), b'"changes":[%b]}' % changes)
+    fields: dict[str, Any] = rollout.described() | text_field("prefix", rollout.prefix)
+    changes = [_change(each, has_value=rollout.in_progress) for each in rollout.changes]
+    return _json(StagedRollout(**fields, time=format_time(rollout.time), changes=changes))
 
 
-def _change(change: t.RolloutChange, *, has_value: bool) -> bytes:
-    fields = [named_bytes("key", change.key)]
+def _change(change: t.RolloutChange, *, has_value: bool) -> _Change:
+    fields = text_field("key", change.key)
     if has_value and not change.deleted:
-        fields.append(named_bytes("value", change.value))
-    return _opened({"deleted": change.deleted, "masked": change.masked}, *fields) + b"}"
+        fields |= text_field("value", change.value)
+    return _Change(deleted=change.deleted, masked=change.masked, **fields)

@@ -1,55 +1,48 @@
-"""The router that dispatches requests under ``/v1/`` to the REST handlers."""
+"""The router that dispatches requests under ``/v1/`` to the declared routes."""
 
-from collections.abc import Callable, Coroutine, Mapping
-from functools import partial
+from collections.abc import Callable, Coroutine, Iterable
 from typing import Any, Final, NamedTuple, TypeAlias
 
-from kvstore.api.await_reply import LOGGED_IN, await_response
-from kvstore.api.response import HttpResponse, HttpStatusError, PendingCall
-from kvstore.api.rest import txn
+from kvstore.api.await_reply import LOGGED_IN
+from kvstore.api.response import HttpStatusError
 from kvstore.api.rest.basic_auth import TokenCache, is_basic
-from kvstore.api.rest.cluster import CLUSTER_PATH, HEALTH_PATH, LEASES_PATH, RestClusterHandlers
-from kvstore.api.rest.credentials import ISSUERS_PATH, TOKENS_PATH, RestCredentials
-from kvstore.api.rest.gateway import EXPLAIN_PATH, ROUTES_PATH, GatewayHandlers
-from kvstore.api.rest.keys import GET_PARAMETERS, PUT_PARAMETERS, KeyHandlers, list_request
-from kvstore.api.rest.policies import POLICIES_PATH, VALIDATE_PATH, RestPolicies
-from kvstore.api.rest.prefixes import LINES, lines
-from kvstore.api.rest.request import (
-    PATH,
-    Parameters,
-    RestRequest,
-    after_revision,
-    bad_request,
-    watched_range,
-)
-from kvstore.api.rest.revisions import REVISIONS_PATH, RevisionHandlers
-from kvstore.api.rest.rollouts import CONFIG_PATH, INSTANCES_PATH, ROLLOUTS_PATH, RestRollouts
-from kvstore.api.rest.search import children, search
-from kvstore.api.rest.services import PATH as SERVICES_PATH
+from kvstore.api.rest.cluster import RestCluster
+from kvstore.api.rest.credentials import RestCredentials
+from kvstore.api.rest.gateway import RestGateway
+from kvstore.api.rest.key_routes import RestKeys
+from kvstore.api.rest.leases import RestLeases
+from kvstore.api.rest.policies import RestPolicies
+from kvstore.api.rest.request import PATH, RestRequest
+from kvstore.api.rest.revisions import RestRevisions
+from kvstore.api.rest.rollouts import RestRollouts
+from kvstore.api.rest.route import Handlers, Response, Route
 from kvstore.api.rest.services import RestServices
-from kvstore.api.rest.top import TOP_PATH, top
-from kvstore.api.rest.ttl import put_for
-from kvstore.api.rest.watch import (
-    WAIT_SECONDS_MAX,
-    IdleTimeout,
-    RestWatches,
-    Run,
-    Streaming,
-    unchanged,
-)
+from kvstore.api.rest.top import RestTop
+from kvstore.api.rest.txn import RestTxn
+from kvstore.api.rest.watch import IdleTimeout, RestWatches, Run, Streaming, after_revision
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.rpc.context import CallContext
 from kvstore.rpc.service import Service
+from kvstore.types import calls
 from kvstore.util.time_slicing import Budget
 
 ROOT: Final = "/v1/"
 
-TXN: Final = "/v1/txn"
+TXN: Final = calls.TXN.rest[0].path
 
-_WITH_WATCH: Final = ("watch", "prefix", "revision")
-_WITH_HISTORY: Final = ("history", "revision", "limit", "serializable", "reveal")
-
-_ONLY_WITH: Final = {"separator": "children", "in": "search", "ignore_case": "search"}
+GROUPS: Final[tuple[type[Handlers], ...]] = (
+    RestKeys,
+    RestTxn,
+    RestServices,
+    RestPolicies,
+    RestRollouts,
+    RestRevisions,
+    RestCluster,
+    RestTop,
+    RestGateway,
+    RestLeases,
+    RestCredentials,
+)
 
 _OUTDATED: Final = (
     ErrorKind.INVALID_AUTH_TOKEN.error(),
@@ -58,16 +51,52 @@ _OUTDATED: Final = (
     ErrorKind.USER_EMPTY.error(),
 )
 
-Response: TypeAlias = HttpResponse | Streaming
-Handler: TypeAlias = Callable[[RestRequest, CallContext], Coroutine[Any, Any, Response]]
+_Methods: TypeAlias = dict[str, list[tuple[Route, Handlers]]]
+"""The routes of each method: one, or one for each number of path segments."""
 
 
 class RestRoute(NamedTuple):
     """The result of routing a request."""
 
-    handle: Handler
+    declared: Route
+    handlers: Handlers
     rest: str
     """The path after the route's prefix."""
+
+    def query(self, request: RestRequest) -> Any:
+        """Return the request's ``Query``, parsing it on first use.
+
+        Raises:
+            KvError: The query string is invalid.
+        """
+        if request.parsed is None:
+            request.parsed = self.declared.query.parse(request.query)
+        return request.parsed
+
+    def handle(self, request: RestRequest, caller: CallContext) -> Coroutine[Any, Any, Response]:
+        """Call the handler.
+
+        Raises:
+            KvError: The query string is invalid.
+        """
+        return self.declared.handler(self.handlers, request, self.query(request), caller)
+
+    def streams(self, request: RestRequest) -> bool:
+        """Return whether the response may be ``Streaming``."""
+        streams = self.declared.streams
+        if streams is None or not request.query or request.method != "GET":
+            return False
+        try:
+            return streams(request, self.query(request))
+        except KvError:
+            return False
+
+    def waits(self, request: RestRequest) -> bool:
+        """Return whether the request is a long poll."""
+        try:
+            return "wait" in request.query and "wait" in self.query(request).given
+        except KvError:
+            return False
 
 
 class RestRouter:
@@ -89,63 +118,36 @@ class RestRouter:
         new_budget: Callable[[], Budget],
         watch_bytes_max: int,
     ) -> None:
-        self._service = service
         self._logins = TokenCache(service)
-        self._keys = KeyHandlers(service)
         self._watches = RestWatches(service, run, idle_timeout, new_budget, watch_bytes_max)
-        keys = {"GET": self._get, "HEAD": self._get, "PUT": self._put, "DELETE": self._single_call}
-        # A path that ends in a slash matches as a prefix.
-        services = RestServices(service, self._keys, self._watches)
-        state = RestClusterHandlers(service)
-        gateway = GatewayHandlers(service)
-        policies = RestPolicies(service)
-        rollouts = RestRollouts(service)
-        self._revisions = RevisionHandlers(service)
-        revisions = self._revisions.revisions
-        read = {"GET": services.read, "HEAD": services.read}
-        self._routes: dict[str, Mapping[str, Handler]] = {
-            PATH: keys,
-            TXN: {"POST": self._txn},
-            SERVICES_PATH: read,
-            f"{SERVICES_PATH}/": {**read, "PUT": services.register, "DELETE": services.remove},
-            POLICIES_PATH: {"GET": policies.list, "HEAD": policies.list},
-            f"{POLICIES_PATH}/": {
-                "GET": policies.get,
-                "HEAD": policies.get,
-                "PUT": policies.put,
-                "PATCH": policies.patch,
-                "DELETE": policies.delete,
-            },
-            VALIDATE_PATH: {"POST": policies.validate},
-            CONFIG_PATH: {"GET": rollouts.config, "HEAD": rollouts.config},
-            INSTANCES_PATH: {"PUT": rollouts.report, "DELETE": rollouts.report},
-            ROLLOUTS_PATH: {"GET": rollouts.status, "HEAD": rollouts.status},
-            REVISIONS_PATH: {"GET": revisions, "HEAD": revisions},
-            CLUSTER_PATH: {"GET": state.cluster, "HEAD": state.cluster},
-            HEALTH_PATH: {"GET": state.health, "HEAD": state.health},
-            TOP_PATH: dict.fromkeys(("GET", "HEAD"), partial(top, service)),
-            ROUTES_PATH: {"GET": gateway.routes, "HEAD": gateway.routes},
-            EXPLAIN_PATH: {"POST": gateway.explain},
-            LEASES_PATH: {"GET": state.leases, "HEAD": state.leases},
-            f"{LEASES_PATH}/": {"GET": state.lease, "HEAD": state.lease},
-            **_credential_routes(RestCredentials(service)),
-        }
+        # Keyed by the path before the first variable, which is a prefix such as /v1/kv/.
+        self._routes: dict[str, _Methods] = {}
+        for group in GROUPS:
+            handlers = group(service, self._watches)
+            for declared in group.routes():
+                method, path = declared.rest
+                methods = self._routes.setdefault(path.partition("{")[0], {})
+                for name in (method, "HEAD") if method == "GET" else (method,):
+                    methods.setdefault(name, []).append((declared, handlers))
 
     def route(self, method: str, path: str) -> RestRoute:
-        """Find the handler for a method and path.
+        """Find the route for a method and path.
 
         Raises:
             KvError: The path is unknown, or does not support the method.
         """
-        for start, methods in self._routes.items():
-            if path == start or (start[-1] == "/" and path.startswith(start)):
-                handle = methods.get(method)
-                if handle is None:
-                    raise _method_not_allowed("a key" if start == PATH else path, methods)
-                return RestRoute(handle, path[len(start) :])
-        others = ", ".join(start for start in self._routes if start[-1] != "/")
-        message = f"Not Found: keys are at {PATH}, all at {PATH}?prefix"
-        raise KvError(Code.NOT_FOUND, message, hint=f"Other endpoints: {others}.")
+        start = path[: path.find("/", len(ROOT)) + 1]
+        methods = self._routes.get(start) or self._routes.get(start := path)
+        if methods is None:
+            others = ", ".join(start for start in self._routes if start[-1] != "/")
+            message = f"Not Found: keys are at {PATH}, all at {PATH}?prefix"
+            raise KvError(Code.NOT_FOUND, message, hint=f"Other endpoints: {others}.")
+        routes = methods.get(method)
+        if routes is None:
+            raise _method_not_allowed("a key" if start == PATH else path, methods)
+        rest = path[len(start) :]
+        index = min(rest.strip("/").count("/"), len(routes) - 1) if len(routes) > 1 else 0
+        return RestRoute(*routes[index], rest)
 
     async def respond(
         self, route: RestRoute, request: RestRequest, caller: CallContext
@@ -161,18 +163,20 @@ class RestRouter:
             if request.method != "GET" or "text/event-stream" not in request.accepted():
                 raise
             # Handled here because a watch can also fail while its user logs in.
-            stream = self._retry_stream(error, request)
+            stream = self._retry_stream(error, route, request)
             if stream is None:
                 raise
             return stream
 
-    def _retry_stream(self, error: KvError, request: RestRequest) -> Streaming | None:
+    def _retry_stream(
+        self, error: KvError, route: RestRoute, request: RestRequest
+    ) -> Streaming | None:
         if error.code is Code.INVALID_ARGUMENT:
             return None
-        parameters = Parameters(request.query, GET_PARAMETERS)
-        if not parameters.flag("watch"):
+        query = route.query(request)
+        if not getattr(query, "watch", False):
             return None
-        return self._watches.retry_stream(error, request, after_revision(request, parameters))
+        return self._watches.retry_stream(error, request, after_revision(request, query))
 
     async def _respond_logged_in(
         self, route: RestRoute, request: RestRequest, caller: CallContext
@@ -188,77 +192,6 @@ class RestRouter:
         resolved = await self._logins.resolve(caller, expired=resolved.token)
         return await _primed(await route.handle(request, resolved))
 
-    async def _single_call(self, request: RestRequest, caller: CallContext) -> HttpResponse:
-        return await await_response(self._keys.pending(request, caller))
-
-    async def _get(self, request: RestRequest, caller: CallContext) -> Response:
-        if not request.query:
-            return await self._single_call(request, caller)
-        parameters = Parameters(request.query, GET_PARAMETERS)
-        if "time" in parameters:
-            request = await self._revisions.with_revision(request, parameters, caller)
-            parameters = Parameters(request.query, GET_PARAMETERS)
-        if parameters.flag("children"):
-            return await await_response(children(self._service, request, parameters, caller))
-        if "search" in parameters:
-            return await search(self._service, request, parameters, caller)
-        for name, other in _ONLY_WITH.items():
-            if name in parameters:
-                raise bad_request(f"parameter {name!r} requires {other!r}")
-        if "reveal" in parameters and not parameters.flag("history"):
-            raise bad_request("parameter 'reveal' requires 'history', 'children' or 'search'")
-        if request.method == "GET" and parameters.flag("prefix") and LINES in request.accepted():
-            parameters.reject(("watch", "wait"), LINES)
-            return await lines(self._service, list_request(request, parameters), caller)
-        if parameters.flag("watch"):
-            if request.method == "HEAD":
-                raise bad_request("parameter 'watch' requires GET")
-            parameters.reject_others(_WITH_WATCH, "watch")
-            after = after_revision(request, parameters)
-            return self._watches.stream(watched_range(request, parameters), after, caller)
-        if parameters.flag("history"):
-            parameters.reject_others(_WITH_HISTORY, "history")
-            return await await_response(self._keys.history(request, parameters, caller))
-        seconds = parameters.seconds("wait", WAIT_SECONDS_MAX)
-        if seconds is None:
-            return await self._single_call(request, caller)
-        # Validate before waiting, so that an invalid request fails immediately.
-        pending = self._keys.pending(request, caller)
-        after = after_revision(request, parameters)
-        watched = watched_range(request, parameters)
-        if await self._watches.changes_within(seconds, watched, after, caller):
-            return await await_response(pending)
-        return unchanged(after)
-
-    async def _put(self, request: RestRequest, caller: CallContext) -> HttpResponse:
-        if not request.query:
-            return await self._single_call(request, caller)
-        parameters = Parameters(request.query, PUT_PARAMETERS)
-        seconds = parameters.seconds("ttl")
-        if seconds is None:
-            return await self._single_call(request, caller)
-        parameters.reject(("lease",), "ttl")
-        return await put_for(self._service, self._keys, request, seconds, caller)
-
-    async def _txn(self, request: RestRequest, caller: CallContext) -> HttpResponse:
-        Parameters(request.query, {})
-        begin = partial(self._service.txn, txn.parse(request.body), caller)
-        return await await_response(PendingCall(begin, txn.to_response))
-
-
-def _credential_routes(rest: RestCredentials) -> dict[str, Mapping[str, Handler]]:
-    return {
-        TOKENS_PATH: {"GET": rest.tokens, "HEAD": rest.tokens, "POST": rest.create_token},
-        f"{TOKENS_PATH}/": {"DELETE": rest.revoke_token},
-        ISSUERS_PATH: {"GET": rest.issuers, "HEAD": rest.issuers},
-        f"{ISSUERS_PATH}/": {
-            "GET": rest.issuer,
-            "HEAD": rest.issuer,
-            "PUT": rest.put_issuer,
-            "DELETE": rest.delete_issuer,
-        },
-    }
-
 
 async def _primed(response: Response) -> Response:
     """Generate the first chunk of a streamed response, where most errors surface.
@@ -271,7 +204,7 @@ async def _primed(response: Response) -> Response:
     return response
 
 
-def _method_not_allowed(what: str, methods: Mapping[str, Handler]) -> HttpStatusError:
+def _method_not_allowed(what: str, methods: Iterable[str]) -> HttpStatusError:
     """Create a 405 error (RFC 9110 §15.5.6)."""
     allow = ", ".join((*methods, "OPTIONS"))
     head = f"Allow: {allow}\r\n".encode()

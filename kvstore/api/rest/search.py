@@ -5,10 +5,23 @@ from contextlib import aclosing
 from functools import partial
 from typing import Final
 
+import msgspec
+from msgspec import UNSET
+
 from kvstore.api.response import HttpResponse, Outcome, PendingCall
+from kvstore.api.rest.fields import Base64, Maybe, Timestamp, text_field
+from kvstore.api.rest.keys import KeyQuery
 from kvstore.api.rest.prefixes import LINES_HEAD, last_line
-from kvstore.api.rest.request import Parameters, RestRequest, bad_request, decode_key
-from kvstore.api.rest.serialize import MASKED, as_of, json_time, named_bytes, page
+from kvstore.api.rest.request import RestRequest, bad_request, decode_key
+from kvstore.api.rest.serialize import (
+    Page,
+    as_of,
+    format_time,
+    json_as_of,
+    named_bytes,
+    page_fields,
+    sliced,
+)
 from kvstore.api.rest.watch import Streaming
 from kvstore.rpc.context import CallContext
 from kvstore.rpc.service import Service
@@ -17,7 +30,6 @@ from kvstore.types import (
     ChildrenRequest,
     ChildrenResponse,
     SearchHit,
-    SearchPlace,
     SearchRequest,
     SearchResponse,
 )
@@ -25,106 +37,105 @@ from kvstore.types import (
 CHILDREN_DEFAULT: Final = 1000
 """The default ``limit`` for children."""
 
-_CHILDREN_PARAMETERS: Final = (
-    "children",
-    "separator",
-    "from",
-    "limit",
-    "revision",
-    "serializable",
-    "reveal",
-)
-_SEARCH_PARAMETERS: Final = (
-    "search",
-    "in",
-    "ignore_case",
-    "limit",
-    "revision",
-    "serializable",
-    "reveal",
-)
-_PLACES: Final = {
-    b"": SearchPlace.ANYWHERE,
-    b"keys": SearchPlace.KEYS,
-    b"values": SearchPlace.VALUES,
-}
+_SHARED_PARAMETERS: Final = ("limit", "revision", "serializable", "reveal")
+_CHILDREN_PARAMETERS: Final = ("children", "separator", "from", *_SHARED_PARAMETERS)
+_SEARCH_PARAMETERS: Final = ("search", "in", "ignore_case", *_SHARED_PARAMETERS)
+
+
+class _Folder(msgspec.Struct, kw_only=True):
+    prefix: Maybe[str] = UNSET
+    prefix_base64: Maybe[Base64] = UNSET
+    keys: int
+
+
+class _Leaf(msgspec.Struct, kw_only=True):
+    key: Maybe[str] = UNSET
+    key_base64: Maybe[Base64] = UNSET
+    version: int
+    create_revision: int
+    mod_revision: int
+    value_bytes: int
+    time: Timestamp | None
+    preview: Maybe[str] = UNSET
+    preview_base64: Maybe[Base64] = UNSET
+    masked: Maybe[bool] = UNSET
+
+
+class Children(Page, kw_only=True):
+    """A page of one level of keys."""
+
+    children: list[_Folder | _Leaf]
 
 
 def children(
-    service: Service, request: RestRequest, parameters: Parameters, caller: CallContext
+    service: Service, request: RestRequest, query: KeyQuery, caller: CallContext
 ) -> PendingCall:
     """Prepare a listing of one level of keys under the path.
 
     Raises:
         KvError: The request is invalid.
     """
-    parameters.reject_others(_CHILDREN_PARAMETERS, "children")
-    if "separator" in parameters and not parameters.raw("separator"):
+    query.reject_others(_CHILDREN_PARAMETERS, "children")
+    if "separator" in query.given and not query.separator:
         raise bad_request("parameter 'separator' must not be empty; use 'prefix' for a flat list")
-    prefix, first = decode_key(request.path), parameters.raw("from")
-    if first and not first.startswith(prefix):
+    prefix = decode_key(request.path)
+    if query.from_ and not query.from_.startswith(prefix):
         raise bad_request("parameter 'from' must be a full key that starts with the path")
-    query = ChildrenRequest(
+    read = ChildrenRequest(
         prefix,
-        parameters.raw("separator"),
-        first,
-        parameters.number("limit", 0) or CHILDREN_DEFAULT,
-        parameters.number("revision", 0),
-        parameters.flag("serializable"),
-        parameters.flag("reveal"),
+        separator=query.separator,
+        from_name=query.from_,
+        limit=query.limit or CHILDREN_DEFAULT,
+        revision=query.revision,
+        serializable=query.serializable,
+        reveal=query.reveal,
     )
-    return PendingCall(partial(service.children, query, caller), _level)
+    return PendingCall(partial(service.children, read, caller), _level)
 
 
 def _level(outcome: Outcome) -> HttpResponse:
-    response: ChildrenResponse = outcome
-    items = map(_child, response.children)
-    return page(response.revision, response.count, response.next_name, b"children", items)
+    level: ChildrenResponse = outcome
+    page = Children(**page_fields(level.revision, level.count, level.next_name), children=[])
+    return json_as_of(level.revision, sliced(page, map(_child, level.children)))
 
 
-def _child(child: Child) -> bytes:
+def _child(child: Child) -> _Folder | _Leaf:
     if child.keys:
-        return b'{%b,"keys":%d}' % (named_bytes("prefix", child.name), child.keys)
-    details = b'"time":%b,%b%b' % (
-        json_time(child.time),
-        named_bytes("preview", child.preview),
-        MASKED * child.masked,
-    )
-    return b'{%b,"version":%d,"create_revision":%d,"mod_revision":%d,"value_bytes":%d,%b}' % (
-        named_bytes("key", child.name),
-        child.version,
-        child.create_revision,
-        child.mod_revision,
-        child.value_bytes,
-        details,
+        return _Folder(**text_field("prefix", child.name), keys=child.keys)
+    return _Leaf(
+        **text_field("key", child.name),
+        version=child.version,
+        create_revision=child.create_revision,
+        mod_revision=child.mod_revision,
+        value_bytes=child.value_bytes,
+        time=format_time(child.time),
+        **text_field("preview", child.preview),
+        masked=child.masked or UNSET,
     )
 
 
 async def search(
-    service: Service, request: RestRequest, parameters: Parameters, caller: CallContext
+    service: Service, request: RestRequest, query: KeyQuery, caller: CallContext
 ) -> Streaming:
     """Stream the matches under the path, one per line.
 
     Raises:
         KvError: The request is invalid, or the search cannot start.
     """
-    parameters.reject_others(_SEARCH_PARAMETERS, "search")
+    query.reject_others(_SEARCH_PARAMETERS, "search")
     if request.method == "HEAD":
         raise bad_request("parameter 'search' requires GET")
-    place = _PLACES.get(parameters.raw("in"))
-    if place is None:
-        raise bad_request("parameter 'in' must be 'keys' or 'values'; omit it to search both")
-    query = SearchRequest(
-        parameters.raw("search"),
-        decode_key(request.path),
-        place,
-        parameters.flag("ignore_case"),
-        parameters.number("limit", 0),
-        parameters.number("revision", 0),
-        parameters.flag("serializable"),
-        parameters.flag("reveal"),
+    read = SearchRequest(
+        query.search,
+        place=query.in_,
+        prefix=decode_key(request.path),
+        ignore_case=query.ignore_case,
+        limit=query.limit,
+        revision=query.revision,
+        serializable=query.serializable,
+        reveal=query.reveal,
     )
-    responses = service.search(query, caller)
+    responses = service.search(read, caller)
     # The first response gives the revision being searched.
     first = await anext(responses)
     head = LINES_HEAD + as_of(first.revision)
@@ -159,5 +170,5 @@ def _hit(hit: SearchHit) -> bytes:
         named_bytes("key", hit.key),
         hit.mod_revision,
         place,
-        MASKED * hit.masked,
+        b',"masked":true' * hit.masked,
     )

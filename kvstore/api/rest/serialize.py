@@ -4,18 +4,57 @@ from collections.abc import Iterable, Iterator
 from typing import Any, Final
 
 import msgspec
+from msgspec import UNSET
 
 from kvstore.api.json import base64
 from kvstore.api.json.encode import SLICE_BYTES, SLICE_RECORDS
 from kvstore.api.response import HttpResponse
 from kvstore.api.rest.errors import JSON_HEAD
+from kvstore.api.rest.fields import Base64, Maybe, Timestamp, text_field
 from kvstore.runtime.json_log import timestamp
-from kvstore.types import HistoryResponse, KeyValue, KeyVersion, RevisionTime
+from kvstore.types import KeyValue, KeyVersion, RevisionTime
 
 _json: Final = msgspec.json.Encoder().encode
 
-MASKED: Final = b',"masked":true'
-"""The field that marks a secret value."""
+
+class Key(msgspec.Struct, kw_only=True):
+    """A key, with its value and lease unless only keys were requested.
+
+    ``record`` encodes it by hand, for speed.
+    """
+
+    key: Maybe[str] = UNSET
+    key_base64: Maybe[Base64] = UNSET
+    version: int
+    create_revision: int
+    mod_revision: int
+    lease: Maybe[str] = UNSET
+    value: Maybe[str] = UNSET
+    value_base64: Maybe[Base64] = UNSET
+
+
+class Page(msgspec.Struct, kw_only=True):
+    """The fields that precede the items of a page. ``next`` is the first name of the next page."""
+
+    revision: int
+    count: int
+    more: bool
+    next: Maybe[str] = UNSET
+    next_base64: Maybe[Base64] = UNSET
+
+
+class Version(msgspec.Struct, kw_only=True):
+    """One version in a key's history."""
+
+    revision: int
+    time: Timestamp | None
+    deleted: Maybe[bool] = UNSET
+    value: Maybe[str] = UNSET
+    value_base64: Maybe[Base64] = UNSET
+    masked: Maybe[bool] = UNSET
+    user: Maybe[str] = UNSET
+    message: Maybe[str] = UNSET
+    commit: Maybe[str] = UNSET
 
 
 def revision_of(response: Any) -> int:
@@ -40,49 +79,27 @@ def json_as_of(revision: int, slices: Iterator[bytes]) -> HttpResponse:
     return HttpResponse(b"", slices, 200, JSON_HEAD + as_of(revision))
 
 
-def page(
-    revision: int, count: int, following: bytes, name: bytes, items: Iterable[bytes]
-) -> HttpResponse:
-    """Build the response for one page of a list.
-
-    Args:
-        revision: The revision of the page.
-        count: The length of the whole list.
-        following: The first name on the next page, or empty on the last page.
-        name: The name of the field that holds the items.
-        items: The JSON-encoded items.
-    """
-    more = b"true,%b" % named_bytes("next", following) if following else b"false"
-    head = b'{"revision":%d,"count":%d,"more":%b,"%b":[' % (revision, count, more, name)
-    return json_as_of(revision, listed(head, items))
+def page_fields(revision: int, count: int, following: bytes) -> dict[str, Any]:
+    """Return the fields of a ``Page``. ``following`` is empty on the last page."""
+    fields = {"revision": revision, "count": count, "more": bool(following)}
+    return fields | text_field("next", following) if following else fields
 
 
-def versions(history: HistoryResponse, key: bytes) -> HttpResponse:
-    """Build the response for a key's history."""
-    revision = revision_of(history)
-    more = b"true" if history.more else b"false"
-    head = b'{"revision":%d,%b,"more":%b,"versions":[' % (revision, named_bytes("key", key), more)
-    return json_as_of(revision, listed(head, map(key_version, history.versions)))
+def key_version(item: KeyVersion) -> Version:
+    """Convert one version in a key's history to its REST form."""
+    return Version(
+        revision=item.revision,
+        time=format_time(item.time),
+        masked=item.masked or UNSET,
+        **({"deleted": True} if item.deleted else text_field("value", item.value)),
+        **attribution(item),
+    )
 
 
-def key_version(item: KeyVersion) -> bytes:
-    """Encode one version in a key's history."""
-    content = b'"deleted":true' if item.deleted else named_bytes("value", item.value)
-    content += MASKED * item.masked
-    for name, text in attribution(item).items():
-        content += b',"%b":%b' % (name.encode(), _json(text))
-    return b'{"revision":%d,"time":%b,%b}' % (item.revision, json_time(item.time), content)
-
-
-def attribution(item: KeyVersion | RevisionTime) -> dict[str, str]:
+def attribution(item: KeyVersion | RevisionTime) -> dict[str, Any]:
     """Return the fields that say who wrote a revision and why, if they were recorded."""
     fields = {"user": item.user, "message": item.message, "commit": item.commit}
     return {name: text for name, text in fields.items() if text}
-
-
-def json_time(time: int) -> bytes:
-    """Encode Unix milliseconds as an RFC 3339 string, or 0 as null."""
-    return _json(format_time(time))
 
 
 def format_time(time: int) -> str | None:
@@ -90,9 +107,14 @@ def format_time(time: int) -> str | None:
     return timestamp(time) if time else None
 
 
-def listed(head: bytes, items: Iterable[bytes]) -> Iterator[bytes]:
-    """Yield, in bounded slices, a JSON object whose final array is opened by ``head``."""
-    yield head
+def sliced(outer: msgspec.Struct, items: Iterable[object]) -> Iterator[bytes]:
+    """Like ``listed``, but encode the items."""
+    return listed(outer, map(_json, items))
+
+
+def listed(outer: msgspec.Struct, items: Iterable[bytes]) -> Iterator[bytes]:
+    """Encode a struct in bounded slices, with ``items`` in its last field, an empty list."""
+    yield _json(outer)[:-2]
     yield from joined(items)
     yield b"]}\n"
 
@@ -121,7 +143,7 @@ def slices(items: Iterable[bytes]) -> Iterator[bytes]:
 
 
 def record(item: KeyValue, *, keys_only: bool = False) -> bytes:
-    """Encode a key as a single-line JSON object."""
+    """Encode a ``Key`` on a single line."""
     encoded = b'{%b,"version":%d,"create_revision":%d,"mod_revision":%d' % (
         named_bytes("key", item.key),
         item.version,

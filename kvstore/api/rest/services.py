@@ -12,23 +12,36 @@ from typing import Annotated, Any, Final
 import msgspec
 
 from kvstore.api.await_reply import await_response, response_to
+from kvstore.api.caller_headers import check_deadline
 from kvstore.api.event_cache import SharedEvents
 from kvstore.api.response import HttpResponse, HttpStatusError
 from kvstore.api.rest.drain import clear_draining, mark_draining, merge_registration
 from kvstore.api.rest.errors import JSON_HEAD
-from kvstore.api.rest.keys import KeyHandlers, renewed, stored
+from kvstore.api.rest.keys import delete, renewed, stored
+from kvstore.api.rest.query import Flag, Number, Query, Seconds, Syntax, Wait, Watch
 from kvstore.api.rest.request import (
-    Parameters,
     Range,
     RestRequest,
-    after_revision,
     bad_request,
     below,
     decode_key,
 )
-from kvstore.api.rest.serialize import as_of, joined, json_as_of, listed, revision_of
+from kvstore.api.rest.route import (
+    JSON,
+    REVISION,
+    TAGGED,
+    TIMED_OUT,
+    WRITE_HEADERS,
+    Handler,
+    Handlers,
+    Response,
+    Returns,
+    Route,
+    route,
+)
+from kvstore.api.rest.serialize import as_of, joined, json_as_of, listed, revision_of, sliced
 from kvstore.api.rest.ttl import put_for
-from kvstore.api.rest.watch import WAIT_SECONDS_MAX, RestWatches, Streaming, unchanged
+from kvstore.api.rest.watch import EVENTS, RestWatches, after_revision, unchanged
 from kvstore.errors import Code, KvError
 from kvstore.rpc.context import CallContext
 from kvstore.rpc.service import Service
@@ -46,27 +59,43 @@ from kvstore.types import (
     TxnRequest,
     TxnResponse,
 )
+from kvstore.types.rows import Rest
 
 PATH: Final = "/v1/services"
 ROOT: Final = b"services/"
 
-READ_PARAMETERS: Final = {
-    "watch": "send each change as a server-sent event",
-    "wait": "respond at the next change, or with 304 after this duration",
-    "revision": "with 'watch' or 'wait', report changes after this revision",
-}
-LIST_PARAMETERS: Final = READ_PARAMETERS | {
-    "format": "with 'prometheus', return the instances as targets for HTTP service discovery",
-}
-WRITE_PARAMETERS: Final = {
-    "ttl": "expire the instance after this duration, unless it registers again",
-    "draining": "stop sending new requests to the instance, or resume if false (takes no body)",
-}
 ATTEMPTS_MAX: Final = 10
 """Maximum attempts at a read-modify-write of an instance."""
 
+_INSTANCE: Final = PATH + "/{service}/{instance}"
 
-class InstanceRecord(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
+
+def _format(value: bytes, what: str) -> str:
+    if value != b"prometheus":
+        raise bad_request(f"{what} must be prometheus")
+    return "prometheus"
+
+
+class _ReadQuery(Query, frozen=True):
+    watch: Watch = False
+    wait: Wait = 0
+    revision: Annotated[Number, "with 'watch' or 'wait', report changes after this revision"] = 0
+
+
+class _ListQuery(_ReadQuery, frozen=True):
+    format: Annotated[
+        str,
+        Syntax(_format, {"type": "string", "enum": ["prometheus"]}),
+        "return the instances as targets for Prometheus' HTTP service discovery",
+    ] = ""
+
+
+class _WriteQuery(Query, frozen=True):
+    ttl: Annotated[Seconds, "expire the instance after this time, unless it registers again"] = 0
+    draining: Annotated[Flag, "stop new requests to it, or resume if false (takes no body)"] = False
+
+
+class Registration(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
     """An instance's registration."""
 
     address: str
@@ -80,74 +109,138 @@ class InstanceRecord(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=T
     draining: bool | None = None
 
 
+class Instance(Registration, kw_only=True):
+    """A registered instance."""
+
+    service: str
+    instance: str
+
+
+class Instances(msgspec.Struct):
+    """The instances of a service."""
+
+    revision: int
+    instances: list[Instance]
+
+
+class _Service(msgspec.Struct):
+    service: str
+    instances: int
+
+
+class Services(msgspec.Struct):
+    """All services, with the number of instances of each."""
+
+    revision: int
+    services: list[_Service]
+
+
+class TargetGroup(msgspec.Struct):
+    """An instance in the format of Prometheus' HTTP service discovery."""
+
+    targets: list[str]
+    labels: dict[str, str]
+
+
 _ADDRESS: Final = re.compile(r"""[^\s"']+""")
-_decode: Final = msgspec.json.Decoder(InstanceRecord).decode
+_decode: Final = msgspec.json.Decoder(Registration).decode
 _json: Final = msgspec.json.Encoder().encode
 
 
-class RestServices:
+def _read_route(path: str, state: object) -> Callable[[Handler], Route]:
+    return route(
+        Rest("GET", path),
+        Returns(state, REVISION, description="The current state, or events.", media=(EVENTS,)),
+        TIMED_OUT,
+        headers=("Last-Event-ID",),
+        streams=lambda _, query: query.watch,
+    )
+
+
+class RestServices(Handlers):
     """REST handlers for service discovery."""
 
-    def __init__(self, service: Service, keys: KeyHandlers, watches: RestWatches) -> None:
-        self._service = service
-        self._keys = keys
-        self._watches = watches
+    def __init__(self, service: Service, watches: RestWatches) -> None:
+        super().__init__(service, watches)
         self._shared = SharedEvents(_event)
 
-    async def read(self, request: RestRequest, caller: CallContext) -> HttpResponse | Streaming:
-        """Return all services, the instances of one service, or one instance."""
+    @_read_route(PATH, Services | list[TargetGroup])
+    async def get_services(
+        self, request: RestRequest, query: _ListQuery, caller: CallContext
+    ) -> Response:
+        """List all services."""
+        return await self._read(request, query, caller)
+
+    @_read_route(PATH + "/{service}", Instances | list[TargetGroup])
+    async def get_service(
+        self, request: RestRequest, query: _ListQuery, caller: CallContext
+    ) -> Response:
+        """List the instances of a service."""
+        return await self._read(request, query, caller)
+
+    @_read_route(_INSTANCE, Instance)
+    async def get_instance(
+        self, request: RestRequest, query: _ReadQuery, caller: CallContext
+    ) -> Response:
+        """Read one instance."""
+        return await self._read(request, query, caller)
+
+    async def _read(self, request: RestRequest, query: _ReadQuery, caller: CallContext) -> Response:
         name, instance = _names(request.path)
-        parameters = Parameters(request.query, READ_PARAMETERS if instance else LIST_PARAMETERS)
-        as_targets = "format" in parameters
-        if as_targets and parameters.raw("format") != b"prometheus":
-            raise bad_request("parameter 'format' must be prometheus")
+        as_targets = getattr(query, "format", "")
         key = ROOT + name + (b"/" if name else b"") + instance
         watched = Range(key) if instance else below(key)
-        after = after_revision(request, parameters)
-        if request.method == "GET" and parameters.flag("watch"):
-            parameters.reject(("wait", "format"), "watch")
+        after = after_revision(request, query)
+        if request.method == "GET" and query.watch:
+            query.reject(("wait", "format"), "watch")
             return self._watches.stream(watched, after, caller, self._shared)
-        seconds = parameters.seconds("wait", WAIT_SECONDS_MAX)
-        if seconds is None:
+        if not query.wait:
             if after is not None:
                 raise bad_request("parameter 'revision' requires 'watch' or 'wait'")
-        elif not await self._watches.changes_within(seconds, watched, after, caller):
+        elif not await self._watches.changes_within(query.wait, watched, after, caller):
             return unchanged(after)
-        query = RangeRequest(*watched, keys_only=not name and not as_targets)
-        response: RangeResponse = await response_to(self._service.range, query, caller)
+        read = RangeRequest(*watched, keys_only=not name and not as_targets)
+        response: RangeResponse = await response_to(self._service.range, read, caller)
         revision = revision_of(response)
         if as_targets:
             # Imported lazily here and below, so that nodes start without the client library.
             from kvstore.api.rest.prometheus_targets import target_groups
 
-            return json_as_of(
-                revision, chain([b"["], joined(target_groups(response.kvs)), [b"]\n"])
-            )
+            groups = (_json(TargetGroup(*group)) for group in target_groups(response.kvs))
+            return json_as_of(revision, chain([b"["], joined(groups), [b"]\n"]))
+        if not name:
+            return json_as_of(revision, sliced(Services(revision, []), _services(response.kvs)))
         if not instance:
-            items = map(_instance, response.kvs) if name else _services(response.kvs)
-            head = b'{"revision":%d,"%b":[' % (revision, b"instances" if name else b"services")
-            return json_as_of(revision, listed(head, items))
+            items = map(_instance, response.kvs)
+            return json_as_of(revision, listed(Instances(revision, []), items))
         if not response.kvs:
             # A long-polling client continues from this revision.
             raise HttpStatusError(404, Code.NOT_FOUND, "there is no such instance", as_of(revision))
         head = JSON_HEAD + as_of(revision)
         return HttpResponse(_instance(response.kvs[0]) + b"\n", None, 200, head)
 
-    async def register(self, request: RestRequest, caller: CallContext) -> HttpResponse:
+    @route(
+        Rest("PUT", _INSTANCE),
+        Returns(None, TAGGED, 200, "The instance existed."),
+        Returns(None, TAGGED, 201, "The instance was created."),
+        body={JSON: Registration, "text/plain": str},
+        headers=WRITE_HEADERS,
+    )
+    async def put_instance(
+        self, request: RestRequest, query: _WriteQuery, caller: CallContext
+    ) -> Response:
         """Register an instance, or renew it."""
-        parameters = Parameters(request.query, WRITE_PARAMETERS)
-        if "draining" in parameters:
-            parameters.reject(("ttl",), "draining")
-            change = mark_draining if parameters.flag("draining") else clear_draining
+        if "draining" in query.given:
+            query.reject(("ttl",), "draining")
+            change = mark_draining if query.draining else clear_draining
             return await self._change(_instance_key(request.path), change, caller)
-        seconds = parameters.seconds("ttl")
-        if seconds is None:
+        if not query.ttl:
             raise bad_request(
                 "parameter 'ttl' is missing: with ttl=30s the instance expires after 30 seconds, "
                 "unless it is registered again"
             )
         put = _as_key(request.with_body(_stored_value(request.body)))
-        return await put_for(self._service, self._keys, put, seconds, caller, merge_registration)
+        return await put_for(self._service, put, query.ttl, caller, merge_registration)
 
     async def _change(
         self, key: bytes, change: Callable[[bytes], bytes], caller: CallContext
@@ -177,10 +270,18 @@ class RestServices:
                 return stored(revision_of(result), is_new=False)
         raise KvError(Code.ABORTED, "too many concurrent updates to the instance", retryable=True)
 
-    async def remove(self, request: RestRequest, caller: CallContext) -> HttpResponse:
+    @route(
+        Rest("DELETE", _INSTANCE),
+        Returns(None, REVISION, 204, "The instance was deregistered."),
+        headers=WRITE_HEADERS,
+    )
+    async def delete_instance(
+        self, request: RestRequest, _: Query, caller: CallContext
+    ) -> Response:
         """Deregister an instance."""
-        Parameters(request.query, {})
-        return await await_response(self._keys.pending(_as_key(request), caller))
+        pending = delete(self._service, _as_key(request), caller)
+        check_deadline(caller)
+        return await await_response(pending)
 
 
 def _names(path: str) -> tuple[bytes, bytes]:
@@ -215,9 +316,9 @@ def _stored_value(value: bytes) -> bytes:
     """Return the value to store for an address, or an object with one and no unknown fields."""
     try:
         is_object = value.lstrip().startswith(b"{")
-        record = _decode(value) if is_object else InstanceRecord(value.decode())
+        record = _decode(value) if is_object else Registration(value.decode())
     except ValueError as error:
-        names = ", ".join(InstanceRecord.__struct_fields__)
+        names = ", ".join(Registration.__struct_fields__)
         raise bad_request(f"invalid registration: {error}; allowed fields: {names}") from None
     if not _ADDRESS.fullmatch(record.address) or not record.address.isprintable():
         raise bad_request(
@@ -231,7 +332,7 @@ def _stored_value(value: bytes) -> bytes:
     return _json(as_stored(record))
 
 
-def _registration(value: bytes) -> InstanceRecord:
+def _registration(value: bytes) -> Registration:
     """Decode a stored value as it was registered."""
     record = _decode(value)
     if "tcp" not in (record.metadata or {}).values():
@@ -242,7 +343,7 @@ def _registration(value: bytes) -> InstanceRecord:
 
 
 def _instance(item: KeyValue) -> bytes:
-    """Encode an instance for a listing. A value written directly to the key can be anything."""
+    """Encode an ``Instance``. A value written directly to the key can be anything."""
     service, _, instance = item.key.removeprefix(ROOT).decode("utf-8", "replace").partition("/")
     fields: dict[str, Any] = {"service": service, "instance": instance}
     if item.version:
@@ -253,10 +354,10 @@ def _instance(item: KeyValue) -> bytes:
     return _json(fields)
 
 
-def _services(items: list[KeyValue]) -> Iterator[bytes]:
+def _services(items: list[KeyValue]) -> Iterator[_Service]:
     counts = Counter(item.key.removeprefix(ROOT).partition(b"/")[0] for item in items)
     for name, count in counts.items():
-        yield _json({"service": name.decode("utf-8", "replace"), "instances": count})
+        yield _Service(name.decode("utf-8", "replace"), count)
 
 
 def _event(change: Event) -> bytes:

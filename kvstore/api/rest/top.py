@@ -1,47 +1,78 @@
 """The ``/v1/top`` endpoint."""
 
-from typing import Any, Final
+from typing import Annotated, Any
 
+import msgspec
+from msgspec import UNSET
 from msgspec.structs import asdict
-from pybase64 import b64encode_as_string
 
+from kvstore import types as t
 from kvstore.api.await_reply import response_to
-from kvstore.api.response import HttpResponse
-from kvstore.api.rest.request import Parameters, RestRequest
+from kvstore.api.rest.fields import Base64, Maybe, text_field
+from kvstore.api.rest.query import Flag, Number, Query
+from kvstore.api.rest.request import RestRequest
+from kvstore.api.rest.route import Handlers, Response, Returns, route
 from kvstore.api.rest.serialize import json_response
 from kvstore.rpc.context import CallContext
-from kvstore.rpc.service import Service
-from kvstore.types import PrefixSize, PrefixUsage, TopRequest, TopResponse
-
-TOP_PATH: Final = "/v1/top"
-TOP_PARAMETERS: Final = {
-    "limit": "return at most this many rows per list (default 10, at most 100)",
-    "depth": "group keys by this many path segments (default 2, at most 3)",
-    "sizes": "also compute the largest prefixes",
-}
+from kvstore.types import calls
 
 
-async def top(service: Service, request: RestRequest, caller: CallContext) -> HttpResponse:
-    """Return this member's heaviest clients and prefixes."""
-    parameters = Parameters(request.query, TOP_PARAMETERS)
-    limit, depth = parameters.number("limit", 0), parameters.number("depth", 0)
-    query = TopRequest(limit, depth, parameters.flag("sizes"))
-    report: TopResponse = await response_to(service.top, query, caller)
-    return json_response(
-        {
-            "window_ms": report.window_ms,
-            "clients": [asdict(client) for client in report.clients],
-            "busiest": [_with_prefix(row) for row in report.busiest],
-            "largest": [_with_prefix(row) for row in report.largest],
-            "sampled": report.sampled,
-        }
-    )
+class _TopQuery(Query, frozen=True):
+    limit: Annotated[Number, "return at most this many rows per list (default 10, at most 100)"] = 0
+    depth: Annotated[Number, "group keys by this many path segments (default 2, at most 3)"] = 0
+    sizes: Annotated[Flag, "also compute the largest prefixes"] = False
 
 
-def _with_prefix(row: PrefixUsage | PrefixSize) -> dict[str, Any]:
+class _Client(msgspec.Struct):
+    user: str
+    address: str
+    reads: int
+    writes: int
+    bytes: int
+    cost_us: int
+    queued: int
+
+
+class _Busy(msgspec.Struct, kw_only=True):
+    prefix: Maybe[str] = UNSET
+    reads: int
+    writes: int
+    bytes: int
+    cost_us: int
+    prefix_base64: Maybe[Base64] = UNSET
+
+
+class _Large(msgspec.Struct, kw_only=True):
+    prefix: Maybe[str] = UNSET
+    keys: int
+    bytes: int
+    prefix_base64: Maybe[Base64] = UNSET
+
+
+class Top(msgspec.Struct):
+    """A member's usage report."""
+
+    window_ms: int
+    clients: list[_Client]
+    busiest: list[_Busy]
+    largest: list[_Large]
+    sampled: bool
+
+
+class RestTop(Handlers):
+    """The REST handler for usage reports."""
+
+    @route(calls.TOP, Returns(Top))
+    async def get_top(self, _: RestRequest, query: _TopQuery, caller: CallContext) -> Response:
+        """List this member's heaviest clients, and its busiest and largest prefixes."""
+        top = t.TopRequest(query.limit, query.depth, sizes=query.sizes)
+        report: t.TopResponse = await response_to(self._service.top, top, caller)
+        clients = [_Client(**asdict(client)) for client in report.clients]
+        busiest = [_Busy(**_with_prefix(row)) for row in report.busiest]
+        largest = [_Large(**_with_prefix(row)) for row in report.largest]
+        return json_response(Top(report.window_ms, clients, busiest, largest, report.sampled))
+
+
+def _with_prefix(row: t.PrefixUsage | t.PrefixSize) -> dict[str, Any]:
     fields = asdict(row)
-    try:
-        fields["prefix"] = row.prefix.decode()
-    except UnicodeDecodeError:
-        fields["prefix_base64"] = b64encode_as_string(fields.pop("prefix"))
-    return fields
+    return text_field("prefix", fields.pop("prefix")) | fields

@@ -8,7 +8,7 @@ from typing import Final
 
 from kvstore.api.await_reply import await_response, response_to
 from kvstore.api.response import HttpResponse
-from kvstore.api.rest.keys import KeyHandlers, precondition_failed, renewed
+from kvstore.api.rest.keys import precondition_failed, put, renewed
 from kvstore.api.rest.preconditions import conditions_of
 from kvstore.api.rest.request import RestRequest, required_key
 from kvstore.api.rest.serialize import revision_of
@@ -25,7 +25,6 @@ _NO_LEASE: Final = ErrorKind.LEASE_NOT_FOUND.error()
 
 async def put_for(
     service: Service,
-    keys: KeyHandlers,
     request: RestRequest,
     ttl_seconds: float,
     caller: CallContext,
@@ -42,18 +41,17 @@ async def put_for(
     """
     seconds = math.ceil(ttl_seconds)
     # Validate the request before granting a lease.
-    keys.put_under(0, request, caller)
+    put(service, request, 0, caller)
     write = TtlWrite(required_key(request.path), seconds, caller, partial(_passes, request))
     service.interim_renewals.add(write)
     try:
-        return await _renew_or_write(service, keys, request, seconds, caller, merge)
+        return await _renew_or_write(service, request, seconds, caller, merge)
     finally:
         service.interim_renewals.remove(write)
 
 
 async def _renew_or_write(
     service: Service,
-    keys: KeyHandlers,
     request: RestRequest,
     seconds: int,
     caller: CallContext,
@@ -75,14 +73,14 @@ async def _renew_or_write(
                 return renewed(current)
     if lease:
         try:
-            return await await_response(keys.put_under(lease, request, caller))
+            return await await_response(put(service, request, lease, caller))
         except KvError as error:
             # The lease expired because the write took longer than the TTL.
             if error != _NO_LEASE:
                 raise
     lease = await grant(service, key, seconds, caller)
     try:
-        response = await await_response(keys.put_under(lease, request, caller))
+        response = await await_response(put(service, request, lease, caller))
     except UnknownOutcomeError:
         # The write may have been applied, or may still be, so keep the lease.
         raise

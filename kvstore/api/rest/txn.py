@@ -6,12 +6,17 @@ from contextlib import suppress
 from typing import Any, Final
 
 import msgspec
+from msgspec import UNSET
 
+from kvstore.api.await_reply import response_to
 from kvstore.api.json import base64
-from kvstore.api.response import HttpResponse, Outcome
-from kvstore.api.rest.request import INT64_MAX, Range, bad_request, below, parse_lease
-from kvstore.api.rest.serialize import joined, json_as_of, record, revision_of
+from kvstore.api.rest.fields import INT64_MAX, Base64, Count, Maybe
+from kvstore.api.rest.query import Query
+from kvstore.api.rest.request import Range, RestRequest, bad_request, below, parse_lease
+from kvstore.api.rest.route import ATTRIBUTION, REVISION, Handlers, Response, Returns, route
+from kvstore.api.rest.serialize import Key, joined, json_as_of, record, revision_of
 from kvstore.errors import KvError
+from kvstore.rpc.context import CallContext
 from kvstore.types import (
     Compare,
     CompareResult,
@@ -23,18 +28,81 @@ from kvstore.types import (
     ResponseOp,
     TxnRequest,
     TxnResponse,
+    calls,
 )
 
-_BRANCHES: Final = ("if", "then", "else")
 
-CONDITION: Final = ("key", "revision", "value", "exists")
-"""The fields of a condition."""
-OPERATIONS: Final = {
-    "put": ("value", "lease"),
-    "get": ("prefix", "limit"),
-    "delete": ("prefix",),
-}
-"""The fields of each operation, besides its key."""
+class _Encoded(msgspec.Struct, forbid_unknown_fields=True):
+    base64: Base64
+
+
+_Bytes = str | _Encoded
+
+
+class _Condition(msgspec.Struct, forbid_unknown_fields=True):
+    key: _Bytes
+    revision: Maybe[Count] = UNSET
+    value: Maybe[_Bytes] = UNSET
+    exists: Maybe[bool] = UNSET
+
+
+class _Put(msgspec.Struct, forbid_unknown_fields=True):
+    put: _Bytes
+    value: _Bytes
+    lease: str | int = 0
+
+
+class _Get(msgspec.Struct, forbid_unknown_fields=True):
+    get: _Bytes
+    prefix: bool = False
+    limit: Count = 0
+
+
+class _Delete(msgspec.Struct, forbid_unknown_fields=True):
+    delete: _Bytes
+    prefix: bool = False
+
+
+class Txn(msgspec.Struct, forbid_unknown_fields=True, rename={"if_": "if", "else_": "else"}):
+    """A transaction.
+
+    ``parse`` reads it by hand, to detect duplicate fields and to locate errors.
+    """
+
+    if_: list[_Condition] = []
+    then: list[_Put | _Get | _Delete] = []
+    else_: list[_Put | _Get | _Delete] = []
+
+
+class _Result(msgspec.Struct):
+    revision: Maybe[int] = UNSET
+    deleted: Maybe[int] = UNSET
+    count: Maybe[int] = UNSET
+    kvs: Maybe[list[Key]] = UNSET
+
+
+class TxnResult(msgspec.Struct):
+    """The result of each operation: `revision` for a put, `deleted`, or `count` and `kvs`."""
+
+    succeeded: bool
+    revision: int
+    results: list[_Result]
+
+
+_BRANCHES: Final = Txn.__struct_encode_fields__
+_CONDITION: Final = _Condition.__struct_fields__
+_OPERATIONS: Final = {it.__struct_fields__[0]: it.__struct_fields__ for it in (_Put, _Get, _Delete)}
+
+
+class RestTxn(Handlers):
+    """The REST handler for transactions."""
+
+    @route(calls.TXN, Returns(TxnResult, REVISION), body=Txn, headers=ATTRIBUTION)
+    async def post_txn(self, request: RestRequest, _: Query, caller: CallContext) -> Response:
+        """Atomically run 'then' if every condition in 'if' holds, or 'else' otherwise."""
+        response = await response_to(self._service.txn, parse(request.body), caller)
+        revision = revision_of(response)
+        return json_as_of(revision, _slices(response, revision))
 
 
 class Part:
@@ -140,10 +208,10 @@ def _parts(whole: Part, name: str) -> Iterator[Part]:
 
 
 def _condition(part: Part) -> Iterator[Compare]:
-    part.check(CONDITION)
+    part.check(_CONDITION)
     key = part.bytes("key")
     if len(part.members) < 2:
-        raise bad_request(f"{part.where} needs one of: {', '.join(CONDITION[1:])}")
+        raise bad_request(f"{part.where} needs one of: {', '.join(_CONDITION[1:])}")
     if "revision" in part.members:
         revision = part.number("revision")
         yield Compare(CompareResult.EQUAL, CompareTarget.MOD, key, mod_revision=revision)
@@ -155,11 +223,11 @@ def _condition(part: Part) -> Iterator[Compare]:
 
 
 def _operation(part: Part) -> RequestOp:
-    names = [name for name in OPERATIONS if name in part.members]
+    names = [name for name in _OPERATIONS if name in part.members]
     if len(names) != 1:
-        raise bad_request(f"{part.where} must have one of: {', '.join(OPERATIONS)}")
+        raise bad_request(f"{part.where} must have one of: {', '.join(_OPERATIONS)}")
     (name,) = names
-    part.check((name, *OPERATIONS[name]))
+    part.check(_OPERATIONS[name])
     return _OP_BUILDERS[name](part, part.bytes(name))
 
 
@@ -184,13 +252,6 @@ _OP_BUILDERS: Final[dict[str, Callable[[Part, bytes], RequestOp]]] = {
 
 def _range(part: Part, key: bytes) -> Range:
     return below(key) if part.flag("prefix") else Range(key)
-
-
-def to_response(outcome: Outcome) -> HttpResponse:
-    """Build the HTTP response to a transaction."""
-    response: TxnResponse = outcome
-    revision = revision_of(response)
-    return json_as_of(revision, _slices(response, revision))
 
 
 def _slices(response: TxnResponse, revision: int) -> Iterator[bytes]:

@@ -16,7 +16,8 @@ from kvstore.api.await_reply import response_to
 from kvstore.api.event_cache import SharedEvents
 from kvstore.api.response import HttpResponse
 from kvstore.api.rest.errors import CORS, KIND_OF, NO_SNIFF, error_fields, status_of
-from kvstore.api.rest.request import Range, RestRequest
+from kvstore.api.rest.fields import INT64_MAX
+from kvstore.api.rest.request import DECIMAL, Range, RestRequest, bad_request
 from kvstore.api.rest.serialize import as_of, deletion, record, revision_of, slices
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.rpc.context import CallContext
@@ -32,9 +33,7 @@ from kvstore.types import (
 )
 from kvstore.util.time_slicing import Budget
 
-WAIT_SECONDS_MAX: Final = 600.0
-"""The maximum duration of a long poll."""
-
+EVENTS: Final = "text/event-stream"
 EVENTS_HEAD: Final = (
     b"Content-Type: text/event-stream\r\nCache-Control: no-store\r\n"
     # Otherwise nginx buffers the events.
@@ -256,6 +255,19 @@ class ChangeReader:
     def close(self) -> None:
         """Close the watch."""
         self._feed.close()
+
+
+def after_revision(request: RestRequest, query: Any) -> int | None:
+    """Return the revision after which to report changes, or None for the current one.
+
+    A reconnecting browser repeats the URL and sends the last event ID that it saw in a header.
+    """
+    last = request.header("Last-Event-ID")
+    if not last:
+        return query.revision if "revision" in query.given else None
+    if not DECIMAL.fullmatch(last.encode("utf-8", "replace")) or not 0 <= int(last) < INT64_MAX:
+        raise bad_request("Last-Event-ID must be a revision from an event's id field")
+    return int(last)
 
 
 def unchanged(after: int | None) -> HttpResponse:

@@ -14,7 +14,8 @@ TYPES: dict[str, Any] = {
 }
 KNOWN = {
     "$ref", "additionalProperties", "anyOf", "contentEncoding", "description", "enum", "format",
-    "items", "maxProperties", "maximum", "minimum", "pattern", "properties", "required", "type",
+    "examples", "items", "maxItems", "maxProperties", "maximum", "minItems", "minLength", "minimum",
+    "pattern", "properties", "required", "type",
 }  # fmt: skip
 
 
@@ -32,6 +33,9 @@ def faults(value, schema, document, where="$"):
     if "anyOf" in schema:
         tries = [faults(value, choice, document, where) for choice in schema["anyOf"]]
         return [] if [] in tries else min(tries, key=len)
+    if isinstance(schema["type"], list):
+        choices = [schema | {"type": name} for name in schema["type"]]
+        return faults(value, {"anyOf": choices}, document, where)
     expected = TYPES[schema["type"]]
     if not isinstance(value, expected) or (expected is int and isinstance(value, bool)):
         return [f"{where}: {value!r} is no {schema['type']}"]
@@ -43,7 +47,7 @@ def _scalar(value, schema, where):
         yield f"{where}: {value!r} is none of {schema['enum']}"
     if "pattern" in schema and not re.search(schema["pattern"], value):
         yield f"{where}: {value!r} is not {schema['pattern']}"
-    if "minimum" in schema and not schema["minimum"] <= value <= schema["maximum"]:
+    if "minimum" in schema and not schema["minimum"] <= value <= schema.get("maximum", value):
         yield f"{where}: {value} is out of range"
 
 
@@ -63,3 +67,5 @@ def _parts(value, schema, document, where):
                 yield from faults(item, properties[name], document, f"{where}.{name}")
             elif schema.get("additionalProperties") is False:
                 yield f"{where}: {name} is unknown"
+            elif isinstance(others := schema.get("additionalProperties"), dict):
+                yield from faults(item, others, document, f"{where}.{name}")

@@ -9,33 +9,36 @@ from multidict import CIMultiDict
 
 from kvstore.api.json.encode import SLICE_RECORDS
 from kvstore.api.rest.errors import rest_error
-from kvstore.api.rest.keys import KeyHandlers
 from kvstore.api.rest.preconditions import TAGS_MAX, parse_tags
 from kvstore.api.rest.request import RestRequest, decode_key
+from kvstore.api.rest.router import RestRouter
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.rpc.context import ANONYMOUS_CALLER
+from kvstore.server.counters import Counters
+from kvstore.server.inflight import InflightRequests, idle_timeout
 from kvstore.types import KeyValue, PutRequest
+from kvstore.util.time_slicing import CountedBudget
 from tests.kvstore.api.fake_service import FakeService
 
 
 class Client:
     def __init__(self, service=None):
         self.service = service or FakeService()
-        self.rest = KeyHandlers(self.service)
+        running = InflightRequests(Counters()).stream
+        self.rest = RestRouter(self.service, running, idle_timeout, lambda: CountedBudget(1), 1)
 
     def __call__(self, method, path, query="", body=b"", **headers):
         names = CIMultiDict({name.replace("_", "-"): text for name, text in headers.items()})
         request = RestRequest(method, path, query, names, body)
-        replies: list[object] = []
+        route = self.rest.route(method, "/v1/kv/" + path)
         try:
-            pending = self.rest.pending(request, ANONYMOUS_CALLER)
-            pending.begin(replies.append)
-            (outcome,) = replies
-            if isinstance(outcome, KvError):
-                raise outcome
+            # The fake service replies immediately, so the handler never suspends.
+            route.handle(request, ANONYMOUS_CALLER).send(None)
+        except StopIteration as done:
+            return Response(done.value)
         except KvError as error:
             return Response(rest_error(error))
-        return Response(pending.finish(outcome))
+        raise AssertionError("the handler suspended")
 
 
 class Response:

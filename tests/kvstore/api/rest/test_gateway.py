@@ -70,8 +70,10 @@ def ask(server: MemoryServer, db: Store) -> Ask:
         assert not isinstance(result, tuple), "no stream"
         return result.status, json.loads(result.body)
 
-    def explain(url: str = "", *, path: str = gateway.EXPLAIN_PATH, **more: Any) -> tuple[int, Any]:
-        if path != gateway.EXPLAIN_PATH:
+    def explain(
+        url: str = "", *, path: str = "/v1/gateway/explain", **more: Any
+    ) -> tuple[int, Any]:
+        if path != "/v1/gateway/explain":
             return server.run(response("GET", path, b""))
         return server.run(response("POST", path, json.dumps({"url": url, **more}).encode()))
 
@@ -119,12 +121,12 @@ def test_invalid_documents_are_treated_as_gateways_treat_them(ask: Ask, db: Stor
     (problem,) = result["problems"]
     assert 'line 2: unknown field "servce"' in problem
     assert "its last valid version is in effect" in problem
-    (route,) = ask(path=gateway.ROUTES_PATH)[1]["routes"]
+    (route,) = ask(path="/v1/gateway/routes")[1]["routes"]
     assert 'line 2: unknown field "servce"' in route["problem"]
 
 
 def test_routes_are_described(ask: Ask) -> None:
-    result = ask(path=gateway.ROUTES_PATH)[1]
+    result = ask(path="/v1/gateway/routes")[1]
     (route,) = result["routes"]
     assert (route["name"], route["path"], route["groups"]) == ("shop", "/shop/*", ["staff"])
     assert route["targets"] == [{"service": "web", "version": "", "weight": 1}]

@@ -180,7 +180,7 @@ async def test_instances_are_listed_as_prometheus_targets(cluster: Cluster) -> N
         },
     }
     assert (await client("GET", f"{WEB}?format=prometheus")).json == [web]
-    assert fits([go, web], "Targets")
+    assert fits(go, "TargetGroup")
     for query in ("?format=consul", "?format=prometheus&watch", "/1?format=prometheus"):
         assert (await client("GET", WEB + query)).status == 400
 
