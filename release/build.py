@@ -19,7 +19,7 @@ CLIENT_FILES: Final = (
     "kvstore/util/__init__.py",
     "kvstore/util/durations.py",
     "kvstore/util/values.py",
-    "kvstore/util/yaml_hints.py",
+    "kvstore/util/yaml_reader.py",
     "kvstore/version.py",
 )
 """The files that kvstore-client shares with kvstore."""

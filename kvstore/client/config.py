@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import os
 import re
+from codecs import BOM_UTF16_BE, BOM_UTF16_LE
 from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Final
@@ -60,41 +61,43 @@ def from_file(path: str | os.PathLike[str]) -> dict[str, str]:
 
 
 def _parse(path: Path) -> dict[str, str]:
-    import yaml  # Imported lazily, because most clients have no file.
+    from kvstore.util import yaml_reader  # Imported lazily, because most clients have no file.
 
     with path.open("rb") as file:
         data = file.read(FILE_BYTES_MAX + 1)
     if len(data) > FILE_BYTES_MAX:
         raise ValueError(f"larger than {FILE_BYTES_MAX} bytes")
+    encoding = "utf-16" if data.startswith((BOM_UTF16_LE, BOM_UTF16_BE)) else "utf-8-sig"
     try:
-        # Nodes keep their text, so a password 0123 stays as it is.
-        document = yaml.compose(data, yaml.BaseLoader)
-    except (yaml.YAMLError, RecursionError) as error:
-        # The library's message quotes the line, which may hold a password.
-        mark = getattr(error, "problem_mark", None)
-        raise ValueError("invalid YAML" + (f" on line {mark.line + 1}" if mark else "")) from None
-    if document is None or not document.value:
+        document = yaml_reader.only_document(yaml_reader.read_yaml(data.decode(encoding)))
+    except UnicodeDecodeError:
+        raise ValueError("invalid YAML: save the file as UTF-8") from None
+    except yaml_reader.YamlError as error:
+        # The message may quote part of a password.
+        raise ValueError(f"invalid YAML on line {error.line}") from None
+    if document is None or document.is_null:
         return {}
-    if not isinstance(document, yaml.MappingNode):
+    if not isinstance(document, yaml_reader.Mapping):
         raise ValueError("expected 'setting: value' lines")  # noqa: TRY004 - invalid input
     written = {}
-    for key, node in document.value:
-        name, line = key.value, key.start_mark.line + 1
+    for key, node in document.entries:
+        name, line = key.text, key.line
         # Without a space after the colon, the name includes the value, which may be a password.
-        if not isinstance(name, str) or not re.fullmatch(r"[\w-]+", name):
+        if not re.fullmatch(r"[\w-]+", name):
             raise ValueError(f"expected 'setting: value' on line {line}")
         if name not in NAMES:
             raise ValueError(f'unknown setting "{name}"; valid settings are {", ".join(NAMES)}')
         if name in written:
             raise ValueError(f"{name} is set again on line {line}; remove one of them")
-        parts = (
-            node.value if name == "endpoints" and isinstance(node, yaml.SequenceNode) else [node]
-        )
-        if not all(isinstance(part, yaml.ScalarNode) for part in parts):
+        nodes = [node]
+        if name == "endpoints" and isinstance(node, yaml_reader.Sequence):
+            nodes = node.items
+        parts = [part for part in nodes if isinstance(part, yaml_reader.Scalar)]
+        if len(parts) < len(nodes):
             raise ValueError(f"{name} must be a single value")
         if any(part.tag.startswith("!") for part in parts):
             raise ValueError(f'the value of {name} begins with "!"; put it in quotes')
-        written[name] = ",".join(part.value for part in parts if part.value)
+        written[name] = ",".join(part.text for part in parts if part.text)
     settings = {name: value for name, value in written.items() if value}
     if sum(name in settings for name in IDENTITIES) > 1:
         raise ValueError("use only one of user, token and token-file")

@@ -9,15 +9,14 @@ from __future__ import annotations
 import difflib
 import json
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Final, NoReturn
+from contextlib import suppress
+from typing import Final, NoReturn
 
 from kvstore.config.parse import RawValue
 from kvstore.errors import ConfigError
+from kvstore.util import yaml_reader
 from kvstore.util.text_encoding import decode_text
-from kvstore.util.yaml_hints import yaml_hint
-
-if TYPE_CHECKING:
-    import yaml
+from kvstore.util.yaml_reader import Node, Scalar, Sequence, YamlError
 
 SECTIONS: Final = {
     "client-transport-security": {
@@ -54,10 +53,6 @@ SECTIONS: Final = {
 }
 """The nested sections of the file, each mapping its keys to the equivalent flags."""
 
-_TAGS: Final = "tag:yaml.org,2002:"
-_NULL: Final = _TAGS + "null"
-_NO_BREAK_SPACE: Final = "\u00a0"
-
 
 def read_settings(data: bytes, path: str, flag_of: Mapping[str, str]) -> dict[str, RawValue]:
     """Parse a configuration file and return its settings by flag.
@@ -82,13 +77,11 @@ class _SettingsFile:
         self._path = path
 
     def settings(self, flag_of: Mapping[str, str]) -> dict[str, RawValue]:
-        import yaml  # Imported lazily, because it takes 15 ms.
-
-        root = self._compose()
+        root = self._read()
         if root is None:
             return {}
-        if not isinstance(root, yaml.MappingNode):
-            self._fail(root.start_mark.line, "expected 'setting: value' lines")
+        if not isinstance(root, yaml_reader.Mapping):
+            self._fail(root.line, "expected 'setting: value' lines")
         values: dict[str, RawValue] = {}
         empty_section = ""
         names = {**flag_of, **{section: section for section in SECTIONS}}
@@ -99,51 +92,38 @@ class _SettingsFile:
             empty_section = ""
             if name not in SECTIONS:
                 self._put(values, flag_of[name], name, line, node)
-            elif node.tag == _NULL:
+            elif node.is_null:
                 empty_section = name
             else:
                 self._read_section(values, name, line, node)
         return values
 
     def _read_section(
-        self, values: dict[str, RawValue], section: str, line: int, node: yaml.Node
+        self, values: dict[str, RawValue], section: str, line: int, node: Node
     ) -> None:
-        import yaml
-
-        if not isinstance(node, yaml.MappingNode):
+        if not isinstance(node, yaml_reader.Mapping):
             self._fail(line, f"{section} must contain indented 'setting: value' lines")
         flags = SECTIONS[section]
         for name, (entry_line, entry) in self._entries(node, flags, section).items():
             self._put(values, flags[name], f"{section}: {name}", entry_line, entry)
 
     def _entries(
-        self, section: yaml.MappingNode, known: Mapping[str, str], title: str
-    ) -> dict[str, tuple[int, yaml.Node]]:
+        self, section: yaml_reader.Mapping, known: Mapping[str, str], title: str
+    ) -> dict[str, tuple[int, Node]]:
         """Return a section's entries by lowercase name, because etcd ignores case."""
-        import yaml
-
-        seen: dict[str, int] = {}
-        for key, _ in section.value:
-            name = str(key.value).lower()
-            if name in seen:
-                self._fail(
-                    key.start_mark.line,
-                    f"{name} is already set on line {seen[name] + 1}; remove one of them",
-                )
-            seen[name] = key.start_mark.line
-        try:
-            yaml.constructor.SafeConstructor().flatten_mapping(section)
-        except (yaml.YAMLError, RecursionError):
-            self._fail(seen["<<"], "<< must refer to a mapping anchored earlier with &")
-        entries = {
-            str(key.value).lower(): (key.start_mark.line, value) for key, value in section.value
-        }
+        entries: dict[str, tuple[int, Node]] = {}
+        for key, value in section.entries:
+            name = key.text.lower()
+            if name in entries:
+                first = entries[name][0]
+                self._fail(key.line, f"{name} is already set on line {first}; remove one of them")
+            entries[name] = key.line, value
         unknown = []
         for name, (line, _) in entries.items():
             if name not in known:
                 matches = difflib.get_close_matches(name, known, 1)
                 hint = f"; did you mean {matches[0]}?" if matches else ""
-                unknown.append(f"{name} (line {line + 1}{hint})")
+                unknown.append(f"{name} (line {line}{hint})")
         if unknown:
             advice = f"valid settings are {', '.join(known)}"
             if not title:
@@ -153,9 +133,9 @@ class _SettingsFile:
         return entries
 
     def _put(
-        self, values: dict[str, RawValue], flag: str, name: str, line: int, node: yaml.Node
+        self, values: dict[str, RawValue], flag: str, name: str, line: int, node: Node
     ) -> None:
-        source = f"{name} in {self._path}, line {line + 1}"
+        source = f"{name} in {self._path}, line {line}"
         value = self._raw_value(node, source)
         # As in etcd, an empty value means unset: templates leave unset values empty.
         if not value:
@@ -164,61 +144,34 @@ class _SettingsFile:
             raise ConfigError(f"{source}: conflicts with {values[flag].source}; remove one of them")
         values[flag] = RawValue(source, value, is_in_file=True)
 
-    def _raw_value(self, node: yaml.Node, source: str) -> str | list[str]:
+    def _raw_value(self, node: Node, source: str) -> str | list[str]:
         """Return a scalar as a string, or a sequence as a list of strings."""
-        import yaml
-
-        if isinstance(node, yaml.SequenceNode):
-            if all(isinstance(item, yaml.ScalarNode) for item in node.value):
-                strings = [self._raw_value(item, source) for item in node.value]
+        if isinstance(node, Sequence):
+            if all(isinstance(item, Scalar) for item in node.items):
+                strings = [self._raw_value(item, source) for item in node.items]
                 return [text for text in strings if isinstance(text, str) and text]
-        elif isinstance(node, yaml.ScalarNode):
-            if not node.tag.startswith(_TAGS):
+        elif isinstance(node, Scalar):
+            if node.tag not in ("", "!") and not node.tag.startswith(yaml_reader.TAG):
                 raise ConfigError(f"{source}: unsupported YAML tag {node.tag}; remove it")
-            # JSON escapes some characters as surrogate pairs, which YAML does not join.
-            text = str(node.value).encode("utf-16", "surrogatepass")
-            return "" if node.tag == _NULL else text.decode("utf-16", "surrogatepass")
+            return "" if node.is_null else node.text
         raise ConfigError(
             f"{source}: expected a value, not a mapping; check the indentation of the next lines"
         )
 
-    def _compose(self) -> yaml.Node | None:
-        import yaml
-
-        text = self._text
-        json_error = None
-        if text.lstrip().startswith("{"):
-            try:
-                json.loads(text)
-            except (ValueError, RecursionError) as error:
-                json_error = error
-            else:
-                # In JSON, tabs occur only between tokens, where YAML requires spaces.
-                text = text.replace("\t", " ")
+    def _read(self) -> Node | None:
         try:
-            return yaml.compose(text, Loader=yaml.SafeLoader)
-        except yaml.MarkedYAMLError as error:
-            if isinstance(json_error, json.JSONDecodeError):
-                self._fail(json_error.lineno - 1, f"invalid JSON: {json_error.msg}")
-            # The scanner reports where a token ends, which may be lines after the mistake.
-            token_start = (
-                error.context_mark if isinstance(error, yaml.scanner.ScannerError) else None
-            )
-            mark = token_start or error.problem_mark
-            problem = error.problem or error.context or ""
-            self._fail(mark.line if mark else 0, f"invalid YAML: {problem}", yaml_hint(problem))
-        except yaml.reader.ReaderError as error:
-            line = text[: error.position].count("\n")
-            self._fail(line, f"invalid YAML: character {error.character!r} is not allowed")
-        except RecursionError:
-            self._fail(0, "invalid YAML: nested too deeply")
+            return yaml_reader.only_document(yaml_reader.read_yaml(self._text))
+        except YamlError as error:
+            line, problem = error.line, f"invalid YAML: {error}"
+        if self._text.lstrip().startswith("{"):
+            with suppress(RecursionError):
+                try:
+                    json.loads(self._text)
+                except json.JSONDecodeError as error:
+                    line, problem = error.lineno, f"invalid JSON: {error.msg}"
+        raise ConfigError(f"--config-file {self._path}, line {line}: {problem}")
 
-    def _fail(self, line: int, problem: str, hint: str = "") -> NoReturn:
-        """Raise an error for a zero-based line number."""
-        lines = self._text.splitlines()
-        if any(_NO_BREAK_SPACE in text for text in lines[max(line - 1, 0) : line + 1]):
-            hint = "replace the no-break space, probably copied from a web page, with a space"
-        raise ConfigError(
-            f"--config-file {self._path}, line {line + 1}: {problem}"
-            + (f": {hint}" if hint else "")
-        )
+    def _fail(self, line: int, problem: str) -> NoReturn:
+        hint = yaml_reader.space_hint(self._text, line)
+        message = f"--config-file {self._path}, line {line}: {problem}"
+        raise ConfigError(f"{message}: {hint}" if hint else message)

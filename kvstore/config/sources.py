@@ -12,7 +12,6 @@ import re
 from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple, cast
 
-from kvstore.config.file import read_settings
 from kvstore.config.parse import RawValue, parse
 from kvstore.config.server import MIB, ServerConfig, rows
 from kvstore.config.setting import Setting, check_range, clamp
@@ -212,6 +211,8 @@ def _unknown_variables(environ: Mapping[str, str]) -> list[str]:
 
 
 def _from_file(path: str, read_file: Callable[[str], bytes]) -> dict[str, RawValue]:
+    from kvstore.config.file import read_settings  # Imported lazily, because YAML takes 15 ms.
+
     try:
         data = read_file(path)
     except OSError as error:

@@ -7,14 +7,22 @@ are always strings, as in JSON. Errors never quote the value, because it may be 
 import json
 import math
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from typing import Any, Final
 
-import yaml
+from kvstore.util import yaml_reader
+from kvstore.util.yaml_reader import (
+    TAG,
+    Mapping,
+    Node,
+    Scalar,
+    Sequence,
+    YamlError,
+    only_document,
+    read_yaml,
+)
 
-from kvstore.util.yaml_hints import yaml_hint
-
-DEPTH_MAX: Final = 64
+DEPTH_MAX: Final = yaml_reader.DEPTH_MAX
 """The maximum nesting of objects and arrays."""
 NODES_MAX: Final = 200_000
 """The maximum number of values in a document, counting each use of a YAML alias in full."""
@@ -32,11 +40,8 @@ _FLOAT: Final = re.compile(
 )
 _BASED_INTEGER: Final = re.compile(r"0x[0-9a-fA-F]{1,300}|0o[0-7]{1,300}")
 _LOOKS_LIKE_JSON: Final = re.compile(r'(?:\s*+[\[{]){1,64}\s*+"')
-_TAG: Final = "tag:yaml.org,2002:"
-_CORE_TAGS: Final = frozenset(
-    _TAG + name for name in ("int", "float", "bool", "null", "map", "seq")
-)
-_LOADER: Final = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
+_STRING_TAGS: Final = ("!", TAG + "str")
+_CORE_TAGS: Final = frozenset(TAG + name for name in ("int", "float", "bool", "null", "map", "seq"))
 
 
 class ParseError(ValueError):
@@ -146,91 +151,32 @@ def _check_size(document: Any, tick: Callable[[], None]) -> None:
 
 def _parse_yaml(text: str, tick: Callable[[], None]) -> Any:
     try:
-        return _YamlBuilder(yaml.parse(text, Loader=_LOADER), tick).document()
-    except yaml.MarkedYAMLError as error:
-        # Of the parser's problems, only libyaml's never quote the document.
-        problem = error.problem if _LOADER is not yaml.SafeLoader else None
-        reasons = filter(None, (problem or "syntax error", yaml_hint(error.problem or "")))
-        raise _yaml_error(error.problem_mark, "; ".join(reasons)) from None
-    except (yaml.YAMLError, UnicodeError):
-        raise ParseError("invalid YAML: the value contains a control character") from None
+        # The bound on aliases admits every document that ``_check_size`` does.
+        documents = read_yaml(text, alias_bytes_max=2 * CHARACTERS_MAX, is_secret=True, tick=tick)
+        root = only_document(documents)
+        return None if root is None else _value(root, tick)
+    except YamlError as error:
+        position = f"line {error.line}, column {error.column}"
+        raise ParseError(f"invalid YAML at {position}: {error}") from None
 
 
-def _yaml_error(mark: Any, reason: str) -> ParseError:
-    position = f" at line {mark.line + 1}, column {mark.column + 1}" if mark else ""
-    return ParseError(f"invalid YAML{position}: {reason}")
-
-
-class _YamlBuilder:
-    """Builds a document from parser events. libyaml's own composer has no depth limit."""
-
-    def __init__(self, events: Iterator[Any], tick: Callable[[], None]) -> None:
-        self._events = events
-        self._tick = tick
-        self._anchors: dict[str, Any] = {}
-        self._merged = 0
-
-    def document(self) -> Any:
-        """Return the only document in the stream, or None if it is empty."""
-        next(self._events)
-        if isinstance(next(self._events), yaml.StreamEndEvent):
-            return None
-        value = self._value(next(self._events), 0)
-        next(self._events)
-        if not isinstance(event := next(self._events), yaml.StreamEndEvent):
-            raise _yaml_error(event.start_mark, "keep only one of the documents separated by ---")
-        return value
-
-    def _value(self, event: Any, depth: int) -> Any:
-        self._tick()
-        if isinstance(event, yaml.AliasEvent):
-            # An anchor is defined once its value is complete, so a document cannot contain itself.
-            if event.anchor not in self._anchors:
-                reason = "undefined alias; a string that starts with * needs quotes"
-                raise _yaml_error(event.start_mark, reason)
-            return self._anchors[event.anchor]
-        if depth > DEPTH_MAX:
-            raise _too_deep()
-        is_string = event.tag in ("!", _TAG + "str")
-        if event.tag and not is_string and event.tag not in _CORE_TAGS:
-            reason = "unsupported tag; a string that starts with ! needs quotes"
-            raise _yaml_error(event.start_mark, reason)
-        value: Any
-        if isinstance(event, yaml.MappingStartEvent):
-            value = self._mapping(depth + 1)
-        elif isinstance(event, yaml.SequenceStartEvent):
-            value = []
-            while not isinstance(item := next(self._events), yaml.SequenceEndEvent):
-                value.append(self._value(item, depth + 1))
-        elif is_string or (event.style and not event.tag):
-            value = event.value
-        else:
-            value = _plain_scalar(event.value)
-        if event.anchor:
-            self._anchors[event.anchor] = value
-        return value
-
-    def _mapping(self, depth: int) -> dict[str, Any]:
-        own: dict[str, Any] = {}
-        inherited: dict[str, Any] = {}
-        while not isinstance(key := next(self._events), yaml.MappingEndEvent):
-            if not isinstance(key, yaml.ScalarEvent):
-                raise _yaml_error(key.start_mark, "a key must be a string")
-            if key.value in own:
-                raise _yaml_error(key.start_mark, "duplicate key")
-            value = self._value(next(self._events), depth)
-            if key.value != "<<" or key.style:
-                own[key.value] = value
-                continue
-            for source in reversed(value) if isinstance(value, list) else (value,):
-                self._tick()
-                if not isinstance(source, dict):
-                    raise _yaml_error(key.start_mark, "<< merges only mappings")
-                self._merged += len(source)
-                if self._merged > NODES_MAX:
-                    raise _yaml_error(key.start_mark, f"<< merges more than {NODES_MAX} items")
-                inherited |= source
-        return inherited | own if inherited else own
+def _value(node: Node, tick: Callable[[], None]) -> Any:
+    tick()
+    is_string = node.tag in _STRING_TAGS
+    if node.tag and not is_string and node.tag not in _CORE_TAGS:
+        raise node.error("unsupported tag; a string that starts with ! needs quotes")
+    if isinstance(node, Scalar):
+        is_typed = not is_string and (node.is_plain or node.tag)
+        return _plain_scalar(node.text) if is_typed else node.text
+    if isinstance(node, Sequence):
+        return [_value(item, tick) for item in node.items]
+    assert isinstance(node, Mapping), "there are three kinds of node"
+    values: dict[str, Any] = {}
+    for key, value in node.entries:
+        if key.text in values:
+            raise key.error("duplicate key")
+        values[key.text] = _value(value, tick)
+    return values
 
 
 def _plain_scalar(text: str) -> Any:

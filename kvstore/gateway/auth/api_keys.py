@@ -25,7 +25,7 @@ from typing import Final
 
 import msgspec
 
-from kvstore.gateway.yaml_reader import Section
+from kvstore.gateway.sections import Section
 
 PREFIX: Final = "kvg_"
 """The prefix of generated keys, which lets secret scanners find leaked ones."""

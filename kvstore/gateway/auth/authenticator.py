@@ -30,7 +30,7 @@ from kvstore.gateway.auth.passwords import (
     PasswordCheck,
 )
 from kvstore.gateway.errors import GatewayError
-from kvstore.gateway.yaml_reader import lenient_text
+from kvstore.gateway.sections import lenient_text
 from kvstore.http.request_head import RequestHead
 from kvstore.issuers.issuer import Issuer
 from kvstore.issuers.jwks import KeySet

@@ -20,7 +20,7 @@ from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from typing import Any, Final
 
-from kvstore.gateway.yaml_reader import Section
+from kvstore.gateway.sections import Section
 
 SUBJECT_CHARACTERS_MAX: Final = 1_000
 

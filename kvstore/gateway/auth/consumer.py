@@ -25,7 +25,7 @@ from kvstore.gateway.auth.api_keys import ApiKey, read_keys
 from kvstore.gateway.auth.certificates import read_certificates
 from kvstore.gateway.auth.headers import Fields, as_lines, consumer_fields
 from kvstore.gateway.auth.passwords import hash_error
-from kvstore.gateway.yaml_reader import Section, check_name, read_document, reading
+from kvstore.gateway.sections import Section, check_name, read_document, reading
 
 CONSUMERS: Final = "gateway/consumers/"
 

@@ -18,7 +18,7 @@ from typing import Any, Final
 
 import msgspec
 
-from kvstore.gateway.yaml_reader import Section, check_name, read_document, reading
+from kvstore.gateway.sections import Section, check_name, read_document, reading
 from kvstore.issuers.issuer import DEFAULT_ALGORITHMS, LEEWAY_SECONDS, Issuer
 from kvstore.issuers.jwks import (
     ALGORITHMS,

@@ -15,6 +15,7 @@ import yaml
 
 from kvstore.errors import ConfigError
 from kvstore.gateway.auth.consumer import read_consumer
+from kvstore.util.yaml_reader import Mapping, Sequence, read_yaml
 
 
 def new_consumer(groups: Iterable[str] = (), password_hash: str = "") -> str:
@@ -53,16 +54,16 @@ def _add_to_json(document: str, entry: dict[str, str]) -> str:
 
 
 def _add_to_yaml(document: str, entry: dict[str, str]) -> str:
-    root = yaml.compose(document, Loader=yaml.SafeLoader)
-    assert isinstance(root, yaml.MappingNode), "a valid document is a mapping"
-    keys = next((value for name, value in root.value if name.value == "keys"), None)
+    [root] = read_yaml(document, alias_bytes_max=0)
+    assert isinstance(root, Mapping), "a valid document is a mapping"
+    keys = next((value for name, value in root.entries if name.text == "keys"), None)
     lines = document.splitlines()
     if keys is None:
         lines.append("keys:")
         at, first = len(lines), "  - "
-    elif isinstance(keys, yaml.SequenceNode) and keys.value:
-        mark = keys.value[0].start_mark
-        at, first = mark.line, lines[mark.line][: mark.column]
+    elif isinstance(keys, Sequence) and keys.items:
+        at = keys.items[0].line - 1
+        first = lines[at][: keys.items[0].column - 1]
     else:
         raise ConfigError("cannot add a key; list the existing keys one per line, each after '- '")
     new = _dump(entry, flow=False).splitlines()

@@ -17,7 +17,7 @@ from kvstore.gateway.config.condition_parser import HOST
 from kvstore.gateway.config.route_parser import FIELDS
 from kvstore.gateway.routing.matchers import Conditions, PathPattern, read_path
 from kvstore.gateway.routing.routes import InvalidRoute
-from kvstore.gateway.yaml_reader import lenient_text
+from kvstore.gateway.sections import lenient_text
 
 PATHS_MAX: Final = 32
 """A document with more paths blocks every path of its hosts."""

@@ -15,8 +15,6 @@ import re
 from collections.abc import Mapping
 from typing import Final
 
-import yaml
-
 from kvstore.errors import ConfigError
 from kvstore.gateway.auth.headers import ALWAYS_SET
 from kvstore.gateway.config.condition_parser import (
@@ -38,9 +36,8 @@ from kvstore.gateway.routing.policy import (
     Timeouts,
 )
 from kvstore.gateway.routing.routes import GatewayRoute, Rewrite, RouteTarget
-from kvstore.gateway.yaml_reader import Section, check_name, read_document, reading
+from kvstore.gateway.sections import Section, check_name, read_document, reading
 from kvstore.util.durations import nanoseconds
-from kvstore.util.yaml_hints import yaml_hint
 
 ROUTES: Final = "gateway/routes/"
 
@@ -141,15 +138,7 @@ def changed_routes(
 
 
 def _document(data: bytes, source: str) -> Section:
-    try:
-        document = read_document(data, source)
-    except ConfigError as error:
-        cause = error.__cause__
-        if not isinstance(cause, yaml.MarkedYAMLError) or not cause.problem_mark:
-            raise
-        hint = yaml_hint(cause.problem or "")
-        where = f"{error} (column {cause.problem_mark.column + 1})"
-        raise ConfigError(f"{where}: {hint}" if hint else where) from cause
+    document = read_document(data, source)
     _reject_empty(document)
     return document
 

@@ -16,8 +16,9 @@ from kvstore.gitops.formats.nested import DEPTH_MAX, FormatError, Node, Table, f
 from kvstore.gitops.formats.store_exports import read_export
 from kvstore.gitops.formats.yaml_tree import read_yaml
 from kvstore.gitops.tree import placeholder_problem
-from kvstore.gitops.yaml_file import FIELDS, Document, read_document, yaml_events
+from kvstore.gitops.yaml_file import FIELDS, Document, read_document
 from kvstore.util.text_encoding import decode_text
+from kvstore.util.yaml_reader import yaml_events
 
 FORMATS: Final = ("yaml", "json", "toml", "env", "properties")
 SMALL_FILE_BYTES_MAX: Final = 4 * 1024 * 1024
@@ -75,7 +76,7 @@ def read_file(
         if not file_format and _is_key_file(text, has_target=prefix is not None):
             document = read_document(data, source)
             return ConvertedFile(document if prefix is None else document._replace(prefix=prefix))
-        root = _parse(text, source, chosen, warnings.append)
+        root = _parse(text, chosen, warnings.append)
         export = read_export(root, warnings.append)
         if export is not None:
             return _place_export(flatten(export), prefix, warnings)
@@ -130,7 +131,7 @@ def _is_key_file(text: str, *, has_target: bool) -> bool:
     return "prefix" in names and ("keys" in names or names <= FIELDS)
 
 
-def _parse(text: str, source: str, file_format: str, warn: Callable[[str], None]) -> Node:
+def _parse(text: str, file_format: str, warn: Callable[[str], None]) -> Node:
     if conflict := _CONFLICT.search(text):
         line = text.count("\n", 0, conflict.start()) + 1
         raise FormatError("unresolved merge conflict: resolve it and remove the markers", line)
@@ -139,7 +140,7 @@ def _parse(text: str, source: str, file_format: str, warn: Callable[[str], None]
     if file_format == "json" or (not file_format and text.lstrip().startswith(("{", "["))):
         return read_json(text)
     if file_format in ("", "yaml"):
-        return read_yaml(text, source)
+        return read_yaml(text)
     if len(text) > SMALL_FILE_BYTES_MAX:
         raise FormatError(
             f"a .{file_format} file may have at most {SMALL_FILE_BYTES_MAX >> 20} MiB"

@@ -3,14 +3,11 @@
 from __future__ import annotations
 
 import json
+import sys
 from collections.abc import Iterator, Mapping
 
-import yaml
-
 from kvstore.clientutil.quoting import escape_bytes
-from kvstore.gitops.formats.nested import DEPTH_MAX
-from kvstore.gitops.yaml_file import yaml_events
-from kvstore.util.yaml_hints import yaml_hint
+from kvstore.util.yaml_reader import YamlError, read_yaml
 
 
 def syntax_warnings(values: Mapping[bytes, bytes]) -> Iterator[str]:
@@ -35,21 +32,11 @@ def _json_problem(value: bytes) -> str:
 
 
 def _yaml_problem(value: bytes) -> str:
-    depth = 0
-    anchors = set()
     try:
-        for event in yaml_events(value.decode()):
-            depth += isinstance(event, yaml.CollectionStartEvent)
-            depth -= isinstance(event, yaml.CollectionEndEvent)
-            if depth > DEPTH_MAX:
-                return f"nested more than {DEPTH_MAX} levels deep"
-            if not isinstance(event, yaml.AliasEvent):
-                anchors.add(getattr(event, "anchor", None))
-            elif event.anchor not in anchors:
-                return "undefined alias: a string that starts with * needs quotes"
-    except yaml.MarkedYAMLError as error:
-        line = error.problem_mark.line + 1 if error.problem_mark else 1
-        return f"line {line}: {yaml_hint(error.problem or '') or 'syntax error'}"
-    except (yaml.YAMLError, UnicodeDecodeError):
+        # Aliases are not expanded here, so their size does not matter.
+        read_yaml(value.decode(), alias_bytes_max=sys.maxsize, is_secret=True)
+    except UnicodeDecodeError:
         return "it is not UTF-8 text"
+    except YamlError as error:
+        return f"line {error.line}: {error}"
     return ""

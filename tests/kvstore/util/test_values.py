@@ -42,7 +42,7 @@ def test_documents_follow_the_yaml_core_schema(text, expected) -> None:
         ("a: 1\n---\nb: 2", "only one of the documents"),
         ("&a [*a]", "undefined alias"),
         ("!!python/name:len", "unsupported tag"),
-        (ALIAS_BOMB, "expands to more than"),
+        (ALIAS_BOMB, "aliases expand to more than"),
         ("[" * 100_000, "nested more than"),
         ("[a, " * 100_000, "nested more than"),
         ("[" * (DEPTH_MAX + 1) + "1" + "]" * (DEPTH_MAX + 1), "nested more than"),

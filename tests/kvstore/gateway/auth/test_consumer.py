@@ -75,7 +75,7 @@ INVALID = {
     "[a]": "line 1: expected a mapping of 'name: value' fields",
     '{"groups": &a [b], "keys":*a}': "line 1: invalid YAML or JSON: aliases are not supported",
     "groups: &a [b]\nkeys: [*a]": "line 2: invalid YAML or JSON: aliases are not supported",
-    "groups: " + "[" * 500: "nested too deeply",
+    "groups: " + "[" * 500: "nested more than 64 levels",
     "#" * 70_000: "larger than 64 KiB",
     "password: open sesame": "line 1: password: expected a bcrypt hash",
     "password: " + BCRYPT.replace("$05$", "$31$"): "line 1: password: the bcrypt cost must be 4 to",

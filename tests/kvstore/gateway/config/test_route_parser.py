@@ -137,7 +137,11 @@ def test_misspelled_field_gets_a_suggestion() -> None:
         ('{"service": "\\ud800"}', 1, "a service name"),
         ('{"service": "a", "path": "/\\ud800"}', 1, "path"),
         ("service: {a: b}", 1, "expected a non-empty string"),
-        ("service: shop\n\tpath: /a", 2, "(column 1): use spaces"),
+        (
+            "service: shop\n\tpath: /a",
+            2,
+            "use spaces instead of tabs (column 1)",
+        ),
         ("service: &a shop\nsticky: *a", 2, "alias"),
         ("service: shop\n<<: {path: /a}", 2, 'unknown field "<<"'),
         ("service: shop\nhost: a:80", 2, "must not include a port"),
