@@ -102,7 +102,7 @@ def test_confirming_before_a_warning_arrives_does_not_count(page: Page, db: Stor
     with page.expect_request("**/ui/consequences/*"):
         click(page, f"key/{ROUTE}", "Delete")
     dialog = page.get_by_role("dialog")
-    dialog.get_by_role("button", name="Delete").click()
+    dialog.get_by_role("button", name="Delete").click(force=True)
     held[0].fulfill(status=429, json={"message": "too many checks"})
     expect(dialog).to_contain_text("cannot check the consequences: too many checks")
     assert db.get(ROUTE) is not None

@@ -25,8 +25,11 @@ export function showDialog(title, content, buttons, close = "Cancel", warned = n
       ),
     );
     let pending = warned;
+    // Unlike `disabled`, this keeps an early Enter, which takes effect if there is no warning.
+    if (warned) row[0].setAttribute("aria-disabled", "true");
     warned?.then(() => {
       pending = null;
+      row[0].removeAttribute("aria-disabled");
     });
     const choose = async (value) => {
       if (!form.reportValidity()) return;
