@@ -209,6 +209,7 @@ class ErrorKind(enum.Enum):
     )
     LEASE_TTL_TOO_LARGE = (Code.OUT_OF_RANGE, "etcdserver: too large lease TTL")
     NO_SPACE = (Code.RESOURCE_EXHAUSTED, "etcdserver: mvcc: database space exceeded")
+    # Released clients match this exact message to retry a listing with smaller pages.
     RESPONSE_TOO_LARGE = (
         Code.RESOURCE_EXHAUSTED,
         "kvstore: the answer would exceed the memory limit of a request; use limit and page on",

@@ -41,7 +41,7 @@ def on_leader_unreachable(core: Core) -> None:
 
 def on_peer_reachable(core: Core) -> None:
     """Campaign early if no leader is known, since the new connection may complete a quorum."""
-    if core.leader == NO_NODE and core.may_hurry:
+    if core.leader == NO_NODE and core.may_campaign_early:
         _campaign_soon(core, NO_NODE)
 
 
@@ -78,7 +78,7 @@ def campaign(core: Core, *, pre_vote: bool, transfer: bool = False) -> None:
     different entry at the same index.
     """
     term = Term(core.term + 1)
-    core.may_hurry = False
+    core.may_campaign_early = False
     set_leader(core, NO_NODE)
     core.reset_election_timer()
     if pre_vote:

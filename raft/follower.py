@@ -39,7 +39,7 @@ def set_leader(core: Core, leader: NodeId) -> None:
         core.abort_reads()
         core.leader = leader
         if leader != NO_NODE:
-            core.may_hurry = True
+            core.may_campaign_early = True
 
 
 def heard_from_leader(core: Core, leader: NodeId) -> None:
@@ -89,8 +89,8 @@ def on_request_vote(core: Core, message: RequestVote) -> None:
     if granted and not message.pre_vote:
         core.voted_for = message.sender
         core.election_elapsed = 0
-        core.may_hurry = False
-    if not up_to_date and core.leader == NO_NODE and core.may_hurry:
+        core.may_campaign_early = False
+    if not up_to_date and core.leader == NO_NODE and core.may_campaign_early:
         # The sender lacks the lost leader's last entries and cannot win, so the other nodes
         # campaign one slot earlier.
         core.election_timeout = max(core.election_timeout - TICKS_APART, core.election_elapsed + 1)

@@ -120,9 +120,9 @@ class Core:
         is_paused: Whether appends from a leader are dropped.
         votes: The votes received in this node's campaign.
         leadership: The leader state, or None in other roles.
-        may_hurry: Whether the election timeout may be shortened, which is true until the first
-            election since startup or since a leader was known. Otherwise a slow disk or flapping
-            connections could make each campaign interrupt the previous one.
+        may_campaign_early: Whether the election timeout may be shortened, which is true until the
+            first election since startup or since a leader was known. Otherwise a slow disk or
+            flapping connections could make each campaign interrupt the previous one.
     """
 
     __slots__ = (
@@ -140,7 +140,7 @@ class Core:
         "leader",
         "leadership",
         "log",
-        "may_hurry",
+        "may_campaign_early",
         "membership",
         "messages",
         "messages_after_sync",
@@ -192,7 +192,7 @@ class Core:
         self.membership.adopt(entries)
         self.votes: dict[NodeId, bool] = {}
         self.leadership: LeaderState | None = None
-        self.may_hurry = True
+        self.may_campaign_early = True
         self.is_paused = False
         self.pending_reads = PendingReads(rng.getrandbits(_REQUEST_NUMBER_BITS))
         self.seq = Seq(0)

@@ -190,15 +190,15 @@ def picture(
     from rich.table import Table
     from rich.text import Text
 
-    escape_bytes = next(count for width, count in WIDTHS if console.width >= width)
+    columns = next(count for width, count in WIDTHS if console.width >= width)
     title = "kvstore top (out of date)" if error and health is not None else "kvstore top"
     table = Table(title=title, title_justify="left", caption="press q to quit")
-    for number, heading in enumerate(HEADS[:escape_bytes]):
+    for number, heading in enumerate(HEADS[:columns]):
         table.add_column(heading, no_wrap=True, justify="left" if number < 2 else "right")
     members = () if health is None else health.members
     for member in members:
         # Text() keeps names from being parsed as markup.
-        cells = [Text(cell) for cell in row(member)[:escape_bytes]]
+        cells = [Text(cell) for cell in row(member)[:columns]]
         table.add_row(*cells, style="" if member.reachable else "red")
     lines = [(f"no response: {escape_text(error)}", "red")] if error else []
     if notice:

@@ -82,10 +82,10 @@ def elect(client: Client, name: str, value: str | None, ttl: int, *, listen: boo
     if listen:
         if value is not None:
             raise click.UsageError("--listen does not campaign: omit VALUE")
-        escape_bytes = None
+        previous = None
         for leader in _leaders(client, encoded(name) + b"/"):
-            if leader != escape_bytes:
-                write_pair(escape_bytes := leader)
+            if leader != previous:
+                write_pair(previous := leader)
                 sys.stdout.flush()
         return 0
     if value is None:
