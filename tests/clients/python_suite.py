@@ -16,7 +16,7 @@ import pytest
 
 from kvstore import aconnect, connect
 from tests.e2e.processes import environment
-from tests.support.both_shells import Bridged
+from tests.support.async_adapter import AsyncAdapter
 from tests.support.client_suite import PARTS, Die, count, stop
 
 EXAMPLES: Final = Path(__file__).parents[2] / "examples"
@@ -26,7 +26,7 @@ EXAMPLES: Final = Path(__file__).parents[2] / "examples"
 async def db(request: pytest.FixtureRequest, urls: str) -> AsyncIterator[Any]:
     """Yield a sync or async store."""
     async with (
-        aconnect(urls) if request.param == "asyncio" else Bridged(lambda: connect(urls)) as db
+        aconnect(urls) if request.param == "asyncio" else AsyncAdapter(lambda: connect(urls)) as db
     ):
         yield db
 

@@ -18,7 +18,7 @@ from kvstore.client.recipes.lock import BaseLock
 from tests.e2e.cluster import Cluster
 from tests.e2e.conftest import ClusterMaker
 from tests.e2e.processes import ETCD, environment
-from tests.support.both_shells import Bridged
+from tests.support.async_adapter import AsyncAdapter
 from tests.support.client_suite import add_up, count, miss_changes, run_transactions, stop
 
 pytestmark = pytest.mark.e2e
@@ -26,7 +26,7 @@ pytestmark = pytest.mark.e2e
 ROOT = Path(__file__).resolve().parents[2]
 EXAMPLES = ROOT / "examples"
 PAGE = ROOT / "docs" / "guides" / "python-client.md"
-SHELLS: list[Callable[[str], Any]] = [lambda urls: Bridged(lambda: connect(urls)), aconnect]
+SHELLS: list[Callable[[str], Any]] = [lambda urls: AsyncAdapter(lambda: connect(urls)), aconnect]
 
 
 HOLDER = """

@@ -15,7 +15,7 @@ from kvstore.api.limits import ApiLimits
 from kvstore.config.server import QUOTA_DEFAULT_BYTES, ServerConfig
 from kvstore.errors import ConfigError
 from kvstore.types import WatchCreateRequest
-from tests.kvstore.rpc.desk import Desk, JsonObject, Seen, b64
+from tests.kvstore.rpc.json_client import JsonClient, JsonObject, JsonResponse, b64
 from tests.support.cluster import Cluster
 from tests.support.scenario import run_scenario
 from tests.support.watching import Watching
@@ -25,9 +25,11 @@ VALUE_BYTES_MAX = 1_572_838
 """With a three-byte key and the request envelope, this makes 1.5 MiB."""
 
 
-def on_cluster(work: Callable[[Desk], Awaitable[Any]], *, size: int = 1, **settings: Any) -> None:
+def on_cluster(
+    work: Callable[[JsonClient], Awaitable[Any]], *, size: int = 1, **settings: Any
+) -> None:
     async def scenario(cluster: Cluster) -> None:
-        await work(Desk(cluster, await cluster.wait_leader()))
+        await work(JsonClient(cluster, await cluster.wait_leader()))
 
     run_scenario(scenario, 1, size=size, **settings)
 
@@ -36,7 +38,7 @@ def put(key: bytes, value: bytes = b"") -> JsonObject:
     return {"key": b64(key), "value": b64(value)}
 
 
-def failed_with(seen: Seen, message: str) -> bool:
+def failed_with(seen: JsonResponse, message: str) -> bool:
     return not seen.ok and seen.body["message"] == f"etcdserver: {message}"
 
 
@@ -44,9 +46,9 @@ def failed_with(seen: Seen, message: str) -> bool:
 
 
 def test_put_is_limited_to_1_5_mib():
-    async def work(desk: Desk) -> None:
-        assert (await desk.ask("/kv/put", put(b"key", bytes(VALUE_BYTES_MAX)))).ok
-        seen = await desk.ask("/kv/put", put(b"key", bytes(VALUE_BYTES_MAX + 1)))
+    async def work(client: JsonClient) -> None:
+        assert (await client.ask("/kv/put", put(b"key", bytes(VALUE_BYTES_MAX)))).ok
+        seen = await client.ask("/kv/put", put(b"key", bytes(VALUE_BYTES_MAX + 1)))
         assert failed_with(seen, "request is too large")
         assert seen.status == 400
 
@@ -57,10 +59,10 @@ def test_message_over_the_grpc_limit_gets_etcds_error():
     """The message is 9 bytes longer than the value: tags, lengths and the key."""
     most = 2 * KIB * KIB
 
-    async def work(desk: Desk) -> None:
-        seen = await desk.ask("/kv/put", put(b"key", bytes(most - 9)))
+    async def work(client: JsonClient) -> None:
+        seen = await client.ask("/kv/put", put(b"key", bytes(most - 9)))
         assert failed_with(seen, "request is too large")
-        seen = await desk.ask("/kv/put", put(b"key", bytes(most - 8)))
+        seen = await client.ask("/kv/put", put(b"key", bytes(most - 8)))
         assert seen.status == 429
         assert seen.body["code"] == 8
         message = f"grpc: received message larger than max ({most + 1} vs. {most})"
@@ -70,14 +72,14 @@ def test_message_over_the_grpc_limit_gets_etcds_error():
 
 
 def test_request_limit_is_configurable_and_covers_deletes_and_transactions():
-    async def work(desk: Desk) -> None:
+    async def work(client: JsonClient) -> None:
         for path, of_size in (
             ("/kv/put", lambda size: put(b"k", bytes(size))),
             ("/kv/deleterange", lambda size: {"key": b64(b"k" * size)}),
             ("/kv/txn", lambda size: {"success": [{"requestPut": put(b"k", bytes(size))}]}),
         ):
             sizes = range(KIB - 60, KIB + 2)
-            taken = [(await desk.ask(path, of_size(size))).ok for size in sizes]
+            taken = [(await client.ask(path, of_size(size))).ok for size in sizes]
             # Rejection is monotonic in the size, and the limit lies in this range.
             assert taken[0]
             assert not taken[-1]
@@ -97,9 +99,9 @@ def test_body_may_exceed_the_request_limit_by_512_kib():
 def test_transaction_allows_128_operations_per_list(part):
     item = {"compare": {"key": b64(b"k")}}.get(part, {"requestRange": {"key": b64(b"k")}})
 
-    async def work(desk: Desk) -> None:
-        assert (await desk.ask("/kv/txn", {part: [item] * 128})).ok
-        seen = await desk.ask("/kv/txn", {part: [item] * 129})
+    async def work(client: JsonClient) -> None:
+        assert (await client.ask("/kv/txn", {part: [item] * 128})).ok
+        seen = await client.ask("/kv/txn", {part: [item] * 129})
         assert failed_with(seen, "too many operations in txn request")
 
     on_cluster(work)
@@ -113,10 +115,10 @@ def test_nested_transaction_gets_the_remaining_operations():
             "success": [reading] * (outer - 1) + [{"requestTxn": {"success": [reading] * inner}}]
         }
 
-    async def work(desk: Desk) -> None:
+    async def work(client: JsonClient) -> None:
         for outer, inner in ((1, 127), (100, 28), (128, 0)):
-            assert (await desk.ask("/kv/txn", nested(outer, inner))).ok
-            seen = await desk.ask("/kv/txn", nested(outer, inner + 1))
+            assert (await client.ask("/kv/txn", nested(outer, inner))).ok
+            seen = await client.ask("/kv/txn", nested(outer, inner + 1))
             assert failed_with(seen, "too many operations in txn request"), (outer, inner)
 
     on_cluster(work)
@@ -129,9 +131,9 @@ def test_transactions_nest_64_deep():
             request = {"success": [{"requestTxn": request}]}
         return request
 
-    async def work(desk: Desk) -> None:
-        assert (await desk.ask("/kv/txn", deep(64))).ok
-        seen = await desk.ask("/kv/txn", deep(65))
+    async def work(client: JsonClient) -> None:
+        assert (await client.ask("/kv/txn", deep(64))).ok
+        seen = await client.ask("/kv/txn", deep(65))
         assert failed_with(seen, "too many operations in txn request")
 
     on_cluster(work)
@@ -140,8 +142,8 @@ def test_transactions_nest_64_deep():
 def test_in_flight_writes_are_limited():
     assert ServerConfig().max_inflight_proposals == 5000
 
-    async def work(desk: Desk) -> None:
-        calls = [desk.begin("/kv/put", put(b"k")) for _ in range(6)]
+    async def work(client: JsonClient) -> None:
+        calls = [client.begin("/kv/put", put(b"k")) for _ in range(6)]
         seen = [await responded for responded in calls]
         assert [one.ok for one in seen] == [True] * 5 + [False]
         assert failed_with(seen[-1], "too many requests")
@@ -162,10 +164,10 @@ def test_quota_defaults_to_2_gib_and_can_be_changed_or_disabled():
 def test_put_costs_its_size_plus_256_bytes_of_quota(beyond, fits):
     cost = 256 + len(b"key") + 1000
 
-    async def work(desk: Desk) -> None:
-        size = desk.host.machine.store.size_bytes
+    async def work(client: JsonClient) -> None:
+        size = client.host.machine.store.size_bytes
         assert size + cost + beyond == quota
-        seen = await desk.ask("/kv/put", put(b"key", bytes(1000)))
+        seen = await client.ask("/kv/put", put(b"key", bytes(1000)))
         assert seen.ok is fits
         if not fits:
             assert failed_with(seen, "mvcc: database space exceeded")
@@ -177,8 +179,8 @@ def test_put_costs_its_size_plus_256_bytes_of_quota(beyond, fits):
 def _empty_size() -> int:
     found: list[int] = []
 
-    async def work(desk: Desk) -> None:
-        found.append(desk.host.machine.store.size_bytes)
+    async def work(client: JsonClient) -> None:
+        found.append(client.host.machine.store.size_bytes)
 
     on_cluster(work)
     return found[0]
@@ -191,22 +193,22 @@ def _empty_size() -> int:
     ("calls", "granted"), [(-5, 2), (0, 2), (1, 2), (2, 2), (3, 3), (9_000_000_000, 9_000_000_000)]
 )
 def test_minimum_lease_ttl_is_two_seconds(calls, granted):
-    async def work(desk: Desk) -> None:
-        assert (await desk.do("/lease/grant", {"TTL": calls}))["TTL"] == str(granted)
+    async def work(client: JsonClient) -> None:
+        assert (await client.do("/lease/grant", {"TTL": calls}))["TTL"] == str(granted)
 
     on_cluster(work)
 
 
 def test_minimum_lease_ttl_is_1_5_election_timeouts():
-    async def work(desk: Desk) -> None:
-        assert (await desk.do("/lease/grant", {"TTL": 1}))["TTL"] == "15"
+    async def work(client: JsonClient) -> None:
+        assert (await client.do("/lease/grant", {"TTL": 1}))["TTL"] == "15"
 
     on_cluster(work, election_timeout_ms=10_000, heartbeat_interval_ms=1000)
 
 
 def test_maximum_lease_ttl_is_9_billion_seconds():
-    async def work(desk: Desk) -> None:
-        seen = await desk.ask("/lease/grant", {"TTL": 9_000_000_001})
+    async def work(client: JsonClient) -> None:
+        seen = await client.ask("/lease/grant", {"TTL": 9_000_000_001})
         assert failed_with(seen, "too large lease TTL")
 
     on_cluster(work)
@@ -216,11 +218,11 @@ def test_maximum_lease_ttl_is_9_billion_seconds():
 
 
 def test_catch_up_response_has_at_most_1000_revisions():
-    async def work(desk: Desk) -> None:
+    async def work(client: JsonClient) -> None:
         for number in range(1500):
-            await desk.host.put(b"k", b"%d" % number)
-        watching = Watching(desk.host, WatchCreateRequest(b"k", start_revision=2))
-        await desk.cluster.wait(lambda: len(watching.events) == 1500)
+            await client.host.put(b"k", b"%d" % number)
+        watching = Watching(client.host, WatchCreateRequest(b"k", start_revision=2))
+        await client.cluster.wait(lambda: len(watching.events) == 1500)
         sizes = [len({event.kv.mod_revision for event in found.events if event.kv})
                  for found in watching.responses if found.events]  # fmt: skip
         assert max(sizes) <= 1000
@@ -232,16 +234,16 @@ def test_catch_up_response_has_at_most_1000_revisions():
 def test_fragment_stays_below_the_request_limit_plus_512_kib():
     limit = 64 * KIB + 512 * KIB
 
-    async def work(desk: Desk) -> None:
+    async def work(client: JsonClient) -> None:
         # Create one revision of about 2 MB with puts that keep the existing values.
         for number in range(40):
-            await desk.do("/kv/put", put(b"k%d" % number, bytes(50 * KIB)))
+            await client.do("/kv/put", put(b"k%d" % number, bytes(50 * KIB)))
         renewed = {"success": [{"requestPut": {"key": b64(b"k%d" % number), "ignore_value": True}}
                                for number in range(40)]}  # fmt: skip
-        cut = Watching(desk.host, WatchCreateRequest(b"k", b"l", fragment=True))
-        whole = Watching(desk.host, WatchCreateRequest(b"k", b"l"))
-        await desk.do("/kv/txn", renewed)
-        await desk.cluster.wait(lambda: len(cut.events) == len(whole.events) == 40)
+        cut = Watching(client.host, WatchCreateRequest(b"k", b"l", fragment=True))
+        whole = Watching(client.host, WatchCreateRequest(b"k", b"l"))
+        await client.do("/kv/txn", renewed)
+        await client.cluster.wait(lambda: len(cut.events) == len(whole.events) == 40)
         assert len([found for found in whole.responses if found.events]) == 1
         chunks = [found for found in cut.responses if found.events]
         assert [found.fragment for found in chunks] == [True] * (len(chunks) - 1) + [False]
@@ -253,10 +255,10 @@ def test_fragment_stays_below_the_request_limit_plus_512_kib():
 
 
 def test_requested_watch_id_can_be_any_unused_number():
-    async def work(desk: Desk) -> None:
+    async def work(client: JsonClient) -> None:
         for wanted in (-(2**63), -1, 2**63 - 1):
-            responses = Watching(desk.host, WatchCreateRequest(b"k", watch_id=wanted)).responses
-            await desk.cluster.wait(responses.copy)
+            responses = Watching(client.host, WatchCreateRequest(b"k", watch_id=wanted)).responses
+            await client.cluster.wait(responses.copy)
             assert responses[0].watch_id == wanted
             assert responses[0].created
 
@@ -267,22 +269,22 @@ def test_requested_watch_id_can_be_any_unused_number():
 
 
 def test_password_is_limited_to_72_bytes():
-    async def work(desk: Desk) -> None:
-        await desk.do("/auth/user/add", {"name": "ann", "password": "ä" * 36})
-        seen = await desk.ask("/auth/user/add", {"name": "bob", "password": "ä" * 36 + "p"})
+    async def work(client: JsonClient) -> None:
+        await client.do("/auth/user/add", {"name": "ann", "password": "ä" * 36})
+        seen = await client.ask("/auth/user/add", {"name": "bob", "password": "ä" * 36 + "p"})
         assert seen.body["message"] == "bcrypt: password length exceeds 72 bytes"
 
     on_cluster(work)
 
 
 def test_token_ttl_counts_from_its_last_use():
-    async def work(desk: Desk) -> None:
-        await desk.switch_auth_on()
+    async def work(client: JsonClient) -> None:
+        await client.switch_auth_on()
         for _ in range(2):
             await asyncio.sleep(99.0)
-            await desk.do("/kv/range", {"key": b64(b"k")})
+            await client.do("/kv/range", {"key": b64(b"k")})
         await asyncio.sleep(101.0)
-        seen = await desk.ask("/kv/range", {"key": b64(b"k")})
+        seen = await client.ask("/kv/range", {"key": b64(b"k")})
         assert failed_with(seen, "invalid auth token")
 
     on_cluster(work, auth_token_ttl_seconds=100)
@@ -293,10 +295,10 @@ def test_token_ttl_counts_from_its_last_use():
 
 @pytest.mark.parametrize("most", [1, 2])
 def test_learner_count_is_limited(most):
-    async def work(desk: Desk) -> None:
+    async def work(client: JsonClient) -> None:
         for number in range(most):
-            await desk.do("/cluster/member/add", learner(number))
-        seen = await desk.ask("/cluster/member/add", learner(most))
+            await client.do("/cluster/member/add", learner(number))
+        seen = await client.ask("/cluster/member/add", learner(most))
         assert failed_with(seen, "too many learner members in cluster")
 
     on_cluster(work, max_learners=most)

@@ -12,7 +12,7 @@ from kvstore import op
 from kvstore.client import ConflictError, KvError, NotAcquiredError, NoTaskError, Resynced
 from kvstore.client.transport.json_codec import encode
 from kvstore.types import CompactionRequest
-from tests.support.both_shells import bare
+from tests.support.async_adapter import bare
 
 COUNT = 40
 SOON: Final = 20.0

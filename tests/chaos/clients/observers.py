@@ -10,7 +10,7 @@ from typing import Any, Final
 from kvstore.client import KvError
 from tests.chaos.clients.records import Sample, State, Watched
 from tests.chaos.clients.workers import KEYS, TTL_SECONDS, Worker, repeated
-from tests.support.both_shells import bare
+from tests.support.async_adapter import bare
 
 END: Final = f"{KEYS}~end"
 """Written after all workers have stopped, so an observer that sees it has seen every change."""

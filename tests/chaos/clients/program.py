@@ -18,7 +18,7 @@ from tests.chaos.clients import planted
 from tests.chaos.clients.observers import mirror, register, sample_freshness, watch
 from tests.chaos.clients.workers import Work, Worker, add, do_once, lock, push, take, write
 from tests.chaos.journal import Journal
-from tests.support.both_shells import Bridged
+from tests.support.async_adapter import AsyncAdapter
 
 THREADS: Final = 64
 """Exceeds the number of workers, because each may block a thread with the sync client."""
@@ -44,7 +44,7 @@ async def main(shell: str, directory: str, endpoints: str, seconds: str, seed: s
     journal = Journal(directory, name)
     db: Any = aconnect(endpoints, timeout=float(seconds))
     if shell == "threads":
-        db = Bridged(lambda: connect(endpoints, timeout=float(seconds)))
+        db = AsyncAdapter(lambda: connect(endpoints, timeout=float(seconds)))
 
     def run(work: Work, number: int, until: asyncio.Event) -> Any:
         rng = random.Random(f"{seed} {number}")

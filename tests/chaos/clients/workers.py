@@ -35,7 +35,7 @@ class Worker:
     """One worker of a program.
 
     Args:
-        db: The client; the sync client is wrapped in ``Bridged``.
+        db: The client; the sync client is wrapped in ``AsyncAdapter``.
         journal: The program's journal.
         name: Unique across all workers and programs.
         rng: The random number generator.

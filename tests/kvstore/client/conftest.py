@@ -15,7 +15,7 @@ from kvstore import aconnect, connect
 from kvstore.client.transport.aio import AsyncConnection, AsyncTransport
 from kvstore.client.transport.pool import BlockingConnection
 from kvstore.client.transport.sync import Endpoint
-from tests.support.both_shells import Bridged
+from tests.support.async_adapter import AsyncAdapter
 
 ENDPOINTS = "http://a:1,http://b:1"
 NO_WEBSOCKETS = b"HTTP/1.1 501 Not Implemented\r\nContent-Length: 0\r\n\r\n"
@@ -146,7 +146,7 @@ async def new_store(request, script, monkeypatch):
     def make(**options):
         if request.param == "threads":
             store = connect(ENDPOINTS, **options)
-            stores.append(Bridged(lambda: store))
+            stores.append(AsyncAdapter(lambda: store))
         else:
             stores.append(aconnect(ENDPOINTS, **options))
         return stores[-1]

@@ -9,7 +9,7 @@ import pytest
 from kvstore.client import Change, Client, ClusterChangedError, Resynced
 from kvstore.client.recipes import mirror
 from tests.kvstore.client.recipes.test_mirror import Seen
-from tests.support.both_shells import bare
+from tests.support.async_adapter import bare
 
 A = "http://a:1"
 B = "http://b:1"

@@ -9,7 +9,7 @@ import pytest
 from kvstore.client import Instance, KvError, LeaseLostError, NotAcquiredError, UnreachableError
 from kvstore.client.transport.json_codec import encode
 from kvstore.types import KeyValue, RangeResponse, ResponseHeader, ResponseOp, TxnResponse
-from tests.support.both_shells import bare
+from tests.support.async_adapter import bare
 
 A = "http://a:1"
 GRANTED = '{"header":{"revision":"4"},"ID":"77","TTL":"60"}'

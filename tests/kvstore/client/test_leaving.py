@@ -10,7 +10,7 @@ import pytest
 
 from kvstore.client.recipes.gateway_status import GATEWAYS
 from kvstore.client.recipes.registry import draining
-from tests.support.both_shells import Bridged
+from tests.support.async_adapter import AsyncAdapter
 
 pytest_plugins = ["kvstore.testing.fixtures"]
 
@@ -28,7 +28,7 @@ async def publish_status(db: Any, name: str, revision: int, requests: dict[str, 
 async def test_leave_returns_once_all_gateways_have_drained(kvstore_server, shell):
     db: Any = kvstore_server.aconnect()
     if shell == "threads":
-        db = Bridged(kvstore_server.connect)
+        db = AsyncAdapter(kvstore_server.connect)
     async with db, db.register("web", "a:1", zone="x") as instance:
         assert await instance.leave(0) == []
         marked = await db.get(KEY)

@@ -90,7 +90,7 @@ async def test_every_call_is_checked_once_authentication_is_enabled(cluster: Clu
     no_user = ErrorKind.USER_EMPTY.error()
     for call, local in (("range", READ_HERE), ("txn", TXN_HERE)):
         assert await outcome(late, call, local, ANONYMOUS_CALLER) == no_user
-    (rejected,) = await stream.answers(1)
+    (rejected,) = await stream.wait_responses(1)
     assert rejected.canceled
 
 
@@ -219,7 +219,7 @@ async def test_watch_waits_until_permissions_are_current(cluster: Cluster) -> No
     assert stream.take() == []
     cluster.wire.heal()
     await cluster[0].put(KEY, b"w", caller=root)
-    assert not (await stream.answers(1))[0].canceled
+    assert not (await stream.wait_responses(1))[0].canceled
 
 
 @scenario(1)
@@ -235,7 +235,7 @@ async def test_calls_do_not_wait_for_a_quorum_if_nothing_was_revoked(
     stream = Stream(one, alice)
     stream.ask(t.WatchRequest(create_request=t.WatchCreateRequest(KEY, start_revision=1)))
     assert await outcome(one, "range", READ_HERE, alice) is None
-    assert len(await stream.answers(2)) == 2
+    assert len(await stream.wait_responses(2)) == 2
     assert cluster.loop.now - began < LATE_SECONDS
     for other in others:
         await other.start()

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import Any, NamedTuple, TypeVar
 
-from tests.kvstore.rpc.desk import Desk, JsonObject, Seen
+from tests.kvstore.rpc.json_client import JsonClient, JsonObject, JsonResponse
 from tests.support.cluster import Cluster
 from tests.support.scenario import run_scenario
 
@@ -132,13 +132,13 @@ BROUGHT: set[str] = set()
 Test = TypeVar("Test", bound=Callable[..., None])
 
 
-def brings(*names: str) -> Callable[[Test], Test]:
+def triggers(*names: str) -> Callable[[Test], Test]:
     """Declare the errors that a test triggers."""
     BROUGHT.update(names)
     return lambda test: test
 
 
-def check(name: str, seen: Seen) -> None:
+def check(name: str, seen: JsonResponse) -> None:
     """Assert that a response is the named error, with the fields that all clients read."""
     row = TABLE[name]
     assert seen.status == row.status, seen
@@ -146,18 +146,20 @@ def check(name: str, seen: Seen) -> None:
     assert seen.body == {"error": row.message, "message": row.message, "code": row.code}
 
 
-def on_cluster(work: Callable[[Desk], Awaitable[Any]], *, size: int = 1, **settings: Any) -> None:
+def on_cluster(
+    work: Callable[[JsonClient], Awaitable[Any]], *, size: int = 1, **settings: Any
+) -> None:
     async def scenario(cluster: Cluster) -> None:
         leader = await cluster.wait_leader()
         await cluster.wait(lambda: leader.machine.cluster_version)
-        await work(Desk(cluster, leader))
+        await work(JsonClient(cluster, leader))
 
     run_scenario(scenario, 1, size=size, **settings)
 
 
-async def take(way: Way, name: str, desk: Desk) -> None:
+async def take(way: Way, name: str, client: JsonClient) -> None:
     """Make the calls, and assert that the last fails with the named error."""
     *before, (path, body) = way
     for earlier in before:
-        await desk.do(*earlier)
-    check(name, await desk.ask(path, body))
+        await client.do(*earlier)
+    check(name, await client.ask(path, body))

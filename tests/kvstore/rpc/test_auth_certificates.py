@@ -93,16 +93,16 @@ async def test_recreated_user_can_watch_on_the_same_stream(cluster: Cluster) -> 
     root = await enable(cluster[0])
     stream = Stream(cluster[1], ALICE)
     stream.create(b"a")
-    await stream.answers(1)
+    await stream.wait_responses(1)
     call = cluster[0].call
     await call("user_delete", t.AuthUserDeleteRequest("alice"), root)
-    assert (await stream.answers(2))[1].canceled
+    assert (await stream.wait_responses(2))[1].canceled
     await call("user_add", t.AuthUserAddRequest("alice", "another"), root)
     await call("user_grant_role", t.AuthUserGrantRoleRequest("alice", "alice"), root)
     await cluster.wait_equal()
     stream.create(b"a")
-    assert not (await stream.answers(3))[2].canceled
+    assert not (await stream.wait_responses(3))[2].canceled
     # Another auth change, which makes every watch be checked again.
     await call("user_add", t.AuthUserAddRequest("bob", "his"), root)
     await call("put", PUT, root)
-    assert (await stream.answers(4))[3].events
+    assert (await stream.wait_responses(4))[3].events

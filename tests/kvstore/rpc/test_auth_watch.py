@@ -39,7 +39,7 @@ class Stream:
             self.responses += taken
         return self.responses
 
-    async def answers(self, count: int) -> list[t.WatchResponse]:
+    async def wait_responses(self, count: int) -> list[t.WatchResponse]:
         await self._host.cluster.wait(lambda: len(self.take()) >= count)
         assert len(self.responses) == count
         return self.responses
@@ -58,7 +58,7 @@ async def test_unreadable_range_is_rejected_and_the_stream_survives(
     stream.create(b"a", b"b")
     # Responses keep request order, even if earlier requests were checked twice.
     stream.ask(t.WatchRequest(cancel_request=t.WatchCancelRequest(0)))
-    responses = await stream.answers(6)
+    responses = await stream.wait_responses(6)
     for rejected in responses[:4]:
         assert (rejected.watch_id, rejected.created, rejected.canceled) == (-1, True, True)
         assert rejected.cancel_reason == DENIED
@@ -83,7 +83,7 @@ async def test_watch_with_missing_or_invalid_token_is_rejected(cluster: Cluster)
     ):
         stream = Stream(cluster[2], caller)
         stream.create(b"a")
-        assert (await stream.answers(1))[0].cancel_reason == reason
+        assert (await stream.wait_responses(1))[0].cancel_reason == reason
 
 
 @scenario(1, 2)
@@ -95,10 +95,10 @@ async def test_no_events_after_permission_is_revoked(cluster: Cluster) -> None:
     bob = Stream(cluster[1], await log_in(cluster[0], "bob"))
     for stream in (alice, bob):
         stream.create(b"a", b"b")
-        await stream.answers(1)
+        await stream.wait_responses(1)
     await cluster[0].put(b"a1", b"", caller=root)
     for stream in (alice, bob):
-        await stream.answers(2)
+        await stream.wait_responses(2)
     await cluster[0].call("user_revoke_role", t.AuthUserRevokeRoleRequest("alice", "alice"), root)
     await cluster[0].put(b"a2", b"secret", caller=root)
     await cluster.wait_equal()
@@ -106,7 +106,9 @@ async def test_no_events_after_permission_is_revoked(cluster: Cluster) -> None:
     last = alice.responses[-1]
     assert (last.watch_id, last.canceled, last.cancel_reason) == (0, True, DENIED)
     assert sum(len(response.events) for response in alice.responses) == 1
-    assert [event.kv.key for event in (await bob.answers(3))[2].events if event.kv] == [b"a2"]
+    assert [event.kv.key for event in (await bob.wait_responses(3))[2].events if event.kv] == [
+        b"a2"
+    ]
 
 
 @scenario(1)
@@ -115,7 +117,7 @@ async def test_recreated_user_inherits_no_watch(cluster: Cluster) -> None:
     root = await enable(cluster[0])
     stream = Stream(cluster[1], await log_in(cluster[0], "alice"))
     stream.create(b"a", b"b")
-    await stream.answers(1)
+    await stream.wait_responses(1)
     # All of this happens between two takes.
     call = cluster[0].call
     await call("user_delete", t.AuthUserDeleteRequest("alice"), root)
@@ -123,7 +125,7 @@ async def test_recreated_user_inherits_no_watch(cluster: Cluster) -> None:
     await call("user_grant_role", t.AuthUserGrantRoleRequest("alice", "alice"), root)
     await cluster[0].put(b"a1", b"secret", caller=root)
     await cluster.wait_equal()
-    last = (await stream.answers(2))[1]
+    last = (await stream.wait_responses(2))[1]
     assert (last.canceled, last.events) == (True, [])
 
 
@@ -131,7 +133,7 @@ async def test_recreated_user_inherits_no_watch(cluster: Cluster) -> None:
 async def test_enabling_auth_ends_anonymous_streams_as_unavailable(cluster: Cluster) -> None:
     watching, empty = Stream(cluster[1], CallContext()), Stream(cluster[1], CallContext())
     watching.create(b"a")
-    await watching.answers(1)
+    await watching.wait_responses(1)
     woken = watching.woken
     root = await enable(cluster[0])
     await cluster.wait(lambda: watching.woken > woken)

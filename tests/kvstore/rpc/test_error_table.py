@@ -11,8 +11,8 @@ from kvstore.api.caller_headers import caller_of
 from kvstore.api.error_map import HTTP_STATUS
 from kvstore.api.response import error_response
 from kvstore.errors import ErrorKind, KvError
-from tests.kvstore.rpc.desk import Desk, JsonObject, Seen, b64
-from tests.kvstore.rpc.error_table import ROWS, Way, brings, check, on_cluster, take
+from tests.kvstore.rpc.error_table import ROWS, Way, check, on_cluster, take, triggers
+from tests.kvstore.rpc.json_client import JsonClient, JsonObject, JsonResponse, b64
 from tests.support.cluster import Cluster
 from tests.support.scenario import run_scenario
 
@@ -72,20 +72,20 @@ def test_each_error_has_its_code_message_and_status(row):
     assert (kind.code, kind.message, HTTP_STATUS[kind.code]) == (row.code, row.message, row.status)
 
 
-@brings(*WAYS)
+@triggers(*WAYS)
 @pytest.mark.parametrize("name", WAYS)
 def test_call_is_rejected(name):
-    on_cluster(lambda desk: take(WAYS[name], name, desk))
+    on_cluster(lambda client: take(WAYS[name], name, client))
 
 
 # --- Space, leaders, time -------------------------------------------------------------------------
 
 
-@brings("NO_SPACE")
+@triggers("NO_SPACE")
 def test_full_store_rejects_writes():
-    async def work(desk: Desk) -> None:
+    async def work(client: JsonClient) -> None:
         for number in range(20):
-            seen = await desk.ask(
+            seen = await client.ask(
                 "/kv/put", {"key": b64(b"%d" % number), "value": b64(bytes(1000))}
             )
             if not seen.ok:
@@ -97,59 +97,59 @@ def test_full_store_rejects_writes():
     on_cluster(work, quota_backend_bytes=10_000)
 
 
-@brings("NO_LEADER")
+@triggers("NO_LEADER")
 def test_call_requiring_a_leader_fails_fast_without_one():
-    async def work(desk: Desk) -> None:
-        await cut_off(desk)
-        check("NO_LEADER", await desk.ask("/kv/range", {"key": A}, has_leader=True))
+    async def work(client: JsonClient) -> None:
+        await cut_off(client)
+        check("NO_LEADER", await client.ask("/kv/range", {"key": A}, has_leader=True))
 
     on_cluster(work, size=3)
 
 
-@brings("TIMEOUT")
+@triggers("TIMEOUT")
 def test_a_read_without_a_leader_times_out():
-    async def work(desk: Desk) -> None:
-        await cut_off(desk)
-        before = desk.cluster.loop.now
-        check("TIMEOUT", await desk.ask("/kv/range", {"key": A}))
-        assert 6.5 < desk.cluster.loop.now - before < 8.0
+    async def work(client: JsonClient) -> None:
+        await cut_off(client)
+        before = client.cluster.loop.now
+        check("TIMEOUT", await client.ask("/kv/range", {"key": A}))
+        assert 6.5 < client.cluster.loop.now - before < 8.0
 
     on_cluster(work, size=3)
 
 
-@brings("DEADLINE_EXCEEDED")
+@triggers("DEADLINE_EXCEEDED")
 def test_write_without_a_leader_times_out():
-    async def work(desk: Desk) -> None:
-        await cut_off(desk)
-        before = desk.cluster.loop.now
-        check("TIMEOUT", await desk.ask("/kv/put", ON_A))
-        assert 6.5 < desk.cluster.loop.now - before < 8.0
-        check("DEADLINE_EXCEEDED", await desk.ask("/kv/range", {"key": A}, seconds=0.5))
+    async def work(client: JsonClient) -> None:
+        await cut_off(client)
+        before = client.cluster.loop.now
+        check("TIMEOUT", await client.ask("/kv/put", ON_A))
+        assert 6.5 < client.cluster.loop.now - before < 8.0
+        check("DEADLINE_EXCEEDED", await client.ask("/kv/range", {"key": A}, seconds=0.5))
 
     on_cluster(work, size=3)
 
 
-async def cut_off(desk: Desk) -> None:
+async def cut_off(client: JsonClient) -> None:
     """Partition the member, and wait until it has lost its leader."""
-    desk.cluster.wire.isolate(desk.host.member_id)
-    await desk.cluster.wait(lambda: desk.host.node.driver.is_leaderless)
+    client.cluster.wire.isolate(client.host.member_id)
+    await client.cluster.wait(lambda: client.host.node.driver.is_leaderless)
 
 
-@brings("STOPPED")
+@triggers("STOPPED")
 def test_shutdown_fails_pending_calls():
-    async def work(desk: Desk) -> None:
-        await cut_off(desk)
-        waiting = desk.begin("/kv/range", {"key": A})
-        await desk.host.stop()
+    async def work(client: JsonClient) -> None:
+        await cut_off(client)
+        waiting = client.begin("/kv/range", {"key": A})
+        await client.host.stop()
         check("STOPPED", await waiting)
 
     on_cluster(work, size=3)
 
 
-@brings("TOO_MANY_REQUESTS")
+@triggers("TOO_MANY_REQUESTS")
 def test_excess_pending_writes_are_rejected():
-    async def work(desk: Desk) -> None:
-        asked = [desk.begin("/kv/put", ON_A) for _ in range(3)]
+    async def work(client: JsonClient) -> None:
+        asked = [client.begin("/kv/put", ON_A) for _ in range(3)]
         seen = [await responded for responded in asked]
         assert [one.ok for one in seen] == [True, True, False]
         check("TOO_MANY_REQUESTS", seen[-1])
@@ -160,51 +160,51 @@ def test_excess_pending_writes_are_rejected():
 # --- Members and leadership -----------------------------------------------------------------------
 
 
-@brings("MEMBER_NOT_LEARNER", "MEMBER_NOT_ENOUGH_STARTED")
+@triggers("MEMBER_NOT_LEARNER", "MEMBER_NOT_ENOUGH_STARTED")
 def test_sole_member_cannot_be_promoted_or_removed():
-    async def work(desk: Desk) -> None:
-        mine = {"ID": desk.host.member_id}
-        check("MEMBER_NOT_LEARNER", await desk.ask("/cluster/member/promote", mine))
-        check("MEMBER_NOT_ENOUGH_STARTED", await desk.ask("/cluster/member/remove", mine))
+    async def work(client: JsonClient) -> None:
+        mine = {"ID": client.host.member_id}
+        check("MEMBER_NOT_LEARNER", await client.ask("/cluster/member/promote", mine))
+        check("MEMBER_NOT_ENOUGH_STARTED", await client.ask("/cluster/member/remove", mine))
 
     on_cluster(work)
 
 
-@brings("LEARNER_NOT_READY")
+@triggers("LEARNER_NOT_READY")
 def test_unseen_learner_cannot_be_promoted():
-    async def work(desk: Desk) -> None:
-        added = (await desk.do(ADD, LEARNER))["member"]
-        check("LEARNER_NOT_READY", await desk.ask("/cluster/member/promote", {"ID": added["ID"]}))
+    async def work(client: JsonClient) -> None:
+        added = (await client.do(ADD, LEARNER))["member"]
+        check("LEARNER_NOT_READY", await client.ask("/cluster/member/promote", {"ID": added["ID"]}))
 
     on_cluster(work)
 
 
-@brings("UNHEALTHY")
+@triggers("UNHEALTHY")
 def test_voter_cannot_be_added_while_another_is_unreachable():
-    async def work(desk: Desk) -> None:
-        other = next(host for host in desk.cluster.hosts if host is not desk.host)
-        desk.cluster.wire.isolate(other.member_id)
-        await desk.cluster.wait(lambda: not desk.host.node.network.is_up(other.member_id))
-        check("UNHEALTHY", await desk.ask(ADD, {"peerURLs": ["http://m9:2380"]}))
+    async def work(client: JsonClient) -> None:
+        other = next(host for host in client.cluster.hosts if host is not client.host)
+        client.cluster.wire.isolate(other.member_id)
+        await client.cluster.wait(lambda: not client.host.node.network.is_up(other.member_id))
+        check("UNHEALTHY", await client.ask(ADD, {"peerURLs": ["http://m9:2380"]}))
 
     on_cluster(work, size=3)
 
 
-@brings("NOT_LEADER")
+@triggers("NOT_LEADER")
 def test_only_the_leader_transfers_leadership():
-    async def work(desk: Desk) -> None:
-        other = next(host for host in desk.cluster.hosts if host is not desk.host)
-        check("NOT_LEADER", await desk.at(other).ask(MOVE, {"targetID": other.member_id}))
+    async def work(client: JsonClient) -> None:
+        other = next(host for host in client.cluster.hosts if host is not client.host)
+        check("NOT_LEADER", await client.at(other).ask(MOVE, {"targetID": other.member_id}))
 
     on_cluster(work, size=3)
 
 
-@brings("TIMEOUT_LEADER_TRANSFER")
+@triggers("TIMEOUT_LEADER_TRANSFER")
 def test_leadership_does_not_move_to_a_member_that_cannot_be_reached():
-    async def work(desk: Desk) -> None:
-        other = next(host for host in desk.cluster.hosts if host is not desk.host)
-        desk.cluster.wire.isolate(other.member_id)
-        check("TIMEOUT_LEADER_TRANSFER", await desk.ask(MOVE, {"targetID": other.member_id}))
+    async def work(client: JsonClient) -> None:
+        other = next(host for host in client.cluster.hosts if host is not client.host)
+        client.cluster.wire.isolate(other.member_id)
+        check("TIMEOUT_LEADER_TRANSFER", await client.ask(MOVE, {"targetID": other.member_id}))
 
     on_cluster(work, size=3)
 
@@ -213,15 +213,15 @@ def test_a_downgrade_is_checked_once_the_cluster_knows_its_version():
     async def scenario(cluster: Cluster) -> None:
         # Simulate a member whose leader has not set the version yet.
         cluster[0].machine.cluster_version = ""
-        assert (await Desk(cluster).ask(DOWNGRADE, {"version": "3.6.0"})).ok
+        assert (await JsonClient(cluster).ask(DOWNGRADE, {"version": "3.6.0"})).ok
 
     run_scenario(scenario, 1, size=1)
 
 
-@brings("INVALID_CLIENT_API_VERSION")
+@triggers("INVALID_CLIENT_API_VERSION")
 def test_client_api_version_must_be_utf8():
     headers = CIMultiDict({"Grpc-Metadata-Client-Api-Version": "\udcff"})
     with pytest.raises(KvError) as raised:
         caller_of(headers)
     response = error_response(raised.value)
-    check("INVALID_CLIENT_API_VERSION", Seen(response.status, json.loads(response.body)))
+    check("INVALID_CLIENT_API_VERSION", JsonResponse(response.status, json.loads(response.body)))

@@ -5,17 +5,17 @@ from __future__ import annotations
 import pytest
 
 from tests.kvstore.rpc import test_error_table
-from tests.kvstore.rpc.desk import Desk, JsonObject, b64
 from tests.kvstore.rpc.error_table import (
     BROUGHT,
     EXCUSED,
     TABLE,
     Way,
-    brings,
     check,
     on_cluster,
     take,
+    triggers,
 )
+from tests.kvstore.rpc.json_client import JsonClient, JsonObject, b64
 
 A = b64(b"a")
 ON_A: JsonObject = {"key": A, "value": A}
@@ -58,62 +58,62 @@ ON: dict[str, Way] = {
 """Cases as root, with authentication enabled."""
 
 
-@brings(*OFF)
+@triggers(*OFF)
 @pytest.mark.parametrize("name", OFF)
 def test_call_is_rejected_with_auth_disabled(name):
-    on_cluster(lambda desk: take(OFF[name], name, desk))
+    on_cluster(lambda client: take(OFF[name], name, client))
 
 
-@brings(*ON)
+@triggers(*ON)
 @pytest.mark.parametrize("name", ON)
 def test_call_by_root_is_rejected(name):
-    async def work(desk: Desk) -> None:
-        await desk.switch_auth_on()
-        await take(ON[name], name, desk)
+    async def work(client: JsonClient) -> None:
+        await client.switch_auth_on()
+        await take(ON[name], name, client)
 
     on_cluster(work)
 
 
-@brings("PERMISSION_DENIED", "INVALID_AUTH_TOKEN")
+@triggers("PERMISSION_DENIED", "INVALID_AUTH_TOKEN")
 def test_token_grants_only_its_users_permissions():
-    async def work(desk: Desk) -> None:
-        await desk.switch_auth_on()
-        await desk.do("/auth/user/add", ANN)
-        await desk.log_in("ann", "secret")
-        check("PERMISSION_DENIED", await desk.ask("/kv/put", ON_A))
-        desk.token = "nonsense"
-        check("INVALID_AUTH_TOKEN", await desk.ask("/kv/put", ON_A))
-        desk.token = None
-        check("USER_EMPTY", await desk.ask("/kv/put", ON_A))
+    async def work(client: JsonClient) -> None:
+        await client.switch_auth_on()
+        await client.do("/auth/user/add", ANN)
+        await client.log_in("ann", "secret")
+        check("PERMISSION_DENIED", await client.ask("/kv/put", ON_A))
+        client.token = "nonsense"
+        check("INVALID_AUTH_TOKEN", await client.ask("/kv/put", ON_A))
+        client.token = None
+        check("USER_EMPTY", await client.ask("/kv/put", ON_A))
 
     on_cluster(work)
 
 
-@brings("AUTH_OLD_REVISION")
+@triggers("AUTH_OLD_REVISION")
 def test_auth_change_invalidates_a_signed_token():
-    async def work(desk: Desk) -> None:
-        await desk.switch_auth_on()
-        await desk.do("/kv/put", ON_A)
-        await desk.do("/auth/role/add", R)
-        check("AUTH_OLD_REVISION", await desk.ask("/kv/put", ON_A))
+    async def work(client: JsonClient) -> None:
+        await client.switch_auth_on()
+        await client.do("/kv/put", ON_A)
+        await client.do("/auth/role/add", R)
+        check("AUTH_OLD_REVISION", await client.ask("/kv/put", ON_A))
         # Administrators are still admitted, as is a user who logs in again.
-        await desk.do("/auth/role/add", {"name": "r2"})
-        await desk.do("/maintenance/hash", {})
-        await desk.log_in("root", "secret")
-        await desk.do("/kv/put", ON_A)
+        await client.do("/auth/role/add", {"name": "r2"})
+        await client.do("/maintenance/hash", {})
+        await client.log_in("root", "secret")
+        await client.do("/kv/put", ON_A)
 
     on_cluster(work, auth_token="jwt,sign-method=HS256,priv-key=hmac.key")
 
 
-@brings("NOT_SUPPORTED_FOR_LEARNER")
+@triggers("NOT_SUPPORTED_FOR_LEARNER")
 def test_learner_rejects_writes():
-    async def work(desk: Desk) -> None:
-        host = desk.cluster.new_host()
+    async def work(client: JsonClient) -> None:
+        host = client.cluster.new_host()
         urls = list(host.config.initial_advertise_peer_urls)
-        await desk.do("/cluster/member/add", {"peerURLs": urls, "isLearner": True})
+        await client.do("/cluster/member/add", {"peerURLs": urls, "isLearner": True})
         await host.join()
-        await desk.cluster.wait(host.node.ready.is_set)
-        check("NOT_SUPPORTED_FOR_LEARNER", await desk.at(host).ask("/kv/put", ON_A))
+        await client.cluster.wait(host.node.ready.is_set)
+        check("NOT_SUPPORTED_FOR_LEARNER", await client.at(host).ask("/kv/put", ON_A))
 
     on_cluster(work, size=3)
 

@@ -9,7 +9,7 @@ import pytest
 
 from kvstore.client import KvError, LeaseLostError, NoTaskError, UnreachableError, op
 from kvstore.testing import MemoryServer
-from tests.support.both_shells import Bridged
+from tests.support.async_adapter import AsyncAdapter
 from tests.support.client_suite import PARTS, SOON, count, stop
 
 pytest_plugins = ["kvstore.testing.fixtures"]
@@ -22,7 +22,7 @@ async def db(request, kvstore_server):
             yield store
     else:
         with kvstore_server.connect() as store:
-            yield Bridged(lambda: store)
+            yield AsyncAdapter(lambda: store)
 
 
 async def test_passes_the_client_suite(db, kvstore_server):

@@ -15,7 +15,7 @@ from kvstore.client import SettingsError, op
 from kvstore.client.pydantic_settings import KvstoreSettingsSource
 from kvstore.client.transport import json_codec
 from kvstore.testing import MemoryServer
-from tests.support.both_shells import Bridged
+from tests.support.async_adapter import AsyncAdapter
 
 SECRET = "hunter2-swordfish"
 
@@ -57,7 +57,7 @@ def admin(server):
 
 @pytest.fixture(params=["threads", "asyncio"])
 def db(request, server, admin):
-    return server.aconnect() if request.param == "asyncio" else Bridged(server.connect)
+    return server.aconnect() if request.param == "asyncio" else AsyncAdapter(server.connect)
 
 
 def reports(admin) -> list[t.InstanceReport]:

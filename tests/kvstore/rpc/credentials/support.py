@@ -76,14 +76,14 @@ async def assert_rejected(
         assert response.status == (403 if error == DENIED else 401)
         stream = Stream(host, caller)
         stream.create(key)
-        assert (await stream.answers(1))[0].cancel_reason.endswith(error.message)
+        assert (await stream.wait_responses(1))[0].cancel_reason.endswith(error.message)
 
 
 async def open_watches(cluster: Cluster, caller: CallContext) -> list[Stream]:
     streams = [Stream(host, caller) for host in cluster.up]
     for stream in streams:
         stream.create(b"app/k")
-        assert not (await stream.answers(1))[0].canceled
+        assert not (await stream.wait_responses(1))[0].canceled
     return streams
 
 

@@ -73,7 +73,7 @@ async def test_jwt_is_checked_by_every_member_and_ends_with_its_mapping(cluster:
     await asyncio.sleep(2)
     await host.put(b"app/k", b"seen", caller=ada)
     for stream in streams:
-        assert (await stream.answers(2))[1].events
+        assert (await stream.wait_responses(2))[1].events
     assert_ended(brief_streams)
     await assert_rejected(cluster, brief, INVALID)
     assert await error_of(host, "token_list", t.TokenListRequest(), ada) == DENIED

@@ -59,7 +59,7 @@ async def test_token_works_on_every_member_within_its_roles_until_revoked(cluste
     await cluster[0].call("user_add", t.AuthUserAddRequest("unrelated", "pw"), root)
     await cluster[1].put(b"app/k", b"seen", caller=web)
     for stream in streams:
-        assert (await stream.answers(2))[1].events
+        assert (await stream.wait_responses(2))[1].events
     await cluster[2].call("token_revoke", t.TokenRevokeRequest("wéb"), root)
     # A new token with the same name does not revive the old one.
     await create(cluster[0], root, "wéb")
@@ -96,7 +96,7 @@ async def test_watch_from_before_authentication_ends_with_its_token(cluster: Clu
     stream = Stream(host, web)
     stream.create(b"app/k")
     await host.call("auth_enable", t.AuthEnableRequest())
-    assert not (await stream.answers(1))[0].canceled
+    assert not (await stream.wait_responses(1))[0].canceled
     await asyncio.sleep(4)
     assert_ended([stream])
 

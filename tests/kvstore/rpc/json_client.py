@@ -25,7 +25,7 @@ def b64(data: bytes) -> str:
     return base64.b64encode(data).decode()
 
 
-class Seen(NamedTuple):
+class JsonResponse(NamedTuple):
     """A response as the client sees it."""
 
     status: int
@@ -36,7 +36,7 @@ class Seen(NamedTuple):
         return self.status == 200
 
 
-class Desk:
+class JsonClient:
     """One client of a cluster.
 
     Args:
@@ -49,9 +49,9 @@ class Desk:
         self.host = host or cluster[0]
         self.token: str | None = None
 
-    def at(self, host: Host) -> Desk:
+    def at(self, host: Host) -> JsonClient:
         """Return the same client, connected to another member."""
-        result = Desk(self.cluster, host)
+        result = JsonClient(self.cluster, host)
         result.token = self.token
         return result
 
@@ -62,7 +62,7 @@ class Desk:
         *,
         seconds: float | None = None,
         has_leader: bool = False,
-    ) -> Seen:
+    ) -> JsonResponse:
         """Call a path under ``/v3`` and wait for the response."""
         return await self.begin(path, body, seconds=seconds, has_leader=has_leader)
 
@@ -73,9 +73,9 @@ class Desk:
         *,
         seconds: float | None = None,
         has_leader: bool = False,
-    ) -> asyncio.Future[Seen]:
+    ) -> asyncio.Future[JsonResponse]:
         """Like ``ask``, but return without waiting."""
-        responded: asyncio.Future[Seen] = self.cluster.loop.create_future()
+        responded: asyncio.Future[JsonResponse] = self.cluster.loop.create_future()
         caller = CallContext(self.token, seconds, has_leader)
         data = body if isinstance(body, bytes) else json.dumps(body or {}).encode()
         service: Any = self.host.service
@@ -108,6 +108,6 @@ class Desk:
         await self.log_in("root", "secret")
 
 
-def _seen(response: HttpResponse) -> Seen:
+def _seen(response: HttpResponse) -> JsonResponse:
     body = response.body or b"".join(response.slices or ())
-    return Seen(response.status, json.loads(body))
+    return JsonResponse(response.status, json.loads(body))

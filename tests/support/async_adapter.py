@@ -11,7 +11,7 @@ PLAIN: Final = ("check", "close", "held", "json")
 """Methods that are not awaited in either client."""
 
 
-class Bridged:
+class AsyncAdapter:
     """Wraps a sync object, and whatever it returns, so that each call is awaited in a thread.
 
     ``async with`` and ``async for`` map to its ``with`` and ``for``.
@@ -31,23 +31,23 @@ class Bridged:
         if not callable(value) or name in PLAIN:
             return value
 
-        def call(*args: Any, **options: Any) -> Bridged:
+        def call(*args: Any, **options: Any) -> AsyncAdapter:
             given = [_for_threads(arg) if inspect.iscoroutinefunction(arg) else arg for arg in args]
-            return Bridged(lambda: value(*given, **options))
+            return AsyncAdapter(lambda: value(*given, **options))
 
         return call
 
     def __await__(self) -> Any:
         return asyncio.to_thread(self._get).__await__()
 
-    async def __aenter__(self) -> Bridged:
+    async def __aenter__(self) -> AsyncAdapter:
         await asyncio.to_thread(lambda: self._get().__enter__())
         return self
 
     async def __aexit__(self, *error: Any) -> None:
         await asyncio.to_thread(lambda: self._get().__exit__(*error))
 
-    def __aiter__(self) -> Bridged:
+    def __aiter__(self) -> AsyncAdapter:
         return self
 
     async def __anext__(self) -> Any:
@@ -66,4 +66,4 @@ def _for_threads(work: Callable[..., Any]) -> Callable[..., Any]:
 
 def bare(value: Any) -> Any:
     """Return the underlying object of either client, without the adapter."""
-    return value._get() if isinstance(value, Bridged) else value
+    return value._get() if isinstance(value, AsyncAdapter) else value
