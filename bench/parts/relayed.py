@@ -16,7 +16,7 @@ from bench.parts import Options, say
 from bench.rounds import Case, Results
 from bench.systems import System
 from kvstore.cli.serve.cluster_nodes import HOST
-from tests.chaos.relay import Relay, Weather, Wires, between
+from tests.chaos.relay import NetworkConditions, Relay, Wires, between
 
 DELAY_MS: Final = 2
 CASES: Final = (Case("put", 64, goal=3), Case("put", 256, goal=3))
@@ -82,7 +82,11 @@ def _start(system: System, base_dir: Path) -> Wires:
             wires.order(Relay.open, str(target), (HOST, listen), (HOST, target))
         # The relay knows only which node was dialed, so the source name is empty.
         names = ["", *map(str, advertised)]
-        wires.order(Relay.set, between(names, names), Weather(delay_seconds=(DELAY_MS / 1000,) * 2))
+        wires.order(
+            Relay.set,
+            between(names, names),
+            NetworkConditions(delay_seconds=(DELAY_MS / 1000,) * 2),
+        )
         say(f"starting {system.version}, three nodes with {DELAY_MS} ms between them")
         system.start(base_dir, advertised)
     except BaseException:

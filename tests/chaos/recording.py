@@ -153,7 +153,7 @@ class RemoteClients(Site):
         """Return an independent generator for one client."""
         return random.Random(self._rng.getrandbits(64))
 
-    def employ(self, kind: str) -> None:
+    def start_workload(self, kind: str) -> None:
         """Start another client that runs until the round ends."""
         self._at_work.append(self.begin(SHARED[kind](self, RemoteClient(self, kind))))
 

@@ -47,7 +47,7 @@ Direction: TypeAlias = tuple[str, str]
 """Source and target member. "" is an unknown member, such as one that has not joined yet."""
 
 
-class Weather(msgspec.Struct, frozen=True):
+class NetworkConditions(msgspec.Struct, frozen=True):
     """The network conditions in one direction between two members.
 
     Attributes:
@@ -63,7 +63,7 @@ class Weather(msgspec.Struct, frozen=True):
     bytes_per_second: float = 0.0
 
 
-FAIR: Final = Weather()
+HEALTHY: Final = NetworkConditions()
 
 
 class Path:
@@ -73,18 +73,18 @@ class Path:
         self._rng = rng
         self._open = asyncio.Event()
         self._open.set()
-        self._weather = FAIR
+        self._conditions = HEALTHY
         self.felt = 0
         """The traffic affected since conditions were degraded. A fault has no effect on an idle
         path.
         """
 
-    def set(self, weather: Weather) -> None:
+    def set(self, conditions: NetworkConditions) -> None:
         """Change the conditions."""
-        if weather != FAIR:
+        if conditions != HEALTHY:
             self.felt = 0
-        self._weather = weather
-        if weather.blocked:
+        self._conditions = conditions
+        if conditions.blocked:
             self._open.clear()
         else:
             self._open.set()
@@ -97,13 +97,13 @@ class Path:
 
     def due(self, now: float, before: float, size_bytes: int) -> float:
         """Return the arrival time of a chunk sent now, after one that arrives at ``before``."""
-        weather, arrival = self._weather, now
-        if any(weather.delay_seconds) and self._rng.random() < weather.late:
-            arrival += self._rng.uniform(*weather.delay_seconds)
+        conditions, arrival = self._conditions, now
+        if any(conditions.delay_seconds) and self._rng.random() < conditions.late:
+            arrival += self._rng.uniform(*conditions.delay_seconds)
             self.felt += 1
         arrival = max(arrival, math.nextafter(before, math.inf))
-        if weather.bytes_per_second:
-            arrival += size_bytes / weather.bytes_per_second
+        if conditions.bytes_per_second:
+            arrival += size_bytes / conditions.bytes_per_second
             self.felt += 1
         return arrival
 
@@ -172,10 +172,10 @@ class Relay:
         """Register the name of a member ID."""
         self._names[b"%x" % member_id] = name
 
-    async def set(self, paths: list[Direction], weather: Weather) -> None:
+    async def set(self, paths: list[Direction], conditions: NetworkConditions) -> None:
         """Set the conditions of the given directions."""
         for path in paths:
-            self.path(*path).set(weather)
+            self.path(*path).set(conditions)
 
     async def felt(self, paths: list[Direction]) -> int:
         """Return how much traffic the given directions have affected since they were degraded."""

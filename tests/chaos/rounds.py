@@ -92,7 +92,7 @@ class Round:
         ]
         for kind, count in CLIENTS.items():
             for _ in range(count):
-                clients.employ(kind)
+                clients.start_workload(kind)
         go_writer = GoWriter(go_program, world, self._number) if go_program else None
         threading.Event().wait(CALM_SECONDS)
         self._inject_faults(faults)

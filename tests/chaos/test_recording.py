@@ -182,6 +182,6 @@ def test_lock_timeout_counts_as_served(
 
 def test_finish_raises_client_exception(clients: RemoteClients) -> None:
     clients.prefix = None  # type: ignore[assignment]
-    clients.employ("bank")
+    clients.start_workload("bank")
     with pytest.raises(TypeError):
         clients.finish()

@@ -10,7 +10,7 @@ from typing import Final
 
 import pytest
 
-from tests.chaos.relay import FAIR, Path, Relay, Weather
+from tests.chaos.relay import HEALTHY, NetworkConditions, Path, Relay
 from tests.e2e.cluster import HOST, free_ports
 
 pytestmark = pytest.mark.e2e
@@ -50,17 +50,17 @@ async def linked() -> AsyncIterator[tuple[Relay, asyncio.StreamReader, asyncio.S
 
 
 @pytest.mark.parametrize(
-    "weather",
+    "conditions",
     [
-        FAIR,
-        Weather(late=0.2, delay_seconds=(0.2, 0.6)),
-        Weather(delay_seconds=(0.01, 0.01)),
-        Weather(bytes_per_second=3e6),
+        HEALTHY,
+        NetworkConditions(late=0.2, delay_seconds=(0.2, 0.6)),
+        NetworkConditions(delay_seconds=(0.01, 0.01)),
+        NetworkConditions(bytes_per_second=3e6),
     ],
 )
-async def test_data_arrives_complete_and_in_order(weather: Weather) -> None:
+async def test_data_arrives_complete_and_in_order(conditions: NetworkConditions) -> None:
     async with linked() as (relay, reader, writer):
-        relay.path("one", "two").set(weather)
+        relay.path("one", "two").set(conditions)
         writer.write(HEAD + BULK)
         responded = await asyncio.wait_for(reader.readexactly(len(HEAD + BULK)), SECONDS)
         assert responded == HEAD + BULK
@@ -71,21 +71,21 @@ async def test_blocked_direction_holds_data_until_reopened(source: str, target: 
     async with linked() as (relay, reader, writer):
         writer.write(HEAD)
         await asyncio.wait_for(reader.readexactly(len(HEAD)), SECONDS)
-        await relay.set([(source, target)], Weather(blocked=True))
+        await relay.set([(source, target)], NetworkConditions(blocked=True))
         writer.write(b"late")
         with pytest.raises(TimeoutError):
             await asyncio.wait_for(reader.readexactly(4), 0.1)
-        await relay.set([(source, target)], FAIR)
+        await relay.set([(source, target)], HEALTHY)
         assert await asyncio.wait_for(reader.readexactly(4), SECONDS) == b"late"
 
 
 async def test_blocked_direction_prevents_connections() -> None:
     async with linked() as (relay, reader, writer):
-        await relay.set([("one", "two")], Weather(blocked=True))
+        await relay.set([("one", "two")], NetworkConditions(blocked=True))
         writer.write(HEAD)
         with pytest.raises(TimeoutError):
             await asyncio.wait_for(reader.readexactly(1), 0.1)
-        await relay.set([("one", "two")], FAIR)
+        await relay.set([("one", "two")], HEALTHY)
         assert await asyncio.wait_for(reader.readexactly(len(HEAD)), SECONDS) == HEAD
 
 
@@ -100,7 +100,7 @@ async def test_cut_connection_closes_on_both_sides() -> None:
 
 def test_lost_packets_are_delayed_without_reordering() -> None:
     path = Path(random.Random(7))
-    path.set(Weather(late=0.5, delay_seconds=(0.0, 0.6)))
+    path.set(NetworkConditions(late=0.5, delay_seconds=(0.0, 0.6)))
     arrivals = [0.0]
     for number in range(200):
         arrivals.append(path.due(number / 100, arrivals[-1], 100))
@@ -112,7 +112,7 @@ async def test_affected_traffic_is_counted() -> None:
     async with linked() as (relay, reader, writer):
         writer.write(HEAD)
         await asyncio.wait_for(reader.readexactly(len(HEAD)), SECONDS)
-        await relay.set([("one", "two")], Weather(blocked=True))
+        await relay.set([("one", "two")], NetworkConditions(blocked=True))
         # An idle path is not affected.
         assert await relay.felt([("one", "two")]) == 0
         writer.write(b"late")
@@ -120,25 +120,27 @@ async def test_affected_traffic_is_counted() -> None:
             await asyncio.wait_for(reader.readexactly(4), 0.1)
         assert await relay.felt([("one", "two")]) == 1
         assert await relay.felt([("two", "one")]) == 0
-        await relay.set([("one", "two")], FAIR)
+        await relay.set([("one", "two")], HEALTHY)
         await asyncio.wait_for(reader.readexactly(4), SECONDS)
         # The count survives healing and resets at the next fault.
         assert await relay.felt([("one", "two")]) == 1
-        await relay.set([("one", "two")], Weather(delay_seconds=(0.001, 0.001)))
+        await relay.set([("one", "two")], NetworkConditions(delay_seconds=(0.001, 0.001)))
         assert await relay.felt([("one", "two")]) == 0
 
 
 @pytest.mark.parametrize(
-    ("weather", "counted"),
+    ("conditions", "counted"),
     [
-        (FAIR, False),
-        (Weather(late=1e-12, delay_seconds=(0.2, 0.6)), False),
-        (Weather(delay_seconds=(0.01, 0.01)), True),
-        (Weather(bytes_per_second=1e6), True),
+        (HEALTHY, False),
+        (NetworkConditions(late=1e-12, delay_seconds=(0.2, 0.6)), False),
+        (NetworkConditions(delay_seconds=(0.01, 0.01)), True),
+        (NetworkConditions(bytes_per_second=1e6), True),
     ],
 )
-def test_conditions_count_only_when_they_affect_traffic(weather: Weather, *, counted: bool) -> None:
+def test_conditions_count_only_when_they_affect_traffic(
+    conditions: NetworkConditions, *, counted: bool
+) -> None:
     path = Path(random.Random(1))
-    path.set(weather)
+    path.set(conditions)
     path.due(1.0, 0.0, 1000)
     assert bool(path.felt) == counted

@@ -85,7 +85,7 @@ def test_put_is_acknowledged_only_after_majority_sync(
 ) -> None:
     reason = strace.unavailable_reason(tmp_path / "attempt")
     if not reason and way == "kernel":
-        reason = kernel_sync.why_not()
+        reason = kernel_sync.unavailable_reason()
     if reason:
         pytest.skip(reason)
     cluster = new_cluster(

@@ -86,7 +86,7 @@ def _given(name: str) -> Any:
     return property(lambda taken: [getattr(one, name) for one in taken.all if getattr(one, name)])
 
 
-class Taken:
+class CollectedEffects:
     """The combined effects of one or more ``take_effects`` calls."""
 
     now: list[Message] = _joined("messages")
@@ -134,9 +134,9 @@ def new_node(
     )
 
 
-def take(node: RaftNode, *, persist: bool = True, apply: bool = True) -> Taken:
+def take(node: RaftNode, *, persist: bool = True, apply: bool = True) -> CollectedEffects:
     """Drain the effects, optionally reporting them as persisted and applied."""
-    taken = Taken()
+    taken = CollectedEffects()
     while (effects := node.take_effects()) is not None:
         taken.all.append(effects)
         assert not effects.is_last or node.take_effects() is None
@@ -203,12 +203,12 @@ class Lab:
     def persisted(self, seq: int) -> Lab:
         return self.step(Persisted(Seq(seq)))
 
-    def take(self, *, persist: bool = True, apply: bool = True) -> Taken:
+    def take(self, *, persist: bool = True, apply: bool = True) -> CollectedEffects:
         return take(self.node, persist=persist, apply=apply)
 
     # -------------------------------------------------------------------------- ----- sequences
 
-    def campaign(self) -> Taken:
+    def campaign(self) -> CollectedEffects:
         """Time out and win the pre-vote, leaving the vote requests in flight."""
         self.tick_to_campaign()
         assert self.role() is Role.PRE_CANDIDATE
@@ -218,14 +218,14 @@ class Lab:
         assert self.role() is Role.CANDIDATE
         return self.take()
 
-    def tick_to_campaign(self) -> Taken:
+    def tick_to_campaign(self) -> CollectedEffects:
         for _ in range(2 * ELECTION_TICKS):
             self.tick()
             if self.role() is not Role.FOLLOWER:
                 break
         return self.take()
 
-    def lead(self) -> Taken:
+    def lead(self) -> CollectedEffects:
         """Become leader and return the effects, which include the no-op probes."""
         self.campaign()
         for peer in self.peers:

@@ -32,12 +32,12 @@ from tests.raft.cluster import Cluster, Host
 def play(script: str) -> str:
     """Run a scenario and return its transcript.
 
-    Each command is a method of ``Story``, with node IDs, data and settings such as ``times=3`` as
+    Each command is a method of ``RecordingCluster``, with node IDs, data and settings such as ``times=3`` as
     arguments. ``start`` takes the number of voters and the IDs of any spare nodes. ``lead`` does
     the same, but records nothing until node 1 is leader.
     """
     lines: list[str] = []
-    story = Story(lines)
+    cluster = RecordingCluster(lines)
     for line in script.splitlines():
         if line.startswith("  "):
             continue
@@ -49,18 +49,18 @@ def play(script: str) -> str:
         words = words[: len(words) - len(settings)]
         values: list[Any] = [int(word) if word.isdigit() else word.encode() for word in words]
         if verb == "start":
-            story = Story(lines, *values, **settings)
+            cluster = RecordingCluster(lines, *values, **settings)
         elif verb == "lead":
-            story = Story([], *values, **settings)
-            story.elect(1)
-            story.lines = lines
+            cluster = RecordingCluster([], *values, **settings)
+            cluster.elect(1)
+            cluster.lines = lines
         else:
-            getattr(story, verb)(*values, **settings)
-        story.settle()
+            getattr(cluster, verb)(*values, **settings)
+        cluster.settle()
     return "\n".join(lines) + "\n"
 
 
-class Story(Cluster):
+class RecordingCluster(Cluster):
     """A cluster that records what its nodes do."""
 
     def __init__(self, lines: list[str], count: int = 1, *spare: int, **settings: int) -> None:

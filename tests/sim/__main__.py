@@ -53,7 +53,7 @@ def replay(seed: int, profile: str, faults: str | None, messages: bool) -> None:
 @main.command("minimise")
 @click.argument("seed", type=int)
 @PROFILE
-def make_smaller(seed: int, profile: str) -> None:
+def minimize_schedule(seed: int, profile: str) -> None:
     """Find a smaller fault schedule that fails the same checker."""
     report = minimise(seed, PROFILES[profile], progress=lambda line: click.echo(line, err=True))
     faults = shlex.quote(msgspec.json.encode(report.faults).decode())

@@ -72,7 +72,7 @@ class Machines:
         self.hurt: set[int] = set()
         self.stalled: set[Process | None] = set()
         self._emptied: set[int] = set()
-        self._excused: Counter[int] = Counter()
+        self._exits_allowed: Counter[int] = Counter()
         self._starting: set[int] = set()
         self._given_up: set[int] = set()
         self._failures: Counter[int] = Counter()
@@ -134,8 +134,8 @@ class Machines:
     def _on_start_failed(self, host: Host, error: Exception) -> None:
         world = self._world
         world.note("start failed", host.number, str(error))
-        is_excused = isinstance(error, DiskError | OSError) and self._excused[host.number] > 0
-        if is_excused or self._is_unlisted(host, error):
+        is_allowed = isinstance(error, DiskError | OSError) and self._exits_allowed[host.number] > 0
+        if is_allowed or self._is_unlisted(host, error):
             return
         if host.number not in self.damaged:
             text = f"member {host.number} failed to start without a fault: {error}"
@@ -181,7 +181,7 @@ class Machines:
         was_removed = isinstance(error, RemovedError)
         if not was_removed:
             world.note("failure", number, f"{type(error).__name__}: {error}")
-            if not self._excused[number] and number not in self.damaged:
+            if not self._exits_allowed[number] and number not in self.damaged:
                 text = f"member {number} exited unexpectedly: {error}"
                 violation = ViolationError("no surprise", text)
                 violation.__cause__ = error
@@ -218,16 +218,16 @@ class Machines:
                 self._world.kill(host)
 
     @asynccontextmanager
-    async def excuse(self, host: Host) -> AsyncIterator[None]:
+    async def allow_exit(self, host: Host) -> AsyncIterator[None]:
         """Allow a member to exit or fail to start, during the block and until it runs again."""
-        self._excused[host.number] += 1
+        self._exits_allowed[host.number] += 1
         yield
         give_up = self._world.now + READY_SECONDS_MAX
         while self._world.now < give_up and self.is_ours(host):
             if host.up and not host.node.failed.done():
                 break
             await asyncio.sleep(POLL_SECONDS)
-        self._excused[host.number] -= 1
+        self._exits_allowed[host.number] -= 1
 
     def spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         """Start a task that must finish before the run is checked."""

@@ -67,7 +67,7 @@ ENDINGS = "crash 3, kill 1, kill and crash 0.5, restart 0.5, pause 1"
 """The faults that stop or pause a process."""
 LINKS = """
     partition 1.5, majority and minority 1, leader isolated 1.5, one way cut 1, bridge 0.5,
-    slow links 1, bad weather 1, links reset 0.5, transfer broken 0.5
+    slow links 1, unreliable links 1, links reset 0.5, transfer broken 0.5
 """
 DISKS = """
     power cut at a disk step 2, disk fails 1, disk full 0.5, disk stalls 1, slow disks 1.5,
@@ -87,8 +87,8 @@ PROFILES = {
             | _table(CLOCKS, 0.3)
             | _table("""
                 crash all 0.3, rolling restart 0.1, downgrade 0.1, two members at once 0.4,
-                leaders taken away 1.5, follower overtaken 1, follower left behind 1,
-                change overtaken 0.8, expiry held up 0.6, leader wakes late 0.6
+                leaders disabled 1.5, follower overtaken 1, follower left behind 1,
+                change overtaken 0.8, expiry delayed 0.6, leader wakes late 0.6
             """),
             waiting_for=EVERYWHERE,
             heartbeats_ms=(100, 30),
@@ -105,8 +105,8 @@ PROFILES = {
             name="leases",
             sizes=(3, 3, 5),
             faults=_table("""
-                crash 2, pause 2, partition 2, restart 1, leader isolated 2, leaders taken away 1,
-                clock drift 1, wall clock jump 1, expiry held up 1, leader wakes late 1
+                crash 2, pause 2, partition 2, restart 1, leader isolated 2, leaders disabled 1,
+                clock drift 1, wall clock jump 1, expiry delayed 1, leader wakes late 1
             """),
             fault_every_seconds=2.5,
             waiting_for=_table("leader elected 1, lease expiry proposed 2"),

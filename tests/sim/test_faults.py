@@ -16,7 +16,7 @@ from tests.sim.schedule import Fault
 from tests.sim.situations import SituationCounts
 from tests.sim.world import World
 from tests.support.memory_disk import MemoryDisk
-from tests.support.memory_network import MemoryNetwork, Weather
+from tests.support.memory_network import FrameFaults, MemoryNetwork
 from tests.support.virtual_loop import VirtualLoop, run_virtual
 
 PATH = "data/file"
@@ -122,17 +122,17 @@ def test_at_most_a_minority_is_damaged() -> None:
 # --- the network ----------------------------------------------------------------------------------
 
 
-def test_bad_weather_drops_duplicates_and_delays_frames() -> None:
-    assert Weather(Random(1), lost=1.0).delays() == []
-    assert Weather(Random(1)).delays() == [0.0]
-    first, second = Weather(Random(1), repeated=1.0, late_seconds_max=2.0).delays()
+def test_frame_faults_drop_duplicate_and_delay_frames() -> None:
+    assert FrameFaults(Random(1), lost=1.0).delays() == []
+    assert FrameFaults(Random(1)).delays() == [0.0]
+    first, second = FrameFaults(Random(1), repeated=1.0, late_seconds_max=2.0).delays()
     assert first == 0.0 < second <= 2.0
-    (late,) = Weather(Random(1), overtaken=1.0, late_seconds_max=2.0).delays()
+    (late,) = FrameFaults(Random(1), overtaken=1.0, late_seconds_max=2.0).delays()
     assert 0.0 < late <= 2.0
 
 
-def test_frames_are_reordered_only_in_bad_weather() -> None:
-    def order(weather: Weather | None) -> list[bytes]:
+def test_frames_are_reordered_only_by_frame_faults() -> None:
+    def order(faults: FrameFaults | None) -> list[bytes]:
         arrived: list[bytes] = []
 
         async def work(loop: VirtualLoop) -> None:
@@ -140,8 +140,8 @@ def test_frames_are_reordered_only_in_bad_weather() -> None:
             process.member = 1
             network = MemoryNetwork(loop.wire, process, 1, ())
             network._links[2] = SimpleNamespace(send=arrived.append)  # type: ignore[assignment]
-            if weather is not None:
-                loop.wire.weather[1, 2] = weather
+            if faults is not None:
+                loop.wire.frame_faults[1, 2] = faults
             for number in range(20):
                 network.send(2, bytes([number]))
             await asyncio.sleep(5.0)
@@ -151,9 +151,9 @@ def test_frames_are_reordered_only_in_bad_weather() -> None:
 
     sent = [bytes([number]) for number in range(20)]
     assert order(None) == sent
-    stormy = order(Weather(Random(1), overtaken=0.5, late_seconds_max=1.0))
-    assert stormy != sent
-    assert sorted(stormy) == sent
+    reordered = order(FrameFaults(Random(1), overtaken=0.5, late_seconds_max=1.0))
+    assert reordered != sent
+    assert sorted(reordered) == sent
 
 
 # --- clocks ---------------------------------------------------------------------------------------

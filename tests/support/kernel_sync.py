@@ -5,7 +5,7 @@ from __future__ import annotations
 from wal.aio import SystemCalls
 
 
-def why_not() -> str:
+def unavailable_reason() -> str:
     """Return why kernel syncs are unavailable, or "" if they are available."""
     try:
         calls = SystemCalls()

@@ -62,7 +62,7 @@ def voters(host: Host) -> list[int]:
     return [row.ID for row in host.machine.roster.listed() if not row.isLearner]
 
 
-def is_whole(cluster: Cluster, size: int) -> bool:
+def is_recovered(cluster: Cluster, size: int) -> bool:
     """Return whether all members are up, vote and agree on the membership."""
     if len(cluster.up) < size or cluster.leader() is None:
         return False
@@ -77,8 +77,8 @@ def is_whole(cluster: Cluster, size: int) -> bool:
     )
 
 
-async def wait_whole(cluster: Cluster, size: int = 3) -> None:
-    await cluster.wait(lambda: is_whole(cluster, size), REPLACED_SECONDS_MAX)
+async def wait_recovered(cluster: Cluster, size: int = 3) -> None:
+    await cluster.wait(lambda: is_recovered(cluster, size), REPLACED_SECONDS_MAX)
 
 
 async def start_cut_off(host: Host) -> None:
@@ -113,4 +113,4 @@ async def check_replaced(
     assert sum(len(writer.acknowledged) for writer in crew) > 100
     await manager.end()
     await victim.start()
-    await wait_whole(cluster, len(cluster.hosts))
+    await wait_recovered(cluster, len(cluster.hosts))

@@ -23,7 +23,7 @@ CHUNK_BYTES = 16 * 1024
 """Small enough that a snapshot of a few keys can be interrupted."""
 
 
-class Weather(msgspec.Struct, frozen=True):
+class FrameFaults(msgspec.Struct, frozen=True):
     """Random faults applied to each frame from one member to another.
 
     A live TCP connection never behaves like this, but Raft must tolerate it.
@@ -72,13 +72,13 @@ class MemoryNetwork(HttpNetwork):
             await super().stop()
 
     def send(self, member: int, frame: bytes) -> bool:
-        """Send a frame, subject to the current ``Weather``."""
+        """Send a frame, subject to the current ``FrameFaults``."""
         self.frames_total += 1
         link = self._links.get(member)
-        weather = self._wire.weather.get((self._member_id, member))
-        if link is None or weather is None:
+        faults = self._wire.frame_faults.get((self._member_id, member))
+        if link is None or faults is None:
             return super().send(member, frame)
-        for delay in weather.delays():
+        for delay in faults.delays():
             if delay:
                 asyncio.get_running_loop().call_later(delay, link.send, frame)
             else:

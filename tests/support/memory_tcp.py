@@ -19,7 +19,7 @@ from kvstore.http.addresses import host_and_port
 from kvstore.http.connection_limit import ConnectionLimit
 
 if TYPE_CHECKING:
-    from tests.support.memory_network import Weather
+    from tests.support.memory_network import FrameFaults
     from tests.support.virtual_loop import Process, VirtualLoop
 
 DELAY_SECONDS = (0.0002, 0.002)
@@ -186,7 +186,7 @@ class Wire:
         self.listeners: dict[tuple[str, int], _Listener] = {}
         self._cut: set[tuple[int, int]] = set()
         self._alone: set[int] = set()
-        self.weather: dict[tuple[int, int], Weather] = {}
+        self.frame_faults: dict[tuple[int, int], FrameFaults] = {}
         """Keyed by sender and receiver; a missing entry means no faults."""
         self.chunks_to_corrupt = 0
         """The number of upcoming snapshot chunks that arrive with a flipped bit."""
@@ -281,7 +281,7 @@ class Wire:
         self._cut.clear()
         self._alone.clear()
         self._slow.clear()
-        self.weather.clear()
+        self.frame_faults.clear()
         self._pump()
 
     def slow(self, sender: int, receiver: int, seconds: float) -> None:

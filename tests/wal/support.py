@@ -118,7 +118,7 @@ def reopened(node: Node) -> Node:
     return Node(node.disk, metadata=None)
 
 
-class HandLoop:
+class ManualLoop:
     """A minimal, manually driven event loop for the real disk."""
 
     def __init__(self) -> None:

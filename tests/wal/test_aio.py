@@ -12,8 +12,8 @@ import pytest
 
 import wal.io_thread
 from raft.types import Seq
-from tests.support.kernel_sync import why_not
-from tests.wal.support import METADATA, HandLoop, entries, state
+from tests.support.kernel_sync import unavailable_reason
+from tests.wal.support import METADATA, ManualLoop, entries, state
 from wal.aio import KernelSync, SystemCalls
 from wal.disk import OsDisk
 from wal.errors import DiskError
@@ -22,7 +22,7 @@ from wal.io_thread import INLINE_WRITE_BYTES_MAX, SLOW_SYNC_SECONDS, SLOW_WRITE_
 from wal.options import WalOptions
 from wal.wal import Wal
 
-pytestmark = pytest.mark.skipif(bool(why_not()), reason=why_not())
+pytestmark = pytest.mark.skipif(bool(unavailable_reason()), reason=unavailable_reason())
 
 
 class _Calls(SystemCalls):
@@ -89,7 +89,7 @@ class _Bench:
 
     def __init__(self, path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         self.now = 0.0
-        self.loop = HandLoop()
+        self.loop = ManualLoop()
         self.calls = _Calls()
         self.disk = OsDisk(self.loop.call_soon_threadsafe, self.loop, lambda: self.calls)
         self.file = self.disk.create(str(path / "file"))
@@ -147,7 +147,7 @@ def test_golden_bytes_of_a_request() -> None:
 
 
 def test_the_kernel_syncs_a_real_file(tmp_path: Path) -> None:
-    loop = HandLoop()
+    loop = ManualLoop()
     syncs = KernelSync(loop, SystemCalls())
     with (tmp_path / "file").open("wb") as file:
         file.write(b"abc")
@@ -164,7 +164,7 @@ def test_the_kernel_syncs_a_real_file(tmp_path: Path) -> None:
 
 
 def test_kernel_errors_are_raised(tmp_path: Path) -> None:
-    loop = HandLoop()
+    loop = ManualLoop()
     syncs = KernelSync(loop, SystemCalls())
     with pytest.raises(OSError, match="Bad file") as caught:
         syncs.start(1 << 20, lambda _result: None)
@@ -356,7 +356,7 @@ def test_close_waits_for_the_sync_and_queued_jobs(bench: _Bench) -> None:
 
 
 def _open(
-    directory: Path, loop: HandLoop, new_calls: Callable[[], SystemCalls]
+    directory: Path, loop: ManualLoop, new_calls: Callable[[], SystemCalls]
 ) -> tuple[Wal, list[int]]:
     persisted: list[int] = []
     log, _recovered = Wal.open(
@@ -372,7 +372,7 @@ def _open(
 
 
 def test_failed_aio_sync_stops_the_log(tmp_path: Path) -> None:
-    loop = HandLoop()
+    loop = ManualLoop()
     calls = _Calls()
     log, persisted = _open(tmp_path, loop, lambda: calls)
     for seq in (1, 2):
@@ -390,7 +390,7 @@ def test_failed_aio_sync_stops_the_log(tmp_path: Path) -> None:
 def test_close_syncs_queued_writes_before_the_clean_marker(
     tmp_path: Path,
 ) -> None:
-    loop = HandLoop()
+    loop = ManualLoop()
     calls = _Calls()
     log, persisted = _open(tmp_path, loop, lambda: calls)
     for seq in (1, 2):

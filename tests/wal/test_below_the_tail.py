@@ -247,7 +247,7 @@ def test_incarnation_in_a_corrupt_batch_is_not_reused() -> None:
     assert recovered.metadata.incarnation > incarnation
 
 
-class Story:
+class WriteSequence:
     """A seeded, random sequence of writes like a member's."""
 
     def __init__(self, seed: int, steps: int) -> None:
@@ -319,9 +319,9 @@ class Story:
 def test_d3_corruption_is_rejected_or_leaves_term_vote_and_end_known(
     seed: int, steps: int, kind: str
 ) -> None:
-    story = Story(seed, steps)
-    disk = story.crashed()
-    incarnation = story.node.wal.metadata.incarnation
+    writes = WriteSequence(seed, steps)
+    disk = writes.crashed()
+    incarnation = writes.node.wal.metadata.incarnation
     rng = Random(seed + 1)
     path = rng.choice(segments(disk))
     used = max(1, len(disk.content(path).rstrip(b"\0")))
@@ -344,15 +344,15 @@ def test_d3_corruption_is_rejected_or_leaves_term_vote_and_end_known(
     except CorruptError:
         return
     recovered = node.recovered
-    assert recovered.hard_state == story.state
-    assert recovered.last_index == story.last
+    assert recovered.hard_state == writes.state
+    assert recovered.last_index == writes.last
     assert recovered.metadata.incarnation > incarnation
     if recovered.complete:
         base = 0 if recovered.snapshot_mark is None else recovered.snapshot_mark.index
-        newest = 0 if story.mark is None else story.mark.index
+        newest = 0 if writes.mark is None else writes.mark.index
         assert base <= newest
         behind = [entry for entry in recovered.entries if entry.index > newest]
-        assert behind == story.log
+        assert behind == writes.log
     else:
         assert recovered.entries == []
         assert recovered.damage is not None

@@ -13,8 +13,8 @@ from typing import Any
 
 import pytest
 
-from tests.support.kernel_sync import why_not
-from tests.wal.support import HandLoop
+from tests.support.kernel_sync import unavailable_reason
+from tests.wal.support import ManualLoop
 from wal import aio
 from wal.aio import BLOCK_BYTES, SystemCalls, supports_async_direct_io
 from wal.disk import OsDisk
@@ -29,7 +29,7 @@ class _Bench:
     """A real disk with zero-filled files."""
 
     def __init__(self, directory: Path) -> None:
-        self.loop = HandLoop()
+        self.loop = ManualLoop()
         self.disk = OsDisk(self.loop.call_soon_threadsafe, self.loop)
         self.lane = self.disk.lane("test")
         self.done: list[Any] = []
@@ -63,7 +63,7 @@ def bench(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[_Bench]:
     file = tmp_path / "any"
     file.touch()
     with file.open() as opened:
-        reason = why_not() or (
+        reason = unavailable_reason() or (
             "" if supports_async_direct_io(opened.fileno()) else "not on this disk"
         )
     if reason:

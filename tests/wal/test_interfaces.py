@@ -15,7 +15,7 @@ import pytest
 
 from raft.types import Seq
 from tests.support.memory_disk import MemoryDisk
-from tests.wal.support import DIRECTORY, METADATA, HandLoop, entries, mark, state
+from tests.wal.support import DIRECTORY, METADATA, ManualLoop, entries, mark, state
 from wal.disk import OsDisk
 from wal.errors import DiskError, LockedError, WalError
 from wal.interfaces import Disk
@@ -25,14 +25,14 @@ from wal.wal import Wal
 
 
 @pytest.fixture
-def loop() -> Iterator[HandLoop]:
-    loop = HandLoop()
+def loop() -> Iterator[ManualLoop]:
+    loop = ManualLoop()
     yield loop
     loop.close()
 
 
 @pytest.fixture(params=["memory", "os"])
-def disk(request: pytest.FixtureRequest, loop: HandLoop) -> Disk:
+def disk(request: pytest.FixtureRequest, loop: ManualLoop) -> Disk:
     return MemoryDisk() if request.param == "memory" else OsDisk(loop.call_soon_threadsafe)
 
 
@@ -136,7 +136,7 @@ def test_directory_lock_is_exclusive(disk: Disk, directory: str) -> None:
 # --------------------------------------------------------------------------------- real lanes
 
 
-def test_a_lane_runs_jobs_in_order_off_the_loop_and_reports_on_it(loop: HandLoop) -> None:
+def test_a_lane_runs_jobs_in_order_off_the_loop_and_reports_on_it(loop: ManualLoop) -> None:
     lane = OsDisk(loop.call_soon_threadsafe).lane("test")
     results: list[object] = []
     threads: set[str] = set()
@@ -191,7 +191,7 @@ def test_short_write_is_completed(
 
 
 class _RealNode:
-    def __init__(self, directory: str, loop: HandLoop, readers: HandLoop | None = None) -> None:
+    def __init__(self, directory: str, loop: ManualLoop, readers: ManualLoop | None = None) -> None:
         self.loop = loop
         self.persisted: list[int] = []
         self.failures: list[Exception] = []
@@ -213,7 +213,7 @@ class _RealNode:
 
 
 @pytest.mark.parametrize("way", ["thread", "kernel"])
-def test_a_log_on_a_real_disk(directory: str, loop: HandLoop, way: str) -> None:
+def test_a_log_on_a_real_disk(directory: str, loop: ManualLoop, way: str) -> None:
     readers = loop if way == "kernel" else None
     node = _RealNode(directory, loop, readers)
     for seq in range(1, 301):
@@ -239,7 +239,7 @@ def test_a_log_on_a_real_disk(directory: str, loop: HandLoop, way: str) -> None:
 
 
 def test_failed_sync_on_a_real_disk_stops_the_log(
-    directory: str, loop: HandLoop, monkeypatch: pytest.MonkeyPatch
+    directory: str, loop: ManualLoop, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     node = _RealNode(directory, loop)
 
@@ -254,7 +254,7 @@ def test_failed_sync_on_a_real_disk_stops_the_log(
     assert len(node.failures) == 1
 
 
-def test_a_snapshot_on_a_real_disk(directory: str, loop: HandLoop) -> None:
+def test_a_snapshot_on_a_real_disk(directory: str, loop: ManualLoop) -> None:
     disk = OsDisk(loop.call_soon_threadsafe)
     writer = SnapshotWriter(disk, directory, mark(4))
     writer.append(b"chunk")

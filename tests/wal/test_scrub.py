@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from raft.types import Seq
 from tests.support.memory_disk import MemoryDisk
 from tests.wal.support import DIRECTORY, Node, entries, mark, segments, state
-from tests.wal.test_below_the_tail import Story, allow_gaps, over_segments, reopen
+from tests.wal.test_below_the_tail import WriteSequence, allow_gaps, over_segments, reopen
 from wal.errors import CorruptError
 from wal.options import WalOptions
 from wal.scrub import CHUNK_BYTES, Written, scrub_segment, scrub_snapshot
@@ -61,8 +61,8 @@ def test_in_flight_write_is_not_scrubbed() -> None:
 @settings(max_examples=2 * settings().max_examples)
 @given(st.integers(0, 2**32), st.integers(1, 60), st.integers(0, 2**32))
 def test_any_corrupt_byte_is_detected(seed: int, steps: int, damage: int) -> None:
-    story = Story(seed, steps)
-    node = story.node
+    writes = WriteSequence(seed, steps)
+    node = writes.node
     node.disk.run_pending()
     assert scrub(node) > 0
     rng = Random(damage)

@@ -24,7 +24,7 @@ from tests.chaos.journal import read
 from tests.chaos.members import World, hold
 from tests.chaos.nemesis import Fault, run_nemesis
 from tests.chaos.recording import RemoteClients, Watcher, everything
-from tests.chaos.relay import FAIR, Relay, Weather, between
+from tests.chaos.relay import HEALTHY, NetworkConditions, Relay, between
 from tests.chaos.report import say
 from tests.e2e.processes import Program, start_all, wait_for
 
@@ -50,9 +50,9 @@ def _outages(world: World, rng: random.Random) -> list[Fault]:
         world.learn_names()
         victim = [rng.choice(world.members).name]
         paths = between(world.names, victim) + between(victim, world.names)
-        world.wires.order(Relay.set, paths, Weather(blocked=True))
+        world.wires.order(Relay.set, paths, NetworkConditions(blocked=True))
         hold(rng, *OUTAGE_SECONDS)
-        world.wires.order(Relay.set, paths, FAIR)
+        world.wires.order(Relay.set, paths, HEALTHY)
         yield
 
     @contextlib.contextmanager

@@ -192,11 +192,11 @@ def check_once(programs: Evidence, truth: Truth) -> None:
     """Check that completed run-once work never restarts, and that only one program claims it."""
     for name, calls in programs.by_key("once").items():
         done = [call for call in calls if call.outcome == "done"]
-        doers = [call for call in done if call.result]
+        executions = [call for call in done if call.result]
         if done and "done" not in truth.values[name]:
             raise _call_violation(done[0], "but there is no completion record")
-        if len(doers) > 1:
-            raise _call_violation(doers[1], f"but {doers[0].name} had done it")
+        if len(executions) > 1:
+            raise _call_violation(executions[1], f"but {executions[0].name} had done it")
         done_at = min((call.ended for call in done), default=inf)
         for call in calls:
             if call.held and call.held[0] > done_at:

@@ -39,18 +39,18 @@ def _(lost: Original, lease: BaseLease) -> bool:
 
 
 @mutant("linearizability", BaseMirror._apply)
-def deaf_mirror(apply: Original, mirror: Any, changes: list[Any]) -> None:
+def stalled_mirror(apply: Original, mirror: Any, changes: list[Any]) -> None:
     """Keep deleted keys in a mirror."""
     apply(mirror, [change for change in changes if change.item] or changes)
 
 
 @mutant("liveness", SharedStream._check)
-async def trusting_mirror(check: Original, stream: SharedStream, rest: Any) -> None:
+async def unverified_mirror(check: Original, stream: SharedStream, rest: Any) -> None:
     """Neither probe the member nor require a leader, so that a stream stays in a minority."""
     del check, stream, rest
 
 
-@trusting_mirror.also(Websocket.__init__)
+@unverified_mirror.also(Websocket.__init__)
 def _(init: Original, websocket: Websocket, *arguments: Any) -> None:
     init(websocket, *arguments)
     websocket.opening = websocket.opening.replace(b"Hasleader: true", b"Hasleader: false")
@@ -58,6 +58,6 @@ def _(init: Original, websocket: Websocket, *arguments: Any) -> None:
 
 FAULTS: Final = {
     fault.name: fault
-    for fault in (late_watch, repeated_writes, endless_locks, deaf_mirror, trusting_mirror)
+    for fault in (late_watch, repeated_writes, endless_locks, stalled_mirror, unverified_mirror)
 }
 """Keyed by the value of ``--planted``."""

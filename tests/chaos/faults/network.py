@@ -9,9 +9,9 @@ from typing import Final
 
 from tests.chaos import sandbox
 from tests.chaos.members import ChaosMember, World, hold
-from tests.chaos.relay import FAIR, Direction, Relay, Weather, between
+from tests.chaos.relay import HEALTHY, Direction, NetworkConditions, Relay, between
 
-BLOCKED: Final = Weather(blocked=True)
+BLOCKED: Final = NetworkConditions(blocked=True)
 BAD_SECONDS: Final = (1.0, 8.0)
 NO_QUORUM_SECONDS: Final = (2.0, 12.0)
 RESEND_SECONDS: Final = (0.2, 0.6)
@@ -25,7 +25,7 @@ def _degrade(
     world: World,
     rng: random.Random,
     paths: Sequence[Direction],
-    weather: Weather = BLOCKED,
+    conditions: NetworkConditions = BLOCKED,
     seconds: tuple[float, float] = BAD_SECONDS,
 ) -> bool:
     """Degrade some directions for a while.
@@ -34,15 +34,15 @@ def _degrade(
     """
     world.learn_names()
     order = world.wires.order
-    order(Relay.set, [*paths], weather)
+    order(Relay.set, [*paths], conditions)
     try:
         hold(rng, *seconds)
         felt = order(Relay.felt, [*paths])
-        if weather.blocked and rng.random() < 0.5:
+        if conditions.blocked and rng.random() < 0.5:
             order(Relay.cut, [*paths])
         return felt > 0
     finally:
-        order(Relay.set, [*paths], FAIR)
+        order(Relay.set, [*paths], HEALTHY)
 
 
 def _around(world: World, victims: Sequence[ChaosMember]) -> list[Direction]:
@@ -85,15 +85,17 @@ def block_one_way(world: World, rng: random.Random, one: ChaosMember, other: Cha
 
 def lose_packets(world: World, rng: random.Random, *victims: ChaosMember) -> bool:
     """Simulate retransmissions and the resulting head-of-line blocking."""
-    weather = Weather(delay_seconds=RESEND_SECONDS, late=rng.choice((0.02, 0.1, 0.3)))
-    return _degrade(world, rng, _around(world, victims), weather)
+    conditions = NetworkConditions(delay_seconds=RESEND_SECONDS, late=rng.choice((0.02, 0.1, 0.3)))
+    return _degrade(world, rng, _around(world, victims), conditions)
 
 
 def slow_down(world: World, rng: random.Random, *victims: ChaosMember) -> bool:
     """Add latency or limit bandwidth."""
     delay_seconds = rng.choice(DELAYS_SECONDS)
-    weather = Weather(delay_seconds=delay_seconds, bytes_per_second=rng.choice((0.0, 1e5, 1e6)))
-    return _degrade(world, rng, _around(world, victims), weather)
+    conditions = NetworkConditions(
+        delay_seconds=delay_seconds, bytes_per_second=rng.choice((0.0, 1e5, 1e6))
+    )
+    return _degrade(world, rng, _around(world, victims), conditions)
 
 
 def break_connections(world: World, rng: random.Random) -> bool:

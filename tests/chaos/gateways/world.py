@@ -23,7 +23,7 @@ from tests.chaos.gateways.freshness import BOUND_SECONDS, QUORUM, is_stale
 from tests.chaos.gateways.outcomes import BACKENDS, Outage
 from tests.chaos.members import hold
 from tests.chaos.nemesis import Fault
-from tests.chaos.relay import FAIR, Relay, Weather, between
+from tests.chaos.relay import HEALTHY, NetworkConditions, Relay, between
 from tests.e2e.cluster import HOST, free_ports
 from tests.e2e.commands import KVSTORE
 from tests.e2e.processes import Member, Program, start_all, wait_for
@@ -247,6 +247,6 @@ class World:
 
     def _isolate(self, names: Sequence[str]) -> None:
         paths = between(names, self.stores.names) + between(self.stores.names, names)
-        self.stores.wires.order(Relay.set, paths, Weather(blocked=True))
+        self.stores.wires.order(Relay.set, paths, NetworkConditions(blocked=True))
         hold(self._rng, STORE_FAULT_SECONDS, STORE_FAULT_SECONDS)
-        self.stores.wires.order(Relay.set, paths, FAIR)
+        self.stores.wires.order(Relay.set, paths, HEALTHY)

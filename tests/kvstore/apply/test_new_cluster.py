@@ -44,7 +44,7 @@ def kept(machine: StateMachine) -> tuple:
     )
 
 
-def furnished(bodies: list, *, swept: bool = False) -> Rig:
+def populated_rig(bodies: list, *, swept: bool = False) -> Rig:
     rig = Rig()
     for body in [*user("ann", (BOTH, b"a", b"b")), *bodies]:
         rig.run(body)
@@ -56,7 +56,7 @@ def furnished(bodies: list, *, swept: bool = False) -> Rig:
 @given(commands, commands, st.booleans())
 def test_everything_but_membership_is_preserved(bodies, after, swept):
     with small_blocks():
-        rig = furnished(bodies, swept=swept)
+        rig = populated_rig(bodies, swept=swept)
         before = kept(rig.machine)
         loaded = rig.reload(captured(rig.machine))
         convert_to_new_cluster(loaded.machine, NEW, LOG_IDS)
@@ -75,7 +75,7 @@ def test_everything_but_membership_is_preserved(bodies, after, swept):
 @given(commands, commands, st.integers(1, 1 << 40), st.booleans())
 def test_bumping_the_revision_compacts_earlier_ones(bodies, after, bump, swept):
     with small_blocks():
-        rig = furnished(bodies, swept=swept)
+        rig = populated_rig(bodies, swept=swept)
         store = rig.machine.store
         last = store.revision
         newest = everything_at(store, last)
@@ -95,7 +95,7 @@ def test_bumping_the_revision_compacts_earlier_ones(bodies, after, bump, swept):
 
 
 def test_old_members_alarms_and_dedup_records_are_dropped():
-    rig = furnished([AlarmRequest(AlarmAction.ACTIVATE, 7, AlarmType.NOSPACE)])
+    rig = populated_rig([AlarmRequest(AlarmAction.ACTIVATE, 7, AlarmType.NOSPACE)])
     assert list(rig.machine.alarms) == [AlarmMember(7, AlarmType.NOSPACE)]
     assert rig.ask(PutRequest(b"a")) == ErrorKind.NO_SPACE.error()
     convert_to_new_cluster(rig.machine, NEW, LOG_IDS)
@@ -112,7 +112,7 @@ def test_empty_state_starts_at_index_one():
 
 
 def test_revision_overflow_is_rejected_without_changes():
-    rig = furnished([])
+    rig = populated_rig([])
     last = rig.machine.store.revision
     with pytest.raises(StateError, match="cannot bump"):
         convert_to_new_cluster(rig.machine, NEW, LOG_IDS, bump_revision=REVISION_MAX)

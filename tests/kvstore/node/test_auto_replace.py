@@ -23,7 +23,7 @@ from tests.support.losses import (
     damage_tail,
     lose,
     lose_directory,
-    wait_whole,
+    wait_recovered,
 )
 from tests.support.memory_disk import MemoryDisk
 from tests.support.operator import HEALTHY_SECONDS, Disturbance
@@ -39,7 +39,7 @@ async def lose_and_be_replaced(cluster: Cluster, loss: Loss) -> Host:
     async with writers(cluster, 2) as crew:
         await asyncio.sleep(2.0)
         manager = await lose(victim, loss)
-        await wait_whole(cluster)
+        await wait_recovered(cluster)
     assert manager.lives == 1
     assert manager.ids == [old_id, victim.member_id]
     await check_replaced(cluster, victim, old_id, manager, crew)
@@ -63,7 +63,7 @@ async def test_diverged_member_is_replaced(cluster: Cluster) -> None:
     victim.machine._put(PutRequest(b"planted", b"unlogged"))
     async with writers(cluster, 2) as crew:
         await cluster.wait(lambda: manager.ends, REPLACED_SECONDS_MAX)
-        await wait_whole(cluster)
+        await wait_recovered(cluster)
     assert manager.lives == 1
     (end,) = manager.ends
     assert isinstance(end, DivergedError)
@@ -116,7 +116,7 @@ async def be_replaced_though(
         manager = await lose(victim, loss)
         progress = Progress(cluster, victim)
         stages = await disturb_each_stage(progress, new_disturbance(victim, manager))
-        await wait_whole(cluster)
+        await wait_recovered(cluster)
     await check_replaced(cluster, victim, old_id, manager, crew)
     return stages
 
@@ -172,11 +172,11 @@ async def test_repeated_replacement_deletes_the_oldest_archive(cluster: Cluster)
     for times in range(1, 5):
         old_id = victim.member_id
         manager = await lose(victim, damage_tail)
-        await wait_whole(cluster)
+        await wait_recovered(cluster)
         assert victim.member_id != old_id
         await manager.end()
         await victim.start()
-        await wait_whole(cluster)
+        await wait_recovered(cluster)
         newest = [f"member.damaged-{n}" for n in range(max(1, times - 1), times + 1)]
         assert archived_directories(victim) == newest
     assert len(cluster[0].machine.roster.removed) == 4
@@ -201,7 +201,7 @@ async def test_member_lost_again_before_promotion_is_replaced_again(
         leader = await cluster.wait_leader()
         assert list(leader.machine.roster.successors) == [victim.member_id]
         assert [replacing(host) for host in cluster.hosts] == [1, 1, 1]
-    await wait_whole(cluster)
+    await wait_recovered(cluster)
     assert [replacing(host) for host in cluster.hosts] == [0, 0, 0]
     await manager.end()
     await victim.start()
@@ -234,7 +234,7 @@ async def test_member_that_started_empty_and_alone_is_replaced(
     assert victim.node.peer_handler.is_blank()
     for host in (other, leader):
         await host.start()
-    await wait_whole(cluster)
+    await wait_recovered(cluster)
     assert victim.member_id != old_id
     assert any(isinstance(end, RemovedError) for end in manager.ends)
     await manager.end()

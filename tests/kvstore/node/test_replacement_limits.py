@@ -27,12 +27,12 @@ from tests.support.losses import (
     archived_directories,
     check_replaced,
     damage_tail,
-    is_whole,
+    is_recovered,
     lose,
     lose_directory,
     lose_log,
     voters,
-    wait_whole,
+    wait_recovered,
 )
 from tests.support.operator import HEALTHY_SECONDS
 from tests.support.scenario import scenario
@@ -59,7 +59,7 @@ async def test_two_lost_members_are_replaced_one_at_a_time(cluster: Cluster) -> 
                 most = max(most, sum(row.isLearner for row in listed))
                 assert len(listed) == 5
                 assert len(voters(host)) >= 4
-            return is_whole(cluster, 5)
+            return is_recovered(cluster, 5)
 
         await cluster.wait(replaced, REPLACED_SECONDS_MAX)
     assert most == 1
@@ -83,7 +83,7 @@ async def test_second_replacement_waits_for_the_first_promotion(
         reconfig_check = leader.node.reconfig_check
         with pytest.raises(KvError, match=f"until member {one.member_id:x} .* is promoted"):
             reconfig_check.admit(ChangeRequest(MembershipAction.REPLACE, other.known_id, []))
-    await wait_whole(cluster, 5)
+    await wait_recovered(cluster, 5)
     for manager, host in ((first, one), (second, other)):
         await manager.end()
         await host.start()
@@ -113,7 +113,7 @@ async def test_member_with_an_archive_never_creates_a_cluster(
         assert not victim.up
         for host in (leader, other):
             await host.start()
-    await wait_whole(cluster)
+    await wait_recovered(cluster)
     assert archived_directories(victim) == ["member.damaged-1"]
     await manager.end()
     await victim.start()
@@ -129,7 +129,7 @@ async def test_unstarted_learner_does_not_delay_a_replacement(cluster: Cluster) 
         "member_add", t.MemberAddRequest(["http://never:2380"], isLearner=True)
     )
     manager = await lose(victim, lose_directory)
-    await cluster.wait(lambda: is_whole(cluster, 3), REPLACED_SECONDS_MAX)
+    await cluster.wait(lambda: is_recovered(cluster, 3), REPLACED_SECONDS_MAX)
     assert victim.member_id != old_id
     assert [row.ID for row in leader.machine.roster.listed() if row.isLearner] == [added.member.ID]
     await manager.end()
@@ -150,7 +150,7 @@ async def test_lost_member_waits_for_a_quorum(cluster: Cluster) -> None:
         assert len(voters(left)) == 3
         assert not left.machine.roster.removed
         await other.start()
-        await wait_whole(cluster)
+        await wait_recovered(cluster)
     await check_kept(cluster, crew)
     await manager.end()
     await victim.start()
@@ -172,7 +172,7 @@ async def test_replacement_waits_for_new_links_to_age(cluster: Cluster) -> None:
     await cluster.wait(lambda: any(host.machine.roster.removed for host in cluster.up))
     assert cluster.loop.now - began >= 5.0
     await other.start()
-    await wait_whole(cluster, 5)
+    await wait_recovered(cluster, 5)
     assert leader.machine.roster.listed() == one.machine.roster.listed()
     await manager.end()
     await victim.start()
@@ -265,7 +265,7 @@ async def test_member_waits_for_an_operator_if_peers_lack_the_flag(cluster: Clus
     await asyncio.sleep(30.0)
     assert victim.node.view.is_learner, "an operator's learner is promoted by the operator"
     await leader.call("member_promote", t.MemberPromoteRequest(victim.member_id))
-    await wait_whole(cluster)
+    await wait_recovered(cluster)
     await manager.end()
     await victim.start()
 
@@ -430,6 +430,6 @@ async def test_another_members_corrupt_directory_is_left_unchanged(cluster: Clus
     victim.disk, other.disk = other.disk, victim.disk
     await victim.start()
     manager = ServiceManager(other)
-    await wait_whole(cluster)
+    await wait_recovered(cluster)
     await manager.end()
     await other.start()

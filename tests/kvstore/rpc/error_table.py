@@ -107,7 +107,7 @@ ROWS = [
 ]
 TABLE = {row.name: row for row in ROWS}
 
-EXCUSED = {
+UNTRIGGERED = {
     "MEMBER_EXIST": "IDs derive from URLs and time, and duplicate URLs are rejected first",
     "CLUSTER_ID_MISMATCH": "members tell each other, not clients",
     "NOT_CAPABLE": "no call needs a command that a former version does not know",
@@ -126,7 +126,7 @@ EXCUSED = {
 Way = list[tuple[str, JsonObject]]
 """A sequence of calls, the last of which fails."""
 
-BROUGHT: set[str] = set()
+TRIGGERED: set[str] = set()
 """The errors that have a dedicated test."""
 
 Test = TypeVar("Test", bound=Callable[..., None])
@@ -134,7 +134,7 @@ Test = TypeVar("Test", bound=Callable[..., None])
 
 def triggers(*names: str) -> Callable[[Test], Test]:
     """Declare the errors that a test triggers."""
-    BROUGHT.update(names)
+    TRIGGERED.update(names)
     return lambda test: test
 
 

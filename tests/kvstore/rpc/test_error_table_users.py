@@ -6,9 +6,9 @@ import pytest
 
 from tests.kvstore.rpc import test_error_table
 from tests.kvstore.rpc.error_table import (
-    BROUGHT,
-    EXCUSED,
     TABLE,
+    TRIGGERED,
+    UNTRIGGERED,
     Way,
     check,
     on_cluster,
@@ -120,5 +120,5 @@ def test_learner_rejects_writes():
 
 def test_every_error_is_either_triggered_or_exempt():
     assert test_error_table.WAYS
-    assert BROUGHT | EXCUSED.keys() == TABLE.keys()
-    assert BROUGHT & EXCUSED.keys() == set()
+    assert TRIGGERED | UNTRIGGERED.keys() == TABLE.keys()
+    assert TRIGGERED & UNTRIGGERED.keys() == set()

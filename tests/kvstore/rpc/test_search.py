@@ -140,7 +140,7 @@ async def test_search_held_open_by_a_slow_client_times_out(cluster: Cluster) -> 
     for number in range(600):
         await host.put(b"%d" % number, b"v")
 
-    async def dawdle() -> None:
+    async def read_slowly() -> None:
         async with aclosing(
             host.service.search(t.SearchRequest(b"v"), ANONYMOUS_CALLER)
         ) as responses:
@@ -155,7 +155,7 @@ async def test_search_held_open_by_a_slow_client_times_out(cluster: Cluster) -> 
     # Each slice ends at its first budget check.
     budgets = patch.object(RoundRobin, "new_budget", lambda _: CountedBudget(1))
     with budgets, pytest.raises(KvError, match="longer than 60 s"):
-        await host.process.spawn(dawdle())
+        await host.process.spawn(read_slowly())
     assert not host.machine.store.is_pinned
 
 

@@ -54,7 +54,7 @@ async def disk_fails(world: World, fault: Fault, rng: random.Random) -> None:
     """Fail the next write or sync. The member must exit, and is then restarted."""
     host = world.victim(fault)
     kind = rng.choice(("sync", "write"))
-    async with world.machines.excuse(host):
+    async with world.machines.allow_exit(host):
         host.disk.failures[kind] = OSError(errno.EIO, f"injected {kind} failure")
         await asyncio.sleep(fault.amount * WAIT_SECONDS_MAX)
         host.disk.failures.pop(kind, None)
@@ -63,7 +63,7 @@ async def disk_fails(world: World, fault: Fault, rng: random.Random) -> None:
 async def disk_full(world: World, fault: Fault, rng: random.Random) -> None:
     """Fill a disk completely or nearly, and grow the log until its member notices."""
     host = world.victim(fault)
-    async with world.machines.excuse(host):
+    async with world.machines.allow_exit(host):
         host.disk.capacity_bytes = host.disk.used_bytes() + int(fault.amount * ROOM_BYTES_MAX)
         for _ in range(PADDINGS_MAX):
             if not host.up or host.node.wal.disk_full:

@@ -39,7 +39,7 @@ SPREAD_SECONDS_MAX = 0.05
 
 
 @immediate
-def leaders_taken_away(world: World, fault: Fault, rng: random.Random) -> Steps:
+def leaders_disabled(world: World, fault: Fault, rng: random.Random) -> Steps:
     """Disable each leader soon after its election, and restore it later.
 
     A partly isolated leader leaves entries on a minority, which the next leader may keep or
@@ -235,7 +235,7 @@ WAKES_SECONDS_MAX = 0.05
 DEAF_SECONDS = 0.3
 
 
-async def expiry_held_up(world: World, _fault: Fault, rng: random.Random) -> None:
+async def expiry_delayed(world: World, _fault: Fault, rng: random.Random) -> None:
     """Isolate the leader as it proposes an expiry, until the next leader has renewed the lease."""
     leader, key, lease = await _grant(world, rng)
     if leader is None or not lease:

@@ -7,7 +7,7 @@ import random
 from typing import TYPE_CHECKING
 
 from tests.sim.faults.common import Pair, around, cut, members
-from tests.support.memory_network import Weather
+from tests.support.memory_network import FrameFaults
 
 if TYPE_CHECKING:
     from tests.sim.schedule import Fault
@@ -82,7 +82,7 @@ async def slow_links(world: World, fault: Fault, rng: random.Random) -> None:
         wire.slow(one, other, 0.0)
 
 
-async def bad_weather(world: World, fault: Fault, rng: random.Random) -> None:
+async def unreliable_links(world: World, fault: Fault, rng: random.Random) -> None:
     """Drop, duplicate, delay and reorder individual frames on all links.
 
     A live TCP connection never does this, but Raft must tolerate it, and broken links have similar
@@ -90,11 +90,11 @@ async def bad_weather(world: World, fault: Fault, rng: random.Random) -> None:
     """
     wire = world.cluster.wire
     lost, repeated, overtaken = (rng.random() * SHARE_MAX for _ in range(3))
-    sky = Weather(rng, lost, repeated, overtaken, rng.random() * LATE_SECONDS_MAX)
-    wire.weather.update(dict.fromkeys(_pairs(world), sky))
+    faults = FrameFaults(rng, lost, repeated, overtaken, rng.random() * LATE_SECONDS_MAX)
+    wire.frame_faults.update(dict.fromkeys(_pairs(world), faults))
     await asyncio.sleep(fault.amount * PARTITION_SECONDS_MAX)
-    for pair in [pair for pair, above in wire.weather.items() if above is sky]:
-        del wire.weather[pair]
+    for pair in [pair for pair, current in wire.frame_faults.items() if current is faults]:
+        del wire.frame_faults[pair]
 
 
 async def links_reset(world: World, fault: Fault, rng: random.Random) -> None:

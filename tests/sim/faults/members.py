@@ -95,7 +95,7 @@ async def _propose(leader: Host, hosts: list[Host], rng: random.Random) -> None:
     process, node = leader.process, leader.node
     assert process is not None, "it leads"
 
-    async def let_in(host: Host, *, first: bool) -> None:
+    async def propose_add(host: Host, *, first: bool) -> None:
         # A member list is identified by the index of its entry. The second change follows the
         # first, which is the last pending proposal.
         follows = node.driver.raft.last_index + len(node.proposals._unsent)
@@ -105,7 +105,9 @@ async def _propose(leader: Host, hosts: list[Host], rng: random.Random) -> None:
         change = MembershipChange(based_on, MembershipAction.ADD, own, urls)
         await node.internal_proposals.propose(Kind.MEMBERSHIP, change)
 
-    proposals = [process.finish(let_in(host, first=place == 0)) for place, host in enumerate(hosts)]
+    proposals = [
+        process.finish(propose_add(host, first=place == 0)) for place, host in enumerate(hosts)
+    ]
     for result in await asyncio.gather(*proposals, return_exceptions=True):
         if isinstance(result, BaseException) and not isinstance(result, ProcessKilledError):
             raise result

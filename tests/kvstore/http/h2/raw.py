@@ -50,7 +50,7 @@ def frames_of(raw):
     return found
 
 
-class Heard(Stream):
+class RecordingStream(Stream):
     """A stream that records its callbacks and consumes its data."""
 
     __slots__ = ("data", "gone", "head", "last", "room", "sent")
@@ -94,7 +94,7 @@ class Wire:
             assert self.take() == [(SETTINGS, 1, 0, b"")]
 
     def _open(self, connection, stream_id, head):
-        self.heard[stream_id] = Heard(connection, stream_id, head)
+        self.heard[stream_id] = RecordingStream(connection, stream_id, head)
         return self.heard[stream_id]
 
     def say(self, raw):

@@ -86,7 +86,7 @@ def all_kept(host: Host) -> tuple[Any, ...]:
 def test_restored_cluster_has_all_state_and_accepts_writes(token: str, seed: int) -> None:
     """With the same token, the members keep their old IDs but have new logs."""
 
-    async def story(cluster: Cluster) -> None:
+    async def body(cluster: Cluster) -> None:
         await populate(cluster)
         before, revision = all_kept(cluster[0]), cluster[0].machine.store.revision
         old = cluster[0].node.cluster_id
@@ -120,7 +120,7 @@ def test_restored_cluster_has_all_state_and_accepts_writes(token: str, seed: int
         assert {host.machine.store.revision for host in cluster.hosts} == {revision + 1}
         assert not any(host.machine.lessor.exists(LEASE) for host in cluster.hosts)
 
-    run_scenario(story, seed)
+    run_scenario(body, seed)
 
 
 @scenario(1, 2)

@@ -171,7 +171,7 @@ async def test_second_full_member_raises_the_alarm_until_one_has_space(cluster: 
 
 @pytest.mark.parametrize("victim", ["leader", "follower", "follower's disk"])
 def test_full_member_returns_while_a_second_member_is_down(victim: str) -> None:
-    async def story(cluster: Cluster) -> None:
+    async def body(cluster: Cluster) -> None:
         leader, full, other = await step_out(cluster)
         await write(leader, 3)
         down, survivor = (leader, other) if victim == "leader" else (other, leader)
@@ -192,7 +192,7 @@ def test_full_member_returns_while_a_second_member_is_down(victim: str) -> None:
         await write(survivor)
         await recover(cluster, full)
 
-    run_scenario(story, 1)
+    run_scenario(body, 1)
 
 
 @scenario(1, 2)

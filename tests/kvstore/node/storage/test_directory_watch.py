@@ -39,7 +39,7 @@ LOSSES: dict[str, Callable[[Host], None]] = {
 
 @pytest.mark.parametrize("loss", LOSSES)
 def test_member_stops_when_an_open_segment_is_gone(loss: str) -> None:
-    async def story(cluster: Cluster) -> None:
+    async def body(cluster: Cluster) -> None:
         host = await cluster.wait_leader()
         await host.put(b"k", b"v")
         host.failure_expected = True
@@ -54,12 +54,12 @@ def test_member_stops_when_an_open_segment_is_gone(loss: str) -> None:
             await host.start()
             await cluster.wait_equal()
 
-    run_scenario(story, 1)
+    run_scenario(body, 1)
 
 
 @pytest.mark.parametrize("loss", ["snapshots", "sealed segment"])
 def test_other_missing_files_are_rewritten_from_memory(loss: str) -> None:
-    async def story(cluster: Cluster) -> None:
+    async def body(cluster: Cluster) -> None:
         host = cluster[0]
         for number in range(140):
             await host.put(b"k%03d" % number, VALUE)
@@ -76,4 +76,4 @@ def test_other_missing_files_are_rewritten_from_memory(loss: str) -> None:
         await cluster.start()
         assert (await host.range(b"k", b"l")).count == 140
 
-    run_scenario(story, 1, size=1, snapshot_count=50)
+    run_scenario(body, 1, size=1, snapshot_count=50)

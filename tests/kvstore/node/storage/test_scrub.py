@@ -38,7 +38,7 @@ async def check_restart(cluster: Cluster, host: Host) -> None:
 @pytest.mark.parametrize(("place", "size"), [(0, 1), (1, 3), (-1, 3)])
 def test_corrupt_segment_is_rewritten(size: int, place: int) -> None:
     @scenario(size=size, snapshot_count=100_000)
-    async def story(cluster: Cluster) -> None:
+    async def body(cluster: Cluster) -> None:
         leader = await cluster.wait_leader()
         await put_many(leader, 0, 300)
         victim = cluster.rng.choice(cluster.hosts)
@@ -51,13 +51,13 @@ def test_corrupt_segment_is_rewritten(size: int, place: int) -> None:
         await put_many(leader, 300, 310)
         await check_restart(cluster, victim)
 
-    story(1)
+    body(1)
 
 
 @pytest.mark.parametrize(("place", "size"), [(0, 1), (1, 3)])
 def test_corrupt_snapshot_is_retaken(size: int, place: int) -> None:
     @scenario(size=size, snapshot_count=40, snapshot_catchup_entries=10)
-    async def story(cluster: Cluster) -> None:
+    async def body(cluster: Cluster) -> None:
         leader = await cluster.wait_leader()
         for first in (0, 60, 120):
             await put_many(leader, first, first + 60)
@@ -75,7 +75,7 @@ def test_corrupt_snapshot_is_retaken(size: int, place: int) -> None:
         assert len(snapshots(victim)) == 2
         await check_restart(cluster, victim)
 
-    story(1)
+    body(1)
 
 
 @scenario(1, 2, 3, 4, snapshot_count=40, snapshot_catchup_entries=10)
