@@ -14,7 +14,7 @@ import pytest
 
 from tests.e2e.commands import KVSTORE, START_SECONDS, STOP_SECONDS
 from tests.e2e.processes import environment
-from tests.e2e.test_etcds_files import isolate_network
+from tests.e2e.test_etcd_config_files import isolate_network
 
 UNITS = sorted((Path(__file__).resolve().parent.parent / "deploy/systemd").glob("*.service"))
 UNIT = next(unit for unit in UNITS if unit.name == "kvstore.service")

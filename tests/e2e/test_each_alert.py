@@ -32,7 +32,7 @@ from tests.support.certificates import Authority
 pytestmark = [pytest.mark.e2e, pytest.mark.long, needs_prometheus]
 
 ROOT: Final = Path(__file__).resolve().parents[2]
-MISTAKEN: Final = ROOT / "tests" / "e2e" / "mistaken"
+FAULTY_MEMBER: Final = ROOT / "tests" / "e2e" / "faulty_member"
 TAMPERED: Final = ROOT / "tests" / "chaos" / "tampered"
 SECONDS: Final = 60.0
 
@@ -251,7 +251,7 @@ def test_alerts_on_buggy_member_with_different_version(
 ) -> None:
     cluster = new_cluster(
         flags=["--corrupt-check-time=1s"],
-        trace=lambda name: _hook_prefix(MISTAKEN) if name == "node3" else [],
+        trace=lambda name: _hook_prefix(FAULTY_MEMBER) if name == "node3" else [],
     )
     prometheus = new_prometheus(cluster, "20s")
     with cluster.members[2].client() as client:

@@ -7,7 +7,7 @@ from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.rpc.context import CallContext
 from kvstore.util.time_slicing import CountedBudget
 from tests.kvstore.rpc.keyring import READ, READWRITE, add_user, enable, log_in, password_of
-from tests.kvstore.rpc.waiting import Observing, lock, settle
+from tests.kvstore.rpc.lock_clients import Observing, lock, settle
 from tests.support.cluster import Cluster
 from tests.support.host import Host
 from tests.support.scenario import scenario

@@ -9,7 +9,7 @@ import pytest
 from kvstore import types as t
 from kvstore.errors import Code, KvError
 from kvstore.rpc.context import CallContext
-from tests.kvstore.rpc.waiting import (
+from tests.kvstore.rpc.lock_clients import (
     LOG_HELD_SECONDS,
     Observing,
     campaign,

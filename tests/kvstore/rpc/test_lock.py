@@ -11,7 +11,7 @@ from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.rpc import lock_waiters
 from kvstore.rpc.context import CallContext
 from kvstore.types import CompactionRequest, LeaseRevokeRequest, UnlockRequest
-from tests.kvstore.rpc.waiting import (
+from tests.kvstore.rpc.lock_clients import (
     LOG_HELD_SECONDS,
     candidates,
     entered,

@@ -10,7 +10,7 @@ from kvstore.node.backup.quorum_recovery import Survivor, examine, newest, own_m
 from kvstore.node.backup.restore import restore_state
 from kvstore.node.storage import quarantine
 from tests.kvstore.node.backup.test_restore import all_kept
-from tests.kvstore.node.test_kept_state import populate
+from tests.kvstore.node.test_state_persistence import populate
 from tests.support.cluster import Cluster
 from tests.support.host import Host
 from tests.support.memory_disk import MemoryDisk, PowerCutError

@@ -12,7 +12,7 @@ from kvstore.errors import ConfigError, ErrorKind, KvError
 from kvstore.node.backup.restore import Restored, restore
 from kvstore.node.storage.bootstrap import RESTORING, layout
 from kvstore.types import AlarmType, LeaseRevokeRequest, WatchCreateRequest
-from tests.kvstore.node.test_kept_state import LEASE, policy_state, populate, propose
+from tests.kvstore.node.test_state_persistence import LEASE, policy_state, populate, propose
 from tests.support.cluster import Cluster
 from tests.support.host import Host
 from tests.support.losses import start_cut_off

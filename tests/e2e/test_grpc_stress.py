@@ -43,8 +43,8 @@ def test_h2load_with_thousands_of_streams(
     assert H2LOAD is not None
     member = calm_cluster.members[1]
     with member.client() as client:
-        client.put(b"torment/large", bytes(VALUE_BYTES))
-    body = framed(tmp_path / "body", RangeRequest(b"torment/large"))
+        client.put(b"stress/large", bytes(VALUE_BYTES))
+    body = framed(tmp_path / "body", RangeRequest(b"stress/large"))
     rejected = member.metrics()["kvstore_http2_broken_connections_total"]
     output = subprocess.run(
         [
@@ -73,7 +73,7 @@ async def test_canceled_calls_do_not_affect_others(calm_cluster: Cluster) -> Non
     responses: list[bytes] = []
 
     async def requests() -> AsyncIterator[bytes]:
-        create = WatchCreateRequest(key=b"torment/last")
+        create = WatchCreateRequest(key=b"stress/last")
         yield encode(WatchRequest(create_request=create))
         await asyncio.Event().wait()
 
@@ -86,14 +86,14 @@ async def test_canceled_calls_do_not_affect_others(calm_cluster: Cluster) -> Non
         listening = asyncio.create_task(listen())
         calls = []
         for number in range(CANCELLED):
-            calls.append(put(encode(PutRequest(b"torment/%d" % number, bytes(VALUE_BYTES)))))
+            calls.append(put(encode(PutRequest(b"stress/%d" % number, bytes(VALUE_BYTES)))))
             if number % 3 == 0:
                 await asyncio.sleep(0)
             calls[number // 2].cancel()
         for call in calls:
             call.cancel()
-        await put(encode(PutRequest(b"torment/last", b"there")))
-        while not any(b"torment/last" in response for response in responses):
+        await put(encode(PutRequest(b"stress/last", b"there")))
+        while not any(b"stress/last" in response for response in responses):
             assert not listening.done(), listening.exception()
             await asyncio.sleep(0.02)
         listening.cancel()
