@@ -81,7 +81,7 @@ def test_get_passes_its_options_on(fake, run):
     }  # fmt: skip
 
 
-def test_json_is_the_whole_answer(fake, run):
+def test_json_output_is_the_whole_response(fake, run):
     fake.responses["range"] = RangeResponse(ResponseHeader(1, 2, 3, 4), [B], False, 1)
     code, out, _ = run("get", "b", "-w", "json")
     assert code == 0
@@ -146,7 +146,7 @@ def test_watch_command_receives_the_revision_of_each_change(fake, run):
     assert (code, out.splitlines()[-2:]) == (0, [b"7", b"8"])
 
 
-def test_a_watch_says_that_it_waits_for_members_and_goes_on(fake, run, monkeypatch):
+def test_watch_reports_unreachable_members_and_resumes(fake, run, monkeypatch):
     monkeypatch.setattr(retry, "RETRY_SECONDS", 0)
     steps = iter(
         [
@@ -195,7 +195,7 @@ def test_lease_commands(fake, run, monkeypatch):
     assert "hexadecimal" in err
 
 
-def test_keep_alive_goes_on_until_the_lease_is_lost(fake, run, monkeypatch):
+def test_keep_alive_continues_until_the_lease_is_lost(fake, run, monkeypatch):
     fake.responses["lease_keep_alive"] = [
         LeaseKeepAliveResponse(ID=1, TTL=6),
         LeaseKeepAliveResponse(ID=1, TTL=6),
@@ -265,7 +265,7 @@ def test_member_list(fake, run):
     assert b"| 2b | unstarted | " in run("member", "list", "-w", "table")[1]
 
 
-def test_alarm_list_prints_one_a_line(fake, run):
+def test_alarm_list_prints_one_alarm_per_line(fake, run):
     raised = [AlarmMember(0x2A, AlarmType.NOSPACE), AlarmMember(8, AlarmType.CORRUPT)]
     fake.responses["alarm_list"] = AlarmResponse(alarms=[*raised, AlarmMember(9, 99)])
     assert run("alarm", "list") == (
@@ -322,7 +322,7 @@ def test_endpoints_that_are_none_are_wrong_usage(run):
         (UnreachableError(Code.UNAVAILABLE, "no endpoint"), 4, "error: no endpoint"),
     ],
 )
-def test_exit_codes_tell_refused_from_unknown_from_unreachable(fake, run, error, code, words):
+def test_exit_codes_distinguish_rejected_unknown_and_unreachable(fake, run, error, code, words):
     fake.responses["put"] = error
     found, out, err = run("put", "k", "v")
     assert (found, out) == (code, b"")
@@ -330,7 +330,7 @@ def test_exit_codes_tell_refused_from_unknown_from_unreachable(fake, run, error,
     assert [line for line in err.splitlines()[1:] if not line.startswith("hint: ")] == []
 
 
-def test_an_error_is_followed_by_what_to_do_next(fake, run):
+def test_error_is_followed_by_a_hint(fake, run):
     fake.responses["put"] = [ErrorKind.USER_EMPTY.error(), ErrorKind.KEY_NOT_FOUND.error()]
     _, _, err = run("put", "k", "v")
     assert err == (
@@ -370,7 +370,7 @@ def test_serve_help_names_every_setting_and_its_variable(run):
         assert variables(flag)[0] in text
 
 
-def test_serve_refuses_a_wrong_setting(run):
+def test_serve_rejects_an_invalid_setting(run):
     code, _, err = run("serve", "--heartbeat-interval=x")
     assert code == 2
     assert "--heartbeat-interval: must be an integer" in err
@@ -383,11 +383,11 @@ def test_serve_takes_the_flags_of_etcd_that_it_does_not_have(run, monkeypatch):
 
     seen = []
 
-    def note_and_refuse(flags, *_):
+    def record_and_reject(flags, *_):
         seen.append(flags)
         raise ConfigError("seen")
 
-    monkeypatch.setattr(serve, "load", note_and_refuse)
+    monkeypatch.setattr(serve, "load", record_and_reject)
     assert run("serve", "--enable-pprof", "--wal-dir=/w", "--experimental-memory-mlock=x")[0]
     assert seen.pop() == {"enable-pprof": "true", "wal-dir": "/w", "memory-mlock": "x"}
     assert run("serve", "--strict-reconfig-check", "--max-learners=2")[0]
@@ -398,7 +398,7 @@ def test_serve_takes_the_flags_of_etcd_that_it_does_not_have(run, monkeypatch):
     assert b"--enable-pprof" not in run("serve", "--help")[1]
 
 
-def test_serve_refuses_half_a_certificate_and_an_unknown_flag(run):
+def test_serve_rejects_an_incomplete_key_pair_and_an_unknown_flag(run):
     code, _, err = run("serve", "--client-cert-auth", "--cert-file", "a.pem")
     assert code == 2
     assert "--cert-file: requires --key-file" in err
@@ -424,21 +424,21 @@ def test_asking_gateways_imports_no_aiohttp():
     assert response.stdout == "False\n"
 
 
-def test_a_node_starts_without_what_few_nodes_need():
+def test_node_starts_without_importing_optional_modules():
     """Only nodes with TLS need the library that signs."""
     script = "import sys, kvstore.daemon; print({'cryptography'} & set(sys.modules))"
     response = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True)
     assert response.stdout == "set()\n", response.stderr
 
 
-def test_serve_refuses_to_run_without_its_asserts():
+def test_serve_requires_assertions():
     arguments = [sys.executable, "-O", "-m", "kvstore.cli", "serve"]
     response = subprocess.run(arguments, capture_output=True, text=True, timeout=30)
     assert response.returncode == 2
     assert "-O" in response.stderr
 
 
-def test_what_is_not_there_is_refused_with_what_to_use_instead(fake, run):
+def test_unsupported_usage_is_rejected_with_an_alternative(fake, run):
     for words, hint in (
         ("check", "'etcdctl check perf'"),
         ("check perf --load=s", "'etcdctl check perf'"),

@@ -212,7 +212,7 @@ def test_usage_adds_up_rates_and_counts_each_member_once():
     ]
 
 
-def test_top_prints_usage_and_says_which_members_it_covers(reports, fake, run):
+def test_top_prints_usage_and_the_members_it_covers(reports, fake, run):
     reports["http://127.0.0.1:2379"] = HEALTHY
     code, out, err = run("top", "--depth=1", "--limit=3")
     assert (code, err) == (0, "usage covers 1 of 3 members; use --cluster for all\n")

@@ -55,7 +55,7 @@ def source(tmp_path):
     return write
 
 
-def test_rollout_commits_or_says_why_not(db, run, instance, source):
+def test_rollout_commits_or_reports_the_reason(db, run, instance, source):
     assert "no instance reports under 'shop/'" in run("rollout", source(2))[2]
     instance("other", "shop/db/")
     assert "no instance under 'shop/' uses the changed keys" in run("rollout", source(2))[2]

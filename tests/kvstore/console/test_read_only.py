@@ -40,7 +40,7 @@ def asked(service, method, request, caller):
 
 
 @pytest.mark.parametrize(("method", "request_type"), SINGLE, ids=[name for name, _ in SINGLE])
-def test_each_call_that_may_write_is_refused_to_the_page(method, request_type):
+def test_read_only_console_rejects_every_call_that_may_write(method, request_type):
     service = Recorder()
     request = WRITE if request_type is t.TxnRequest else request_type()
     if request_type is t.AlarmRequest:
@@ -61,13 +61,13 @@ def test_each_call_that_may_write_is_refused_to_the_page(method, request_type):
     assert asked(service, method, request, ANONYMOUS_CALLER) == "done"
 
 
-def test_what_such_calls_only_read_the_page_may_have():
+def test_read_only_console_allows_read_only_forms_of_those_calls():
     service = Recorder()
     assert asked(service, "txn", READ, PAGE) == "done"
     assert asked(service, "alarm", t.AlarmRequest(t.AlarmAction.GET), PAGE) == "done"
 
 
-def test_the_page_keeps_no_lease_alive_and_watches_go_on():
+def test_read_only_console_rejects_lease_renewals_but_allows_watches():
     service = Recorder()
     keep = t.LeaseKeepAliveRequest(5)
     assert isinstance(asked(service, "lease_keep_alive", keep, PAGE), KvError)

@@ -86,7 +86,7 @@ def test_special_file_is_rejected_without_blocking(root):
         KeyFolder(root).read()
 
 
-def test_a_folder_in_the_way_is_named(root):
+def test_error_names_a_conflicting_folder(root):
     folder = KeyFolder(root)
     (root / "a").mkdir()
     with pytest.raises(ConfigError, match="a is a folder but must be a file"):

@@ -229,7 +229,7 @@ async def test_next_request_waits_for_a_slow_client():
     assert client.connection.is_busy
 
 
-async def test_a_tunnel_may_be_silent():
+async def test_idle_tunnel_does_not_time_out():
     client = Client()
     client.send(GET)
     client.connection.begin_tunnel(b"HTTP/1.1 101 Switching Protocols\r\n")

@@ -91,7 +91,7 @@ def test_stale_peer_rejects_a_member_that_lost_its_data(seed: int) -> None:
     run_virtual(work, 600.0)
 
 
-def test_stale_peer_tells_a_member_that_it_lost_its_data() -> None:
+def test_stale_peer_notifies_a_member_that_it_lost_its_data() -> None:
     async def work(loop: VirtualLoop) -> None:
         cluster = Cluster(loop, 1)
         _, lost, _ = await lose_with_a_stale_peer(cluster)

@@ -75,7 +75,7 @@ def test_any_split_of_the_stream_yields_the_same_frames(
 
 
 @pytest.mark.parametrize("step", [1, 4095, 5001])
-def test_long_frames_are_reassembled_from_small_and_large_pieces(step: int) -> None:
+def test_long_frames_are_reassembled_from_small_and_large_chunks(step: int) -> None:
     frames = [bytes(range(256)) * 40, b"short", bytes(range(255)) * 20]
     stream = framed(*frames)
     wire = Wire()
