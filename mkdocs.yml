@@ -94,19 +94,19 @@ nav:
       - Architecture: ARCHITECTURE.md
       - Decisions:
           - Overview: docs/internals/decisions/README.md
-          - docs/internals/decisions/0001-one-command-id.md
-          - docs/internals/decisions/0002-publication.md
-          - docs/internals/decisions/0003-one-link-a-pair.md
-          - docs/internals/decisions/0004-messages-without-protobuf.md
-          - docs/internals/decisions/0005-one-process-a-node.md
-          - docs/internals/decisions/0006-what-does-not-wait-for-the-disk.md
-          - docs/internals/decisions/0007-the-kernel-writes-the-log.md
-          - docs/internals/decisions/0008-traces-afterwards.md
-          - docs/internals/decisions/0009-batching.md
-          - docs/internals/decisions/0010-lists.md
+          - docs/internals/decisions/0001-commands-are-applied-once.md
+          - docs/internals/decisions/0002-large-commands-in-slices.md
+          - docs/internals/decisions/0003-one-connection-per-peer.md
+          - docs/internals/decisions/0004-own-protobuf-codec.md
+          - docs/internals/decisions/0005-one-process-per-node.md
+          - docs/internals/decisions/0006-only-votes-and-acknowledgments-wait-for-disk.md
+          - docs/internals/decisions/0007-event-loop-submits-log-writes.md
+          - docs/internals/decisions/0008-spans-built-after-the-request.md
+          - docs/internals/decisions/0009-write-batching-rules.md
+          - docs/internals/decisions/0010-long-lists-minimize-memory-stalls.md
           - docs/internals/decisions/0011-own-http2.md
           - docs/internals/decisions/0012-own-client-transport.md
-          - docs/internals/decisions/0013-fair-scheduling.md
+          - docs/internals/decisions/0013-fair-scheduling-limits-work-in-flight.md
       - Formats: docs/internals/formats.md
       - Invariants: docs/internals/invariants.md
       - Testing: docs/internals/testing.md
