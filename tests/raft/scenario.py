@@ -32,9 +32,9 @@ from tests.raft.cluster import Cluster, Host
 def play(script: str) -> str:
     """Run a scenario and return its transcript.
 
-    Each command is a method of ``RecordingCluster``, with node IDs, data and settings such as ``times=3`` as
-    arguments. ``start`` takes the number of voters and the IDs of any spare nodes. ``lead`` does
-    the same, but records nothing until node 1 is leader.
+    Each command is a method of ``RecordingCluster``, with node IDs, data and settings such as
+    ``times=3`` as arguments. ``start`` takes the number of voters and the IDs of any spare nodes.
+    ``lead`` does the same, but records nothing until node 1 is leader.
     """
     lines: list[str] = []
     cluster = RecordingCluster(lines)
