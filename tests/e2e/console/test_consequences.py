@@ -98,9 +98,12 @@ def test_instance_actions_give_the_same_warnings(
 def test_confirming_before_a_warning_arrives_does_not_count(page: Page, db: Store) -> None:
     db.put(ROUTE, PROTECTED)
     held: list[Route] = []
+    go(page, f"key/{ROUTE}")
+    button = page.get_by_role("button", name="Delete").first
+    button.wait_for()
     page.route("**/ui/consequences/*", lambda route: held.append(route))
     with page.expect_request("**/ui/consequences/*"):
-        click(page, f"key/{ROUTE}", "Delete")
+        button.click()
     dialog = page.get_by_role("dialog")
     dialog.get_by_role("button", name="Delete").click(force=True)
     held[0].fulfill(status=429, json={"message": "too many checks"})
