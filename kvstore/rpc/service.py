@@ -9,8 +9,8 @@ from kvstore.policy.checker import Formats
 from kvstore.rpc.context import CallContext
 from kvstore.rpc.fairness.interceptor import FairInterceptor
 from kvstore.rpc.handlers import ServiceHandlers, create_handlers
+from kvstore.rpc.heartbeats import Heartbeats
 from kvstore.rpc.interceptor import Interceptor, InterceptorChain
-from kvstore.rpc.interim_renewals import InterimRenewals
 from kvstore.version import VERSION
 
 
@@ -137,7 +137,7 @@ class Service:
         self.checks = handlers.health.checks
         self.cluster_health = handlers.cluster.cluster_health
         self.when_leaderless = handlers.watch.when_leaderless
-        self.interim_renewals = InterimRenewals(backend, self.lease_keep_alive)
+        self.heartbeats = Heartbeats(backend, self.get, self.lease_keep_alive)
 
     @property
     def machine(self) -> StateMachine:

@@ -12,12 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 from kvstore.rpc.context import CallContext
 from kvstore.rpc.waiter import call_async
-from kvstore.types import (
-    LeaseGrantRequest,
-    LeaseGrantResponse,
-    LeaseKeepAliveRequest,
-    LeaseKeepAliveResponse,
-)
+from kvstore.types import LeaseGrantRequest, LeaseGrantResponse
 
 if TYPE_CHECKING:
     from kvstore.rpc.service import Service
@@ -40,20 +35,6 @@ def _marked(number: int, key: bytes, seconds: int) -> int:
     text = b"%d %d " % (number, seconds) + key
     mark = hashlib.blake2b(text, digest_size=_MARK_BITS // 8).digest()
     return number << _MARK_BITS | int.from_bytes(mark)
-
-
-async def renew(service: "Service", lease: int, caller: CallContext) -> bool:
-    """Renew a lease, and return whether it still exists.
-
-    The leader serves this from memory, without writing to the log.
-
-    Raises:
-        KvError: The renewal failed.
-    """
-    response: LeaseKeepAliveResponse = await call_async(
-        service.lease_keep_alive, LeaseKeepAliveRequest(lease), caller
-    )
-    return response.TTL > 0
 
 
 async def grant(service: "Service", key: bytes, seconds: int, caller: CallContext) -> int:

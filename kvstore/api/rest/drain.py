@@ -16,6 +16,7 @@ import msgspec
 MARK: Final = "drained"
 MANUAL: Final = "by hand"
 
+_MARK_BYTES: Final = MARK.encode()
 _TRUE: Final = msgspec.Raw(b"true")
 _decode_fields: Final = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 _encode: Final = msgspec.json.Encoder().encode
@@ -54,6 +55,9 @@ def merge_registration(before: bytes, after: bytes) -> bytes:
         before: The stored value.
         after: The submitted value. An explicit ``draining`` field in it takes precedence.
     """
+    # Most values cannot contain the mark, even with escapes, so heartbeats need not parse them.
+    if _MARK_BYTES not in before and b"\\" not in before:
+        return after
     try:
         fields, new = _read(before), _read(after)
         metadata = _metadata(fields.get(_name(fields, "metadata"))) or {}

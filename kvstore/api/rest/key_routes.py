@@ -6,6 +6,7 @@ from kvstore.api.await_reply import await_response
 from kvstore.api.caller_headers import check_deadline
 from kvstore.api.response import HttpResponse, PendingCall
 from kvstore.api.rest import keys
+from kvstore.api.rest.body_cache import BodyCache, measure_records
 from kvstore.api.rest.keys import KeyQuery
 from kvstore.api.rest.prefixes import LINES, Deleted, delete_below, lines
 from kvstore.api.rest.query import Flag, LeaseId, Query, Seconds
@@ -31,8 +32,9 @@ from kvstore.api.rest.route import (
 )
 from kvstore.api.rest.search import Children, children, search
 from kvstore.api.rest.ttl import put_for
-from kvstore.api.rest.watch import EVENTS, after_revision, unchanged
+from kvstore.api.rest.watch import EVENTS, RestWatches, after_revision, unchanged
 from kvstore.rpc.context import CallContext
+from kvstore.rpc.service import Service
 from kvstore.types.rows import Rest
 
 _KEY: Final = PATH + "{key}"
@@ -71,6 +73,10 @@ async def _call(pending: PendingCall, caller: CallContext) -> HttpResponse:
 class RestKeys(Handlers):
     """REST handlers for keys."""
 
+    def __init__(self, service: Service, watches: RestWatches) -> None:
+        super().__init__(service, watches)
+        self._listings = BodyCache(measure_records)
+
     @route(
         Rest("GET", _KEY),
         Returns(
@@ -87,7 +93,7 @@ class RestKeys(Handlers):
         """Read a key, list or search the keys under a prefix, or watch for changes."""
         service = self._service
         if not query.given:
-            return await _call(keys.get(service, request, query, caller), caller)
+            return await _call(keys.get(service, self._listings, request, query, caller), caller)
         if "time" in query.given:
             query = await with_revision(service, query, caller)
         if query.children:
@@ -113,7 +119,7 @@ class RestKeys(Handlers):
             return await await_response(keys.history(service, request, query, caller))
         seconds = query.wait
         # Validate before waiting, so that an invalid request fails immediately.
-        pending = keys.get(service, request, query, caller)
+        pending = keys.get(service, self._listings, request, query, caller)
         check_deadline(caller)
         if seconds:
             after, watched = after_revision(request, query), _watched(request, query)

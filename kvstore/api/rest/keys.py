@@ -3,7 +3,7 @@
 A conditional write is a single transaction.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Annotated, Final
 
@@ -11,6 +11,7 @@ import msgspec
 from msgspec import UNSET
 
 from kvstore.api.response import HttpResponse, HttpStatusError, Outcome, PendingCall, Reply
+from kvstore.api.rest.body_cache import BodyCache
 from kvstore.api.rest.errors import CORS, NO_SNIFF, rest_error
 from kvstore.api.rest.fields import Base64, Maybe, text_field
 from kvstore.api.rest.preconditions import Tags, conditions_of, precondition_error
@@ -37,9 +38,10 @@ from kvstore.api.rest.serialize import (
     Page,
     Version,
     as_of,
+    closing,
     json_as_of,
     key_version,
-    listed,
+    opening,
     page_fields,
     record,
     revision_of,
@@ -132,7 +134,11 @@ class History(msgspec.Struct, kw_only=True):
 
 
 def get(
-    service: Service, request: RestRequest, query: KeyQuery, caller: CallContext
+    service: Service,
+    listings: BodyCache[KeyValue],
+    request: RestRequest,
+    query: KeyQuery,
+    caller: CallContext,
 ) -> PendingCall:
     """Validate and prepare a read of a key, or of the keys under a prefix."""
     if query.prefix:
@@ -141,16 +147,19 @@ def get(
         # Read one extra key, which marks the start of the next page.
         read.limit = limit + 1 if limit else 0
         return PendingCall(
-            partial(service.range, read, caller), partial(_list_response, read, limit)
+            partial(service.range, read, caller), partial(_list_response, listings, read, limit)
         )
-    for name in ("from", "limit", "keys_only"):
+    for name in ("from", "limit", "keys_only") if query.given else ():
         if name in query.given:
             raise bad_request(f"parameter {name!r} requires 'prefix'")
     key = required_key(request.path)
     if_match, if_none_match = conditions_of(request)
-    read = _range_request(key, query)
-    finish = partial(_value_response, read, if_match, if_none_match, request.accepted())
-    return PendingCall(partial(service.range, read, caller), finish)
+    revision, serializable = _read_revision(query), query.serializable
+    finish = partial(_value_response, revision, if_match, if_none_match, request.accepted())
+    if revision:
+        read = RangeRequest(key, revision=revision, serializable=serializable)
+        return PendingCall(partial(service.range, read, caller), finish)
+    return PendingCall(partial(service.get, key, caller, is_serializable=serializable), finish)
 
 
 def history(
@@ -170,7 +179,7 @@ def history(
 def put(service: Service, request: RestRequest, lease: int, caller: CallContext) -> PendingCall:
     """Validate and prepare a put that attaches the key to a lease (0 for none)."""
     key = required_key(request.path)
-    _check_body(request)
+    check_body(request)
     # The previous record distinguishes 201 from 200. It is not sent to the client.
     write = PutRequest(key, request.body, lease, prev_kv=True)
     condition = _condition(request, key, RequestOp(request_put=write))
@@ -208,13 +217,9 @@ def delete(service: Service, request: RestRequest, caller: CallContext) -> Pendi
 # --- Requests -------------------------------------------------------------------------------------
 
 
-def _range_request(key: bytes, query: KeyQuery) -> RangeRequest:
-    return RangeRequest(
-        key,
-        # With 'wait', the revision is where the wait starts; the read itself is current.
-        revision=0 if "wait" in query.given else query.revision,
-        serializable=query.serializable,
-    )
+def _read_revision(query: KeyQuery) -> int:
+    # With 'wait', the revision is where the wait starts; the read itself is current.
+    return 0 if "wait" in query.given else query.revision
 
 
 def list_request(request: RestRequest, query: KeyQuery) -> RangeRequest:
@@ -224,12 +229,13 @@ def list_request(request: RestRequest, query: KeyQuery) -> RangeRequest:
         KvError: The request is invalid.
     """
     first, end = below(decode_key(request.path))
-    read = _range_request(max(first, query.from_), query)
-    read.range_end, read.keys_only, read.limit = end, query.keys_only, query.limit
+    read = RangeRequest(max(first, query.from_), end)
+    read.revision, read.serializable = _read_revision(query), query.serializable
+    read.keys_only, read.limit = query.keys_only, query.limit
     return read
 
 
-def _check_body(request: RestRequest) -> None:
+def check_body(request: RestRequest) -> None:
     """Reject encoded and partial bodies: the body must be the value (RFC 9110 §8.4, §14.5)."""
     if (request.header("Content-Encoding") or "identity").lower() != "identity":
         message = "Content-Encoding is not supported; send the value unencoded"
@@ -246,6 +252,8 @@ def _condition(request: RestRequest, key: bytes, write: RequestOp) -> TxnRequest
     branch. A rejected write reads the key instead, to report its current tag.
     """
     if_match, if_none_match = conditions_of(request)
+    if if_match is None and if_none_match is None:
+        return None
     read = RequestOp(request_range=RangeRequest(key, keys_only=True))
     step: TxnRequest | None = None
     if if_none_match is not None:
@@ -272,14 +280,14 @@ def _none_of(key: bytes, tags: Tags, revisions: list[int]) -> list[Compare]:
 
 
 def _value_response(
-    query: RangeRequest,
+    read_revision: int,
     if_match: Tags | None,
     if_none_match: Tags | None,
     accepted: list[str],
     outcome: Outcome,
 ) -> HttpResponse:
     response: RangeResponse = outcome
-    revision = query.revision or revision_of(response)
+    revision = read_revision or revision_of(response)
     mod_revision = response.kvs[0].mod_revision if response.kvs else 0
     if if_match is not None and not if_match.has_strong(mod_revision):
         return precondition_failed(revision, response.kvs)
@@ -306,15 +314,26 @@ def _value_head(accepted: list[str], value: bytes) -> bytes:
     return VALUE_HEAD
 
 
-def _list_response(query: RangeRequest, limit: int, outcome: Outcome) -> HttpResponse:
+def _list_response(
+    listings: BodyCache[KeyValue], query: RangeRequest, limit: int, outcome: Outcome
+) -> HttpResponse:
     response: RangeResponse = outcome
     revision = query.revision or revision_of(response)
     items = response.kvs
     following = items[limit].key if limit and len(items) > limit else b""
     visible = items[:limit] if limit else items
-    records = (record(item, keys_only=query.keys_only) for item in visible)
     page = Listing(**page_fields(revision, response.count, following), kvs=[])
-    return json_as_of(revision, listed(page, records))
+    name = (query.key, query.range_end, b"%d %d" % (query.revision, limit))
+    encode = _encode_keys if query.keys_only else _encode_records
+    return listings.response(name, revision, opening(page), visible, encode)
+
+
+def _encode_records(items: list[KeyValue]) -> Iterator[bytes]:
+    return closing(map(record, items))
+
+
+def _encode_keys(items: list[KeyValue]) -> Iterator[bytes]:
+    return closing(record(item, keys_only=True) for item in items)
 
 
 def _versions(query: HistoryRequest, outcome: Outcome) -> HttpResponse:

@@ -18,6 +18,8 @@ from kvstore.util.durations import nanoseconds
 WAIT_SECONDS_MAX: Final = 600.0
 """The maximum duration of a long poll."""
 LEASE_PATTERN: Final = "(-?(0|[1-9][0-9]{0,18})|0[xX][0-9a-fA-F]{1,16})"
+CACHED_QUERIES_MAX: Final = 256
+CACHED_LENGTH_MAX: Final = 256
 
 _PARAMETERS_MAX: Final = 16
 _PLAIN_SECONDS: Final = re.compile(r"[0-9]{1,18}")
@@ -174,7 +176,8 @@ class QueryParser:
 
     def __init__(self, kind: type[Query]) -> None:
         self._kind = kind
-        self._empty = kind({})
+        self._parsed: dict[str, Any] = {}
+        """Recent queries, which clients repeat. Handlers must not modify them."""
         self.parameters: dict[str, Parameter] = {}
         for field in msgspec.structs.fields(kind)[1:]:
             name = field.name.removesuffix("_")
@@ -191,9 +194,14 @@ class QueryParser:
             KvError: A name is unknown or repeated, or an escape is invalid. Ignoring a misspelled
                 parameter would silently change the meaning of the request.
         """
-        if self._list:
-            return self.convert(self._split_with_list(text))
-        return self.convert(self._split(text)) if text else self._empty
+        query = self._parsed.get(text)
+        if query is None:
+            query = self.convert(self._split_with_list(text) if self._list else self._split(text))
+            if len(text) <= CACHED_LENGTH_MAX and isinstance(query, Query):
+                if len(self._parsed) >= CACHED_QUERIES_MAX:
+                    self._parsed.clear()
+                self._parsed[text] = query
+        return query
 
     def convert(self, given: dict[str, Any]) -> Any:
         """Build the query from decoded values."""

@@ -2,6 +2,7 @@
 
 import math
 from collections.abc import Iterator, Sequence
+from itertools import islice
 from typing import Annotated, Any, Final, Literal
 
 import msgspec
@@ -9,8 +10,8 @@ from msgspec import UNSET
 
 from kvstore import types as t
 from kvstore.api.await_reply import response_to
-from kvstore.api.json.encode import SLICE_BYTES, SLICE_RECORDS
 from kvstore.api.response import HttpResponse
+from kvstore.api.rest.body_cache import RECORDS_MAX, BodyCache
 from kvstore.api.rest.errors import JSON_HEAD, RestViolation
 from kvstore.api.rest.fields import INT64_MAX, Base64, Maybe, Timestamp, text_field
 from kvstore.api.rest.query import Flag, Number, Query, Syntax, Wait, duration
@@ -23,10 +24,12 @@ from kvstore.api.rest.serialize import (
     json_as_of,
     json_response,
     named_bytes,
+    opening,
     revision_of,
 )
-from kvstore.api.rest.watch import unchanged
+from kvstore.api.rest.watch import RestWatches, unchanged
 from kvstore.rpc.context import CallContext
+from kvstore.rpc.service import Service
 from kvstore.types import calls
 
 _PUT_REPORT, _DELETE_REPORT = calls.CONFIG_REPORT.rest
@@ -178,6 +181,10 @@ _json: Final = msgspec.json.Encoder().encode
 class RestRollouts(Handlers):
     """REST handlers for the Rollouts service."""
 
+    def __init__(self, service: Service, watches: RestWatches) -> None:
+        super().__init__(service, watches)
+        self._views = BodyCache(_measure_layers)
+
     @route(calls.CONFIG_VIEW, Returns(ConfigView, REVISION), TIMED_OUT)
     async def get_config(
         self, _: RestRequest, query: _ConfigQuery, caller: CallContext
@@ -191,10 +198,11 @@ class RestRollouts(Handlers):
         is_known = view.revision == read.revision and (view.unchanged or not read.digest)
         if read.wait_ms and is_known:
             return unchanged(view.revision)
-        if _is_large(view):
-            return json_as_of(view.revision, _view(view))
-        # One write is cheaper than a chunked response, and all instances ask together.
-        return HttpResponse(b"".join(_view(view)), None, 200, JSON_HEAD + as_of(view.revision))
+        start = _view_opening(view)
+        if view.unchanged:
+            return HttpResponse(start + b"]}\n", None, 200, JSON_HEAD + as_of(view.revision))
+        name = (view.rollout.encode(), *query.prefix)
+        return self._views.response(name, view.revision, start, view.layers, _encode_layers)
 
     @route(_PUT_REPORT, Returns(Reported), body=Report)
     async def put_report(
@@ -239,15 +247,13 @@ def _reporter(request: RestRequest, query: _ReporterQuery) -> t.Reporter:
     return t.Reporter(list(query.prefix), _text(decode_key(request.path)), query.session)
 
 
-def _is_large(view: t.ConfigViewResponse) -> bool:
-    if sum(len(layer.items) for layer in view.layers) > SLICE_RECORDS:
-        return True
-    items = (item for layer in view.layers for item in layer.items)
-    return sum(len(item.key) + len(item.value) for item in items) > SLICE_BYTES
+def _measure_layers(layers: list[t.ConfigLayer]) -> tuple[int, int]:
+    items = (item for layer in layers for item in layer.items)
+    size = sum(len(item.key) + len(item.value) for item in islice(items, RECORDS_MAX + 1))
+    return sum(len(layer.items) for layer in layers), size
 
 
-def _view(view: t.ConfigViewResponse) -> Iterator[bytes]:
-    """Encode a ``ConfigView``. The layers are written by hand, for speed."""
+def _view_opening(view: t.ConfigViewResponse) -> bytes:
     violations = [
         RestViolation(
             key=it.key.decode(errors="replace"),
@@ -258,8 +264,12 @@ def _view(view: t.ConfigViewResponse) -> Iterator[bytes]:
         for it in view.violations
     ]
     head = ConfigView(view.revision, view.digest, view.rollout, view.unchanged, violations, [])
-    yield _json(head)[:-2]
-    for position, layer in enumerate(view.layers):
+    return opening(head)
+
+
+def _encode_layers(layers: list[t.ConfigLayer]) -> Iterator[bytes]:
+    """Encode the rest of a ``ConfigView``. The layers are written by hand, for speed."""
+    for position, layer in enumerate(layers):
         yield b'%b{%b,"items":[' % (b"," if position else b"", named_bytes("prefix", layer.prefix))
         yield from joined(map(_item, layer.items))
         yield b"]}"

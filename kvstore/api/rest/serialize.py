@@ -114,7 +114,17 @@ def sliced(outer: msgspec.Struct, items: Iterable[object]) -> Iterator[bytes]:
 
 def listed(outer: msgspec.Struct, items: Iterable[bytes]) -> Iterator[bytes]:
     """Encode a struct in bounded slices, with ``items`` in its last field, an empty list."""
-    yield _json(outer)[:-2]
+    yield opening(outer)
+    yield from closing(items)
+
+
+def opening(outer: msgspec.Struct) -> bytes:
+    """Encode a struct up to the items of its last field, an empty list."""
+    return _json(outer)[:-2]
+
+
+def closing(items: Iterable[bytes]) -> Iterator[bytes]:
+    """Yield what follows an ``opening``, in bounded slices."""
     yield from joined(items)
     yield b"]}\n"
 

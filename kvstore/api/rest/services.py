@@ -6,7 +6,6 @@ The key is ``services/<service>/<instance>``. Its value is an address, or a JSON
 import re
 from collections import Counter
 from collections.abc import Callable, Iterator
-from itertools import chain
 from typing import Annotated, Any, Final
 
 import msgspec
@@ -15,6 +14,7 @@ from kvstore.api.await_reply import await_response, response_to
 from kvstore.api.caller_headers import check_deadline
 from kvstore.api.event_cache import SharedEvents
 from kvstore.api.response import HttpResponse, HttpStatusError
+from kvstore.api.rest.body_cache import BodyCache, measure_records
 from kvstore.api.rest.drain import clear_draining, mark_draining, merge_registration
 from kvstore.api.rest.errors import JSON_HEAD
 from kvstore.api.rest.keys import delete, renewed, stored
@@ -39,7 +39,7 @@ from kvstore.api.rest.route import (
     Route,
     route,
 )
-from kvstore.api.rest.serialize import as_of, joined, json_as_of, listed, revision_of, sliced
+from kvstore.api.rest.serialize import as_of, closing, joined, opening, revision_of
 from kvstore.api.rest.ttl import put_for
 from kvstore.api.rest.watch import EVENTS, RestWatches, after_revision, unchanged
 from kvstore.errors import Code, KvError
@@ -142,6 +142,8 @@ class TargetGroup(msgspec.Struct):
     labels: dict[str, str]
 
 
+_PLAIN_NAMES: Final = re.compile(r"([\w.:-]+)(?:/([\w.:-]+))?", re.ASCII)
+"""Matches the usual paths, which need no decoding or further checks."""
 _ADDRESS: Final = re.compile(r"""[^\s"']+""")
 _decode: Final = msgspec.json.Decoder(Registration).decode
 _json: Final = msgspec.json.Encoder().encode
@@ -163,6 +165,7 @@ class RestServices(Handlers):
     def __init__(self, service: Service, watches: RestWatches) -> None:
         super().__init__(service, watches)
         self._shared = SharedEvents(_event)
+        self._listings = BodyCache(measure_records)
 
     @_read_route(PATH, Services | list[TargetGroup])
     async def get_services(
@@ -203,16 +206,11 @@ class RestServices(Handlers):
         response: RangeResponse = await response_to(self._service.range, read, caller)
         revision = revision_of(response)
         if as_targets:
-            # Imported lazily here and below, so that nodes start without the client library.
-            from kvstore.api.rest.prometheus_targets import target_groups
-
-            groups = (_json(TargetGroup(*group)) for group in target_groups(response.kvs))
-            return json_as_of(revision, chain([b"["], joined(groups), [b"]\n"]))
-        if not name:
-            return json_as_of(revision, sliced(Services(revision, []), _services(response.kvs)))
+            return self._listings.response((key,), revision, b"[", response.kvs, _encode_targets)
         if not instance:
-            items = map(_instance, response.kvs)
-            return json_as_of(revision, listed(Instances(revision, []), items))
+            start = opening(Instances(revision, []) if name else Services(revision, []))
+            encode = _encode_instances if name else _encode_services
+            return self._listings.response((key,), revision, start, response.kvs, encode)
         if not response.kvs:
             # A long-polling client continues from this revision.
             raise HttpStatusError(404, Code.NOT_FOUND, "there is no such instance", as_of(revision))
@@ -239,7 +237,7 @@ class RestServices(Handlers):
                 "parameter 'ttl' is missing: with ttl=30s the instance expires after 30 seconds, "
                 "unless it is registered again"
             )
-        put = _as_key(request.with_body(_stored_value(request.body)))
+        put = _as_key(request, _stored_value(request.body))
         return await put_for(self._service, put, query.ttl, caller, merge_registration)
 
     async def _change(
@@ -279,13 +277,15 @@ class RestServices(Handlers):
         self, request: RestRequest, _: Query, caller: CallContext
     ) -> Response:
         """Deregister an instance."""
-        pending = delete(self._service, _as_key(request), caller)
+        pending = delete(self._service, _as_key(request, b""), caller)
         check_deadline(caller)
         return await await_response(pending)
 
 
 def _names(path: str) -> tuple[bytes, bytes]:
     """Return the service and instance names in a path. Either may be empty."""
+    if plain := _PLAIN_NAMES.fullmatch(path):
+        return plain[1].encode(), (plain[2] or "").encode()
     parts = [decode_key(part) for part in path.removeprefix("/").split("/")]
     if len(parts) > 2 or b"/" in b"".join(parts) or (len(parts) == 2 and not parts[0]):
         raise bad_request(f"the path must be {PATH}/SERVICE/INSTANCE, without further slashes")
@@ -296,12 +296,12 @@ def _names(path: str) -> tuple[bytes, bytes]:
     return parts[0], parts[1] if len(parts) == 2 else b""
 
 
-def _as_key(request: RestRequest) -> RestRequest:
+def _as_key(request: RestRequest, value: bytes) -> RestRequest:
     """Rewrite a request to target the instance's key."""
     if not all(_names(request.path)):
         raise bad_request(f"the path must be {PATH}/SERVICE/INSTANCE")
     path = ROOT.decode() + request.path.removeprefix("/")
-    return RestRequest(request.method, path, "", request.headers, request.body)
+    return RestRequest(request.method, path, "", request.headers, value)
 
 
 def _instance_key(path: str) -> bytes:
@@ -354,10 +354,23 @@ def _instance(item: KeyValue) -> bytes:
     return _json(fields)
 
 
-def _services(items: list[KeyValue]) -> Iterator[_Service]:
+def _encode_instances(items: list[KeyValue]) -> Iterator[bytes]:
+    return closing(map(_instance, items))
+
+
+def _encode_services(items: list[KeyValue]) -> Iterator[bytes]:
     counts = Counter(item.key.removeprefix(ROOT).partition(b"/")[0] for item in items)
-    for name, count in counts.items():
-        yield _Service(name.decode("utf-8", "replace"), count)
+    return closing(
+        _json(_Service(name.decode("utf-8", "replace"), count)) for name, count in counts.items()
+    )
+
+
+def _encode_targets(items: list[KeyValue]) -> Iterator[bytes]:
+    # Imported lazily, like the registry, so that nodes start without the client library.
+    from kvstore.api.rest.prometheus_targets import target_groups
+
+    yield from joined(_json(TargetGroup(*group)) for group in target_groups(items))
+    yield b"]\n"
 
 
 def _event(change: Event) -> bytes:

@@ -6,20 +6,18 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
-from kvstore.api.await_reply import await_response, response_to
+from kvstore.api.await_reply import Waiter, await_response, response_to
 from kvstore.api.response import HttpResponse
-from kvstore.api.rest.keys import precondition_failed, put, renewed
-from kvstore.api.rest.preconditions import conditions_of
+from kvstore.api.rest.keys import check_body, precondition_failed, put, renewed
+from kvstore.api.rest.preconditions import Tags, conditions_of
 from kvstore.api.rest.request import RestRequest, required_key
 from kvstore.api.rest.serialize import revision_of
 from kvstore.errors import ErrorKind, KvError, UnknownOutcomeError
 from kvstore.rpc.context import CallContext
-from kvstore.rpc.interim_renewals import TtlWrite
 from kvstore.rpc.service import Service
-from kvstore.rpc.ttl import grant, is_lease_of, renew
-from kvstore.types import LeaseRevokeRequest, RangeRequest, RangeResponse
+from kvstore.rpc.ttl import grant
+from kvstore.types import LeaseRevokeRequest, RangeResponse
 
-_DENIED: Final = ErrorKind.PERMISSION_DENIED.error()
 _NO_LEASE: Final = ErrorKind.LEASE_NOT_FOUND.error()
 
 
@@ -41,36 +39,34 @@ async def put_for(
     """
     seconds = math.ceil(ttl_seconds)
     # Validate the request before granting a lease.
-    put(service, request, 0, caller)
-    write = TtlWrite(required_key(request.path), seconds, caller, partial(_passes, request))
-    service.interim_renewals.add(write)
-    try:
-        return await _renew_or_write(service, request, seconds, caller, merge)
-    finally:
-        service.interim_renewals.remove(write)
-
-
-async def _renew_or_write(
-    service: Service,
-    request: RestRequest,
-    seconds: int,
-    caller: CallContext,
-    merge: Callable[[bytes, bytes], bytes] | None,
-) -> HttpResponse:
     key = required_key(request.path)
-    lease = 0
-    current = await _read_key(service, key, caller)
-    if current is not None:
+    check_body(request)
+    if_match, if_none_match = conditions_of(request)
+    passes = partial(_passes, if_match, if_none_match) if if_match or if_none_match else None
+    heartbeat = service.heartbeats.open(key, seconds, caller, passes)
+    try:
+        waiter = Waiter()
+        heartbeat.read_and_renew(waiter)
+        current: RangeResponse | KvError = await waiter.wait()
+        if isinstance(current, KvError):
+            raise current
         item = current.kvs[0] if current.kvs else None
-        # A failed precondition must not renew the lease: the key may be another client's lock.
-        if not _passes(request, item.mod_revision if item else 0):
+        if passes and heartbeat.is_readable and not passes(item.mod_revision if item else 0):
             return precondition_failed(revision_of(current), current.kvs)
-        if item is not None and merge is not None:
-            request = request.with_body(merge(item.value, request.body))
-        if item is not None and is_lease_of(item.lease, key, seconds):
-            lease = item.lease if await renew(service, item.lease, caller) else 0
-            if lease and item.value == request.body:
+        if item is not None:
+            value = request.body if merge is None else merge(item.value, request.body)
+            if heartbeat.lease and item.value == value:
                 return renewed(current)
+            request = request.with_body(value)
+        return await _write(service, request, heartbeat.lease, seconds, caller)
+    finally:
+        service.heartbeats.close(heartbeat)
+
+
+async def _write(
+    service: Service, request: RestRequest, lease: int, seconds: int, caller: CallContext
+) -> HttpResponse:
+    """Write the key under a lease that was just renewed, or under a new one if that is 0."""
     if lease:
         try:
             return await await_response(put(service, request, lease, caller))
@@ -78,7 +74,7 @@ async def _renew_or_write(
             # The lease expired because the write took longer than the TTL.
             if error != _NO_LEASE:
                 raise
-    lease = await grant(service, key, seconds, caller)
+    lease = await grant(service, required_key(request.path), seconds, caller)
     try:
         response = await await_response(put(service, request, lease, caller))
     except UnknownOutcomeError:
@@ -98,20 +94,8 @@ async def _revoke(service: Service, lease: int, caller: CallContext) -> None:
         await response_to(service.lease_revoke, LeaseRevokeRequest(lease), caller)
 
 
-async def _read_key(service: Service, key: bytes, caller: CallContext) -> RangeResponse | None:
-    """Read the key, or return None if the caller lacks read permission."""
-    try:
-        current: RangeResponse = await response_to(service.range, RangeRequest(key), caller)
-    except KvError as error:
-        if error == _DENIED:
-            return None
-        raise
-    return current
-
-
-def _passes(request: RestRequest, mod_revision: int) -> bool:
+def _passes(if_match: Tags | None, if_none_match: Tags | None, mod_revision: int) -> bool:
     """Return whether the preconditions hold at a revision (0 for a missing key)."""
-    if_match, if_none_match = conditions_of(request)
     return (if_match is None or if_match.has_strong(mod_revision)) and not (
         if_none_match is not None and if_none_match.has_weak(mod_revision)
     )

@@ -49,7 +49,7 @@ class RestClient:
 
     def __init__(self, host: Host, caller: CallContext = ANONYMOUS_CALLER) -> None:
         self._host = host
-        self._caller = caller
+        self.caller = caller
         service: Any = host.service
         running = InflightRequests(Counters()).stream
         self._router = RestRouter(
@@ -75,7 +75,7 @@ class RestClient:
         names = CIMultiDict({name.replace("_", "-"): text for name, text in headers.items()})
         route = self._router.route("GET", path)
         request = RestRequest("GET", route.rest, query, names, b"")
-        response = await self._router.respond(route, request, self._caller)
+        response = await self._router.respond(route, request, self.caller)
         assert isinstance(response, Streaming)
         result: list[str] = []
         async with aclosing(response.chunks) as chunks:
@@ -95,7 +95,7 @@ class RestClient:
         try:
             route = self._router.route(method, path)
             request = RestRequest(method, route.rest, query, names, body)
-            response = await self._router.respond(route, request, self._caller)
+            response = await self._router.respond(route, request, self.caller)
             if isinstance(response, Streaming):
                 async with aclosing(response.chunks) as chunks:
                     body = response.first + b"".join([chunk async for chunk in chunks])

@@ -62,3 +62,8 @@ def test_invalid_value_is_rejected() -> None:
     for value in (b"\xff", b"{", b'"a'):
         with pytest.raises(ValueError, match=r"."):
             mark_draining(value)
+
+
+def test_mark_written_with_escapes_is_preserved() -> None:
+    before = b'{"address":"h:1","draining":true,"metadata":{"\\u0064rained":"by hand"}}'
+    assert merge_registration(before, b"h:1") == mark_draining(b"h:1")

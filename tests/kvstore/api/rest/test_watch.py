@@ -189,7 +189,7 @@ async def test_long_poll_ends_on_change_or_timeout():
     client.service.revision = 10
     client.watch.push(changes((b"a", 10, True)))
     response = await waiting
-    assert json.loads(b"".join(response.slices))["revision"] == 10
+    assert json.loads(response.body)["revision"] == 10
     assert client.service.calls[-1][1].revision == 0
 
 
