@@ -60,7 +60,13 @@ nav:
       - Installation: docs/operations/installation.md
       - Deployment: docs/operations/deployment.md
       - Helm chart: deploy/helm/README.md
-      - Running a cluster: docs/operations/cluster.md
+      - Running a cluster:
+          - Overview: docs/operations/cluster.md
+          - Machines: docs/operations/machines.md
+          - Health: docs/operations/health.md
+          - Membership: docs/operations/membership.md
+          - TLS: docs/operations/tls.md
+          - Recovery: docs/operations/recovery.md
       - Read replicas: docs/operations/replicas.md
       - Noisy clients: docs/operations/fairness.md
       - Users and permissions: docs/operations/users.md

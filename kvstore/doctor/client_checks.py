@@ -72,7 +72,7 @@ def _all_unreachable(unreachable: list[EndpointStatus]) -> Problem:
             title="No endpoint is reachable",
             advice=f"{reasons}. {_PROTOCOL_HINT}",
             command=f"curl -v {running[0].url}/health",
-            runbook="docs/operations/cluster.md#tls",
+            runbook="docs/operations/tls.md",
         )
     return Problem(
         id="no-endpoint",
@@ -121,7 +121,7 @@ def _rejected(endpoint: EndpointStatus) -> Problem:
         advice=f"{endpoint.error}. With authentication on, set KVSTORE_USER and KVSTORE_PASSWORD. "
         "Otherwise check that this is a member's client port.",
         command="kvstore doctor --user=NAME",
-        runbook="docs/operations/cluster.md#authentication",
+        runbook="docs/operations/users.md",
     )
 
 
@@ -150,7 +150,7 @@ def _clock(client: ClientView) -> Iterator[Problem]:
         advice="Synchronize it with the same NTP servers as the members. Reads by time, "
         "certificates and signed tokens depend on it.",
         command="timedatectl",
-        runbook="docs/operations/cluster.md#health-of-the-cluster",
+        runbook="docs/operations/machines.md#clocks",
     )
 
 

@@ -240,5 +240,5 @@ def _voters(cluster: ClusterHealth) -> Iterator[Problem]:
         title=f"{voters} voting members tolerate no more failures than {voters - 1}",
         advice="Add one more member, or remove one.",
         command="kvstore member add NAME --peer-urls=http://HOST:2380 --learner",
-        runbook="docs/operations/cluster.md#changing-the-members",
+        runbook="docs/operations/membership.md#changing-the-members",
     )

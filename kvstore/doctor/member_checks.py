@@ -280,7 +280,7 @@ def _clock(cluster: ClusterHealth, member: MemberHealth) -> Iterator[Problem]:
             advice="Synchronize all machines with the same NTP servers. Revision times, signed "
             "tokens and certificates depend on the clock; leases do not.",
             command="timedatectl",
-            runbook="docs/operations/cluster.md#health-of-the-cluster",
+            runbook="docs/operations/machines.md#clocks",
         )
 
 

@@ -50,7 +50,7 @@ def _no_compaction(members: list[MemberHealth]) -> Iterator[Problem]:
         advice="The history grows until it reaches the quota, and then writes are rejected. Start "
         f"all members with {RETENTION_FLAG}=12h, or however long you need old revisions.",
         command="kvstore endpoint status --cluster -w table",
-        runbook="docs/operations/cluster.md#history-compaction-space",
+        runbook="docs/operations/space.md#compaction",
     )
 
 
@@ -69,7 +69,7 @@ def _different_settings(members: list[MemberHealth]) -> Iterator[Problem]:
                 advice="The cluster's behavior depends on which member leads or serves a request. "
                 "Set the same value everywhere, and restart one member at a time.",
                 command="kvstore endpoint health --cluster",
-                runbook="docs/operations/cluster.md#health-of-the-cluster",
+                runbook="docs/operations/health.md#diagnosing-problems",
             )
 
 

@@ -59,7 +59,7 @@ OPERATIONS: Final = (
     "started, node1, ",
     "is healthy: successfully committed proposal",
 )
-"""The same for the operations page, whose blocks share one terminal session."""
+"""The same for the health page, whose blocks share one terminal session."""
 
 BLOCK: Final = re.compile(
     r"^ *```sh\n(.*?)^ *```$(?:\n\n```(?:json|text)\n(.*?)^```$)?", re.MULTILINE | re.DOTALL
@@ -237,7 +237,7 @@ def test_quickstart_runs_in_one_terminal(network: Network) -> None:
 
 
 def test_operations_commands_run_in_one_terminal(network: Network) -> None:
-    text = (ROOT / "docs" / "operations" / "cluster.md").read_text()
+    text = (ROOT / "docs" / "operations" / "health.md").read_text()
     blocks = re.findall(r"^ *```sh\n(.*?)^ *```$", text, re.MULTILINE | re.DOTALL)
     printed = network.run("\n".join([". .venv/bin/activate", *blocks]))
     for shown in OPERATIONS:

@@ -298,8 +298,8 @@ def test_reason_is_brief() -> None:
 
 
 def test_documented_commands_create_working_certificates(tmp_path: Path) -> None:
-    page = (Path(__file__).resolve().parents[4] / "docs" / "operations" / "cluster.md").read_text()
-    section = page.partition("\n## TLS\n")[2].partition("\n## ")[0]
+    page = (Path(__file__).resolve().parents[4] / "docs" / "operations" / "tls.md").read_text()
+    section = page.partition("\n## Creating certificates\n")[2].partition("\n## ")[0]
     script = section.partition("```bash\n")[2].partition("```")[0]
     assert script.count("openssl") >= 4
     done = subprocess.run(
