@@ -32,8 +32,8 @@ _HEALTH: Final = {
 }
 
 
-class CallDetails(Protocol):
-    """A finished call, as the slow request log sees it."""
+class CallSummary(Protocol):
+    """A finished request, as the slow request log sees it."""
 
     @property
     def caller(self) -> CallContext:
@@ -42,6 +42,10 @@ class CallDetails(Protocol):
     @property
     def response_bytes(self) -> int:
         """The size of the response."""
+
+
+class CallDetails(CallSummary, Protocol):
+    """A finished RPC."""
 
     def decode(self, request_type: type[Record]) -> object:
         """Decode the request again, or raise KvError. Only slow calls pay for this."""

@@ -166,13 +166,19 @@ def head_end(data: bytes) -> int:
     return 0
 
 
-def read_request(raw: bytes) -> Request:
+def read_request(raw: bytes, *, is_proxy: bool = True) -> Request:
     """Parse a complete request head.
+
+    Args:
+        raw: The head.
+        is_proxy: Whether the request is for a backend. Any method and non-ASCII targets are then
+            accepted, but no target form, host or expectation that it might read differently.
+            Otherwise the target and host are returned as they were sent.
 
     Raises:
         HttpError: The request is invalid or ambiguous.
     """
-    parsed, method, version = _parse_request(raw)
+    parsed, method, version = _parse_request(raw, may_retry=is_proxy)
     headers = parsed.headers
     if not parsed.is_complete or len(headers) > HEADERS_MAX:
         raise HttpError(f"the request has more than {HEADERS_MAX} headers", 431)
@@ -196,14 +202,18 @@ def read_request(raw: bytes) -> Request:
         elif name == b"upgrade" and value.lower() == _WEBSOCKET:
             upgrade = _WEBSOCKET
         elif name == b"expect":
-            if value.lower() != b"100-continue":
+            if is_proxy and value.lower() != b"100-continue":
                 raise HttpError("Expect supports only 100-continue", 417)
             expects_continue = bool(minor)
         elif name == b"content-type":
             calls_grpc = calls_grpc or GRPC_TYPE.match(value) is not None
         elif name == b"connection":
             keeps_alive = _keeps_alive(parsed.control, minor)
-    target, host = _target(parsed.url, hosts, minor)
+    if len(hosts) > 1 or (minor and not hosts):
+        raise HttpError("a request must have exactly one Host header")
+    target, host = parsed.url, hosts[0] if hosts else b""
+    if is_proxy:
+        target, host = _target(target, host)
     if host and hosts != [host]:
         headers = [(b"host", host), *(field for field in headers if field[0] != b"host")]
     head = RequestHead(method, target, tuple(headers), minor)
@@ -211,7 +221,7 @@ def read_request(raw: bytes) -> Request:
     return Request(head, name, length, keeps_alive, upgrade, expects_continue, calls_grpc)
 
 
-def _parse_request(raw: bytes, *, is_retry: bool = False) -> tuple[_Parsed, bytes, str]:
+def _parse_request(raw: bytes, *, may_retry: bool) -> tuple[_Parsed, bytes, str]:
     """Return a request's target and headers, its method and its HTTP version."""
     parsed = _Parsed()
     parser = httptools.HttpRequestParser(parsed)
@@ -220,10 +230,10 @@ def _parse_request(raw: bytes, *, is_retry: bool = False) -> tuple[_Parsed, byte
     except httptools.HttpParserUpgrade:
         pass
     except httptools.HttpParserError as error:
-        line = None if is_retry else _REQUEST_LINE.match(raw)
+        line = _REQUEST_LINE.match(raw) if may_retry else None
         if line is not None:
             # The request line is valid, so let httptools check only the rest.
-            parsed, _, version = _parse_request(b"GET /" + raw[line.end() :], is_retry=True)
+            parsed, _, version = _parse_request(b"GET /" + raw[line.end() :], may_retry=False)
             parsed.url = line[2]
             return parsed, line[1], version
         if isinstance(error, httptools.HttpParserInvalidMethodError):
@@ -237,11 +247,8 @@ def is_grpc(head: RequestHead) -> bool:
     return GRPC_TYPE.match(head.first(b"content-type") or b"") is not None
 
 
-def _target(url: bytes, hosts: list[bytes], minor: int) -> tuple[bytes, bytes]:
+def _target(url: bytes, host: bytes) -> tuple[bytes, bytes]:
     """Return a request's path and query, and its host."""
-    if len(hosts) > 1 or (minor and not hosts):
-        raise HttpError("a request must have exactly one Host header")
-    host = hosts[0] if hosts else b""
     if not url.startswith(b"/"):
         # The host of an absolute URL overrides the Host header (RFC 9112 §3.2.2).
         absolute = _URL.fullmatch(url)

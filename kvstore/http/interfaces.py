@@ -1,6 +1,7 @@
 """The interfaces between the HTTP server and its request handler."""
 
-from typing import Protocol
+from collections.abc import Callable
+from typing import Protocol, runtime_checkable
 
 from kvstore.http.errors import HttpError
 from kvstore.http.head_parser import Request
@@ -18,6 +19,31 @@ class Receiver(Protocol):
 
     def on_client_slow(self, *, is_slow: bool) -> None:
         """Pause or resume writing, depending on whether the client is reading."""
+
+
+@runtime_checkable
+class BodyErrorReceiver(Receiver, Protocol):
+    """An HTTP/1 receiver that responds to a malformed or late body itself."""
+
+    def on_body_error(self, error: HttpError) -> None:
+        """End the response soon, after which the connection closes. No more data follows."""
+
+
+class HeadReader(Protocol):
+    """A parser and cache of HTTP/1 request heads."""
+
+    @property
+    def known(self) -> Callable[[bytes], Request | None]:
+        """Returns the cached request for a head, or None."""
+
+    def read(self, raw: bytes) -> Request:
+        """Parse a complete head that is not cached, or raise ``HttpError``."""
+
+    def repair(self, data: bytes) -> bytes:
+        """Return input whose head was rejected in an acceptable form, or unchanged."""
+
+    def on_rejected(self, error: HttpError, peer: Peer) -> None:
+        """Record that a request is rejected."""
 
 
 class Exchange(Protocol):

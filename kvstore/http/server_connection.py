@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Final
 
 from kvstore.http.bodies import (
     CHUNKED,
+    NO_BODY,
     UNTIL_CLOSED,
     Body,
     EndlessBody,
@@ -19,6 +20,7 @@ from kvstore.http.bodies import (
 )
 from kvstore.http.errors import HttpError
 from kvstore.http.head_parser import HEAD_END, Request, head_end
+from kvstore.http.interfaces import BodyErrorReceiver
 from kvstore.http.peer import Peer, peer_of
 from kvstore.http.timeouts import LATE_BODY, LATE_HEAD, ClientTimer
 
@@ -43,6 +45,9 @@ class ServerConnection(asyncio.Protocol):
         peer: The client.
         transport: The transport, or None once closed.
         is_busy: Whether a request is in flight.
+        is_slow: Whether the client is not keeping up with its response.
+        is_stream: Whether the request in flight is exempt from the body and stall timeouts. Its
+            handler sets this.
         trailers: See ``Exchange``.
     """
 
@@ -50,7 +55,7 @@ class ServerConnection(asyncio.Protocol):
         self._server = server
         self.transport: asyncio.Transport | None = None
         self.peer = Peer()
-        self.is_busy = False
+        self.is_busy = self.is_slow = self.is_stream = False
         self.trailers = b""
         self._ahead = b""
         """Buffered input for requests that have not started."""
@@ -65,8 +70,6 @@ class ServerConnection(asyncio.Protocol):
         self._is_complete = False
         self._keeps_alive = True
         self._is_paused = False
-        self._is_slow = False
-        """Whether the client is not keeping up with its response."""
         self._timer = ClientTimer(server.deadlines.now)
 
     # --- asyncio.Protocol -------------------------------------------------------------------------
@@ -85,7 +88,7 @@ class ServerConnection(asyncio.Protocol):
         """Feed the request body, or start the next request."""
         if self._body is not None:
             self._take_body(data)
-        elif self.is_busy or (self._is_slow and self._keeps_alive):
+        elif self.is_busy or (self.is_slow and self._keeps_alive):
             self._ahead += data
             if len(self._ahead) > AHEAD_BYTES_MAX:
                 self.pause_body()
@@ -105,13 +108,13 @@ class ServerConnection(asyncio.Protocol):
 
     def pause_writing(self) -> None:
         """Notify the receiver that the client is not keeping up."""
-        self._is_slow = True
+        self.is_slow = True
         if self._receiver is not None:
             self._receiver.on_client_slow(is_slow=True)
 
     def resume_writing(self) -> None:
         """Resume the response, or start the next request."""
-        self._is_slow = False
+        self.is_slow = False
         if self._receiver is not None:
             self._receiver.on_client_slow(is_slow=False)
         elif not self.is_busy and self._keeps_alive:
@@ -156,17 +159,20 @@ class ServerConnection(asyncio.Protocol):
         try:
             end = head_end(data)
             if end:
-                return server.read(data[:end])
+                return server.heads.read(data[:end])
         except HttpError as error:
-            successor = server.successor(data, is_new=self._request is None)
-            if successor is None:
-                self._reject(error)
-            else:
+            successor = server.successor(data) if self._request is None else None
+            if successor is not None:
                 self.hand_over(successor, data)
+            elif (repaired := server.heads.repair(data)) != data:
+                self._begin(repaired)
+            else:
+                self._reject(error)
             return None
         if not self._ahead:
             self._timer.since = server.deadlines.now
-        self._ahead = data
+        # RFC 9112 §2.2: some clients send an empty line after a body.
+        self._ahead = b"" if data == b"\r\n" else data
         return None
 
     def hand_over(self, successor: asyncio.Protocol, data: bytes) -> None:
@@ -180,12 +186,6 @@ class ServerConnection(asyncio.Protocol):
             transport.set_protocol(successor)
             successor.connection_made(transport)
             successor.data_received(data)
-
-    def delegate_request(self, data: bytes) -> None:
-        """Hand the current request, given as ``data``, to the fallback server."""
-        successor = self._server.successor(data, is_new=False)
-        assert successor is not None, "there is another server"
-        self.hand_over(successor, data + self._ahead)
 
     def _take_body(self, data: bytes) -> None:
         body = self._body
@@ -207,7 +207,12 @@ class ServerConnection(asyncio.Protocol):
             self._advance()
 
     def _fail_body(self, error: HttpError) -> None:
-        receiver, self._receiver = self._receiver, None
+        receiver = self._receiver
+        if isinstance(receiver, BodyErrorReceiver):
+            self.close_after_response()
+            receiver.on_body_error(error)
+            return
+        self._receiver = None
         if receiver is not None:
             receiver.on_client_lost()
         self._reject(error)
@@ -219,6 +224,7 @@ class ServerConnection(asyncio.Protocol):
             # A response has already started.
             self.abort()
         elif self.transport is not None and not self.transport.is_closing():
+            self._server.heads.on_rejected(error, self.peer)
             self._server.batching.flush()
             self.transport.write(self._server.handler.error_response(error))
             self._close_gracefully(self.transport)
@@ -227,7 +233,7 @@ class ServerConnection(asyncio.Protocol):
         """Move to the next request once the current body and response are complete."""
         if self.is_busy and (not self._is_complete or self._body is not None):
             return
-        self.is_busy = self._has_begun = self._is_complete = False
+        self.is_busy = self.is_stream = self._has_begun = self._is_complete = False
         self._timer.since = self._server.deadlines.now
         self._receiver = None
         transport = self.transport
@@ -235,14 +241,16 @@ class ServerConnection(asyncio.Protocol):
             return
         if not self._keeps_alive or self._server.is_draining:
             self._close_gracefully(transport)
-        elif self._ahead or self._is_paused or self._is_slow:
+        elif self._ahead or self._is_paused or self.is_slow:
             self._await_next()
 
     def _await_next(self) -> None:
         """Read the next request, unless earlier responses are still unread."""
-        if self._is_slow:
+        if self.is_slow:
             return
-        if self._is_paused:
+        if len(self._ahead) > AHEAD_BYTES_MAX:
+            self.pause_body()
+        elif self._is_paused:
             self.resume_body()
         if self._ahead:
             # Defer it, because many pipelined requests would overflow the stack.
@@ -251,6 +259,7 @@ class ServerConnection(asyncio.Protocol):
     def _begin_buffered(self) -> None:
         if not self.is_busy and self._ahead and self._keeps_alive:
             data, self._ahead = self._ahead, b""
+            self.resume_body()
             self._begin(data)
 
     def _close_gracefully(self, transport: asyncio.Transport) -> None:
@@ -283,7 +292,7 @@ class ServerConnection(asyncio.Protocol):
     def on_tick(self, now: float) -> None:
         """See ``Timed``."""
         transport = self.transport
-        if transport is None or transport.is_closing():
+        if transport is None or transport.is_closing() or self.is_stream:
             return
         deadlines = self._server.deadlines
         limits = deadlines.limits
@@ -292,9 +301,9 @@ class ServerConnection(asyncio.Protocol):
             return
         waited = now - self._timer.since
         if self.is_busy:
-            if self.is_awaited and not self._is_slow and waited >= limits.body_seconds:
+            if self.is_awaited and not self.is_slow and waited >= limits.body_seconds:
                 self._fail_body(LATE_BODY)
-        elif not self._keeps_alive or self._is_slow:
+        elif not self._keeps_alive or self.is_slow:
             # The connection is lingering, or its next request has to wait.
             return
         elif self._ahead and waited >= limits.head_seconds:
@@ -309,7 +318,7 @@ class ServerConnection(asyncio.Protocol):
     def is_awaited(self) -> bool:
         """See ``Exchange``."""
         owes_body = self._body is not None and not isinstance(self._body, EndlessBody)
-        return self._is_slow or (owes_body and not self._is_paused)
+        return self.is_slow or (owes_body and not self._is_paused)
 
     def send_continue(self) -> None:
         """See ``Exchange``."""
@@ -346,7 +355,7 @@ class ServerConnection(asyncio.Protocol):
             or self._body is not None
             or self._ahead
             or self._is_paused
-            or self._is_slow
+            or self.is_slow
             or not (self._keeps_alive and request.head.minor)
             or server.is_draining
         ):
@@ -382,16 +391,33 @@ class ServerConnection(asyncio.Protocol):
             lines = b"Content-Length: %d\r\n" % length
         if not self._keeps_alive or self._server.is_draining:
             self._keeps_alive = False
-            lines += b"Connection: close\r\n"
+            lines += b"" if head.startswith(b"HTTP/1.0") else b"Connection: close\r\n"
         elif not request.head.minor:
             lines += b"Connection: keep-alive\r\n"
         body = chunk(first) if length == CHUNKED else first
         data = b"%b%b\r\n%b" % (head, lines, body)
-        if length == len(first):
+        if length in (len(first), NO_BODY):
             self._server.batching.write(transport, data)
         else:
             self._server.batching.flush()
             transport.write(data)
+
+    def replace_receiver(self, receiver: Receiver) -> None:
+        """Pass the events of the current request to another receiver, from within ``on_body``."""
+        self._receiver = receiver
+
+    def close_after_response(self) -> None:
+        """Discard the rest of the request body, and close once the response is complete."""
+        self._keeps_alive = False
+        self._body = None
+
+    def relay(self, data: bytes) -> None:
+        """Write part of a response that another server has framed. Finish with ``end_response``."""
+        if self.transport is not None:
+            self._has_begun = True
+            self._framing = 0
+            self._server.batching.flush()
+            self.transport.write(data)
 
     def begin_tunnel(self, head: bytes) -> None:
         """See ``Exchange``."""

@@ -14,7 +14,8 @@ from kvstore.http.errors import HttpError
 from kvstore.http.h2.limits import Http2Limits, StreamCounters
 from kvstore.http.h2.protocol import Connections
 from kvstore.http.head_parser import HeadCache, Request, read_request
-from kvstore.http.interfaces import Handler
+from kvstore.http.interfaces import Handler, HeadReader
+from kvstore.http.peer import Peer
 from kvstore.http.timeouts import ClientDeadlines, Limits, Timed
 from kvstore.http.write_coalescing import Batching
 from kvstore.util.time_slicing import ClockBudget
@@ -40,6 +41,25 @@ class OpenConnection(Timed, Protocol):
         """Close immediately."""
 
 
+class StrictHeads:
+    """The default ``HeadReader``, which caches heads by their bytes."""
+
+    def __init__(self) -> None:
+        self._cache: HeadCache[Request] = HeadCache()
+        self.known = self._cache.known
+
+    def read(self, raw: bytes) -> Request:
+        """See ``HeadReader``."""
+        return self._cache.keep(raw, read_request(raw))
+
+    def repair(self, data: bytes) -> bytes:
+        """Repair nothing."""
+        return data
+
+    def on_rejected(self, error: HttpError, peer: Peer) -> None:
+        """Record nothing: the handler counts its error responses."""
+
+
 class ServerState(ABC):
     """The open connections of a server, and the state they share.
 
@@ -49,10 +69,7 @@ class ServerState(ABC):
         limits: The client timeouts.
         is_nearly_full: Returns whether idle connections should make room for new ones.
         http2: Creates HTTP/2 connections. By default, the handler serves HTTP/2 too.
-        others: Creates fallback connections for requests that the handler declines or that cannot
-            be parsed. Without it, those are rejected.
-        takes: Returns whether the handler accepts a request, given it and its raw head. The result
-            is cached by head.
+        heads: Parses HTTP/1 heads. By default, it is as strict as a proxy must be.
 
     Attributes:
         is_draining: Whether connections close after their current response.
@@ -66,20 +83,17 @@ class ServerState(ABC):
         limits: Limits = _LIMITS,
         is_nearly_full: Callable[[], bool] = lambda: False,
         http2: NewConnection | None = None,
-        others: NewConnection | None = None,
-        takes: Callable[[Request, bytes], bool] = lambda request, raw: True,  # noqa: ARG005
+        heads: HeadReader | None = None,
     ) -> None:
         self.handler = handler
         self._new_http2 = http2 or self.new_http2
-        self._others = others
-        self._takes = takes
         self._on_lost = on_lost
         self._emptied = asyncio.Event()
         self.connections: set[OpenConnection] = set()
         self.deadlines = ClientDeadlines(self.connections, limits, is_nearly_full)
         self.is_draining = False
-        self._heads: HeadCache[Request] = HeadCache()
-        self.known = self._heads.known
+        self.heads = heads or StrictHeads()
+        self.known = self.heads.known
         loop = asyncio.get_running_loop()
         self.batching = Batching(loop.call_soon)
         budget = ClockBudget(loop.time, READING_SECONDS)
@@ -89,27 +103,9 @@ class ServerState(ABC):
     def new_http2(self) -> asyncio.Protocol:
         """Create an HTTP/2 connection that the handler serves."""
 
-    def read(self, raw: bytes) -> Request:
-        """Parse and cache a new request head.
-
-        Raises:
-            HttpError: The head is invalid, or the handler declines it.
-        """
-        request = read_request(raw)
-        if not self._takes(request, raw):
-            raise HttpError("the request belongs to the fallback server")
-        return self._heads.keep(raw, request)
-
-    def successor(self, first: bytes, *, is_new: bool) -> asyncio.Protocol | None:
-        """Return the protocol that takes over a connection, or None to keep it.
-
-        Args:
-            first: The bytes that are not a request for the handler.
-            is_new: Whether they are the first on the connection.
-        """
-        if is_new and first.startswith(HTTP2_BEGIN):
-            return self._new_http2()
-        return None if self._others is None else self._others()
+    def successor(self, first: bytes) -> asyncio.Protocol | None:
+        """Return the protocol that takes over a connection that starts with these bytes, if any."""
+        return self._new_http2() if first.startswith(HTTP2_BEGIN) else None
 
     def forget(self, connection: OpenConnection) -> None:
         """Remove a closed connection."""

@@ -8,7 +8,6 @@ from multidict import CIMultiDict
 
 from kvstore.api.error_map import reason
 from kvstore.api.response import HttpResponse
-from kvstore.errors import Code, KvError
 from kvstore.http.bodies import chunk
 from kvstore.server.cors import AccessRules
 from kvstore.server.counters import Counters
@@ -79,10 +78,7 @@ class ResponseExchange:
 
     async def receive(self) -> bytes:
         """Return the next chunk of the request body, or b"" at its end."""
-        try:
-            return await self._request.content.readany()
-        except web.RequestPayloadError as error:
-            raise KvError(Code.INVALID_ARGUMENT, f"the body is malformed: {error}") from error
+        return await self._request.content.readany()
 
     async def send(self, messages: list[bytes]) -> None:
         """Write messages, and wait until there is room for more."""

@@ -4,7 +4,7 @@
 only after a preflight request, which is checked here.
 """
 
-from aiohttp import web
+from multidict import MultiMapping
 
 from kvstore.api.caller_headers import caller_of
 from kvstore.api.response import HttpStatusError
@@ -13,28 +13,41 @@ from kvstore.api.rest.router import ROOT
 from kvstore.console.csrf import PROXY_HINT
 from kvstore.errors import Code
 from kvstore.http.origins import is_read
-from kvstore.http.peer import peer_of
+from kvstore.http.peer import Peer
 from kvstore.rpc.context import ANONYMOUS_CALLER
 from kvstore.server.cors import AccessRules
-from kvstore.server.websocket import wants_websocket, websocket_caller
+from kvstore.server.websocket import token_cookie, wants_websocket, websocket_caller
 from kvstore.types.calls import PREFIXES
 
 
-def reject_forged(request: web.BaseRequest, access: AccessRules, *, has_auth: bool) -> None:
+def reject_forged(
+    method: str,
+    path: str,
+    headers: MultiMapping[str],
+    peer: Peer,
+    access: AccessRules,
+    *,
+    has_auth: bool,
+) -> None:
     """Reject a write or a WebSocket from an untrusted page that uses the browser's credentials.
 
     Args:
-        request: The request.
+        method: The request's method.
+        path: Its path.
+        headers: Its headers.
+        peer: The client.
         access: Lists the trusted origins.
         has_auth: Whether authentication is enabled.
 
     Raises:
         KvError: The request is rejected, or a header is malformed.
     """
-    origin = access.untrusted_origin(request.headers)
-    if origin is None or is_read(request.method, request.headers):
+    origin = access.untrusted_origin(headers)
+    if origin is None or is_read(method, headers):
         return
-    if credential := _ambient_credential(request, has_auth=has_auth):
+    is_preflight = method == "OPTIONS" and path.startswith((ROOT, *PREFIXES))
+    credential = _ambient_credential(headers, peer, is_preflight=is_preflight, has_auth=has_auth)
+    if credential:
         message = (
             f"cross-origin request rejected: the origin {origin!r} may not use {credential}; "
             "add it to --cors by name"
@@ -42,20 +55,19 @@ def reject_forged(request: web.BaseRequest, access: AccessRules, *, has_auth: bo
         raise HttpStatusError(403, Code.PERMISSION_DENIED, message, hint=PROXY_HINT)
 
 
-def _ambient_credential(request: web.BaseRequest, *, has_auth: bool) -> str:
+def _ambient_credential(
+    headers: MultiMapping[str], peer: Peer, *, is_preflight: bool, has_auth: bool
+) -> str:
     """Name a credential of the request that a browser adds by itself, or return an empty string."""
-    caller = caller_of(request.headers)
+    caller = caller_of(headers)
     if is_basic(caller):
         return "Basic credentials"
-    has_token = caller.token is not None
-    if wants_websocket(request):
-        if has_auth and "token" in request.cookies:
-            return "the token cookie"
-        has_token |= websocket_caller(request, ANONYMOUS_CALLER).token is not None
     # A token follows the preflight, except over gRPC, where the certificate itself names a user.
-    has_token |= request.method == "OPTIONS" and request.path.startswith((ROOT, *PREFIXES))
+    has_token = caller.token is not None or is_preflight
+    if wants_websocket(headers):
+        if has_auth and token_cookie(headers) is not None:
+            return "the token cookie"
+        has_token |= websocket_caller(headers, ANONYMOUS_CALLER).token is not None
     if has_auth and has_token:
         return ""
-    transport = request.transport
-    # A closed connection may have had a certificate.
-    return "a client certificate" if transport is None or peer_of(transport).certificate else ""
+    return "a client certificate" if peer.certificate else ""

@@ -1,7 +1,8 @@
-"""Caller identification for aiohttp requests, by token or console session."""
+"""Caller identification for HTTP requests, by token or console session."""
 
 import msgspec
 from aiohttp import web
+from multidict import MultiMapping
 
 from kvstore.api.caller_headers import caller_of
 from kvstore.api.response import HttpStatusError
@@ -14,7 +15,7 @@ from kvstore.tracing.propagation import read
 
 
 class RequestCallers:
-    """A factory for the call contexts of aiohttp requests.
+    """A factory for the call contexts of HTTP requests.
 
     Args:
         service: Determines which caller details are needed.
@@ -25,18 +26,23 @@ class RequestCallers:
         self._service = service
         self._browsers = browsers
 
-    def of(self, request: web.BaseRequest, waited_seconds: float = 0.0) -> CallContext:
-        """Return a request's call context, deducting ``waited_seconds`` from its timeout.
+    def identify(
+        self, method: str, headers: MultiMapping[str], waited_seconds: float = 0.0
+    ) -> CallContext:
+        """Return the caller that headers name, deducting ``waited_seconds`` from its timeout.
 
         Raises:
             KvError: A header is malformed, or a cross-origin page used the console's session.
         """
-        headers = request.headers
         caller = caller_of(headers, waited_seconds)
-        claim = self._browsers.claim(request.method, headers)
+        claim = self._browsers.claim(method, headers)
         if claim.rejection and caller.token is None and self._service.machine.auth.enabled:
             raise HttpStatusError(403, Code.PERMISSION_DENIED, claim.rejection)
-        return self._detailed(self._browsers.caller(claim, caller), request)
+        return self._browsers.caller(claim, caller)
+
+    def of(self, request: web.BaseRequest) -> CallContext:
+        """Like ``identify`` for an aiohttp request, adding its address and trace."""
+        return self._detailed(self.identify(request.method, request.headers), request)
 
     def nameless(self, request: web.BaseRequest) -> CallContext:
         """Return an anonymous call context for a login request."""

@@ -91,6 +91,7 @@ class Counters:
         "late_heads",
         "limit_log",
         "malformed",
+        "relayed",
         "requests",
         "responses",
         "rest_reads",
@@ -113,6 +114,8 @@ class Counters:
         self.limit_log = LimitLog()
         self.malformed = 0
         """Malformed HTTP requests."""
+        self.relayed = 0
+        """Requests that aiohttp has served."""
         self.requests = 0
         self.rest_reads = 0
         """Key reads through the REST API."""

@@ -1,10 +1,19 @@
-"""Errors that close the connection: rejected connections and unread request bodies."""
+"""Error responses, and the errors that close a connection."""
+
+from typing import Final
 
 from kvstore.api.error_map import error_body, http_status
-from kvstore.api.response import HttpStatusError
-from kvstore.errors import Code, ErrorKind
+from kvstore.api.response import HttpResponse, HttpStatusError, error_response
+from kvstore.api.rest.errors import rest_error
+from kvstore.api.rest.router import ROOT
+from kvstore.errors import Code, ErrorKind, KvError
+from kvstore.http.errors import HttpError
 from kvstore.http.status import status_line
+from kvstore.http.timeouts import LATE_BODY
 from kvstore.rpc.request_size import RECEIVE_HINT, not_received
+
+_REST_ERROR_PATHS: Final = (ROOT, "/ui")
+"""Errors under these paths include a human-readable title and detail."""
 
 
 class ClosingError(HttpStatusError):
@@ -26,6 +35,18 @@ def message_too_large(size_bytes: int, bytes_max: int) -> ClosingError:
 def too_slow() -> ClosingError:
     """Create the error for a request body that timed out."""
     return ClosingError(408, Code.DEADLINE_EXCEEDED, "timed out reading the request body")
+
+
+def body_error(error: HttpError) -> ClosingError:
+    """Convert the error of a request body that is late or incorrectly framed."""
+    if error is LATE_BODY:
+        return too_slow()
+    return ClosingError(400, Code.INVALID_ARGUMENT, f"the body is malformed: {error}")
+
+
+def response_for(path: str, error: KvError) -> HttpResponse:
+    """Convert an error to the format of a path's API."""
+    return rest_error(error) if path.startswith(_REST_ERROR_PATHS) else error_response(error)
 
 
 def closing_response(status: int, code: Code, message: str) -> bytes:

@@ -1,8 +1,8 @@
 """The client-facing server: listeners, protocol selection and shutdown.
 
 The shared server (``kvstore/http/server.py``) reads the first bytes of each connection. HTTP/2 goes
-to gRPC, and simple calls go to the fast path. Any other request moves the connection to aiohttp
-permanently. An HTTP/2 request that is not a gRPC call is served like an HTTP/1 connection.
+to gRPC, and HTTP/1 to the fast path. An HTTP/2 request that is not a gRPC call is served like an
+HTTP/1 connection.
 """
 
 import asyncio
@@ -13,17 +13,19 @@ from contextlib import suppress
 from functools import partial
 from typing import Final, TypeAlias
 
-from aiohttp import web
-
 from kvstore.api.grpc.interfaces import Served
-from kvstore.api.json.keep_alive import single_calls
 from kvstore.api.json.unary import unary_calls
 from kvstore.api.limits import ApiLimits
+from kvstore.api.rest.router import RestRouter
 from kvstore.console.session import ConsoleSettings
 from kvstore.errors import Code
 from kvstore.http.addresses import is_https
+from kvstore.http.errors import HttpError
+from kvstore.http.head_parser import Request
+from kvstore.http.interfaces import Exchange, Handler, HeadReader
 from kvstore.http.listener import Listener, open_listeners
 from kvstore.http.server import Server
+from kvstore.http.server_connection import ServerConnection
 from kvstore.http.server_state import NewConnection
 from kvstore.http.timeouts import Limits
 from kvstore.http.tls.node_tls import Port
@@ -31,14 +33,18 @@ from kvstore.node.maintenance.member_health import ClientStats
 from kvstore.rpc.context import nothing
 from kvstore.rpc.service import Service
 from kvstore.server.aiohttp_app import Application
-from kvstore.server.aiohttp_protocol import Http1Server
+from kvstore.server.aiohttp_protocol import AiohttpServer
 from kvstore.server.client_metrics import Clients, clients
 from kvstore.server.connection_limit import ClientConnectionLimit
 from kvstore.server.cors import AccessRules
 from kvstore.server.counters import Counters
 from kvstore.server.errors import closing_response
-from kvstore.server.fast_path import DetailedFastPath, FastCall, FastPath
+from kvstore.server.fast_path import FastPath
 from kvstore.server.grpc.server import GrpcServer
+from kvstore.server.heads import Planner, RequestHeads
+from kvstore.server.inflight import idle_timeout
+from kvstore.server.inflight_request import Shared
+from kvstore.server.routes import Routes
 from kvstore.server.slow_requests import SlowRequests
 from kvstore.types.calls import RANGE
 from kvstore.util.time_slicing import Budget
@@ -62,8 +68,7 @@ _NO_HTTP1: Final = closing_response(
     "only gRPC is served here; HTTP is at --listen-client-http-urls",
 )
 
-_NewHttp1: TypeAlias = Callable[[Callable[[], None]], asyncio.Protocol]
-"""Creates an HTTP/1 protocol that calls the argument when its connection closes."""
+_Http1: TypeAlias = tuple[Handler, HeadReader]
 
 
 class ClientServer:
@@ -104,23 +109,13 @@ class ClientServer:
         self.connection_limit = ClientConnectionLimit(limits.max_connections)
         loop = asyncio.get_running_loop()
         calls = unary_calls(service, limits.json_values_max, counters.json_calls)
-        fast_calls: dict[str, FastCall] = {
-            **{path: call for path, call in calls.items() if not call.is_blocking},
-            **single_calls(service, counters.json_calls),
-        }
-        new_fast_path = DetailedFastPath if service.needs_details else FastPath
-        self._fast_path = new_fast_path(fast_calls, counters, access, service.sending)
-        self._application = Application(
-            service,
-            calls,
-            limits,
-            counters,
-            metrics,
-            new_budget,
-            access,
-            slow_requests,
-            console,
+        self._shared = shared = Shared(service, limits, counters, access, slow_requests)
+        self._aiohttp = AiohttpServer(Application(shared, calls, new_budget, console).web)
+        shared.new_relay = self._aiohttp.connect
+        rest = RestRouter(
+            service, shared.running.stream, idle_timeout, new_budget, limits.watch_bytes_max
         )
+        self._routes = Routes(shared, calls, rest, metrics)
         slow_requests.user_of = service.user_of
         for counted in (counters.json_calls, counters.http2.calls):
             slow_requests.watch(counted)
@@ -139,7 +134,7 @@ class ClientServer:
                 needs_details=service.needs_details,
                 sending=service.sending,
             )
-        self._servers: list[Server | Http1Server] = []
+        self._servers: list[Server] = []
         self._listeners: list[Listener] = []
         self._tls = tls
 
@@ -183,39 +178,36 @@ class ClientServer:
             OSError: An address is in use or is not local.
         """
         if urls or http_urls:
-            http1 = await self._http1(self._application.clients)
+            await self._aiohttp.start()
+            http1 = self._http1(self._routes.clients, checks_access=True)
             if http_urls:
-                no_http1 = partial(RejectedConnection, _NO_HTTP1)
+                no_http1 = (OnlyGrpc(), http1[1])
                 await self._listen(urls, no_http1, "clients (gRPC only)", serves_grpc=True)
-                await self._listen(http_urls, http1, "clients (HTTP only)", is_fast=True)
+                await self._listen(http_urls, http1, "clients (HTTP only)")
             else:
-                await self._listen(urls, http1, "clients", serves_grpc=True, is_fast=True)
+                await self._listen(urls, http1, "clients", serves_grpc=True)
         if metrics_urls:
-            http1 = await self._http1(self._application.monitoring)
+            http1 = self._http1(self._routes.monitoring, checks_access=False)
             await self._listen(metrics_urls, http1, "metrics and health")
 
-    async def _http1(self, application: web.Application) -> Http1Server:
-        server = Http1Server(application, self._limits, self.counters, self.connection_limit)
-        await server.start()
-        self._servers.append(server)
-        return server
+    def _http1(self, plan: Planner, *, checks_access: bool) -> _Http1:
+        shared = self._shared
+        needs_trace = shared.service.needs_details
+        heads = RequestHeads(
+            plan, shared.callers, shared.access, self.counters, needs_trace=needs_trace
+        )
+        return FastPath(shared, checks_access=checks_access), heads
 
     async def _listen(
-        self,
-        urls: Sequence[str],
-        http1: _NewHttp1,
-        what: str,
-        *,
-        serves_grpc: bool = False,
-        is_fast: bool = False,
+        self, urls: Sequence[str], http1: _Http1, what: str, *, serves_grpc: bool = False
     ) -> None:
         release = self.connection_limit.release
         http2: NewConnection = partial(RejectedConnection, _NO_HTTP2, release)
         # Over TLS, any client may negotiate HTTP/2. Its streams use no connection slots.
         if self._grpc is not None and (serves_grpc or any(map(is_https, urls))):
-            streams = self._new_server(http1, None, nothing, is_fast=is_fast)
+            streams = self._new_server(http1, None, nothing)
             http2 = partial(self._grpc, streams, serves_grpc=serves_grpc)
-        server = self._new_server(http1, http2, release, is_fast=is_fast)
+        server = self._new_server(http1, http2, release)
 
         def connection() -> asyncio.Protocol:
             self.counters.connections_accepted += 1
@@ -226,16 +218,12 @@ class ClientServer:
             log.info("serving %s on %s", what, url)
 
     def _new_server(
-        self,
-        http1: _NewHttp1,
-        http2: NewConnection | None,
-        on_lost: Callable[[], None],
-        *,
-        is_fast: bool,
+        self, http1: _Http1, http2: NewConnection | None, on_lost: Callable[[], None]
     ) -> Server:
+        handler, heads = http1
         limits = self._limits
         server = Server(
-            self._fast_path,
+            handler,
             on_lost,
             Limits(
                 head_seconds=limits.head_seconds,
@@ -245,8 +233,7 @@ class ClientServer:
             ),
             lambda: self.connection_limit.is_nearly_full,
             http2,
-            partial(http1, on_lost),
-            self._fast_path.takes if is_fast else lambda request, raw: False,  # noqa: ARG005
+            heads,
         )
         self._servers.append(server)
         return server
@@ -261,11 +248,10 @@ class ClientServer:
             listener.close()
         # From now on every response closes its connection. ``running.stop`` does so for aiohttp.
         for server in self._servers:
-            if isinstance(server, Server):
-                server.is_draining = True
+            server.is_draining = True
         if self._grpc_calls is not None:
             self._grpc_calls.drain()
-        self._application.running.stop()
+        self._shared.running.stop()
         closing = [self._close_http1(grace_seconds)]
         if self._grpc is not None:
             closing.append(self._grpc.close(grace_seconds))
@@ -285,6 +271,22 @@ class ClientServer:
         for server in self._servers:
             server.drain()
         await asyncio.gather(*[server.close(grace_seconds) for server in self._servers])
+        await self._aiohttp.close()
+
+
+class OnlyGrpc:
+    """The ``Handler`` of an address that does not serve HTTP/1."""
+
+    def on_request(self, exchange: Exchange, request: Request) -> None:  # noqa: ARG002
+        """Name the right address, and close the connection."""
+        assert isinstance(exchange, ServerConnection), "gRPC has its own connections"
+        exchange.close_after_response()
+        exchange.relay(_NO_HTTP1)
+        exchange.end_response()
+
+    def error_response(self, error: HttpError) -> bytes:  # noqa: ARG002
+        """Name the right address."""
+        return _NO_HTTP1
 
 
 class RejectedConnection(asyncio.Protocol):

@@ -2,20 +2,19 @@
 
 import asyncio
 import logging
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
 from contextvars import ContextVar
 from functools import partial
 from typing import Final
 
-from kvstore.api.await_reply import LOGGED_IN, ON_REPLY
+from kvstore.api.await_reply import ON_REPLY
 from kvstore.api.json.decode import decode
-from kvstore.api.rpc_stats import CallDetails, CountedCalls
+from kvstore.api.rpc_stats import CallDetails, CallSummary, CountedCalls
 from kvstore.errors import Code, KvError
 from kvstore.mvcc.keyrange import prefix_end
 from kvstore.node.replication.latency_trace import EntryTimes
 from kvstore.policy.checker import key_text
-from kvstore.rpc.context import ANONYMOUS_CALLER, CallContext, nothing
+from kvstore.rpc.context import ANONYMOUS_CALLER, CallContext
 from kvstore.rpc.fairness.costs import key_range, response_size
 from kvstore.types import Record
 from kvstore.types.calls import CALLS
@@ -34,18 +33,16 @@ class TaskRequest:
     Attributes:
         index: The log index that completed the request, saved because the task resumes later.
         body: The JSON request.
-        keys: The keys of a REST request, for the log.
         outcome: The service's last reply.
     """
 
-    __slots__ = ("_times", "body", "caller", "index", "keys", "outcome")
+    __slots__ = ("_times", "body", "caller", "index", "outcome")
 
     def __init__(self, times: EntryTimes) -> None:
         self._times = times
         self.index = 0
         self.caller = ANONYMOUS_CALLER
         self.body = b""
-        self.keys: Callable[[], object] = nothing
         self.outcome: object = None
 
     def __call__(self, outcome: object) -> None:
@@ -75,7 +72,7 @@ class SlowRequests:
     """
 
     def __init__(self, limit_seconds: float, times: EntryTimes) -> None:
-        self._limit_seconds = limit_seconds
+        self.limit_seconds = limit_seconds
         self._times = times
         self._until = 0.0
         self._lines = 0
@@ -88,7 +85,7 @@ class SlowRequests:
         for row in CALLS:
             if row.shape is Shape.UNARY:
                 counts = calls[row.rpc]
-                counts.limit_seconds = self._limit_seconds
+                counts.limit_seconds = self.limit_seconds
                 counts.on_slow = partial(self._log_call, row)
 
     def begin(self) -> TaskRequest:
@@ -98,26 +95,19 @@ class SlowRequests:
         ON_REPLY.set(reply)
         return reply
 
-    @contextmanager
-    def timed(self, name: str, began: float, request: TaskRequest) -> Iterator[None]:
-        """Log the current task's request if it is slow. For requests without RPC counters.
+    def log_rest(
+        self, name: str, code: int, seconds: float, call: CallSummary, keys: Callable[[], object]
+    ) -> None:
+        """Log a REST request that has exceeded ``limit_seconds``.
 
         Args:
             name: The request's name in the log.
-            began: Its arrival time, on the event loop's clock.
-            request: The result of ``begin``.
+            code: Its gRPC status code.
+            seconds: Its duration.
+            call: Its caller and response size.
+            keys: Returns an RPC request with its keys, or None.
         """
-        code = Code.OK
-        try:
-            yield
-        except KvError as error:
-            code = error.code
-            raise
-        finally:
-            seconds = asyncio.get_running_loop().time() - began
-            if seconds > self._limit_seconds:
-                request.caller = LOGGED_IN.get() or request.caller
-                self._log(name, code, seconds, partial(self._describe, request, request.keys))
+        self._log(name, code, seconds, partial(self._describe, call, keys))
 
     def _log_call(self, row: Row, code: int, seconds: float, call: CallDetails | None) -> None:
         def describe() -> str:
@@ -125,7 +115,7 @@ class SlowRequests:
 
         self._log(row.rpc[1:], code, seconds, describe)
 
-    def _describe(self, call: CallDetails, decode_request: Callable[[], object]) -> str:
+    def _describe(self, call: CallSummary, decode_request: Callable[[], object]) -> str:
         user = self.user_of(call.caller)
         client = f"client {call.caller.address or 'unix'}"
         if user:

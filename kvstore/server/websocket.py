@@ -15,6 +15,7 @@ from typing import Any, Final
 
 import msgspec
 from aiohttp import WSCloseCode, WSMsgType, web
+from multidict import MultiMapping
 
 from kvstore.api.error_map import error_body, stream_error_line
 from kvstore.api.json.decode import Malformed
@@ -40,16 +41,22 @@ _UNDECODED: Final[dict[str, Any]] = (
 """Receives text messages as bytes, which aiohttp supports since 3.14."""
 
 
-def wants_websocket(request: web.BaseRequest) -> bool:
+def wants_websocket(headers: MultiMapping[str]) -> bool:
     """Return whether a request is a WebSocket upgrade."""
-    return request.headers.get("Upgrade", "").lower() == "websocket"
+    return headers.get("Upgrade", "").lower() == "websocket"
 
 
-def websocket_caller(request: web.BaseRequest, caller: CallContext) -> CallContext:
+def token_cookie(headers: MultiMapping[str]) -> str | None:
+    """Return the value of the last ``token`` cookie, if there is one."""
+    pairs = [part.partition("=") for part in headers.get("Cookie", "").split(";")]
+    return {name.strip(): value.strip().strip('"') for name, _, value in pairs}.get("token")
+
+
+def websocket_caller(headers: MultiMapping[str], caller: CallContext) -> CallContext:
     """Return the caller, preferring a token from the cookie or the subprotocol header."""
-    token = request.cookies.get("token")
+    token = token_cookie(headers)
     if token is None:
-        _, separator, text = request.headers.get("Sec-WebSocket-Protocol", "").partition("Bearer,")
+        _, separator, text = headers.get("Sec-WebSocket-Protocol", "").partition("Bearer,")
         token = text.strip(" ") if separator else None
     return caller if token is None else msgspec.structs.replace(caller, token=token)
 
@@ -106,7 +113,7 @@ class Websockets:
             web.HTTPException: The handshake is invalid.
             ConnectionError: The client disconnected.
         """
-        caller = websocket_caller(request, self._caller_of(request))
+        caller = websocket_caller(request.headers, self._caller_of(request))
         offered = request.headers.get("Sec-WebSocket-Protocol", "").split(",")
         socket = _Socket(
             # Like etcd, silently ignore other subprotocols.

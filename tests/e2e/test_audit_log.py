@@ -47,7 +47,6 @@ def test_every_api_is_logged_and_moved_file_is_reopened(tmp_path: Path) -> None:
     try:
         node.wait_output(READY_LINE.decode())
         assert send_request(client, "POST", "/v3/kv/put", PUT) == 200
-        # A query string bypasses the fast path.
         assert send_request(client, "POST", "/v3/kv/put?", PUT) == 200
         assert send_request(client, "PUT", "/v1/kv/rest", b"secret") == 201
         with grpc.insecure_channel(f"127.0.0.1:{client}") as channel:

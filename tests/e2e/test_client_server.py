@@ -110,7 +110,7 @@ async def test_http10_responses_are_not_chunked():
             assert (await connection.read_response()).headers["connection"] == "keep-alive"
 
 
-@pytest.mark.parametrize("raw_request", [GET, REST_GET], ids=["fast path", "aiohttp"])
+@pytest.mark.parametrize("raw_request", [GET, REST_GET], ids=["v3", "REST"])
 async def test_server_bug_returns_internal_error_and_keeps_connection(raw_request, caplog):
     async with serving() as rig:
         rig.service.items = None
@@ -272,7 +272,7 @@ async def test_connection_over_limit_is_rejected_until_slot_frees(caplog, monkey
         b"NOT HTTP AT ALL\r\n\r\n",
         b"GET / HTTP/1.1\r\nContent-Length: x\r\n\r\n",
         b"GET / HTTP/1.1\r\n" + b"X: " + b"y" * 40_000 + b"\r\n\r\n",
-        b"GET / HTTP/1.1\r\n" + b"".join(b"X%d: y\r\n" % n for n in range(500)) + b"\r\n",
+        b"GET /v1/kv/\xc3\xa9 HTTP/1.1\r\nHost: h\r\n\r\n",
     ],
 )
 async def test_non_http_input_returns_400_without_logging(raw, caplog):
@@ -312,7 +312,7 @@ async def test_large_response_is_streamed_and_connection_is_reusable():
         assert (await connection.read_response()).json["count"] == 100
 
 
-@pytest.mark.parametrize("raw_request", [ALL, REST_ALL], ids=["fast path", "aiohttp"])
+@pytest.mark.parametrize("raw_request", [ALL, REST_ALL], ids=["v3", "REST"])
 async def test_truncated_response_does_not_look_complete(raw_request, caplog):
     async with serving() as rig:
         fill(rig.service, 1000)
@@ -326,7 +326,7 @@ async def test_truncated_response_does_not_look_complete(raw_request, caplog):
     assert caplog.records
 
 
-@pytest.mark.parametrize("raw_request", [ALL, REST_ALL], ids=["fast path", "aiohttp"])
+@pytest.mark.parametrize("raw_request", [ALL, REST_ALL], ids=["v3", "REST"])
 async def test_client_that_stops_reading_is_disconnected(
     raw_request,
 ):

@@ -144,7 +144,7 @@ async def test_observe_does_not_wait_for_end_of_body():
             b'2\r\n{"\r\n'
         )
         await until(lambda: rig.counters.requests == 1)
-        connection.send(b'd\r\nname":"ZQ=="} \r\n')
+        connection.send(b'e\r\nname":"ZQ=="} \r\n')
         await connection.head()
         assert b"result" in await connection.chunk()
 

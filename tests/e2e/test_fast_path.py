@@ -1,4 +1,4 @@
-"""Tests that the fast path matches aiohttp's responses and enforces the same limits."""
+"""Tests of the fast path over sockets: what it serves, pipelining and backpressure."""
 
 import asyncio
 import json
@@ -8,13 +8,14 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from kvstore.http.server_connection import AHEAD_BYTES_MAX
+from kvstore.server.cors import AccessRules
 from kvstore.types import KeyValue
 from tests.e2e.sockets import KIB, post, request, serving, until
 
 pytestmark = pytest.mark.both_loops
 
-TO_AIOHTTP = request("GET", "/version")
-"""A connection that starts with this request stays on aiohttp."""
+STREAM = post("/v3/lease/keepalive", b'{"ID":"5"}{"ID":"6"}')
+"""A request that aiohttp serves."""
 
 PUT = post("/v3/kv/put", b'{"key":"YQ==","value":"Yg=="}')
 GET = post("/v3/kv/range", b'{"key":"YQ=="}')
@@ -49,16 +50,11 @@ REQUESTS = [
     request("GET", "/version"),
     request("POST", "/v3/kv/nothing", b"{}"),
 ]
-ONLY_DIFFERENCES = {"date", "server", "content-length", "transfer-encoding"}
-"""The fast path sends a single keep-alive response unchunked, while a stream is chunked."""
 
 
-async def conversation(chunks, count, *, on_aiohttp=False):
+async def conversation(chunks, count):
     async with serving() as rig:
         connection = await rig.connect()
-        if on_aiohttp:
-            connection.send(TO_AIOHTTP)
-            await connection.read_response()
         for chunk in chunks:
             connection.send(chunk)
             await connection.writer.drain()
@@ -66,12 +62,8 @@ async def conversation(chunks, count, *, on_aiohttp=False):
         responses = []
         for _ in range(count):
             response = await connection.read_response()
-            headers = {
-                name: text
-                for name, text in response.headers.items()
-                if name not in ONLY_DIFFERENCES
-            }
-            responses.append((response.status, headers, response.body))
+            del response.headers["date"]
+            responses.append((response.status, response.headers, response.body))
         assert rig.counters.internal_errors == 0
         return responses, rig.service.calls, rig.service.callers, call_counters(rig.counters)
 
@@ -90,7 +82,7 @@ def call_counters(counters):
     st.lists(st.sampled_from(REQUESTS), min_size=1, max_size=6),
     st.lists(st.integers(1, 400), max_size=12),
 )
-def test_responses_match_aiohttp_however_requests_are_split(requests, cuts):
+def test_responses_do_not_depend_on_how_requests_are_split(requests, cuts):
     raw = b"".join(requests)
     chunks = []
     for cut in cuts:
@@ -98,12 +90,96 @@ def test_responses_match_aiohttp_however_requests_are_split(requests, cuts):
         raw = raw[cut:]
     chunks = [chunk for chunk in [*chunks, raw] if chunk]
     actual = asyncio.run(conversation(chunks, len(requests)))
-    expected = asyncio.run(conversation(chunks, len(requests), on_aiohttp=True))
+    expected = asyncio.run(conversation(requests, len(requests)))
     assert actual[0] == expected[0]
     assert actual[1] == expected[1]
     assert actual[3] == expected[3]
     # The remaining deadline depends on timing.
     assert [caller.token for caller in actual[2]] == [caller.token for caller in expected[2]]
+
+
+UNARY = {
+    "get": (request("GET", "/v1/kv/a"), 200),
+    "put": (request("PUT", "/v1/kv/a", b"v"), 200),
+    "large put": (request("PUT", "/v1/kv/a", bytes(1024 * KIB)), 200),
+    "chunked": (
+        request("PUT", "/v1/kv/a", None, "Transfer-Encoding: chunked") + b"1\r\nv\r\n0\r\n\r\n",
+        200,
+    ),
+    "delete": (request("DELETE", "/v1/kv/a"), 204),
+    "query": (request("GET", "/v1/kv/?prefix&limit=1"), 200),
+    "long poll": (request("GET", "/v1/kv/a?wait=1ms"), 304),
+    "conditional": (request("GET", "/v1/kv/a", None, "If-None-Match: *"), 304),
+    "token": (request("GET", "/v1/kv/a", None, "Authorization: Bearer t"), 200),
+    "origin": (request("PUT", "/v1/kv/a", b"v", "Origin: http://other"), 200),
+    "forged": (
+        request("PUT", "/v1/kv/a", b"v", "Origin: http://x", "Authorization: Basic Og=="),
+        403,
+    ),
+    "preflight": (request("OPTIONS", "/v1/kv/a", None, "Origin: http://other"), 200),
+    "close": (request("GET", "/v1/kv/a", None, "Connection: close"), 200),
+    "HTTP/1.0": (b"GET /v1/kv/a HTTP/1.0\r\nHost: localhost\r\n\r\n", 200),
+    "other host": (b"GET /v1/kv/a HTTP/1.1\r\nHost: other\r\n\r\n", 421),
+    "unknown": (request("PUT", "/v1/nothing", b"v"), 404),
+    "health": (request("GET", "/livez"), 200),
+    "v3": (post("/v3/kv/range?a", b'{"key":"YQ=="}', "traceparent: 00-1-2-00"), 200),
+    "v3 timeout": (post("/v3/kv/range", b'{"key":"YQ=="}', "Grpc-Timeout: 5S"), 200),
+    "v3 bad timeout": (post("/v3/kv/range", b'{"key":"YQ=="}', "Grpc-Timeout: x"), 400),
+    "keep-alive": (post("/v3/lease/keepalive", b'{"ID":"7"}'), 200),
+}
+
+
+async def test_unary_requests_are_served_without_aiohttp():
+    async with serving(AccessRules(hosts="localhost", origins="http://other")) as rig:
+        for name, (raw, status) in UNARY.items():
+            await rig.fetch(PUT)
+            assert (await rig.fetch(raw)).status == status, name
+            assert rig.counters.relayed == 0, name
+
+
+@pytest.mark.parametrize("is_pipelined", [False, True])
+@pytest.mark.parametrize("relayed", [STREAM, request("GET", "/ui/")], ids=["stream", "console"])
+async def test_connection_returns_to_the_fast_path_after_aiohttp(relayed, is_pipelined):
+    requests = [relayed, PUT, request("GET", "/v1/kv/a")] * 2
+    async with serving() as rig:
+        connection = await rig.connect()
+        if is_pipelined:
+            connection.send(b"".join(requests))
+        responses = []
+        for raw in requests:
+            if not is_pipelined:
+                connection.send(raw)
+            responses.append(await connection.read_response())
+        assert [response.status for response in responses] == [200] * 6
+        assert responses[-1].body == b"b"
+        assert (rig.counters.requests, rig.counters.relayed) == (6, 2)
+
+
+async def test_rest_request_in_flight_has_no_task_and_responds_from_the_reply():
+    async with serving() as rig:
+        connection = await rig.connect()
+        connection.send(PUT)
+        await connection.read_response()
+        tasks = asyncio.all_tasks()
+        rig.service.held = []
+        connection.send(request("PUT", "/v1/kv/a", b"c"))
+        await until(lambda: rig.service.held)
+        assert asyncio.all_tasks() <= tasks
+        rig.service.held.pop()()
+        assert rig.counters.responses[200] == 2
+        assert (await connection.read_response()).status == 200
+
+
+async def test_requests_with_the_same_head_keep_their_own_tokens_and_keys():
+    async with serving() as rig:
+        connection = await rig.connect()
+        sent = [(f"k{n % 3}", f"t{n % 2}") for n in range(12)]
+        for n, (key, token) in enumerate(sent):
+            headers = (f"X-Request-Id: {n}", f"Authorization: Bearer {token}")
+            connection.send(request("PUT", f"/v1/kv/{key}", b"v", *headers))
+            await connection.read_response()
+        served = zip(rig.service.calls, rig.service.callers, strict=True)
+        assert [(put.key.decode(), caller.token) for (_, put), caller in served] == sent
 
 
 async def test_pipelined_requests_are_ordered_and_do_not_starve_others():

@@ -12,7 +12,7 @@ from tests.e2e.sockets import post, request, serving, until
 pytestmark = pytest.mark.both_loops
 
 PUT = post("/v3/kv/put", b'{"key":"YQ==","value":"Yg=="}')
-VERSION = request("GET", "/version")
+STREAM = post("/v3/lease/keepalive", b'{"ID":"5"}{"ID":"6"}')
 CHUNKED = b"Host: x\r\nTransfer-Encoding: chunked\r\n\r\n"
 
 
@@ -162,7 +162,7 @@ async def test_concurrent_clients_get_their_own_responses():
         assert rig.connection_limit.open == 40
 
 
-@pytest.mark.parametrize("raw_request", [PUT, VERSION], ids=["fast path", "aiohttp"])
+@pytest.mark.parametrize("raw_request", [PUT, STREAM], ids=["fast path", "aiohttp"])
 async def test_idle_connection_stays_open_but_partial_head_times_out(raw_request):
     async with serving(idle_seconds=0.1, head_seconds=0.1) as rig:
         connection = await rig.connect()
@@ -171,13 +171,11 @@ async def test_idle_connection_stays_open_but_partial_head_times_out(raw_request
         await asyncio.sleep(0.3)
         connection.send(raw_request)
         assert (await connection.read_response()).status == 200
-        if raw_request is PUT:
-            # With aiohttp, a partial head costs no more than an idle connection.
-            connection.send(b"POST /v3/kv/p")
-            assert (await connection.read_response()).status == 408
+        connection.send(b"POST /v3/kv/p")
+        assert (await connection.read_response()).status == 408
 
 
-@pytest.mark.parametrize("raw_request", [PUT, VERSION], ids=["fast path", "aiohttp"])
+@pytest.mark.parametrize("raw_request", [PUT, STREAM], ids=["fast path", "aiohttp"])
 async def test_idle_connection_is_closed_when_slots_are_scarce(raw_request):
     async with serving(idle_seconds=0.1, max_connections=1) as rig:
         connection = await rig.connect()

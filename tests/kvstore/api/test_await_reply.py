@@ -15,7 +15,11 @@ async def test_reply_can_arrive_before_or_after_the_wait():
 
 async def test_reply_to_a_canceled_wait_is_dropped():
     waiter = Waiter()
-    task = asyncio.create_task(waiter.wait())
+
+    async def wait():
+        await waiter.wait()
+
+    task = asyncio.create_task(wait())
     await asyncio.sleep(0)
     task.cancel()
     await asyncio.wait([task])

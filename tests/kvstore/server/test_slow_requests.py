@@ -8,7 +8,7 @@ import pytest
 
 from kvstore.api.await_reply import Waiter
 from kvstore.api.rpc_stats import CallCounts
-from kvstore.errors import Code, ErrorKind, KvError
+from kvstore.errors import Code
 from kvstore.node.replication.latency_trace import EntryTimes
 from kvstore.server.slow_requests import LINES_MAX, SlowRequests
 
@@ -74,15 +74,15 @@ async def test_blocking_calls_are_not_logged(slow_requests, calls, caplog):
     assert not caplog.records
 
 
-async def test_deferred_reply_remembers_its_entry(slow_requests, times, caplog):
-    began = asyncio.get_running_loop().time() - 0.5
-    with slow_requests.timed("PUT /v1/kv/", began, slow_requests.begin()):
-        waiter = Waiter()
-        times.responding_index = 5
-        waiter("a response")
-        times.responding_index = 0
-        await waiter.wait()
-    assert "slow request: PUT /v1/kv/ took 5" in caplog.text
+async def test_deferred_reply_remembers_its_entry(slow_requests, times, calls, caplog):
+    details = slow_requests.begin()
+    waiter = Waiter()
+    times.responding_index = 5
+    waiter("a response")
+    times.responding_index = 0
+    await waiter.wait()
+    calls[PUT].end(Code.OK, 0.5, details)
+    assert "slow request: etcdserverpb.KV/Put took 500" in caplog.text
     assert "(entry 5)" in caplog.text
 
 
@@ -106,9 +106,7 @@ async def test_driver_run_in_one_requests_context_can_complete_others(
 
 async def test_failed_slow_request_logs_its_code(slow_requests, calls, caplog):
     calls[PUT].end(Code.UNAVAILABLE, 7.0)
-    began = asyncio.get_running_loop().time() - 7.0
-    with pytest.raises(KvError), slow_requests.timed("PUT /v1/kv/", began, slow_requests.begin()):
-        raise ErrorKind.TIMEOUT.error()
+    slow_requests.log_rest("PUT /v1/kv/", Code.UNAVAILABLE, 7.0, slow_requests.begin(), tuple)
     assert all("took 7000 ms and failed (UNAVAILABLE)" in text for text in caplog.messages)
     assert len(caplog.messages) == 2
 
