@@ -17,11 +17,15 @@ from kvstore.client.transport.retry import error_from_response, is_stale_token
 from kvstore.client.transport.sync import Transport
 from kvstore.client.transport.sync_bridge import run
 from kvstore.client.transport.token import Bearer
+from kvstore.client.watch.follower import RangeFollower
+from kvstore.client.watch.status import FollowStatus
 
 __all__ = [
     "Bearer",
     "Failover",
+    "FollowStatus",
     "KeyOperations",
+    "RangeFollower",
     "Transport",
     "async_store_factory",
     "describe_error",

@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from operator import itemgetter
 from typing import Final
 
-from kvstore.client import Client, ClusterChangedError, Watch, is_transient, prefix_end
+from kvstore.client import Client, ClusterChangedError, prefix_end
 from kvstore.clientutil.retry import with_retries
 from kvstore.errors import Code, KvError
 from kvstore.types import (
@@ -157,13 +157,7 @@ class SourcePrefix:
             ClusterReplacedError: The source was replaced or restored from a backup.
         """
         try:
-            yield from self._follow(revision, prev_kv=prev_kv)
-        except ClusterChangedError as error:
-            raise ClusterReplacedError(self._side) from error
-
-    def _follow(self, revision: int, *, prev_kv: bool) -> Iterator[tuple[Sequence[Event], int]]:
-        def watch() -> Watch:
-            return self._client.watch(
+            with self._client.watch(
                 self._start,
                 self._end,
                 start_revision=revision,
@@ -172,21 +166,15 @@ class SourcePrefix:
                 progress_notify=True,
                 cluster_id=self._cluster_id,
                 on_status=self._on_status,
-            )
-
-        stream = watch()
-        while True:
-            try:
-                with stream:
-                    for response in stream:
-                        self._check_cluster(response.header)
-                        revision = stream.next_revision
-                        yield list(filter(_is_copied, response.events)), revision
-            except KvError as error:
-                if not is_transient(error):
-                    raise
-            stream = with_retries(watch, self._report, self._pause)
-            self._on_status(None)
+            ) as watch:
+                # After an error, a new iterator resumes where the watch stopped.
+                while response := with_retries(
+                    lambda: next(iter(watch), None), self._report, self._pause
+                ):
+                    self._check_cluster(response.header)
+                    yield list(filter(_is_copied, response.events)), watch.next_revision
+        except ClusterChangedError as error:
+            raise ClusterReplacedError(self._side) from error
 
 
 def compare_keys(

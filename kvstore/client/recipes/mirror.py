@@ -7,19 +7,17 @@ import inspect
 import os
 from collections.abc import Callable, ItemsView, Iterator, KeysView, Mapping, ValuesView
 from pathlib import Path
-from typing import Any, Final, Self
+from typing import Any, Self
 
 import msgspec
 
-from kvstore.client.models import Change, Item, Pages, change_of, quote_key
+from kvstore.client.models import Change, Item, Resynced, quote_key
 from kvstore.client.transport.base import Failover, Rest
 from kvstore.client.transport.sync_bridge import AsyncScope, BlockingScope, run, run_callback
+from kvstore.client.watch.follower import RangeFollower
 from kvstore.client.watch.status import FollowStatus, OnStatus
-from kvstore.client.watch.watcher import ResumingWatch, WatchCanceledError
 from kvstore.errors import Code, KvError
-from kvstore.types import WatchCreateRequest
 
-RETRY_SECONDS: Final = 1.0
 OnChange = Callable[[Change], object]
 
 
@@ -59,7 +57,7 @@ class BaseMirror(Mapping[str, Item]):
         self._items: dict[str, Item] = {}
         self._status = FollowStatus(f"the mirror of {quote_key(start)}", on_status, always_log=True)
         self._stop: Callable[[], None] | None = None
-        self._watcher: ResumingWatch | None = None
+        self._follower = self._new_follower()
         self.revision = 0
 
     @property
@@ -96,8 +94,9 @@ class BaseMirror(Mapping[str, Item]):
     async def _begin(self) -> None:
         if self._stop is not None:
             return
+        self._follower = self._new_follower()
         try:
-            await self._load()
+            await self._follower.load(self._on_update)
         except KvError as error:
             if not self._load_file():
                 raise
@@ -107,7 +106,7 @@ class BaseMirror(Mapping[str, Item]):
 
     def _after_fork(self) -> None:
         """Restart the background thread, which does not survive a fork."""
-        self._watcher = None
+        self._follower = self._new_follower()
         self._stop = self._transport.start(self._follow)
 
     async def _end(self, error: BaseException | None) -> None:
@@ -120,51 +119,29 @@ class BaseMirror(Mapping[str, Item]):
         if self._stop is not None:
             self._stop()
             self._stop = None
-        if self._watcher is not None:
-            self._watcher.close()
+        self._follower.close()
+
+    def _new_follower(self) -> RangeFollower:
+        return RangeFollower(self._transport, self._start_key, self._end_key, self._status)
 
     async def _follow(self, rest: Rest) -> None:
-        while await rest(0):
-            try:
-                watcher = self._watcher
-                if watcher is None:
-                    await self._load()
-                    continue
-                response = await watcher.next()
-                if response is not None and response.events:
-                    self._apply(list(map(change_of, response.events)))
-            except KvError as error:
-                if isinstance(error, WatchCanceledError):
-                    self._watcher = None
-                    if error.compact_revision:
-                        continue
-                self._status.report(error)
-                if not await rest(RETRY_SECONDS):
-                    return
+        await self._follower.run(self._on_update, rest)
 
-    async def _load(self) -> None:
-        """Read the whole range and start watching from that revision."""
-        pages = Pages(self._transport, self._start_key, self._end_key)
-        items = {_decode_key(item.key_bytes): item for item in await pages.all()}
+    def _on_update(self, update: Resynced | list[Change]) -> None:
+        if isinstance(update, Resynced):
+            self._replace(update)
+        else:
+            self._apply(update)
+
+    def _replace(self, snapshot: Resynced) -> None:
+        items = {_decode_key(item.key_bytes): item for item in snapshot.items}
         old = self._items
         deleted = [
-            Change(old[key].key_bytes, pages.revision, None) for key in old if key not in items
+            Change(old[key].key_bytes, snapshot.revision, None) for key in old if key not in items
         ]
         new = [Change(item.key_bytes, item.revision, item) for item in items.values()]
         changed = [each for each in new if old.get(_decode_key(each.key_bytes)) != each.item]
-        request = WatchCreateRequest(
-            key=self._start_key,
-            range_end=self._end_key,
-            start_revision=pages.revision + 1,
-            progress_notify=True,
-        )
-        self._watcher = ResumingWatch(
-            self._transport, request, status=self._status, cluster_id=pages.cluster_id
-        )
-        self._publish(items, pages.revision, deleted + changed)
-        # If the server rejected the last watch, only a successful one proves recovery.
-        if type(self.error) is not WatchCanceledError:
-            self._status.report(None)
+        self._publish(items, snapshot.revision, deleted + changed)
 
     def _apply(self, changes: list[Change]) -> None:
         # Apply a single change in place. Several must become visible atomically, so copy first.
@@ -233,7 +210,7 @@ class AsyncMirror(BaseMirror, AsyncScope):
                 self._abandon("its task was canceled, or its event loop has ended")
 
     def _after_fork(self) -> None:
-        self._stop = self._watcher = None
+        self._stop = None
         self._abandon("its event loop belongs to the parent process")
 
     def _abandon(self, reason: str) -> None:

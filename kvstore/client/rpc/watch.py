@@ -20,7 +20,8 @@ class Watch:
     """An iterator over watch responses, delivering each event once, in revision order.
 
     The stream is reopened after ``idle_seconds`` of silence, because plain HTTP cannot distinguish
-    an idle member from a dead one. Only ``close`` is thread-safe.
+    an idle member from a dead one. Only ``close`` is thread-safe. After an error, iterate again to
+    resume.
     """
 
     def __init__(

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import deque
 from typing import Any, Generic, Self, TypeVar
 
-from kvstore.client.models import Change, Pages, Resynced, change_of, quote_key
+from kvstore.client.models import Change, Resynced, quote_key
 from kvstore.client.transport.base import Failover
 from kvstore.client.transport.sync_bridge import (
     AsyncIteratorBase,
@@ -14,10 +14,9 @@ from kvstore.client.transport.sync_bridge import (
     BlockingScope,
     run,
 )
+from kvstore.client.watch.follower import RangeFollower
 from kvstore.client.watch.status import FollowStatus, OnStatus
-from kvstore.client.watch.watcher import ClusterChangedError, ResumingWatch, WatchCanceledError
 from kvstore.errors import KvError
-from kvstore.types import WatchCreateRequest
 
 C = TypeVar("C", bound=Change | Resynced)
 
@@ -36,21 +35,20 @@ class BaseChanges(Generic[C]):
         cluster_id: int = 0,
         on_status: OnStatus | None = None,
     ) -> None:
-        self._transport = transport
-        self._request = WatchCreateRequest(
-            key=start,
-            range_end=end,
-            start_revision=0 if after is None else after + 1,
-            progress_notify=True,
-        )
-        self._resync = resync
-        self._pending: deque[Change] = deque()
+        self._pending: deque[Change | Resynced] = deque()
         self._processed_revision: int | None = None
         """The position before the change that the caller is processing."""
         status = FollowStatus(f"the watch of {quote_key(start)}", on_status)
-        self._watcher = ResumingWatch(
-            transport, self._request, status=status, cluster_id=cluster_id
+        self._follower = RangeFollower(
+            transport,
+            start,
+            end,
+            status,
+            start_revision=0 if after is None else after + 1,
+            cluster_id=cluster_id,
+            resync=resync,
         )
+        self._watcher = self._follower.watcher
 
     @property
     def error(self) -> KvError | None:
@@ -74,17 +72,11 @@ class BaseChanges(Generic[C]):
 
     def close(self) -> None:
         """Cancel the watch and stop the iteration. This method is thread-safe."""
-        self._watcher.close()
+        self._follower.close()
 
     async def _begin(self) -> None:
         """Establish the watch, so that no later write is missed."""
-        if self._watcher.is_open:
-            return
-        try:
-            await self._watcher.open()
-        except WatchCanceledError as error:
-            if not self._resyncs_after(error):
-                raise
+        await self._follower.open()
 
     async def _end(self, error: BaseException | None) -> None:
         del error
@@ -92,37 +84,20 @@ class BaseChanges(Generic[C]):
 
     async def _next(self) -> C | None:
         self._processed_revision = None
-        while not self._pending:
-            try:
-                response = await self._watcher.next()
-            except WatchCanceledError as error:
-                if not self._resyncs_after(error):
-                    raise
-                return await self._resynchronize(error)  # type: ignore[return-value]  # resync implies C
-            if response is None:
-                return None
-            self._pending.extend(map(change_of, response.events))
+        if not self._pending and not await self._follower.step(self._enqueue):
+            return None
         change = self._pending.popleft()
-        self._processed_revision = change.revision - 1
-        return change  # type: ignore[return-value]  # every C includes Change
+        if isinstance(change, Change):
+            self._processed_revision = change.revision - 1
+        return change  # type: ignore[return-value]  # C includes Resynced if resync is set
 
-    def _resyncs_after(self, error: WatchCanceledError) -> bool:
-        is_recoverable = bool(error.compact_revision) or isinstance(error, ClusterChangedError)
-        return self._resync and is_recoverable
-
-    async def _resynchronize(self, cause: WatchCanceledError) -> Resynced:
-        pages = Pages(self._transport, self._request.key, self._request.range_end)
-        try:
-            items = await pages.all()
-        except KvError as error:
-            self._watcher.status.report(error)
-            raise
-        cluster_changed = isinstance(cause, ClusterChangedError)
-        # The old position is not valid in another cluster.
-        self._processed_revision = 0 if cluster_changed else self.position
-        self._watcher.restart(pages.revision, pages.cluster_id)
-        self._watcher.status.report(None)
-        return Resynced(pages.revision, items, cluster_changed)
+    def _enqueue(self, update: Resynced | list[Change]) -> None:
+        if isinstance(update, Resynced):
+            # The old position is not valid in another cluster.
+            self._processed_revision = 0 if update.cluster_changed else self.position
+            self._pending.append(update)
+        else:
+            self._pending.extend(update)
 
 
 class Changes(BaseChanges[C], BlockingIterator[C], BlockingScope):

@@ -18,6 +18,8 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 import msgspec
 
 from kvstore.client import KvError, Resynced
+from kvstore.client.lowlevel import FollowStatus, RangeFollower
+from kvstore.client.models import range_of
 from kvstore.http.tls.server import wall_clock
 
 if TYPE_CHECKING:
@@ -56,7 +58,6 @@ class PrefixCache:
 
     Attributes:
         revision: The revision of the cached values, or 0 if there are none yet.
-        error: Why the store cannot be followed right now, or None.
         seen_at: The Unix time at which the store last confirmed this state, or 0.
         begun: Set after the first read attempt, successful or not.
         known: Set once the prefix has been loaded from the store or from disk.
@@ -75,8 +76,8 @@ class PrefixCache:
         self._on_changed = on_changed
         self._values: dict[bytes, bytes] = {}
         self.revision = 0
-        self._cluster_id = 0
-        self.error: Exception | None = None
+        self._status = FollowStatus(prefix, self._on_status)
+        self._sent_at = 0.0
         self.seen_at = 0.0
         self.begun = asyncio.Event()
         self.known = asyncio.Event()
@@ -104,6 +105,11 @@ class PrefixCache:
         return self.revision, self._change_count, dict(self._overrides)
 
     @property
+    def error(self) -> KvError | None:
+        """Why the store cannot be followed right now, or None."""
+        return self._status.error
+
+    @property
     def age(self) -> float:
         """Seconds since the store last confirmed this state, or 0 if it never has."""
         return max(0.0, wall_clock() - self.seen_at) if self.seen_at else 0.0
@@ -125,70 +131,51 @@ class PrefixCache:
 
     async def follow(self) -> None:
         """Follow the store until canceled."""
-        while True:
-            try:
-                # Do not resume from a known revision: a cluster that was restored during the
-                # outage may have kept its ID and passed that revision again.
-                await self._read()
-                await self._watch()
-            except KvError as error:
-                self._on_status(error)
-                self.begun.set()
-                await asyncio.sleep(RETRY_SECONDS)
-            except Exception:
-                # A bug triggered by one value must not stop all updates.
-                log.exception("failed to apply changes under %s", self.prefix)
-                self._is_read = False
-                await asyncio.sleep(RETRY_SECONDS)
+        follower = RangeFollower(self._db.transport, *range_of(self.prefix), self._status)
+        with contextlib.closing(follower):
+            while True:
+                try:
+                    await follower.run(self._on_update, self._rest, reload_after_outage=True)
+                except Exception:
+                    # A bug triggered by one value must not stop all updates.
+                    log.exception("failed to apply changes under %s", self.prefix)
+                    self._is_read = False
+                    await asyncio.sleep(RETRY_SECONDS)
 
-    async def _watch(self) -> None:
-        """Apply changes from a watch that fails over and resynchronizes with a new cluster."""
-        watch = self._db.watch(
-            self.prefix,
-            after=self.revision,
-            cluster_id=self._cluster_id,
-            resync=True,
-            on_status=self._on_status,
-        )
-        async with watch as changes:
-            self._on_status(changes.error)
-            async for change in changes:
-                self._cluster_id = changes.cluster_id
-                self._on_watch_event(change)
+    async def _rest(self, seconds: float) -> bool:
+        """Sleep, and note the time: any snapshot that follows is at least this recent."""
+        await asyncio.sleep(seconds)
+        self._sent_at = wall_clock()
+        return True
 
     def _on_status(self, error: KvError | None) -> None:
-        """Record and log that the watch went stale, or resumed if ``error`` is None."""
-        if error is not None and self.error is None:
-            state = f"serving the state from {self.age:.0f} s ago"
-            state = state if self.seen_at else "no state has been loaded yet"
-            log.warning("stopped following %s; %s: %s", self.prefix, state, error)
-        elif error is None and self.error is not None:
+        """Log that the cache went stale, or resumed if ``error`` is None."""
+        if error is None:
             log.info("resumed following %s", self.prefix)
-        self.error = error
+            return
+        state = f"serving the state from {self.age:.0f} s ago"
+        state = state if self.seen_at else "no state has been loaded yet"
+        log.warning("stopped following %s; %s: %s", self.prefix, state, error)
+        self.begun.set()
 
-    def _on_watch_event(self, change: Change | Resynced) -> None:
-        if isinstance(change, Resynced) and change.cluster_changed:
-            self._log_replaced(change.revision)
-        self.revision = change.revision
-        if isinstance(change, Resynced):
-            self._replace_all({item.key_bytes: item.value for item in change.items})
-        else:
-            self._apply(
-                {change.key_bytes: None if change.item is None else change.item.value},
-                is_event=True,
-            )
+    def _on_update(self, update: Resynced | list[Change]) -> None:
+        if isinstance(update, Resynced):
+            self._on_snapshot(update)
+            return
+        for change in update:
+            self.revision = change.revision
+            value = None if change.item is None else change.item.value
+            self._apply({change.key_bytes: value}, is_event=True)
 
-    async def _read(self) -> None:
-        sent_at = wall_clock()
-        items = self._db.items(self.prefix)
-        values = {item.key_bytes: item.value async for item in items}
-        if items.revision < self.revision or self._cluster_id not in (0, items.cluster_id):
-            self._log_replaced(items.revision)
-        self.revision, self._cluster_id = items.revision, items.cluster_id
-        self._replace_all(values)
+    def _on_snapshot(self, snapshot: Resynced) -> None:
+        # The follower does not know the revision of a state that was restored from disk.
+        if snapshot.cluster_changed or snapshot.revision < self.revision:
+            self._log_replaced(snapshot.revision)
+        self.revision = snapshot.revision
+        self._replace_all({item.key_bytes: item.value for item in snapshot.items})
         self._is_read = True
-        self._on_status(None)
-        self.confirm(sent_at)
+        self._status.report(None)
+        self.confirm(self._sent_at)
         self.begun.set()
         self.known.set()
 

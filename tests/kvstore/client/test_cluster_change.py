@@ -7,7 +7,6 @@ import json
 import pytest
 
 from kvstore.client import Change, Client, ClusterChangedError, Resynced
-from kvstore.client.recipes import mirror
 from tests.kvstore.client.recipes.test_mirror import Seen
 from tests.support.async_adapter import bare
 
@@ -75,7 +74,7 @@ async def test_resync_continues_at_the_new_clusters_revision(db, script, stream,
 
 
 async def test_mirror_reloads(db, script, stream, http_response, monkeypatch, caplog):
-    monkeypatch.setattr(mirror, "RETRY_SECONDS", 0)
+    monkeypatch.setattr("kvstore.client.watch.follower.RETRY_SECONDS", 0)
     script.on(A, http_response(read(1, 50, KEY)))
     script.on(A, stream(line(2, 3, created=True)), script.silence)
     script.on(A, http_response(read(2, 3)))

@@ -29,10 +29,10 @@ def pair(key, value=b"v", revision=5):
 
 
 class Stream:
-    """A watch that yields its responses and then raises an error."""
+    """A watch that yields its responses, and then raises one error per iteration."""
 
-    def __init__(self, responses, error):
-        self.responses, self.error, self.next_revision = responses, error, 0
+    def __init__(self, responses, *errors):
+        self.responses, self.errors, self.next_revision = list(responses), list(errors), 0
 
     def __enter__(self):
         return self
@@ -41,10 +41,11 @@ class Stream:
         pass
 
     def __iter__(self):
-        for response in self.responses:
+        while self.responses:
+            response = self.responses.pop(0)
             self.next_revision = response.events[-1].kv.mod_revision + 1
             yield response
-        raise self.error
+        raise self.errors.pop(0)
 
 
 def written(fake):
@@ -126,12 +127,12 @@ def test_unreachable_side_is_retried(fake, mirror, messages):
     change = WatchResponse(events=[Event(EventType.PUT, pair(b"m/a"))])
     fake.responses["txn"] = [gone, ErrorKind.TIMEOUT.unknown_outcome(), TxnResponse()]
     rejected = ErrorKind.PERMISSION_DENIED.error()
-    fake.responses["watch"] = [Stream([change], gone), gone, gone, rejected]
+    fake.responses["watch"] = Stream([change], gone, gone, rejected)
     with pytest.raises(type(rejected)):
         mirror.follow(5)
     assert messages == ["waiting: no answer", 1.0, 1.0, "waiting: no answer", 1.0, 1.0]
     starts = [more["start_revision"] for name, _, more in fake.calls[1:] if name == "watch"]
-    assert starts == [5, 6, 6, 6]
+    assert (starts, mirror.next_revision) == ([5], 6)
 
 
 def test_source_that_is_unreachable_at_startup_is_an_error(fake, mirror):
@@ -181,10 +182,10 @@ def test_reopened_watch_rejects_a_replaced_source(fake, mirror):
     fake.responses["get"] = RangeResponse(ResponseHeader(cluster_id=7, revision=4))
     mirror.copy()
     gone = UnreachableError(Code.UNAVAILABLE, "no response")
-    fake.responses["watch"] = [Stream([], gone), ClusterChangedError("another cluster ID")]
+    fake.responses["watch"] = Stream([], gone, ClusterChangedError("another cluster ID"))
     with pytest.raises(ClusterReplacedError, match="the source has another cluster ID"):
         mirror.follow(5)
-    assert [more["cluster_id"] for name, _, more in fake.calls[1:] if name == "watch"] == [7, 7]
+    assert [more["cluster_id"] for name, _, more in fake.calls[1:] if name == "watch"] == [7]
 
 
 def test_source_replaced_during_the_copy_is_not_copied(fake, mirror):

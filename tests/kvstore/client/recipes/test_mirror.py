@@ -157,9 +157,8 @@ def test_mirror_keeps_following_in_a_forked_child(script, http_response, stream)
         assert opened.wait(10)
         # The parent's background thread does not exist in the child.
         assert mirror._stop is not None
-        assert mirror._watcher is not None
         mirror._stop()
-        mirror._watcher.close()
+        mirror._follower.close()
         script.on(A, http_response(page(8, item(b"a", b"2", 8))))
         script.on(A, stream(CREATED), script.silence)
         for handler in db.transport.fork_handlers:

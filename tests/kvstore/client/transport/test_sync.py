@@ -17,7 +17,16 @@ from kvstore.client.transport.pool import BlockingConnection
 from kvstore.client.transport.sync import Transport
 from kvstore.client.transport.sync_bridge import run
 from kvstore.errors import Code, ErrorKind, KvError, UnknownOutcomeError
-from kvstore.types import AlarmMember, AlarmType
+from kvstore.types import (
+    AlarmAction,
+    AlarmMember,
+    AlarmRequest,
+    AlarmType,
+    PutRequest,
+    RangeRequest,
+    WatchRequest,
+    calls,
+)
 
 A = "http://a:1"
 B = "http://b:1"
@@ -94,6 +103,41 @@ def test_write_without_a_response_has_an_unknown_outcome_and_is_not_retried(
     with pytest.raises(UnknownOutcomeError, match="may or may not"):
         client.put(b"k", b"v")
     assert len(script.requests) == 1
+
+
+@pytest.mark.parametrize(
+    ("row", "message", "path", "attempts"),
+    [
+        (calls.RANGE, RangeRequest(b"k"), "/v3/kv/range", 2),
+        (calls.PUT, PutRequest(b"k"), "/v3/kv/put", 1),
+        (calls.ALARM, AlarmRequest(AlarmAction.GET), "/v3/maintenance/alarm", 2),
+        (calls.ALARM, AlarmRequest(AlarmAction.DEACTIVATE), "/v3/maintenance/alarm", 1),
+    ],
+    ids=["safe", "unsafe", "read-only request", "writing request"],
+)
+def test_row_decides_the_path_and_whether_a_call_is_retried(
+    client, script, http_response, row, message, path, attempts
+):
+    script.on(A, script.close)
+    script.on(B, http_response(OK))
+    if attempts == 1:
+        with pytest.raises(UnknownOutcomeError):
+            client.call(row, message)
+    else:
+        assert isinstance(client.call(row, message), row.response)
+    assert [sent for _, sent, _ in script.requests] == [path] * attempts
+
+
+def test_write_that_is_declared_idempotent_is_retried(client, script, http_response):
+    script.on(A, script.close)
+    script.on(B, http_response(OK))
+    response = run(client.transport.invoke(calls.PUT, PutRequest(b"k"), idempotent=True))
+    assert response.header.revision == 7
+
+
+def test_call_rejects_a_stream(client):
+    with pytest.raises(ValueError, match="Watch is a stream"):
+        client.call(calls.WATCH, WatchRequest())
 
 
 def test_server_that_never_responded_gets_a_tls_hint(client, script, http_response):

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from kvstore.client import op
 from kvstore.errors import Code, KvError
 from kvstore.gateway.discovery import store_cache
 from kvstore.gateway.discovery.store_cache import (
@@ -97,7 +98,7 @@ async def test_cache_recovers_without_a_change_in_the_store() -> None:
             following = asyncio.create_task(cache.follow())
             await cache.known.wait()
             # Simulate an outage just before the watch is opened.
-            cache.error = KvError(Code.UNAVAILABLE, "gone")
+            cache._status.report(KvError(Code.UNAVAILABLE, "gone"))
             cache.confirm(time.time_ns() / 1e9 + 10)
             assert cache.age > 0
             while not cache.is_current:  # noqa: ASYNC110 - there is no event to wait for
@@ -110,7 +111,7 @@ async def test_state_is_reloaded_from_a_cluster_that_was_restored_during_an_outa
     writes: int, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level("INFO", "kvstore.gateway")
-    monkeypatch.setattr(store_cache, "RETRY_SECONDS", 0.01)
+    monkeypatch.setattr("kvstore.client.watch.follower.RETRY_SECONDS", 0.01)
     with MemoryServer() as restored:
         async with restored.aconnect() as db:
             await db.put("services/web/new", "b:1")
@@ -128,9 +129,30 @@ async def test_state_is_reloaded_from_a_cluster_that_was_restored_during_an_outa
             await until(lambda: cache.error)
             assert cache.why_stale == str(cache.error)
             assert cache.copy().items == {"services/web/old": b"a:1"}
-            cache._db = db
+            old.transport.timeout_seconds = 10
+            monkeypatch.setattr(old.transport, "_server", restored)
             await until(lambda: cache.is_current)
             following.cancel()
     assert cache.copy() == PrefixCopy(writes + 1, {"services/web/new": b"b:1"})
     assert caplog.text.count("stopped following services/") == 1
     assert caplog.text.count("resumed following services/") == 1
+
+
+async def test_change_that_cannot_be_applied_is_followed_by_a_reload(
+    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.setattr(store_cache, "RETRY_SECONDS", 0.0)
+
+    def fail_on_events(_changes: object, _revision: int, is_event: bool) -> None:
+        if is_event:
+            raise RuntimeError("a bug")
+
+    with MemoryServer() as server:
+        async with server.aconnect() as db:
+            cache = PrefixCache(db, "services/", fail_on_events)
+            following = asyncio.create_task(cache.follow())
+            await cache.known.wait()
+            await db.txn(then=[op.put("services/a", "1"), op.put("services/b", "2")])
+            await until(lambda: len(cache.copy().items) == 2 and cache.is_current)
+            following.cancel()
+    assert caplog.text.count("failed to apply changes under services/") == 1
