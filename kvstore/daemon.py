@@ -309,13 +309,13 @@ def _client_server(node: Node, tls: Ports, files: FdShares, records: CallRecorde
     limits = _api_limits(config, files)
     metrics = metrics_of(node)
     console = ConsoleSettings(
-        config.enable_ui,
-        config.ui_read_only,
-        config.ui_label,
-        config.ui_color,
-        config.name,
-        config.max_txn_ops,
-        config.max_request_bytes,
+        is_enabled=config.enable_ui,
+        is_read_only=config.ui_read_only,
+        label=config.ui_label,
+        color=config.ui_color,
+        member_name=config.name,
+        txn_ops_max=config.max_txn_ops,
+        request_bytes_max=config.max_request_bytes,
     )
     browsers = CsrfPolicy(is_enabled=config.enable_ui, is_read_only=config.ui_read_only)
     service = services.of_node(node, FORMATS)

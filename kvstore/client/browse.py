@@ -101,7 +101,12 @@ class BrowsingMethods(ClientMethods):
         keys that the requested revision changed.
         """
         request = t.RevisionsRequest(
-            milliseconds(time), revision, serializable, list(revisions), changes, reveal
+            milliseconds(time),
+            revision,
+            serializable=serializable,
+            revisions=list(revisions),
+            changes=changes,
+            reveal=reveal,
         )
         return self.call(calls.REVISIONS, request)
 

@@ -126,4 +126,6 @@ def _render(body: bytes) -> bytes:
         keys = msgspec.json.decode(body, type=_Keys)
     except ValueError as error:
         raise bad_request(f"invalid list of keys: {error}") from None
-    return write_document(Document(keys.prefix, dict(keys.keys), keys.exact, keys.masked))
+    return write_document(
+        Document(keys.prefix, dict(keys.keys), is_exact=keys.exact, has_masks=keys.masked)
+    )

@@ -164,7 +164,7 @@ def open_sockets(
 
 def _read_options(flag: str, text: str, *, is_public: bool) -> ListenOptions:
     address, *words = text.split(",")
-    options = ListenOptions(is_public)
+    options = ListenOptions(is_public=is_public)
     for word in words:
         name, equals, port = word.partition("=")
         if word == "proxy-protocol":

@@ -192,10 +192,10 @@ def _version(store: Store, past: PastVersion, *, reveal: bool) -> t.KeyVersion:
         record.mod_revision,
         past.time,
         record.value,
-        not record.version,
-        record.version,
-        record.create_revision,
-        record.lease,
+        deleted=not record.version,
+        version=record.version,
+        create_revision=record.create_revision,
+        lease=record.lease,
     )
     if past.attribution is not None:
         version.user = past.attribution.user

@@ -28,4 +28,4 @@ class Sampler(msgspec.Struct, frozen=True, gc=False):
 def sampler(share: float, *, follows_caller: bool = True, keeps_errors: bool = False) -> Sampler:
     """Create a sampler for a ratio of traces, from 0 to 1."""
     below = _ALL if share >= 1 else b"%016x" % int(share * 2**64) if share > 0 else b""
-    return Sampler(below, follows_caller, keeps_errors)
+    return Sampler(below, follows_caller=follows_caller, keeps_errors=keeps_errors)

@@ -79,7 +79,7 @@ def export(
     }
     policies = Policies() if reveal else Policies.read(client.transport, start)
     secrets = {name for name in values if policies.is_secret(start + name)}
-    document = Document(start, values, exact)
+    document = Document(start, values, is_exact=exact)
     if prune and not values:
         raise click.ClickException(
             f"no key begins with {escape_bytes(start)!r}, so --prune would remove every file: "

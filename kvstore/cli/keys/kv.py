@@ -73,9 +73,9 @@ def put_request(options: Mapping[str, Any], content: bytes | None = None) -> t.P
         encoded(options["key"]),
         content,
         options["lease"],
-        options["prev_kv"],
-        options["ignore_value"],
-        options["ignore_lease"],
+        prev_kv=options["prev_kv"],
+        ignore_value=options["ignore_value"],
+        ignore_lease=options["ignore_lease"],
     )
 
 
@@ -173,13 +173,13 @@ def range_request(options: Mapping[str, Any]) -> t.RangeRequest:
         options["revision"],
         t.SortOrder[options["order"].upper() or "NONE"],
         t.SortTarget[target],
-        options["consistency"] == "s",
-        options["keys_only"],
-        options["count_only"],
-        options["min_mod_rev"],
-        options["max_mod_rev"],
-        options["min_create_rev"],
-        options["max_create_rev"],
+        serializable=options["consistency"] == "s",
+        keys_only=options["keys_only"],
+        count_only=options["count_only"],
+        min_mod_revision=options["min_mod_rev"],
+        max_mod_revision=options["max_mod_rev"],
+        min_create_revision=options["min_create_rev"],
+        max_create_revision=options["max_create_rev"],
     )
 
 

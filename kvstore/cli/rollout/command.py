@@ -117,8 +117,8 @@ def start(client: Client, location: Path, **options: Any) -> int:
         t.RolloutChange(
             each.key,
             each.before.revision if each.before else 0,
-            each.value is None,
-            each.value or b"",
+            deleted=each.value is None,
+            value=each.value or b"",
         )
         for each in plan.changes
     ]

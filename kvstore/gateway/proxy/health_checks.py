@@ -248,7 +248,9 @@ async def _request_health(instance_state: InstanceState, now: float) -> str:
     instance = instance_state.instance
     is_grpc = instance.protocol == "grpc"
     head = RequestHead(b"POST" if is_grpc else b"GET", instance.health.encode())
-    pool = instance_state.pool_for(Request(head, b"", 0, True, b"", False))
+    pool = instance_state.pool_for(
+        Request(head, b"", 0, keeps_alive=True, upgrade=b"", expects_continue=False)
+    )
     lines = b"%b %b HTTP/1.1\r\nHost: %b\r\nUser-Agent: kvstore-gateway\r\n" % (
         head.method,
         head.target,

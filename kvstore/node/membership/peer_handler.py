@@ -101,7 +101,7 @@ class PeerHandler:
     def introduction(self) -> Introduction:
         """Return this member's handshake information."""
         replace_me = self.is_blank() and self._may_be_replaced
-        return Introduction(self._is_unused(), self.log_id, replace_me)
+        return Introduction(blank=self._is_unused(), log_id=self.log_id, replace_me=replace_me)
 
     def is_blank(self) -> bool:
         """Return whether this member has no term and no entries."""

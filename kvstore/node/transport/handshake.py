@@ -87,9 +87,9 @@ class Handshake(asyncio.Protocol):
         except ValueError:
             log_id = 0
         return Introduction(
-            self.headers.get("kvstore-blank") == "1",
-            log_id,
-            self.headers.get("kvstore-replace-me") == "1",
+            blank=self.headers.get("kvstore-blank") == "1",
+            log_id=log_id,
+            replace_me=self.headers.get("kvstore-replace-me") == "1",
         )
 
     def reports_removal(self, member: int) -> bool:

@@ -38,7 +38,10 @@ def start(rollout: t.Rollout, revision: int) -> t.TxnRequest:
     )
     changes = rollout.changes
     candidates = [_put(t.CANDIDATES_PREFIX + c.key, c.value) for c in changes if not c.deleted]
-    keys = [t.RolloutChange(change.key, change.base_revision, change.deleted) for change in changes]
+    keys = [
+        t.RolloutChange(change.key, change.base_revision, deleted=change.deleted)
+        for change in changes
+    ]
     record = put_record(ROLLOUTS, msgspec.structs.replace(rollout, changes=keys))
     return t.TxnRequest([none_started, *plain(changes).compare], [*candidates, record])
 
