@@ -156,8 +156,8 @@ class Descriptors:
             name,
             self._message(row.request, file),
             self._message(row.response, file),
-            row.shape is Shape.BIDI_STREAM,
-            row.shape.is_stream,
+            client_streaming=row.shape is Shape.BIDI_STREAM,
+            server_streaming=row.shape.is_stream,
         )
         self.services[full_name].method.append(method)
 

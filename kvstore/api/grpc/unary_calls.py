@@ -153,5 +153,7 @@ def unary_calls(
             may_be_long = any(field.repeated for field in fields_of(message))
             encoder = encode_any if may_be_long else encode
             is_blocking = row.shape is Shape.BLOCKING
-            calls[row.rpc] = Unary(call.begin, encoder, is_blocking, may_write=not row.is_read)
+            calls[row.rpc] = Unary(
+                call.begin, encoder, is_blocking=is_blocking, may_write=not row.is_read
+            )
     return calls

@@ -2,7 +2,8 @@
 
 from typing import Annotated, Any, Final, TypeAlias, TypeVar
 
-from msgspec import Meta, UnsetType
+from msgspec import Meta, Struct, UnsetType
+from msgspec.structs import asdict
 
 from kvstore.api.json import base64
 
@@ -23,3 +24,16 @@ def text_field(name: str, value: bytes) -> dict[str, Any]:
         return {name: value.decode()}
     except UnicodeDecodeError:
         return {f"{name}_base64": base64.encode(value).decode()}
+
+
+def plain(value: Any) -> Any:
+    """Convert an RPC's response to its REST form: no header, and bytes as in ``text_field``."""
+    if isinstance(value, list):
+        return list(map(plain, value))
+    if not isinstance(value, Struct):
+        return value
+    fields = asdict(value)
+    fields.pop("header", None)
+    for name, item in list(fields.items()):
+        fields |= text_field(name, item) if isinstance(item, bytes) else {name: plain(item)}
+    return {name: item for name, item in fields.items() if not isinstance(item, bytes)}

@@ -9,8 +9,10 @@ import msgspec
 
 from kvstore.api.error_map import HTTP_STATUS, reason
 from kvstore.api.rest.errors import RestError
+from kvstore.api.rest.fields import Base64
 from kvstore.api.rest.route import JSON, TAGGED, Returns, Route
 from kvstore.api.rest.router import GROUPS
+from kvstore.types import FrozenRecord, Record
 
 Json: TypeAlias = dict[str, Any]
 
@@ -118,8 +120,8 @@ class RestDescription:
             return {"type": "object", "additionalProperties": self.schema(arguments[1]) or True}
         if kind in _PLAIN_TYPES:
             return _PLAIN_TYPES[kind]
-        name = kind.__name__
-        if name.startswith("_"):
+        name = kind.__name__.removesuffix("Response")
+        if name.startswith("_") or (_is_record(kind) and name == kind.__name__):
             return self._object(kind)
         if name not in self._named:
             self._named[name] = kind
@@ -128,19 +130,25 @@ class RestDescription:
         return {"$ref": f"#/components/schemas/{name}"}
 
     def _object(self, kind: type[msgspec.Struct]) -> Json:
-        fields = msgspec.structs.fields(kind)
         # Only request bodies forbid unknown fields. In a response, even defaults are present.
-        is_request = kind.__struct_config__.forbid_unknown_fields
-        return {
-            "type": "object",
-            "properties": {field.encode_name: self.schema(field.type) for field in fields},
-            "required": [
-                field.encode_name
-                for field in fields
-                if (field.required if is_request else msgspec.UnsetType not in get_args(field.type))
-            ],
-            "additionalProperties": False,
-        }
+        is_request = kind.__struct_config__.forbid_unknown_fields and not _is_record(kind)
+        properties: Json = {}
+        required = []
+        for field in msgspec.structs.fields(kind):
+            name = field.encode_name
+            if field.type is bytes:
+                properties |= {name: self.schema(str), f"{name}_base64": self.schema(Base64)}
+            elif name != "header":
+                properties[name] = self.schema(field.type)
+                if field.required if is_request else msgspec.UnsetType not in get_args(field.type):
+                    required.append(name)
+        closed = {"type": "object", "additionalProperties": False}
+        return closed | {"properties": properties, "required": required}
+
+
+def _is_record(kind: type) -> bool:
+    """Return whether a struct is part of an RPC's response, which ``plain`` converts."""
+    return issubclass(kind, Record | FrozenRecord)
 
 
 def _constraints(meta: msgspec.Meta) -> Json:

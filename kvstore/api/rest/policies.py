@@ -9,7 +9,7 @@ from kvstore import types as t
 from kvstore.api.await_reply import response_to
 from kvstore.api.response import HttpResponse
 from kvstore.api.rest.errors import CORS, RestViolation, rest_violations
-from kvstore.api.rest.fields import Base64, Count, Maybe, text_field
+from kvstore.api.rest.fields import Base64, Count, Maybe, plain, text_field
 from kvstore.api.rest.query import Bytes, Flag, Query, Serializable
 from kvstore.api.rest.request import RestRequest, decode_body, decode_key
 from kvstore.api.rest.route import REVISION, Handlers, Response, Returns, route
@@ -86,24 +86,19 @@ class Policies(msgspec.Struct):
     policies: list[RestPolicy]
 
 
-class _Loss(msgspec.Struct):
-    rule: str
-    message: str
-
-
 class PolicyChange(msgspec.Struct):
     """The existing values that violate a policy, and the rules that keys lose."""
 
     policy_revision: int
     violations: list[RestViolation]
     more: bool
-    losses: Maybe[list[_Loss]]
+    losses: Maybe[list[t.PolicyLoss]]
 
 
 class PolicyLosses(msgspec.Struct):
     """The result of a dry run."""
 
-    losses: list[_Loss]
+    losses: list[t.PolicyLoss]
 
 
 class _Put(msgspec.Struct, forbid_unknown_fields=True):
@@ -180,7 +175,7 @@ class RestPolicies(Handlers):
             dry_run=query.dry_run,
         )
         result: t.PolicySetResponse = await response_to(self._service.policy_change, change, caller)
-        violations, losses = rest_violations(result.violations), _losses(result) or UNSET
+        violations, losses = rest_violations(result.violations), plain(result.losses) or UNSET
         return json_response(PolicyChange(result.policy_revision, violations, result.more, losses))
 
     @route(
@@ -199,7 +194,7 @@ class RestPolicies(Handlers):
         )
         result: t.PolicySetResponse = await response_to(self._service.policy_change, change, caller)
         if query.dry_run:
-            return json_response(PolicyLosses(_losses(result)))
+            return json_response(PolicyLosses(plain(result.losses)))
         # Clients expect 204, which has no body.
         rules = ", ".join(loss.rule for loss in result.losses)
         return HttpResponse(b"", None, 204, CORS + (_LOST_RULES % rules.encode() if rules else b""))
@@ -224,7 +219,3 @@ def _policy(policy: t.Policy, used_bytes: int) -> RestPolicy:
     # The schema was checked to be JSON when it was set.
     fields["schema"] = msgspec.Raw(policy.schema or "null")
     return RestPolicy(**text_field("prefix", fields.pop("prefix")), **fields, used_bytes=used_bytes)
-
-
-def _losses(response: t.PolicySetResponse) -> list[_Loss]:
-    return [_Loss(loss.rule, loss.message) for loss in response.losses]

@@ -28,7 +28,7 @@ class Returns(NamedTuple):
     """A successful response.
 
     Attributes:
-        json: The type of the JSON body, if there is one.
+        json: The type of the JSON body, if any. For an RPC's response, the handler calls ``plain``.
         headers: The names of the headers that it may have.
         description: By default, the docstring of ``json``.
         media: The media types of its bodies that are not JSON.

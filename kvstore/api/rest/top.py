@@ -1,14 +1,10 @@
 """The ``/v1/top`` endpoint."""
 
-from typing import Annotated, Any
-
-import msgspec
-from msgspec import UNSET
-from msgspec.structs import asdict
+from typing import Annotated
 
 from kvstore import types as t
 from kvstore.api.await_reply import response_to
-from kvstore.api.rest.fields import Base64, Maybe, text_field
+from kvstore.api.rest.fields import plain
 from kvstore.api.rest.query import Flag, Number, Query
 from kvstore.api.rest.request import RestRequest
 from kvstore.api.rest.route import Handlers, Response, Returns, route
@@ -23,56 +19,11 @@ class _TopQuery(Query, frozen=True):
     sizes: Annotated[Flag, "also compute the largest prefixes"] = False
 
 
-class _Client(msgspec.Struct):
-    user: str
-    address: str
-    reads: int
-    writes: int
-    bytes: int
-    cost_us: int
-    queued: int
-
-
-class _Busy(msgspec.Struct, kw_only=True):
-    prefix: Maybe[str] = UNSET
-    reads: int
-    writes: int
-    bytes: int
-    cost_us: int
-    prefix_base64: Maybe[Base64] = UNSET
-
-
-class _Large(msgspec.Struct, kw_only=True):
-    prefix: Maybe[str] = UNSET
-    keys: int
-    bytes: int
-    prefix_base64: Maybe[Base64] = UNSET
-
-
-class Top(msgspec.Struct):
-    """A member's usage report."""
-
-    window_ms: int
-    clients: list[_Client]
-    busiest: list[_Busy]
-    largest: list[_Large]
-    sampled: bool
-
-
 class RestTop(Handlers):
     """The REST handler for usage reports."""
 
-    @route(calls.TOP, Returns(Top))
+    @route(calls.TOP, Returns(t.TopResponse))
     async def get_top(self, _: RestRequest, query: _TopQuery, caller: CallContext) -> Response:
         """List this member's heaviest clients, and its busiest and largest prefixes."""
         top = t.TopRequest(query.limit, query.depth, sizes=query.sizes)
-        report: t.TopResponse = await response_to(self._service.top, top, caller)
-        clients = [_Client(**asdict(client)) for client in report.clients]
-        busiest = [_Busy(**_with_prefix(row)) for row in report.busiest]
-        largest = [_Large(**_with_prefix(row)) for row in report.largest]
-        return json_response(Top(report.window_ms, clients, busiest, largest, report.sampled))
-
-
-def _with_prefix(row: t.PrefixUsage | t.PrefixSize) -> dict[str, Any]:
-    fields = asdict(row)
-    return text_field("prefix", fields.pop("prefix")) | fields
+        return json_response(plain(await response_to(self._service.top, top, caller)))
