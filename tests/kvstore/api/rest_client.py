@@ -1,4 +1,7 @@
-"""A REST client for a member of an in-process cluster."""
+"""A REST client for a member of an in-process cluster.
+
+It checks every exchange against the OpenAPI document.
+"""
 
 from __future__ import annotations
 
@@ -17,6 +20,7 @@ from kvstore.rpc.context import ANONYMOUS_CALLER, CallContext
 from kvstore.server.counters import Counters
 from kvstore.server.inflight import InflightRequests, idle_timeout
 from kvstore.util.time_slicing import CountedBudget
+from tests.kvstore.api.rest_conformance import check_exchange
 
 if TYPE_CHECKING:
     from tests.support.host import Host
@@ -62,6 +66,7 @@ class RestClient:
         assert self._host.process is not None
         asked = self._ask(method, target, body, headers)
         response: Response = await self._host.process.spawn(asked)
+        check_exchange(self._router, method, target, body, response)
         return response
 
     async def events(self, target: str, count: int, **headers: str) -> list[str]:
