@@ -103,7 +103,7 @@ class RestViolation(msgspec.Struct, kw_only=True):
 
 
 class RestError(msgspec.Struct, kw_only=True):
-    """An error. `code` is its gRPC code, and `detail` says how to fix it."""
+    """An error. `code` is its gRPC code, and `detail` explains how to fix it."""
 
     error: str
     message: str

@@ -123,7 +123,7 @@ Wait: TypeAlias = Annotated[
 
 
 class Query(msgspec.Struct, frozen=True, gc=False):
-    """Parsed query parameters. By itself, it declares a route that has none.
+    """Parsed query parameters. The base class declares a route that has none.
 
     Each field of a subclass is annotated with a ``Syntax`` and then a description. A trailing
     underscore is not part of the parameter's name.
@@ -148,7 +148,7 @@ class Query(msgspec.Struct, frozen=True, gc=False):
 class _PartlyInvalid:
     """A query whose invalid values raise their errors when they are read.
 
-    A handler can thus say that a parameter is misplaced before it says that it is malformed.
+    A handler can thus report a misplaced parameter before its malformed value.
     """
 
     def __init__(self, valid: Query, errors: dict[str, KvError]) -> None:

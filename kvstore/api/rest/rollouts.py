@@ -76,20 +76,6 @@ class _RolloutsQuery(Query, frozen=True):
     reveal: Annotated[Flag, "show secret candidates instead of the mask"] = False
 
 
-class _Item(msgspec.Struct, kw_only=True):
-    key: Maybe[str] = UNSET
-    key_base64: Maybe[Base64] = UNSET
-    value: Maybe[str] = UNSET
-    value_base64: Maybe[Base64] = UNSET
-    secret: bool
-
-
-class _Layer(msgspec.Struct, kw_only=True):
-    prefix: Maybe[str] = UNSET
-    prefix_base64: Maybe[Base64] = UNSET
-    items: list[_Item]
-
-
 class ConfigView(msgspec.Struct):
     """An instance's values at one revision."""
 
@@ -98,7 +84,7 @@ class ConfigView(msgspec.Struct):
     rollout: str
     unchanged: bool
     violations: list[RestViolation]
-    layers: list[_Layer]
+    layers: list[t.ConfigLayer]
 
 
 class Report(msgspec.Struct, forbid_unknown_fields=True):
