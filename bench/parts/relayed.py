@@ -16,7 +16,7 @@ from bench.parts import Options, say
 from bench.rounds import Case, Results
 from bench.systems import System
 from kvstore.cli.serve.cluster_nodes import HOST
-from tests.chaos.relay import NetworkConditions, Relay, Wires, between
+from tests.chaos.relay import NetworkConditions, Relay, RelayProcess, between
 
 DELAY_MS: Final = 2
 CASES: Final = (Case("put", 64, goal=3), Case("put", 256, goal=3))
@@ -54,7 +54,7 @@ def measure(options: Options, base_dir: Path, only: str = "", match: str = "") -
         titles = ", ".join(case.title for case in CASES)
         raise BenchError(f"no workload title contains {match!r}; choose from {titles}")
     systems = rounds.choose(only)
-    relays: dict[str, Wires] = {}
+    relays: dict[str, RelayProcess] = {}
     try:
         for system in systems:
             relays[system.name] = _start(system, base_dir)
@@ -70,10 +70,10 @@ def measure(options: Options, base_dir: Path, only: str = "", match: str = "") -
     return section(results, [system.name for system in systems], when, options)
 
 
-def _start(system: System, base_dir: Path) -> Wires:
+def _start(system: System, base_dir: Path) -> RelayProcess:
     """Start a relay and the system behind it, and return the relay."""
     advertised = {port: port + _RELAY_PORT_OFFSET for port in system.peer_ports}
-    wires = Wires(0, base_dir / f"relay-{system.name}.log")
+    wires = RelayProcess(0, base_dir / f"relay-{system.name}.log")
     try:
         # A real network does not compete with the nodes for CPU.
         with contextlib.suppress(OSError, AttributeError):

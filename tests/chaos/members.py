@@ -19,7 +19,7 @@ import msgspec
 from kvstore.cli.serve.cluster_nodes import LocalNode, ask, plan, serve_arguments
 from kvstore.errors import KvError
 from tests.chaos import sandbox
-from tests.chaos.relay import Address, Relay, Wires
+from tests.chaos.relay import Address, Relay, RelayProcess
 from tests.e2e.cluster import HOST, free_ports
 from tests.e2e.processes import Member, start_all, wait_for
 
@@ -37,7 +37,7 @@ SCRUB_PAUSE_SECONDS: Final = 3
 TRACEBACK: Final = "Traceback (most recent call last)"
 
 
-class Place(LocalNode, frozen=True, kw_only=True):
+class MemberAddresses(LocalNode, frozen=True, kw_only=True):
     """A member's addresses. In the sandbox, each member has a network namespace with its name."""
 
     relay_port: int
@@ -69,7 +69,7 @@ class ChaosMember(Member):
         tampering: Environment variables for ``tampered``, applied at the next start.
     """
 
-    def __init__(self, place: Place, founders: Sequence[Place]) -> None:
+    def __init__(self, place: MemberAddresses, founders: Sequence[MemberAddresses]) -> None:
         super().__init__(place, founders)
         self.place = place
         self.joins = False
@@ -138,7 +138,7 @@ class World:
         """The revisions to which history was compacted."""
         self.notes: Counter[str] = Counter()
         """Outcome counts of faults that can end in several ways."""
-        self.wires = Wires(seed, directory / "relay.log")
+        self.wires = RelayProcess(seed, directory / "relay.log")
         for place in places:
             listens = place.host, place.peer_port
             self.wires.order(Relay.open, place.name, place.relay, listens)
@@ -225,7 +225,7 @@ def hold(rng: random.Random, least_seconds: float, most_seconds: float) -> None:
     threading.Event().wait(rng.uniform(least_seconds, most_seconds))
 
 
-def _plan(directory: Path, size: int, count: int) -> list[Place]:
+def _plan(directory: Path, size: int, count: int) -> list[MemberAddresses]:
     inside = sandbox.is_inside()
     ports = free_ports(3 * count)
     places = []
@@ -235,7 +235,7 @@ def _plan(directory: Path, size: int, count: int) -> list[Place]:
         if small:
             sandbox.make_small_disk(node.data_dir)
         places.append(
-            Place(
+            MemberAddresses(
                 **msgspec.structs.asdict(node),
                 relay_port=ports[2 * count + number],
                 host=sandbox.make_network(node.name, number) if inside else HOST,

@@ -10,7 +10,7 @@ on another that only the relay uses. The port identifies a connection's target, 
 As with TCP, data is never lost: a blocked path holds its bytes until it reopens, and a lost packet
 is delayed along with everything behind it. Connections can also be cut.
 
-``Wires`` starts the relay process and calls the methods of ``Relay`` in it.
+``RelayProcess`` starts the relay process and calls the methods of ``Relay`` in it.
 """
 
 from __future__ import annotations
@@ -193,7 +193,7 @@ class Relay:
         return len(broken)
 
 
-class Wires:
+class RelayProcess:
     """A handle to the relay process, which exits when its stdin is closed."""
 
     def __init__(self, seed: int, log: pathlib.Path) -> None:

@@ -119,7 +119,7 @@ async def test_malformed_certificate_is_rejected_without_traceback(
 ) -> None:
     limit = RecordingLimit()
     # A two-byte DNS name that is not valid UTF-8.
-    cert, key = authority.odd("odd", b"\x30\x04\x82\x02\xff\xfe")
+    cert, key = authority.pair_with_raw_names("odd", b"\x30\x04\x82\x02\xff\xfe")
     context = Tls(ca_file=authority.file, cert_file=cert, key_file=key).context()
 
     async with listening_with_tls(authority, limit, trusted_ca_file=authority.file) as address:

@@ -47,8 +47,8 @@ def failed_with(seen: JsonResponse, message: str) -> bool:
 
 def test_put_is_limited_to_1_5_mib():
     async def work(client: JsonClient) -> None:
-        assert (await client.ask("/kv/put", put(b"key", bytes(VALUE_BYTES_MAX)))).ok
-        seen = await client.ask("/kv/put", put(b"key", bytes(VALUE_BYTES_MAX + 1)))
+        assert (await client.call("/kv/put", put(b"key", bytes(VALUE_BYTES_MAX)))).ok
+        seen = await client.call("/kv/put", put(b"key", bytes(VALUE_BYTES_MAX + 1)))
         assert failed_with(seen, "request is too large")
         assert seen.status == 400
 
@@ -60,9 +60,9 @@ def test_message_over_the_grpc_limit_gets_etcds_error():
     most = 2 * KIB * KIB
 
     async def work(client: JsonClient) -> None:
-        seen = await client.ask("/kv/put", put(b"key", bytes(most - 9)))
+        seen = await client.call("/kv/put", put(b"key", bytes(most - 9)))
         assert failed_with(seen, "request is too large")
-        seen = await client.ask("/kv/put", put(b"key", bytes(most - 8)))
+        seen = await client.call("/kv/put", put(b"key", bytes(most - 8)))
         assert seen.status == 429
         assert seen.body["code"] == 8
         message = f"grpc: received message larger than max ({most + 1} vs. {most})"
@@ -79,7 +79,7 @@ def test_request_limit_is_configurable_and_covers_deletes_and_transactions():
             ("/kv/txn", lambda size: {"success": [{"requestPut": put(b"k", bytes(size))}]}),
         ):
             sizes = range(KIB - 60, KIB + 2)
-            taken = [(await client.ask(path, of_size(size))).ok for size in sizes]
+            taken = [(await client.call(path, of_size(size))).ok for size in sizes]
             # Rejection is monotonic in the size, and the limit lies in this range.
             assert taken[0]
             assert not taken[-1]
@@ -100,8 +100,8 @@ def test_transaction_allows_128_operations_per_list(part):
     item = {"compare": {"key": b64(b"k")}}.get(part, {"requestRange": {"key": b64(b"k")}})
 
     async def work(client: JsonClient) -> None:
-        assert (await client.ask("/kv/txn", {part: [item] * 128})).ok
-        seen = await client.ask("/kv/txn", {part: [item] * 129})
+        assert (await client.call("/kv/txn", {part: [item] * 128})).ok
+        seen = await client.call("/kv/txn", {part: [item] * 129})
         assert failed_with(seen, "too many operations in txn request")
 
     on_cluster(work)
@@ -117,8 +117,8 @@ def test_nested_transaction_gets_the_remaining_operations():
 
     async def work(client: JsonClient) -> None:
         for outer, inner in ((1, 127), (100, 28), (128, 0)):
-            assert (await client.ask("/kv/txn", nested(outer, inner))).ok
-            seen = await client.ask("/kv/txn", nested(outer, inner + 1))
+            assert (await client.call("/kv/txn", nested(outer, inner))).ok
+            seen = await client.call("/kv/txn", nested(outer, inner + 1))
             assert failed_with(seen, "too many operations in txn request"), (outer, inner)
 
     on_cluster(work)
@@ -132,8 +132,8 @@ def test_transactions_nest_64_deep():
         return request
 
     async def work(client: JsonClient) -> None:
-        assert (await client.ask("/kv/txn", deep(64))).ok
-        seen = await client.ask("/kv/txn", deep(65))
+        assert (await client.call("/kv/txn", deep(64))).ok
+        seen = await client.call("/kv/txn", deep(65))
         assert failed_with(seen, "too many operations in txn request")
 
     on_cluster(work)
@@ -167,7 +167,7 @@ def test_put_costs_its_size_plus_256_bytes_of_quota(beyond, fits):
     async def work(client: JsonClient) -> None:
         size = client.host.machine.store.size_bytes
         assert size + cost + beyond == quota
-        seen = await client.ask("/kv/put", put(b"key", bytes(1000)))
+        seen = await client.call("/kv/put", put(b"key", bytes(1000)))
         assert seen.ok is fits
         if not fits:
             assert failed_with(seen, "mvcc: database space exceeded")
@@ -194,21 +194,21 @@ def _empty_size() -> int:
 )
 def test_minimum_lease_ttl_is_two_seconds(calls, granted):
     async def work(client: JsonClient) -> None:
-        assert (await client.do("/lease/grant", {"TTL": calls}))["TTL"] == str(granted)
+        assert (await client.call_ok("/lease/grant", {"TTL": calls}))["TTL"] == str(granted)
 
     on_cluster(work)
 
 
 def test_minimum_lease_ttl_is_1_5_election_timeouts():
     async def work(client: JsonClient) -> None:
-        assert (await client.do("/lease/grant", {"TTL": 1}))["TTL"] == "15"
+        assert (await client.call_ok("/lease/grant", {"TTL": 1}))["TTL"] == "15"
 
     on_cluster(work, election_timeout_ms=10_000, heartbeat_interval_ms=1000)
 
 
 def test_maximum_lease_ttl_is_9_billion_seconds():
     async def work(client: JsonClient) -> None:
-        seen = await client.ask("/lease/grant", {"TTL": 9_000_000_001})
+        seen = await client.call("/lease/grant", {"TTL": 9_000_000_001})
         assert failed_with(seen, "too large lease TTL")
 
     on_cluster(work)
@@ -237,12 +237,12 @@ def test_fragment_stays_below_the_request_limit_plus_512_kib():
     async def work(client: JsonClient) -> None:
         # Create one revision of about 2 MB with puts that keep the existing values.
         for number in range(40):
-            await client.do("/kv/put", put(b"k%d" % number, bytes(50 * KIB)))
+            await client.call_ok("/kv/put", put(b"k%d" % number, bytes(50 * KIB)))
         renewed = {"success": [{"requestPut": {"key": b64(b"k%d" % number), "ignore_value": True}}
                                for number in range(40)]}  # fmt: skip
         cut = Watching(client.host, WatchCreateRequest(b"k", b"l", fragment=True))
         whole = Watching(client.host, WatchCreateRequest(b"k", b"l"))
-        await client.do("/kv/txn", renewed)
+        await client.call_ok("/kv/txn", renewed)
         await client.cluster.wait(lambda: len(cut.events) == len(whole.events) == 40)
         assert len([found for found in whole.responses if found.events]) == 1
         chunks = [found for found in cut.responses if found.events]
@@ -270,8 +270,8 @@ def test_requested_watch_id_can_be_any_unused_number():
 
 def test_password_is_limited_to_72_bytes():
     async def work(client: JsonClient) -> None:
-        await client.do("/auth/user/add", {"name": "ann", "password": "ä" * 36})
-        seen = await client.ask("/auth/user/add", {"name": "bob", "password": "ä" * 36 + "p"})
+        await client.call_ok("/auth/user/add", {"name": "ann", "password": "ä" * 36})
+        seen = await client.call("/auth/user/add", {"name": "bob", "password": "ä" * 36 + "p"})
         assert seen.body["message"] == "bcrypt: password length exceeds 72 bytes"
 
     on_cluster(work)
@@ -279,12 +279,12 @@ def test_password_is_limited_to_72_bytes():
 
 def test_token_ttl_counts_from_its_last_use():
     async def work(client: JsonClient) -> None:
-        await client.switch_auth_on()
+        await client.enable_auth()
         for _ in range(2):
             await asyncio.sleep(99.0)
-            await client.do("/kv/range", {"key": b64(b"k")})
+            await client.call_ok("/kv/range", {"key": b64(b"k")})
         await asyncio.sleep(101.0)
-        seen = await client.ask("/kv/range", {"key": b64(b"k")})
+        seen = await client.call("/kv/range", {"key": b64(b"k")})
         assert failed_with(seen, "invalid auth token")
 
     on_cluster(work, auth_token_ttl_seconds=100)
@@ -297,8 +297,8 @@ def test_token_ttl_counts_from_its_last_use():
 def test_learner_count_is_limited(most):
     async def work(client: JsonClient) -> None:
         for number in range(most):
-            await client.do("/cluster/member/add", learner(number))
-        seen = await client.ask("/cluster/member/add", learner(most))
+            await client.call_ok("/cluster/member/add", learner(number))
+        seen = await client.call("/cluster/member/add", learner(most))
         assert failed_with(seen, "too many learner members in cluster")
 
     on_cluster(work, max_learners=most)

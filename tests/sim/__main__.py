@@ -9,7 +9,7 @@ import click
 import msgspec
 
 from tests.sim.profile import PROFILES
-from tests.sim.run import Report, conduct, minimise, run
+from tests.sim.run import Report, minimize, run, run_campaign
 from tests.sim.schedule import Fault
 
 PROFILE = click.option(
@@ -31,7 +31,7 @@ def main() -> None:
 def run_many(seeds: int, minutes: float, first: int, profile: str, processes: int) -> None:
     """Run many seeds and report the results."""
     profiles = list(PROFILES) if profile == "all" else [profile]
-    campaign = conduct(profiles, range(first, first + seeds), 60 * minutes, processes)
+    campaign = run_campaign(profiles, range(first, first + seeds), 60 * minutes, processes)
     for line in campaign.lines():
         click.echo(line)
     sys.exit(bool(campaign.failures))
@@ -40,7 +40,7 @@ def run_many(seeds: int, minutes: float, first: int, profile: str, processes: in
 @main.command()
 @click.argument("seed", type=int)
 @PROFILE
-@click.option("--faults", help="A fault schedule, as printed by minimise.")
+@click.option("--faults", help="A fault schedule, as printed by minimize.")
 @click.option("--messages", is_flag=True, help="Show every message too.")
 def replay(seed: int, profile: str, faults: str | None, messages: bool) -> None:
     """Replay one seed and print its trace."""
@@ -50,12 +50,12 @@ def replay(seed: int, profile: str, faults: str | None, messages: bool) -> None:
     _explain(report)
 
 
-@main.command("minimise")
+@main.command("minimize")
 @click.argument("seed", type=int)
 @PROFILE
 def minimize_schedule(seed: int, profile: str) -> None:
     """Find a smaller fault schedule that fails the same checker."""
-    report = minimise(seed, PROFILES[profile], progress=lambda line: click.echo(line, err=True))
+    report = minimize(seed, PROFILES[profile], progress=lambda line: click.echo(line, err=True))
     faults = shlex.quote(msgspec.json.encode(report.faults).decode())
     click.echo(f"replay: -m tests.sim replay --profile {profile} {seed} --faults {faults}")
     _explain(report)

@@ -24,7 +24,7 @@ class NodeChecker:
         self.world = world
 
 
-def breaks(host: Host, promise: str, text: str) -> ViolationError:
+def violation_by(host: Host, promise: str, text: str) -> ViolationError:
     """Return a violation whose message starts with the member's name."""
     return ViolationError(promise, f"member {host.number} {text}")
 

@@ -123,7 +123,7 @@ def _unexpected_error(error: BaseException) -> ViolationError:
     return violation
 
 
-def minimise(
+def minimize(
     seed: int,
     profile: Profile,
     progress: Callable[[str], Any],
@@ -199,7 +199,7 @@ def run_one(job: tuple[str, int]) -> Campaign:
     return Campaign(report.virtual_seconds, failures, {"seeds": Counter([name]), **counts})
 
 
-def conduct(profiles: list[str], seeds: range, seconds_max: float, processes: int) -> Campaign:
+def run_campaign(profiles: list[str], seeds: range, seconds_max: float, processes: int) -> Campaign:
     """Run the seeds of all profiles in parallel, starting none after ``seconds_max``. Print
     failures immediately and progress periodically.
     """

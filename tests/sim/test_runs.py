@@ -14,7 +14,7 @@ import pytest
 from tests.checking.violation import CHECKERS, ViolationError
 from tests.sim.faults import FAULTS
 from tests.sim.profile import PROFILES, Profile
-from tests.sim.run import Campaign, Report, conduct, minimise, run
+from tests.sim.run import Campaign, Report, minimize, run, run_campaign
 from tests.sim.schedule import Fault, draw
 from tests.sim.situations import SITUATIONS
 from tests.sim.workloads import WORKLOADS
@@ -113,21 +113,21 @@ def test_minimizer_keeps_only_the_necessary_faults(numbers: set[int]) -> None:
     )
     assert len(draw(1, profile)) > 10
     output: list[str] = []
-    smaller = minimise(1, profile, output.append, _fails_with(numbers))  # type: ignore[arg-type]
+    smaller = minimize(1, profile, output.append, _fails_with(numbers))  # type: ignore[arg-type]
     assert {fault.number for fault in smaller.faults} == numbers
     assert output
 
 
 def test_minimizer_does_nothing_for_a_passing_seed() -> None:
     quiet = Profile(name="quiet", sizes=(1,), seconds=0.1, faults={}, workloads={})
-    assert minimise(1, quiet, progress=pytest.fail).violation is None
+    assert minimize(1, quiet, progress=pytest.fail).violation is None
 
 
 # --- reports and documentation --------------------------------------------------------------------
 
 
 def test_campaign_reports_failures_and_unreached_situations() -> None:
-    campaign = conduct(["disk"], range(1, 3), seconds_max=60.0, processes=1)
+    campaign = run_campaign(["disk"], range(1, 3), seconds_max=60.0, processes=1)
     assert campaign.counts["seeds"] == {"disk": 2}
     campaign.add(Campaign(1.0, [("default", 7, "durability: planted")], {}))
     text = "\n".join(campaign.lines())

@@ -53,7 +53,7 @@ class Authority:
         chain = b"".join(part.bytes() for part in made.cert_chain_pems)
         return self._write(name, chain, made.private_key_pem.bytes())
 
-    def odd(self, name: str, alternatives: bytes) -> tuple[str, str]:
+    def pair_with_raw_names(self, name: str, alternatives: bytes) -> tuple[str, str]:
         """Like ``pair``, but with raw DER subject alternative names, which may be malformed."""
         now = datetime.datetime.now(datetime.UTC)
         key = ec.generate_private_key(ec.SECP256R1())

@@ -16,7 +16,7 @@ from typing import Final
 from kvstore.client import Client, prefix_end
 from tests.chaos import runs
 from tests.chaos.clients import planted
-from tests.chaos.clients.guarantees import CHECKS, STALE_SECONDS_MAX, Truth
+from tests.chaos.clients.guarantees import CHECKS, STALE_SECONDS_MAX, IndexedHistory
 from tests.chaos.clients.observers import END, SERVICE
 from tests.chaos.clients.records import Evidence, Line
 from tests.chaos.clients.workers import TTL_SECONDS
@@ -99,7 +99,7 @@ def _faults(world: World, programs: Sequence[Program], rng: random.Random) -> li
     ]
 
 
-def _finish(world: World, programs: Sequence[Program]) -> Truth:
+def _finish(world: World, programs: Sequence[Program]) -> IndexedHistory:
     """Stop all programs and read the store's history."""
     service = f"services/{SERVICE}/".encode()
     with Client(_urls(world)) as client:
@@ -128,7 +128,7 @@ def _finish(world: World, programs: Sequence[Program]) -> Truth:
     watcher.wait_seen(last)
     watcher.stop()
     clients.close()
-    return Truth(
+    return IndexedHistory(
         {revision: events for revision, (_, events) in watcher.events_by_revision().items()}
     )
 

@@ -24,7 +24,7 @@ SAMPLE_GAP_SECONDS_MAX: Final = 1.0
 """A longer gap between samples means that the program was paused, which does not count."""
 
 
-class Truth(Past):
+class IndexedHistory(Past):
     """The store's history, indexed for the checkers."""
 
     def __init__(self, events: dict[int, list[Event]]) -> None:
@@ -50,7 +50,7 @@ class Truth(Past):
         return self.at(revision, prefix.encode(), prefix_end(prefix.encode()))
 
 
-def check_watches(programs: Evidence, truth: Truth) -> None:
+def check_watches(programs: Evidence, truth: IndexedHistory) -> None:
     """Check that each watch saw every change up to its position, once and in order."""
     for watch in programs.watches:
         first = bisect_left(truth.changes, watch.after + 1, key=lambda change: change[1])
@@ -67,7 +67,7 @@ def check_watches(programs: Evidence, truth: Truth) -> None:
                 raise ViolationError("watch", f"{watch.program}, a watch of {where}: {message}")
 
 
-def check_states(programs: Evidence, truth: Truth) -> None:
+def check_states(programs: Evidence, truth: IndexedHistory) -> None:
     """Check that mirrors and lists match the store at their revision."""
     for state in programs.states:
         there = {
@@ -81,7 +81,7 @@ def check_states(programs: Evidence, truth: Truth) -> None:
             raise ViolationError("linearizability", f"{where} {message} ({len(wrong)} keys differ)")
 
 
-def check_freshness(programs: Evidence, truth: Truth) -> None:
+def check_freshness(programs: Evidence, truth: IndexedHistory) -> None:
     """Check that a mirror has each acknowledged write within the bound, or reports an error."""
     del truth
     puts = [call for call in programs.of("put") if call.outcome == "done"]
@@ -104,7 +104,7 @@ def check_freshness(programs: Evidence, truth: Truth) -> None:
                 raise ViolationError("liveness", f"the mirror of {name} {message}")
 
 
-def check_writes(programs: Evidence, truth: Truth) -> None:
+def check_writes(programs: Evidence, truth: IndexedHistory) -> None:
     """Check that acknowledged writes applied once and atomically, and failed writes did not."""
     for call in programs.of("put", "push", "delete"):
         writes = truth.written[call.name]
@@ -124,7 +124,7 @@ def check_writes(programs: Evidence, truth: Truth) -> None:
             raise _call_violation(call, f"but its revision is {revision}")
 
 
-def check_reads(programs: Evidence, truth: Truth) -> None:
+def check_reads(programs: Evidence, truth: IndexedHistory) -> None:
     """Check that a get returns a written value no older than the last acknowledged write."""
     done = [call for call in programs.of("put") if call.outcome == "done"]
     acknowledged = sorted((call.ended, call.result) for call in done)
@@ -141,7 +141,7 @@ def check_reads(programs: Evidence, truth: Truth) -> None:
                 raise _call_violation(call, "but that value was never stored")
 
 
-def check_counters(programs: Evidence, truth: Truth) -> None:
+def check_counters(programs: Evidence, truth: IndexedHistory) -> None:
     """Check that acknowledged increments count once and rejected ones do not count."""
     for key, calls in programs.by_key("add").items():
         sums = {call.result for call in calls if call.outcome == "done"}
@@ -156,7 +156,7 @@ def check_counters(programs: Evidence, truth: Truth) -> None:
             raise ViolationError("durability", f"{key} is {len(values)} after {message}")
 
 
-def check_locks(programs: Evidence, truth: Truth) -> None:
+def check_locks(programs: Evidence, truth: IndexedHistory) -> None:
     """Check that no program sees a lock as held after a later holder has acquired it.
 
     A later holder has a higher fencing token, which is the revision of its key.
@@ -177,7 +177,7 @@ def check_locks(programs: Evidence, truth: Truth) -> None:
                 raise _lock_violation("the next holder has a lower fencing token", former, later)
 
 
-def check_guarded(programs: Evidence, truth: Truth) -> None:
+def check_guarded(programs: Evidence, truth: IndexedHistory) -> None:
     """Check that each guarded write was made by the lock holder at that revision."""
     for key, revision, value in truth.changes:
         lock = key.removeprefix("guarded/")
@@ -188,7 +188,7 @@ def check_guarded(programs: Evidence, truth: Truth) -> None:
                 raise _lock_violation(f"it wrote at {revision}, when {lock} had {there}", call)
 
 
-def check_once(programs: Evidence, truth: Truth) -> None:
+def check_once(programs: Evidence, truth: IndexedHistory) -> None:
     """Check that completed run-once work never restarts, and that only one program claims it."""
     for name, calls in programs.by_key("once").items():
         done = [call for call in calls if call.outcome == "done"]
@@ -203,7 +203,7 @@ def check_once(programs: Evidence, truth: Truth) -> None:
                 raise _lock_violation("it restarted work that had been done", call)
 
 
-def check_tasks(programs: Evidence, truth: Truth) -> None:
+def check_tasks(programs: Evidence, truth: IndexedHistory) -> None:
     """Check that no task leaves the queue unprocessed, and that none remains at the end."""
     pushed = {key for key in truth.values if key.startswith(f"{QUEUE}/tasks/")}
     left = [key for key in pushed if truth.values[key][-1] is not None]

@@ -14,17 +14,17 @@ from tests.chaos.clients.records import Call, Evidence, Line, Outcome, Sample, S
 from tests.checking.violation import ViolationError
 
 NUMBERS = itertools.count(100)
-Checker = Callable[[Evidence, guarantees.Truth], None]
+Checker = Callable[[Evidence, guarantees.IndexedHistory], None]
 
 
-def _truth(*changed: tuple[int, str, str | None]) -> guarantees.Truth:
+def _truth(*changed: tuple[int, str, str | None]) -> guarantees.IndexedHistory:
     events: dict[int, list[Event]] = {}
     for revision, key, value in changed:
         kind = EventType.DELETE if value is None else EventType.PUT
         version = 0 if value is None else 1
         kv = KeyValue(key.encode(), revision, revision, version, (value or "").encode())
         events.setdefault(revision, []).append(Event(kind, kv))
-    return guarantees.Truth(events)
+    return guarantees.IndexedHistory(events)
 
 
 TRUTH = _truth(

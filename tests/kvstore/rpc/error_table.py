@@ -157,9 +157,9 @@ def on_cluster(
     run_scenario(scenario, 1, size=size, **settings)
 
 
-async def take(way: Way, name: str, client: JsonClient) -> None:
+async def trigger_error(way: Way, name: str, client: JsonClient) -> None:
     """Make the calls, and assert that the last fails with the named error."""
     *before, (path, body) = way
     for earlier in before:
-        await client.do(*earlier)
-    check(name, await client.ask(path, body))
+        await client.call_ok(*earlier)
+    check(name, await client.call(path, body))

@@ -55,7 +55,7 @@ class JsonClient:
         result.token = self.token
         return result
 
-    async def ask(
+    async def call(
         self,
         path: str,
         body: JsonObject | bytes | None = None,
@@ -84,30 +84,30 @@ class JsonClient:
             call.begin,
             data,
             caller,
-            lambda outcome: responded.set_result(_seen(call.finish(outcome))),
+            lambda outcome: responded.set_result(_decode(call.finish(outcome))),
         )
         return responded
 
-    async def do(self, path: str, body: JsonObject | None = None) -> JsonObject:
+    async def call_ok(self, path: str, body: JsonObject | None = None) -> JsonObject:
         """Make a call and assert that it succeeds."""
-        seen = await self.ask(path, body)
+        seen = await self.call(path, body)
         assert seen.ok, f"{path} {body}: {seen}"
         return seen.body
 
     async def log_in(self, name: str, password: str) -> None:
         """Authenticate as this user for all later calls."""
-        response = await self.do("/auth/authenticate", {"name": name, "password": password})
+        response = await self.call_ok("/auth/authenticate", {"name": name, "password": password})
         self.token = response["token"]
 
-    async def switch_auth_on(self) -> None:
+    async def enable_auth(self) -> None:
         """Create root, enable authentication and log in as root."""
-        await self.do("/auth/user/add", {"name": "root", "password": "secret"})
-        await self.do("/auth/role/add", {"name": "root"})
-        await self.do("/auth/user/grant", {"user": "root", "role": "root"})
-        await self.do("/auth/enable")
+        await self.call_ok("/auth/user/add", {"name": "root", "password": "secret"})
+        await self.call_ok("/auth/role/add", {"name": "root"})
+        await self.call_ok("/auth/user/grant", {"user": "root", "role": "root"})
+        await self.call_ok("/auth/enable")
         await self.log_in("root", "secret")
 
 
-def _seen(response: HttpResponse) -> JsonResponse:
+def _decode(response: HttpResponse) -> JsonResponse:
     body = response.body or b"".join(response.slices or ())
     return JsonResponse(response.status, json.loads(body))

@@ -11,7 +11,7 @@ from kvstore.api.caller_headers import caller_of
 from kvstore.api.error_map import HTTP_STATUS
 from kvstore.api.response import error_response
 from kvstore.errors import ErrorKind, KvError
-from tests.kvstore.rpc.error_table import ROWS, Way, check, on_cluster, take, triggers
+from tests.kvstore.rpc.error_table import ROWS, Way, check, on_cluster, trigger_error, triggers
 from tests.kvstore.rpc.json_client import JsonClient, JsonObject, JsonResponse, b64
 from tests.support.cluster import Cluster
 from tests.support.scenario import run_scenario
@@ -75,7 +75,7 @@ def test_each_error_has_its_code_message_and_status(row):
 @triggers(*WAYS)
 @pytest.mark.parametrize("name", WAYS)
 def test_call_is_rejected(name):
-    on_cluster(lambda client: take(WAYS[name], name, client))
+    on_cluster(lambda client: trigger_error(WAYS[name], name, client))
 
 
 # --- Space, leaders, time -------------------------------------------------------------------------
@@ -85,7 +85,7 @@ def test_call_is_rejected(name):
 def test_full_store_rejects_writes():
     async def work(client: JsonClient) -> None:
         for number in range(20):
-            seen = await client.ask(
+            seen = await client.call(
                 "/kv/put", {"key": b64(b"%d" % number), "value": b64(bytes(1000))}
             )
             if not seen.ok:
@@ -101,7 +101,7 @@ def test_full_store_rejects_writes():
 def test_call_requiring_a_leader_fails_fast_without_one():
     async def work(client: JsonClient) -> None:
         await cut_off(client)
-        check("NO_LEADER", await client.ask("/kv/range", {"key": A}, has_leader=True))
+        check("NO_LEADER", await client.call("/kv/range", {"key": A}, has_leader=True))
 
     on_cluster(work, size=3)
 
@@ -111,7 +111,7 @@ def test_a_read_without_a_leader_times_out():
     async def work(client: JsonClient) -> None:
         await cut_off(client)
         before = client.cluster.loop.now
-        check("TIMEOUT", await client.ask("/kv/range", {"key": A}))
+        check("TIMEOUT", await client.call("/kv/range", {"key": A}))
         assert 6.5 < client.cluster.loop.now - before < 8.0
 
     on_cluster(work, size=3)
@@ -122,9 +122,9 @@ def test_write_without_a_leader_times_out():
     async def work(client: JsonClient) -> None:
         await cut_off(client)
         before = client.cluster.loop.now
-        check("TIMEOUT", await client.ask("/kv/put", ON_A))
+        check("TIMEOUT", await client.call("/kv/put", ON_A))
         assert 6.5 < client.cluster.loop.now - before < 8.0
-        check("DEADLINE_EXCEEDED", await client.ask("/kv/range", {"key": A}, seconds=0.5))
+        check("DEADLINE_EXCEEDED", await client.call("/kv/range", {"key": A}, seconds=0.5))
 
     on_cluster(work, size=3)
 
@@ -164,8 +164,8 @@ def test_excess_pending_writes_are_rejected():
 def test_sole_member_cannot_be_promoted_or_removed():
     async def work(client: JsonClient) -> None:
         mine = {"ID": client.host.member_id}
-        check("MEMBER_NOT_LEARNER", await client.ask("/cluster/member/promote", mine))
-        check("MEMBER_NOT_ENOUGH_STARTED", await client.ask("/cluster/member/remove", mine))
+        check("MEMBER_NOT_LEARNER", await client.call("/cluster/member/promote", mine))
+        check("MEMBER_NOT_ENOUGH_STARTED", await client.call("/cluster/member/remove", mine))
 
     on_cluster(work)
 
@@ -173,8 +173,10 @@ def test_sole_member_cannot_be_promoted_or_removed():
 @triggers("LEARNER_NOT_READY")
 def test_unseen_learner_cannot_be_promoted():
     async def work(client: JsonClient) -> None:
-        added = (await client.do(ADD, LEARNER))["member"]
-        check("LEARNER_NOT_READY", await client.ask("/cluster/member/promote", {"ID": added["ID"]}))
+        added = (await client.call_ok(ADD, LEARNER))["member"]
+        check(
+            "LEARNER_NOT_READY", await client.call("/cluster/member/promote", {"ID": added["ID"]})
+        )
 
     on_cluster(work)
 
@@ -185,7 +187,7 @@ def test_voter_cannot_be_added_while_another_is_unreachable():
         other = next(host for host in client.cluster.hosts if host is not client.host)
         client.cluster.wire.isolate(other.member_id)
         await client.cluster.wait(lambda: not client.host.node.network.is_up(other.member_id))
-        check("UNHEALTHY", await client.ask(ADD, {"peerURLs": ["http://m9:2380"]}))
+        check("UNHEALTHY", await client.call(ADD, {"peerURLs": ["http://m9:2380"]}))
 
     on_cluster(work, size=3)
 
@@ -194,7 +196,7 @@ def test_voter_cannot_be_added_while_another_is_unreachable():
 def test_only_the_leader_transfers_leadership():
     async def work(client: JsonClient) -> None:
         other = next(host for host in client.cluster.hosts if host is not client.host)
-        check("NOT_LEADER", await client.at(other).ask(MOVE, {"targetID": other.member_id}))
+        check("NOT_LEADER", await client.at(other).call(MOVE, {"targetID": other.member_id}))
 
     on_cluster(work, size=3)
 
@@ -204,7 +206,7 @@ def test_leadership_does_not_move_to_a_member_that_cannot_be_reached():
     async def work(client: JsonClient) -> None:
         other = next(host for host in client.cluster.hosts if host is not client.host)
         client.cluster.wire.isolate(other.member_id)
-        check("TIMEOUT_LEADER_TRANSFER", await client.ask(MOVE, {"targetID": other.member_id}))
+        check("TIMEOUT_LEADER_TRANSFER", await client.call(MOVE, {"targetID": other.member_id}))
 
     on_cluster(work, size=3)
 
@@ -213,7 +215,7 @@ def test_a_downgrade_is_checked_once_the_cluster_knows_its_version():
     async def scenario(cluster: Cluster) -> None:
         # Simulate a member whose leader has not set the version yet.
         cluster[0].machine.cluster_version = ""
-        assert (await JsonClient(cluster).ask(DOWNGRADE, {"version": "3.6.0"})).ok
+        assert (await JsonClient(cluster).call(DOWNGRADE, {"version": "3.6.0"})).ok
 
     run_scenario(scenario, 1, size=1)
 

@@ -12,7 +12,7 @@ from tests.kvstore.rpc.error_table import (
     Way,
     check,
     on_cluster,
-    take,
+    trigger_error,
     triggers,
 )
 from tests.kvstore.rpc.json_client import JsonClient, JsonObject, b64
@@ -61,15 +61,15 @@ ON: dict[str, Way] = {
 @triggers(*OFF)
 @pytest.mark.parametrize("name", OFF)
 def test_call_is_rejected_with_auth_disabled(name):
-    on_cluster(lambda client: take(OFF[name], name, client))
+    on_cluster(lambda client: trigger_error(OFF[name], name, client))
 
 
 @triggers(*ON)
 @pytest.mark.parametrize("name", ON)
 def test_call_by_root_is_rejected(name):
     async def work(client: JsonClient) -> None:
-        await client.switch_auth_on()
-        await take(ON[name], name, client)
+        await client.enable_auth()
+        await trigger_error(ON[name], name, client)
 
     on_cluster(work)
 
@@ -77,14 +77,14 @@ def test_call_by_root_is_rejected(name):
 @triggers("PERMISSION_DENIED", "INVALID_AUTH_TOKEN")
 def test_token_grants_only_its_users_permissions():
     async def work(client: JsonClient) -> None:
-        await client.switch_auth_on()
-        await client.do("/auth/user/add", ANN)
+        await client.enable_auth()
+        await client.call_ok("/auth/user/add", ANN)
         await client.log_in("ann", "secret")
-        check("PERMISSION_DENIED", await client.ask("/kv/put", ON_A))
+        check("PERMISSION_DENIED", await client.call("/kv/put", ON_A))
         client.token = "nonsense"
-        check("INVALID_AUTH_TOKEN", await client.ask("/kv/put", ON_A))
+        check("INVALID_AUTH_TOKEN", await client.call("/kv/put", ON_A))
         client.token = None
-        check("USER_EMPTY", await client.ask("/kv/put", ON_A))
+        check("USER_EMPTY", await client.call("/kv/put", ON_A))
 
     on_cluster(work)
 
@@ -92,15 +92,15 @@ def test_token_grants_only_its_users_permissions():
 @triggers("AUTH_OLD_REVISION")
 def test_auth_change_invalidates_a_signed_token():
     async def work(client: JsonClient) -> None:
-        await client.switch_auth_on()
-        await client.do("/kv/put", ON_A)
-        await client.do("/auth/role/add", R)
-        check("AUTH_OLD_REVISION", await client.ask("/kv/put", ON_A))
+        await client.enable_auth()
+        await client.call_ok("/kv/put", ON_A)
+        await client.call_ok("/auth/role/add", R)
+        check("AUTH_OLD_REVISION", await client.call("/kv/put", ON_A))
         # Administrators are still admitted, as is a user who logs in again.
-        await client.do("/auth/role/add", {"name": "r2"})
-        await client.do("/maintenance/hash", {})
+        await client.call_ok("/auth/role/add", {"name": "r2"})
+        await client.call_ok("/maintenance/hash", {})
         await client.log_in("root", "secret")
-        await client.do("/kv/put", ON_A)
+        await client.call_ok("/kv/put", ON_A)
 
     on_cluster(work, auth_token="jwt,sign-method=HS256,priv-key=hmac.key")
 
@@ -110,10 +110,10 @@ def test_learner_rejects_writes():
     async def work(client: JsonClient) -> None:
         host = client.cluster.new_host()
         urls = list(host.config.initial_advertise_peer_urls)
-        await client.do("/cluster/member/add", {"peerURLs": urls, "isLearner": True})
+        await client.call_ok("/cluster/member/add", {"peerURLs": urls, "isLearner": True})
         await host.join()
         await client.cluster.wait(host.node.ready.is_set)
-        check("NOT_SUPPORTED_FOR_LEARNER", await client.at(host).ask("/kv/put", ON_A))
+        check("NOT_SUPPORTED_FOR_LEARNER", await client.at(host).call("/kv/put", ON_A))
 
     on_cluster(work, size=3)
 

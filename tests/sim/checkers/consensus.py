@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from raft.codec import decode_configuration
 from raft.messages import AppendEntries, AppendEntriesReply, Heartbeat, RequestVoteReply
 from raft.types import Configuration, EntryKind, Index, NodeId, Role, VoteResult
-from tests.sim.observer import NodeChecker, breaks
+from tests.sim.observer import NodeChecker, violation_by
 
 if TYPE_CHECKING:
     from kvstore.errors import KvError
@@ -72,7 +72,7 @@ class Consensus(NodeChecker):
             known = self._committed.get(snapshot.index)
             if known is not None and known[0] != snapshot.term:
                 text = f"installs a snapshot from a divergent log at {snapshot.index}"
-                raise breaks(host, "state machine safety", text)
+                raise violation_by(host, "state machine safety", text)
             self._next[host.member_id] = snapshot.index + 1
             rows = [(int(snapshot.index), snapshot.configuration)]
             self._configurations[host.member_id] = rows
@@ -106,9 +106,11 @@ class Consensus(NodeChecker):
         member = host.member_id
         before = self._leaders.setdefault(term, member)
         if before != member:
-            raise breaks(host, "election safety", f"leads term {term}, and so does {before:x}")
+            raise violation_by(
+                host, "election safety", f"leads term {term}, and so does {before:x}"
+            )
         if not self._may_lead(host):
-            raise breaks(host, "election safety", f"leads term {term} but is not a voter")
+            raise violation_by(host, "election safety", f"leads term {term} but is not a voter")
         self._vote(host, term, member)
         votes = {
             NodeId(voter): candidate == member
@@ -119,7 +121,7 @@ class Consensus(NodeChecker):
         if configuration.vote_result(votes) is not VoteResult.WON:
             given = [f"{voter:x}" for voter, is_given in votes.items() if is_given]
             text = f"leads term {term} with votes {given}, not a majority of {configuration}"
-            raise breaks(host, "election safety", text)
+            raise violation_by(host, "election safety", text)
 
     def _may_lead(self, host: Host) -> bool:
         """Return whether a member is a voter, or its removal is not known to be committed. It may
@@ -137,13 +139,13 @@ class Consensus(NodeChecker):
         before = self._votes.setdefault((host.member_id, term), candidate)
         if before != candidate:
             text = f"votes for {candidate:x} in term {term}, but already voted for {before:x}"
-            raise breaks(host, "one vote a term", text)
+            raise violation_by(host, "one vote a term", text)
 
     def _check_durable(self, host: Host, term: int, candidate: int, what: str) -> None:
         state = self._disks.of[host.member_id].hard_state
         if state.term != term or state.voted_for != candidate:
             text = f"{what} in term {term}; its disk has term {state.term}, {state.voted_for:x}"
-            raise breaks(host, "durability", text)
+            raise violation_by(host, "durability", text)
 
     def _check_complete(self, host: Host, term: int) -> None:
         """Check that the leader of the highest term has every committed entry.
@@ -157,12 +159,12 @@ class Consensus(NodeChecker):
         log = host.node.driver.raft._core.log
         if log.last_index < self._committed_index:
             text = f"leads term {term} with {log.last_index} of {self._committed_index} entries"
-            raise breaks(host, "leader completeness", text)
+            raise violation_by(host, "leader completeness", text)
         for entry in log.slice(Index(log.base_index + 1), log.last_index):
             known = self._committed.get(entry.index)
             if known is not None and known[0] != entry.term:
                 text = f"leads term {term} with {entry.term} at {entry.index}, not {known[0]}"
-                raise breaks(host, "leader completeness", text)
+                raise violation_by(host, "leader completeness", text)
 
     # --- logs and apply (Raft §5.3, §5.4.3) -------------------------------------------------------
 
@@ -178,7 +180,7 @@ class Consensus(NodeChecker):
                 text = (
                     f"differs from another log at or before index {entry.index}, term {entry.term}"
                 )
-                raise breaks(host, "log matching", text)
+                raise violation_by(host, "log matching", text)
             self._written[key] = encoded, before if known is None else known
             before = entry.term
             if entry.kind is EntryKind.CONFIGURATION:
@@ -190,13 +192,13 @@ class Consensus(NodeChecker):
         for entry in entries:
             if entry.index != expected:
                 text = f"continues with {entry.index} instead of {expected}"
-                raise breaks(host, "state machine safety", text)
+                raise violation_by(host, "state machine safety", text)
             expected += 1
             content = (entry.term, entry.encoded)
             before = self._committed.setdefault(entry.index, content)
             if before != content:
                 text = f"applies term {entry.term} at {entry.index}; others applied {before[0]}"
-                raise breaks(host, "state machine safety", text)
+                raise violation_by(host, "state machine safety", text)
         self._next[host.member_id] = expected
         self._committed_index = max(self._committed_index, expected - 1)
 
@@ -213,7 +215,7 @@ class Consensus(NodeChecker):
                 if error is None and applied < floor:
                     # This runs inside product code, so it must not raise.
                     text = f"serves a read at index {applied}, but {floor} was committed first"
-                    self.world.report(breaks(host, "linearizability", text))
+                    self.world.report(violation_by(host, "linearizability", text))
                 reply(error)
 
             submit(responded, deadline)
@@ -228,7 +230,7 @@ class Consensus(NodeChecker):
         last, term = raft._core.log.last_index, raft._core.log.term_at(Index(index))
         if message.term == raft.term and index > last:
             text = f"acknowledges entry {index}; its log ends at {last}"
-            raise breaks(host, "durability", text)
+            raise violation_by(host, "durability", text)
         if term is None or not index or term > message.term:
             # The acknowledgment went to a deposed leader, and a newer leader's entries have since
             # replaced the entry.
@@ -237,7 +239,7 @@ class Consensus(NodeChecker):
         if not durable.holds(index, term):
             there = durable.terms.get(index)
             text = f"acknowledges {index} of term {term}; its disk has {there} there"
-            raise breaks(host, "durability", text)
+            raise violation_by(host, "durability", text)
 
     def _check_commit(self, host: Host, appended: int | None) -> None:
         """Check that a leader's commit is durable on a quorum of the active configuration.
@@ -257,7 +259,7 @@ class Consensus(NodeChecker):
             return
         if term != raft.term:
             text = f"leads term {raft.term}, and commits {commit} of term {term} by counting"
-            raise breaks(host, "leader completeness", text)
+            raise violation_by(host, "leader completeness", text)
         rows = self._configurations[member]
         before = len(rows) - 1
         while before and appended is not None and rows[before][0] >= appended:
@@ -265,7 +267,7 @@ class Consensus(NodeChecker):
         lacking = [self._lacking(row[1], commit, term) for row in rows[before:]]
         if all(lacking):
             text = f"leads term {term}, and commits {commit}, which is {lacking[-1]}"
-            raise breaks(host, "durability", text)
+            raise violation_by(host, "durability", text)
 
     def _lacking(self, configuration: Configuration, index: int, term: int) -> str:
         """Describe the majority that lacks an entry, or return ""."""

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 from raft.messages import AppendEntriesReply, HeartbeatReply, RequestVote, RequestVoteReply
 from raft.types import Entry, HardState, Index, SnapshotMeta
-from tests.sim.observer import NodeChecker, Proxy, breaks
+from tests.sim.observer import NodeChecker, Proxy, violation_by
 from tests.support.memory_disk import append_and_sync
 from wal.format import Mark, decode_records
 
@@ -101,7 +101,7 @@ class DiskTruth(NodeChecker):
         )
         if core.required_index and host.number not in self.world.machines.hurt:
             text = f"must rebuild up to {core.required_index}, but its disk was not damaged"
-            raise breaks(host, "recovery", text)
+            raise violation_by(host, "recovery", text)
         before = self.of.get(host.member_id)
         if before is not None and host.member_id not in self.world.machines.forgotten:
             if core.required_index:
@@ -132,7 +132,7 @@ class DiskTruth(NodeChecker):
         machines.promised.add(host.member_id)
         if host.member_id in machines.forgotten:
             text = f"lost its disk but {action} under its old ID: {message}"
-            raise breaks(host, "durability", text)
+            raise violation_by(host, "durability", text)
 
     def _follow(self, host: Host, durable: Durable) -> None:
         """Track the writes that the log's I/O thread makes durable."""
@@ -167,10 +167,10 @@ def _check_vote(host: Host, old: HardState, new: HardState) -> None:
     """Check that the term and vote survived, whatever else was lost."""
     if new.term < old.term:
         text = f"had term {old.term} on its disk, but restarted with {new.term}"
-        raise breaks(host, "monotonic state", text)
+        raise violation_by(host, "monotonic state", text)
     if new.term == old.term and old.voted_for not in (0, new.voted_for):
         text = f"had voted for {old.voted_for:x} in {old.term}, restarted with {new.voted_for:x}"
-        raise breaks(host, "one vote a term", text)
+        raise violation_by(host, "one vote a term", text)
 
 
 def _check_recovered(host: Host, before: Durable, after: Durable) -> None:
@@ -179,7 +179,7 @@ def _check_recovered(host: Host, before: Durable, after: Durable) -> None:
     old, new = before.hard_state.commit_index, after.hard_state.commit_index
     if new < old:
         text = f"had commit index {old} on its disk, but restarted with {new}"
-        raise breaks(host, "monotonic state", text)
+        raise violation_by(host, "monotonic state", text)
     for index, term in before.terms.items():
         if after.holds(index, term):
             continue
@@ -187,7 +187,7 @@ def _check_recovered(host: Host, before: Durable, after: Durable) -> None:
         newest = after.term_at(min(index, after.last_index))
         if newest <= term:
             text = f"had {index} of term {term} on its disk, but restarted with {newest} there"
-            raise breaks(host, "durability", text)
+            raise violation_by(host, "durability", text)
 
 
 def _record_batch(durable: Durable, batch: Outgoing) -> None:

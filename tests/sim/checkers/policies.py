@@ -16,7 +16,7 @@ from kvstore.types import (
     PolicySetResponse,
 )
 from tests.kvstore.apply.retention_model import Model, Write, history_of
-from tests.sim.observer import NodeChecker, breaks
+from tests.sim.observer import NodeChecker, violation_by
 from tests.sim.workloads.policies import KEYS
 
 if TYPE_CHECKING:
@@ -65,7 +65,9 @@ class Policies(NodeChecker):
             expected = [write for write in writes if write.revision <= store.revision]
             actual = history_of(store, key)
             if actual != expected:
-                raise breaks(host, "history", f"has {actual} for {key!r}, expected {expected}")
+                raise violation_by(
+                    host, "history", f"has {actual} for {key!r}, expected {expected}"
+                )
 
     def on_installed(self, host: Host, *_: object) -> None:
         """Compare the history in an installed snapshot."""
@@ -96,4 +98,6 @@ class Policies(NodeChecker):
             policy = model.policy_of(record.key)
             is_invalid = policy.schema and value is not None and not value.isdigit()
             if is_invalid or (policy.require_message and not command.message):
-                raise breaks(host, "policy", f"stored {write} in {record.key!r} despite {policy}")
+                raise violation_by(
+                    host, "policy", f"stored {write} in {record.key!r} despite {policy}"
+                )

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from kvstore.node.membership.freshness import STALE_ELECTIONS
 from tests.checking.history import Outcome
 from tests.checking.violation import ViolationError
-from tests.sim.observer import NodeChecker, breaks
+from tests.sim.observer import NodeChecker, violation_by
 
 if TYPE_CHECKING:
     from tests.sim.world import World
@@ -40,9 +40,9 @@ class Replicas(NodeChecker):
             if self._urls.isdisjoint(member.peerURLs):
                 continue
             if not member.isReplica or member.ID in configuration.voters:
-                raise breaks(host, "replica", f"does not list {member} as a replica")
+                raise violation_by(host, "replica", f"does not list {member} as a replica")
             if member.ID in alarmed:
-                raise breaks(host, "replica", f"has an alarm of the replica {member.ID:x}")
+                raise violation_by(host, "replica", f"has an alarm of the replica {member.ID:x}")
 
     on_start = on_installed = on_outcome
 

@@ -12,7 +12,7 @@ from kvstore.apply.snapshot_writer import Capture
 from kvstore.types import Event
 from kvstore.watch.events import make_event
 from tests.checking.violation import ViolationError
-from tests.sim.observer import NodeChecker, breaks
+from tests.sim.observer import NodeChecker, violation_by
 
 if TYPE_CHECKING:
     from kvstore.apply import Applied, StateMachine
@@ -53,7 +53,7 @@ class States(NodeChecker):
         """Compare the state after an entry was applied."""
         if host.machine.applied_index != outcome.index:
             text = f"has applied entry {outcome.index}, but is at {host.machine.applied_index}"
-            raise breaks(host, "state machine safety", text)
+            raise violation_by(host, "state machine safety", text)
         self._compare_state(host)
 
     def on_turn(self, host: Host) -> None:
@@ -67,7 +67,7 @@ class States(NodeChecker):
         known = self._at_index.setdefault(machine.applied_index, state)
         if known != state:
             text = f"has hash and revision {state} at {machine.applied_index}, expected {known}"
-            raise breaks(host, "equality", text)
+            raise violation_by(host, "equality", text)
 
     def _compare_events(self, host: Host, seen: int) -> None:
         """Compare or record the events of a member's new revisions.
@@ -101,7 +101,7 @@ class States(NodeChecker):
                 same = all(event in recorded for event in events)
             if not same:
                 text = f"has {_shown(events)} at revision {revision}, expected {_shown(recorded)}"
-                raise breaks(host, "equality", text)
+                raise violation_by(host, "equality", text)
 
     def compare_whole(self) -> None:
         """Check that the members' snapshots are identical once they have converged."""

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from kvstore import commands
 from raft.types import EntryKind
-from tests.sim.observer import NodeChecker, breaks
+from tests.sim.observer import NodeChecker, violation_by
 from tests.support.host import EPOCH_SECONDS
 
 if TYPE_CHECKING:
@@ -39,4 +39,6 @@ class Times(NodeChecker):
             if entry.kind is EntryKind.COMMAND and entry.term == raft.term:
                 ahead = commands.decode(entry.data).time / 1000 - now
                 if ahead > AHEAD_SECONDS_MAX:
-                    raise breaks(host, "time", f"dated entry {entry.index} {ahead:.0f} s ahead")
+                    raise violation_by(
+                        host, "time", f"dated entry {entry.index} {ahead:.0f} s ahead"
+                    )

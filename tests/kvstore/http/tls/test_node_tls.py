@@ -56,7 +56,7 @@ def test_errors_that_peers_will_hit_are_logged(
     pair = authority.pair("server")
     elsewhere = authority.pair("elsewhere", hosts=("other.example",))
     # The address is right, but the name is not UTF-8.
-    odd = authority.odd("odd", b"\x30\x0a\x82\x02\xff\xfe\x87\x04\x7f\0\0\1")
+    odd = authority.pair_with_raw_names("odd", b"\x30\x0a\x82\x02\xff\xfe\x87\x04\x7f\0\0\1")
     for config, words in (
         (config_of(stranger, authority.file), "unable to get local issuer certificate"),
         (config_of(elsewhere, authority.file), "IP address mismatch"),
