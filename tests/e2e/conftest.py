@@ -93,7 +93,7 @@ def add_users(client: Client, *permissions: tuple[str, PermissionType, bytes]) -
 
 
 @pytest.fixture(scope="module")
-def guarded(new_cluster_of_module: ClusterMaker) -> Cluster:
+def auth_cluster(new_cluster_of_module: ClusterMaker) -> Cluster:
     """Start three nodes with authentication enabled; ann can read and write a/."""
     cluster = new_cluster_of_module(flags=["--bcrypt-cost=4"])
     with cluster.client() as client:
@@ -108,18 +108,18 @@ def cluster(new_cluster: ClusterMaker) -> Cluster:
 
 
 @pytest.fixture(scope="session")
-def calm_cluster_of_session(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    """Start the three members behind ``calm_cluster``."""
+def shared_cluster_of_session(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    """Start the three members behind ``shared_cluster``."""
     with closing(Cluster(tmp_path_factory.mktemp("calm"), flags=["--bcrypt-cost=4"])) as cluster:
         cluster.start()
         yield cluster
 
 
 @pytest.fixture
-def calm_cluster(calm_cluster_of_session: Cluster) -> Iterator[Cluster]:
+def shared_cluster(shared_cluster_of_session: Cluster) -> Iterator[Cluster]:
     """Provide the shared cluster. Tests must not disrupt it and must use their own keys."""
-    yield calm_cluster_of_session
-    print_logs(calm_cluster_of_session)
+    yield shared_cluster_of_session
+    print_logs(shared_cluster_of_session)
 
 
 @pytest.fixture

@@ -62,20 +62,20 @@ def scrape(port: int) -> dict[str, float]:
 
 
 def test_backup_service_runs_under_load_and_exports_metrics(
-    calm_cluster: Cluster, tmp_path: Path
+    shared_cluster: Cluster, tmp_path: Path
 ) -> None:
     place = tmp_path / "backups"
     (port,) = free_ports(1)
     service = Foreground(
         [
             *("backup", f"--to={place}", "--every=1s", "--keep=1"),
-            f"--endpoints={','.join(calm_cluster.urls)}",
+            f"--endpoints={','.join(shared_cluster.urls)}",
             f"--listen-metrics-urls=http://{HOST}:{port}",
         ],
         tmp_path / "output",
     )
     try:
-        with calm_cluster.client() as client, load(client):
+        with shared_cluster.client() as client, load(client):
             service.wait_output("removed ", WAIT_SECONDS)
         samples = scrape(port)
         assert samples["kvstore_backup_last_success_timestamp_seconds"] > 1.7e9

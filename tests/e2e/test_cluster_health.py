@@ -101,14 +101,14 @@ def test_top_survives_member_failure_and_resize(cluster: Cluster) -> None:
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
-def test_top_restores_terminal(calm_cluster: Cluster, number: signal.Signals) -> None:
-    with top(calm_cluster, NO_COLOR="1") as terminal:
+def test_top_restores_terminal(shared_cluster: Cluster, number: signal.Signals) -> None:
+    with top(shared_cluster, NO_COLOR="1") as terminal:
         terminal.wait("leader")
         terminal.process.send_signal(number)
         assert terminal.end() == 0
 
 
-def test_top_prints_one_table_when_it_cannot_redraw(calm_cluster: Cluster) -> None:
-    with top(calm_cluster, TERM="dumb") as terminal:
+def test_top_prints_one_table_when_it_cannot_redraw(shared_cluster: Cluster) -> None:
+    with top(shared_cluster, TERM="dumb") as terminal:
         terminal.wait("| leader")
         assert terminal.end() == 0

@@ -25,8 +25,8 @@ REJECTED, USAGE, UNREACHABLE = 1, 2, 4
 
 
 @pytest.fixture
-def environ(calm_cluster: Cluster) -> dict[str, str]:
-    return {"KVSTORE_ENDPOINTS": ",".join(calm_cluster.urls)}
+def environ(shared_cluster: Cluster) -> dict[str, str]:
+    return {"KVSTORE_ENDPOINTS": ",".join(shared_cluster.urls)}
 
 
 @pytest.fixture
@@ -82,10 +82,10 @@ def test_leases(run: Run) -> None:
     assert run("lease", "revoke", lease).returncode == REJECTED
 
 
-def test_status_and_members(run: Run, calm_cluster: Cluster) -> None:
+def test_status_and_members(run: Run, shared_cluster: Cluster) -> None:
     status = run("status").stdout.decode()
     members = run("member", "list").stdout.decode()
-    for member in calm_cluster.members:
+    for member in shared_cluster.members:
         assert member.client_url in status
         assert member.client_url in members
         assert member.name in members
@@ -100,8 +100,8 @@ def test_transaction(run: Run) -> None:
     assert run("txn", stdin=strings).stdout == b"SUCCESS\n\nOK\n\nOK\n\n" + stored
 
 
-def test_python_module_accepts_etcdctl_arguments(calm_cluster: Cluster) -> None:
-    options = [f"--endpoints={calm_cluster.urls[0]}", "--command-timeout=5s"]
+def test_python_module_accepts_etcdctl_arguments(shared_cluster: Cluster) -> None:
+    options = [f"--endpoints={shared_cluster.urls[0]}", "--command-timeout=5s"]
     command = [sys.executable, "-m", "kvstore", *options, "get", "--prefix=true", "none"]
     response = subprocess.run(command, capture_output=True, env=environment(), check=False)
     assert (response.returncode, response.stdout, response.stderr) == (0, b"", b"")
@@ -146,9 +146,9 @@ def test_election(run: Run, environ: dict[str, str], tmp_path: Path) -> None:
         listener.discard()
 
 
-def test_maintenance(run: Run, calm_cluster: Cluster, tmp_path: Path) -> None:
+def test_maintenance(run: Run, shared_cluster: Cluster, tmp_path: Path) -> None:
     run("put", "kept", "x")
-    assert run("endpoint", "health").stdout.count(b"is healthy") == len(calm_cluster.members)
+    assert run("endpoint", "health").stdout.count(b"is healthy") == len(shared_cluster.members)
     wait_for("equal hashes", lambda: len(hashes(run)) == 1, WAIT_SECONDS)
     file = tmp_path / "backup"
     saved = run("snapshot", "save", str(file))

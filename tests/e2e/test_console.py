@@ -30,9 +30,9 @@ PATHS = ("/v3/kv/put", "/v3/kv/put?")
 
 
 @pytest.fixture
-def urls(guarded: Cluster) -> list[str]:
+def urls(auth_cluster: Cluster) -> list[str]:
     """Return the URLs of three nodes on one host, with authentication enabled."""
-    return guarded.urls
+    return auth_cluster.urls
 
 
 def test_nodes_on_one_host_have_separate_sessions(urls: list[str]) -> None:

@@ -21,8 +21,8 @@ SECONDS = 10.0
 
 
 @pytest.fixture
-def member(calm_cluster: Cluster) -> Member:
-    return calm_cluster.followers()[0]
+def member(shared_cluster: Cluster) -> Member:
+    return shared_cluster.followers()[0]
 
 
 @pytest.fixture
@@ -284,9 +284,9 @@ def test_users_and_permissions(new_cluster) -> None:
         client.session.close()
 
 
-def test_status_and_members(client, member: Member, calm_cluster: Cluster) -> None:
+def test_status_and_members(client, member: Member, shared_cluster: Cluster) -> None:
     status = client.status()
     ids = {int(row["ID"]): row["name"] for row in client.members()}
-    assert sorted(ids.values()) == [one.name for one in calm_cluster.members]
+    assert sorted(ids.values()) == [one.name for one in shared_cluster.members]
     assert ids[int(status["header"]["member_id"])] == member.name
     assert int(status["leader"]) in ids

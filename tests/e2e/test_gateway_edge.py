@@ -68,9 +68,9 @@ class EchoHeaders(BaseHTTPRequestHandler):
 
 
 @pytest.fixture
-def site(calm_cluster: Cluster) -> Iterator[str]:
+def site(shared_cluster: Cluster) -> Iterator[str]:
     """Register an instance of ``web`` with a protected and an open route, and return its URL."""
-    with ThreadingHTTPServer((HOST, 0), EchoHeaders) as server, connect(calm_cluster.urls) as db:
+    with ThreadingHTTPServer((HOST, 0), EchoHeaders) as server, connect(shared_cluster.urls) as db:
         Thread(target=server.serve_forever, daemon=True).start()
         url = f"http://{HOST}:{server.server_port}"
         api = {"path": "/api/*", "service": "web", "allow": {"consumers": ["ada"]}}
@@ -118,12 +118,12 @@ def get(port: int, host: str, tls: ssl.SSLContext | None = None) -> str:
 
 
 def test_page_on_another_origin_reads_200_and_401(
-    calm_cluster: Cluster, site: str, start: Start
+    shared_cluster: Cluster, site: str, start: Start
 ) -> None:
     if CHROMIUM is None:
         pytest.skip("needs Debian's package chromium")
     (port,) = free_ports(1)
-    start(*gateway_command(calm_cluster), f"--listen-public={HOST}:{port}")
+    start(*gateway_command(shared_cluster), f"--listen-public={HOST}:{port}")
     wait_for("the gateway routes", lambda: get(port, "a.test"), WAIT_SECONDS)
     gateway = f"http://{HOST}:{port}"
     arguments = [f"--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE {HOST}, EXCLUDE localhost"]
@@ -147,7 +147,7 @@ def test_page_on_another_origin_reads_200_and_401(
 @pytest.mark.usefixtures("site")
 @pytest.mark.parametrize("version", ["send-proxy", "send-proxy-v2"])
 def test_client_address_and_server_name_survive_haproxy(
-    calm_cluster: Cluster, start: Start, authority: Authority, tmp_path: Path, version: str
+    shared_cluster: Cluster, start: Start, authority: Authority, tmp_path: Path, version: str
 ) -> None:
     haproxy = shutil.which("haproxy")
     if haproxy is None:
@@ -158,7 +158,7 @@ def test_client_address_and_server_name_survive_haproxy(
     for host in ("a.test", "b.test"):
         cert, key = authority.pair(host, hosts=[host])
         options += [f"--cert-file={cert}", f"--key-file={key}"]
-    start(*gateway_command(calm_cluster), *options, f"--trusted-proxies={HOST}")
+    start(*gateway_command(shared_cluster), *options, f"--trusted-proxies={HOST}")
     config.write_text(HAPROXY.format(host=HOST, front=front, back=back, version=version))
     start(haproxy, "-db", "-f", str(config))
     tls = ssl.create_default_context(cafile=authority.file)

@@ -27,18 +27,18 @@ REQUESTS: Final = 50_000
 
 
 @pytest.fixture
-def gateway(calm_cluster: Cluster, tmp_path: Path) -> Iterator[str]:
+def gateway(shared_cluster: Cluster, tmp_path: Path) -> Iterator[str]:
     """Start a gateway that routes everything to the cluster, and yield its URL."""
     [port] = free_ports(1)
     documents = {
         f"services/behind/{number}": url.removeprefix("http://")
-        for number, url in enumerate(calm_cluster.urls)
+        for number, url in enumerate(shared_cluster.urls)
     }
     documents["gateway/routes/behind"] = '{"host":"127.0.0.1","service":"behind"}'
-    with connect(calm_cluster.urls) as db:
+    with connect(shared_cluster.urls) as db:
         for key, value in documents.items():
             db.put(key, value)
-        environ = {"KVSTORE_ENDPOINTS": ",".join(calm_cluster.urls)}
+        environ = {"KVSTORE_ENDPOINTS": ",".join(shared_cluster.urls)}
         options = ["gateway", "--workers=1", f"--listen=127.0.0.1:{port}"]
         process = Foreground(options, tmp_path / "gateway", environ=environ)
         try:

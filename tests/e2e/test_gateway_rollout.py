@@ -158,13 +158,13 @@ def started(tmp_path: Path) -> Iterator[list[Foreground]]:
 
 @pytest.mark.parametrize("count", [1, *only_long([8])])
 async def test_rollout_fails_no_request(
-    calm_cluster: Cluster,
+    shared_cluster: Cluster,
     started: list[Foreground],
     tmp_path: Path,
     record_property: Record,
     count: int,
 ) -> None:
-    environ = {"KVSTORE_ENDPOINTS": ",".join(calm_cluster.urls)}
+    environ = {"KVSTORE_ENDPOINTS": ",".join(shared_cluster.urls)}
     ports = free_ports(4 + count)
 
     def start(name: str, *arguments: str) -> Foreground:
@@ -185,7 +185,7 @@ async def test_rollout_fails_no_request(
 
     # Gateways pick instances at random, so run only the first until it has every stream.
     running = [start_instance(ports[2])]
-    with connect(calm_cluster.urls) as db:
+    with connect(shared_cluster.urls) as db:
         await wait_listed(ports[2])
         # A gateway started now sees the instance on its first read.
         for port in ports[:2]:

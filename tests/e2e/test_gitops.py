@@ -33,9 +33,9 @@ Shell = Callable[..., subprocess.CompletedProcess[str]]
 
 
 @pytest.fixture
-def cluster(calm_cluster: Cluster) -> Iterator[Client]:
+def cluster(shared_cluster: Cluster) -> Iterator[Client]:
     """Provide a client for three nodes with no keys under the prefix."""
-    with calm_cluster.client() as client:
+    with shared_cluster.client() as client:
         client.delete(PREFIX, prefix_end(PREFIX))
         yield client
         client.delete(PREFIX, prefix_end(PREFIX))
@@ -54,7 +54,7 @@ def variables(home: Path, urls: list[str]) -> dict[str, str]:
 
 
 @pytest.fixture
-def shell(tmp_path: Path, calm_cluster: Cluster) -> Shell:
+def shell(tmp_path: Path, shared_cluster: Cluster) -> Shell:
     """Provide a function that runs shell lines in the repository, like a pipeline."""
     place = tmp_path / "repository"
     place.mkdir()
@@ -63,7 +63,7 @@ def shell(tmp_path: Path, calm_cluster: Cluster) -> Shell:
         done = subprocess.run(
             ["sh", "-e", "-c", lines],
             cwd=place,
-            env=variables(tmp_path, calm_cluster.urls) | more,
+            env=variables(tmp_path, shared_cluster.urls) | more,
             capture_output=True,
             text=True,
             timeout=SECONDS,
@@ -91,7 +91,7 @@ git commit --quiet --message='As it is'
 
 
 def test_change_reaches_all_nodes_and_can_be_reverted(
-    cluster: Client, calm_cluster: Cluster, shell: Shell
+    cluster: Client, shared_cluster: Cluster, shell: Shell
 ) -> None:
     shell(START)
     before = stored(cluster)
@@ -104,7 +104,7 @@ def test_change_reaches_all_nodes_and_can_be_reverted(
     applied = shell("kvstore apply --yes --prune config").stdout
     assert applied.startswith(difference)
     shell("kvstore diff config")
-    for member in calm_cluster.members:
+    for member in shared_cluster.members:
         with member.client() as client:
             assert stored(client) == {"port": "8081"}
     shell("git revert --no-edit HEAD; kvstore apply --yes --prune config")
@@ -112,7 +112,7 @@ def test_change_reaches_all_nodes_and_can_be_reverted(
 
 
 def test_guide_commands_print_documented_output(
-    cluster: Client, calm_cluster: Cluster, tmp_path: Path
+    cluster: Client, shared_cluster: Cluster, tmp_path: Path
 ) -> None:
     if not (ROOT / ".venv" / "bin" / "kvstore").exists():
         pytest.skip("no .venv; run `make setup`")
@@ -124,7 +124,7 @@ def test_guide_commands_print_documented_output(
     done = subprocess.run(
         ["bash", "-euo", "pipefail", "-c", "echo ----\n".join(block for block, _ in blocks)],
         cwd=ROOT,
-        env=variables(tmp_path, calm_cluster.urls) | {"TMPDIR": str(tmp_path)},
+        env=variables(tmp_path, shared_cluster.urls) | {"TMPDIR": str(tmp_path)},
         capture_output=True,
         text=True,
         timeout=SECONDS,

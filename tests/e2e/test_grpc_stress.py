@@ -37,11 +37,11 @@ def framed(path: Path, request: Record) -> Path:
 @pytest.mark.skipif(H2LOAD is None, reason="h2load is not installed (nghttp2-client)")
 @pytest.mark.parametrize("window_bits", [10, 16, 30])
 def test_h2load_with_thousands_of_streams(
-    calm_cluster: Cluster, tmp_path: Path, window_bits: int
+    shared_cluster: Cluster, tmp_path: Path, window_bits: int
 ) -> None:
     """With a 1 KB stream window, a 3 KB response is sent in three parts."""
     assert H2LOAD is not None
-    member = calm_cluster.members[1]
+    member = shared_cluster.members[1]
     with member.client() as client:
         client.put(b"stress/large", bytes(VALUE_BYTES))
     body = framed(tmp_path / "body", RangeRequest(b"stress/large"))
@@ -65,9 +65,9 @@ def test_h2load_with_thousands_of_streams(
     assert after['kvstore_grpc_answers_total{code="0"}'] >= CALLS
 
 
-async def test_canceled_calls_do_not_affect_others(calm_cluster: Cluster) -> None:
+async def test_canceled_calls_do_not_affect_others(shared_cluster: Cluster) -> None:
     """A canceled put may or may not be applied, and watches on the same connection continue."""
-    member = calm_cluster.members[2]
+    member = shared_cluster.members[2]
     broken = member.metrics()["kvstore_http2_broken_connections_total"]
     channel = grpc.aio.insecure_channel(f"127.0.0.1:{member.node.client_port}")
     responses: list[bytes] = []

@@ -68,12 +68,12 @@ def test_node_survives(start: Start, tmp_path: Path) -> None:
 
 @pytest.mark.parametrize(("workers", "processes"), [(1, 1), (2, 3)])
 def test_gateway_survives(
-    start: Start, calm_cluster: Cluster, workers: int, processes: int
+    start: Start, shared_cluster: Cluster, workers: int, processes: int
 ) -> None:
     address, metrics = (f"127.0.0.1:{port}" for port in free_ports(2))
     flags = f"--listen={address}", f"--listen-metrics={metrics}", "--shutdown-delay=0"
     gateway = start(
-        *KVSTORE, "gateway", f"--endpoints={calm_cluster.urls[0]}", f"--workers={workers}", *flags
+        *KVSTORE, "gateway", f"--endpoints={shared_cluster.urls[0]}", f"--workers={workers}", *flags
     )
     hang_up_during_startup(gateway)
     wait_healthy(f"http://{metrics}/readyz")
@@ -87,10 +87,12 @@ def test_gateway_survives(
     assert gateway.stop() == 0
 
 
-def test_other_commands_end(start: Start, calm_cluster: Cluster) -> None:
-    with calm_cluster.client() as client:
+def test_other_commands_end(start: Start, shared_cluster: Cluster) -> None:
+    with shared_cluster.client() as client:
         client.put("hangup/key", "first")
-    watch = start(*KVSTORE, "watch", "hangup/key", "--rev=1", f"--endpoints={calm_cluster.urls[0]}")
+    watch = start(
+        *KVSTORE, "watch", "hangup/key", "--rev=1", f"--endpoints={shared_cluster.urls[0]}"
+    )
     watch.wait_output("first")
     assert watch.end(signal.SIGHUP) == -signal.SIGHUP
 

@@ -10,8 +10,8 @@ CTRL_C, CTRL_D = "\x03", "\x04"
 
 
 @pytest.fixture
-def environ(calm_cluster: Cluster) -> dict[str, str]:
-    return {"KVSTORE_ENDPOINTS": ",".join(calm_cluster.urls)}
+def environ(shared_cluster: Cluster) -> dict[str, str]:
+    return {"KVSTORE_ENDPOINTS": ",".join(shared_cluster.urls)}
 
 
 def test_put_announces_only_a_typed_value(environ: dict[str, str]) -> None:

@@ -48,9 +48,9 @@ async def receive(socket: aiohttp.ClientWebSocketResponse) -> Any:
     return json.loads(await socket.receive_str(timeout=SECONDS))["result"]
 
 
-async def test_websocket_watch_sees_writes_to_other_members(calm_cluster: Cluster) -> None:
+async def test_websocket_watch_sees_writes_to_other_members(shared_cluster: Cluster) -> None:
     async with aiohttp.ClientSession() as session:
-        api = Api(calm_cluster, session)
+        api = Api(shared_cluster, session)
         async with api.socket("/v3/watch") as socket:
             for number in (1, 2):
                 key = b64(f"socket/{number}")
@@ -66,10 +66,10 @@ async def test_websocket_watch_sees_writes_to_other_members(calm_cluster: Cluste
 
 
 @pytest.mark.parametrize("over", ["http", "websocket"])
-async def test_disconnected_lock_waiter_leaves_no_key(calm_cluster: Cluster, over: str) -> None:
+async def test_disconnected_lock_waiter_leaves_no_key(shared_cluster: Cluster, over: str) -> None:
     name = b64(f"hung-up/{over}")
     async with aiohttp.ClientSession() as session:
-        api = Api(calm_cluster, session)
+        api = Api(shared_cluster, session)
         held = await api.call("/v3/lock/lock", name=name)
 
         async def keys() -> int:
@@ -78,7 +78,7 @@ async def test_disconnected_lock_waiter_leaves_no_key(calm_cluster: Cluster, ove
             return int(response.get("count", 0))
 
         async with aiohttp.ClientSession() as other:
-            waiting = Api(calm_cluster, other)
+            waiting = Api(shared_cluster, other)
             if over == "http":
                 task = asyncio.create_task(waiting.call("/v3/lock/lock", 1, name=name))
                 await until(keys, 2)
@@ -100,7 +100,7 @@ async def until(count: Any, expected: int) -> None:
             await asyncio.sleep(0.02)
 
 
-async def test_responses_match_openapi_document(calm_cluster: Cluster) -> None:
+async def test_responses_match_openapi_document(shared_cluster: Cluster) -> None:
     calls: dict[str, dict[str, Any]] = {
         "/kv/put": {"key": b64("fits"), "value": b64("v"), "prev_kv": True},
         "/kv/range": {"key": b64("fits")},
@@ -118,7 +118,7 @@ async def test_responses_match_openapi_document(calm_cluster: Cluster) -> None:
         "/election/leader": {"name": b64("fits-too")},
     }
     async with aiohttp.ClientSession() as session:
-        api = Api(calm_cluster, session)
+        api = Api(shared_cluster, session)
         status, text = await api.read("/openapi.json")
         document = json.loads(text)
         assert status == 200

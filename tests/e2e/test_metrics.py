@@ -119,10 +119,10 @@ def metrics_of(cluster: Cluster) -> str:
     return text
 
 
-def test_metrics_for_etcd_alerts_and_dashboards_exist(calm_cluster: Cluster) -> None:
+def test_metrics_for_etcd_alerts_and_dashboards_exist(shared_cluster: Cluster) -> None:
     exported: dict[str, set[tuple[str, ...]]] = {}
     values: dict[tuple[str, ...], float] = {}
-    samples = re.findall(r"^(\w+)(?:\{(.*)\})? (\S+)$", metrics_of(calm_cluster), re.MULTILINE)
+    samples = re.findall(r"^(\w+)(?:\{(.*)\})? (\S+)$", metrics_of(shared_cluster), re.MULTILINE)
     for name, pairs, value in samples:
         labels = dict(re.findall(r'(\w+)="([^"]*)"', pairs))
         exported.setdefault(name, set()).add(tuple(sorted(labels)))
@@ -135,8 +135,8 @@ def test_metrics_for_etcd_alerts_and_dashboards_exist(calm_cluster: Cluster) -> 
     assert values["etcd_cluster_version", "3.7"] == 1
 
 
-def test_every_metric_is_documented(calm_cluster: Cluster) -> None:
+def test_every_metric_is_documented(shared_cluster: Cluster) -> None:
     page = (Path(__file__).parents[2] / "docs" / "reference" / "metrics.md").read_text()
     described = re.findall(r"^\| `(\w+)`", page, re.MULTILINE)
-    shown = re.findall(r"^# TYPE (\w+)", metrics_of(calm_cluster), re.MULTILINE)
+    shown = re.findall(r"^# TYPE (\w+)", metrics_of(shared_cluster), re.MULTILINE)
     assert sorted(described) == sorted(shown)

@@ -43,8 +43,8 @@ class CurlWatch:
 
 
 @pytest.fixture
-def proxy(calm_cluster: Cluster, tmp_path: Path) -> Iterator[Proxy]:
-    server = Proxy(tmp_path, calm_cluster.urls[0])
+def proxy(shared_cluster: Cluster, tmp_path: Path) -> Iterator[Proxy]:
+    server = Proxy(tmp_path, shared_cluster.urls[0])
     try:
         server.start()
         yield server
@@ -53,10 +53,10 @@ def proxy(calm_cluster: Cluster, tmp_path: Path) -> Iterator[Proxy]:
 
 
 def test_watch_through_nginx_is_unbuffered_and_resumes_after_restart(
-    proxy: Proxy, calm_cluster: Cluster, tmp_path: Path
+    proxy: Proxy, shared_cluster: Cluster, tmp_path: Path
 ) -> None:
     url = f"{proxy.url}/v1/kv/proxied/?prefix&watch"
-    with connect(calm_cluster.urls) as db:
+    with connect(shared_cluster.urls) as db:
         first = CurlWatch(url, tmp_path / "first")
         revisions, seen = [], []
         for count in (1, 2, 3):

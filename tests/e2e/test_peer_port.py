@@ -13,15 +13,15 @@ from tests.e2e.commands import kvstore
 
 
 @pytest.fixture
-def url(calm_cluster: Cluster) -> str:
-    return calm_cluster.peer_urls[1]
+def url(shared_cluster: Cluster) -> str:
+    return shared_cluster.peer_urls[1]
 
 
 @pytest.fixture
-def message(calm_cluster: Cluster) -> str:
+def message(shared_cluster: Cluster) -> str:
     return (
         "this is a peer port, which only cluster members use; connect to the client port at "
-        + calm_cluster.urls[1]
+        + shared_cluster.urls[1]
     )
 
 

@@ -47,7 +47,7 @@ def status_of(url: str) -> int:
 
 
 def test_windows_runs_client_commands_and_rejects_servers(
-    calm_cluster: Cluster, tmp_path: Path
+    shared_cluster: Cluster, tmp_path: Path
 ) -> None:
     (tmp_path / "template").write_text("port {{ key('db/port') }}")
     script = """
@@ -79,7 +79,7 @@ assert kvstore("backup --to backups") == 0
 for line in ("serve", "cluster", "gateway", "snapshot restore saved", "recover", "import saved"):
     assert kvstore(line) == 1
 """
-    result = run(script, "windows", tmp_path, calm_cluster.urls[0])
+    result = run(script, "windows", tmp_path, shared_cluster.urls[0])
     assert (tmp_path / "out").read_text() == "port 3"
     assert len(list((tmp_path / "backups").iterdir())) == 1
     assert result.stderr.count("requires Linux or macOS") == 6

@@ -110,10 +110,10 @@ def test_slow_values_time_out_while_other_writes_succeed(new_cluster) -> None:
         assert not client.get("shop/slow").kvs
 
 
-def test_rest_patch_changes_one_rule(calm_cluster: Cluster) -> None:
-    with calm_cluster.client() as client:
+def test_rest_patch_changes_one_rule(shared_cluster: Cluster) -> None:
+    with shared_cluster.client() as client:
         client.policy_set(t.Policy(prefix=b"patched/", keep_versions=5, secret=True))
-        url = f"{calm_cluster.urls[0]}/v1/policies/patched/"
+        url = f"{shared_cluster.urls[0]}/v1/policies/patched/"
         with urlopen(Request(url, b'{"secret": false}', method="PATCH")) as response:
             assert [loss["rule"] for loss in json.load(response)["losses"]] == ["secret"]
             assert "PATCH" in response.headers["Access-Control-Allow-Methods"]
@@ -121,8 +121,10 @@ def test_rest_patch_changes_one_rule(calm_cluster: Cluster) -> None:
     assert deleted == t.Policy(prefix=b"patched/", keep_versions=5)
 
 
-def test_browsers_may_send_a_message_to_both_http_apis(calm_cluster: Cluster) -> None:
+def test_browsers_may_send_a_message_to_both_http_apis(shared_cluster: Cluster) -> None:
     for path in ("/v1/kv/key", "/v3/kv/put"):
         headers = {"Access-Control-Request-Headers": "x-kvstore-message"}
-        with urlopen(Request(calm_cluster.urls[0] + path, None, headers, method="OPTIONS")) as sent:
+        with urlopen(
+            Request(shared_cluster.urls[0] + path, None, headers, method="OPTIONS")
+        ) as sent:
             assert "x-kvstore-message" in sent.headers["Access-Control-Allow-Headers"]

@@ -146,10 +146,10 @@ def test_restore_after_losing_every_disk(old: Cluster, new: Cluster, tmp_path: P
 
 
 def test_corrupt_file_is_rejected_and_failed_restore_leaves_nothing(
-    calm_cluster: Cluster, new: Cluster, tmp_path: Path
+    shared_cluster: Cluster, new: Cluster, tmp_path: Path
 ) -> None:
     file, damaged = tmp_path / "backup", tmp_path / "damaged"
-    with calm_cluster.client() as client:
+    with shared_cluster.client() as client:
         client.put(b"k", b"v" * 2_000)
         revision = header_of(client).revision
         with file.open("wb") as sink:

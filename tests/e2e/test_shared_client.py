@@ -46,18 +46,18 @@ def batches(variant: str) -> list[list[RequestOp]]:
     return [puts[at : at + PUTS_PER_BATCH] for at in range(0, WATCHES, PUTS_PER_BATCH)]
 
 
-def test_thousand_sync_watches_share_few_connections(calm_cluster: Cluster) -> None:
-    before = connections(calm_cluster)
+def test_thousand_sync_watches_share_few_connections(shared_cluster: Cluster) -> None:
+    before = connections(shared_cluster)
 
     def opened(key: str) -> Changes[Change]:
         return db.watch_key(key).__enter__()
 
-    with connect(calm_cluster.urls) as db, ThreadPoolExecutor(THREADS) as threads:
+    with connect(shared_cluster.urls) as db, ThreadPoolExecutor(THREADS) as threads:
         watches = list(threads.map(opened, keys("threads")))
         for puts in batches("threads"):
             assert db.txn(then=puts)
         assert [change.key for change in threads.map(next, watches)] == keys("threads")
-        assert connections(calm_cluster) - before <= CONNECTIONS_MAX
+        assert connections(shared_cluster) - before <= CONNECTIONS_MAX
         for each in watches:
             each.close()
 
@@ -75,20 +75,20 @@ async def use_tasks(cluster: Cluster, db: AsyncStore) -> None:
         each.close()
 
 
-def test_thousand_async_watches_share_few_connections(calm_cluster: Cluster) -> None:
+def test_thousand_async_watches_share_few_connections(shared_cluster: Cluster) -> None:
     async def use() -> None:
-        async with aconnect(calm_cluster.urls) as db:
-            await use_tasks(calm_cluster, db)
+        async with aconnect(shared_cluster.urls) as db:
+            await use_tasks(shared_cluster, db)
 
     asyncio.run(use())
 
 
-def test_hundred_threads_get_their_own_responses(calm_cluster: Cluster) -> None:
+def test_hundred_threads_get_their_own_responses(shared_cluster: Cluster) -> None:
     def use(db: Store, number: int) -> bool:
         key, value = f"own/{number}", "x" * number
         revision = db.put(key, value)
         item = db.get(key)
         return item is not None and (item.text, item.revision) == (value, revision)
 
-    with connect(calm_cluster.urls) as db, ThreadPoolExecutor(THREADS) as threads:
+    with connect(shared_cluster.urls) as db, ThreadPoolExecutor(THREADS) as threads:
         assert all(threads.map(lambda number: use(db, number), range(2 * THREADS)))

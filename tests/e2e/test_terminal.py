@@ -27,15 +27,15 @@ NAMES = {
 
 
 @pytest.fixture
-def store(calm_cluster: Cluster) -> Iterator[Store]:
-    with calm_cluster.client() as client:
+def store(shared_cluster: Cluster) -> Iterator[Store]:
+    with shared_cluster.client() as client:
         yield Store(client.transport)
 
 
 @pytest.fixture
-def environ(calm_cluster: Cluster) -> dict[str, str]:
+def environ(shared_cluster: Cluster) -> dict[str, str]:
     path = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
-    return {"KVSTORE_ENDPOINTS": ",".join(calm_cluster.urls), "PATH": path}
+    return {"KVSTORE_ENDPOINTS": ",".join(shared_cluster.urls), "PATH": path}
 
 
 def editor_of(tmp_path: Path, script: str) -> str:

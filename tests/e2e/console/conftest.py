@@ -70,15 +70,15 @@ def open_page(browser: Browser) -> Iterator[OpenPage]:
 
 
 @pytest.fixture
-def page(open_page: OpenPage, calm_cluster: Cluster) -> Page:
+def page(open_page: OpenPage, shared_cluster: Cluster) -> Page:
     """Open the console of the shared cluster."""
-    return open_page(calm_cluster.urls[0])
+    return open_page(shared_cluster.urls[0])
 
 
 @pytest.fixture
-def db(calm_cluster: Cluster) -> Iterator[Store]:
+def db(shared_cluster: Cluster) -> Iterator[Store]:
     """Connect to the shared cluster, clearing ``PREFIXES`` before and after the test."""
-    with connect(calm_cluster.urls) as db:
+    with connect(shared_cluster.urls) as db:
 
         def clear() -> None:
             for prefix in PREFIXES:

@@ -123,8 +123,8 @@ def test_copy_previews_overwrites(page: Page, db: Store) -> None:
     assert values(db, "copy/") == values(db, "bulk/")
 
 
-def test_rename_is_atomic_and_keeps_leases(page: Page, db: Store, calm_cluster: Cluster) -> None:
-    with calm_cluster.client() as client:
+def test_rename_is_atomic_and_keeps_leases(page: Page, db: Store, shared_cluster: Cluster) -> None:
+    with shared_cluster.client() as client:
         lease = client.lease_grant(600).ID
         client.put("bulk/leased", "x", lease=lease)
         db.put("bulk/b", "y")

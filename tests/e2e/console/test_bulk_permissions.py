@@ -23,7 +23,7 @@ MARKUP = "<img src=x onerror=alert(1)>"
 
 
 @pytest.fixture(scope="module")
-def guarded(new_cluster_of_module: ClusterMaker) -> Cluster:
+def auth_cluster(new_cluster_of_module: ClusterMaker) -> Cluster:
     """Start a node where ann can write under ``app/`` and read under ``shared/``."""
     cluster = new_cluster_of_module(size=1, flags=["--bcrypt-cost=4"])
     with cluster.client() as client:
@@ -35,9 +35,9 @@ def guarded(new_cluster_of_module: ClusterMaker) -> Cluster:
 
 
 @pytest.fixture
-def ann(open_page: OpenPage, guarded: Cluster) -> Page:
+def ann(open_page: OpenPage, auth_cluster: Cluster) -> Page:
     """Open the console as ann."""
-    page = open_page(guarded.urls[0], "#/leases/")
+    page = open_page(auth_cluster.urls[0], "#/leases/")
     log_in(page)
     return page
 
@@ -87,9 +87,9 @@ PLACES = {
 @pytest.mark.long
 @pytest.mark.parametrize("place", PLACES)
 def test_copied_commands_match_the_screen(
-    page: Page, calm_cluster: Cluster, place: str, tmp_path: Path
+    page: Page, shared_cluster: Cluster, place: str, tmp_path: Path
 ) -> None:
-    with connect(calm_cluster.urls) as db:
+    with connect(shared_cluster.urls) as db:
         revision = db.put(f"copied/it's {MARKUP}", "the value")
         page.evaluate("navigator.clipboard.writeText = async (text) => { window.copied = text }")
         show(page, PLACES[place].format(revision=revision))

@@ -80,9 +80,9 @@ def test_warning_clears_when_the_node_recovers(open_page: OpenPage, cluster: Clu
 
 
 def test_node_failure_during_load_backs_off_and_links_to_other_members(
-    open_page: OpenPage, calm_cluster: Cluster
+    open_page: OpenPage, shared_cluster: Cluster
 ) -> None:
-    own, other, _ = calm_cluster.members
+    own, other, _ = shared_cluster.members
     page = open_page(own.client_url)
     wait_for_preload(page)
     requests: list[str] = []
@@ -102,8 +102,8 @@ def test_node_failure_during_load_backs_off_and_links_to_other_members(
     assert len(requests) < 12
 
 
-def test_screen_fits_a_phone(open_page: OpenPage, calm_cluster: Cluster) -> None:
-    page = open_page(calm_cluster.urls[0], viewport={"width": 360, "height": 740})
+def test_screen_fits_a_phone(open_page: OpenPage, shared_cluster: Cluster) -> None:
+    page = open_page(shared_cluster.urls[0], viewport={"width": 360, "height": 740})
     expect(page.locator("section.card").first).to_be_visible()
     assert page.evaluate("document.documentElement.scrollWidth <= innerWidth")
     screens = page.get_by_role("navigation", name="Screens").get_by_role("link").all()

@@ -55,9 +55,9 @@ def click(page: Page, place: str, button: str) -> None:
 
 
 def test_key_actions_give_the_same_warnings(
-    page: Page, db: Store, calm_cluster: Cluster, cli: Cli
+    page: Page, db: Store, shared_cluster: Cluster, cli: Cli
 ) -> None:
-    url = calm_cluster.urls[0]
+    url = shared_cluster.urls[0]
     db.put(ROUTE, PROTECTED)
     db.put("gateway/consumers/ada", f"groups: [staff]\nkeys: [{{sha256: {'a' * 64}}}]")
     deletion = cli(url, "gateway delete invoices --dry-run")
@@ -80,12 +80,12 @@ def test_key_actions_give_the_same_warnings(
 
 
 def test_instance_actions_give_the_same_warnings(
-    page: Page, db: Store, calm_cluster: Cluster, cli: Cli
+    page: Page, db: Store, shared_cluster: Cluster, cli: Cli
 ) -> None:
     with db.lease(60) as lease:
         key = f"services/{MARKUP}/only"
         db.put(key, "127.0.0.1:80", lease=lease)
-        warnings = cli(calm_cluster.urls[0], f"lease revoke {lease.id:x} --dry-run")
+        warnings = cli(shared_cluster.urls[0], f"lease revoke {lease.id:x} --dry-run")
         for place, button in (
             (f"leases/0x{lease.id:x}", "Revoke"),
             (f"services/{MARKUP}", "Drain only"),

@@ -143,13 +143,13 @@ def test_page_reloads_after_a_restore(open_page: OpenPage, new_cluster: ClusterM
 
 @pytest.mark.long
 def test_another_cluster_id_keeps_unsaved_changes_and_blocks_writes(
-    open_page: OpenPage, calm_cluster: Cluster, db: Store
+    open_page: OpenPage, shared_cluster: Cluster, db: Store
 ) -> None:
     def other_cluster(route: Route) -> None:
         route.fulfill(json={"header": {"cluster_id": "255", "revision": "99999999"}})
 
     db.put("feed/a", "old")
-    page = open_page(calm_cluster.urls[0], "#/key/feed/a")
+    page = open_page(shared_cluster.urls[0], "#/key/feed/a")
     page.get_by_role("button", name="Edit").click()
     editor = page.locator("textarea")
     editor.fill("unsaved")

@@ -75,12 +75,12 @@ def test_routes_are_listed_and_invalid_ones_flagged(page: Page, db: Store) -> No
 
 @pytest.mark.long
 def test_running_gateway_reports_its_status(
-    page: Page, db: Store, calm_cluster: Cluster, tmp_path: Path
+    page: Page, db: Store, shared_cluster: Cluster, tmp_path: Path
 ) -> None:
     show(page)
     expect(page.get_by_text("No gateway is running")).to_be_visible()
     (port,) = free_ports(1)
-    options = [f"--listen=127.0.0.1:{port}", f"--endpoints={','.join(calm_cluster.urls)}"]
+    options = [f"--listen=127.0.0.1:{port}", f"--endpoints={','.join(shared_cluster.urls)}"]
     gateway = Foreground(["gateway", "--workers=1", *options], tmp_path / "gateway.log")
     try:
         row = page.get_by_role("row", name=re.compile(f"127.0.0.1:{port}"))

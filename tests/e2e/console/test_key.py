@@ -59,8 +59,8 @@ def value(client: Client, key: bytes | str) -> bytes:
     return client.get(key).kvs[0].value
 
 
-def test_markup_is_escaped(page: Page, calm_cluster: Cluster) -> None:
-    with calm_cluster.client() as client:
+def test_markup_is_escaped(page: Page, shared_cluster: Cluster) -> None:
+    with shared_cluster.client() as client:
         client.put(MARKUP, MARKUP)
     open_key(page, MARKUP)
     assert displayed_value(page) == MARKUP
@@ -69,14 +69,14 @@ def test_markup_is_escaped(page: Page, calm_cluster: Cluster) -> None:
 
 
 def test_read_only_console_explains_itself(
-    open_page: Callable[..., Page], calm_cluster: Cluster
+    open_page: Callable[..., Page], shared_cluster: Cluster
 ) -> None:
-    with calm_cluster.client() as client:
+    with shared_cluster.client() as client:
         client.put("fixed", "value")
-    page = open_page(calm_cluster.urls[0])
+    page = open_page(shared_cluster.urls[0])
     # Simulate a node that runs with --ui-read-only.
     page.route("**/ui/session", fake_read_only)
-    page.goto(f"{calm_cluster.urls[0]}/ui/#/key/fixed")
+    page.goto(f"{shared_cluster.urls[0]}/ui/#/key/fixed")
     page.reload()
     assert displayed_value(page) == "value"
     expect(page.get_by_text("This console is read-only")).to_contain_text("--ui-read-only")
@@ -90,9 +90,9 @@ def fake_read_only(route: Route) -> None:
 
 
 @pytest.mark.long
-def test_json_formatting_preserves_the_content(page: Page, calm_cluster: Cluster) -> None:
+def test_json_formatting_preserves_the_content(page: Page, shared_cluster: Cluster) -> None:
     stored = '{"a":1.0,"n":12345678901234567890,"a":"\\u00e9","list":[],"x":{"y":[1,2]}}'
-    with calm_cluster.client() as client:
+    with shared_cluster.client() as client:
         client.put("json", stored)
         open_key(page, "json")
         text = displayed_value(page)
@@ -108,8 +108,8 @@ def test_json_formatting_preserves_the_content(page: Page, calm_cluster: Cluster
 
 
 @pytest.mark.long
-def test_binary_and_large_values_render_promptly(page: Page, calm_cluster: Cluster) -> None:
-    with calm_cluster.client() as client:
+def test_binary_and_large_values_render_promptly(page: Page, shared_cluster: Cluster) -> None:
+    with shared_cluster.client() as client:
         client.put("bytes", bytes(range(256)) * 4000)
         client.put("large", "0123456789" * 150_000)
     open_key(page, "bytes")
@@ -121,9 +121,11 @@ def test_binary_and_large_values_render_promptly(page: Page, calm_cluster: Clust
 
 
 @pytest.mark.long
-def test_long_value_is_edited_in_chunks_and_saved_whole(page: Page, calm_cluster: Cluster) -> None:
+def test_long_value_is_edited_in_chunks_and_saved_whole(
+    page: Page, shared_cluster: Cluster
+) -> None:
     lines = [f"line {number}\n" for number in range(20_000)]
-    with calm_cluster.client() as client:
+    with shared_cluster.client() as client:
         client.put("long", "".join(lines))
         open_key(page, "long")
         displayed_value(page)
@@ -141,9 +143,9 @@ def test_long_value_is_edited_in_chunks_and_saved_whole(page: Page, calm_cluster
 
 
 def test_save_shows_a_diff_and_keeps_lease_and_line_endings(
-    page: Page, calm_cluster: Cluster
+    page: Page, shared_cluster: Cluster
 ) -> None:
-    with calm_cluster.client() as client:
+    with shared_cluster.client() as client:
         lease = client.lease_grant(600).ID
         client.put("config", "a = 1\r\nb = 2\r\nc = 3", lease=lease)
         open_key(page, "config")
@@ -183,8 +185,8 @@ def save(page: Page) -> None:
     page.get_by_text("Saved as revision").wait_for()
 
 
-def test_edits_to_different_lines_merge(page: Page, calm_cluster: Cluster) -> None:
-    with calm_cluster.client() as client:
+def test_edits_to_different_lines_merge(page: Page, shared_cluster: Cluster) -> None:
+    with shared_cluster.client() as client:
         edit_concurrently(
             page, client, "a = 1\r\nb\r\nc = 3", "a = 7\nb\nc = 3", "a = 1\r\nb\r\nc = 8"
         )
@@ -193,8 +195,8 @@ def test_edits_to_different_lines_merge(page: Page, calm_cluster: Cluster) -> No
         assert value(client, "both") == b"a = 7\r\nb\r\nc = 8"
 
 
-def test_conflicts_must_be_resolved_before_saving(page: Page, calm_cluster: Cluster) -> None:
-    with calm_cluster.client() as client:
+def test_conflicts_must_be_resolved_before_saving(page: Page, shared_cluster: Cluster) -> None:
+    with shared_cluster.client() as client:
         strings = ("a = 1\nb = 2\n-\nc = 3\nd", "a = 7\nb = 2\n-\nd", "a = 1\nb = 8\n-\nc = 9\nd")
         edit_concurrently(page, client, *strings)
         radios = page.get_by_role("radio")
@@ -213,8 +215,8 @@ def test_conflicts_must_be_resolved_before_saving(page: Page, calm_cluster: Clus
 
 
 @pytest.mark.long
-def test_editing_resumes_after_a_conflict(page: Page, calm_cluster: Cluster) -> None:
-    with calm_cluster.client() as client:
+def test_editing_resumes_after_a_conflict(page: Page, shared_cluster: Cluster) -> None:
+    with shared_cluster.client() as client:
         edit_concurrently(page, client, "a", "mine", "theirs")
         page.get_by_role("button", name="Back to your edits").click()
         assert page.locator("textarea").input_value() == "mine"
@@ -227,8 +229,8 @@ def test_editing_resumes_after_a_conflict(page: Page, calm_cluster: Cluster) -> 
 
 
 @pytest.mark.long
-def test_concurrently_deleted_key_is_recreated(page: Page, calm_cluster: Cluster) -> None:
-    with calm_cluster.client() as client:
+def test_concurrently_deleted_key_is_recreated(page: Page, shared_cluster: Cluster) -> None:
+    with shared_cluster.client() as client:
         edit_concurrently(page, client, "a", "mine", None)
         page.get_by_role("button", name="Create").click()
         page.get_by_text("Saved as revision").wait_for()
@@ -236,8 +238,8 @@ def test_concurrently_deleted_key_is_recreated(page: Page, calm_cluster: Cluster
 
 
 @pytest.mark.long
-def test_remote_changes_refresh_the_value(page: Page, calm_cluster: Cluster) -> None:
-    with calm_cluster.client() as client:
+def test_remote_changes_refresh_the_value(page: Page, shared_cluster: Cluster) -> None:
+    with shared_cluster.client() as client:
         client.put("live", "one")
         open_key(page, "live")
         assert displayed_value(page) == "one"
@@ -247,8 +249,8 @@ def test_remote_changes_refresh_the_value(page: Page, calm_cluster: Cluster) -> 
         page.get_by_text("Key not found").wait_for()
 
 
-def test_old_version_is_diffed_and_restored(page: Page, calm_cluster: Cluster) -> None:
-    with calm_cluster.client() as client:
+def test_old_version_is_diffed_and_restored(page: Page, shared_cluster: Cluster) -> None:
+    with shared_cluster.client() as client:
         for text in ("first", "second", "third"):
             client.put("key", text)
         open_key(page, "key")
@@ -301,8 +303,8 @@ def test_save_survives_leader_failure(open_page: Callable[..., Page], cluster: C
 
 
 @pytest.mark.long
-def test_copied_commands_handle_unusual_keys(page: Page, calm_cluster: Cluster) -> None:
-    with calm_cluster.client() as client:
+def test_copied_commands_handle_unusual_keys(page: Page, shared_cluster: Cluster) -> None:
+    with shared_cluster.client() as client:
         for key in UNUSUAL_KEYS:
             client.put(key, "the value")
     page.evaluate("navigator.clipboard.writeText = async (text) => { window.copied = text }")

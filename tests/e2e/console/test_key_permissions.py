@@ -20,7 +20,7 @@ pytestmark = pytest.mark.e2e
 
 
 @pytest.fixture(scope="module")
-def guarded(new_cluster_of_module: ClusterMaker) -> Cluster:
+def auth_cluster(new_cluster_of_module: ClusterMaker) -> Cluster:
     """Start one node with authentication: ann can write under a/, and rob can only read there."""
     cluster = new_cluster_of_module(size=1, flags=["--bcrypt-cost=4"])
     with cluster.client() as client:
@@ -31,8 +31,8 @@ def guarded(new_cluster_of_module: ClusterMaker) -> Cluster:
     return cluster
 
 
-def test_user_sees_only_readable_keys(guarded: Cluster, open_page: OpenPage) -> None:
-    page = open_page(guarded.urls[0], "#/keys/")
+def test_user_sees_only_readable_keys(auth_cluster: Cluster, open_page: OpenPage) -> None:
+    page = open_page(auth_cluster.urls[0], "#/keys/")
     log_in(page, "rob")
     rows = page.locator(".tree .row")
     expect(rows).to_have_count(1)
@@ -48,8 +48,8 @@ def test_user_sees_only_readable_keys(guarded: Cluster, open_page: OpenPage) -> 
     expect(page.locator("textarea")).to_have_count(0)
 
 
-def test_edits_survive_session_expiry(guarded: Cluster, open_page: OpenPage) -> None:
-    page = open_page(guarded.urls[0], "#/key/a/2")
+def test_edits_survive_session_expiry(auth_cluster: Cluster, open_page: OpenPage) -> None:
+    page = open_page(auth_cluster.urls[0], "#/key/a/2")
     log_in(page, "ann")
     page.get_by_role("button", name="Edit", exact=True).click()
     page.locator("textarea").fill("typed")
@@ -59,12 +59,12 @@ def test_edits_survive_session_expiry(guarded: Cluster, open_page: OpenPage) -> 
     page.get_by_role("dialog").get_by_role("button", name="Save").click()
     log_in(page, "ann")
     expect(page.get_by_text("Saved as revision")).to_be_visible()
-    with Client(guarded.urls, user="ann", password="ann-secret") as client:
+    with Client(auth_cluster.urls, user="ann", password="ann-secret") as client:
         assert client.get("a/2").kvs[0].value == b"typed"
 
 
-def test_denied_key_shows_the_grant_command(guarded: Cluster, open_page: OpenPage) -> None:
-    page = open_page(guarded.urls[0], "#/key/c")
+def test_denied_key_shows_the_grant_command(auth_cluster: Cluster, open_page: OpenPage) -> None:
+    page = open_page(auth_cluster.urls[0], "#/key/c")
     log_in(page, "ann")
     expect(page.get_by_text("ann cannot read the key c")).to_be_visible()
     command = page.locator("pre").inner_text()
@@ -75,19 +75,19 @@ def test_denied_key_shows_the_grant_command(guarded: Cluster, open_page: OpenPag
     expect(page.locator(".value .content")).to_have_text("secret")
 
 
-def test_denied_prefix_shows_the_grant_command(guarded: Cluster, open_page: OpenPage) -> None:
-    page = open_page(guarded.urls[0], "#/keys/b/")
+def test_denied_prefix_shows_the_grant_command(auth_cluster: Cluster, open_page: OpenPage) -> None:
+    page = open_page(auth_cluster.urls[0], "#/keys/b/")
     log_in(page, "ann")
     expect(page.get_by_text("ann cannot read keys under b/")).to_be_visible()
     expect(page.locator("pre")).to_contain_text("role grant-permission --prefix ann read b/")
     expect(page.get_by_role("button", name="New key")).to_have_count(0)
-    page.goto(f"{guarded.urls[0]}/ui/#/keys/")
+    page.goto(f"{auth_cluster.urls[0]}/ui/#/keys/")
     expect(page.get_by_role("button", name="New key")).to_be_visible()
 
 
 @pytest.mark.long
-def test_copied_commands_include_the_user(guarded: Cluster, open_page: OpenPage) -> None:
-    page = open_page(guarded.urls[0], "#/key/a/1")
+def test_copied_commands_include_the_user(auth_cluster: Cluster, open_page: OpenPage) -> None:
+    page = open_page(auth_cluster.urls[0], "#/key/a/1")
     log_in(page, "rob")
     page.evaluate("navigator.clipboard.writeText = async (text) => { window.copied = text }")
     for form, word in (("curl", " -u rob "), ("kvstore", " --user=rob "), ("Python", 'user="rob"')):

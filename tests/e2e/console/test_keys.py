@@ -43,8 +43,8 @@ def names(page: Page) -> list[str]:
     return page.locator(".tree .row .name").all_inner_texts()
 
 
-def test_level_lists_keys_and_prefix_counts(page: Page, calm_cluster: Cluster) -> None:
-    with calm_cluster.client() as client:
+def test_level_lists_keys_and_prefix_counts(page: Page, shared_cluster: Cluster) -> None:
+    with shared_cluster.client() as client:
         for key in ("config/db/host", "config/db/port", "config/port", "config", "other"):
             client.put(key, "1")
     open_level(page)
@@ -59,7 +59,7 @@ def test_level_lists_keys_and_prefix_counts(page: Page, calm_cluster: Cluster) -
     row(page, "other").wait_for()
 
 
-def test_unusual_names_are_escaped(page: Page, calm_cluster: Cluster) -> None:
+def test_unusual_names_are_escaped(page: Page, shared_cluster: Cluster) -> None:
     odd: list[bytes] = [
         b"/first",
         b"a//b",
@@ -69,7 +69,7 @@ def test_unusual_names_are_escaped(page: Page, calm_cluster: Cluster) -> None:
         b"line\nend",
         b"..",
     ]
-    with calm_cluster.client() as client:
+    with shared_cluster.client() as client:
         for key in odd:
             client.put(key, MARKUP)
     open_level(page)
@@ -88,8 +88,8 @@ def test_unusual_names_are_escaped(page: Page, calm_cluster: Cluster) -> None:
 
 
 @pytest.mark.long
-def test_keyboard_navigation(page: Page, calm_cluster: Cluster) -> None:
-    with calm_cluster.client() as client:
+def test_keyboard_navigation(page: Page, shared_cluster: Cluster) -> None:
+    with shared_cluster.client() as client:
         for key in ("walk/a/1", "walk/a/2", "walk/b/1"):
             client.put(key, "")
     focused = "document.activeElement.title"
@@ -112,8 +112,8 @@ def test_keyboard_navigation(page: Page, calm_cluster: Cluster) -> None:
     row(page, "walk/b/").wait_for()
 
 
-def test_large_level_is_virtualized(page: Page, calm_cluster: Cluster) -> None:
-    with calm_cluster.client() as client:
+def test_large_level_is_virtualized(page: Page, shared_cluster: Cluster) -> None:
+    with shared_cluster.client() as client:
         put_many(client, [f"many/{number:05}" for number in range(3_000)])
     open_level(page, "many/")
     row(page, "many/00000").wait_for()
@@ -130,8 +130,8 @@ def test_large_level_is_virtualized(page: Page, calm_cluster: Cluster) -> None:
 
 
 @pytest.mark.long
-def test_filter_matches_by_prefix(page: Page, calm_cluster: Cluster) -> None:
-    with calm_cluster.client() as client:
+def test_filter_matches_by_prefix(page: Page, shared_cluster: Cluster) -> None:
+    with shared_cluster.client() as client:
         for key in ("config/db/host", "config/debug", "config/port"):
             client.put(key, "")
     open_level(page, "config/")
@@ -146,8 +146,8 @@ def test_filter_matches_by_prefix(page: Page, calm_cluster: Cluster) -> None:
 
 
 @pytest.mark.long
-def test_tree_updates_live(page: Page, calm_cluster: Cluster) -> None:
-    with calm_cluster.client() as client:
+def test_tree_updates_live(page: Page, shared_cluster: Cluster) -> None:
+    with shared_cluster.client() as client:
         client.put("live/a", "")
         open_level(page, "live/")
         row(page, "live/a").wait_for()
@@ -160,8 +160,8 @@ def test_tree_updates_live(page: Page, calm_cluster: Cluster) -> None:
 
 
 @pytest.mark.long
-def test_back_restores_the_expanded_tree(page: Page, calm_cluster: Cluster) -> None:
-    with calm_cluster.client() as client:
+def test_back_restores_the_expanded_tree(page: Page, shared_cluster: Cluster) -> None:
+    with shared_cluster.client() as client:
         for key in ("a/1", "b/1"):
             client.put(key, "")
     open_level(page)
@@ -173,8 +173,8 @@ def test_back_restores_the_expanded_tree(page: Page, calm_cluster: Cluster) -> N
 
 
 @pytest.mark.long
-def test_rapid_navigation_shows_the_last_level(page: Page, calm_cluster: Cluster) -> None:
-    with calm_cluster.client() as client:
+def test_rapid_navigation_shows_the_last_level(page: Page, shared_cluster: Cluster) -> None:
+    with shared_cluster.client() as client:
         client.put("quick/inner", "1")
     open_level(page)
     row(page, "quick/").wait_for()
@@ -197,8 +197,8 @@ def test_rapid_navigation_shows_the_last_level(page: Page, calm_cluster: Cluster
     assert names(page) == ["inner"]
 
 
-def test_new_key_is_created_from_the_tree(page: Page, calm_cluster: Cluster) -> None:
-    with calm_cluster.client() as client:
+def test_new_key_is_created_from_the_tree(page: Page, shared_cluster: Cluster) -> None:
+    with shared_cluster.client() as client:
         client.put("config/a", "")
         open_level(page, "config/")
         row(page, "config/a").wait_for()
@@ -212,8 +212,8 @@ def test_new_key_is_created_from_the_tree(page: Page, calm_cluster: Cluster) -> 
 
 
 @pytest.mark.long
-def test_level_is_shown_at_a_past_revision(page: Page, calm_cluster: Cluster) -> None:
-    with calm_cluster.client() as client:
+def test_level_is_shown_at_a_past_revision(page: Page, shared_cluster: Cluster) -> None:
+    with shared_cluster.client() as client:
         header = client.put("old/a", "").header
         assert header is not None
         client.delete("old/a")

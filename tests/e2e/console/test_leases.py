@@ -18,8 +18,8 @@ MARKUP = "<img src=x onerror=alert(1)>"
 
 
 @pytest.fixture
-def client(calm_cluster: Cluster) -> Iterator[Client]:
-    with calm_cluster.client() as client:
+def client(shared_cluster: Cluster) -> Iterator[Client]:
+    with shared_cluster.client() as client:
         yield client
 
 

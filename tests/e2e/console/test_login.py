@@ -52,9 +52,9 @@ def log_in(page: Page, name: str = "ann") -> None:
 
 
 def test_login_and_logout_keep_the_cookie_from_scripts(
-    guarded: Cluster, open_page: OpenPage
+    auth_cluster: Cluster, open_page: OpenPage
 ) -> None:
-    url = guarded.urls[0]
+    url = auth_cluster.urls[0]
     page = open_page(url)
     log_in(page)
     (cookie,) = page.context.cookies()
@@ -71,8 +71,10 @@ def test_login_and_logout_keep_the_cookie_from_scripts(
     assert page.evaluate(PUT, [url, "cors"]) != 200
 
 
-def test_page_on_another_port_cannot_use_the_session(guarded: Cluster, open_page: OpenPage) -> None:
-    url, other = guarded.urls[:2]
+def test_page_on_another_port_cannot_use_the_session(
+    auth_cluster: Cluster, open_page: OpenPage
+) -> None:
+    url, other = auth_cluster.urls[:2]
     page = open_page(url)
     log_in(page)
     with Client([url], user="root", password="root-secret") as root:
@@ -106,12 +108,14 @@ def test_cookie_is_secure_over_tls(
     assert page.evaluate(READ_OVER_WEBSOCKET, url)["kvs"][0]["value"] == "MQ=="
 
 
-def test_password_change_prompts_for_a_new_login(guarded: Cluster, open_page: OpenPage) -> None:
-    page = open_page(guarded.urls[0])
+def test_password_change_prompts_for_a_new_login(
+    auth_cluster: Cluster, open_page: OpenPage
+) -> None:
+    page = open_page(auth_cluster.urls[0])
     log_in(page)
-    with Client(guarded.urls, user="root", password="root-secret") as root:
+    with Client(auth_cluster.urls, user="root", password="root-secret") as root:
         root.user_change_password("ann", "ann-secret")
-    page.goto(f"{guarded.urls[0]}/ui/#/keys/a/")
+    page.goto(f"{auth_cluster.urls[0]}/ui/#/keys/a/")
     dialog = page.get_by_role("dialog", name="Log in")
     expect(dialog).to_contain_text("Your session has expired")
     expect(dialog.get_by_label("Name")).to_have_value("ann")
@@ -124,8 +128,8 @@ def test_password_change_prompts_for_a_new_login(guarded: Cluster, open_page: Op
     expect(dialog).to_be_hidden()
 
 
-def test_login_as_another_user_reloads_the_page(guarded: Cluster, open_page: OpenPage) -> None:
-    page = open_page(guarded.urls[0])
+def test_login_as_another_user_reloads_the_page(auth_cluster: Cluster, open_page: OpenPage) -> None:
+    page = open_page(auth_cluster.urls[0])
     log_in(page)
     page.context.clear_cookies()
     # Avoid a click, because the login dialog may already be open.
@@ -135,8 +139,8 @@ def test_login_as_another_user_reloads_the_page(guarded: Cluster, open_page: Ope
 
 
 @pytest.mark.long
-def test_only_user_activity_extends_the_session(guarded: Cluster, open_page: OpenPage) -> None:
-    page = open_page(guarded.urls[0])
+def test_only_user_activity_extends_the_session(auth_cluster: Cluster, open_page: OpenPage) -> None:
+    page = open_page(auth_cluster.urls[0])
     log_in(page)
     wait_for_preload(page)
     page.clock.install()
@@ -188,8 +192,8 @@ def test_login_waits_for_a_quorum_and_explains_why(
 
 
 @pytest.mark.long
-def test_trusted_types_block_html_injection(guarded: Cluster, open_page: OpenPage) -> None:
-    page = open_page(guarded.urls[0])
+def test_trusted_types_block_html_injection(auth_cluster: Cluster, open_page: OpenPage) -> None:
+    page = open_page(auth_cluster.urls[0])
     expect(page.get_by_role("dialog", name="Log in")).to_be_visible()
     rejected = """() => {
         try { document.body.innerHTML = "<b>x</b>"; } catch (error) { return error.name; }

@@ -123,14 +123,14 @@ def test_steps_and_times_select_revisions(page: Page, db: Store) -> None:
 
 @pytest.mark.long
 def test_restore_warns_about_expired_leases(
-    open_page: OpenPage, calm_cluster: Cluster, db: Store
+    open_page: OpenPage, shared_cluster: Cluster, db: Store
 ) -> None:
-    with calm_cluster.client() as client:
+    with shared_cluster.client() as client:
         lease = client.lease_grant(600).ID
         client.put("past/leased", "x", lease=lease)
         then = db.put("past/other", "x")
         client.lease_revoke(lease)
-    page = open_page(calm_cluster.urls[0], f"#/past/past/?revision={then}")
+    page = open_page(shared_cluster.urls[0], f"#/past/past/?revision={then}")
     expect(page.get_by_text("1 key had a lease that has expired")).to_be_visible()
     page.get_by_role("button", name="Restore 1 key…").click()
     page.get_by_role("dialog").get_by_role("button", name="Restore 1 key").click()

@@ -87,9 +87,9 @@ def test_results_are_paginated(page: Page, db: Store) -> None:
 
 
 @pytest.mark.long
-def test_search_can_be_canceled(open_page: OpenPage, calm_cluster: Cluster, db: Store) -> None:
+def test_search_can_be_canceled(open_page: OpenPage, shared_cluster: Cluster, db: Store) -> None:
     """A stubbed ``fetch`` streams the response of a large store."""
-    page = open_page(calm_cluster.urls[0])
+    page = open_page(shared_cluster.urls[0])
     page.evaluate(
         """() => {
           const real = window.fetch;

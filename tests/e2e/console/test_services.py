@@ -52,17 +52,17 @@ def test_instances_update_live(page: Page, db: Store) -> None:
 
 @pytest.mark.long
 def test_drained_instance_stays_drained_after_registering_again(
-    page: Page, db: Store, calm_cluster: Cluster
+    page: Page, db: Store, shared_cluster: Cluster
 ) -> None:
     for number in (1, 2):
-        renew(calm_cluster.urls[1], "drained", f"i{number}", f"127.0.0.{number}:80")
+        renew(shared_cluster.urls[1], "drained", f"i{number}", f"127.0.0.{number}:80")
     lease = stored(db, "services/drained/i1").lease
     show(page, "drained")
     row = page.get_by_role("row", name=re.compile("127.0.0.1:80"))
     row.get_by_role("button", name="Drain i1").click()
     expect(row).to_contain_text("draining")
     expect(page.get_by_text("2 instances, 1 serving")).to_be_visible()
-    renew(calm_cluster.urls[1], "drained", "i1", "127.0.0.1:80")
+    renew(shared_cluster.urls[1], "drained", "i1", "127.0.0.1:80")
     item = stored(db, "services/drained/i1")
     assert (item.json()["draining"], item.lease) == (True, lease)
     row.get_by_role("button", name="Resume i1").click()
@@ -97,10 +97,10 @@ def test_service_list_shows_problems(page: Page, db: Store) -> None:
 
 @pytest.mark.long
 def test_drained_instance_is_reported_safe_to_stop(
-    page: Page, db: Store, calm_cluster: Cluster, tmp_path: Path
+    page: Page, db: Store, shared_cluster: Cluster, tmp_path: Path
 ) -> None:
     (port,) = free_ports(1)
-    options = [f"--listen=127.0.0.1:{port}", f"--endpoints={','.join(calm_cluster.urls)}"]
+    options = [f"--listen=127.0.0.1:{port}", f"--endpoints={','.join(shared_cluster.urls)}"]
     gateway = Foreground(["gateway", "--workers=1", *options], tmp_path / "gateway.log")
     try:
         with db.register("stopped", "127.0.0.1:9", instance="one"):
