@@ -74,7 +74,7 @@ class JsonClient:
         seconds: float | None = None,
         has_leader: bool = False,
     ) -> asyncio.Future[JsonResponse]:
-        """Like ``ask``, but return without waiting."""
+        """Like ``call``, but return without waiting."""
         responded: asyncio.Future[JsonResponse] = self.cluster.loop.create_future()
         caller = CallContext(self.token, seconds, has_leader)
         data = body if isinstance(body, bytes) else json.dumps(body or {}).encode()
