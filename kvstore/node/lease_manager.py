@@ -279,6 +279,40 @@ class LeaseManager:
         else:
             forward()
 
+    @property
+    def served_term(self) -> int:
+        """The term in which this member runs the lease clock as the leader, or 0."""
+        return self._served_term
+
+    def renew_after_read(self, lease: int, term: int, identity: Identity) -> bool:
+        """Renew a lease without another round, in the callback of a linearizable read.
+
+        If this member has led since before the read began, the read's round has confirmed that.
+
+        Args:
+            lease: The lease.
+            term: The ``served_term`` from before the read began.
+            identity: The caller.
+
+        Returns:
+            Whether the lease was renewed. If not, ``keep_alive`` decides the outcome.
+        """
+        view, lease_id = self._view, LeaseId(lease)
+        if not (term == self._served_term == view.raft.term and view.leads):
+            return False
+        machine = view.machine
+        if (
+            (
+                machine.auth.enabled
+                and not self._is_permitted(identity, LeaseKeepAliveRequest(lease), _ignore)
+            )
+            or machine.lessor.needs_checkpoint_clear(lease_id)
+            or machine.lessor.renew(lease_id, self._loop.time()) is None
+        ):
+            return False
+        self.renewed_total += 1
+        return True
+
     def time_to_live(
         self,
         lease: int,

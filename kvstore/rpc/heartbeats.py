@@ -3,8 +3,9 @@
 from collections.abc import Callable
 from typing import Final, TypeAlias
 
-from kvstore.auth.authorize import authorize_get
+from kvstore.auth.authorize import ANONYMOUS, Identity, authorize_get
 from kvstore.errors import ErrorKind, KvError
+from kvstore.node.lease_manager import LeaseManager
 from kvstore.rpc.backend import Backend
 from kvstore.rpc.context import CallContext, Reply
 from kvstore.rpc.interceptor import GetHandler
@@ -31,9 +32,13 @@ class Heartbeats:
     Args:
         get: The single-key read, with its interceptors.
         keep_alive: The lease renewal, with its interceptors.
+        leases: The lease manager, or None if an interceptor must see every renewal.
     """
 
-    def __init__(self, backend: Backend, get: GetHandler, keep_alive: KeepAlive) -> None:
+    def __init__(
+        self, backend: Backend, get: GetHandler, keep_alive: KeepAlive, leases: LeaseManager | None
+    ) -> None:
+        self.leases = leases
         self.backend = backend
         self.get = get
         self.keep_alive = keep_alive
@@ -86,10 +91,9 @@ class Heartbeats:
 class Heartbeat:
     """One request to write a key with a TTL.
 
-    The key's lease is usually the one that this member already knows, so its renewal starts
-    together with the read, and both take one quorum round. The read decides the outcome: the early
-    renewal counts only if the key still has that lease. Otherwise it has only extended a lease that
-    the key has left.
+    The read and the renewal take one quorum round. The leader renews as soon as it has read. Other
+    members start to renew the lease that they know together with the read. That early renewal
+    counts only if the read shows the same lease; otherwise it extends one that the key has left.
 
     Attributes:
         is_readable: Whether the caller may read the key. If not, the read's response is empty.
@@ -106,6 +110,7 @@ class Heartbeat:
         "_key",
         "_passes",
         "_reply",
+        "_term",
         "is_readable",
         "lease",
         "seconds",
@@ -135,9 +140,10 @@ class Heartbeat:
         """Read the key linearizably, renew its lease if it may, and reply with the read."""
         self._reply = reply
         heartbeats, caller = self._heartbeats, self._caller
+        self._term = heartbeats.leases.served_term if heartbeats.leases else 0
         # A failed precondition must not renew the lease: the key may be another client's lock.
-        is_plain = self._passes is None and self._may_read()
-        self._early_lease = lease = self._local_lease() if is_plain else 0
+        is_early = not self._term and self._passes is None and self._reader() is not None
+        self._early_lease = lease = self._local_lease() if is_early else 0
         if lease:
             heartbeats.keep_alive(LeaseKeepAliveRequest(lease), caller, self._on_early_renewal)
         heartbeats.get(self._key, caller, self._on_read, is_serializable=False)
@@ -159,16 +165,18 @@ class Heartbeat:
             return item.lease
         return 0
 
-    def _may_read(self) -> bool:
+    def _reader(self) -> Identity | None:
+        """Return the caller's identity, or None unless this member's state lets it read the key."""
         backend = self._heartbeats.backend
         auth = backend.applier.machine.auth
-        if auth.enabled:
-            try:
-                identity = backend.authorizer.identify(self._caller, auth.revision)
-                authorize_get(auth, identity, self._key)
-            except KvError:
-                return False
-        return True
+        if not auth.enabled:
+            return ANONYMOUS
+        try:
+            identity = backend.authorizer.identify(self._caller, auth.revision)
+            authorize_get(auth, identity, self._key)
+        except KvError:
+            return None
+        return identity
 
     def _on_read(self, outcome: RangeResponse | KvError) -> None:
         if isinstance(outcome, KvError):
@@ -186,11 +194,26 @@ class Heartbeat:
         elif is_lease_of(item.lease, self._key, self.seconds) and (
             self._passes is None or self._passes(item.mod_revision)
         ):
-            self._current, self._early_lease = outcome, 0
-            request = LeaseKeepAliveRequest(item.lease)
-            self._heartbeats.keep_alive(request, self._caller, self._on_renewal)
+            self._renew(item.lease, outcome)
         else:
             self._reply(outcome)
+
+    def _renew(self, lease: int, current: RangeResponse) -> None:
+        leases = self._heartbeats.leases
+        if (
+            leases is not None
+            and self._term
+            and not self._is_delayed
+            and (identity := self._reader()) is not None
+            and leases.renew_after_read(lease, self._term, identity)
+        ):
+            self.lease = lease
+            self._reply(current)
+        else:
+            self._current, self._early_lease = current, 0
+            self._heartbeats.keep_alive(
+                LeaseKeepAliveRequest(lease), self._caller, self._on_renewal
+            )
 
     def _on_early_renewal(self, outcome: LeaseKeepAliveResponse | KvError) -> None:
         if self._current is None:

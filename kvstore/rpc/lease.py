@@ -29,6 +29,11 @@ class LeaseHandlers:
         self._leases = leases
         self._alarms = alarms
 
+    @property
+    def manager(self) -> LeaseManager:
+        """The node's lease manager."""
+        return self._leases
+
     def lease_grant(
         self, request: t.LeaseGrantRequest, caller: CallContext, reply: Reply[t.LeaseGrantResponse]
     ) -> None:

@@ -137,7 +137,9 @@ class Service:
         self.checks = handlers.health.checks
         self.cluster_health = handlers.cluster.cluster_health
         self.when_leaderless = handlers.watch.when_leaderless
-        self.heartbeats = Heartbeats(backend, self.get, self.lease_keep_alive)
+        is_intercepted = self.lease_keep_alive != lease.lease_keep_alive
+        leases = None if is_intercepted else lease.manager
+        self.heartbeats = Heartbeats(backend, self.get, self.lease_keep_alive, leases)
 
     @property
     def machine(self) -> StateMachine:

@@ -1,5 +1,6 @@
 """The ``/v1/kv/`` routes, whose query parameters select the call."""
 
+from collections.abc import Awaitable
 from typing import Annotated, Any, Final
 
 from kvstore.api.await_reply import await_response
@@ -65,9 +66,9 @@ def _watched(request: RestRequest, query: KeyQuery) -> Range:
     return below(decode_key(request.path)) if query.prefix else Range(required_key(request.path))
 
 
-async def _call(pending: PendingCall, caller: CallContext) -> HttpResponse:
+def _call(pending: PendingCall, caller: CallContext) -> Awaitable[HttpResponse]:
     check_deadline(caller)
-    return await await_response(pending)
+    return await_response(pending)
 
 
 class RestKeys(Handlers):

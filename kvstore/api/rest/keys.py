@@ -70,6 +70,8 @@ from kvstore.types import (
 )
 
 _DENIED: Final = ErrorKind.PERMISSION_DENIED.error()
+_TAGGED: Final = b'ETag: "%d"\r\nX-Kvstore-Revision: %d\r\n'
+_RECORD: Final = _TAGGED + b"X-Kvstore-Create-Revision: %d\r\nX-Kvstore-Version: %d\r\n"
 
 VALUE_OPTIONS: Final = b"Vary: Accept\r\n" + NO_SNIFF + CORS
 VALUE_HEAD: Final = b"Content-Type: application/octet-stream\r\n" + VALUE_OPTIONS
@@ -237,6 +239,8 @@ def list_request(request: RestRequest, query: KeyQuery) -> RangeRequest:
 
 def check_body(request: RestRequest) -> None:
     """Reject encoded and partial bodies: the body must be the value (RFC 9110 §8.4, §14.5)."""
+    if "Content-Encoding" not in request.headers and "Content-Range" not in request.headers:
+        return
     if (request.header("Content-Encoding") or "identity").lower() != "identity":
         message = "Content-Encoding is not supported; send the value unencoded"
         raise HttpStatusError(415, Code.INVALID_ARGUMENT, message, b"Accept-Encoding: identity\r\n")
@@ -404,13 +408,9 @@ def _missing(revision: int) -> HttpResponse:
 
 
 def _tagged(mod_revision: int, revision: int) -> bytes:
-    return b'ETag: "%d"\r\n%b' % (mod_revision, as_of(revision))
+    return _TAGGED % (mod_revision, revision)
 
 
 def _record_head(revision: int, item: KeyValue) -> bytes:
-    head = b"%bX-Kvstore-Create-Revision: %d\r\nX-Kvstore-Version: %d\r\n" % (
-        _tagged(item.mod_revision, revision),
-        item.create_revision,
-        item.version,
-    )
+    head = _RECORD % (item.mod_revision, revision, item.create_revision, item.version)
     return head + b"X-Kvstore-Lease: %d\r\n" % item.lease if item.lease else head

@@ -84,6 +84,8 @@ def conditions_of(request: RestRequest) -> tuple[Tags | None, Tags | None]:
     Raises:
         KvError: A header is malformed.
     """
+    if "If-Match" not in request.headers and "If-None-Match" not in request.headers:
+        return None, None
     if_match = parse_tags(request.header("If-Match"), "If-Match")
     return if_match, parse_tags(request.header("If-None-Match"), "If-None-Match")
 

@@ -58,8 +58,10 @@ class RestRequest:
 
     def accepted(self) -> list[str]:
         """Return the media types in the Accept header, in order."""
-        types = (self.header("Accept") or "").lower().split(",")
-        return [text.partition(";")[0].strip() for text in types]
+        accept = (self.header("Accept") or "").lower()
+        if "," not in accept and ";" not in accept:
+            return [accept.strip()]
+        return [text.partition(";")[0].strip() for text in accept.split(",")]
 
     def header(self, name: str) -> str | None:
         """Return a header's lines joined into one list (RFC 9110 §5.3), or None if absent."""
@@ -83,7 +85,7 @@ def decode_key(path: str) -> bytes:
 
 def required_key(path: str) -> bytes:
     """Like ``decode_key``, but reject an empty key."""
-    key = decode_key(path)
+    key = percent_decoded(path, "the key")
     if not key:
         raise ErrorKind.EMPTY_KEY.error()
     return key

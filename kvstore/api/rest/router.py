@@ -158,7 +158,10 @@ class RestRouter:
             KvError: The request failed.
         """
         try:
-            return await self._respond_logged_in(route, request, caller)
+            if caller.token is not None and is_basic(caller):
+                return await self._respond_logged_in(route, request, caller)
+            response = await route.handle(request, caller)
+            return await _primed(response) if isinstance(response, Streaming) else response
         except KvError as error:
             if request.method != "GET" or "text/event-stream" not in request.accepted():
                 raise
@@ -186,7 +189,7 @@ class RestRouter:
         try:
             return await _primed(await route.handle(request, resolved))
         except KvError as error:
-            if error not in _OUTDATED or not is_basic(caller):
+            if error not in _OUTDATED:
                 raise
         # The cached token is stale and the call had no effect, so log in again and retry.
         resolved = await self._logins.resolve(caller, expired=resolved.token)

@@ -8,8 +8,12 @@ from unittest import mock
 import pytest
 
 from kvstore import types as t
+from kvstore.auth.identity import ANONYMOUS
+from kvstore.rpc.audit import AuditInterceptor
+from kvstore.rpc.audit_record import AuditLine
 from kvstore.rpc.context import ANONYMOUS_CALLER
 from kvstore.rpc.heartbeats import SWEEP_SECONDS, Heartbeats
+from kvstore.rpc.service import Service
 from tests.kvstore.api.rest_client import RestClient
 from tests.kvstore.node.test_lease_backlog import stall
 from tests.kvstore.rpc.keyring import READ, WRITE, add_user, enable, log_in
@@ -54,7 +58,9 @@ async def test_read_and_renewal_share_one_round(cluster: Cluster) -> None:
         with mock.patch.object(reads, "take_context", take_context):
             renewed = await RestClient(host)("PUT", TARGET, ADDRESS)
         assert (renewed.status, renewed.revision) == (200, created.revision)
-        assert (renewals_before_round, renewals.call_count) == ([1], 1)
+        # The leader needs no keep-alive, and a follower sends it before its read completes.
+        sent = int(host is not leader)
+        assert (renewals_before_round, renewals.call_count) == ([sent], sent)
         assert await leader.time_to_live(lease_of(leader)) >= 29
 
 
@@ -112,6 +118,46 @@ async def test_isolated_member_confirms_no_heartbeat(cluster: Cluster) -> None:
     cluster.wire.isolate(leader.member_id)
     assert (await register()).status == 503
     cluster.wire.heal()
+
+
+@scenario()
+async def test_read_confirms_a_renewal_only_for_the_leader_of_its_term(cluster: Cluster) -> None:
+    old = await cluster.wait_leader()
+    await RestClient(old)("PUT", TARGET, ADDRESS)
+    await cluster.wait(lambda: old.node.leases.served_term)
+    lease, term = lease_of(old), old.node.leases.served_term
+    assert old.node.leases.renew_after_read(lease, term, ANONYMOUS)
+    assert not old.node.leases.renew_after_read(lease + 1, term, ANONYMOUS)
+    cluster.wire.isolate(old.member_id)
+    new = await cluster.wait_leader(other_than=old)
+    cluster.wire.heal()
+    await cluster.wait(lambda: new.node.leases.served_term > term and not old.leads)
+    for host in cluster.hosts:
+        assert not host.node.leases.renew_after_read(lease, term, ANONYMOUS)
+
+
+@scenario(size=1)
+async def test_heartbeat_clears_the_checkpoint_of_its_lease(cluster: Cluster) -> None:
+    leader = await cluster.wait_leader()
+    register = partial(RestClient(leader), "PUT", "/v1/services/web/1?ttl=20m", ADDRESS)
+    await register()
+    record = partial(leader.machine.lessor.get, t.LeaseId(lease_of(leader)))
+    await cluster.wait(lambda: getattr(record(), "remaining_seconds", 0), 400)
+    assert (await register()).status == 200
+    assert getattr(record(), "remaining_seconds", None) == 0
+
+
+@scenario(size=1)
+async def test_interceptors_see_the_read_and_the_renewal(cluster: Cluster) -> None:
+    host, lines = cluster[0], list[AuditLine]()
+    await RestClient(host)("PUT", TARGET, ADDRESS)
+    audit = AuditInterceptor(lambda _: "", lines.append, lambda: "", reads=True)
+    heartbeat = Service(host.service.handlers, [audit]).heartbeats.open(
+        KEY, 30, ANONYMOUS_CALLER, None
+    )
+    host.run(heartbeat.read_and_renew, lambda _: None)
+    assert heartbeat.lease == lease_of(host)
+    assert sorted(line.call for line in lines) == ["KV/Range", "Lease/LeaseKeepAlive"]
 
 
 @scenario(size=1)
