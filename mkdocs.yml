@@ -113,6 +113,7 @@ nav:
           - docs/internals/decisions/0011-own-http2.md
           - docs/internals/decisions/0012-own-client-transport.md
           - docs/internals/decisions/0013-fair-scheduling-limits-work-in-flight.md
+          - docs/internals/decisions/0014-rest-bodies-are-reused-for-equal-lists.md
       - Formats: docs/internals/formats.md
       - Invariants: docs/internals/invariants.md
       - Testing: docs/internals/testing.md
