@@ -8,14 +8,7 @@ leaves an empty lease, which simply expires.
 
 import hashlib
 import secrets
-from typing import TYPE_CHECKING, Final
-
-from kvstore.rpc.context import CallContext
-from kvstore.rpc.waiter import call_async
-from kvstore.types import LeaseGrantRequest, LeaseGrantResponse
-
-if TYPE_CHECKING:
-    from kvstore.rpc.service import Service
+from typing import Final
 
 _MARK_BITS: Final = 24
 _RANDOM_BITS: Final = 63 - _MARK_BITS
@@ -35,14 +28,3 @@ def _marked(number: int, key: bytes, seconds: int) -> int:
     text = b"%d %d " % (number, seconds) + key
     mark = hashlib.blake2b(text, digest_size=_MARK_BITS // 8).digest()
     return number << _MARK_BITS | int.from_bytes(mark)
-
-
-async def grant(service: "Service", key: bytes, seconds: int, caller: CallContext) -> int:
-    """Grant a lease for a key, and return its ID.
-
-    Raises:
-        KvError: The grant failed.
-    """
-    request = LeaseGrantRequest(seconds, new_lease(key, seconds))
-    granted: LeaseGrantResponse = await call_async(service.lease_grant, request, caller)
-    return granted.ID

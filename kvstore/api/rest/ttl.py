@@ -15,8 +15,8 @@ from kvstore.api.rest.serialize import revision_of
 from kvstore.errors import ErrorKind, KvError, UnknownOutcomeError
 from kvstore.rpc.context import CallContext
 from kvstore.rpc.service import Service
-from kvstore.rpc.ttl import grant
-from kvstore.types import LeaseRevokeRequest, RangeResponse
+from kvstore.rpc.ttl import new_lease
+from kvstore.types import LeaseGrantRequest, LeaseRevokeRequest, RangeResponse
 
 _NO_LEASE: Final = ErrorKind.LEASE_NOT_FOUND.error()
 
@@ -74,7 +74,8 @@ async def _write(
             # The lease expired because the write took longer than the TTL.
             if error != _NO_LEASE:
                 raise
-    lease = await grant(service, required_key(request.path), seconds, caller)
+    grant = LeaseGrantRequest(seconds, new_lease(required_key(request.path), seconds))
+    lease = (await response_to(service.lease_grant, grant, caller)).ID
     try:
         response = await await_response(put(service, request, lease, caller))
     except UnknownOutcomeError:
