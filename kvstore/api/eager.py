@@ -16,8 +16,8 @@ class EagerRun:
     """A coroutine that starts immediately, and is resumed directly by the replies to its calls.
 
     A task costs several loop iterations per call. The coroutine may also await futures, locks and
-    tasks, but it has no current task, so it must start one to use ``asyncio.timeout`` or
-    ``asyncio.TaskGroup``.
+    tasks, but it has no current task, so it must start one to use asyncio's timeouts or task
+    groups.
 
     Args:
         context: The context variables, which the coroutine may modify.

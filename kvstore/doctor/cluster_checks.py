@@ -5,6 +5,7 @@ waits for minutes before it fires, a problem is reported as soon as it is seen.
 """
 
 from collections.abc import Iterator, Sequence
+from statistics import median_high
 from typing import Final
 
 from kvstore.doctor.client_checks import check_client
@@ -22,6 +23,9 @@ BACKUP_CRITICAL_SECONDS: Final = 25 * HOUR
 UPGRADE_SECONDS: Final = DAY
 """Versions that differ for longer than this indicate an unfinished upgrade."""
 LEADER_CHANGES_MAX: Final = 3
+FUTURE_SECONDS_MAX: Final = 60.0
+OLDEST_VERSIONS: Final = {2: "0.1.0", 3: "the later builds of 0.1.0", 4: "0.2.0"}
+"""The first version that supports each state format."""
 
 CHECKED: Final = (
     "leader and majority",
@@ -58,6 +62,7 @@ def _of_cluster(cluster: ClusterHealth) -> Iterator[Problem]:
     yield from _alarms(cluster)
     yield from _versions(cluster)
     yield from _unfinalized(cluster)
+    yield from _future_times(cluster)
     yield from _backups(cluster)
     yield from _elections(cluster)
     yield from _voters(cluster)
@@ -164,11 +169,34 @@ def _unfinalized(cluster: ClusterHealth) -> Iterator[Problem]:
             severity="info",
             title=f"The upgrade is not finalized: the cluster uses state format {current}, not "
             f"{newest}",
-            advice=f"You can still roll back to a version that supports format {current}. Changes "
+            advice=f"You can still roll back, but {rollback_range(current)}. Changes "
             f"that need format {newest} stay off. Once every member runs the new version and you "
             "want to keep it, finalize the upgrade. That cannot be undone.",
             command="kvstore upgrade finalize",
             runbook="docs/operations/upgrades.md#state-formats",
+        )
+
+
+def rollback_range(state_format: int) -> str:
+    """Describe the versions that can start at a state format."""
+    oldest = OLDEST_VERSIONS.get(state_format, f"the first with format {state_format}")
+    return f"not to a version before {oldest}"
+
+
+def _future_times(cluster: ClusterHealth) -> Iterator[Problem]:
+    voters = [member for member in cluster.members if member.votes]
+    offsets = [member.clock_seconds for member in voters if member.clock_seconds is not None]
+    now = cluster.unix_seconds + median_high(offsets or [0.0])
+    if (seconds := cluster.revision_unix_seconds - now) > FUTURE_SECONDS_MAX:
+        current, newest = state_formats(cluster.members)
+        yield Problem(
+            id="times-in-future",
+            severity="warning",
+            title=f"Revision times are {format_duration(seconds)} ahead of the members' clocks",
+            advice="New writes get that time, and reads by time return old values. Check the "
+            "clocks. If they are right, finalize any upgrade, and the leader repairs the times.",
+            command="kvstore upgrade finalize --dry-run" if current < newest else "timedatectl",
+            runbook="docs/operations/machines.md#clocks",
         )
 
 

@@ -191,6 +191,7 @@ class ClusterHealth(msgspec.Struct, frozen=True, kw_only=True):
         reporter_id: The ID of the reporting member.
         unix_seconds: The time on its clock.
         revision: Its store's revision.
+        revision_unix_seconds: The earliest time that the next revision can have.
         leader: The leader's ID, or empty if there is none.
         alarms: Alarms that belong to no current member.
     """
@@ -199,6 +200,7 @@ class ClusterHealth(msgspec.Struct, frozen=True, kw_only=True):
     reporter_id: str = msgspec.field(default="", name="answered_by")
     unix_seconds: float = 0.0
     revision: int = 0
+    revision_unix_seconds: float = 0.0
     leader: str = ""
     alarms: tuple[str, ...] = ()
     members: tuple[MemberHealth, ...] = ()

@@ -181,8 +181,10 @@ class Node:
     def _add_auth(self, environment: Environment) -> None:
         config, loop = self.config, self.loop
         self.secret_rng = rng = environment.secret_rng or environment.rng
-        self.wall_clock = wall_clock = environment.wall_clock or loop.time
-        self.tokens = new_tokens(config, environment.read_file, loop.time, wall_clock, rng)
+        self.wall_clock = environment.wall_clock or loop.time
+        self.tokens = new_tokens(
+            config, environment.read_file, loop.time, self.credential_time, rng
+        )
         self.auth_worker = AuthWorker(
             partial(environment.disk.lane, "passwords"), rng, config.bcrypt_cost, loop.time
         )
@@ -402,6 +404,10 @@ class Node:
         warn_of_small_volume(config, disk, self.wal, latest.size_bytes if latest else 0)
 
     # --- callbacks --------------------------------------------------------------------------------
+
+    def credential_time(self) -> float:
+        """Return the Unix time by which credentials are issued and expire."""
+        return self.voter_clocks.for_credentials()
 
     def _request_format(self, need: Need) -> None:
         self.version_negotiator.request_format(need)

@@ -117,17 +117,17 @@ def create_handlers(node: Node, formats: Formats) -> ServiceHandlers:
 
 
 def _create_authorizer(node: Node) -> Authorizer:
-    issuers = IssuerVerifier(node.view, node.wall_clock)
+    issuers = IssuerVerifier(node.view, node.credential_time)
     node.before_stop.append(issuers.stop)
     return Authorizer(
         node.view,
         node.reads,
         node.revocations,
         node.tokens,
-        ServiceTokens(LastUse(node.view, node.peers), node.wall_clock, node.secret_rng),
+        ServiceTokens(LastUse(node.view, node.peers), node.credential_time, node.secret_rng),
         issuers,
         node.auth_worker,
-        node.wall_clock,
+        node.credential_time,
         client_cert_auth=node.config.client_cert_auth,
         token_seconds=node.config.token_seconds,
     )

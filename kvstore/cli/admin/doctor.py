@@ -14,7 +14,7 @@ from kvstore.cli.common.global_options import ClientCommand, client_command, cur
 from kvstore.cli.common.output import counted, write_line
 from kvstore.cli.common.param_types import cluster_option
 from kvstore.client import Client
-from kvstore.doctor.cluster_checks import state_formats
+from kvstore.doctor.cluster_checks import rollback_range, state_formats
 from kvstore.doctor.diagnose import Diagnosis, diagnose
 from kvstore.doctor.formatting import format_duration
 
@@ -70,9 +70,9 @@ def _show(diagnosis: Diagnosis) -> None:
         print(f"{endpoint.url}: {escape_text(endpoint.error) or 'reachable'}")
     current, newest = state_formats(diagnosis.members)
     if current:
-        rollback = (
-            "is still possible" if current < newest else "to an earlier format is not possible"
-        )
+        rollback = "to an earlier format is not possible"
+        if current < newest:
+            rollback = f"is still possible, but {rollback_range(current)}"
         print(f"state format {current}: rollback {rollback}")
     print("\n".join(textwrap.wrap(f"checked: {', '.join(diagnosis.checked)}", width)))
     if not diagnosis.problems:

@@ -195,6 +195,7 @@ class ClusterHealthCollector:
             reporter_id=f"{view.member_id:x}",
             unix_seconds=self._wall_clock(),
             revision=view.machine.store.revision,
+            revision_unix_seconds=view.machine.store.time / 1000,
             leader=leader,
             alarms=tuple([_name(each.alarm) for each in alarms if each.memberID not in members]),
             members=tuple(

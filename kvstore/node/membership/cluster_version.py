@@ -79,7 +79,7 @@ class VersionNegotiator:
         current = self._view.machine.agreed_format
         if current != self._logged_format:
             self._logged_format = current
-            hint = "; run 'kvstore upgrade finalize' when you no longer need to roll back"
+            hint = f"; 'kvstore upgrade finalize' raises it to {FORMAT}, which cannot be undone"
             log.info(
                 "the cluster uses state format %d%s", current, hint if current < FORMAT else ""
             )

@@ -114,6 +114,12 @@ def _too_large_after_resending() -> KvError:
     return error
 
 
+def _upgrade_required() -> KvError:
+    error = ErrorKind.UPGRADE_REQUIRED.error()
+    error.hint = "'kvstore upgrade finalize --dry-run' names the members"
+    return error
+
+
 class Proposals:
     """This member's pending commands.
 
@@ -282,8 +288,8 @@ class Proposals:
             elif deferred.ticks_left > 0 and now < deferred.deadline:
                 self._defer(deferred)
             else:
-                kind = ErrorKind.UPGRADE_REQUIRED if self._has_leader else ErrorKind.NO_LEADER
-                deliver(deferred.reply, kind.error())
+                error = _upgrade_required() if self._has_leader else ErrorKind.NO_LEADER.error()
+                deliver(deferred.reply, error)
 
     @property
     def unsent_count(self) -> int:

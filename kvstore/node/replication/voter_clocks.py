@@ -89,6 +89,13 @@ class VoterClocks:
             return monotonic + low.offset
         return local
 
+    def for_credentials(self) -> float:
+        """Return the Unix time by which credentials are issued and expire.
+
+        Of two clocks, the local one counts: a peer that is behind must not revive expired tokens.
+        """
+        return self.now() if self._has_median else self._wall_clock()
+
     def latest_of_majority(self, since: float) -> float | None:
         """Return the earliest Unix time that a majority of the voters' clocks has not passed.
 
@@ -165,6 +172,7 @@ class VoterClocks:
         responded = is_voter + sum([member in self._samples for member in voters])
         self.has_majority = 2 * responded > len(voters)
         self.is_confirmed = is_voter + len(samples) > 1
+        self._has_median = is_voter + len(samples) > 2
         bounds = [_Sample(-math.inf), *samples, _Sample(math.inf)]
         if is_voter or not samples:
             self._low, self._high = bounds[len(samples) // 2], bounds[len(samples) // 2 + 1]

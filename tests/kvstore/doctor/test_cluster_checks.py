@@ -201,6 +201,10 @@ CASES: dict[str, tuple[ClusterHealth, list[tuple[str, str, str]]]] = {
         a_cluster(a_member(2, state_format=4, newest_format=5)),
         [("upgrade-not-finalized", "info", "")],
     ),
+    "revision times in the future": (
+        msgspec.structs.replace(a_cluster(), unix_seconds=DAY, revision_unix_seconds=2 * DAY),
+        [("times-in-future", "warning", "")],
+    ),
     "an upgrade that was left half done": (
         a_cluster(a_member(2, version="0.2.0")),
         [("versions-differ", "warning", "")],

@@ -262,3 +262,16 @@ def test_cluster_that_is_dated_ahead_recovers_when_its_upgrade_is_finalized(
         assert max(time for _, time in history(host)) <= now(cluster)
 
     run_upgraded(run, 4, size=size)
+
+
+@pytest.mark.parametrize("offset", [WRONG, -WRONG])
+def test_one_wrong_clock_does_not_change_a_tokens_lifetime(offset: int) -> None:
+    async def use(cluster: Cluster) -> None:
+        wrong = cluster[0]
+        await restart(wrong, offset)
+        await asyncio.sleep(3)
+        await wrong.call("token_create", t.TokenCreateRequest("web", ["root"], 3600))
+        token = wrong.machine.auth.services.tokens["web"]
+        assert token.expires_at == pytest.approx(now(cluster) / 1000 + 3600, abs=2)
+
+    run_scenario(use, seed=1)
