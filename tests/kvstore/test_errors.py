@@ -18,6 +18,7 @@ ERRORS = [
     kvstore.errors.CommandError("unknown command"),
     kvstore.errors.ConfigError("unknown flag"),
     kvstore.errors.DivergedError("hash mismatch"),
+    kvstore.errors.UnsupportedStateError("unknown format"),
     kvstore.errors.LostStateError("corrupt snapshot"),
     kvstore.errors.RemovedError("member removed"),
     kvstore.errors.StateError("inconsistent state"),

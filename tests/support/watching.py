@@ -36,7 +36,11 @@ class Watching:
         )
         host.run(self._stream.request, WatchRequest(create_request=create))
         assert host.process is not None, "the member is down"
-        host.process.spawn(self._read())
+        self._reading = host.process.spawn(self._read())
+
+    def stop(self) -> None:
+        """Stop reading the stream."""
+        self._reading.cancel()
 
     async def _read(self) -> None:
         budget = CountedBudget(TAKE_STEPS)

@@ -13,7 +13,7 @@ def test_learner_that_an_older_server_adds_instead_of_a_replica_is_removed():
     added = t.MemberAddResponse(member=t.Member(7, isLearner=True))
     with (
         Client(["http://127.0.0.1:1"]) as client,
-        mock.patch.object(Client, "_write", return_value=added) as write,
+        mock.patch.object(Client, "call", return_value=added) as write,
         pytest.raises(KvError) as raised,
     ):
         client.member_add(["http://new:2380"], replica=True)

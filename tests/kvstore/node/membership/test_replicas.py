@@ -73,6 +73,7 @@ async def test_replica_serves_all_requests_across_a_failover(cluster: Cluster) -
     assert first.header is not None
     assert last.header is not None
     watching.check(first.header.revision, last.header.revision)
+    watching.stop()
 
     await replica.call("user_add", t.AuthUserAddRequest("root", "secret"))
     await replica.call("role_add", t.AuthRoleAddRequest("root"))
