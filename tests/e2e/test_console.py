@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import json
+import re
+import shutil
 import subprocess
 import sys
 import zipfile
@@ -106,6 +108,19 @@ def test_expired_session_gets_401_without_a_password_prompt(urls: list[str]) -> 
             assert (rejected.status, rejected.headers["WWW-Authenticate"]) == (401, None)
         rejected = browser.send(url, "/v1/kv/a/b", **page)
         assert (rejected.status, rejected.headers["WWW-Authenticate"]) == (401, None)
+
+
+@pytest.mark.parametrize(
+    "options",
+    [["--http1.1"], ["--http1.1", "-H", "Upgrade: other"], ["--http2-prior-knowledge"]],
+    ids=["fast path", "general path", "HTTP/2"],
+)
+@pytest.mark.skipif(not shutil.which("curl"), reason="needs curl")
+def test_each_challenge_has_its_own_header_line(urls: list[str], options: list[str]) -> None:
+    command = ["curl", "-si", "--noproxy", "*", *options, f"{urls[0]}/v1/kv/a"]
+    output = subprocess.run(command, capture_output=True, text=True, check=True, timeout=60).stdout
+    challenges = re.findall(r"(?im)^www-authenticate: (.*)$", output)
+    assert challenges == ['Basic realm="kvstore"', "Bearer"]
 
 
 def test_websocket_accepts_the_cookie_only_from_the_same_origin(urls: list[str]) -> None:

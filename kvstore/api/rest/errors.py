@@ -163,5 +163,6 @@ def rest_error(error: KvError) -> HttpResponse:
     status = status_of(error)
     head = JSON_HEAD + error.head if isinstance(error, HttpStatusError) else JSON_HEAD
     if status == 401:
-        head += b'WWW-Authenticate: Basic realm="kvstore", Bearer\r\n'
+        # Chromium reads only one challenge from each header line.
+        head += b'WWW-Authenticate: Basic realm="kvstore"\r\nWWW-Authenticate: Bearer\r\n'
     return HttpResponse(msgspec.json.encode(error_fields(error)), None, status, head, error.code)

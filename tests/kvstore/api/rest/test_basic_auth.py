@@ -8,6 +8,8 @@ from typing import Any
 
 import pytest
 
+from kvstore.api.rest.errors import rest_error
+from kvstore.errors import ErrorKind
 from kvstore.rpc.context import CallContext
 from kvstore.types import (
     AuthDisableRequest,
@@ -37,6 +39,11 @@ def count_logins(monkeypatch: pytest.MonkeyPatch, service: Any) -> list[str]:
     return asked
 
 
+def test_each_challenge_has_its_own_header_line() -> None:
+    lines = rest_error(ErrorKind.USER_EMPTY.error()).head.splitlines()
+    assert lines[-2:] == [b'WWW-Authenticate: Basic realm="kvstore"', b"WWW-Authenticate: Bearer"]
+
+
 @scenario(bcrypt_cost=4)
 async def test_basic_credentials_replace_a_token(cluster: Cluster) -> None:
     host = (await cluster.followers())[0]
@@ -55,10 +62,10 @@ async def test_basic_credentials_replace_a_token(cluster: Cluster) -> None:
     assert (await ann("GET", "/v1/kv/b")).status == 403
     rejected = await mallory("GET", "/v1/kv/a")
     assert (rejected.status, rejected.json["title"]) == (401, "Wrong name or password")
-    assert rejected.headers["WWW-Authenticate"].startswith("Basic ")
+    assert "WWW-Authenticate" in rejected.headers
     asked_for = await RestClient(host)("GET", "/v1/kv/a")
     assert (asked_for.status, asked_for.json["title"]) == (401, "Authentication is required")
-    assert asked_for.headers["WWW-Authenticate"].startswith("Basic ")
+    assert "WWW-Authenticate" in asked_for.headers
     assert (await RestClient(host, CallContext("Basic ?"))("GET", "/v1/kv/a")).status == 401
     await add_user(host, "bob", caller=root)
     assert (await ann("PUT", "/v1/kv/a?ttl=30", b"w")).status == 200
