@@ -92,8 +92,8 @@ def set_(
     new = Policy(
         prefix=encoded(prefix),
         schema=_read_schema(schema) if schema else "",
-        keep_versions=versions,
-        keep_seconds=seconds,
+        keep_versions=versions or 0,
+        keep_seconds=seconds or 0,
         require_message=require_message,
         secret=secret,
         quota_bytes=_size_bytes(quota) if quota else 0,
@@ -144,7 +144,7 @@ def update(
     """Change the given rules of the policy of PREFIX, and keep the others."""
     has_schema = _switch("schema", on=True if schema else None, off=no_schema)
     gateway = _switch("gateway", on=gateway, off=no_gateway)
-    versions, seconds = _history_limits(keep_history) if keep_history else (None, None)
+    versions, seconds = _history_limits(keep_history)
     rules: dict[str, Any] = {
         "schema": None if has_schema is None else _read_schema(schema) if schema else "",
         "format": None if gateway is None else "gateway" if gateway else "",
@@ -222,19 +222,25 @@ def _read_schema(file: BinaryIO) -> str:
         raise click.ClickException(f"{file.name} is not valid JSON: {error}") from None
 
 
-def _history_limits(options: tuple[str, ...]) -> tuple[int, int]:
-    """Return the number of versions and of seconds to keep."""
-    versions = seconds = 0
+def _history_limits(options: tuple[str, ...]) -> tuple[int | None, int | None]:
+    """Return the number of versions and of seconds to keep; None for a limit that is not given.
+
+    A zero removes every limit that no other option sets.
+    """
+    versions = seconds = omitted = None
     for text in options:
         if _COUNT.fullmatch(text):
-            versions = int(text)
-            continue
-        duration = seconds_with_days(text)
-        if duration is None:
+            limit = int(text)
+            versions = limit or versions
+        elif (duration := seconds_with_days(text)) is not None:
+            limit = duration
+            seconds = limit or seconds
+        else:
             message = f"{text!r} is neither a count, such as 50, nor a duration, such as 90d or 12h"
             raise click.BadParameter(message, param_hint="--keep-history")
-        seconds = duration
-    return versions, seconds
+        if not limit:
+            omitted = 0
+    return versions or omitted, seconds or omitted
 
 
 def _size_bytes(text: str) -> int:

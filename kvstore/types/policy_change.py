@@ -102,12 +102,21 @@ def _lost_rules(prefix: bytes, before: Policy, after: Policy) -> Iterator[tuple[
     if before.secret and not after.secret:
         yield "secret", "the secret masking", "values are no longer masked"
     if old := history_limit_text(before):
-        limits = [(getattr(before, name), getattr(after, name)) for name in HISTORY_RULES]
-        name = f"the history limit ({old})"
-        if not (new := history_limit_text(after)):
-            yield "history", name, "all retained versions are deleted permanently"
-        elif any(now and (now < was or not was) for was, now in limits):
-            yield "history", name, f"retained versions beyond {new} are deleted permanently"
+        if not history_limit_text(after):
+            effect = "all retained versions are deleted permanently"
+            yield "history", f"the history limit ({old})", effect
+        elif excess := " or ".join(_excess_versions(before, after)):
+            effect = f"retained versions {excess} are deleted permanently (the limit was {old})"
+            yield "history", "part of the history", effect
+
+
+def _excess_versions(before: Policy, after: Policy) -> Iterator[str]:
+    """Describe the versions that each new or shorter history limit excludes."""
+    if after.keep_versions and not 0 < before.keep_versions <= after.keep_versions:
+        yield f"beyond the last {after.keep_versions}"
+    if after.keep_seconds and not 0 < before.keep_seconds <= after.keep_seconds:
+        duration = history_limit_text(Policy(keep_seconds=after.keep_seconds))
+        yield f"replaced more than {duration} ago"
 
 
 def _nested_text(prefix: bytes, policies: Sequence[Policy]) -> str:

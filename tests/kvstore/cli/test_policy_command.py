@@ -64,7 +64,7 @@ def lost(result) -> list[str]:
     """Return the first word of each rule that a successful command warns about."""
     code, _, errors = result
     assert code == 0, errors
-    return re.findall(r"^Warning: Keys under .* lose the (\w+)", errors, re.MULTILINE)
+    return re.findall(r"^Warning: Keys under .* lose (?:part of )?the (\w+)", errors, re.MULTILINE)
 
 
 @pytest.fixture
@@ -157,6 +157,17 @@ def test_update_turns_one_rule_on_and_off(
     assert stored(db) == [Policy(prefix=b"gateway/", **others)]
     assert run("policy", "update", "gateway/", on) == (0, b"Policy updated\n", "")
     assert stored(db) == [Policy(prefix=b"gateway/", **every)]
+
+
+@pytest.mark.parametrize(
+    ("limits", "versions", "seconds"),
+    [("5", 5, 60), ("2m", 4, 120), ("0", 0, 0), ("0s", 0, 0), ("0 5", 5, 0), ("2m 0", 0, 120)],
+)
+def test_update_changes_only_the_given_history_limit(db, run, limits, versions, seconds) -> None:
+    assert run("policy", "set", "d/", "--keep-history=4", "--keep-history=1m")[0] == 0
+    options = [f"--keep-history={limit}" for limit in limits.split()]
+    assert run("policy", "update", "d/", *options)[0] == 0
+    assert stored(db) == [Policy(prefix=b"d/", keep_versions=versions, keep_seconds=seconds)]
 
 
 def test_update_needs_a_policy_and_a_rule(db, run) -> None:

@@ -87,8 +87,8 @@ def test_replaced_rules_are_described() -> None:
         'Keys under "app/" lose the schema: values are not checked against it.',
         'Keys under "app/" lose the message requirement: writes need no message.',
         'Keys under "app/" lose the secret masking: values are no longer masked.',
-        'Keys under "app/" lose the history limit (90d): retained versions beyond 1 version are '
-        "deleted permanently.",
+        'Keys under "app/" lose part of the history: retained versions beyond the last 1 are '
+        "deleted permanently (the limit was 90d).",
         'Keys under "app/" lose the quota of 5,000 bytes, and so do those of the nested policies '
         'on "app/0/", "app/1/", "app/2/", "app/3/", "app/4/" and 2 more.',
     ]
@@ -106,8 +106,8 @@ def test_new_nested_policy_names_the_policy_that_it_overrides() -> None:
 def test_deletion_is_compared_with_the_enclosing_policy() -> None:
     nested = t.Policy(prefix=b"app/db/", keep_seconds=365 * 86_400, secret=True)
     assert messages(DELETE, [ALL, nested], prefix=b"app/db/") == [
-        'Keys under "app/db/" lose the history limit (365d): retained versions beyond 90d are '
-        "deleted permanently."
+        'Keys under "app/db/" lose part of the history: retained versions replaced more than 90d '
+        "ago are deleted permanently (the limit was 365d)."
     ]
 
 
@@ -127,3 +127,12 @@ def test_keys_outside_the_gateway_lose_no_gateway_validation() -> None:
 def test_invalid_change_is_rejected(change: t.PolicyChangeRequest, message: str) -> None:
     with pytest.raises(KvError, match=message):
         t.plan_policy(change, [ALL])
+
+
+def test_only_the_added_or_shortened_history_limit_is_described() -> None:
+    policies = [t.Policy(prefix=b"d/", keep_versions=4)]
+    for versions, excess in ((4, ""), (3, "beyond the last 3 or ")):
+        assert messages(SET, policies, prefix=b"d/", keep_versions=versions, keep_seconds=60) == [
+            f'Keys under "d/" lose part of the history: retained versions {excess}replaced more '
+            "than 1m ago are deleted permanently (the limit was 4 versions)."
+        ]
