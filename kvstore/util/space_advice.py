@@ -7,7 +7,7 @@ def shorten_history(prefix: str = "PREFIX") -> str:
     """Return how to free the history that a policy keeps. ``prefix`` is quoted for a shell."""
     return (
         f"shorten the history with 'kvstore policy update {prefix} --keep-history N' "
-        "(0 deletes it permanently), then compact"
+        "(0 deletes it permanently), then compact if keys changed since the last compaction"
     )
 
 

@@ -78,3 +78,15 @@ def test_store_that_history_fills(new_cluster: Any) -> None:
         shell.follow(advice, "--keep-history", limit)
     assert shell.compact()[0] == 0
     wait_for("the alarm to clear", shell.can_write, 30)
+
+
+def test_shorter_history_needs_no_second_compaction(new_cluster: Any) -> None:
+    shell = Shell(new_cluster(size=1, flags=["--quota-backend-bytes=100000"]).urls[0])
+    shell.run("policy", "set", PREFIX, "--keep-history=90d")
+    advice = shell.fill()
+    shell.run("del", "--prefix", PREFIX)
+    assert shell.compact()[0] == 0
+    assert "compact if keys changed since the last compaction" in advice
+    shell.follow(advice, "--keep-history", "0")
+    assert "needs no second compaction" in shell.compact()[1]
+    wait_for("the alarm to clear", shell.can_write, 30)

@@ -36,8 +36,11 @@ def compaction(client: Client, revision: int, *, physical: bool, dry_run: bool) 
         response = client.compact(revision, physical=physical)
     except KvError as error:
         if error == ErrorKind.COMPACTED.error():
-            error.hint = "that history is already discarded; to free more, delete keys and compact "
-            error.hint += "at the new revision"
+            error.hint = (
+                "that history is already discarded, and shortening a policy's history needs no "
+                "second compaction; 'kvstore endpoint status' shows the space in use, and only a "
+                "later revision can free more"
+            )
         raise
     show_lines(response, f"compacted revision {revision}")
 
