@@ -15,6 +15,7 @@ CLIENT_FILES: Final = (
     "kvstore/client",
     "kvstore/errors.py",
     "kvstore/py.typed",
+    "kvstore/testing/__init__.py",
     "kvstore/types",
     "kvstore/util/__init__.py",
     "kvstore/util/durations.py",

@@ -25,7 +25,7 @@ import importlib, importlib.metadata, pkgutil, sys, kvstore
 assert kvstore.__file__.startswith(sys.prefix), kvstore.__file__
 assert kvstore.__version__ == importlib.metadata.version("kvstore-client")
 for module in pkgutil.walk_packages(kvstore.__path__, "kvstore."):
-    if "pydantic" not in module.name:
+    if "pydantic" not in module.name and module.name != "kvstore.testing":
         importlib.import_module(module.name)
 with kvstore.connect(sys.argv[1]) as db:
     db.put("greeting", "hello")

@@ -48,3 +48,11 @@ def test_import_without_the_shared_files_gives_the_repair(tmp_path, statement):
     last_line = run(tmp_path, statement).stderr.splitlines()[-1]
     assert last_line.startswith("ImportError: the kvstore installation is incomplete")
     assert REPAIR in last_line
+
+
+@pytest.mark.parametrize("module", ["kvstore.testing", "kvstore.testing.fixtures"])
+def test_testing_with_only_the_client_names_what_to_install(tmp_path, module):
+    copy_sources(CLIENT_FILES, tmp_path)
+    last_line = run(tmp_path, f"import {module}").stderr.splitlines()[-1]
+    assert last_line.startswith("ModuleNotFoundError: kvstore.testing needs the server")
+    assert "'pip uninstall kvstore-client', then install kvstore" in last_line

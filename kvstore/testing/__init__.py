@@ -1,5 +1,16 @@
 """An in-memory server for testing applications that use kvstore."""
 
-from kvstore.testing.server import MemoryServer
+try:
+    from kvstore.testing.server import MemoryServer
+except ModuleNotFoundError as error:
+    # The kvstore-client wheel has only this file of the package.
+    if error.name != "kvstore.testing.server":
+        raise
+    raise ModuleNotFoundError(
+        "kvstore.testing needs the server, which kvstore-client does not include. Run "
+        "'pip uninstall kvstore-client', then install kvstore from its wheel, clone or Git URL. "
+        "kvstore includes the client",
+        name=__name__,
+    ) from None
 
 __all__ = ["MemoryServer"]
