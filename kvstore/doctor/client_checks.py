@@ -118,7 +118,8 @@ def _rejected(endpoint: EndpointStatus) -> Problem:
         id="endpoint-refuses",
         severity="warning",
         title=f"{endpoint.url} rejected the health request",
-        advice=f"{endpoint.error}. With authentication on, set KVSTORE_USER and KVSTORE_PASSWORD. "
+        advice=f"{endpoint.error}. With authentication on, check KVSTORE_USER and "
+        "KVSTORE_PASSWORD; a login can also time out if the members are overloaded. "
         "Otherwise check that this is a member's client port.",
         command="kvstore doctor --user=NAME",
         runbook="docs/operations/users.md",
