@@ -34,6 +34,11 @@ HINTS: Final = {
             "first run 'kvstore role add root', 'kvstore user grant-role root root'",
         ),
         (
+            ErrorKind.INVALID_AUTH_MANAGEMENT,
+            "the user root must exist and keep the role root until 'kvstore auth disable'; "
+            "to change its password, run 'kvstore user passwd root'",
+        ),
+        (
             ErrorKind.NO_SPACE,
             "'kvstore doctor' shows whether the quota or a disk is full; free disk space, raise "
             f"--quota-backend-bytes, or delete keys and compact (which discards history). "

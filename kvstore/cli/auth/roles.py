@@ -10,6 +10,7 @@ from kvstore.cli.common.global_options import ClientGroup, client_command
 from kvstore.cli.common.output import show, show_lines, write_line
 from kvstore.cli.common.param_types import encoded, key_range, range_options
 from kvstore.client import Client, prefix_end
+from kvstore.errors import ErrorKind, KvError
 from kvstore.types import (
     OPEN_END,
     AuthRoleDeleteRequest,
@@ -93,7 +94,12 @@ def grant_permission(
     # This replaces any permission for the same keys.
     request = AuthRoleGrantPermissionRequest(name, Permission(access, start, end))
     warn_about(client.transport, request)
-    response = client.role_grant_permission(name, access, start, end)
+    try:
+        response = client.role_grant_permission(name, access, start, end)
+    except KvError as error:
+        if ErrorKind.INVALID_AUTH_MANAGEMENT.matches(error):
+            error.hint = "the range is empty: give a key, and a range end that sorts after it"
+        raise
     show_lines(response, f"Role {name} updated")
 
 

@@ -9,6 +9,7 @@ from typing import Any, Final
 
 import click
 
+from kvstore.cli.common.consequences import warn_about
 from kvstore.cli.common.escaping import escape_bytes, escape_text, escape_truncated, write_lines
 from kvstore.cli.common.global_options import ClientCommand, client_command, current_options
 from kvstore.cli.common.message import message_option
@@ -18,6 +19,7 @@ from kvstore.cli.common.param_types import encoded, reveal_option
 from kvstore.cli.keys.compare_and_swap import save
 from kvstore.cli.keys.diff import difference
 from kvstore.client import Client, Item, KeyVersion, Store
+from kvstore.clientutil.consequences import KeyChanges
 from kvstore.clientutil.retry import print_status
 from kvstore.types import MASK
 
@@ -156,6 +158,7 @@ def _restore(store: Store, key: bytes, revision: int) -> None:
     if now is not None and now.value == old.value:
         write_lines(f"{name} already has that value: nothing was written")
         return
+    warn_about(store.transport, KeyChanges.of([(key, old.value)]))
     written, _ = save(store, key, old.value, now)
     if not written:
         raise click.ClickException(f"{name} changed concurrently: nothing was written")

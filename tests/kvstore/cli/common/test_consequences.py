@@ -88,6 +88,13 @@ def test_transaction_warns_only_about_the_branch_that_runs(warned, db, monkeypat
         assert warned("txn") == expected
 
 
+def test_restoring_an_open_version_of_a_route_warns(warned, db):
+    opened, protected = db.put(ROUTE, OPEN), db.put(ROUTE, PROTECTED)
+    assert f"changing {BY_NAME}" in warned(f"history {ROUTE} --restore {opened}")
+    assert db.get(ROUTE).text == OPEN
+    assert warned(f"history {ROUTE} --restore {protected}") == []
+
+
 def test_removing_allow_from_a_route_warns(warned, db, run, tmp_path):
     expected = [
         f"changing {BY_NAME}",
@@ -315,6 +322,22 @@ def test_rejected_access_change_gives_only_its_error(run, log_in, user, command)
     log_in(user)
     code, _, err = run(*command.split())
     assert (code, err.startswith("error: ")) == (1, True)
+
+
+@pytest.mark.parametrize(
+    "command", ["user delete root", "role delete root", "user revoke-role root root"]
+)
+def test_removing_root_explains_why_it_fails(run, log_in, command):
+    log_in("root")
+    for options in ([], ["--dry-run"]):
+        code, _, err = run(*command.split(), *options)
+        assert (code, "hint: the user root must exist" in err) == (1, True)
+
+
+def test_permission_for_an_empty_range_explains_why_it_fails(run, log_in):
+    log_in("root")
+    code, _, err = run("role", "grant-permission", "app", "read", "b", "a")
+    assert (code, "hint: the range is empty" in err) == (1, True)
 
 
 def test_checks_reveal_nothing_that_the_user_cannot_read(warned, log_in):
