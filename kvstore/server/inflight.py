@@ -2,10 +2,12 @@
 
 import asyncio
 import logging
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
+from contextvars import copy_context
 from typing import Any, Final, TypeVar
 
-from kvstore.api.await_reply import response_to
+from kvstore.api.await_reply import Waiter, response_to
+from kvstore.api.eager import EagerRun
 from kvstore.api.json.unary import UnaryCall
 from kvstore.api.response import HttpResponse
 from kvstore.errors import ErrorKind, KvError
@@ -35,13 +37,13 @@ class InflightRequests:
     def __init__(self, counters: Counters) -> None:
         self.is_stopping = False
         self._counters = counters
-        self._tasks: set[asyncio.Task[Any]] = set()
+        self._cancels: set[Callable[[], object]] = set()
 
     def stop(self) -> None:
         """End all requests with STOPPED, and reject new ones."""
         self.is_stopping = True
-        for task in self._tasks:
-            task.cancel()
+        for cancel in list(self._cancels):
+            cancel()
 
     async def call(self, call: UnaryCall, body: bytes, caller: CallContext) -> HttpResponse:
         """Run a unary JSON call. Only blocking calls are ended at shutdown.
@@ -65,6 +67,33 @@ class InflightRequests:
         finally:
             self._counters.streams_open -= 1
 
+    async def poll(self, work: Coroutine[Any, Any, None], seconds: float | None) -> None:
+        """Like ``stream``, but without a task, because thousands of long polls may end at once."""
+        if self.is_stopping:
+            work.close()
+            raise ErrorKind.STOPPED.error()
+        ended = Waiter()
+        run = EagerRun(copy_context(), ended, ended)
+        cancel = run.cancel
+        timer = None if seconds is None else asyncio.get_running_loop().call_later(seconds, cancel)
+        self._cancels.add(cancel)
+        self._counters.streams_open += 1
+        try:
+            run.start(work)
+            error = await ended.wait(cancel)
+        finally:
+            self._counters.streams_open -= 1
+            self._cancels.discard(cancel)
+            if timer is not None:
+                timer.cancel()
+        if isinstance(error, asyncio.CancelledError):
+            raise self._cancel_reason()
+        if error is not None:
+            raise error
+
+    def _cancel_reason(self) -> KvError:
+        return (ErrorKind.STOPPED if self.is_stopping else ErrorKind.DEADLINE_EXCEEDED).error()
+
     async def run(self, work: Coroutine[Any, Any, T], seconds: float | None) -> T:
         """Run a coroutine until it finishes, it times out or the server shuts down.
 
@@ -80,7 +109,7 @@ class InflightRequests:
             work.close()
             raise ErrorKind.STOPPED.error()
         task = asyncio.ensure_future(self.guarded(work))
-        self._tasks.add(task)
+        self._cancels.add(task.cancel)
         try:
             done, _ = await asyncio.wait([task], timeout=seconds)
             if not done:
@@ -89,7 +118,7 @@ class InflightRequests:
                 raise ErrorKind.STOPPED.error()
             return task.result()
         finally:
-            self._tasks.discard(task)
+            self._cancels.discard(task.cancel)
             if not task.done():
                 task.cancel()
                 await asyncio.wait([task])

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from multidict import MultiMapping
 
 from kvstore.api.limits import ApiLimits
-from kvstore.api.response import HttpResponse
+from kvstore.api.response import V3_HEAD, HttpResponse
 from kvstore.errors import ErrorKind, KvError
 from kvstore.http.bodies import CHUNKED, NO_BODY
 from kvstore.http.errors import HttpError
@@ -106,13 +106,16 @@ class Shared:
         self.new_relay: Callable[[Callable[[bool], None]], AiohttpConnection]
         """Creates an aiohttp connection. The server sets it."""
         self._date = b""
-        self._date_expires_at = 0.0
+        self.date_expires_at = 0.0
+        self.v3_head = b""
+        """The head of a successful v3 response, until the date expires."""
 
     def head(self, status: int, lines: bytes, now: float) -> bytes:
         """Return the status line and headers of a response, except for its framing."""
-        if now >= self._date_expires_at:
-            self._date_expires_at = now + 1.0
+        if now >= self.date_expires_at:
+            self.date_expires_at = now + 1.0
             self._date = f"Date: {formatdate(usegmt=True)}\r\n".encode()
+            self.v3_head = status_line(200) + V3_HEAD + self._date
         return status_line(status) + lines + self._date
 
 

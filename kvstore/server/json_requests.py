@@ -7,7 +7,7 @@ from kvstore.api.await_reply import response_to
 from kvstore.api.eager import EagerRun
 from kvstore.api.json.decode import decode
 from kvstore.api.json.keep_alive import NotSingleError
-from kvstore.api.response import HttpResponse, Leave, Outcome, Reply, error_response
+from kvstore.api.response import V3_HEAD, HttpResponse, Leave, Outcome, Reply, error_response
 from kvstore.api.rpc_stats import CallCounts
 from kvstore.errors import KvError
 from kvstore.rpc.context import CallContext
@@ -78,7 +78,20 @@ class JsonRequest(InflightRequest):
         self._outcome = outcome
         call.counts.end(response.code, now - self._began, self)
         self._outcome = None
-        self.respond(response, now, outcome)
+        if (
+            response.head is V3_HEAD
+            and response.body
+            and not response.code
+            and self._plan.is_simple
+        ):
+            # The common case. ``respond`` does the same in more steps.
+            shared.counters.responses[200] += 1
+            head = (
+                shared.v3_head if now < shared.date_expires_at else shared.head(200, V3_HEAD, now)
+            )
+            self._connection.respond(head, response.body)
+        else:
+            self.respond(response, now, outcome)
 
     def fail(self, error: KvError) -> None:
         """Count a call that fails before it starts, and respond."""

@@ -113,7 +113,7 @@ class ClientServer:
         self._aiohttp = AiohttpServer(Application(shared, calls, new_budget, console).web)
         shared.new_relay = self._aiohttp.connect
         rest = RestRouter(
-            service, shared.running.stream, idle_timeout, new_budget, limits.watch_bytes_max
+            service, shared.running.poll, idle_timeout, new_budget, limits.watch_bytes_max
         )
         self._routes = Routes(shared, calls, rest, metrics)
         slow_requests.user_of = service.user_of

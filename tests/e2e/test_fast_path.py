@@ -155,19 +155,40 @@ async def test_connection_returns_to_the_fast_path_after_aiohttp(relayed, is_pip
         assert (rig.counters.requests, rig.counters.relayed) == (6, 2)
 
 
-async def test_rest_request_in_flight_has_no_task_and_responds_from_the_reply():
+@pytest.mark.parametrize("headers", [(), ("Grpc-Timeout: 5S",)], ids=["plain", "with a timeout"])
+async def test_rest_request_in_flight_has_no_task_and_responds_from_the_reply(headers):
     async with serving() as rig:
         connection = await rig.connect()
         connection.send(PUT)
         await connection.read_response()
         tasks = asyncio.all_tasks()
         rig.service.held = []
-        connection.send(request("PUT", "/v1/kv/a", b"c"))
+        connection.send(request("PUT", "/v1/kv/a", b"c", *headers))
         await until(lambda: rig.service.held)
         assert asyncio.all_tasks() <= tasks
         rig.service.held.pop()()
         assert rig.counters.responses[200] == 2
         assert (await connection.read_response()).status == 200
+
+
+@pytest.mark.parametrize("end", ["disconnect", "shutdown"])
+async def test_long_poll_has_no_task_and_releases_its_watch(end):
+    async with serving() as rig:
+        connection = await rig.connect()
+        connection.send(PUT)
+        await connection.read_response()
+        tasks = asyncio.all_tasks()
+        connection.send(request("GET", "/v1/kv/a?wait=600s"))
+        await until(lambda: rig.service.watches)
+        assert asyncio.all_tasks() <= tasks
+        assert rig.counters.streams_open == 1
+        if end == "disconnect":
+            connection.close()
+        else:
+            await rig.server.stop(2.0)
+            assert (await connection.read_response()).status == 503
+        await until(lambda: rig.service.watches[0].closed and not rig.counters.streams_open)
+        assert rig.counters.internal_errors == 0
 
 
 async def test_requests_with_the_same_head_keep_their_own_tokens_and_keys():

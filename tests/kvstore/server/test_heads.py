@@ -11,6 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 import kvstore
+from kvstore.api.rest.router import GROUPS
 from kvstore.http.errors import HttpError
 from kvstore.http.head_parser import HEADERS_MAX, Request, read_request
 from kvstore.server import heads
@@ -117,7 +118,8 @@ def test_every_header_that_a_handler_names_is_kept():
     files += [*root.glob("api/*.py"), *root.glob("api/rest/*.py")]
     named = re.compile(r'(?:\bistr|\.header|\bheaders\.get(?:all)?)\("([^"]+)"')
     names = {name for file in files for name in named.findall(file.read_text(encoding="utf-8"))}
-    assert "Authorization" in names
+    names |= {name for group in GROUPS for route in group.routes() for name in route.headers}
+    assert {"Authorization", "Last-Event-ID"} <= names
     assert {name for name in names if not IS_READ(name + ":")} == set()
 
 
