@@ -142,7 +142,7 @@ class ServerConfig(TlsConfig, frozen=True, kw_only=True):
         int, Setting("Maximum number of concurrent client connections.", minimum=1)
     ] = 20_000
     max_watch_streams: Annotated[int, Setting("Maximum concurrent watch streams.", minimum=1)] = (
-        10_000
+        11_000
     )
     max_watchers_per_stream: Annotated[int, Setting("Maximum watchers per stream.", minimum=1)] = (
         100_000

@@ -21,7 +21,7 @@ class WatchLimits(msgspec.Struct, frozen=True, kw_only=True):
         blocks_max: Log blocks cached for lagging watchers.
     """
 
-    streams_max: int = 10_000
+    streams_max: int = 11_000
     watchers_max: int = 1_000_000
     watchers_per_stream_max: int = 100_000
     control_responses_max: int = 100_000

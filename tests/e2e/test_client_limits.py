@@ -221,7 +221,7 @@ async def test_thousands_of_streams_leave_room_for_calls(member: Member) -> None
             call.cancel()
         await put(encode(t.PutRequest(b"many", b"2")), timeout=SECONDS)
         assert (await watches[0].read()).events[0].kv.value == b"2"
-    assert "--max-watch-streams allows 10000" in member.output()
+    assert f"--max-watch-streams allows {streams_max}" in member.output()
 
 
 async def test_burst_of_writes_waits_instead_of_failing(member: Member) -> None:

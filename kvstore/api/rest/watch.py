@@ -8,6 +8,7 @@ import asyncio
 from collections import deque
 from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Iterator
 from contextlib import AbstractAsyncContextManager
+from functools import partial
 from typing import Any, Final, NamedTuple, TypeAlias
 
 import msgspec
@@ -19,6 +20,7 @@ from kvstore.api.rest.errors import CORS, KIND_OF, NO_SNIFF, error_fields, statu
 from kvstore.api.rest.fields import INT64_MAX
 from kvstore.api.rest.request import DECIMAL, Range, RestRequest, bad_request
 from kvstore.api.rest.serialize import as_of, deletion, record, revision_of, slices
+from kvstore.api.wakeups import Wakeups
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.rpc.context import CallContext
 from kvstore.rpc.service import Service
@@ -82,6 +84,7 @@ class RestWatches:
         self._new_budget = new_budget
         self._bytes_max = bytes_max
         self._shared = SharedEvents(_encode)
+        self._wakeups = Wakeups()
 
     def stream(
         self,
@@ -156,7 +159,9 @@ class RestWatches:
     async def _open(self, watched: Range, after: int | None, caller: CallContext) -> "ChangeReader":
         # Nothing can change without a leader, so fail and let the client try another member.
         stream_caller = msgspec.structs.replace(caller, timeout_seconds=None, has_leader=True)
-        changes = ChangeReader(self._service, stream_caller, self._new_budget(), self._bytes_max)
+        changes = ChangeReader(
+            self._service, stream_caller, self._new_budget(), self._bytes_max, self._wakeups
+        )
         try:
             await self._begin(changes, watched, after, stream_caller)
         except BaseException:
@@ -219,13 +224,18 @@ class ChangeReader:
     __slots__ = ("_budget", "_bytes_max", "_feed", "_ready", "_taken", "revision")
 
     def __init__(
-        self, service: Service, caller: CallContext, budget: Budget, bytes_max: int
+        self,
+        service: Service,
+        caller: CallContext,
+        budget: Budget,
+        bytes_max: int,
+        wakeups: Wakeups,
     ) -> None:
         self._budget = budget
         self._bytes_max = bytes_max
         self._ready = asyncio.Event()
         self._taken: deque[WatchResponse] = deque()
-        self._feed = service.open_watch(caller, self._ready.set)
+        self._feed = service.open_watch(caller, partial(wakeups.set, self._ready))
         self.revision = 0
         """The member's revision when the watch started."""
 
