@@ -1,12 +1,13 @@
 """HTTP responses and errors, independent of any server implementation."""
 
 from collections.abc import Callable, Iterator
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple, Protocol, TypeAlias
 
 import msgspec
 
 from kvstore.api.error_map import error_body, header_text, http_status
 from kvstore.errors import Code, KvError
+from kvstore.rpc.context import CallContext
 
 CORS: Final = (
     b"Access-Control-Allow-Origin: *\r\n"
@@ -58,6 +59,16 @@ class PendingCall(NamedTuple):
 
     begin: Callable[[Reply], Leave | None]
     finish: Callable[[Outcome], HttpResponse]
+
+
+class PreparedCall(Protocol):
+    """A call that is validated once, and then serves every request with the same head."""
+
+    def begin(self, body: bytes, caller: CallContext, reply: Reply) -> None:
+        """Start a call that completes promptly. It replies once, possibly before this returns."""
+
+    def finish(self, outcome: Outcome) -> HttpResponse:
+        """Build the response. Errors do not reach this."""
 
 
 class HttpStatusError(KvError):

@@ -9,7 +9,7 @@ from urllib.parse import unquote_to_bytes
 from kvstore.api.await_reply import LOGGED_IN
 from kvstore.api.caller_headers import check_deadline
 from kvstore.api.eager import EagerRun
-from kvstore.api.response import HttpResponse
+from kvstore.api.response import HttpResponse, Outcome, PreparedCall
 from kvstore.api.rest import txn
 from kvstore.api.rest.request import PATH as KEYS_PATH
 from kvstore.api.rest.request import RestRequest
@@ -20,7 +20,7 @@ from kvstore.http.bodies import CHUNKED
 from kvstore.http.server_connection import ServerConnection
 from kvstore.mvcc.keyrange import prefix_end
 from kvstore.rpc.fairness.costs import response_size
-from kvstore.server.inflight_request import InflightRequest, is_open
+from kvstore.server.inflight_request import InflightRequest, Sender, is_open
 from kvstore.types import RangeRequest
 
 _WAITS: Final = re.compile(r"(?:^|&)(?:wait|watch)(?:=|&|$)")
@@ -37,30 +37,98 @@ class RestEndpoint(NamedTuple):
     path: str
     query: str
     reads_keys: bool
+    prepared: PreparedCall | None
 
 
-def rest_endpoint(router: RestRouter, method: str, path: str, query: str) -> RestEndpoint:
-    """Route a request.
+def route_rest(
+    router: RestRouter, path: str, query: str, sender: Sender
+) -> tuple[type["InflightRest"], RestEndpoint]:
+    """Route a request, and return the class that serves it.
 
     Raises:
         KvError: The path is unknown, or does not support the method.
     """
+    method, prepared = sender.method, None
+    route = router.route(method, path)
+    if not sender.is_unusual:
+        request = RestRequest(method, route.rest, query, sender.headers, b"")
+        prepared = router.prepare(route, request, sender.caller)
     reads_keys = method == "GET" and path.startswith(KEYS_PATH)
-    return RestEndpoint(router, router.route(method, path), path, query, reads_keys)
+    endpoint = RestEndpoint(router, route, path, query, reads_keys, prepared)
+    return HandledRest if prepared is None else PreparedRest, endpoint
 
 
 class InflightRest(InflightRequest):
-    """A request under ``/v1/``."""
+    """A request under ``/v1/``, with its entry in the slow request log."""
 
-    __slots__ = ("_context", "_has_begun", "_request", "_run")
+    __slots__ = ("_data", "_outcome")
+    _data: bytes
+    _outcome: object
+
+    def _log_slow(self, code: Code, now: float) -> None:
+        endpoint: RestEndpoint = self._plan.endpoint
+        if not _WAITS.search(endpoint.query):
+            name = f"{self._plan.sender.method} {endpoint.path.removesuffix(endpoint.route.rest)}"
+            keys = partial(_keys, endpoint, self._data)
+            self._shared.slow_requests.log_rest(name, code, now - self._began, self, keys)
+
+    @property
+    def response_bytes(self) -> int:
+        """The size of the keys and values in the last reply."""
+        return response_size(self._outcome)[1]
+
+    def _on_error(self, error: BaseException) -> None:
+        reported, now = self._expected(error), self._shared.now()
+        if now - self._began > self._shared.slow_requests.limit_seconds:
+            self._outcome = None
+            self._log_slow(reported.code, now)
+        self.fail(reported)
+
+
+class PreparedRest(InflightRest):
+    """A request for a ``PreparedCall``. The object itself is the reply callback."""
+
+    __slots__ = ()
+
+    def start(self, body: bytes) -> None:
+        """Call the service."""
+        endpoint = self._plan.endpoint
+        self._shared.counters.rest_reads += endpoint.reads_keys
+        self._data = body
+        try:
+            endpoint.prepared.begin(body, self.caller, self)
+        except Exception as error:  # noqa: BLE001 - it is logged
+            self._on_error(error)
+
+    def __call__(self, outcome: Outcome) -> None:
+        """Send the response for the service's outcome."""
+        if isinstance(outcome, KvError):
+            self._on_error(outcome)
+            return
+        try:
+            response = self._plan.endpoint.prepared.finish(outcome)
+        except Exception as error:  # noqa: BLE001 - it is logged
+            self._on_error(error)
+            return
+        shared = self._shared
+        now = shared.now()
+        if now - self._began > shared.slow_requests.limit_seconds:
+            self._outcome = outcome
+            self._log_slow(Code.OK, now)
+        self.respond(response, now, outcome)
+
+
+class HandledRest(InflightRest):
+    """A request for a route's coroutine."""
+
+    __slots__ = ("_context", "_has_begun", "_run")
 
     def start(self, body: bytes) -> None:
         """Run the handler."""
         shared, sender, caller = self._shared, self._plan.sender, self.caller
-        router, route, _, query, reads_keys = self._plan.endpoint
-        if body and sender.method not in _WITH_BODY:
-            body = b""
-        self._request = RestRequest(sender.method, route.rest, query, sender.headers, body)
+        router, route, _, query, reads_keys, _ = self._plan.endpoint
+        self._data = body if sender.method in _WITH_BODY else b""
+        request = RestRequest(sender.method, route.rest, query, sender.headers, self._data)
         shared.counters.rest_reads += reads_keys
         if caller.timeout_seconds is not None:
             try:
@@ -71,12 +139,14 @@ class InflightRest(InflightRequest):
         self._context = shared.new_context()
         self._run = run = EagerRun(self._context, self._on_response, self._on_error)
         self._cancel = run.cancel
-        run.start(router.respond(route, self._request, caller))
+        run.start(router.respond(route, request, caller))
 
     def _on_response(self, response: HttpResponse | Streaming) -> None:
         now = self._shared.now()
         if now - self._began > self._shared.slow_requests.limit_seconds:
-            self._log_slow(Code.OK)
+            self._outcome = self._run.outcome
+            self._log_slow(Code.OK, now)
+            self._outcome = None
         if isinstance(response, HttpResponse):
             if response.slices is not None:
                 self._adopt_login()
@@ -87,33 +157,14 @@ class InflightRest(InflightRequest):
             self._cancel = run.cancel
             run.start(self._stream(response))
 
-    def _on_error(self, error: BaseException) -> None:
-        reported = self._expected(error)
-        if self._shared.now() - self._began > self._shared.slow_requests.limit_seconds:
-            self._log_slow(reported.code)
-        self.fail(reported)
+    def _log_slow(self, code: Code, now: float) -> None:
+        self._adopt_login()
+        super()._log_slow(code, now)
 
     def _adopt_login(self) -> None:
         """Replace Basic credentials with their token, which names the user."""
-        logged_in = self._context.copy().run(LOGGED_IN.get)
-        self.caller = logged_in or self.caller
-
-    # --- The slow request log ---------------------------------------------------------------------
-
-    def _log_slow(self, code: Code) -> None:
-        endpoint: RestEndpoint = self._plan.endpoint
-        if _WAITS.search(endpoint.query):
-            return
-        self._adopt_login()
-        name = f"{self._request.method} {endpoint.path.removesuffix(endpoint.route.rest)}"
-        keys = partial(_keys, endpoint.path, self._request)
-        seconds = self._shared.now() - self._began
-        self._shared.slow_requests.log_rest(name, code, seconds, self, keys)
-
-    @property
-    def response_bytes(self) -> int:
-        """The size of the keys and values in the last reply."""
-        return response_size(self._run.outcome)[1]
+        if LOGGED_IN in self._context:
+            self.caller = self._context[LOGGED_IN] or self.caller
 
     # --- Streams ----------------------------------------------------------------------------------
 
@@ -163,11 +214,11 @@ class InflightRest(InflightRequest):
             self.fail(reported)
 
 
-def _keys(path: str, request: RestRequest) -> object:
+def _keys(endpoint: RestEndpoint, body: bytes) -> object:
     """Return a request with the keys that a REST request names, or None."""
-    if path == TXN:
-        return txn.parse(request.body)
-    if not path.startswith(KEYS_PATH):
+    if endpoint.path == TXN:
+        return txn.parse(body)
+    if not endpoint.path.startswith(KEYS_PATH):
         return None
-    key = unquote_to_bytes(path[len(KEYS_PATH) :].encode(errors="surrogateescape"))
-    return RangeRequest(key, prefix_end(key) if _LISTS.search(request.query) else b"")
+    key = unquote_to_bytes(endpoint.path[len(KEYS_PATH) :].encode(errors="surrogateescape"))
+    return RangeRequest(key, prefix_end(key) if _LISTS.search(endpoint.query) else b"")

@@ -21,7 +21,7 @@ from kvstore.server.console import PARSE_PATH, UI
 from kvstore.server.inflight_request import InflightRequest, Plan, Sender, Shared
 from kvstore.server.json_requests import BlockingRequest, JsonRequest
 from kvstore.server.operational import OperationalEndpoints, OperationalRequest, OperationalRoute
-from kvstore.server.rest_requests import InflightRest, rest_endpoint
+from kvstore.server.rest_requests import route_rest
 from kvstore.server.websocket import wants_websocket
 from kvstore.types.calls import CALLS, PREFIXES
 
@@ -107,7 +107,7 @@ class Routes:
             if sender.method == "OPTIONS":
                 route: _Route = FixedRequest, _preflight(decoded, sender)
             elif decoded.startswith(REST_ROOT):
-                route = InflightRest, rest_endpoint(self._rest, sender.method, path, query)
+                route = route_rest(self._rest, path, query, sender)
             elif decoded.startswith(_V3_ROOTS):
                 route = self._v3(request, decoded, sender)
             elif decoded == UI or decoded.startswith(UI + "/"):

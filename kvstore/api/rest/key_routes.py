@@ -5,10 +5,11 @@ from typing import Annotated, Any, Final
 
 from kvstore.api.await_reply import await_response
 from kvstore.api.caller_headers import check_deadline
-from kvstore.api.response import HttpResponse, PendingCall
+from kvstore.api.response import HttpResponse, PendingCall, PreparedCall
 from kvstore.api.rest import keys
 from kvstore.api.rest.body_cache import BodyCache, measure_records
 from kvstore.api.rest.keys import KeyQuery
+from kvstore.api.rest.preconditions import conditions_of
 from kvstore.api.rest.prefixes import LINES, Deleted, delete_below, lines
 from kvstore.api.rest.query import Flag, LeaseId, Query, Seconds
 from kvstore.api.rest.request import (
@@ -62,6 +63,17 @@ def _streams(request: RestRequest, query: KeyQuery) -> bool:
     return "search" in query.given or (query.prefix and LINES in request.accepted()) or query.watch
 
 
+def _prepare_get(service: Service, request: RestRequest, query: KeyQuery) -> PreparedCall | None:
+    is_plain = query.given.keys() <= {"serializable", "raw"}
+    return keys.ValueRead(service, request, query) if is_plain else None
+
+
+def _prepare_put(service: Service, request: RestRequest, query: _PutQuery) -> PreparedCall | None:
+    if query.ttl or conditions_of(request) != (None, None):
+        return None
+    return keys.ValueWrite(service, request, query.lease)
+
+
 def _watched(request: RestRequest, query: KeyQuery) -> Range:
     return below(decode_key(request.path)) if query.prefix else Range(required_key(request.path))
 
@@ -89,6 +101,7 @@ class RestKeys(Handlers):
         Returns(None, _RECORD, 304, "The ETag matches, or nothing changed before the timeout."),
         headers=(*CONDITIONS, "Last-Event-ID"),
         streams=_streams,
+        prepare=_prepare_get,
     )
     async def get_key(self, request: RestRequest, query: KeyQuery, caller: CallContext) -> Response:
         """Read a key, list or search the keys under a prefix, or watch for changes."""
@@ -134,6 +147,7 @@ class RestKeys(Handlers):
         Returns(None, TAGGED, 201, "The key was created."),
         body={"application/octet-stream": str},
         headers=WRITE_HEADERS,
+        prepare=_prepare_put,
     )
     async def put_key(
         self, request: RestRequest, query: _PutQuery, caller: CallContext

@@ -60,6 +60,7 @@ from kvstore.types import (
     HistoryResponse,
     KeyValue,
     PutRequest,
+    PutResponse,
     RangeRequest,
     RangeResponse,
     RequestOp,
@@ -154,14 +155,30 @@ def get(
     for name in ("from", "limit", "keys_only") if query.given else ():
         if name in query.given:
             raise bad_request(f"parameter {name!r} requires 'prefix'")
-    key = required_key(request.path)
-    if_match, if_none_match = conditions_of(request)
-    revision, serializable = _read_revision(query), query.serializable
-    finish = partial(_value_response, revision, if_match, if_none_match, request.accepted())
-    if revision:
-        read = RangeRequest(key, revision=revision, serializable=serializable)
-        return PendingCall(partial(service.range, read, caller), finish)
-    return PendingCall(partial(service.get, key, caller, is_serializable=serializable), finish)
+    value = ValueRead(service, request, query)
+    return PendingCall(partial(value.begin, b"", caller), value.finish)
+
+
+class ValueRead:
+    """The ``PreparedCall`` that reads one key's value."""
+
+    __slots__ = ("_key", "_revision", "_serializable", "_service", "finish")
+
+    def __init__(self, service: Service, request: RestRequest, query: KeyQuery) -> None:
+        self._service = service
+        self._key = required_key(request.path)
+        conditions = conditions_of(request)
+        self._revision, self._serializable = _read_revision(query), query.serializable
+        accepted = [media for media in request.accepted() if media in _VALUE_TYPES]
+        self.finish = partial(_value_response, self._revision, *conditions, accepted)
+
+    def begin(self, body: bytes, caller: CallContext, reply: Reply) -> None:  # noqa: ARG002
+        """Read the key."""
+        if self._revision:
+            read = RangeRequest(self._key, revision=self._revision, serializable=self._serializable)
+            self._service.range(read, caller, reply)
+        else:
+            self._service.get(self._key, caller, reply, is_serializable=self._serializable)
 
 
 def history(
@@ -180,30 +197,44 @@ def history(
 
 def put(service: Service, request: RestRequest, lease: int, caller: CallContext) -> PendingCall:
     """Validate and prepare a put that attaches the key to a lease (0 for none)."""
-    key = required_key(request.path)
-    check_body(request)
-    # The previous record distinguishes 201 from 200. It is not sent to the client.
-    write = PutRequest(key, request.body, lease, prev_kv=True)
-    condition = _condition(request, key, RequestOp(request_put=write))
+    plain = ValueWrite(service, request, lease)
+    write = PutRequest(plain.key, request.body, lease, prev_kv=True)
+    condition = _condition(request, plain.key, RequestOp(request_put=write))
     if condition is not None:
         return PendingCall(partial(service.txn, condition, caller), _conditional_response)
-    begin = partial(_put_unconditionally, service, write, caller)
-    return PendingCall(begin, partial(_put_done, write))
+    return PendingCall(partial(plain.begin, request.body, caller), plain.finish)
 
 
-def _put_unconditionally(
-    service: Service, put: PutRequest, caller: CallContext, reply: Reply
-) -> None:
-    """Put a key, retrying without ``prev_kv`` if the caller may write it but not read it."""
+class ValueWrite:
+    """The ``PreparedCall`` that writes one key unconditionally."""
 
-    def done(outcome: Outcome) -> None:
-        if put.prev_kv and isinstance(outcome, KvError) and outcome == _DENIED:
-            put.prev_kv = False
-            service.put(put, caller, reply)
-        else:
+    __slots__ = ("_lease", "_service", "key")
+
+    def __init__(self, service: Service, request: RestRequest, lease: int) -> None:
+        self._service = service
+        self._lease = lease
+        self.key = required_key(request.path)
+        check_body(request)
+
+    def begin(self, body: bytes, caller: CallContext, reply: Reply) -> None:
+        """Put the key. Its previous record distinguishes 201 from 200, and is not sent."""
+        write = PutRequest(self.key, body, self._lease, prev_kv=True)
+        self._service.put(write, caller, partial(self._written, body, caller, reply))
+
+    def _written(self, body: bytes, caller: CallContext, reply: Reply, outcome: Outcome) -> None:
+        if not isinstance(outcome, KvError) or outcome != _DENIED:
             reply(outcome)
+            return
 
-    service.put(put, caller, done)
+        def as_replaced(second: Outcome) -> None:
+            reply(second if isinstance(second, KvError) else PutResponse(second.header, KeyValue()))
+
+        # A caller that may write but not read does not learn whether the key existed.
+        self._service.put(PutRequest(self.key, body, self._lease), caller, as_replaced)
+
+    def finish(self, outcome: Outcome) -> HttpResponse:
+        """Build the response."""
+        return stored(revision_of(outcome), is_new=outcome.prev_kv is None)
 
 
 def delete(service: Service, request: RestRequest, caller: CallContext) -> PendingCall:
@@ -300,8 +331,8 @@ def _value_response(
     item = response.kvs[0]
     if if_none_match is not None and if_none_match.has_weak(mod_revision):
         return HttpResponse(b"", None, 304, CORS + _record_head(revision, item))
-    head = _value_head(accepted, item.value) + _record_head(revision, item)
-    return HttpResponse(item.value, None, 200, head)
+    head = _value_head(accepted, item.value) if accepted else VALUE_HEAD
+    return HttpResponse(item.value, None, 200, head + _record_head(revision, item))
 
 
 def _value_head(accepted: list[str], value: bytes) -> bytes:
@@ -350,11 +381,6 @@ def _versions(query: HistoryRequest, outcome: Outcome) -> HttpResponse:
         revision=revision, **text_field("key", query.key), more=response.more, versions=[]
     )
     return json_as_of(revision, sliced(body, map(key_version, response.versions)))
-
-
-def _put_done(put: PutRequest, outcome: Outcome) -> HttpResponse:
-    # If the caller may not learn whether the key existed, respond with 200 in both cases.
-    return stored(revision_of(outcome), is_new=put.prev_kv and outcome.prev_kv is None)
 
 
 def _deleted(outcome: Outcome) -> HttpResponse:

@@ -4,7 +4,7 @@ import inspect
 from collections.abc import Callable, Coroutine, Mapping
 from typing import Any, Final, NamedTuple, TypeAlias
 
-from kvstore.api.response import HttpResponse
+from kvstore.api.response import HttpResponse, PreparedCall
 from kvstore.api.rest.query import QueryParser, parser_of
 from kvstore.api.rest.request import RestRequest
 from kvstore.api.rest.watch import RestWatches, Streaming
@@ -22,6 +22,7 @@ TAGGED: Final = ("ETag", *REVISION)
 
 Response: TypeAlias = HttpResponse | Streaming
 Handler: TypeAlias = Callable[[Any, RestRequest, Any, CallContext], Coroutine[Any, Any, Response]]
+Prepare: TypeAlias = Callable[[Service, RestRequest, Any], PreparedCall | None]
 
 
 class Returns(NamedTuple):
@@ -54,6 +55,7 @@ class Route(NamedTuple):
     body: Mapping[str, object]
     headers: tuple[str, ...]
     streams: Callable[[RestRequest, Any], bool] | None
+    prepare: Prepare | None
 
 
 class Handlers:
@@ -75,6 +77,7 @@ def route(
     body: type | Mapping[str, object] | None = None,
     headers: tuple[str, ...] = (),
     streams: Callable[[RestRequest, Any], bool] | None = None,
+    prepare: Prepare | None = None,
 ) -> Callable[[Handler], Route]:
     """Declare a route that is served by a method ``(self, request, query, caller)``.
 
@@ -87,12 +90,16 @@ def route(
         body: The type of the JSON body, or the type for each media type.
         headers: The names of the request headers that the route reads.
         streams: Tells whether a request and its query get a ``Streaming`` response.
+        prepare: Returns the call that the method would make for a head, if that is all it would do.
+            The server then makes the call itself, which is faster. Only the most frequent requests
+            need this.
     """
     (rest,) = (operation,) if isinstance(operation, Rest) else operation.rest
     bodies = {JSON: body} if isinstance(body, type) else body or {}
 
     def declare(handler: Handler) -> Route:
         _, _, query, _ = inspect.signature(handler).parameters.values()
-        return Route(rest, handler, parser_of(query.annotation), returns, bodies, headers, streams)
+        parser = parser_of(query.annotation)
+        return Route(rest, handler, parser, returns, bodies, headers, streams, prepare)
 
     return declare

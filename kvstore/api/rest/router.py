@@ -4,7 +4,7 @@ from collections.abc import Callable, Coroutine, Iterable
 from typing import Any, Final, NamedTuple, TypeAlias
 
 from kvstore.api.await_reply import LOGGED_IN
-from kvstore.api.response import HttpStatusError
+from kvstore.api.response import HttpStatusError, PreparedCall
 from kvstore.api.rest.basic_auth import TokenCache, is_basic
 from kvstore.api.rest.cluster import RestCluster
 from kvstore.api.rest.credentials import RestCredentials
@@ -118,6 +118,7 @@ class RestRouter:
         new_budget: Callable[[], Budget],
         watch_bytes_max: int,
     ) -> None:
+        self._service = service
         self._logins = TokenCache(service)
         self._watches = RestWatches(service, run, idle_timeout, new_budget, watch_bytes_max)
         # Keyed by the path before the first variable, which is a prefix such as /v1/kv/.
@@ -148,6 +149,18 @@ class RestRouter:
         rest = path[len(start) :]
         index = min(rest.strip("/").count("/"), len(routes) - 1) if len(routes) > 1 else 0
         return RestRoute(*routes[index], rest)
+
+    def prepare(
+        self, route: RestRoute, request: RestRequest, caller: CallContext
+    ) -> PreparedCall | None:
+        """Return the call that serves a head with any body, or None if it needs ``respond``."""
+        prepare = route.declared.prepare
+        if prepare is None or is_basic(caller) or caller.timeout_seconds is not None:
+            return None
+        try:
+            return prepare(self._service, request, route.query(request))
+        except KvError:
+            return None
 
     async def respond(
         self, route: RestRoute, request: RestRequest, caller: CallContext
