@@ -4,8 +4,6 @@ Unary requests and REST streams are served with callbacks, without a task per re
 streams, WebSocket and the console are relayed to aiohttp, one request at a time.
 """
 
-from typing import Final
-
 from msgspec.structs import replace
 
 from kvstore.api.response import HttpResponse
@@ -20,9 +18,7 @@ from kvstore.server.ambient_credentials import reject_forged
 from kvstore.server.errors import closing_response
 from kvstore.server.heads import LONG_HEAD
 from kvstore.server.inflight_request import Plan, Shared
-from kvstore.server.routes import SINGLE_BYTES_MAX, FixedRequest
-
-BODY_BYTES_MAX: Final = SINGLE_BYTES_MAX
+from kvstore.server.routes import FixedRequest
 
 
 class FastPath:

@@ -25,7 +25,7 @@ from kvstore.server.rest_requests import route_rest
 from kvstore.server.websocket import wants_websocket
 from kvstore.types.calls import CALLS, PREFIXES
 
-SINGLE_BYTES_MAX: Final = 256 * 1024
+SINGLE_BYTES_MAX: Final = 1024
 """A longer keep-alive body has several requests."""
 _ESCAPED_SLASH: Final = re.compile("%2[Ff]")
 _V3_ROOTS: Final = tuple(f"{prefix}/" for prefix in PREFIXES)

@@ -18,7 +18,7 @@ from kvstore.node.backup.snapshot_export import EXPORTS_MAX
 from kvstore.rpc import lock_waiters, maintenance
 from kvstore.rpc.fairness.fair_queue import JOBS_MAX
 from kvstore.runtime.throttled_log import INTERVAL_SECONDS
-from kvstore.server import fast_path, inflight
+from kvstore.server import inflight, routes
 from kvstore.server.grpc import framing
 from kvstore.watch.limits import WatchLimits
 
@@ -82,7 +82,7 @@ DEFAULTS: dict[str, int | str] = {
     "Window updates": rate(h2.UPDATE_BURST, h2.UPDATES_PER_SECOND),
     "Interval between a gRPC client's pings": seconds(CONFIG.grpc_keepalive_min_time_ms / 1000),
     "Frames per header block": h2.CONTINUATIONS_MAX,
-    "Body of a JSON call on the fast path": size(fast_path.BODY_BYTES_MAX),
+    "Body of a lease keep-alive on the fast path": size(routes.SINGLE_BYTES_MAX),
     "Records per slice of a JSON response": encode.SLICE_RECORDS,
     "Events per slice of a watch response": streams.EVENTS_PER_SLICE,
     "Buffered JSON watch response": size(streams.BUFFERED_BYTES_MAX),
