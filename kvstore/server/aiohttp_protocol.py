@@ -25,7 +25,7 @@ class AiohttpConnection(web.RequestHandler):
 
     Args:
         server: The aiohttp server.
-        on_response_end: Is told whether the client's connection can serve another request.
+        on_response_end: Receives whether the client's connection can serve another request.
     """
 
     __slots__ = ("_body", "_body_error", "_on_response_end")

@@ -68,7 +68,7 @@ class InflightRequests:
             self._counters.streams_open -= 1
 
     async def poll(self, work: Coroutine[Any, Any, None], seconds: float | None) -> None:
-        """Like ``stream``, but without a task, because thousands of long polls may end at once."""
+        """Like ``stream``, but without a task, because thousands of long polls may end together."""
         if self.is_stopping:
             work.close()
             raise ErrorKind.STOPPED.error()

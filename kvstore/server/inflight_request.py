@@ -57,7 +57,7 @@ class Plan(msgspec.Struct, frozen=True, gc=False):
 
     Attributes:
         start: Creates the request in flight.
-        endpoint: What the request calls. Its type depends on ``start``.
+        endpoint: The handler or the response, depending on ``start``.
         request: The head's framing and header fields. Its target is not meaningful.
         path: The decoded path.
         target: The normalized path and query.
@@ -147,7 +147,7 @@ class InflightRequest:
         self._plan = plan
         self._began = shared.now()
         self._body: bytearray | None = None if plan.is_usual else bytearray()
-        """The body so far, unless a usual request receives all of it at once."""
+        """The body so far, unless a usual request receives all of it in one read."""
         self._cancel: Callable[[], object] | None = None
         """Stops the current work when the client leaves."""
         self._writable: asyncio.Future[None] | None = None

@@ -4,7 +4,6 @@ import asyncio
 import base64
 import json
 import logging
-from typing import Any
 
 import pytest
 
@@ -312,12 +311,15 @@ async def test_large_response_is_streamed_and_connection_is_reusable():
         assert (await connection.read_response()).json["count"] == 100
 
 
-@pytest.mark.parametrize("raw_request", [ALL, REST_ALL], ids=["v3", "REST"])
-async def test_truncated_response_does_not_look_complete(raw_request, caplog):
+@pytest.mark.parametrize(
+    ("raw_request", "unencodable"),
+    [(ALL, {"value": 5}), (REST_ALL, {"version": "x"})],
+    ids=["v3", "REST"],
+)
+async def test_truncated_response_does_not_look_complete(raw_request, unencodable, caplog):
     async with serving() as rig:
         fill(rig.service, 1000)
-        no_bytes: Any = 5
-        rig.service.items[b"000999"] = KeyValue(b"000999", 1, 1, 1, no_bytes)
+        rig.service.items[b"000999"] = KeyValue(b"000999", 1, 1, **unencodable)
         connection = await rig.connect()
         connection.send(raw_request)
         with pytest.raises(asyncio.IncompleteReadError):

@@ -39,7 +39,7 @@ def start(work):
     return run, ended
 
 
-async def test_replies_resume_each_coroutine_at_once_in_its_own_context():
+async def test_replies_resume_each_coroutine_directly_in_its_own_context():
     calls = Calls()
 
     async def work(name):
@@ -104,7 +104,7 @@ async def test_canceled_coroutine_can_wait_to_clean_up(wait, is_own):
             cleaned.append(True)
 
     run, ended = start(work())
-    calls.replies[0]("go on")
+    calls.replies[0]("continue")
     if not is_own:
         run.cancel()
     assert isinstance(await ended, asyncio.CancelledError)

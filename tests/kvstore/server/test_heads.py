@@ -84,13 +84,13 @@ def test_host_of_an_absolute_target_is_checked():
     assert (request.note.path, request.note.sender.is_unusual) == ("/v1/kv/a", True)
 
 
-PIECES = ["\r\n", "\r\nX", "\r\nX: ", "\r\nContent-Length: ", "\r\nTransfer-Encoding: chunked"]
-PIECES += ["\r\nConnection: close", "\r", "\n", " ", "\t", ":", "1", "a", "\0", "\x7f", "\xe9"]
+CHUNKS = ["\r\n", "\r\nX", "\r\nX: ", "\r\nContent-Length: ", "\r\nTransfer-Encoding: chunked"]
+CHUNKS += ["\r\nConnection: close", "\r", "\n", " ", "\t", ":", "1", "a", "\0", "\x7f", "\xe9"]
 
 
-@given(st.lists(st.sampled_from(PIECES), max_size=8))
-def test_removing_headers_never_changes_how_a_head_is_read(pieces):
-    raw = head(start="PUT /a HTTP/1.1\r\nHost: h\r\nY: " + "".join(pieces))
+@given(st.lists(st.sampled_from(CHUNKS), max_size=8))
+def test_removing_headers_never_changes_how_a_head_is_read(chunks):
+    raw = head(start="PUT /a HTTP/1.1\r\nHost: h\r\nY: " + "".join(chunks))
     raw = raw[: raw.index(b"\r\n\r\n") + 4]
 
     def outcome(read):
