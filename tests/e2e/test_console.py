@@ -28,7 +28,7 @@ PUT = '{"key":"YS9i","value":"MQ=="}'
 """Writes a/b."""
 GET = '{"key":"YS9i"}'
 PATHS = ("/v3/kv/put", "/v3/kv/put?")
-"""The query string bypasses the fast path."""
+"""An empty query string must not change the result."""
 
 
 @pytest.fixture

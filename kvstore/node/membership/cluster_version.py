@@ -29,7 +29,8 @@ log = logging.getLogger("kvstore.server")
 POLL_SECONDS: Final = 0.005
 """How often a new leader checks whether it has applied the entries from earlier terms."""
 QUERY_SECONDS: Final = 2.0
-"""How long a member may take to report the format that it supports."""
+"""How long a member may take to reconnect, and then to report the format that it supports."""
+LINK_POLL_SECONDS: Final = 0.05
 RETRY_SECONDS: Final = 0.5
 """The pause between attempts to raise the format for a waiting command."""
 
@@ -121,12 +122,24 @@ class VersionNegotiator:
             propose(machine.state_format)
         else:
             # A new cluster does not wait for the members that have not started yet.
-            self.survey(lambda support: propose(min(support.formats.values())))
+            self._ask_members(lambda support: propose(min(support.formats.values())))
 
     # --- the state format, on any member ----------------------------------------------------------
 
     def survey(self, reply: Callable[[Support], None]) -> None:
-        """Ask all members which format they support."""
+        """Ask all members which format they support. A restarted one gets time to reconnect."""
+        view = self._view
+        deadline = view.now() + QUERY_SECONDS
+
+        def ask_when_linked() -> None:
+            if view.now() >= deadline or all(map(view.is_linked, view.others)):
+                self._ask_members(reply)
+            else:
+                view.loop.call_later(LINK_POLL_SECONDS, ask_when_linked)
+
+        ask_when_linked()
+
+    def _ask_members(self, reply: Callable[[Support], None]) -> None:
         view = self._view
 
         def on_responses(responses: PeerResponses) -> None:

@@ -107,8 +107,8 @@ def test_finalizing_needs_every_member(caplog: pytest.LogCaptureFixture) -> None
         with pytest.raises(KvError, match="does not respond"):
             await asked.call("upgrade", FINALIZE)
         assert await written_at(cluster) == 0
-        await cluster.start()
-        await asyncio.sleep(5)
+        await last.start()
+        assert not asked.node.view.is_linked(last.member_id)
         assert (await asked.call("upgrade", FINALIZE)).state_format == FORMAT_WITHOUT_TIMES
         assert await written_at(cluster) > 0
         assert formats(cluster) == {FORMAT}
