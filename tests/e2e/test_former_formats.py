@@ -93,6 +93,8 @@ def test_old_directory_keeps_its_data_and_accepts_writes(
         assert db.user_get("reader").roles == ["r"]
         old = opened.times("counter")
         assert [time is not None for time in old] == [HAS_TIMES[former.name]] * 2
+        # The oldest format has no timestamps, and is kept until the upgrade is finalized.
+        db.upgrade(finalize=True)
         db.put(b"counter", b"4")
     assert opened.command.end(signal.SIGTERM) == 0, opened.command.output()
     opened.start()
