@@ -22,7 +22,7 @@ BANNED = re.compile(
 TEXT_SUFFIXES = {".py", ".pyi", ".md", ".toml", ".yml", ".yaml", ".lock", ".sh", ".txt", ".js"}
 TEXT_NAMES = {"Makefile", "Dockerfile", "run"}
 STATE_MACHINE = "The state machine imports only raft's types and codec"
-SKIPPED_DIRECTORIES = {"build", "dist", "site", "htmlcov", "data", "__pycache__"}
+SKIPPED_DIRECTORIES = {"build", "dist", "site", "htmlcov", "data", "__pycache__", "node_modules"}
 
 
 @cache
