@@ -21,6 +21,7 @@ from kvstore.types.password_header import *
 from kvstore.types.policy import *
 from kvstore.types.policy_change import *
 from kvstore.types.redaction import *
+from kvstore.types.reports import *
 from kvstore.types.rollout import *
 from kvstore.types.usage import *
 from kvstore.types.watch import *
