@@ -5,13 +5,17 @@ from __future__ import annotations
 import socket
 import threading
 from collections.abc import Sequence
-from contextlib import ExitStack
-from typing import Final
+from contextlib import ExitStack, suppress
+from typing import Any, Final
 
 from kvstore.client import Registration
+from kvstore.client.lowlevel import Failover
 from kvstore.clientutil.retry import print_status
-from kvstore.errors import KvError
+from kvstore.errors import Code, KvError
+from kvstore.types.service_instance import is_wildcard
 
+DRAIN_SECONDS: Final = 8.0
+"""The default drain timeout: longer than DNS records are cached, shorter than Docker waits."""
 DEREGISTER_SECONDS: Final = 3.0
 """The time limit for deregistering if no member responds, in addition to the drain timeout."""
 POLL_SECONDS: Final = 0.1
@@ -86,3 +90,49 @@ def parse_address(address: str) -> tuple[str, int]:
     if not host or not port.isdecimal():
         raise ValueError(f"--when-ready requires an address with a port, not {address!r}")
     return host.strip("[]"), int(port)
+
+
+def without_wildcard(
+    transport: Failover[Any], address: str, health: str | None
+) -> tuple[str, str | None]:
+    """Replace a wildcard host with the local address that reaches the cluster.
+
+    Returns:
+        The address and the health check, whose URL may have the same host.
+
+    Raises:
+        KvError: There is no route to any member. Retrying may help.
+    """
+    scheme, slashes, rest = address.rpartition("//")
+    host, colon, port = rest.rpartition(":")
+    if not colon or (host and not is_wildcard(host)):
+        return address, health
+    # A listener on [::] usually accepts IPv4 too, but one on 0.0.0.0 never accepts IPv6.
+    families = [socket.AF_INET, socket.AF_INET6]
+    if host.startswith("["):
+        families.reverse()
+    elif host.startswith("0"):
+        families.pop()
+    local = _local_host(transport, families)
+    if local is None:
+        raise KvError(
+            Code.UNAVAILABLE,
+            f"cannot replace the wildcard in {address}: no route to the cluster from that address",
+            hint="Check --endpoints, or pass this machine's own address to --address.",
+            retryable=True,
+        )
+    replaced = f"{scheme}{slashes}{local}:{port}"
+    print_status(f"registering {replaced} in place of the wildcard address {address}")
+    return replaced, health and health.replace(f"//{host}:", f"//{local}:", 1)
+
+
+def _local_host(transport: Failover[Any], families: Sequence[socket.AddressFamily]) -> str | None:
+    """Return the source address of the route to a member, with IPv6 in brackets."""
+    for family in families:
+        for endpoint in transport.ordered_endpoints():
+            # Connecting a UDP socket selects a route and sends nothing.
+            with suppress(OSError, UnicodeError), socket.socket(family, socket.SOCK_DGRAM) as probe:
+                probe.connect((endpoint.host, endpoint.port))
+                host: str = probe.getsockname()[0]
+                return f"[{host}]" if family == socket.AF_INET6 else host
+    return None

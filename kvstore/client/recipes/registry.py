@@ -15,6 +15,8 @@ from kvstore.client.transport.base import Failover
 from kvstore.client.transport.json_codec import as_bytes
 from kvstore.client.transport.sync_bridge import AsyncScope, BlockingScope, run
 from kvstore.errors import ErrorKind, KvError
+from kvstore.types.service_instance import HEALTH_CHECK, parse_instance
+from kvstore.types.service_instance import TCP as TCP
 
 if TYPE_CHECKING:
     from typing import Unpack
@@ -24,14 +26,6 @@ LEAVE_SECONDS: Final = 30.0
 REQUEST_SECONDS_MIN: Final = 0.1
 """The minimum timeout of a request, even after the deadline."""
 PAUSE_SECONDS: Final = 0.2
-TCP: Final = "tcp"
-"""The ``health`` and ``protocol`` of an instance that does not speak HTTP."""
-HEALTH_CHECK: Final = "health_check"
-"""The metadata key that stores ``health="tcp"``.
-
-Older gateways ignore an instance whose ``health`` is not a path, and older members cannot list one
-with an unknown field. Both accept any metadata.
-"""
 
 _Record = TypeVar("_Record", bound=msgspec.Struct)
 _ADDRESS: Final = re.compile(r"""[^\s"']+""")
@@ -141,6 +135,10 @@ class BaseRegistration(BaseEphemeralKey):
         encoded = msgspec.json.encode(as_stored(Instance(address=address, **details)))
         # Validate the field types, because clients in other languages must parse the value.
         msgspec.json.decode(encoded, type=Instance)
+        try:
+            parse_instance(service, name, encoded.decode())
+        except ValueError as error:
+            raise ValueError(f"invalid registration: {error}") from None
         super().__init__(transport, key, encoded if details else address.encode(), ttl, on_lost)
 
     async def _leave(self, seconds: float) -> list[str]:

@@ -11,7 +11,6 @@ from typing import Final
 
 import msgspec
 
-from kvstore.client.recipes.registry import TCP
 from kvstore.gateway.discovery.instances import (
     InvalidInstance,
     ServiceInstance,
@@ -19,6 +18,7 @@ from kvstore.gateway.discovery.instances import (
     names_of,
 )
 from kvstore.gateway.path_normalization import escaped
+from kvstore.types.service_instance import TCP
 
 EMPTY_SERVICES_MAX: Final = 10_000
 """The maximum number of empty services to remember, so that requests get 503 instead of 404."""

@@ -1,78 +1,31 @@
-"""The parser for service instances registered under ``services/``.
-
-The key is ``services/<service>/<instance>``. The instance name may contain slashes, as with etcd's
-Go package ``client/v3/naming/endpoints``. The value is in one of these common formats:
-
-====================================================  ==========================================
-``10.0.0.7:8080``                                     a bare address
-``https://10.0.0.7:8443``                             the same, over TLS
-``{"Op":0,"Addr":"10.0.0.7:8080","Metadata":{…}}``    etcd's Go package
-``{"address":"10.0.0.7:8080","weight":2,…}``          this project's client, commands and REST API
-====================================================  ==========================================
-"""
+"""The keys under ``services/``, as valid and invalid instances."""
 
 from __future__ import annotations
 
-import ipaddress
-import re
-from collections.abc import Mapping
-from typing import Any, Final, TypeAlias, TypeGuard
+from typing import Final, TypeAlias, TypeGuard
 
 import msgspec
 
-from kvstore.client.recipes.registry import HEALTH_CHECK, TCP
 from kvstore.errors import ConfigError
+from kvstore.types.service_instance import TCP, WEIGHT_MAX, ServiceInstance, parse_instance
 from kvstore.util.text_encoding import decode_text
+
+__all__ = [
+    "SERVICES",
+    "WEIGHT_MAX",
+    "InstanceId",
+    "InvalidInstance",
+    "ServiceInstance",
+    "accepts_requests",
+    "instance_id",
+    "is_available",
+    "names_of",
+    "read_instance",
+]
 
 SERVICES: Final = b"services/"
 
-PROTOCOLS: Final = ("http", "h2c", "grpc", TCP)
-WEIGHT_MAX: Final = 1_000_000
-
-_PORT_MAX: Final = 65535
 _REASON_CHARACTERS_MAX: Final = 300
-_PROTOCOL_ALIASES: Final = {
-    "": "http",
-    "http/1.1": "http",
-    "http1": "http",
-    "h2": "h2c",
-    "http2": "h2c",
-}
-_TLS_PROTOCOLS: Final = {"https": "http", "grpcs": "grpc"}
-_DEFAULT_PORTS: Final = {"http": 80, "https": 443}
-_BOOLEANS: Final = {"true": True, "false": False}
-_PATH: Final = re.compile(r"/[!-~]*")
-_HOST: Final = re.compile(r"(?!.{254})[A-Za-z0-9_][A-Za-z0-9_-]{0,62}(?:\.[A-Za-z0-9_-]{1,63})*\.?")
-"""Python cannot resolve names with an empty label or one longer than 63 characters."""
-
-
-class ServiceInstance(msgspec.Struct, frozen=True, gc=False):
-    """One running instance of a service.
-
-    Attributes:
-        name: The instance name, unique within the service.
-        address: ``host:port``, with an IPv6 host in brackets.
-        protocol: ``http`` (the default) for HTTP/1.1, or ``h2c`` or ``grpc`` for HTTP/2. gRPC
-            requests always use HTTP/2. A ``tcp`` instance is published in DNS but never proxied.
-        weight: The relative share of requests; 0 means none.
-        health: The health check path, ``tcp`` to check only that it accepts connections, or empty.
-        draining: Whether it is finishing its requests and accepts no new ones.
-        tls_name: The name that its certificate must match, or empty for plaintext.
-    """
-
-    service: str
-    name: str
-    address: str
-    protocol: str = "http"
-    weight: int = 1
-    zone: str = ""
-    version: str = ""
-    tags: tuple[str, ...] = ()
-    health: str = ""
-    metadata: Mapping[str, str] = {}
-    draining: bool = False
-    tls_name: str = ""
-
 
 InstanceId: TypeAlias = tuple[str, str, str]
 """Service, name and address. An instance that moves counts as a new one."""
@@ -122,144 +75,6 @@ def names_of(key: bytes) -> tuple[str, str]:
 def read_instance(key: bytes, value: bytes) -> ServiceInstance | InvalidInstance:
     """Parse a key under ``services/`` and its value."""
     try:
-        service, name = names_of(key)
-        text = decode_text(value, "the value").strip()
-        fields = _object(text) if text[:1] in ("{", '"') else {"address": text}
-        return _instance(service, name, fields)
+        return parse_instance(*names_of(key), decode_text(value, "the value"))
     except (ValueError, ConfigError, RecursionError) as error:
         return InvalidInstance(key, str(error)[:_REASON_CHARACTERS_MAX])
-
-
-def _object(text: str) -> dict[str, Any]:
-    """Parse a JSON value and lowercase its field names, because Go writes ``Addr``."""
-    try:
-        value = msgspec.json.decode(text)
-    except (msgspec.DecodeError, RecursionError) as error:
-        raise ValueError(f"the value is not JSON: {error}") from None
-    if isinstance(value, dict):
-        return {name.lower(): entry for name, entry in value.items() if entry is not None}
-    if isinstance(value, str):
-        return {"address": value}
-    raise ValueError('the value must be an address or an object such as {"address":"host:port"}')
-
-
-def _instance(service: str, name: str, fields: dict[str, Any]) -> ServiceInstance:
-    metadata = fields.get("metadata", {})
-    if isinstance(metadata, dict):
-        # With etcd's Go package, metadata is the only place for a weight or version.
-        fields = {field.lower(): entry for field, entry in metadata.items()} | fields
-    else:
-        metadata = {"metadata": metadata}
-    scheme, address = _parse_address(_raw_address(fields))
-    declared = _text(fields, "protocol").lower()
-    protocol = _TLS_PROTOCOLS.get(declared or scheme, declared or scheme)
-    protocol = _PROTOCOL_ALIASES.get(protocol, protocol)
-    if protocol not in PROTOCOLS:
-        raise ValueError(
-            f"the protocol must be {', '.join(PROTOCOLS[:-1])} or {PROTOCOLS[-1]}, not {protocol!r}"
-        )
-    return ServiceInstance(
-        service,
-        name,
-        address,
-        protocol,
-        _weight(fields.get("weight", 1)),
-        _text(fields, "zone"),
-        _text(fields, "version"),
-        _tags(fields.get("tags", ())),
-        _health(fields, address),
-        {str(field): _as_text(entry) for field, entry in metadata.items()},
-        _draining(fields.get("draining", False)),
-        _tls_name(fields, address)
-        if scheme in _TLS_PROTOCOLS or declared in _TLS_PROTOCOLS
-        else "",
-    )
-
-
-def _tls_name(fields: dict[str, Any], address: str) -> str:
-    """Return the name to verify, since many certificates cover a host name but not the address."""
-    name = _text(fields, "server_name") or address.rpartition(":")[0]
-    return _checked_host(name).strip("[]").removesuffix(".")
-
-
-def _raw_address(fields: dict[str, Any]) -> str:
-    for name in ("address", "addr", "host", "ip"):
-        if value := _text(fields, name):
-            port = _text(fields, "port")
-            return f"{value}:{port}" if port and not value.endswith(f":{port}") else value
-    raise ValueError('missing address; expected {"address":"host:port"}')
-
-
-def _parse_address(text: str) -> tuple[str, str]:
-    scheme, _, rest = text.rpartition("://")
-    host, colon, port = rest.removesuffix("/").rpartition(":")
-    if scheme.lower() in _DEFAULT_PORTS and (not colon or rest.endswith("]")):
-        host, port = rest.removesuffix("/"), str(_DEFAULT_PORTS[scheme.lower()])
-    if "/" in host + port:
-        raise ValueError(f"the address {text!r} must not have a path; use a route to add one")
-    if not host or not port:
-        raise ValueError(f"the address must be host:port, such as 10.0.0.7:8080, not {text!r}")
-    if not (port.isascii() and port.isdigit() and 0 < int(port[:9]) <= _PORT_MAX):
-        raise ValueError(f"the port must be a number from 1 to {_PORT_MAX}, not {port!r}")
-    return scheme.lower(), f"{_checked_host(host)}:{int(port)}"
-
-
-def _checked_host(host: str) -> str:
-    if host.startswith("[") and host.endswith("]"):
-        address = ipaddress.IPv6Address(host[1:-1])
-        if address.is_unspecified:
-            raise ValueError(f"{host} is a wildcard address; register the machine's own address")
-        return f"[{address}]"
-    if re.fullmatch(r"[0-9A-Fa-f:.]*:[0-9A-Fa-f:.]*", host):
-        raise ValueError(f"an IPv6 address needs brackets: [{host}]:port")
-    if not _HOST.fullmatch(host):
-        raise ValueError(f"{host!r} is not a valid host name or IP address")
-    if host == "0.0.0.0":  # noqa: S104 - rejected, not bound
-        # A program registered its bind address. Each gateway would connect to itself.
-        raise ValueError("0.0.0.0 is a wildcard address; register the machine's own address")
-    return host
-
-
-def _text(fields: Mapping[str, Any], name: str) -> str:
-    value = fields.get(name, "")
-    # Reject floats, because 1.10 would become 1.1.
-    if isinstance(value, str) or type(value) is int:
-        return str(value).strip()
-    raise ValueError(f"{name} must be a quoted string, not {_as_text(value)}")
-
-
-def _weight(value: Any) -> int:
-    text = str(value)
-    if not isinstance(value, int | float | str) or not re.fullmatch(r"\d{1,9}(?:\.0)?", text):
-        raise ValueError(f"weight must be a non-negative integer, not {_as_text(value)}")
-    return min(int(float(text)), WEIGHT_MAX)
-
-
-def _tags(value: Any) -> tuple[str, ...]:
-    if isinstance(value, list | tuple) and all(isinstance(tag, str) for tag in value):
-        return tuple(value)
-    raise ValueError(f'tags must be a list of strings, such as ["blue"], not {_as_text(value)}')
-
-
-def _health(fields: Mapping[str, Any], address: str) -> str:
-    value = _text(fields, "health")
-    if value == TCP or (not value and fields.get(HEALTH_CHECK) == TCP):
-        return TCP
-    # Some registries store the full URL.
-    path = value.removeprefix(f"http://{address}").removeprefix(f"https://{address}")
-    if path and not _PATH.fullmatch(path):
-        raise ValueError(
-            f"health must be a path on the instance, such as /healthz, or tcp, not {value!r}"
-        )
-    return path
-
-
-def _draining(value: Any) -> bool:
-    flag = _BOOLEANS.get(str(value).lower())
-    if flag is None:
-        raise ValueError(f"draining must be true or false, not {_as_text(value)}")
-    return flag
-
-
-def _as_text(value: Any) -> str:
-    return value if isinstance(value, str) else msgspec.json.encode(value).decode()
