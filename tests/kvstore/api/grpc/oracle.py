@@ -35,7 +35,7 @@ RECORDS = sorted(
         for record in vars(types).values()
         if isinstance(record, type)
         and issubclass(record, types.Record | types.FrozenRecord)
-        and record not in (types.Record, types.FrozenRecord)
+        and record not in (types.Record, types.FrozenRecord, types.StoredRecord)
     ),
     key=lambda record: record.__name__,
 )
