@@ -9,19 +9,24 @@ from typing import Any, Final
 
 import kvstore.types as t
 from kvstore.client.models import quote_key
+from kvstore.client.recipes.config_cache import ConfigCache
 from kvstore.client.recipes.config_reporter import ReportSender
-from kvstore.client.recipes.config_view import ConfigView, ViewReader
+from kvstore.client.recipes.config_view import ConfigView, ViewReader, is_access_denied
 from kvstore.client.transport.base import PAUSE_SECONDS_MAX, Failover, Rest
 from kvstore.client.transport.json_codec import Data, as_bytes
+from kvstore.client.transport.retry import UnreachableError
 from kvstore.client.transport.sync import Transport
 from kvstore.client.transport.sync_bridge import AsyncIteratorBase, AsyncScope
-from kvstore.client.watch.status import FollowStatus, OnStatus
+from kvstore.client.watch.status import FollowStatus, OnStatus, log
 from kvstore.errors import Code, KvError
 
 __all__ = ["BaseConfigFeed", "ConfigFeed", "ConfigView"]
 
 REREAD_SECONDS: Final = 0.05
 """The pause before a plain read, so that a proxy that rejects long polls causes no busy loop."""
+START_SECONDS: Final = 2.5
+"""How long a program that has a fallback waits for the cluster, so that it starts within 5 s."""
+START_SLACK_SECONDS: Final = 0.25
 
 
 class BaseConfigFeed:
@@ -34,6 +39,7 @@ class BaseConfigFeed:
             does not report and never gets a rollout's candidates.
         ttl: The seconds after which a dead instance's report disappears.
         on_status: Called with the error when the feed goes stale, and with None when it resumes.
+        cache: A file that keeps the last accepted stable values. See ``open`` and ``fall_back``.
 
     Raises:
         ValueError: A prefix, the name or the TTL is invalid.
@@ -47,6 +53,7 @@ class BaseConfigFeed:
         instance: str | None = None,
         ttl: int = t.REPORT_TTL_SECONDS,
         on_status: OnStatus | None = None,
+        cache: str | os.PathLike[str] | None = None,
     ) -> None:
         self._reporter = t.Reporter([as_bytes("prefix", each) for each in prefixes], instance or "")
         if problem := self._reporter.problem():
@@ -65,10 +72,16 @@ class BaseConfigFeed:
         self._sender: ReportSender | None = None
         self._stop: Callable[[], None] | None = None
         self._latest: ConfigView | None = None
+        self._is_fresh = False
+        """Whether this process has read ``_latest``, rather than inheriting or loading it."""
         self._returned: ConfigView | None = None
         self._verdict: tuple[ConfigView, str] | None = None
         """The view that the application last judged, and why it rejected it."""
         self._applied: ConfigView | None = None
+        self._cache = None if cache is None else ConfigCache(cache, self._reporter.prefixes)
+        self._saving = threading.Lock()
+        self._accepted: ConfigView | None = None
+        """The view in effect, unless the application has rejected its values since."""
         self.closed = False
 
     @property
@@ -76,18 +89,57 @@ class BaseConfigFeed:
         """The reason the views may be stale, or None while the feed is current."""
         return self._status.error
 
-    async def open(self) -> None:
+    @property
+    def is_settled(self) -> bool:
+        """Whether this process has read the cluster, and has judged the newest values."""
+        verdict = self._verdict
+        return self._is_fresh and verdict is not None and verdict[0].has_values_of(self._latest)
+
+    async def open(self, *, is_optional: bool = False) -> None:
         """Read the first view, and start following the cluster and reporting.
 
+        If the cluster is unavailable and there are cached values, they are the first view, and
+        ``error`` is set. The cluster's view follows them even if its values are the same.
+
+        Args:
+            is_optional: Also return without any view if the cluster is unavailable.
+
         Raises:
-            KvError: The first view cannot be read.
+            KvError: Access is denied, or there is no first view.
         """
         if self._stop is not None or self.closed:
             raise RuntimeError("the feed was already opened; create a new one")
         reader = self._new_reader()
-        self._latest = await reader.read()
+        cached = self._cache.load() if self._cache else None
+        result = await (self._read_briefly(reader) if cached or is_optional else reader.read())
+        if isinstance(result, ConfigView):
+            self._latest, self._is_fresh = result, True
+        elif is_access_denied(result):
+            raise result
+        else:
+            self._status.report(result)
+            if cached is not None:
+                log.warning("starting from the cached values in %s", cached.origin)
+                self._latest = cached.view
+            # The first reader may still be blocked.
+            reader = self._new_reader()
         self._start(reader)
         self._transport.fork_handlers[self._after_fork] = None
+
+    def fall_back(self, rejected: ConfigView) -> ConfigView | None:
+        """Return the cached view to start from instead of a rejected first view, if any."""
+        cached = self._cache.load() if self._cache and not rejected.is_cached else None
+        if cached is None or (cached.view.layers == rejected.layers and not rejected.violations):
+            return None
+        if cached.view.cluster_id != rejected.cluster_id:
+            log.warning("ignoring the cache file %s: it is from another cluster", cached.origin)
+            return None
+        log.warning(
+            "revision %d was rejected; starting from the cached values in %s",
+            rejected.revision,
+            cached.origin,
+        )
+        return cached.view
 
     async def next(self, seconds: float | None = None) -> ConfigView | None:
         """Return the newest view once its values differ from the last one returned.
@@ -110,11 +162,14 @@ class BaseConfigFeed:
 
     async def applied(self, view: ConfigView) -> None:
         """Report that the application now runs with a view. This does not wait for the cluster."""
-        self._applied = view
+        self._applied = self._accepted = view
+        await self._save()
         self._judge(view, "")
 
     async def rejected(self, view: ConfigView, reason: str) -> None:
         """Report that the application cannot use a view. Secret values in the reason are masked."""
+        if view.has_values_of(self._accepted):
+            self._accepted = None
         secrets = view.secret_values + (self._applied.secret_values if self._applied else ())
         text = reason.encode(errors="backslashreplace").decode()
         self._judge(view, t.redact(text, dict.fromkeys(secrets)).strip() or "no reason given")
@@ -136,6 +191,28 @@ class BaseConfigFeed:
         self._reporter.session = os.urandom(8).hex()
         return ViewReader(self._transport, self._reporter, self._status)
 
+    async def _read_briefly(self, reader: ViewReader) -> ConfigView | KvError:
+        """Read in the background, because no timeout covers a blocking DNS lookup."""
+        seconds = min(START_SECONDS, self._transport.timeout_seconds)
+        result: ConfigView | KvError
+        result = UnreachableError(Code.UNAVAILABLE, f"no member responded within {seconds:g}s")
+        finished = self._transport.signal()
+
+        async def read(_: Rest) -> None:
+            nonlocal result
+            try:
+                result = await reader.read(seconds)
+            except KvError as error:
+                result = error
+            finished.set()
+
+        stop = self._transport.start(read)
+        try:
+            await finished.wait(seconds + START_SLACK_SECONDS)
+        finally:
+            stop()
+        return result
+
     def _start(self, reader: ViewReader) -> None:
         self._reader = reader
         if self._reporter.name:
@@ -144,8 +221,9 @@ class BaseConfigFeed:
 
     def _after_fork(self) -> None:
         """Continue as another instance, without touching the parent's connection or report."""
-        self._lock = threading.Lock()
+        self._lock, self._saving = threading.Lock(), threading.Lock()
         self._changed = self._transport.signal()
+        self._is_fresh = False
         self._reader = self._sender = self._stop = None
         if not isinstance(self._transport, Transport):
             self.closed = True
@@ -163,7 +241,7 @@ class BaseConfigFeed:
         try:
             while await rest(0):
                 try:
-                    view = await reader.wait()
+                    view = await (reader.wait() if reader.has_read else reader.read())
                     if view is None:
                         if not await rest(REREAD_SECONDS):
                             return
@@ -174,6 +252,7 @@ class BaseConfigFeed:
                     await rest(PAUSE_SECONDS_MAX)
                 else:
                     self._publish(view)
+                    await self._save()
         finally:
             reader.disconnect()
             if not self.closed:
@@ -181,12 +260,33 @@ class BaseConfigFeed:
 
     def _publish(self, view: ConfigView) -> None:
         with self._lock:
-            self._latest = view
+            self._latest, self._is_fresh = view, True
             self._report()
         self._status.report(None)
         self._changed.set()
 
+    async def _save(self) -> None:
+        """Cache the accepted values. Candidates qualify once a later view has them as stable."""
+        if (cache := self._cache) is None:
+            return
+
+        def save() -> None:
+            with self._saving:
+                view, latest = self._accepted, self._latest
+                if view is not None and latest is not None:
+                    cache.save(latest if view.has_values_of(latest) else view, latest.revision)
+
+        if isinstance(self._transport, Transport):
+            save()
+        else:
+            import asyncio  # Imported here so that synchronous programs do not load it.
+
+            await asyncio.to_thread(save)
+
     def _judge(self, view: ConfigView, error: str) -> None:
+        if view.is_cached:
+            # The cluster may have other values, so this must confirm nothing.
+            return
         with self._lock:
             self._verdict = view, error
             self._report()

@@ -14,6 +14,7 @@ import kvstore.types as t
 from kvstore.client.models import Pages, range_of
 from kvstore.client.transport import json_codec
 from kvstore.client.transport.base import Connection, Failover, Rest, headers
+from kvstore.client.transport.error_text import names_certificate_alert
 from kvstore.client.watch.status import FollowStatus
 from kvstore.client.watch.wait import first_event
 from kvstore.client.watch.watcher import ResumingWatch
@@ -26,6 +27,9 @@ SLACK_SECONDS: Final = 4
 PROBE_SECONDS: Final = 30
 """How often to check whether a cluster without views has been upgraded."""
 
+_DENIED_CODES: Final = (Code.PERMISSION_DENIED, Code.UNAUTHENTICATED, Code.INVALID_ARGUMENT)
+"""As in etcd, a wrong password or a missing user is an invalid argument."""
+
 
 class ConfigView(msgspec.Struct, frozen=True):
     """The values under an instance's prefixes, at one revision.
@@ -36,6 +40,7 @@ class ConfigView(msgspec.Struct, frozen=True):
         violations: Violations of the policy rules that span keys. They make the view invalid.
         secrets: The full keys whose values are secret.
         secret_values: Their values.
+        is_cached: Whether the values come from a cache file instead of the cluster.
     """
 
     revision: int
@@ -44,6 +49,8 @@ class ConfigView(msgspec.Struct, frozen=True):
     violations: tuple[t.Violation, ...] = ()
     secrets: frozenset[bytes] = frozenset()
     secret_values: tuple[bytes, ...] = ()
+    cluster_id: int = 0
+    is_cached: bool = False
 
     def __repr__(self) -> str:
         return f"<ConfigView of {sum(map(len, self.layers))} keys at revision {self.revision}>"
@@ -53,8 +60,8 @@ class ConfigView(msgspec.Struct, frozen=True):
         return t.redact(text, self.secret_values)
 
     def has_values_of(self, other: ConfigView | None) -> bool:
-        """Return whether an application would see no difference between two views."""
-        if other is None:
+        """Return whether two views have the same values, and both or neither are cached."""
+        if other is None or self.is_cached != other.is_cached:
             return False
         return self.layers == other.layers and self.violations == other.violations
 
@@ -63,6 +70,15 @@ def is_unsupported(error: KvError) -> bool:
     """Return whether the cluster lacks views and reports: it is etcd, or not fully upgraded."""
     is_unknown_path = error.code in (Code.NOT_FOUND, Code.UNIMPLEMENTED)
     return is_unknown_path or ErrorKind.UPGRADE_REQUIRED.matches(error)
+
+
+def is_access_denied(error: KvError) -> bool:
+    """Return whether the cluster rejected the caller, as opposed to being unable to serve it."""
+    return (
+        error.code in _DENIED_CODES
+        or ErrorKind.NO_PASSWORD_USER.matches(error)
+        or names_certificate_alert(error.message)
+    )
 
 
 class ViewReader:
@@ -81,6 +97,11 @@ class ViewReader:
         self._closed = False
         self._is_supported = True
 
+    @property
+    def has_read(self) -> bool:
+        """Whether a view has been read, so that ``wait`` may be called."""
+        return bool(self._view.layers)
+
     def close(self) -> None:
         """End the wait in progress. This method is thread-safe."""
         self._closed = True
@@ -93,14 +114,15 @@ class ViewReader:
         if connection is not None:
             connection.close()
 
-    async def read(self) -> ConfigView:
-        """Read the current view from any member.
+    async def read(self, seconds: float | None = None) -> ConfigView:
+        """Read the current view from any member, by default within the client's timeout.
 
         Raises:
             KvError: No member could serve it.
         """
+        request = self._request(0)
         try:
-            response = await self._transport.invoke(calls.CONFIG_VIEW, self._request(0))
+            response = await self._transport.invoke(calls.CONFIG_VIEW, request, seconds=seconds)
         except KvError as error:
             if not is_unsupported(error):
                 raise
@@ -196,12 +218,13 @@ def _view_of(response: t.ConfigViewResponse) -> ConfigView:
         tuple(response.violations),
         frozenset(secrets),
         tuple(secrets.values()),
+        response.header.cluster_id if response.header else 0,
     )
 
 
 async def _read_keys(transport: Failover[Any], prefixes: Sequence[bytes]) -> ConfigView:
     """Read the stable values with plain ranges at one revision."""
-    revision = 0
+    revision = cluster_id = 0
     layers = []
     for prefix in prefixes:
         pages = Pages(transport, *range_of(prefix), revision)
@@ -209,5 +232,5 @@ async def _read_keys(transport: Failover[Any], prefixes: Sequence[bytes]) -> Con
             item for item in await pages.all() if not item.key_bytes.startswith(t.SYSTEM_PREFIX)
         ]
         layers.append({item.key_bytes[len(prefix) :]: item.value for item in items})
-        revision = pages.revision
-    return ConfigView(revision, tuple(layers))
+        revision, cluster_id = pages.revision, pages.cluster_id
+    return ConfigView(revision, tuple(layers), cluster_id=cluster_id)

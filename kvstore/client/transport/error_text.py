@@ -8,6 +8,7 @@ from typing import Any, Final
 
 _NOT_TRUSTED: Final = "server certificate is not trusted"
 _TLS_ERROR: Final = "TLS error"
+_CERTIFICATE_ALERT: Final = re.compile(rf"{_TLS_ERROR}: [\w ]*alert [\w ]*(certificate|unknown ca)")
 _SOURCE_LOCATION: Final = re.compile(r"_ssl\.c:\d+: | \(_ssl\.c:\d+\)")
 
 
@@ -19,6 +20,11 @@ def is_certificate_alert(error: Exception) -> bool:
     code = getattr(error, "reason", None) if isinstance(error, ssl.SSLError) else None
     reason = str(code or "")
     return "ALERT" in reason and ("CERTIFICATE" in reason or "UNKNOWN_CA" in reason)
+
+
+def names_certificate_alert(message: str) -> bool:
+    """Return whether a message includes the description of such an alert."""
+    return _CERTIFICATE_ALERT.search(message) is not None
 
 
 def is_tls_error(message: str) -> bool:

@@ -1,0 +1,189 @@
+"""The file that holds an instance's last accepted values. See docs/internals/formats.md."""
+
+from __future__ import annotations
+
+import os
+import tempfile
+import zlib
+from collections.abc import Sequence
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from kvstore.client.models import quote_key
+from kvstore.client.recipes.config_view import ConfigView
+from kvstore.client.watch.status import log
+
+FORMAT: Final = 1
+FILE_BYTES_MAX: Final = 256 * 1024 * 1024
+
+
+class _Layer(msgspec.Struct, frozen=True):
+    prefix: bytes
+    items: list[tuple[bytes, bytes]]
+
+
+class _Content(msgspec.Struct, frozen=True):
+    cluster_id: str
+    revision: int
+    saved_at: datetime
+    layers: list[_Layer]
+    secrets: list[bytes]
+
+
+class _File(msgspec.Struct, frozen=True):
+    format: int
+    crc32: int
+    content: msgspec.Raw
+
+
+class CachedView(msgspec.Struct, frozen=True):
+    """The view in a cache file, and a description of its origin for log messages."""
+
+    view: ConfigView
+    origin: str
+
+
+class ConfigCache:
+    """A cache file, which several processes may share. Failures are logged, and never raised."""
+
+    def __init__(self, path: str | os.PathLike[str], prefixes: Sequence[bytes]) -> None:
+        if not os.fspath(path):
+            raise ValueError("the path of the cache file must not be empty")
+        # Absolute, because the process may change its directory.
+        self.path = Path(path).absolute()
+        self._prefixes = list(prefixes)
+        self._saved: ConfigView | None = None
+        self._logged = ""
+
+    def load(self) -> CachedView | None:
+        """Return the cached view, or None if the file is missing or unusable."""
+        try:
+            content = self._read()
+        except FileNotFoundError:
+            return None
+        except (OSError, ValueError) as error:
+            self._warn(f"ignoring the cache file {self.path}: {_reason(error)}")
+            return None
+        secrets = frozenset(content.secrets)
+        view = ConfigView(
+            content.revision,
+            tuple(dict(layer.items) for layer in content.layers),
+            secrets=secrets,
+            secret_values=tuple(
+                value
+                for layer in content.layers
+                for key, value in layer.items
+                if layer.prefix + key in secrets
+            ),
+            cluster_id=int(content.cluster_id, 16),
+            is_cached=True,
+        )
+        saved_at = f"{content.saved_at:%Y-%m-%d %H:%M:%S} UTC"
+        return CachedView(view, f"{self.path} (revision {view.revision}, saved {saved_at})")
+
+    def save(self, view: ConfigView, newest_revision: int) -> None:
+        """Store an accepted view, unless it has candidates or is already stored.
+
+        Args:
+            view: The view. The next call retries it after a failure.
+            newest_revision: The newest revision that this process has seen.
+        """
+        if view.rollout or view.violations or view.is_cached:
+            return
+        try:
+            if not self._has_saved(view) and not self._is_superseded(view, newest_revision):
+                self._write(self._encode(view))
+                self._saved, self._logged = view, ""
+        except (OSError, ValueError) as error:
+            self._warn(
+                f"cannot write the cache file {self.path}: {_reason(error)}; until that is fixed, "
+                "a start without the cluster fails or uses older values"
+            )
+
+    def _has_saved(self, view: ConfigView) -> bool:
+        saved = self._saved
+        return (
+            saved is not None
+            and (view.cluster_id, view.secrets) == (saved.cluster_id, saved.secrets)
+            and view.has_values_of(saved)
+            and self.path.exists()
+        )
+
+    def _is_superseded(self, view: ConfigView, newest_revision: int) -> bool:
+        """Return whether a faster process has stored newer values.
+
+        A revision beyond the newest one does not count, because a restore lowers the revision.
+        """
+        try:
+            return view.revision < newest_revision and (
+                view.revision < self._read().revision <= newest_revision
+            )
+        except (OSError, ValueError):
+            return False
+
+    def _read(self) -> _Content:
+        _check_regular(self.path)
+        _check_size(self.path.stat().st_size)
+        try:
+            file = msgspec.json.decode(self.path.read_bytes(), type=_File)
+            if file.format != FORMAT:
+                raise ValueError(f"it has format {file.format}, and this version reads {FORMAT}")
+            if zlib.crc32(file.content) != file.crc32:
+                raise ValueError("it is corrupt: the checksum does not match")
+            content = msgspec.json.decode(file.content, type=_Content)
+        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+            raise ValueError("it is corrupt, or is not a cache file") from None
+        if (prefixes := [layer.prefix for layer in content.layers]) != self._prefixes:
+            raise ValueError(f"it is for other prefixes: {', '.join(map(quote_key, prefixes))}")
+        return content
+
+    def _encode(self, view: ConfigView) -> bytes:
+        layers = [
+            _Layer(prefix, list(layer.items()))
+            for prefix, layer in zip(self._prefixes, view.layers, strict=True)
+        ]
+        now = datetime.now(UTC).replace(microsecond=0)
+        content = msgspec.json.encode(
+            _Content(f"{view.cluster_id:x}", view.revision, now, layers, sorted(view.secrets))
+        )
+        return msgspec.json.encode(_File(FORMAT, zlib.crc32(content), msgspec.Raw(content))) + b"\n"
+
+    def _write(self, data: bytes) -> None:
+        """Replace the file, so that readers and a crash see all of the old or the new content."""
+        path = Path(os.path.realpath(self.path))
+        _check_regular(path)
+        _check_size(len(data))
+        path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        # mkstemp uses mode 0600, as secrets require.
+        descriptor, temporary = tempfile.mkstemp(prefix=".kvstore-", dir=path.parent)
+        try:
+            with open(descriptor, "wb") as file:
+                file.write(data)
+                file.flush()
+                os.fsync(descriptor)  # noqa: TID251  # the client wheel does not include wal
+            Path(temporary).replace(path)
+        finally:
+            Path(temporary).unlink(missing_ok=True)
+
+    def _warn(self, message: str) -> None:
+        if message != self._logged:
+            log.warning("%s", message)
+        self._logged = message
+
+
+def _check_regular(path: Path) -> None:
+    """Reject a pipe, which would block, and a device such as /dev/null, which must stay."""
+    if path.exists() and not path.is_file():
+        raise ValueError("it is not a regular file")
+
+
+def _check_size(size_bytes: int) -> None:
+    if size_bytes > FILE_BYTES_MAX:
+        raise ValueError(f"it exceeds {FILE_BYTES_MAX >> 20} MiB")
+
+
+def _reason(error: Exception) -> str:
+    return getattr(error, "strerror", None) or str(error)
