@@ -1,5 +1,6 @@
 """Messages for configuration views and instance reports."""
 
+import re
 from typing import Final
 
 from kvstore.types.base import Int64, Record, ResponseHeader, masked
@@ -10,6 +11,37 @@ INSTANCE_PREFIX_BYTES_MAX: Final = 256
 INSTANCE_NAME_BYTES_MAX: Final = 128
 REPORT_TTL_SECONDS: Final = 10
 REPORT_TTL_SECONDS_MAX: Final = 300
+TURN_SECONDS: Final = 120
+TURN_SECONDS_MAX: Final = 3600
+MAX_DOWN: Final = "25%"
+
+RELOAD_RESTART: Final = "restart"
+RELOAD_LIVE: Final = "live"
+TURN_WANTED: Final = "wanted"
+TURN_FAILING: Final = "failing"
+TURN_WAITING: Final = "waiting"
+TURN_DOWN: Final = "down"
+TURN_OVERDUE: Final = "overdue"
+
+_MAX_DOWN: Final = re.compile(r"[1-9][0-9]{0,8}|([1-9][0-9]?|100)%")
+_TURN_NOTES: Final = {
+    TURN_WAITING: "waiting for its turn",
+    TURN_DOWN: "restarting",
+    TURN_OVERDUE: "turn overdue",
+}
+
+
+def max_down_problem(max_down: str) -> str:
+    """Return why this is not a limit on the instances that are down, or an empty string."""
+    if _MAX_DOWN.fullmatch(max_down):
+        return ""
+    return "the limit on instances that are down must be a count or a percentage, such as 2 or 25%"
+
+
+def down_max(max_down: str, instances: int) -> int:
+    """Return how many instances may be down at a time. A percentage is rounded down."""
+    limit = max_down or MAX_DOWN
+    return max(int(limit[:-1]) * instances // 100, 1) if limit.endswith("%") else int(limit)
 
 
 class StoredRecord(Record, forbid_unknown_fields=False):
@@ -23,11 +55,16 @@ class Reporter(Record):
         prefixes: Its layers, in order. A later layer overrides an earlier one.
         name: Its name, unique among a user's running processes. Empty if it does not report.
         session: A random string that changes when the process restarts.
+        main_name: For a worker, the name of its program's main process, if that reports too.
+        main_session: For a worker, the session that identifies its program. A worker's own name
+            ends in a hyphen and its process ID.
     """
 
     prefixes: list[bytes] = []
     name: str = ""
     session: str = ""
+    main_name: str = ""
+    main_session: str = ""
 
     def problem(self) -> str:
         """Return why this is not a valid reporter, or an empty string."""
@@ -37,7 +74,8 @@ class Reporter(Record):
             is_text = prefix.decode(errors="ignore").encode() == prefix
             if len(prefix) > INSTANCE_PREFIX_BYTES_MAX or not is_text:
                 return f"a prefix must be UTF-8 of at most {INSTANCE_PREFIX_BYTES_MAX} bytes"
-        for what, text in (("an instance name", self.name), ("a session", self.session)):
+        names = [("an instance name", name) for name in (self.name, self.main_name)]
+        for what, text in (*names, ("a session", self.session), ("a session", self.main_session)):
             if not text.isprintable() or len(text.encode()) > INSTANCE_NAME_BYTES_MAX:
                 return f"{what} must be printable text of at most {INSTANCE_NAME_BYTES_MAX} bytes"
         return ""
@@ -102,9 +140,15 @@ class ConfigReportRequest(Record):
     Attributes:
         revision: The revision of the view, or 0 while the instance is starting.
         rollout: The view's ``rollout``.
-        error: Why the view was rejected; empty if it was applied.
+        error: Why the view was rejected; empty if it was applied. With ``remove``, how the
+            process crashed; empty for a planned exit.
         ttl: The seconds until the report expires unless it is repeated; 0 for the default.
         remove: Remove the report, because the instance is exiting.
+        reload: ``restart`` if the instance takes turns, or ``live`` if it needs none.
+        turn: ``wanted`` or ``failing`` to ask for a turn, or ``down`` to take or keep one.
+        hold_seconds: The longest time that a turn may last; 0 for the default.
+        max_down: The count or percentage of instances that may be down; empty for the default.
+        program: A string that is equal for instances that run the same program.
     """
 
     reporter: Reporter | None = None
@@ -113,15 +157,27 @@ class ConfigReportRequest(Record):
     error: str = ""
     ttl: Int64 = 0
     remove: bool = False
+    reload: str = ""
+    turn: str = ""
+    hold_seconds: Int64 = 0
+    max_down: str = ""
+    program: str = ""
 
     def __repr__(self) -> str:
         return masked(self, "error")
 
 
 class ConfigReportResponse(Record):
-    """The acknowledgment of a report."""
+    """The acknowledgment of a report.
+
+    Attributes:
+        turn: As in ``InstanceReport``. An instance may restart unless this is ``waiting``.
+        outage_round: The group, from 1, in which it restarts if the cluster becomes unavailable.
+    """
 
     header: ResponseHeader | None = None
+    turn: str = ""
+    outage_round: Int64 = 0
 
 
 class InstanceReport(StoredRecord):
@@ -134,6 +190,12 @@ class InstanceReport(StoredRecord):
         rollout: The comma-separated IDs of the rollouts whose candidates ``revision`` included.
         error: Why it rejected ``revision``; empty if it applied it.
         affected: Whether it reads any of the request's ``keys`` without overriding it.
+        reload: ``restart``, ``live``, or empty if it knows nothing of turns.
+        turn: ``waiting``, ``down`` during its turn, ``overdue`` after that ran out, or empty.
+        address: The IP address that the report came from.
+        workers: The IDs of its processes, or nothing if it has only its main process.
+        recycling: Whether all its workers have just exited, and no new one has reported yet.
+        crashed: For a process that has exited, whether ``error`` says how it crashed.
     """
 
     id: str = ""
@@ -145,6 +207,31 @@ class InstanceReport(StoredRecord):
     rollout: str = ""
     error: str = ""
     affected: bool = False
+    reload: str = ""
+    turn: str = ""
+    address: str = ""
+    workers: list[str] = []
+    recycling: bool = False
+    crashed: bool = False
+
+    @property
+    def processes(self) -> list[str]:
+        """The IDs of its live processes. The main process has the ID of the instance."""
+        return [] if self.recycling else self.workers or [self.id]
+
+    @property
+    def is_waiting(self) -> bool:
+        """Whether it waits for its turn to restart, which no timeout should count."""
+        return self.turn == TURN_WAITING
+
+    def notes(self) -> list[str]:
+        """Describe its workers and its turn, for a listing."""
+        notes = [
+            f"{len(self.workers)} processes" if len(self.workers) > 1 else "",
+            "its workers have exited" if self.recycling else "",
+            _TURN_NOTES.get(self.turn, "") if self.reload else "not paced",
+        ]
+        return [note for note in notes if note]
 
     def described(self) -> dict[str, object]:
         """Return the fields that the REST API and ``kvstore rollout status`` show."""
@@ -158,4 +245,8 @@ class InstanceReport(StoredRecord):
             "applied_revision": self.applied_revision,
             "rollout": self.rollout,
             "error": self.error,
+            "reload": self.reload,
+            "turn": self.turn,
+            "address": self.address,
+            "processes": len(self.processes),
         }

@@ -3,19 +3,32 @@
 from __future__ import annotations
 
 import contextlib
+import functools
+import os
 from typing import Any, Final
+
+import msgspec
 
 import kvstore.types as t
 from kvstore.client.lease import PAUSE_SECONDS, RENEWALS_PER_TTL
 from kvstore.client.recipes.config_view import is_unsupported
+from kvstore.client.recipes.turns import Turns
+from kvstore.client.recipes.workers import ExitHooks
 from kvstore.client.transport.base import Failover, Rest
 from kvstore.client.transport.retry import is_transient
+from kvstore.client.transport.sync import Transport
+from kvstore.client.transport.sync_bridge import run
 from kvstore.client.watch.status import log
 from kvstore.errors import KvError
 from kvstore.types import calls
 
 REMOVE_SECONDS: Final = 2.0
 """How long an exiting instance tries to remove its report, which expires anyway."""
+FORK_SECONDS: Final = 0.25
+"""How long a forked child waits before it reports. An ``exec`` would then look like a crash."""
+
+_SENDERS: Final[dict[ReportSender, int]] = {}
+"""The open senders, and the ID of the process that each belongs to."""
 
 
 class ReportSender:
@@ -24,27 +37,44 @@ class ReportSender:
     The member owns the lease and grants a new one if needed, so an outage needs no recovery here.
     """
 
-    def __init__(self, transport: Failover[Any], reporter: t.Reporter, ttl: int) -> None:
-        self._transport = transport
-        self._reporter = reporter
+    def __init__(
+        self, transport: Failover[Any], reporter: t.Reporter, ttl: int, turns: Turns | None = None
+    ) -> None:
+        self.transport = transport
+        self.reporter = reporter
         self._ttl = ttl
+        self._turns = turns
         self._report = t.ConfigReportRequest(reporter, ttl=ttl)
         self._wakeup = transport.signal()
         self._finished = transport.signal()
         self._closed = False
+        self._failure = ""
         self._logged: KvError | None = None
+        if turns is not None:
+            turns.attach(self._wakeup.set, transport.clock)
+        _SENDERS[self] = os.getpid()
+        if isinstance(transport, Transport):
+            hooks = _exit_hooks()
+            if reporter.main_session:
+                hooks.watch_worker()
         self._stop = transport.start(self._run)
 
     def update(self, revision: int, rollout: str, error: str) -> None:
         """Replace the report, without waiting for it to be sent."""
-        report = t.ConfigReportRequest(self._reporter, revision, rollout, error, self._ttl)
+        report = t.ConfigReportRequest(self.reporter, revision, rollout, error, self._ttl)
         if report != self._report:
             self._report = report
             self._wakeup.set()
 
-    async def close(self) -> None:
-        """Stop reporting, and wait briefly until the report is removed."""
-        self._closed = True
+    async def close(self, failure: str = "") -> None:
+        """Stop reporting, and wait briefly until the report is removed.
+
+        Args:
+            failure: How the program crashed, or an empty string for a planned exit.
+        """
+        if _SENDERS.pop(self, None) != os.getpid():
+            return
+        self._failure, self._closed = failure, True
         self._wakeup.set()
         try:
             await self._finished.wait(REMOVE_SECONDS)
@@ -54,30 +84,67 @@ class ReportSender:
     async def _run(self, rest: Rest) -> None:
         del rest
         try:
+            clock = self.transport.clock
+            start = clock() + (FORK_SECONDS if self.reporter.main_name else 0)
+            while not self._closed and (left := start - clock()) > 0:
+                await self._wakeup.wait(left)
+            has_sent = False
             while not self._closed:
+                has_sent = True
                 await self._wakeup.wait(await self._send())
             # Removing it here, rather than in ``close``, orders it after the last report.
-            with contextlib.suppress(KvError):
-                removal = t.ConfigReportRequest(self._reporter, remove=True)
-                await self._request(removal, REMOVE_SECONDS)
+            if has_sent or self._failure:
+                with contextlib.suppress(KvError):
+                    removal = t.ConfigReportRequest(self.reporter, error=self._failure, remove=True)
+                    await self._request(removal, REMOVE_SECONDS)
         finally:
             self._finished.set()
 
     async def _send(self) -> float:
         """Send the report, and return the seconds until it must be sent again."""
         interval = self._ttl / RENEWALS_PER_TTL
+        report = msgspec.structs.replace(self._report, reload=t.RELOAD_LIVE)
         try:
             # A frozen member must leave time to try the others before the lease expires.
-            await self._request(self._report, self._ttl / 2)
+            response = await self._request(report, self._ttl / 2)
         except KvError as error:
-            if is_transient(error):
+            if is_transient(error) and not is_unsupported(error):
                 return min(PAUSE_SECONDS, interval)
             if error != self._logged and not is_unsupported(error):
-                log.warning("instance %s cannot report: %s", self._reporter.name, error)
+                log.warning("instance %s cannot report: %s", self.reporter.name, error)
             self._logged = error
+            if not is_unsupported(error):
+                return interval
+            response = t.ConfigReportResponse()
         else:
             self._logged = None
-        return interval
+        if self._turns is None:
+            return interval
+        return min(self._turns.accept(report, response), interval)
 
-    async def _request(self, report: t.ConfigReportRequest, seconds: float) -> None:
-        await self._transport.invoke(calls.CONFIG_REPORT, report, seconds=seconds)
+    async def _request(
+        self, report: t.ConfigReportRequest, seconds: float
+    ) -> t.ConfigReportResponse:
+        if self._turns is not None:
+            self._turns.fill(report)
+        return await self.transport.invoke(calls.CONFIG_REPORT, report, seconds=seconds)
+
+
+def sessions_in_use() -> list[str]:
+    """Return the ``main_session`` of each open sender of this process."""
+    return [sender.reporter.main_session for sender in _own_senders()]
+
+
+def _own_senders() -> list[ReportSender]:
+    return [sender for sender, pid in list(_SENDERS.items()) if pid == os.getpid()]
+
+
+@functools.cache
+def _exit_hooks() -> ExitHooks:
+    return ExitHooks(_close_all)
+
+
+def _close_all(failure: str) -> None:
+    for sender in _own_senders():
+        if isinstance(sender.transport, Transport):
+            run(sender.close(failure))

@@ -12,9 +12,9 @@ from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.node.internal_errors import INTERNAL_ERRORS
 from kvstore.node.sliced_task import deliver
 from kvstore.rpc.context import CallContext, Reply, nothing
-from kvstore.rpc.rollouts.records import instance_id, report_key
 from kvstore.rpc.rollouts.snapshot import ActiveRollout, Values
 from kvstore.rpc.rollouts.views import ConfigViews, SharedResult, SharedView, checked
+from kvstore.rpc.rollouts.workers import id_of
 
 log = logging.getLogger("kvstore.service")
 
@@ -138,7 +138,7 @@ class ViewPoll:
         reporter, active = self._reporter, self._shared.snapshot.rollouts
         self._rollouts: list[ActiveRollout] = []
         if active and reporter.name:
-            instance = instance_id(report_key(self._user, reporter), reporter.session)
+            instance = id_of(self._user, reporter)
             self._rollouts = [each for each in active if instance in each.canaries]
         return self._after(self._shared.values(self._rollouts), self._respond)
 

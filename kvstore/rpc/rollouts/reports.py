@@ -1,5 +1,7 @@
 """Instance reports, which a member stores under a lease that it keeps for the instance."""
 
+from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 from kvstore import types as t
@@ -9,8 +11,11 @@ from kvstore.mvcc.keyrange import prefix_end
 from kvstore.node.formatting import history_advice
 from kvstore.rpc.context import CallContext
 from kvstore.rpc.rollouts.access import SystemAccess
-from kvstore.rpc.rollouts.records import encode, instance_id, report_in, report_key, reports_of
+from kvstore.rpc.rollouts.records import encode, report_in, report_key, reports_of
+from kvstore.rpc.rollouts.transactions import delete, unchanged
+from kvstore.rpc.rollouts.turns import TurnKeeper, put
 from kvstore.rpc.rollouts.views import ConfigViews, checked
+from kvstore.rpc.rollouts.workers import EXITS, new_report
 
 REPORTS_PER_USER_MAX: Final = 20_000
 BURST_BYTES: Final = 32 * 1024 * 1024
@@ -30,6 +35,7 @@ class Reports:
     def __init__(self, access: SystemAccess, views: ConfigViews) -> None:
         self._access = access
         self._views = views
+        self._turns = TurnKeeper(access)
         self._paid_until: dict[str, float] = {}
         """When each user's allowance of bytes is full again."""
 
@@ -40,29 +46,91 @@ class Reports:
         access = self._access
         reporter = _checked(request)
         # A stale read of the previous report is corrected by the next renewal.
-        admit = access.admit_current if request.remove else access.admit
+        admit = access.admit_current if request.remove or request.turn else access.admit
         user = (await admit(request, caller)).name
         key = report_key(user, reporter)
-        report = t.InstanceReport(
-            instance_id(key, reporter.session), reporter.name, user, reporter.prefixes
-        )
+        report = new_report(user, reporter, key)
+        report.reload, report.address = request.reload, caller.address
         record = access.store.get(key)
-        previous = report_in(record)
-        if previous is not None and previous.id != report.id:
+        previous = report_in(record) if record is not None and record.lease else None
+        if previous is not None and previous.processes != report.processes:
             # It belongs to an earlier or later process with this name.
             previous = None
         lease = record.lease if record is not None and previous is not None else 0
-        if not request.remove:
+        if request.remove:
+            await self._remove(report, request, record if lease else None, previous)
+            return t.ConfigReportResponse(access.backend.header())
+        await self._fill(report, request, previous)
+        if record is None:
+            await self._check_count(user)
+        if lease and not await access.renew(lease, request.ttl or t.REPORT_TTL_SECONDS):
+            lease = 0
+        write = partial(self._store, key, report, request, previous, lease)
+        if request.reload != t.RELOAD_RESTART:
+            await write([], [])
+            return t.ConfigReportResponse(access.backend.header())
+        await self._turns.advance(report, request, previous.turn if previous else "", write)
+        outage_round = await self._turns.outage_round(report, request)
+        return t.ConfigReportResponse(access.backend.header(), report.turn, outage_round)
+
+    async def _store(  # noqa: PLR0917
+        self,
+        key: bytes,
+        report: t.InstanceReport,
+        request: t.ConfigReportRequest,
+        previous: t.InstanceReport | None,
+        lease: int,
+        conditions: list[t.Compare],
+        more: list[t.RequestOp],
+    ) -> bool:
+        """Write whatever has changed, and return whether the conditions held."""
+
+        def build(lease_now: int) -> t.TxnRequest:
+            is_same = lease_now == lease != 0 and report == previous
+            own = [] if is_same else [put(key, encode(report), lease_now)]
+            turns = self._turns.operations(report, request, lease_now)
+            return t.TxnRequest(conditions, [*own, *turns, *more])
+
+        return await self._write(report.user, build, lease, request.ttl)
+
+    async def _remove(
+        self,
+        report: t.InstanceReport,
+        request: t.ConfigReportRequest,
+        record: t.KeyValue | None,
+        previous: t.InstanceReport | None,
+    ) -> None:
+        """Replace a report with a record of the exit, which tells it from an expired lease."""
+        if record is None and not request.error:
+            return
+        if previous is not None:
+            report.reload = previous.reload
+        if request.error:
             await self._fill(report, request, previous)
-            ttl = request.ttl or t.REPORT_TTL_SECONDS
+            report.crashed = True
+        elif previous is not None and previous.rollout:
+            # The driver may not have seen a rejection yet.
+            report.revision, report.rollout = previous.revision, previous.rollout
+            report.error = previous.error
+
+        def build(lease_now: int) -> t.TxnRequest:
+            operations = [put(EXITS + report.processes[0].encode(), encode(report), lease_now)]
+            operations += self._turns.operations(report, request, lease_now)
             if record is None:
-                await self._check_count(user)
-            lease = lease if lease and await access.renew(lease, ttl) else 0
-            if not lease or report != previous:
-                await self._write(user, t.PutRequest(key, encode(report), lease), ttl)
-        elif lease:
+                return t.TxnRequest([], operations)
+            # A new process with this name may have replaced the report in the meantime.
+            is_current = unchanged(record.key, record.mod_revision)
+            return t.TxnRequest([is_current], [delete(record.key), *operations], operations)
+
+        lease = 0 if record is None else record.lease
+        try:
+            if lease:
+                await self._access.renew(lease, request.ttl)
+            await self._write(report.user, build, lease, request.ttl)
+        except KvError as error:
+            if error.code is not Code.RESOURCE_EXHAUSTED or not lease:
+                raise
             await self._revoke(lease)
-        return t.ConfigReportResponse(access.backend.header())
 
     async def _fill(
         self,
@@ -88,18 +156,23 @@ class Reports:
                 "stop some, or give each service its own user",
             )
 
-    async def _write(self, user: str, put: t.PutRequest, ttl: int) -> None:
-        self._charge(user, len(put.key) + len(put.value) + OVERHEAD_BYTES)
-        if put.lease:
+    async def _write(
+        self, user: str, build: Callable[[int], t.TxnRequest], lease: int, ttl: int
+    ) -> bool:
+        """Run the transaction for a lease, or for a new one if there is none or it has expired."""
+        txn = build(lease)
+        if not txn.success:
+            return True
+        puts = [each.request_put for each in txn.success if each.request_put is not None]
+        self._charge(user, sum(len(each.key) + len(each.value) + OVERHEAD_BYTES for each in puts))
+        if lease:
             try:
-                await self._access.propose(Kind.PUT, put)
+                return bool((await self._access.propose(Kind.TXN, txn)).succeeded)
             except KvError as error:
                 if error != _NO_LEASE:
                     raise
-            else:
-                return
-        lease = await self._access.grant(ttl)
-        await self._access.propose(Kind.PUT, t.PutRequest(put.key, put.value, lease))
+        lease = await self._access.grant(ttl or t.REPORT_TTL_SECONDS)
+        return bool((await self._access.propose(Kind.TXN, build(lease))).succeeded)
 
     async def _revoke(self, lease: int) -> None:
         try:
@@ -144,6 +217,20 @@ def _checked(request: t.ConfigReportRequest) -> t.Reporter:
         ",0123456789abcdef"
     ):
         problem = "rollout must be copied from the view"
-    if problem:
+    if problem := problem or _turn_problem(request):
         raise KvError(Code.INVALID_ARGUMENT, problem)
     return reporter
+
+
+def _turn_problem(request: t.ConfigReportRequest) -> str:
+    if request.reload not in ("", t.RELOAD_RESTART, t.RELOAD_LIVE):
+        return 'reload must be "restart" or "live"'
+    if request.turn not in ("", t.TURN_WANTED, t.TURN_FAILING, t.TURN_DOWN):
+        return 'turn must be "wanted", "failing", "down" or empty'
+    if request.turn and request.reload != t.RELOAD_RESTART:
+        return 'only an instance that reports reload "restart" can take a turn'
+    if not 0 <= request.hold_seconds <= t.TURN_SECONDS_MAX:
+        return f"hold_seconds must be at most {t.TURN_SECONDS_MAX}"
+    if len(request.program.encode()) > t.INSTANCE_NAME_BYTES_MAX:
+        return f"program must be at most {t.INSTANCE_NAME_BYTES_MAX} bytes"
+    return t.max_down_problem(request.max_down or t.MAX_DOWN)

@@ -1,0 +1,130 @@
+"""Recognizes the worker processes of one program, and notices how a process exits."""
+
+from __future__ import annotations
+
+import atexit
+import hashlib
+import os
+import signal
+import socket
+import sys
+import threading
+import time
+from collections.abc import Callable, Container
+from itertools import count
+from pathlib import Path
+from typing import Final, NoReturn
+
+import kvstore.types as t
+
+_AT_RANDOM: Final = 25
+"""The auxiliary vector's 16 random bytes, which ``exec`` replaces and ``fork`` keeps."""
+_PF_FORKNOEXEC: Final = 0x40
+"""The flag in ``/proc/PID/stat`` of a process that was forked and has not called ``exec``."""
+_PLANNED_STATUSES: Final = (None, 0, 155, 128 + signal.SIGTERM, signal.SIGTERM - 256)
+"""Success, Celery's status for a recycled worker, and two conventions for SIGTERM."""
+_UNWIND_SECONDS: Final = 5.0
+"""How long a ``sys.exit`` may take to end the process. An older one was caught."""
+
+
+def join_program(reporter: t.Reporter, sessions_in_use: Container[str]) -> None:
+    """Make a new reporter part of its program's instance, if this process is a worker."""
+    secret = _program_secret() if reporter.name and not reporter.main_session else None
+    if secret is None:
+        return
+    # Clones of a machine share the secret, and one process may hold several instances.
+    seeds = (repr((socket.gethostname(), reporter.prefixes, number)) for number in count())
+    sessions = (
+        hashlib.blake2b(secret + seed.encode(), digest_size=8).hexdigest() for seed in seeds
+    )
+    reporter.main_session = next(each for each in sessions if each not in sessions_in_use)
+    reporter.name = _with_pid(reporter.name)
+
+
+def join_parent(reporter: t.Reporter) -> None:
+    """Make a reporter that was inherited through a fork a worker of its parent's instance."""
+    if not reporter.name:
+        return
+    if reporter.main_session:
+        reporter.name = _with_pid(reporter.name.rpartition("-")[0])
+    else:
+        reporter.main_name, reporter.main_session = reporter.name, reporter.session
+        reporter.name = _with_pid(reporter.name)
+
+
+def _with_pid(name: str) -> str:
+    suffix = f"-{os.getpid()}"
+    return name.encode()[: t.INSTANCE_NAME_BYTES_MAX - len(suffix)].decode(errors="ignore") + suffix
+
+
+def _program_secret() -> bytes | None:
+    """Return bytes that only the workers of one program share, or None if this is not a worker."""
+    multiprocessing = sys.modules.get("multiprocessing")
+    if (
+        multiprocessing is not None
+        and multiprocessing.parent_process() is not None
+        and multiprocessing.get_start_method(allow_none=True) == "spawn"
+    ):
+        return bytes(multiprocessing.current_process().authkey)
+    try:
+        flags = int(Path("/proc/self/stat").read_bytes().rpartition(b")")[2].split()[6])
+        # Without a master, uWSGI's first process is a worker too.
+        if not flags & _PF_FORKNOEXEC and "uwsgi" not in sys.modules:
+            return None
+        import ctypes  # noqa: PLC0415  # some builds of Python lack it
+
+        getauxval = ctypes.CDLL(None).getauxval
+    except (OSError, ValueError, IndexError, ImportError, AttributeError):
+        return None
+    getauxval.restype, getauxval.argtypes = ctypes.c_void_p, [ctypes.c_ulong]
+    address = getauxval(_AT_RANDOM)
+    return ctypes.string_at(address, 16) if address else None
+
+
+class ExitHooks:
+    """Calls a function when the process exits, with how it failed or an empty string."""
+
+    def __init__(self, on_exit: Callable[[str], None]) -> None:
+        self._on_exit = on_exit
+        self._is_wrapped = False
+        self._last_failure = (0, 0.0, "")
+        """The process, time and description of the last ``sys.exit`` with an error status."""
+        atexit.register(self._exiting)
+
+    def watch_worker(self) -> None:
+        """Wrap the functions that end a worker.
+
+        ``atexit`` does not reveal the status, and Celery and ``multiprocessing`` bypass it.
+        """
+        if self._is_wrapped:
+            return
+        self._is_wrapped = True
+        raise_exit, exit_now = sys.exit, os._exit
+
+        def noting_exit(status: str | int | None = None, /) -> NoReturn:
+            if threading.current_thread() is threading.main_thread():
+                self._note(status)
+            raise_exit(status)
+
+        def reporting_exit(status: int) -> NoReturn:
+            try:
+                self._note(status)
+                self._exiting()
+            finally:
+                exit_now(status)
+
+        sys.exit, os._exit = noting_exit, reporting_exit
+
+    def _note(self, status: object) -> None:
+        # A success does not clear a failure: gunicorn catches the exit of a worker that timed out.
+        if status not in _PLANNED_STATUSES:
+            failure = f"a worker exited with status {status if isinstance(status, int) else 1}"
+            self._last_failure = os.getpid(), time.monotonic(), failure
+
+    def _exiting(self) -> None:
+        pid, when, failure = self._last_failure
+        if pid != os.getpid() or time.monotonic() - when > _UNWIND_SECONDS:
+            error = getattr(sys, "last_value", None)
+            is_uncaught = isinstance(error, Exception)
+            failure = f"uncaught {type(error).__name__}" if is_uncaught else ""
+        self._on_exit(failure)
