@@ -55,10 +55,11 @@ class RolloutChange(StoredRecord):
 
 
 class Canary(StoredRecord):
-    """An instance that gets a rollout's candidates."""
+    """An instance that gets a rollout's candidates, perhaps in place of a canary that exited."""
 
     id: str = ""
     name: str = ""
+    is_replacement: bool = False
 
 
 class Rollout(StoredRecord):
@@ -66,6 +67,8 @@ class Rollout(StoredRecord):
 
     Attributes:
         id: A random string, chosen by the client.
+        exited: The names of the canaries that made a planned exit.
+        immediate: Whether it was aborted so that its canaries restart without turns.
         steps: Counts or percentages of instances, such as ``1`` and ``25%``.
         has_check: Whether the driver runs a check command. The command is never stored.
         step: The current step, starting at 1.
@@ -93,6 +96,8 @@ class Rollout(StoredRecord):
     rejection: InstanceReport | None = None
     revision: Int64 = 0
     time: Int64 = 0
+    exited: list[str] = []
+    immediate: bool = False
 
     @property
     def in_progress(self) -> bool:
@@ -125,11 +130,16 @@ class RolloutStatusRequest(Record):
 
 
 class RolloutStatusResponse(Record):
-    """Live instances sorted by name, rollouts in progress, and then each prefix's last rollout."""
+    """Live instances sorted by name, rollouts in progress, and then each prefix's last rollout.
+
+    Attributes:
+        exits: The processes that removed their reports within the last TTL.
+    """
 
     header: ResponseHeader | None = None
     instances: list[InstanceReport] = []
     rollouts: list[Rollout] = []
+    exits: list[InstanceReport] = []
 
 
 class RolloutStartRequest(Record):
@@ -171,6 +181,8 @@ class RolloutUpdateRequest(Record):
 
     Attributes:
         driver: A random string that identifies the calling command.
+        exited: For ``STEP``, the names of all canaries that have made a planned exit.
+        immediate: For ``ABORT``, let the canaries restart without turns.
     """
 
     prefix: bytes = b""
@@ -181,6 +193,8 @@ class RolloutUpdateRequest(Record):
     canaries: list[Canary] = []
     reason: str = ""
     rejection: InstanceReport | None = None
+    exited: list[str] = []
+    immediate: bool = False
 
 
 class RolloutUpdateResponse(Record):

@@ -72,6 +72,10 @@ class _ReportQuery(_ReporterQuery, frozen=True):
     ] = 0
 
 
+class _ExitQuery(_ReporterQuery, frozen=True):
+    error: Annotated[_Text, "how the instance crashed; omit it for a planned exit"] = ""
+
+
 class _RolloutsQuery(Query, frozen=True):
     reveal: Annotated[Flag, "show secret candidates instead of the mask"] = False
 
@@ -93,12 +97,18 @@ class Report(msgspec.Struct, forbid_unknown_fields=True):
     revision: int
     rollout: str = ""
     error: str = ""
+    reload: Literal["", "restart", "live"] = ""
+    turn: Literal["", "wanted", "failing", "down"] = ""
+    hold_seconds: int = 0
+    max_down: str = ""
 
 
 class Reported(msgspec.Struct):
-    """The store's revision after the report."""
+    """The store's revision after the report, and the state of the instance's turn to restart."""
 
     revision: int
+    turn: str = ""
+    outage_round: int = 0
 
 
 class ReportedInstance(msgspec.Struct):
@@ -113,6 +123,10 @@ class ReportedInstance(msgspec.Struct):
     applied_revision: int
     rollout: str
     error: str
+    reload: str
+    turn: str
+    address: str
+    processes: int
 
 
 class _Canary(msgspec.Struct):
@@ -204,16 +218,17 @@ class RestRollouts(Handlers):
         if body.revision > INT64_MAX:
             raise bad_request("revision must be copied from the view")
         report.revision, report.rollout, report.error = body.revision, body.rollout, body.error
-        report.ttl = math.ceil(query.ttl)
+        report.ttl, report.reload, report.turn = math.ceil(query.ttl), body.reload, body.turn
+        report.hold_seconds, report.max_down = body.hold_seconds, body.max_down
         response = await response_to(self._service.config_report, report, caller)
-        return json_response(Reported(revision_of(response)))
+        return json_response(Reported(revision_of(response), response.turn, response.outage_round))
 
     @route(_DELETE_REPORT, Returns(Reported))
     async def delete_report(
-        self, request: RestRequest, query: _ReporterQuery, caller: CallContext
+        self, request: RestRequest, query: _ExitQuery, caller: CallContext
     ) -> Response:
         """Remove the report of an instance that is exiting."""
-        report = t.ConfigReportRequest(_reporter(request, query), remove=True)
+        report = t.ConfigReportRequest(_reporter(request, query), error=query.error, remove=True)
         response = await response_to(self._service.config_report, report, caller)
         return json_response(Reported(revision_of(response)))
 

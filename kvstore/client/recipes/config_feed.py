@@ -10,8 +10,10 @@ from typing import Any, Final
 import kvstore.types as t
 from kvstore.client.models import quote_key
 from kvstore.client.recipes.config_cache import ConfigCache
-from kvstore.client.recipes.config_reporter import ReportSender
+from kvstore.client.recipes.config_reporter import ReportSender, sessions_in_use
 from kvstore.client.recipes.config_view import ConfigView, ViewReader, is_access_denied
+from kvstore.client.recipes.turns import Turns
+from kvstore.client.recipes.workers import join_parent, join_program
 from kvstore.client.transport.base import PAUSE_SECONDS_MAX, Failover, Rest
 from kvstore.client.transport.json_codec import Data, as_bytes
 from kvstore.client.transport.retry import UnreachableError
@@ -40,6 +42,7 @@ class BaseConfigFeed:
         ttl: The seconds after which a dead instance's report disappears.
         on_status: Called with the error when the feed goes stale, and with None when it resumes.
         cache: A file that keeps the last accepted stable values. See ``open`` and ``fall_back``.
+        turns: The turns of an instance that restarts for a change.
 
     Raises:
         ValueError: A prefix, the name or the TTL is invalid.
@@ -54,6 +57,7 @@ class BaseConfigFeed:
         ttl: int = t.REPORT_TTL_SECONDS,
         on_status: OnStatus | None = None,
         cache: str | os.PathLike[str] | None = None,
+        turns: Turns | None = None,
     ) -> None:
         self._reporter = t.Reporter([as_bytes("prefix", each) for each in prefixes], instance or "")
         if problem := self._reporter.problem():
@@ -64,6 +68,7 @@ class BaseConfigFeed:
             raise ValueError(f"ttl must be 1 to {t.REPORT_TTL_SECONDS_MAX} seconds, got {ttl!r}")
         self._transport = transport
         self._ttl = ttl
+        self._turns = turns
         subject = f"the configuration in {', '.join(map(quote_key, self._reporter.prefixes))}"
         self._status = FollowStatus(subject, on_status, always_log=True)
         self._lock = threading.Lock()
@@ -109,6 +114,7 @@ class BaseConfigFeed:
         """
         if self._stop is not None or self.closed:
             raise RuntimeError("the feed was already opened; create a new one")
+        join_program(self._reporter, sessions_in_use())
         reader = self._new_reader()
         cached = self._cache.load() if self._cache else None
         result = await (self._read_briefly(reader) if cached or is_optional else reader.read())
@@ -174,8 +180,12 @@ class BaseConfigFeed:
         text = reason.encode(errors="backslashreplace").decode()
         self._judge(view, t.redact(text, dict.fromkeys(secrets)).strip() or "no reason given")
 
-    async def close(self) -> None:
-        """Stop following the cluster, end a waiting ``next``, and remove the report."""
+    async def close(self, failure: str = "") -> None:
+        """Stop following the cluster, end a waiting ``next``, and remove the report.
+
+        Args:
+            failure: How the application crashed, or an empty string for a planned exit.
+        """
         self.closed = True
         self._transport.fork_handlers.pop(self._after_fork, None)
         self._changed.set()
@@ -185,7 +195,7 @@ class BaseConfigFeed:
             self._reader.close()
         sender, self._sender = self._sender, None
         if sender is not None:
-            await sender.close()
+            await sender.close(failure)
 
     def _new_reader(self) -> ViewReader:
         self._reporter.session = os.urandom(8).hex()
@@ -216,11 +226,11 @@ class BaseConfigFeed:
     def _start(self, reader: ViewReader) -> None:
         self._reader = reader
         if self._reporter.name:
-            self._sender = ReportSender(self._transport, self._reporter, self._ttl)
+            self._sender = ReportSender(self._transport, self._reporter, self._ttl, self._turns)
         self._stop = self._transport.start(self._follow)
 
     def _after_fork(self) -> None:
-        """Continue as another instance, without touching the parent's connection or report."""
+        """Continue as a worker, without touching the parent's connection or report."""
         self._lock, self._saving = threading.Lock(), threading.Lock()
         self._changed = self._transport.signal()
         self._is_fresh = False
@@ -229,10 +239,7 @@ class BaseConfigFeed:
             self.closed = True
             self._status.report(KvError(Code.CANCELED, "its event loop belongs to the parent"))
             return
-        if self._reporter.name:
-            suffix = f"-{os.getpid()}"
-            stem = self._reporter.name.encode()[: t.INSTANCE_NAME_BYTES_MAX - len(suffix)]
-            self._reporter.name = stem.decode(errors="ignore") + suffix
+        join_parent(self._reporter)
         self._start(self._new_reader())
 
     async def _follow(self, rest: Rest) -> None:

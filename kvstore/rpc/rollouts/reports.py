@@ -73,7 +73,7 @@ class Reports:
         outage_round = await self._turns.outage_round(report, request)
         return t.ConfigReportResponse(access.backend.header(), report.turn, outage_round)
 
-    async def _store(  # noqa: PLR0917
+    async def _store(
         self,
         key: bytes,
         report: t.InstanceReport,

@@ -19,6 +19,7 @@ from kvstore.rpc.rollouts.records import (
     StoredRollout,
     report_in,
 )
+from kvstore.rpc.rollouts.workers import EXITS, merged
 from kvstore.util.time_slicing import Budget, Sliced
 
 HIDDEN: Final = "(hidden: it needs read permission on all prefixes involved)"
@@ -47,10 +48,11 @@ class StatusReader:
             if request.values and rollout.in_progress:
                 changes = rollout.changes
                 rollout.changes = [self._with_value(c, revision, request.reveal) for c in changes]
-        reports = await access.read(t.RangeRequest(REPORTS, prefix_end(REPORTS), revision=revision))
-        instances = await access.sliced(lambda budget: self._list(request, reports.kvs, budget))
+        reports = await self._reports(REPORTS, request, revision)
+        exits = await self._reports(EXITS, request, revision)
+        instances = sorted(merged(reports, exits), key=lambda report: report.name)
         visible = [rollout for rollout in rollouts if rollout.changes]
-        return t.RolloutStatusResponse(access.backend.header(revision), instances, visible)
+        return t.RolloutStatusResponse(access.backend.header(revision), instances, visible, exits)
 
     def describe(self, stored: StoredRollout, revision: int = 0) -> t.Rollout:
         """Return a rollout with its current state, and the changes that the caller may read."""
@@ -75,6 +77,13 @@ class StatusReader:
         value = t.MASK if is_secret else candidate.value
         return msgspec.structs.replace(change, value=value, masked=is_secret)
 
+    async def _reports(
+        self, namespace: bytes, request: t.RolloutStatusRequest, revision: int
+    ) -> list[t.InstanceReport]:
+        read = t.RangeRequest(namespace, prefix_end(namespace), revision=revision)
+        records = (await self._access.read(read)).kvs
+        return await self._access.sliced(lambda budget: self._list(request, records, budget))
+
     def _list(
         self, request: t.RolloutStatusRequest, records: list[t.KeyValue], budget: Budget
     ) -> Sliced[list[t.InstanceReport]]:
@@ -84,7 +93,8 @@ class StatusReader:
         for count, record in enumerate(records, 1):
             if not count % _STEP and budget.spent():
                 yield
-            report = report_in(record)
+            # A report without a lease is a copy, which would never expire.
+            report = report_in(record) if record.lease else None
             if report is None:
                 continue
             prefixes = tuple(report.prefixes)
@@ -96,7 +106,7 @@ class StatusReader:
             if is_listed:
                 report.error = report.error if is_readable or not report.error else HIDDEN
                 instances.append(report)
-        return sorted(instances, key=lambda report: report.name)
+        return instances
 
     def _shares_keys(self, first: bytes, second: bytes) -> bool:
         """Return whether the caller may read any key that is under both prefixes."""
