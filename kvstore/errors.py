@@ -248,6 +248,8 @@ class ErrorKind(enum.Enum):
     POLICY_VIOLATION = (Code.INVALID_ARGUMENT, "kvstore: policy violation")
     INVALID_POLICY = (Code.INVALID_ARGUMENT, "kvstore: invalid policy")
     MESSAGE_REQUIRED = (Code.INVALID_ARGUMENT, "kvstore: a message is required")
+    ROLLOUT_REQUIRED = (Code.FAILED_PRECONDITION, "kvstore: a rollout is required")
+    ROOT_REQUIRED = (Code.PERMISSION_DENIED, "kvstore: the root role is required")
     POLICY_NOT_FOUND = (Code.NOT_FOUND, "kvstore: policy not found")
     PREFIX_QUOTA_EXCEEDED = (Code.RESOURCE_EXHAUSTED, "kvstore: prefix quota exceeded")
     POLICY_CHANGED = (Code.ABORTED, "kvstore: policies changed during the request; retry it")

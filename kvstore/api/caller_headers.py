@@ -18,6 +18,9 @@ _HAS_LEADER: Final = istr("Grpc-Metadata-Hasleader")
 _API_VERSION: Final = istr("Grpc-Metadata-Client-Api-Version")
 _MESSAGE: Final = istr("X-Kvstore-Message")
 _COMMIT: Final = istr("X-Kvstore-Commit")
+_EMERGENCY: Final = istr("X-Kvstore-Emergency")
+EMERGENCY_MARK: Final = "[emergency] "
+"""Starts the recorded message of an emergency change."""
 MESSAGE_BYTES_MAX: Final = 1024
 COMMIT_BYTES_MAX: Final = 128
 BEARER: Final = "Bearer "
@@ -49,8 +52,8 @@ def caller_of(headers: MultiMapping[str], waited_seconds: float = 0.0) -> CallCo
         token = headers.get(_METADATA_AUTHORIZATION)
     timeout = headers.get(_TIMEOUT)
     has_leader = headers.get(_HAS_LEADER)
-    message, commit = headers.get(_MESSAGE), headers.get(_COMMIT)
-    if token is None and timeout is None and has_leader is None and not (message or commit):
+    attribution = headers.get(_MESSAGE, ""), headers.get(_COMMIT, ""), headers.get(_EMERGENCY, "")
+    if token is None and timeout is None and has_leader is None and not any(attribution):
         return ANONYMOUS_CALLER
     caller = CallContext(
         # An empty token is invalid, not absent. Older aiohttp versions keep trailing whitespace.
@@ -58,19 +61,29 @@ def caller_of(headers: MultiMapping[str], waited_seconds: float = 0.0) -> CallCo
         None if timeout is None else _seconds_left(timeout, waited_seconds),
         has_leader == "true",
     )
-    return attributed(caller, message or "", commit or "") if message or commit else caller
+    return attributed(caller, *attribution) if any(attribution) else caller
 
 
-def attributed(caller: CallContext, message: str, commit: str) -> CallContext:
-    """Add the percent-encoded values of the message and commit headers to a call context.
+def attributed(caller: CallContext, message: str, commit: str, emergency: str = "") -> CallContext:
+    """Add the values of the message, commit and emergency headers to a call context.
 
     Raises:
-        KvError: A value is too long or not UTF-8.
+        KvError: A value is invalid, or an emergency has no message.
     """
+    message = _decoded(message, "message", MESSAGE_BYTES_MAX)
+    emergency = emergency.strip().lower()
+    if emergency not in ("", "true", "false"):
+        raise KvError(Code.INVALID_ARGUMENT, f"kvstore: {_EMERGENCY} must be true or false")
+    is_emergency = emergency == "true"
+    if is_emergency and not message:
+        raise ErrorKind.MESSAGE_REQUIRED.detailed(
+            f"say why this is an emergency, with -m, the {_MESSAGE} header or message="
+        )
     return replace(
         caller,
-        message=_decoded(message, "message", MESSAGE_BYTES_MAX),
+        message=EMERGENCY_MARK + message if is_emergency else message,
         commit=_decoded(commit, "commit", COMMIT_BYTES_MAX),
+        emergency=is_emergency,
     )
 
 

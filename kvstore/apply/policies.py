@@ -4,6 +4,7 @@ Values are validated before they are proposed, because validation is neither che
 be the same in all versions. Apply only checks that their policies have not changed since.
 """
 
+from bisect import bisect_left
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
@@ -13,6 +14,7 @@ from kvstore.apply.rolling_hash import extend_by_attribution
 from kvstore.auth.identity import name_of
 from kvstore.commands import EXEMPT, RUN_KINDS, SYSTEM_AUTH_REVISION, Body, Command
 from kvstore.errors import ErrorKind
+from kvstore.mvcc.keyrange import prefix_end
 from kvstore.mvcc.policies import POLICIES_MAX, PolicyTable, check_policy
 from kvstore.mvcc.policy_changes import EVERY_KEY, ChangedKeys
 from kvstore.mvcc.revision_log import Attribution
@@ -64,15 +66,44 @@ def change_policy(
         raise ErrorKind.INVALID_POLICY.detailed(
             f"a cluster can have at most {POLICIES_MAX} policies; delete one first"
         )
+    if policy.require_rollout:
+        yield from check_no_leases(state, policy.prefix, budget)
     _record_change(state, policy.prefix, policy)
     yield from state.store.change_policy(policy.prefix, policy, now, budget)
     return PolicySetResponse(None, policies.revision)
 
 
+def check_no_leases(state: "ReplicatedState", prefix: bytes, budget: Budget) -> Sliced[None]:
+    """Check that no key under a prefix has a lease, whose end would delete it without a rollout.
+
+    Raises:
+        KvError: INVALID_POLICY, which names the first such key.
+    """
+    leased: list[bytes] = []
+    for count, lease in enumerate(list(state.lessor.holders()), 1):
+        keys = state.lessor.attached(lease)
+        position = bisect_left(keys, prefix)
+        if position < len(keys) and keys[position].startswith(SYSTEM_PREFIX):
+            position = bisect_left(keys, prefix_end(SYSTEM_PREFIX))
+        if position < len(keys) and keys[position].startswith(prefix):
+            leased = [min([*leased, keys[position]])]
+        if not count % _STEP and budget.spent():
+            yield
+    if leased:
+        raise ErrorKind.INVALID_POLICY.detailed(
+            f"{repr(leased[0][:200])[1:]} has a lease, which could delete it without a rollout; "
+            "delete the leased keys under this prefix, or write them again without a lease"
+        )
+
+
 def _record_change(state: "ReplicatedState", prefix: bytes, policy: Policy | None) -> None:
     """Record which writes in flight the next policy revision invalidates."""
     policies = state.policies
-    if state.state_format < FORMAT_WITH_POLICY_CHANGES:
+    was_required, is_required = (
+        each is not None and each.require_rollout for each in (policies.get(prefix), policy)
+    )
+    # The rollout requirement also protects the reserved keys.
+    if state.state_format < FORMAT_WITH_POLICY_CHANGES or was_required != is_required:
         policies.changes.add(EVERY_KEY, policies.revision + 1)
     elif _write_rules(policy) != _write_rules(policies.get(prefix)):
         policies.changes.add(prefix, policies.revision + 1)

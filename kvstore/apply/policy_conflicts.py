@@ -32,6 +32,9 @@ def basis_digest(policies: PolicyTable, prefix: bytes) -> int:
             limits = policy.keep_versions, policy.keep_seconds, policy.quota_bytes
             numbers = (*map(len, strings), *limits, policy.require_message, policy.secret)
             digest.update(b"".join([*(b"%d," % number for number in numbers), *strings]))
+            flags = policy.require_rollout, policy.require_approval, policy.check_formats
+            if any(flags):
+                digest.update(bytes(flags))
         digest.update(b";")
     return EXEMPT - 1 - int.from_bytes(digest.digest()[:7])
 

@@ -17,7 +17,8 @@ order. The stream may be split into chunks anywhere; files and transfers add che
       "policy_revision"   [revision]
       "policy_changes"    [prefix, policy revision], oldest first; from format 5
       "policies"          [prefix, schema, keep_versions, keep_seconds, require_message, secret,
-                           quota_bytes, format], by prefix
+                           quota_bytes, format (, require_rollout, require_approval,
+                           check_formats: from format 5)], by prefix
       "retained"          [version, time, attribution or nil, time replaced], by key and revision
       "replicas"          [ID], by ID
       "tokens"            [name, digest, [role, ...], created_at, expires_at], as added

@@ -23,7 +23,14 @@ from kvstore.util.text_encoding import decode_text
 _COUNT: Final = re.compile(r"[0-9]{1,12}")
 _SIZE: Final = re.compile(r"([0-9]{1,12}(?:\.[0-9]{1,6})?) ?(?:([kmg])(i)?)?b?", re.IGNORECASE)
 _FORMS: Final = ("simple", "json")
-_HEADERS: Final = ("prefix", "values", "history", "message", "secret", "used", "quota")
+_SWITCHES: Final = (
+    "check_formats",
+    "require_message",
+    "require_rollout",
+    "require_approval",
+    "secret",
+)
+_HEADERS: Final = ("prefix", "values", "history", "message", "secret", "used", "quota", "changes")
 
 
 @click.group(cls=ClientGroup)
@@ -56,15 +63,21 @@ _dry_run_option: Final = click.option(
 )
 _GATEWAY_HELP: Final = "Validate gateway routes, consumers and issuers."
 _MESSAGE_HELP: Final = "Reject writes without a message."
+_ROLLOUT_HELP: Final = "Reject every change that is not a rollout, also under nested policies."
+_APPROVAL_HELP: Final = "Require rollouts, and hold each until another user approves it."
+_FORMATS_HELP: Final = "Check the schema's 'format' keywords, such as uri and date-time."
 _SECRET_HELP: Final = "Mask the values unless a user asks to reveal them."  # noqa: S105 # help text
 
 
 @policy.command("set", forms=_FORMS)
 @click.argument("prefix")
 @_schema_option
+@click.option("--check-formats", is_flag=True, help=_FORMATS_HELP)
 @click.option("--gateway", is_flag=True, help=_GATEWAY_HELP)
 @_history_option
 @click.option("--require-message", is_flag=True, help=_MESSAGE_HELP)
+@click.option("--require-rollout", is_flag=True, help=_ROLLOUT_HELP)
+@click.option("--require-approval", is_flag=True, help=_APPROVAL_HELP)
 @click.option("--secret", is_flag=True, help=_SECRET_HELP)
 @_quota_option
 @_force_option
@@ -78,10 +91,9 @@ def set_(
     quota: str | None,
     *,
     gateway: bool,
-    require_message: bool,
-    secret: bool,
     force: bool,
     dry_run: bool,
+    **switches: bool,
 ) -> None:
     """Create the policy of PREFIX, or replace its rules.
 
@@ -94,10 +106,9 @@ def set_(
         schema=_read_schema(schema) if schema else "",
         keep_versions=versions or 0,
         keep_seconds=seconds or 0,
-        require_message=require_message,
-        secret=secret,
         quota_bytes=_size_bytes(quota) if quota else 0,
         format="gateway" if gateway else "",
+        **switches,
     )
     removes = bool(keep_history) and not (versions or seconds)
     change = partial(client.policy_set, new, force=force, remove_history=removes)
@@ -113,11 +124,17 @@ def set_(
 @click.argument("prefix")
 @_schema_option
 @click.option("--no-schema", is_flag=True, help="Remove the schema.")
+@click.option("--check-formats", type=click.BOOL, help=_FORMATS_HELP)
+@click.option("--no-check-formats", is_flag=True, help="Ignore the 'format' keywords.")
 @click.option("--gateway", type=click.BOOL, help=_GATEWAY_HELP)
 @click.option("--no-gateway", is_flag=True, help="Stop validating gateway documents.")
 @_history_option
 @click.option("--require-message", type=click.BOOL, help=_MESSAGE_HELP)
 @click.option("--no-require-message", is_flag=True, help="Accept writes without a message.")
+@click.option("--require-rollout", type=click.BOOL, help=_ROLLOUT_HELP)
+@click.option("--no-require-rollout", is_flag=True, help="Accept direct changes.")
+@click.option("--require-approval", type=click.BOOL, help=_APPROVAL_HELP)
+@click.option("--no-require-approval", is_flag=True, help="Run rollouts without an approval.")
 @click.option("--secret", type=click.BOOL, help=_SECRET_HELP)
 @click.option("--no-secret", is_flag=True, help="Stop masking the values.")
 @_quota_option
@@ -134,12 +151,9 @@ def update(
     no_schema: bool,
     gateway: bool | None,
     no_gateway: bool,
-    require_message: bool | None,
-    no_require_message: bool,
-    secret: bool | None,
-    no_secret: bool,
     force: bool,
     dry_run: bool,
+    **switches: bool,
 ) -> None:
     """Change the given rules of the policy of PREFIX, and keep the others."""
     has_schema = _switch("schema", on=True if schema else None, off=no_schema)
@@ -150,10 +164,10 @@ def update(
         "format": None if gateway is None else "gateway" if gateway else "",
         "keep_versions": versions,
         "keep_seconds": seconds,
-        "require_message": _switch("require-message", on=require_message, off=no_require_message),
-        "secret": _switch("secret", on=secret, off=no_secret),
         "quota_bytes": None if quota is None else _size_bytes(quota),
     }
+    for name in _SWITCHES:
+        rules[name] = _switch(name.replace("_", "-"), on=switches[name], off=switches[f"no_{name}"])
     if all(value is None for value in rules.values()):
         raise click.UsageError("no rule to change; pass one, such as --quota 100MB or --no-secret")
     change = partial(client.policy_update, encoded(prefix), force=force, **rules)
@@ -253,7 +267,8 @@ def _size_bytes(text: str) -> int:
 
 
 def _row(stored: Policy, used_bytes: int) -> list[Any]:
-    checks = ["schema" if stored.schema else "", stored.format]
+    checks = ["schema" if stored.schema else "", "formats" * stored.check_formats, stored.format]
+    rollout = "approved rollout" if stored.require_approval else "rollout"
     return [
         stored.prefix.decode(errors="backslashreplace"),
         ", ".join(filter(None, checks)) or "any",
@@ -262,6 +277,7 @@ def _row(stored: Policy, used_bytes: int) -> list[Any]:
         "yes" if stored.secret else "no",
         size_text(used_bytes),
         size_text(stored.quota_bytes) if stored.quota_bytes else "none",
+        rollout if stored.require_rollout else "direct",
     ]
 
 
@@ -279,6 +295,8 @@ def _run_change(change: Callable[..., PolicySetResponse], *, dry_run: bool) -> P
         ) from None
     _print_violations(response)
     _print_losses(response.losses)
+    for warning in response.warnings:
+        click.echo(f"Warning: {cell(warning)}", err=True)
     if dry_run and response.violations:
         raise click.ClickException("existing values violate the policy")
     return response

@@ -11,6 +11,7 @@ A coroutine that takes a ``Failover`` transport works with both clients: await i
 
 from kvstore.client.factory import async_store_factory
 from kvstore.client.kv import KeyOperations
+from kvstore.client.transport.attribution import is_emergency
 from kvstore.client.transport.base import Failover
 from kvstore.client.transport.error_text import describe_error
 from kvstore.client.transport.retry import error_from_response, is_stale_token
@@ -30,6 +31,7 @@ __all__ = [
     "async_store_factory",
     "describe_error",
     "error_from_response",
+    "is_emergency",
     "is_stale_token",
     "run",
 ]

@@ -7,9 +7,16 @@ from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING
 
 from kvstore.client import Client
+from kvstore.client.lowlevel import is_emergency
 from kvstore.clientutil.quoting import escape_bytes
 from kvstore.errors import Code, ErrorKind, KvError
-from kvstore.types import SYSTEM_PREFIX, Policy, real_key
+from kvstore.types import (
+    SYSTEM_PREFIX,
+    Policy,
+    real_key,
+    rollout_required,
+    strictest_rollout_policy,
+)
 
 if TYPE_CHECKING:
     from kvstore.client.lowlevel import Transport
@@ -54,8 +61,20 @@ class Policies:
         """Check whether the value of a key, or of a rollout candidate, must be masked."""
         return self.match(real_key(key)).secret
 
+    def rollout_policy(self, key: bytes) -> Policy | None:
+        """Return the strictest policy that requires a rollout for a key, if any."""
+        lengths = () if key.startswith(SYSTEM_PREFIX) else reversed(self._lengths)
+        enclosing = (self._by_prefix.get(key[:length]) for length in lengths)
+        return strictest_rollout_policy(filter(None, enclosing))
+
     def check_message(self, keys: Iterable[bytes], message: str) -> None:
         """Raise the error that the server would return for writing keys without a message."""
         for key in () if message else keys:
             if self.match(key).require_message:
                 raise ErrorKind.MESSAGE_REQUIRED.detailed(f"{escape_bytes(key)} has a policy")
+
+    def check_direct(self, keys: Iterable[bytes]) -> None:
+        """Raise the error that the server would return for writing keys without a rollout."""
+        for key in () if is_emergency() else keys:
+            if (policy := self.rollout_policy(key)) is not None:
+                raise rollout_required(policy)

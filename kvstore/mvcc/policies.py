@@ -7,10 +7,10 @@ from typing import Final
 import msgspec
 
 from kvstore.errors import ErrorKind
-from kvstore.mvcc.keyrange import prefix_area, upper_bound
+from kvstore.mvcc.keyrange import prefix_area, prefix_end, upper_bound
 from kvstore.mvcc.policy_changes import PolicyChanges
 from kvstore.mvcc.revision_log import version_bytes
-from kvstore.types import SYSTEM_PREFIX, KeyValue, Policy, real_key
+from kvstore.types import SYSTEM_PREFIX, KeyValue, Policy, real_key, strictest_rollout_policy
 
 # These limits are checked at apply time, so changing one requires a new state format.
 POLICIES_MAX: Final = 4096
@@ -72,9 +72,18 @@ class PolicyTable:
         revision: The number of policy changes so far.
         changes: The recent changes that affect which writes are allowed.
         size_bytes: The size of the policies themselves.
+        requires_rollouts: The number of policies that require a rollout.
     """
 
-    __slots__ = ("_bounds", "_entries", "_prefixes", "changes", "revision", "size_bytes")
+    __slots__ = (
+        "_bounds",
+        "_entries",
+        "_prefixes",
+        "changes",
+        "requires_rollouts",
+        "revision",
+        "size_bytes",
+    )
 
     def __init__(self) -> None:
         self._prefixes: list[bytes] = []
@@ -87,6 +96,7 @@ class PolicyTable:
         self.revision = 0
         self.changes = PolicyChanges()
         self.size_bytes = 0
+        self.requires_rollouts = 0
 
     def __len__(self) -> int:
         return len(self._entries)
@@ -130,6 +140,27 @@ class PolicyTable:
                 break
             entry = entry.parent
         return enclosing + [entry.policy for entry in self._entries[start:stop]]
+
+    def with_enclosing(self, key: bytes, range_end: bytes) -> list[Policy]:
+        """Like ``overlapping``, but add the enclosing policies that require a rollout."""
+        policies = self.overlapping(key, range_end)
+        entry = self._find(policies[0].prefix) if policies else None
+        while entry is not None and (entry := entry.parent) is not None:
+            if entry.policy.require_rollout:
+                policies.insert(0, entry.policy)
+        return policies
+
+    def rollout_policy(self, key: bytes, range_end: bytes = b"") -> Policy | None:
+        """Return the strictest policy that requires a rollout for a key, or any key of a range.
+
+        Enclosing policies count too, so that a nested policy does not lift the rule.
+        """
+        if not self.requires_rollouts:
+            return None
+        if range_end and key.startswith(SYSTEM_PREFIX):
+            # The range may continue beyond the reserved keys, which have no policy.
+            key = prefix_end(SYSTEM_PREFIX)
+        return strictest_rollout_policy(self.with_enclosing(key, range_end))
 
     def _find(self, key: bytes) -> _Entry | None:
         # Every prefix of the key is also a prefix of the last entry that sorts at or before it.
@@ -209,6 +240,7 @@ class PolicyTable:
         self._entries.insert(position, entry)
         self._bounds = None
         self.size_bytes += _policy_bytes(policy)
+        self.requires_rollouts += policy.require_rollout
 
     def remove(self, prefix: bytes) -> None:
         """Remove an existing policy."""
@@ -218,6 +250,7 @@ class PolicyTable:
         self._relink(position, prefix, entry, entry.parent)
         self._bounds = None
         self.size_bytes -= _policy_bytes(entry.policy)
+        self.requires_rollouts -= entry.policy.require_rollout
 
     def _relink(self, start: int, prefix: bytes, old: _Entry | None, new: _Entry | None) -> None:
         """Change the parent of the entries under a prefix, which begin at ``start``."""

@@ -27,6 +27,7 @@ class CallContext(msgspec.Struct, frozen=True, gc=False):
         trace: The trace that the request belongs to. Needs ``Service.needs_details``.
         message: Why the caller writes.
         commit: The Git commit that the write comes from.
+        emergency: Whether the caller asks to bypass the rollout rules, which only root may.
     """
 
     token: str | None = None
@@ -37,9 +38,25 @@ class CallContext(msgspec.Struct, frozen=True, gc=False):
     trace: CallerTrace | None = None
     message: str = ""
     commit: str = ""
+    emergency: bool = False
 
     def __repr__(self) -> str:
         return masked(self, "token")
+
+
+class CommitContext(CallContext, frozen=True, gc=False):
+    """The call with which the leader commits a rollout. No protocol creates one.
+
+    Attributes:
+        is_approved: Whether a second user approved the rollout.
+    """
+
+    is_approved: bool = False
+
+    @classmethod
+    def of(cls, caller: CallContext, *, is_approved: bool) -> "CommitContext":
+        """Mark a call as a rollout's commit."""
+        return cls(**msgspec.structs.asdict(caller) | {"is_approved": is_approved})
 
 
 ANONYMOUS_CALLER = CallContext()

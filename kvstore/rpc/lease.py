@@ -13,6 +13,7 @@ from kvstore.node.maintenance.alarms import Alarms
 from kvstore.rpc.authorization import STALE
 from kvstore.rpc.backend import Backend
 from kvstore.rpc.context import CallContext, Reply
+from kvstore.rpc.rollout_rules import check_rollout_rules
 
 LIST_SECONDS_MAX = 1.0
 """How long a lease listing waits for the leader before falling back to local state."""
@@ -70,14 +71,18 @@ class LeaseHandlers:
     ) -> None:
         """Revoke a lease and delete its keys. Policies do not apply, as when it expires."""
         metadata = WriteMetadata(0, caller.message, caller.commit)
-        self._backend.admit(
-            request,
-            caller,
-            reply,
-            lambda user: self._backend.propose(
-                Kind.LEASE_REVOKE, request, caller, reply, identity=user, metadata=metadata
-            ),
-        )
+
+        def admitted(identity: Identity) -> None:
+            try:
+                check_rollout_rules(self._backend.machine, request, caller, identity)
+            except KvError as error:
+                reply(error)
+                return
+            self._backend.propose(
+                Kind.LEASE_REVOKE, request, caller, reply, identity=identity, metadata=metadata
+            )
+
+        self._backend.admit(request, caller, reply, admitted)
 
     def lease_keep_alive(
         self,

@@ -280,7 +280,8 @@ class Candidate:
             # No client knows this lease ID. Revoking it also fails any put still in flight.
             kind: Kind = Kind.LEASE_REVOKE
             body: t.LeaseRevokeRequest | t.TxnRequest = t.LeaseRevokeRequest(self._lease)
-        elif self._key:
+        # A key that requires a rollout has no lease, so it only shares this candidate's name.
+        elif self._key and not self._waiters.backend.machine.policies.rollout_policy(self._key):
             kind, body = Kind.TXN, self._deletion(spare_first=not lost)
         else:
             return

@@ -7,6 +7,7 @@ from functools import partial
 from typing import Any, Final
 
 from kvstore import types as t
+from kvstore.apply.policies import check_no_leases
 from kvstore.auth.authorize import Identity
 from kvstore.auth.store import Access
 from kvstore.errors import ErrorKind, KvError
@@ -78,7 +79,7 @@ class PolicyHandlers:
             policies, access = self._backend.machine.policies, self._access(identity)
             listed = [
                 policy
-                for policy in policies.overlapping(*_range_of(request.prefix))
+                for policy in policies.with_enclosing(*_range_of(request.prefix))
                 if (policy.prefix == request.prefix or not request.exact)
                 and _overlaps(access, policy.prefix)
             ]
@@ -194,6 +195,7 @@ class PolicyHandlers:
         client = (identity.user, caller.address)
         for _ in range(CHANGE_ATTEMPTS_MAX):
             response = self._proposer.preview(request)
+            await self._check_rollout_rules(response.policy, response.previous)
             checked = response.policy if _sets_checks(request) else None
             scanned = self._backend.machine.store.revision
             violations: list[t.Violation] = []
@@ -220,6 +222,19 @@ class PolicyHandlers:
             response.more = len(violations) > VIOLATIONS_MAX
             return response
         raise ErrorKind.POLICY_CHANGED.error()
+
+    async def _check_rollout_rules(self, policy: t.Policy | None, old: t.Policy | None) -> None:
+        """Check that the rollout rules that a change turns on can be enforced."""
+        machine, turns = self._backend.machine, self._backend.round_robin
+        policy, old = policy or t.Policy(), old or t.Policy()
+        if policy.require_approval and not old.require_approval and not machine.auth.enabled:
+            raise ErrorKind.INVALID_POLICY.detailed(
+                "approvals need authentication to tell users apart; run 'kvstore auth enable' first"
+            )
+        if policy.require_rollout and not old.require_rollout:
+            # The state machine checks this too, but not in a dry run.
+            budget = turns.new_budget()
+            await run_sliced(turns, check_no_leases(machine, policy.prefix, budget), budget)
 
     async def _existing_violations(
         self, policy: t.Policy, after: int, client: Hashable
@@ -305,7 +320,7 @@ class PolicyHandlers:
 
 def _sets_checks(request: t.PolicyChangeRequest) -> bool:
     """Return whether a change must pass the existing values. Changing a quota need not."""
-    given = {"schema", "format"}.intersection(request.rules)
+    given = {"schema", "format", "check_formats"}.intersection(request.rules)
     return request.action == t.PolicyAction.SET or any(
         getattr(request.policy, name) for name in given
     )

@@ -62,11 +62,7 @@ class PolicyProposer:
         async with self._turn:
             response, around = self.preview(request), self._around(prefix)
             policy, revision = response.policy, self._backend.machine.policies.revision + 1
-            if (
-                checked
-                and policy
-                and (checked.schema, checked.format) != (policy.schema, policy.format)
-            ):
+            if checked and policy and _checks(checked) != _checks(policy):
                 return None
             try:
                 applied = await self._propose(prefix, policy, caller)
@@ -82,7 +78,7 @@ class PolicyProposer:
 
     def _around(self, prefix: bytes) -> list[t.Policy]:
         """Return the policy of a prefix, the enclosing one and the nested ones, among others."""
-        return self._backend.machine.policies.overlapping(
+        return self._backend.machine.policies.with_enclosing(
             prefix[:-1] or b"\0", prefix_end(prefix[:-1])
         )
 
@@ -104,6 +100,10 @@ class PolicyProposer:
             propose, body, caller
         )
         return applied
+
+
+def _checks(policy: t.Policy) -> tuple[str, str, bool]:
+    return policy.schema, policy.format, policy.check_formats
 
 
 def _prefix_of(request: t.PolicyChangeRequest) -> bytes:

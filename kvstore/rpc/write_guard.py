@@ -26,6 +26,7 @@ from kvstore.rpc.backend import Backend, PendingProposal
 from kvstore.rpc.context import CallContext, Reply
 from kvstore.rpc.fairness.scheduler import Call
 from kvstore.rpc.prefix_quota import quota_exceeded
+from kvstore.rpc.rollout_rules import check_rollout_rules
 from kvstore.rpc.waiter import Tasks
 
 _Operation: TypeAlias = t.PutRequest | t.DeleteRangeRequest
@@ -72,13 +73,26 @@ class WriteGuard:
             metadata = self._unattributed
             if metadata.policy_revision != policies.revision:
                 metadata = self._unattributed = WriteMetadata(policies.revision)
-        if (
-            type(request) is not t.PutRequest
-            # ``real_key``, inlined because every put comes here once a policy exists.
-            or policies.match(request.key.removeprefix(t.CANDIDATES_PREFIX)) is not None
-        ) and len(policies):
+        needs_root = False
+        if policies.requires_rollouts or caller.emergency:
+            try:
+                needs_root = check_rollout_rules(self._applier.machine, request, caller, identity)
+            except KvError as error:
+                deadline = deadline or self._backend.deadline(caller)
+                self._reject(
+                    _Write(kind, request, caller, reply, identity, deadline, metadata), error
+                )
+                return
+        if needs_root or (
+            (
+                type(request) is not t.PutRequest
+                # ``real_key``, inlined because every put comes here once a policy exists.
+                or policies.match(request.key.removeprefix(t.CANDIDATES_PREFIX)) is not None
+            )
+            and len(policies)
+        ):
             deadline = deadline or self._backend.deadline(caller)
-            write = _Write(kind, request, caller, reply, identity, deadline, metadata)
+            write = _Write(kind, request, caller, reply, identity, deadline, metadata, needs_root)
             self._check(write, policies)
         else:
             self._backend.propose(
@@ -141,6 +155,8 @@ class WriteGuard:
             write.caller,
             write.reply,
             identity=write.identity,
+            # Admitting the caller again would not check the root role again.
+            admissions_left=0 if write.needs_root else 2,
             metadata=write.metadata,
             deadline=write.deadline,
         )
@@ -172,6 +188,7 @@ class _Write(NamedTuple):
     identity: Identity
     deadline: float
     metadata: WriteMetadata
+    needs_root: bool = False
 
 
 def _operations(store: Store, request: Body, caller: CallContext) -> Iterator[_Operation]:

@@ -46,10 +46,9 @@ class MemoryExchange:
     async def _handle(self, path: str, headers: dict[str, str]) -> None:
         await self._server.accepting.wait()
         try:
-            message, commit = (
-                headers.get(f"X-Kvstore-{name}", "") for name in ("Message", "Commit")
-            )
-            caller = attributed(CallContext(headers.get("Authorization")), message, commit)
+            names = "Message", "Commit", "Emergency"
+            attribution = (headers.get(f"X-Kvstore-{name}", "") for name in names)
+            caller = attributed(CallContext(headers.get("Authorization")), *attribution)
             if path in self._server.streams:
                 await self._server.streams[path](self, caller)
                 response = HttpResponse(b"")

@@ -1,9 +1,9 @@
 """Messages for prefix policies, and the namespace that kvstore reserves for its own keys."""
 
 import enum
-from typing import Final
+from typing import Annotated, Final
 
-from kvstore.types.base import FrozenRecord, Int64, Record, ResponseHeader
+from kvstore.types.base import FrozenRecord, Int64, Record, ResponseHeader, since
 from kvstore.types.kv import DeleteRangeRequest, PutRequest
 
 MASK: Final = b"********"
@@ -33,6 +33,10 @@ class Policy(FrozenRecord, frozen=True):
         secret: Whether to mask values in listings, search results and history.
         quota_bytes: The size limit for the prefix, including history; 0 for none.
         format: ``gateway`` to validate the values as gateway documents; otherwise empty.
+        require_rollout: Whether keys change only through a rollout, also under nested policies.
+        require_approval: Whether a second user must approve each rollout. This implies
+            ``require_rollout``.
+        check_formats: Whether to check the schema's ``format`` keywords.
     """
 
     prefix: bytes = b""
@@ -43,6 +47,9 @@ class Policy(FrozenRecord, frozen=True):
     secret: bool = False
     quota_bytes: Int64 = 0
     format: str = ""
+    require_rollout: Annotated[bool, since(5)] = False
+    require_approval: Annotated[bool, since(5)] = False
+    check_formats: Annotated[bool, since(5)] = False
 
 
 class Violation(Record):
@@ -64,7 +71,8 @@ class PolicyLoss(Record):
     """A rule that keys lose through a policy change.
 
     Attributes:
-        rule: ``schema``, ``gateway``, ``require_message``, ``secret``, ``history`` or ``quota``.
+        rule: ``schema``, ``check_formats``, ``gateway``, ``require_message``, ``require_rollout``,
+            ``require_approval``, ``secret``, ``history`` or ``quota``.
         message: A sentence that names the keys, the rule and the effect.
     """
 
@@ -140,6 +148,7 @@ class PolicySetResponse(Record):
         losses: The rules that keys lose.
         policy: The resulting policy; None after a deletion.
         previous: The policy that this prefix had before, if any.
+        warnings: Likely mistakes, such as a schema that checks nothing.
     """
 
     header: ResponseHeader | None = None
@@ -149,6 +158,7 @@ class PolicySetResponse(Record):
     losses: list[PolicyLoss] = []
     policy: Policy | None = None
     previous: Policy | None = None
+    warnings: list[str] = []
 
 
 class PolicyDeleteRequest(Record):

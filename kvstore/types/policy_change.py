@@ -3,15 +3,24 @@
 Members plan every change. The client does so only for members that are too old for that.
 """
 
-from collections.abc import Iterator, Sequence
+import shlex
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from kvstore.errors import ErrorKind
+from kvstore.errors import ErrorKind, KvError
 from kvstore.types.policy import Policy, PolicyAction, PolicyChangeRequest, PolicyLoss
 
-__all__ = ["HISTORY_RULES", "POLICY_RULES", "PolicyPlan", "history_limit_text", "plan_policy"]
+__all__ = [
+    "HISTORY_RULES",
+    "POLICY_RULES",
+    "PolicyPlan",
+    "history_limit_text",
+    "plan_policy",
+    "rollout_required",
+    "strictest_rollout_policy",
+]
 
 POLICY_RULES: Final = tuple(name for name in Policy.__struct_fields__ if name != "prefix")
 """The names that ``PolicyChangeRequest.rules`` accepts."""
@@ -19,6 +28,10 @@ HISTORY_RULES: Final = ("keep_versions", "keep_seconds")
 
 _GATEWAY: Final = b"gateway/"
 _NESTED_NAMES_MAX: Final = 5
+_ROLLOUT_LOSSES: Final = {
+    "require_rollout": "the rollout requirement: any writer can change them directly",
+    "require_approval": "the approval requirement: one user can change them alone",
+}
 
 
 class PolicyPlan(NamedTuple):
@@ -34,7 +47,8 @@ def plan_policy(request: PolicyChangeRequest, policies: Sequence[Policy]) -> Pol
     Args:
         request: The change.
         policies: The current policies, sorted by prefix. Those that apply to a key under the
-            request's prefix without its last byte are enough.
+            request's prefix without its last byte, and the enclosing ones that require a rollout,
+            are enough.
 
     Raises:
         KvError: INVALID_POLICY or POLICY_NOT_FOUND.
@@ -63,17 +77,46 @@ def plan_policy(request: PolicyChangeRequest, policies: Sequence[Policy]) -> Pol
         policy = after = given
     else:
         policy = after = replace(given, **{name: getattr(before, name) for name in HISTORY_RULES})
+    if policy is not None and policy.require_approval and not policy.require_rollout:
+        if "require_rollout" in request.rules and request.action == PolicyAction.UPDATE:
+            raise ErrorKind.INVALID_POLICY.detailed(
+                "require_approval implies require_rollout; turn off both, or neither"
+            )
+        policy = after = replace(policy, require_rollout=True)
     subject = f"Keys under {_quoted(prefix)}" if prefix else "Keys without a more specific policy"
     source = "" if exists else f" of the policy on {_quoted(before.prefix)}"
     losses = [
         PolicyLoss(rule, f"{subject} lose {name}{source}: {effect}.")
         for rule, name, effect in _lost_rules(prefix, before, after)
     ]
-    # Unlike the other rules, a quota also applies to the keys of nested policies.
+    # The remaining rules also apply to the keys of nested policies.
+    remaining = [each for each in matching if each.prefix != prefix] + [after]
+    losses += [
+        PolicyLoss(rule, f"{subject} lose {text}.")
+        for rule, text in _ROLLOUT_LOSSES.items()
+        if getattr(before, rule) and not any(getattr(each, rule) for each in remaining)
+    ]
     if exists and before.quota_bytes and not (policy and policy.quota_bytes):
         quota = f"the quota of {before.quota_bytes:,} bytes{_nested_text(prefix, policies)}"
         losses.append(PolicyLoss("quota", f"{subject} lose {quota}."))
     return PolicyPlan(policy, losses)
+
+
+def strictest_rollout_policy(policies: Iterable[Policy]) -> Policy | None:
+    """Return the first policy that requires an approval, or else a rollout."""
+    requiring = (each for each in policies if each.require_rollout)
+    return max(requiring, key=lambda each: each.require_approval, default=None)
+
+
+def rollout_required(policy: Policy) -> KvError:
+    """Return the error for a direct change under a policy that requires a rollout."""
+    prefix = _quoted(policy.prefix)
+    command = f"kvstore rollout PATH --prefix {shlex.quote(prefix[1:-1])}"
+    approval = " and have another user approve it" * policy.require_approval
+    return ErrorKind.ROLLOUT_REQUIRED.detailed(
+        f"keys under {prefix} cannot be changed directly; run `{command}`{approval}, "
+        "or as root pass --emergency and a message"
+    )
 
 
 def history_limit_text(policy: Policy) -> str:
@@ -94,6 +137,8 @@ def _lost_rules(prefix: bytes, before: Policy, after: Policy) -> Iterator[tuple[
             "another schema replaces it" if after.schema else "values are not checked against it"
         )
         yield "schema", "the schema", effect
+    if before.schema and before.check_formats and after.schema and not after.check_formats:
+        yield "check_formats", "the format checks", 'the "format" keyword is ignored'
     has_documents = prefix.startswith(_GATEWAY) or _GATEWAY.startswith(prefix)
     if before.format and not after.format and has_documents:
         yield "gateway", "the gateway validation", "invalid documents are accepted"

@@ -19,7 +19,8 @@ CORS: Final = (
     b"Access-Control-Allow-Origin: *\r\n"
     b"Access-Control-Allow-Methods: GET, HEAD, PUT, PATCH, POST, DELETE, OPTIONS\r\n"
     b"Access-Control-Allow-Headers: accept, content-type, authorization, "
-    b"if-match, if-none-match, last-event-id, x-kvstore-message, x-kvstore-commit\r\n"
+    b"if-match, if-none-match, last-event-id, x-kvstore-message, x-kvstore-commit, "
+    b"x-kvstore-emergency\r\n"
     b"Access-Control-Expose-Headers: etag, x-kvstore-revision, x-kvstore-create-revision, "
     b"x-kvstore-version, x-kvstore-lease\r\n"
 )

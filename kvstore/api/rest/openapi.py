@@ -24,6 +24,7 @@ _HEADERS: Final[dict[str, tuple[type, str]]] = {
     "Last-Event-ID": (int, "Report changes after this revision. Overrides 'revision'."),
     "X-Kvstore-Message": (str, "Why the write is made: up to 1,024 bytes, percent-encoded UTF-8."),
     "X-Kvstore-Commit": (str, "The Git commit that the write comes from."),
+    "X-Kvstore-Emergency": (str, "`true` lets root bypass the rollout rules. It needs a message."),
     "ETag": (str, "The revision of the key's last change, in quotes."),
     "X-Kvstore-Revision": (int, "The store's revision as of the response."),
     "X-Kvstore-Create-Revision": (int, "The revision that created the key."),

@@ -59,6 +59,9 @@ class PolicyRules(msgspec.Struct, forbid_unknown_fields=True):
     secret: Maybe[bool] = UNSET
     quota_bytes: Maybe[Count] = UNSET
     format: Maybe[_Format] = UNSET
+    require_rollout: Maybe[bool] = UNSET
+    require_approval: Maybe[bool] = UNSET
+    check_formats: Maybe[bool] = UNSET
     prefix: str = ""
     prefix_base64: str = ""
     used_bytes: int = 0
@@ -76,6 +79,9 @@ class RestPolicy(msgspec.Struct, kw_only=True):
     secret: bool
     quota_bytes: int
     format: _Format
+    require_rollout: bool
+    require_approval: bool
+    check_formats: bool
     used_bytes: int
 
 
@@ -93,6 +99,7 @@ class PolicyChange(msgspec.Struct):
     violations: list[RestViolation]
     more: bool
     losses: Maybe[list[t.PolicyLoss]]
+    warnings: Maybe[list[str]]
 
 
 class PolicyLosses(msgspec.Struct):
@@ -176,7 +183,10 @@ class RestPolicies(Handlers):
         )
         result: t.PolicySetResponse = await response_to(self._service.policy_change, change, caller)
         violations, losses = rest_violations(result.violations), plain(result.losses) or UNSET
-        return json_response(PolicyChange(result.policy_revision, violations, result.more, losses))
+        warnings = result.warnings or UNSET
+        return json_response(
+            PolicyChange(result.policy_revision, violations, result.more, losses, warnings)
+        )
 
     @route(
         _DELETE,

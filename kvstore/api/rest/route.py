@@ -15,7 +15,7 @@ from kvstore.types.rows import Rest, Row
 JSON: Final = "application/json"
 
 CONDITIONS: Final = ("If-Match", "If-None-Match")
-ATTRIBUTION: Final = ("X-Kvstore-Message", "X-Kvstore-Commit")
+ATTRIBUTION: Final = ("X-Kvstore-Message", "X-Kvstore-Commit", "X-Kvstore-Emergency")
 WRITE_HEADERS: Final = CONDITIONS + ATTRIBUTION
 REVISION: Final = ("X-Kvstore-Revision",)
 TAGGED: Final = ("ETag", *REVISION)

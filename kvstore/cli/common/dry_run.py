@@ -46,9 +46,11 @@ def dry_run_option(function: F) -> F:
 
 
 def check_message(client: Client, keys: Sequence[bytes], message: str) -> None:
-    """Fail as a write to these keys would if a policy requires a message."""
-    if keys and not message:
-        Policies.for_keys(client.transport, keys).check_message(keys, message)
+    """Fail as a write to these keys would if a policy requires a rollout or a message."""
+    if keys:
+        policies = Policies.for_keys(client.transport, keys)
+        policies.check_direct(keys)
+        policies.check_message(keys, message)
 
 
 def preview_deletion(client: Client, request: DeleteRangeRequest, reason: str = "") -> None:

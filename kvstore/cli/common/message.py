@@ -1,4 +1,4 @@
-"""The ``--message`` option of the commands that write keys."""
+"""The ``--message`` and ``--emergency`` options of the commands that write keys."""
 
 from __future__ import annotations
 
@@ -15,19 +15,23 @@ T = TypeVar("T")
 
 
 def message_option(function: Callable[..., T]) -> Callable[..., T]:
-    """Add ``-m``, whose text is sent with the command's writes.
+    """Add ``-m`` and ``--emergency``, which are sent with the command's writes.
 
-    The command receives it too if it has a ``message`` parameter or ``**options``.
+    The command receives the message too if it has a ``message`` parameter or ``**options``.
     """
     parameters = inspect.signature(function).parameters.values()
     is_passed = any(each.name == "message" or each.kind is each.VAR_KEYWORD for each in parameters)
 
     @functools.wraps(function)
-    def command(*arguments: Any, message: str, **options: Any) -> T:
+    def command(*arguments: Any, message: str, emergency: bool, **options: Any) -> T:
+        if emergency and not message.strip():
+            raise click.UsageError("--emergency requires --message, which history records")
         if is_passed:
             options["message"] = message.strip()
-        with attributed(message.strip()):
+        with attributed(message.strip(), emergency=emergency):
             return function(*arguments, **options)
 
     help_text = "The reason for the change, which 'kvstore history' shows."
-    return click.option("--message", "-m", default="", help=help_text)(command)
+    emergency_help = "As root, bypass a policy that requires a rollout or approval. Requires -m."
+    with_emergency = click.option("--emergency", is_flag=True, help=emergency_help)(command)
+    return click.option("--message", "-m", default="", help=help_text)(with_emergency)

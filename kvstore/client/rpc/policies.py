@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -11,6 +12,8 @@ from kvstore.client.base import ClientMethods, record
 from kvstore.client.transport.json_codec import Data, as_bytes
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.types import calls
+
+_NEWER_RULES: Final = ("require_rollout", "require_approval", "check_formats")
 
 
 class PolicyMethods(ClientMethods):
@@ -48,6 +51,9 @@ class PolicyMethods(ClientMethods):
         require_message: bool | None = None,
         secret: bool | None = None,
         quota_bytes: int | None = None,
+        require_rollout: bool | None = None,
+        require_approval: bool | None = None,
+        check_formats: bool | None = None,
         force: bool = False,
         dry_run: bool = False,
     ) -> t.PolicySetResponse:
@@ -63,6 +69,9 @@ class PolicyMethods(ClientMethods):
             "require_message": require_message,
             "secret": secret,
             "quota_bytes": quota_bytes,
+            "require_rollout": require_rollout,
+            "require_approval": require_approval,
+            "check_formats": check_formats,
         }
         given = {name: value for name, value in rules.items() if value is not None}
         policy = record(t.Policy, prefix=prefix, **given)
@@ -103,12 +112,27 @@ class PolicyMethods(ClientMethods):
         return self.call(calls.POLICY_VALIDATE, request)
 
     def _change(self, request: t.PolicyChangeRequest) -> t.PolicySetResponse:
+        """Send a change. An older member ignores rules that it does not know, so try them first."""
+        newer = [name for name in _NEWER_RULES if getattr(request.policy, name)]
+        for each in (
+            [replace(request, dry_run=True), request]
+            if newer and not request.dry_run
+            else [request]
+        ):
+            response = self._send_change(each, newer)
+            if not all(getattr(response.policy, name, False) for name in newer):
+                raise _too_old(newer)
+        return response
+
+    def _send_change(self, request: t.PolicyChangeRequest, newer: list[str]) -> t.PolicySetResponse:
         try:
             return self.call(calls.POLICY_CHANGE, request)
         except KvError as error:
             is_unknown_call = error.code in (Code.NOT_FOUND, Code.UNIMPLEMENTED)
             if not is_unknown_call or ErrorKind.POLICY_NOT_FOUND.matches(error):
                 raise
+        if newer:
+            raise _too_old(newer)
         return self._change_on_older_member(request)
 
     def _change_on_older_member(self, request: t.PolicyChangeRequest) -> t.PolicySetResponse:
@@ -137,3 +161,7 @@ class PolicyMethods(ClientMethods):
             response = t.PolicySetResponse(deleted.header, deleted.policy_revision)
         previous = next((each for each in listed.policies if each.prefix == prefix), None)
         return replace(response, losses=losses, policy=policy, previous=previous)
+
+
+def _too_old(rules: list[str]) -> KvError:
+    return ErrorKind.UPGRADE_REQUIRED.detailed(f"this member does not support {', '.join(rules)}")

@@ -191,8 +191,9 @@ def _caller_of(headers: dict[bytes, bytes]) -> CallContext:
         # An empty token is invalid, and a certificate does not override it.
         text = None if token is None else _text(token).removeprefix(BEARER)
         caller = CallContext(text, has_leader=has_leader)
-    message, commit = headers.get(b"x-kvstore-message", b""), headers.get(b"x-kvstore-commit", b"")
-    return attributed(caller, _text(message), _text(commit)) if message or commit else caller
+    names = b"x-kvstore-message", b"x-kvstore-commit", b"x-kvstore-emergency"
+    attribution = [headers.get(name, b"") for name in names]
+    return attributed(caller, *map(_text, attribution)) if any(attribution) else caller
 
 
 def _text(value: bytes) -> str:

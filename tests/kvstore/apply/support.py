@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 from kvstore.apply import CommandOutcome, RunOutcome, SnapshotLoader, StateLimits, StateMachine
 from kvstore.auth.identity import ANONYMOUS, Identity
+from kvstore.command_formats import encode_body
 from kvstore.commands import BODIES, NO_METADATA, Body, Kind, WriteMetadata, encode
 from kvstore.lease.lessor import Lessor
 from kvstore.types import KeyValue, Member
@@ -74,13 +75,14 @@ def command(
     """Build an entry that holds a command."""
     sequence = index if sequence is None else sequence
     low = max(0, sequence - 4) if low is None else low
+    kind = kind or KINDS[type(body)]
     data = encode(
         member,
         incarnation,
         sequence,
         low,
-        kind or KINDS[type(body)],
-        body,
+        kind,
+        encode_body(kind, body)[0],
         identity.user,
         identity.revision,
         time,

@@ -10,6 +10,7 @@ from kvstore import commands
 from kvstore.apply import RunOutcome, policies
 from kvstore.auth.identity import SYSTEM, Identity
 from kvstore.client import op
+from kvstore.command_formats import encode_body
 from kvstore.commands import EXEMPT, Body, Kind, LeaseExpire, WriteMetadata
 from kvstore.errors import ErrorKind, KvError, StateError
 from kvstore.mvcc.policies import (
@@ -173,10 +174,14 @@ def test_golden_bytes_of_commands() -> None:
     assert data.hex() == "9d010701050401a365766503" + "96c4016bc4017600c2c2c2" + "6306a16da163"
     assert commands.decode(data).metadata == metadata
     policy = Policy(b"p", "{}", 1, 2, True, False, 3, "gateway")
-    data = commands.encode(7, 1, 5, 4, Kind.POLICY_SET, PolicySetRequest(policy))
+    body, need = encode_body(Kind.POLICY_SET, PolicySetRequest(policy))
+    assert need.state_format == 4
+    data = commands.encode(7, 1, 5, 4, Kind.POLICY_SET, body)
     assert (
         data.hex() == "9a01070105040ea000" + "9398c40170a27b7d0102c3c203a767617465776179c2c2" + "00"
     )
+    body, need = encode_body(Kind.POLICY_SET, PolicySetRequest(Policy(b"p", require_rollout=True)))
+    assert (bytes(body).hex(), need.state_format) == ("9399c40170a00000c2c200a0c3c2c2", 5)
     data = commands.encode(7, 1, 5, 4, Kind.POLICY_DELETE, PolicyDeleteRequest(b"p"))
     assert data.hex() == "9a01070105040fa000" + "91c40170" + "00"
 

@@ -134,8 +134,11 @@ async def test_rest_stores_each_rule_in_its_own_field(cluster: Cluster) -> None:
         "secret": True,
         "quota_bytes": 4,
         "format": "gateway",
+        "require_rollout": True,
+        "check_formats": True,
     }
-    assert tuple(rules) == t.POLICY_RULES
+    # An approval needs authentication, and implies another rule.
+    assert {*rules, "require_approval"} == set(t.POLICY_RULES)
     for name, value in rules.items():
         stored: dict[str, Any] = {name: "true" if name == "schema" else value}
         for method in ("PUT", "PATCH"):

@@ -79,6 +79,12 @@ export class Policies {
     return this.requiresMessage(prefix) || this.list.some((policy) => policy.requireMessage && startsWith(policy.prefix, prefix));
   }
 
+  /** Return the strictest policy that requires a rollout for a key; undefined if there is none. Enclosing policies count. */
+  rolloutPolicy(key) {
+    const requiring = isReserved(key) ? [] : this.list.filter((policy) => policy.requireRollout && startsWith(key, policy.prefix));
+    return requiring.find((policy) => policy.requireApproval) ?? requiring[0];
+  }
+
   checksValue(key) {
     const policy = this.match(key);
     return Boolean(policy?.schema || policy?.format);
@@ -98,6 +104,9 @@ export function policyOf(fields, usedBytes = 0) {
     keepVersions: Number(fields.keep_versions ?? 0),
     keepSeconds: Number(fields.keep_seconds ?? 0),
     requireMessage: Boolean(fields.require_message),
+    requireRollout: Boolean(fields.require_rollout),
+    requireApproval: Boolean(fields.require_approval),
+    checkFormats: Boolean(fields.check_formats),
     secret: Boolean(fields.secret),
     quotaBytes: Number(fields.quota_bytes ?? 0),
     usedBytes: Number(usedBytes),
@@ -113,6 +122,9 @@ export function fieldsOf(policy) {
     keep_versions: String(policy.keepVersions),
     keep_seconds: String(policy.keepSeconds),
     require_message: policy.requireMessage,
+    require_rollout: policy.requireRollout,
+    require_approval: policy.requireApproval,
+    check_formats: policy.checkFormats,
     secret: policy.secret,
     quota_bytes: String(policy.quotaBytes),
   };
@@ -120,7 +132,7 @@ export function fieldsOf(policy) {
 
 /**
  * Create or replace a policy. Without a history limit, the keys keep their current one unless `removeHistory` is set.
- * @returns {Promise<object>} the violations by existing values (see `validate`), and `losses`: a sentence per rule that keys lose
+ * @returns {Promise<object>} the violations by existing values (see `validate`), `losses` (a sentence per rule that keys lose) and `warnings`
  */
 export function setPolicy(policy, { removeHistory = false, dryRun = false, force = false, signal }) {
   const rules = removeHistory ? ["keep_versions", "keep_seconds"] : [];
@@ -134,7 +146,7 @@ export function deletePolicy(prefix, { dryRun = false, signal }) {
 
 async function changePolicy(request, signal) {
   const response = await policyCall("change", request, { signal });
-  return { ...reportOf(response), losses: (response.losses ?? []).map((loss) => loss.message) };
+  return { ...reportOf(response), losses: (response.losses ?? []).map((loss) => loss.message), warnings: response.warnings ?? [] };
 }
 
 /**

@@ -15,12 +15,14 @@ export function inUnits(number, units) {
 
 export const prefixName = (prefix) => printable(prefix) || "all keys";
 
-export function rulesOf({ schema, format, requireMessage, secret, keepVersions, keepSeconds, quotaBytes }) {
+export function rulesOf({ schema, format, checkFormats, requireMessage, requireRollout, requireApproval, secret, keepVersions, keepSeconds, quotaBytes }) {
   const kept = [keepVersions && plural(keepVersions, "version"), keepSeconds && plural(...inUnits(keepSeconds, TIME_UNITS))].filter(Boolean);
   return [
     schema && "schema",
+    checkFormats && "formats checked",
     format && `${format} documents`,
     requireMessage && "message required",
+    requireRollout && (requireApproval ? "approved rollout required" : "rollout required"),
     secret && "secret",
     kept.length && `history of ${kept.join(", at most ")}`,
     quotaBytes && `quota of ${size(quotaBytes)}`,

@@ -29,6 +29,11 @@ export class PolicyForm {
     this.schema = h("textarea", { name: "schema", value: start.schema, rows: 12, placeholder: '{"properties": {"port": {"type": "integer"}}}' });
     this.isGateway = box(start.format === "gateway");
     this.requireMessage = box(start.requireMessage);
+    this.requireRollout = box(start.requireRollout);
+    this.requireApproval = box(start.requireApproval);
+    this.requireRollout.addEventListener("change", () => (this.requireApproval.checked &&= this.requireRollout.checked));
+    this.requireApproval.addEventListener("change", () => (this.requireRollout.checked ||= this.requireApproval.checked));
+    this.checkFormats = box(start.checkFormats);
     this.secret = box(start.secret);
     this.versions = amountField("Keep versions", start.keepVersions);
     this.seconds = amountField("Keep history for", start.keepSeconds, TIME_UNITS, "day");
@@ -52,8 +57,11 @@ export class PolicyForm {
       this.prefix.element,
       h("label", {}, "JSON Schema", h("span.quiet", {}, " (optional; describes the prefix as one object)"), this.schema),
       h("label.button.inline.small.file", {}, "Load a schema file…", file),
+      h("label.inline", {}, this.checkFormats, "Check formats, such as uri and date-time"),
       h("label.inline", {}, this.isGateway, "Validate the values as gateway documents"),
       h("label.inline", {}, this.requireMessage, "Require a message for every write"),
+      h("label.inline", {}, this.requireRollout, "Require a rollout for every change"),
+      h("label.inline", {}, this.requireApproval, "Require another user's approval"),
       h("label.inline", {}, this.secret, "Mask the values as secrets"),
       h("div.amounts", {}, this.versions.element, this.seconds.element, this.quota.element),
       h("p.quiet", {}, "Past versions are kept after compaction. If both limits are set, both apply. A new policy without a limit keeps the current one; 0 removes it."),
@@ -77,6 +85,9 @@ export class PolicyForm {
       schema: this.schema.value.trim() ? this.schema.value.toWellFormed() : "",
       format: this.isGateway.checked ? "gateway" : "",
       requireMessage: this.requireMessage.checked,
+      requireRollout: this.requireRollout.checked,
+      requireApproval: this.requireApproval.checked,
+      checkFormats: this.checkFormats.checked,
       secret: this.secret.checked,
       keepVersions: this.versions.value(),
       keepSeconds: this.seconds.value(),
@@ -111,7 +122,7 @@ export class PolicyForm {
   async #check(policy = this.#policy()) {
     fill(this.report, h("p.quiet", {}, "Checking existing values"));
     const report = await this.#send(policy, { dryRun: true });
-    const losses = report.losses.map((text) => h("p", {}, text));
+    const losses = [...report.losses, ...report.warnings].map((text) => h("p", {}, text));
     if (!report.violations.length) {
       fill(this.report, h("p.good", {}, "No existing value violates this policy."), losses);
       return report;
@@ -128,14 +139,14 @@ export class PolicyForm {
 
   async #save({ force = false } = {}) {
     const policy = this.#policy();
-    const { violations, losses } = await this.#check(policy);
+    const { violations, losses, warnings: notes } = await this.#check(policy);
     if (violations.length && !force) return;
     const current = (await readPolicies(policy.prefix, this.signal)).get(policy.prefix);
     const warnings = [...this.#warnings(policy, current), ...losses].map((text) => h("p", {}, text));
     if (warnings.length && !(await confirm(`Save the policy of ${prefixName(policy.prefix)}?`, warnings, "Save", { danger: true }))) return;
     await this.#send(policy, { force });
     this.initial = rulesText(this.#policy());
-    notify("Policy saved");
+    notify(["Policy saved", ...notes].join(". "));
     navigate(link("policies", policy.prefix, { do: "show" }));
   }
 
