@@ -5,6 +5,7 @@ Each source is a dictionary of strings whose keys are the command line's flag na
 
 from __future__ import annotations
 
+import contextlib
 import os
 import re
 from codecs import BOM_UTF16_BE, BOM_UTF16_LE
@@ -61,22 +62,30 @@ def from_file(path: str | os.PathLike[str]) -> dict[str, str]:
 
 
 def _parse(path: Path) -> dict[str, str]:
-    from kvstore.util import yaml_reader  # Imported lazily, because most clients have no file.
+    # Imported lazily, because most clients have no file.
+    from kvstore.util import yaml_reader
 
-    with path.open("rb") as file:
-        data = file.read(FILE_BYTES_MAX + 1)
-    if len(data) > FILE_BYTES_MAX:
-        raise ValueError(f"larger than {FILE_BYTES_MAX} bytes")
-    encoding = "utf-16" if data.startswith((BOM_UTF16_LE, BOM_UTF16_BE)) else "utf-8-sig"
+    text = _read_text(path)
     try:
-        document = yaml_reader.only_document(yaml_reader.read_yaml(data.decode(encoding)))
-    except UnicodeDecodeError:
-        raise ValueError("invalid YAML: save the file as UTF-8") from None
+        document = yaml_reader.only_document(yaml_reader.read_yaml(text))
     except yaml_reader.YamlError as error:
-        # The message may quote part of a password.
-        raise ValueError(f"invalid YAML on line {error.line}") from None
+        # The rest of the message may quote part of a password.
+        advice = error.advice and f": {error.advice}"
+        raise ValueError(f"invalid YAML on line {error.line}{advice}") from None
     if document is None or document.is_null:
-        return {}
+        if path == Path(os.devnull):
+            return {}
+        # Otherwise a failed copy would send requests to localhost, without credentials.
+        raise ValueError(
+            "the file has no settings; add one, such as 'endpoints: https://host:2379'"
+        )
+
+    def malformed(line: int) -> ValueError:
+        hint = yaml_reader.space_hint(text, line) or "put a space after the colon"
+        return ValueError(f"expected 'setting: value' on line {line}; {hint}")
+
+    if isinstance(document, yaml_reader.Scalar):
+        raise malformed(document.line)
     if not isinstance(document, yaml_reader.Mapping):
         raise ValueError("expected 'setting: value' lines")  # noqa: TRY004 - invalid input
     written = {}
@@ -84,9 +93,9 @@ def _parse(path: Path) -> dict[str, str]:
         name, line = key.text, key.line
         # Without a space after the colon, the name includes the value, which may be a password.
         if not re.fullmatch(r"[\w-]+", name):
-            raise ValueError(f"expected 'setting: value' on line {line}")
+            raise malformed(line)
         if name not in NAMES:
-            raise ValueError(f'unknown setting "{name}"; valid settings are {", ".join(NAMES)}')
+            raise ValueError(f'unknown setting "{name}" on line {line}; {_suggestion(name)}')
         if name in written:
             raise ValueError(f"{name} is set again on line {line}; remove one of them")
         nodes = [node]
@@ -94,7 +103,10 @@ def _parse(path: Path) -> dict[str, str]:
             nodes = node.items
         parts = [part for part in nodes if isinstance(part, yaml_reader.Scalar)]
         if len(parts) < len(nodes):
-            raise ValueError(f"{name} must be a single value")
+            raise ValueError(
+                f"{name} on line {line} must be a single value; quote a value that starts with "
+                "[ or {, and check the indentation of the next lines"
+            )
         if any(part.tag.startswith("!") for part in parts):
             raise ValueError(f'the value of {name} begins with "!"; put it in quotes')
         written[name] = ",".join(part.text for part in parts if part.text)
@@ -105,6 +117,25 @@ def _parse(path: Path) -> dict[str, str]:
         boolean(settings, name, default=False)
     seconds(settings, default=1)
     return settings
+
+
+def _read_text(path: Path) -> str:
+    with path.open("rb") as file:
+        data = file.read(FILE_BYTES_MAX + 1)
+    if len(data) > FILE_BYTES_MAX:
+        raise ValueError(f"larger than {FILE_BYTES_MAX} bytes")
+    encoding = "utf-16" if data.startswith((BOM_UTF16_LE, BOM_UTF16_BE)) else "utf-8-sig"
+    with contextlib.suppress(UnicodeDecodeError):
+        if "\0" not in (text := data.decode(encoding)):
+            return text
+    raise ValueError("invalid YAML: save the file as UTF-8")
+
+
+def _suggestion(name: str) -> str:
+    import difflib  # Imported lazily for startup time.
+
+    matches = difflib.get_close_matches(name.lower(), NAMES, 1)
+    return f'did you mean "{matches[0]}"?' if matches else f"valid settings are {', '.join(NAMES)}"
 
 
 def merge(

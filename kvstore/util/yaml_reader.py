@@ -39,12 +39,17 @@ _HINTS: Final = {
 
 
 class YamlError(ValueError):
-    """A text cannot be read. The message gives the reason and, if there is one, the fix."""
+    """A text cannot be read. The message gives the reason and, if there is one, the fix.
 
-    def __init__(self, message: str, line: int, column: int = 1) -> None:
+    Attributes:
+        advice: The part of the message that never quotes the text, which may be empty.
+    """
+
+    def __init__(self, message: str, line: int, column: int = 1, advice: str | None = None) -> None:
         super().__init__(message)
         self.line = line
         self.column = column
+        self.advice = message if advice is None else advice
 
 
 class Node(msgspec.Struct, gc=False):
@@ -174,7 +179,7 @@ def _syntax_error(error: yaml.MarkedYAMLError, text: str, *, is_secret: bool) ->
     if is_secret and not hasattr(yaml, "CSafeLoader"):
         # Only libyaml's problems never quote the text.
         problem = "syntax error"
-    return YamlError(f"{problem}; {hint}" if hint else problem, line, column)
+    return YamlError(f"{problem}; {hint}" if hint else problem, line, column, hint)
 
 
 def _error(event: Any, message: str) -> YamlError:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import socket
 import ssl
 from pathlib import Path
@@ -153,14 +154,24 @@ def test_paths_are_relative_to_the_file_or_the_home_directory(file, monkeypatch,
 @pytest.mark.parametrize(
     ("text", "message"),
     [
-        ("endpoint: a", 'unknown setting "endpoint"'),
+        ("endpoint: a", 'unknown setting "endpoint" on line 1; did you mean "endpoints"'),
+        ("user: a\nzzz: a", "on line 2; valid settings are endpoints, "),
+        ("", "has no settings"),
+        ("\ufeff# endpoints: a\n---\n", "has no settings"),
+        ("user: a\n\tpassword: secret", "line 2: use spaces instead of tabs$"),
+        ("password: *secret", "line 1: undefined alias; a string that starts with . needs quotes$"),
+        ("password: @secret", "line 1: a string that starts with this character needs quotes$"),
+        ("password: 'secret", "line 1: an earlier quote or bracket is not closed$"),
+        ("password:\u00a0secret", "line 1; replace the no-break space"),
+        ("user: a\n---\nuser: b", "line 3: keep only one of the documents"),
+        ("u\0s\0", "save the file as UTF-8"),
         ("user: a\ntoken: b", "only one of"),
         ("user: [a]", "single value"),
         ("timeout: soon", "positive number"),
         ("insecure-skip-tls-verify: perhaps", "true or false"),
-        ("password: a: secret", "invalid YAML on line 1$"),
+        ("password: a: secret", "invalid YAML on line 1: check the indentation"),
         ("- a", "setting: value"),
-        ("{user: root, password:secret}", "expected 'setting: value' on line 1$"),
+        ("{user: root, password:secret}", "expected 'setting: value' on line 1; put a space"),
         ("user: a\nuser: b", "user is set again on line 2"),
         ("password: !secret", 'password begins with "!"; put it in quotes$'),
         ("timeout: nan", "positive number"),
@@ -168,8 +179,14 @@ def test_paths_are_relative_to_the_file_or_the_home_directory(file, monkeypatch,
 )
 def test_invalid_file_is_reported(file, text, message):
     file.write_text(text)
-    with pytest.raises(ValueError, match=f"client.yaml: .*{message}"):
+    with pytest.raises(ValueError, match=f"client.yaml: .*{message}") as caught:
         connect()
+    assert "secret" not in str(caught.value)
+
+
+@pytest.mark.usefixtures("file")
+def test_null_device_means_no_file():
+    assert resolve(config=os.devnull) == resolve(config="")
 
 
 @pytest.mark.usefixtures("file")
