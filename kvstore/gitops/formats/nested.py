@@ -21,7 +21,7 @@ class Scalar(NamedTuple):
     """A single value.
 
     Attributes:
-        text: The value as written, without quotes or escapes.
+        text: The value to store, without quotes or escapes.
         literal: Its JSON form inside a list; empty if it is a string.
     """
 

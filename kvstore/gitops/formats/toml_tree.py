@@ -1,8 +1,7 @@
-"""A TOML parser that keeps the text of numbers and dates."""
+"""A TOML parser that keeps the text of dates and the digits of floats."""
 
 from __future__ import annotations
 
-import math
 import re
 import tomllib
 from typing import Any, Final
@@ -41,7 +40,7 @@ def read_toml(text: str) -> Node:
     if _DEEP_KEY.search(re.sub(_STRING_OR_COMMENT, "", text)):
         raise too_deep()
     try:
-        # tomllib discards the spelling of integers and dates, so a quoted copy is parsed as well.
+        # tomllib discards the spelling of floats and dates, so a quoted copy is parsed as well.
         return _node(tomllib.loads(text), tomllib.loads(_quote_values(text)))
     except ValueError as error:
         problem = str(error).replace("Cannot overwrite a value", "duplicate key")
@@ -83,6 +82,9 @@ def _node(value: Any, written: Any) -> Node:
         return [_node(*pair) for pair in zip(value, written, strict=True)]
     if isinstance(value, bool):
         return unquoted(written)
-    if isinstance(value, int) or (isinstance(value, float) and math.isfinite(value)):
-        return Scalar(written.encode(), unquoted(written).literal or repr(value))
+    if isinstance(value, int):
+        return unquoted(str(value))
+    if isinstance(value, float):
+        # JSON has neither infinity nor NaN, so those are strings in a list.
+        return unquoted(written.replace("_", "").removeprefix("+"))
     return Scalar(written.encode())

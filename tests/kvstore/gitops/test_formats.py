@@ -50,15 +50,49 @@ def test_every_format_is_read_in_every_encoding_and_newline_convention(name):
 @pytest.mark.parametrize(
     ("name", "template", "written"),
     [
-        ("a.yaml", "k: {}", ["010", "1.10", "no", "~", "null", "", "1e3", "12:30", "2026-01-02"]),
+        ("a.yaml", "k: {}", ["010", "1.10", "no", "null", "", "1e3", "12:30", "2026-01-02"]),
         ("a.json", '{{"k": {}}}', ["1.10", "1E3", "-0", "null", "true", "9" * 5000]),
-        ("a.toml", "k = {} # 1", ["1.10", "0o755", "1_000", "+1", "inf", "1979-05-27 07:32:00.5Z"]),
+        ("a.toml", "k = {} # 1", ["1.10", "-1e03", "inf", "1979-05-27 07:32:00.5Z"]),
         ("a.env", "k={}", ["010", "no", "a#b", "a=b", "$HOME", r"C:\new", ""]),
         ("a.properties", "k={}", ["010", "no", "a # b", '"quoted"', ""]),
     ],
 )
 def test_scalars_keep_their_text(name, template, written):
     assert [keys_in(name, template.format(text))["k"] for text in written] == written
+
+
+@pytest.mark.parametrize(
+    ("name", "written", "stored", "in_list"),
+    [
+        ("a.yaml", "~", "null", "null"),
+        ("a.yaml", "NULL", "null", "null"),
+        ("a.yaml", "'~'", "~", '"~"'),
+        ("a.yaml", "!!str 0x1F", "0x1F", '"0x1F"'),
+        ("a.yaml", "0x1F", "31", "31"),
+        ("a.yaml", "0o755", "493", "493"),
+        ("a.yaml", "-.INF", "-inf", '"-inf"'),
+        ("a.yaml", "+1", "+1", "1"),
+        ("a.yaml", "-.5", "-.5", "-0.5"),
+        ("a.yaml", "1.e3", "1.e3", "1.0e3"),
+        ("a.yaml", "1_000", "1_000", '"1_000"'),
+        ("a.toml", "1_000", "1000", "1000"),
+        ("a.toml", "0xdead_beef", "3735928559", "3735928559"),
+        ("a.toml", "0o755", "493", "493"),
+        ("a.toml", "0b11", "3", "3"),
+        ("a.toml", "+1", "1", "1"),
+        ("a.toml", "+1_000.10", "1000.10", "1000.10"),
+        ("a.toml", "+inf", "inf", '"inf"'),
+        ("a.toml", "'1_000'", "1_000", '"1_000"'),
+    ],
+)
+def test_spellings_of_one_format_are_stored_in_the_common_one(name, written, stored, in_list):
+    equals = ":" if name == "a.yaml" else " ="
+    text = f"a{equals} {written}\nb{equals} [{written}]\n"
+    assert keys_in(name, text) == {"a": stored, "b": f"[{in_list}]"}
+
+
+def test_names_are_never_respelled():
+    assert list(keys_in("a.yaml", "~: a\n0x10: b\n.inf: c")) == ["~", "0x10", ".inf"]
 
 
 def test_lists_and_empty_mappings_are_stored_as_json():
