@@ -19,6 +19,8 @@ CLIENT_FILES: Final = (
     "kvstore/types",
     "kvstore/util/__init__.py",
     "kvstore/util/durations.py",
+    "kvstore/util/layered_document.py",
+    "kvstore/util/schema_shape.py",
     "kvstore/util/values.py",
     "kvstore/util/yaml_reader.py",
     "kvstore/version.py",

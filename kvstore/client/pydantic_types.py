@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import enum
 import functools
 import sys
 import typing
@@ -11,23 +12,35 @@ from collections.abc import Callable
 from typing import Any, Final
 
 _PACKAGES: Final = ("pydantic", "pydantic_core", "annotated_types")
+_V1_SINGLETON: Final = 1
+"""The shape of a field that is not a container."""
+_V1_BOOLEANS: Final = ("bool", "StrictBool")
+_V1_TYPES: Final = (
+    ((int, float), "number"),
+    ((dict,), "object"),
+    ((list, tuple, set, frozenset), "array"),
+)
 
 
 def uses_pydantic(kind: Any) -> bool:
     """Return whether a type is or contains one that only pydantic can decode."""
-    if hasattr(kind, "model_validate_json"):
+    if hasattr(kind, "model_validate_json") or _is_v1_model(kind):
         return True
     return "pydantic" in sys.modules and bool(_cached(_contains_pydantic, kind))
 
 
 def pydantic_decoder(kind: Any) -> Callable[[bytes], Any]:
     """Return the function that decodes and validates JSON as a type that uses pydantic."""
-    decode: Callable[[bytes], Any] | None = getattr(kind, "model_validate_json", None)
+    method = "parse_raw" if _is_v1_model(kind) else "model_validate_json"
+    decode: Callable[[bytes], Any] | None = getattr(kind, method, None)
     return decode or _cached(_adapter, kind).validate_json
 
 
 def pydantic_schema(kind: Any) -> dict[str, Any]:
     """Return a type's JSON Schema, in which a field that has none accepts any value."""
+    if _is_v1_model(kind):
+        return _v1_schema(kind, {})
+    adapter = _cached(_adapter, kind)
     from pydantic.json_schema import GenerateJsonSchema
 
     class Lenient(GenerateJsonSchema):
@@ -36,8 +49,47 @@ def pydantic_schema(kind: Any) -> dict[str, Any]:
         def handle_invalid_for_json_schema(self, *_: Any, **__: Any) -> dict[str, Any]:
             return {}
 
-    schema: dict[str, Any] = _cached(_adapter, kind).json_schema(schema_generator=Lenient)
+    schema: dict[str, Any] = adapter.json_schema(schema_generator=Lenient)
     return schema
+
+
+def _is_v1_model(kind: Any) -> bool:
+    """Return whether a type is a model of pydantic 1, or of pydantic 2's ``pydantic.v1``."""
+    return hasattr(kind, "parse_raw") and not hasattr(kind, "model_validate_json")
+
+
+def _v1_schema(model: Any, known: dict[Any, dict[str, Any]]) -> dict[str, Any]:
+    """Return the types of a JSON Schema. The model's own schema omits null from optional fields."""
+    if model not in known:
+        # Registered first, because a model may contain itself.
+        schema = known[model] = {"type": "object"}
+        fields = model.__fields__.values()
+        schema["properties"] = {field.alias: _v1_field_schema(field, known) for field in fields}
+    return known[model]
+
+
+def _v1_field_schema(field: Any, known: dict[Any, dict[str, Any]]) -> dict[str, Any]:
+    kind = field.type_
+    inner = [_v1_field_schema(each, known) for each in field.sub_fields or ()]
+    schema: dict[str, Any]
+    if field.key_field is not None:
+        schema = {"type": "object", "additionalProperties": inner[0]}
+    elif field.shape != _V1_SINGLETON:
+        schema = {"type": "array"}
+    elif inner:
+        schema = {"anyOf": inner}
+    elif _is_v1_model(kind := getattr(kind, "__pydantic_model__", kind)):
+        schema = _v1_schema(kind, known)
+    elif typing.get_origin(kind) is typing.Literal:
+        schema = {"enum": typing.get_args(kind)}
+    elif kind is Any or not isinstance(kind := typing.get_origin(kind) or kind, type):
+        return {}
+    elif issubclass(kind, enum.Enum):
+        schema = {"enum": [member.value for member in kind]}
+    else:
+        names = (name for bases, name in _V1_TYPES if issubclass(kind, bases))
+        schema = {"type": "boolean" if kind.__name__ in _V1_BOOLEANS else next(names, "string")}
+    return {"anyOf": [schema, {"type": "null"}]} if field.allow_none else schema
 
 
 def _cached(function: functools._lru_cache_wrapper[Any], kind: Any) -> Any:
@@ -52,6 +104,8 @@ def _cached(function: functools._lru_cache_wrapper[Any], kind: Any) -> Any:
 def _adapter(kind: Any) -> Any:
     import pydantic
 
+    if not hasattr(pydantic, "TypeAdapter"):
+        raise TypeError(f"{kind!r} requires pydantic 2; with pydantic 1, use a BaseModel")
     return pydantic.TypeAdapter(kind)
 
 
@@ -60,6 +114,8 @@ def _contains_pydantic(kind: Any) -> bool:
     pending, seen = [kind], []
     while pending:
         each = pending.pop()
+        if _is_v1_model(each):
+            raise TypeError(f"{each!r} is a pydantic 1 model; nest it in one, or use pydantic 2")
         package = str(getattr(each, "__module__", "")).partition(".")[0]
         if package in _PACKAGES or hasattr(each, "__pydantic_validator__"):
             return True

@@ -9,12 +9,13 @@ import msgspec
 
 from kvstore.client.pydantic_types import pydantic_decoder, pydantic_schema, uses_pydantic
 from kvstore.client.recipes.config_feed import ConfigView
-from kvstore.client.settings.shape import Shape
+from kvstore.client.settings.layers import describe_violations
+from kvstore.util.schema_shape import Shape
 
 T = TypeVar("T")
 
 ERRORS_MAX: Final = 10
-_FROM_VALIDATORS: Final = ("value_error", "assertion_error")
+_FROM_VALIDATORS: Final = ("value_error", "assertion_error", "type_error")
 """The pydantic error types whose messages come from the application's own validators."""
 
 
@@ -48,9 +49,12 @@ class Model(Generic[T]):
             ValueError: The view violates a policy, or a value cannot be parsed.
         """
         # Imported here because it loads the YAML parser.
-        from kvstore.client.settings.document import document_of
+        from kvstore.util.layered_document import merge_layers
 
-        return msgspec.json.encode(document_of(view, prefixes, self._shape))
+        if view.violations:
+            raise ValueError(describe_violations(view))
+        layers = zip(prefixes, view.layers, strict=True)
+        return msgspec.json.encode(merge_layers(layers, self._shape))
 
 
 def describe_failure(error: Exception, *, has_secrets: bool) -> str:

@@ -13,6 +13,7 @@ from typing import Any, Literal
 
 import msgspec
 import pydantic
+import pydantic.v1
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -20,6 +21,7 @@ from hypothesis import strategies as st
 from kvstore.client.recipes.config_feed import ConfigView
 from kvstore.client.settings.layers import layer_prefix
 from kvstore.client.settings.model import Model
+from kvstore.gitops.formats.reader import read_file
 from kvstore.policy.time_limit import TimeLimit
 from kvstore.policy.validator import PolicyValidator
 from kvstore.types import Policy, Violation
@@ -50,6 +52,9 @@ MODELS: list[Model[Any]] = [
     Model(msgspec.defstruct("Struct", FIELDS)),
     Model(PYDANTIC),
 ]
+DATABASE_1: Any = pydantic.v1.create_model("Database1", host="", port=0)
+FIELDS_1: dict[str, Any] = PYDANTIC_FIELDS | {"db": (DATABASE_1 | None, None)}
+PYDANTIC_1 = pydantic.v1.create_model("Pydantic1", **FIELDS_1)
 
 
 def build(model, *layers, **more):
@@ -173,3 +178,82 @@ def test_values_that_the_server_accepts_are_read_the_same_way():
 )
 def test_prefix_that_ends_with_a_name_gets_a_slash(prefix, expected):
     assert layer_prefix(prefix) == expected.encode()
+
+
+def imported(model, name, text):
+    values = read_file(text.encode(), name, prefix=b"p/").document.values
+    return model.decode(model.encode(ConfigView(1, (dict(values),)), [b"p/"]))
+
+
+@pytest.mark.parametrize("model", MODELS)
+@pytest.mark.parametrize(
+    ("name", "text", "field", "expected"),
+    [
+        ("a.yaml", "count: ~", "count", None),
+        ("a.yaml", "day: ~", "day", None),
+        ("a.yaml", "path: '~'", "path", Path("~")),
+        ("a.yaml", "count: 0x10", "count", 16),
+        ("a.yaml", "ports: [+1, 0o10]", "ports", [1, 8]),
+        ("a.toml", "either = 1_000", "either", 1000),
+        ("a.properties", "db.host=10\ndb.port=1", "db", Database("10", 1)),
+    ],
+)
+def test_imported_value_means_what_its_format_defines(model, name, text, field, expected):
+    assert getattr(imported(model, name, text), field) == expected
+
+
+@dataclasses.dataclass
+class Dotted:
+    db: Database = dataclasses.field(default_factory=Database)
+    labels: dict[str, str] = dataclasses.field(default_factory=dict)
+    shards: dict[str, Database] = dataclasses.field(default_factory=dict)
+
+
+@pytest.mark.parametrize("kind", [Dotted, pydantic.dataclasses.dataclass(Dotted)])
+@pytest.mark.parametrize(
+    ("layers", "expected"),
+    [
+        ([{"db": "{host: a, port: 1}", "db.port": "2"}], Dotted(Database("a", 2))),
+        ([{"db.port": "1", "db/port": "2"}], Dotted(Database(port=2))),
+        ([{"db/port": "1", "db/host": "a"}, {"db.port": "2"}], Dotted(Database("a", 2))),
+        ([{"db.bak": "{", "db.port.old": "x", "other.name": "x"}], Dotted()),
+        ([{"labels.k8s.io": "1", "labels/a.b": "2"}], Dotted(labels={"k8s.io": "1", "a.b": "2"})),
+        ([{"shards.eu.west.port": "1"}], Dotted(shards={"eu.west": Database(port=1)})),
+        ([{"shards/a.port": "host: b"}], Dotted(shards={"a.port": Database("b")})),
+    ],
+)
+def test_dots_nest_only_where_the_model_does(kind, layers, expected):
+    value = build(Model(kind), *layers)
+    assert dataclasses.asdict(value) == dataclasses.asdict(expected)
+
+
+def test_field_with_a_dotted_name_takes_precedence():
+    fields = [("db", Database | None, None), ("port", int, 0)]
+    kind = msgspec.defstruct("Flat", fields, rename={"port": "db.port"})
+    assert build(Model(kind), {"db.port": "1"}) == kind(None, 1)
+
+
+@pytest.mark.parametrize(
+    ("key", "text", "expected"),
+    [
+        ("name", "007", "007"),
+        ("debug", "true", True),
+        ("count", "8", 8),
+        ("count", "null", None),
+        ("either", "five", "five"),
+        ("mode", "true", "true"),
+        ("day", "", None),
+        ("path", "10", Path("10")),
+        ("db", "port: 1", DATABASE_1(port=1)),
+        ("db/host", "1.10", DATABASE_1(host="1.10")),
+        ("labels/a", "010", {"a": "010"}),
+        ("ports", "[1, 2]", [1, 2]),
+    ],
+)
+def test_pydantic_1_models_are_parsed_alike(key, text, expected):
+    assert getattr(build(Model(PYDANTIC_1), {key: text}), key.partition("/")[0]) == expected
+
+
+def test_pydantic_1_model_inside_a_dataclass_names_the_fix():
+    with pytest.raises(TypeError, match="is a pydantic 1 model; nest it in one, or use pydantic 2"):
+        Model(dataclasses.make_dataclass("Outer", [("inner", PYDANTIC_1)]))

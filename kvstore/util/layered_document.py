@@ -2,41 +2,45 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from decimal import Decimal
 from typing import Any, Final
 
-from kvstore.client.models import quote_key
-from kvstore.client.recipes.config_feed import ConfigView
-from kvstore.client.settings.layers import describe_violations, is_folder_marker
-from kvstore.client.settings.shape import Shape, type_name
+from kvstore.util.schema_shape import Shape, is_folder_marker, type_name
 from kvstore.util.values import DEPTH_MAX, ParseError, parse_document, parse_scalar, without_newline
 
 _CONTAINERS: Final = frozenset({"object", "array"})
 
 
-def document_of(view: ConfigView, prefixes: Sequence[bytes], shape: Shape) -> Any:
+def merge_layers(layers: Iterable[tuple[bytes, Mapping[bytes, bytes]]], shape: Shape) -> Any:
     """Parse each layer into an object, and merge later objects into earlier ones.
 
+    Args:
+        layers: Each layer's prefix, and its values by relative key.
+        shape: Decides the type of each value, and which dots in a key nest.
+
     Raises:
-        ValueError: The view violates a policy, or a value cannot be parsed.
+        ValueError: A value cannot be parsed. The message names its key.
     """
-    if view.violations:
-        raise ValueError(describe_violations(view))
     document: Any = {}
-    for prefix, layer in zip(prefixes, view.layers, strict=True):
+    for prefix, layer in layers:
         document = _merged(document, _layer_document(prefix, layer, shape))
     return document
 
 
 def _layer_document(prefix: bytes, layer: Mapping[bytes, bytes], shape: Shape) -> Any:
     tree = _Tree(shape)
-    for key, data in sorted(layer.items()):
+    entries = [
+        (shape.path_of(key.decode(errors="replace").split("/") if key else []), key, data)
+        for key, data in layer.items()
+        if not is_folder_marker(key, data)
+    ]
+    for path, key, data in sorted(entries):
         try:
-            if not is_folder_marker(key, data):
-                tree.add(key.decode(errors="replace").split("/") if key else [], data)
+            tree.add(path, data)
         except ValueError as error:
-            raise ValueError(f"{quote_key(prefix + key)}: {error}") from None
+            name = (prefix + key).decode(errors="backslashreplace")
+            raise ValueError(f"{name!r}: {error}") from None
     return tree.holder[""]
 
 
