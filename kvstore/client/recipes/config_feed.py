@@ -17,7 +17,7 @@ from kvstore.client.recipes.workers import join_parent, join_program
 from kvstore.client.transport.base import PAUSE_SECONDS_MAX, Failover, Rest
 from kvstore.client.transport.json_codec import Data, as_bytes
 from kvstore.client.transport.retry import UnreachableError
-from kvstore.client.transport.sync import Transport
+from kvstore.client.transport.sync import Transport, detect_fork
 from kvstore.client.transport.sync_bridge import AsyncIteratorBase, AsyncScope
 from kvstore.client.watch.status import FollowStatus, OnStatus, log
 from kvstore.errors import Code, KvError
@@ -92,6 +92,7 @@ class BaseConfigFeed:
     @property
     def error(self) -> KvError | None:
         """The reason the views may be stale, or None while the feed is current."""
+        detect_fork()
         return self._status.error
 
     @property
@@ -186,6 +187,7 @@ class BaseConfigFeed:
         Args:
             failure: How the application crashed, or an empty string for a planned exit.
         """
+        detect_fork()
         self.closed = True
         self._transport.fork_handlers.pop(self._after_fork, None)
         self._changed.set()

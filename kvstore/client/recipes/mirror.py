@@ -13,6 +13,7 @@ import msgspec
 
 from kvstore.client.models import Change, Item, Resynced, quote_key
 from kvstore.client.transport.base import Failover, Rest
+from kvstore.client.transport.sync import detect_fork
 from kvstore.client.transport.sync_bridge import AsyncScope, BlockingScope, run, run_callback
 from kvstore.client.watch.follower import RangeFollower
 from kvstore.client.watch.status import FollowStatus, OnStatus
@@ -63,10 +64,11 @@ class BaseMirror(Mapping[str, Item]):
     @property
     def error(self) -> KvError | None:
         """The reason the items may be stale, or None while the mirror is up to date."""
+        detect_fork()
         return self._status.error
 
     def __getitem__(self, key: str) -> Item:
-        return self._items[key]
+        return self._current()[key]
 
     def __iter__(self) -> Iterator[str]:
         return iter(self.keys())
@@ -75,21 +77,25 @@ class BaseMirror(Mapping[str, Item]):
 
     def keys(self) -> KeysView[str]:
         """Return a snapshot of the keys."""
-        return self._items.copy().keys()
+        return self._current().copy().keys()
 
     def values(self) -> ValuesView[Item]:
         """Return a snapshot of the items."""
-        return self._items.copy().values()
+        return self._current().copy().values()
 
     def items(self) -> ItemsView[str, Item]:
         """Return a snapshot of the (key, item) pairs."""
-        return self._items.copy().items()
+        return self._current().copy().items()
 
     def __len__(self) -> int:
-        return len(self._items)
+        return len(self._current())
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} of {len(self)} items at revision {self.revision}>"
+
+    def _current(self) -> dict[str, Item]:
+        detect_fork()
+        return self._items
 
     async def _begin(self) -> None:
         if self._stop is not None:
@@ -115,6 +121,7 @@ class BaseMirror(Mapping[str, Item]):
 
     def close(self) -> None:
         """Stop following the cluster. The mapping keeps its current contents."""
+        detect_fork()
         self._transport.fork_handlers.pop(self._after_fork, None)
         if self._stop is not None:
             self._stop()

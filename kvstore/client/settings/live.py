@@ -4,6 +4,9 @@ from __future__ import annotations
 
 import inspect
 import logging
+import os
+import threading
+import time
 import traceback
 from collections.abc import Callable, Sequence
 from typing import Any, Final, Generic, Self, TypeVar
@@ -14,6 +17,7 @@ from kvstore.client.settings.layers import layer_prefix
 from kvstore.client.settings.model import Model, describe_failure
 from kvstore.client.transport.base import Failover, Rest
 from kvstore.client.transport.json_codec import Data
+from kvstore.client.transport.sync import detect_fork
 from kvstore.client.transport.sync_bridge import AsyncScope, BlockingScope, run
 from kvstore.client.watch.status import OnStatus
 from kvstore.errors import Code, KvError
@@ -21,6 +25,10 @@ from kvstore.errors import Code, KvError
 T = TypeVar("T")
 
 log: Final = logging.getLogger("kvstore.client")
+
+CATCH_UP_SECONDS: Final = 1.0
+"""How long after a fork a read waits for current values, since the parent's may be old."""
+CATCH_UP_POLL_SECONDS: Final = 0.002
 
 
 class BaseLiveSettings(Generic[T]):
@@ -40,23 +48,29 @@ class BaseLiveSettings(Generic[T]):
         ttl: int,
         on_change: Callable[[T], object] | None,
         on_status: OnStatus | None,
+        cache: str | os.PathLike[str] | None = None,
     ) -> None:
         self._transport = transport
         self._model = Model(model)
         self._prefixes = [layer_prefix(prefix) for prefix in prefixes]
         self._feed = BaseConfigFeed(
-            transport, self._prefixes, instance=instance, ttl=ttl, on_status=on_status
+            transport, self._prefixes, instance=instance, ttl=ttl, on_status=on_status, cache=cache
         )
         self._on_change = on_change
         self._good: tuple[T, bytes, ConfigView] | None = None
         """The value in effect, its JSON document and its view, which are replaced together."""
         self._pending: ConfigView | None = None
         self._stop: Callable[[], None] | None = None
+        self._catch_up_until = 0.0
+        self._follower_id = 0
         self.rejection: SettingsError | None = None
 
     @property
     def value(self) -> T:
         """The last good value. A change replaces it, so read it once for a consistent set."""
+        detect_fork()
+        if self._catch_up_until:
+            self._catch_up()
         if self._good is None:
             raise RuntimeError("the settings are not loaded; enter them with 'async with'")
         return self._good[0]
@@ -67,8 +81,14 @@ class BaseLiveSettings(Generic[T]):
         return 0 if self._good is None else self._good[2].revision
 
     @property
+    def is_cached(self) -> bool:
+        """Whether ``value`` comes from the cache file instead of the cluster."""
+        return self._good is not None and self._good[2].is_cached
+
+    @property
     def error(self) -> KvError | None:
         """The reason the value may be stale, or None while the cluster is being followed."""
+        detect_fork()
         if self._feed.closed:
             return self._feed.error or KvError(Code.CANCELED, "the settings are closed")
         return self._feed.error
@@ -81,16 +101,45 @@ class BaseLiveSettings(Generic[T]):
             return
         await self._feed.open()
         try:
-            view = await self._feed.next()
-            assert view is not None, "an open feed has a first view"
-            await self._apply(view)
-            if self.rejection is not None:
-                raise self.rejection  # noqa: TRY301  # the feed must be closed for it too
+            await self._load()
         except BaseException:
             await self._feed.close()
             raise
         self._start()
         self._transport.fork_handlers[self._after_fork] = None
+
+    async def _load(self) -> None:
+        """Take the first value from the cluster, or else from the cache file.
+
+        Raises:
+            SettingsError: Neither has values that fit the model.
+        """
+        view = await self._feed.next()
+        assert view is not None, "an open feed has a first view"
+        reason = await self._apply(view)
+        if self.rejection is not None and view.is_cached:
+            log.error("cannot use the cached values: %s", self.rejection.message)
+            # The cluster may only be slow.
+            if newer := await self._feed.next(self._transport.timeout_seconds):
+                view, reason = newer, await self._apply(newer)
+        if (rejection := self.rejection) is None:
+            return
+        if cached := self._feed.fall_back(view):
+            await self._apply(cached)
+            if self._good is None:
+                log.error("cannot use the cached values: %s", self.rejection)
+        if self._good is None:
+            raise rejection
+        self.rejection = rejection
+        log.error("using the cached settings of revision %d; %s", self.revision, rejection.message)
+        await self._feed.rejected(view, reason)
+
+    def _catch_up(self) -> None:
+        if threading.get_ident() == self._follower_id:
+            return
+        while time.monotonic() < self._catch_up_until and not (self._feed.is_settled or self.error):
+            time.sleep(CATCH_UP_POLL_SECONDS)
+        self._catch_up_until = 0.0
 
     def _start(self) -> None:
         self._stop = self._transport.start(self._follow)
@@ -99,10 +148,12 @@ class BaseLiveSettings(Generic[T]):
         """Restart the background thread, which does not survive a fork."""
         self._stop = None
         if not self._feed.closed:
+            self._catch_up_until, self._follower_id = time.monotonic() + CATCH_UP_SECONDS, 0
             self._start()
 
     async def _end(self, error: BaseException | None) -> None:
         del error
+        detect_fork()
         self._transport.fork_handlers.pop(self._after_fork, None)
         stop, self._stop = self._stop, None
         try:
@@ -113,6 +164,7 @@ class BaseLiveSettings(Generic[T]):
 
     async def _follow(self, rest: Rest) -> None:
         del rest
+        self._follower_id = threading.get_ident()
         try:
             # After a fork, the change that the parent was applying is still pending.
             while view := self._pending or await self._feed.next():
@@ -125,7 +177,8 @@ class BaseLiveSettings(Generic[T]):
             if not self._feed.closed:
                 await self._feed.close()
 
-    async def _apply(self, view: ConfigView) -> None:
+    async def _apply(self, view: ConfigView) -> str:
+        """Put a view into effect, or return why it is rejected."""
         views = [view] if self._good is None else [view, self._good[2]]
         in_callback = False
         try:
@@ -144,7 +197,7 @@ class BaseLiveSettings(Generic[T]):
         else:
             self._good, self.rejection = (value, document, view), None
             await self._feed.applied(view)
-            return
+            return ""
         for each in views:
             reason = each.redact(reason)
         reason = f"on_change failed: {reason}" if in_callback else reason
@@ -153,6 +206,7 @@ class BaseLiveSettings(Generic[T]):
             details = "\n".join([self.rejection.message, "".join(stack)]).rstrip()
             log.error("keeping the settings of revision %d; %s", self.revision, details)
             await self._feed.rejected(view, reason)
+        return reason
 
     async def _finish(self, result: object) -> None:
         """Wait for the result of ``on_change``."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import sys
 import threading
 import time
 from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
@@ -43,6 +44,7 @@ class Transport(Failover[Endpoint]):
     @property
     def streams(self) -> dict[Address, OpenStream]:
         """The shared watch streams of all threads."""
+        detect_fork()
         return self._streams
 
     def call(self, path: str, body: bytes, *, safe: bool, only: Endpoint | None = None) -> bytes:
@@ -73,6 +75,7 @@ class Transport(Failover[Endpoint]):
     @contextlib.asynccontextmanager
     async def borrow(self, endpoint: Endpoint, seconds: float) -> AsyncIterator[Connection]:
         """Borrow a pooled connection for one request."""
+        detect_fork()
         with endpoint.borrow(seconds) as connection:
             yield connection
 
@@ -131,22 +134,50 @@ class NoInterruption:
 
 
 _TRANSPORTS: Final[WeakSet[Failover[Any]]] = WeakSet()
+_DETECTING: Final[dict[int, threading.RLock]] = {}
+"""A lock per process ID, because an inherited lock may be held."""
+_pid = os.getpid()
 
 
 def track_forks(transport: Failover[Any]) -> None:
     """Reset the transport and call its fork handlers in the child of every fork."""
+    detect_fork()
     _TRANSPORTS.add(transport)
+
+
+def detect_fork() -> None:
+    """Handle a fork once. uWSGI bypasses Python's fork handlers, so readers also call this."""
+    if (pid := os.getpid()) != _pid:
+        with _DETECTING.setdefault(pid, threading.RLock()):
+            if pid != _pid:
+                _after_fork()
 
 
 def _after_fork() -> None:
     """Drop inherited connections, whose responses could reach either process."""
+    global _pid
     transports = list(_TRANSPORTS)
     for transport in transports:
         transport.forget()
+    _pid = os.getpid()
     for transport in transports:
         for handler in list(transport.fork_handlers):
             handler()
 
 
+def _hook_uwsgi(uwsgi: Any) -> None:
+    """Resume in each uWSGI worker as it starts, rather than when it first uses the client."""
+    previous = getattr(uwsgi, "post_fork_hook", None)
+
+    def hook() -> None:
+        detect_fork()
+        if previous is not None:
+            previous()
+
+    uwsgi.post_fork_hook = hook
+
+
+if "uwsgi" in sys.modules:
+    _hook_uwsgi(sys.modules["uwsgi"])
 if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_after_fork)
+    os.register_at_fork(after_in_child=detect_fork)
