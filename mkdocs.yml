@@ -40,6 +40,7 @@ nav:
           - Overview: docs/guides/safe-changes.md
           - docs/guides/policies.md
           - docs/guides/settings.md
+          - docs/guides/programs.md
           - docs/guides/rollouts.md
       - Python client: docs/guides/python-client.md
       - Service discovery: docs/guides/service-discovery.md

@@ -1,6 +1,8 @@
 """The process entry point, for the ``kvstore`` script and ``python -m kvstore.cli``."""
 
 import gc
+import os
+import signal
 import sys
 from typing import Final
 
@@ -17,6 +19,9 @@ A node sets its own threshold after its modules have loaded.
 def run() -> int:
     """Run the command line, and return the process's exit code."""
     block_hangup()
+    if os.getpid() == 1:
+        # The first process of a container gets only the signals it handles (pid_namespaces(7)).
+        signal.signal(signal.SIGTERM, lambda number, _: os._exit(128 + number))
     gc.set_threshold(YOUNG_OBJECTS_MAX)
     from kvstore.cli.main import main
 

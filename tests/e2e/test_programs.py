@@ -5,8 +5,11 @@ from __future__ import annotations
 import contextlib
 import os
 import signal
+import socket
+import subprocess
 import sys
 from collections.abc import Callable, Iterator
+from http.client import HTTPException
 from pathlib import Path
 
 import pytest
@@ -16,9 +19,9 @@ from bench.proxies import NGINX
 from kvstore.client import KvError, Store, connect
 from kvstore.client.transport import json_codec
 from tests.e2e.cluster import HOST, Cluster, free_ports
-from tests.e2e.commands import Foreground, kvstore
+from tests.e2e.commands import KVSTORE, Foreground, kvstore
 from tests.e2e.nginx import NEEDS_NGINX
-from tests.e2e.processes import Program, read_url, wait_for
+from tests.e2e.processes import Program, read_url, start_all, wait_for
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
@@ -36,6 +39,19 @@ with db.settings(dict[str, int], "app/", instance="a", on_change=lambda _: chang
     print("forked", flush=True)
     changed.wait(60) and print("changed in the child", flush=True)
 """
+
+SERVER = """
+import http.server, os, signal, sys, kvstore
+class Handler(http.server.BaseHTTPRequestHandler):
+    def do_GET(self):
+        self.send_response(200); self.end_headers(); self.wfile.write(os.environ["MODE"].encode())
+def stop(*_):
+    print("stopping with", len(kvstore.connect().instances("web")), "registered", flush=True)
+    os._exit(0)
+signal.signal(signal.SIGTERM, stop)
+http.server.HTTPServer(("127.0.0.1", int(sys.argv[1])), Handler).serve_forever()
+"""
+UNSHARE = ["unshare", "--map-root-user", "--pid", "--fork", "--kill-child"]
 
 
 @pytest.fixture
@@ -88,8 +104,8 @@ def test_run_restarts_and_recovers_across_a_leader_change(
     def started() -> list[list[str]]:
         return [line.split() for line in (tmp_path / "started").read_text().splitlines()]
 
-    # Without exec, the sleep outlives its shell unless it is stopped too.
-    script = '[ "$MODE" = bad ] && exit 3; sleep 300 & echo "$MODE $!" >> started; wait'
+    # The sleep outlives its shell unless it is stopped too, also when the shell fails.
+    script = 'sleep 300 & echo "$MODE $!" >> started; [ "$MODE" = bad ] && exit 3; wait'
     first = db.put("app/mode", "one")
     run = start("run", "--prefix=app/", "--splay=0", "--min-uptime=2s", "sh", "-c", script)
     assert verdict(db, first) == ""
@@ -98,7 +114,7 @@ def test_run_restarts_and_recovers_across_a_leader_change(
     cluster.leader()
     assert verdict(db, db.put("app/mode", "two")) == ""
     states = [(mode, is_running(pid)) for mode, pid in started()]
-    assert states == [("one", False), ("one", False), ("two", True)]
+    assert states == [("one", False), ("bad", False), ("one", False), ("two", True)]
     assert run.end(signal.SIGTERM) == 128 + signal.SIGTERM
     assert not is_running(started()[-1][1])
 
@@ -115,6 +131,110 @@ def test_run_signals_a_command_that_rereads_its_variables(db: Store, start: Star
     db.put("app/mode", "it's $(two)")
     run.wait_output("now it's $(two)")
     assert run.end(signal.SIGTERM) == 7
+
+
+def body_at(address: str) -> bytes | None:
+    with contextlib.suppress(OSError, HTTPException):
+        return read_url(f"http://{address}")
+    return None
+
+
+def test_service_is_registered_only_while_ready_and_starts_without_the_store(
+    cluster: Cluster, db: Store, start: Start
+) -> None:
+    port = free_ports(1)[0]
+    address = f"{HOST}:{port}"
+    arguments = (
+        *("run", "--prefix=app/", "--splay=0", "--min-uptime=0", "--cache=cache", "--service=web"),
+        *(f"--address=0.0.0.0:{port}", "--tag=a", "--", sys.executable, "-c", SERVER, str(port)),
+    )
+
+    def registered() -> list[tuple[str, list[str]]]:
+        with contextlib.suppress(KvError):
+            return [(each.address, each.tags) for each in db.instances("web")]
+        return []
+
+    first = db.put("app/mode", "one")
+    run = start(*arguments)
+    assert (verdict(db, first), registered()) == ("", [(address, ["a"])])
+    with db.watch("services/web/", after=db.put("unrelated", "")) as changes:
+        assert verdict(db, db.put("app/mode", "two")) == ""
+        items = [next(changes).item for _ in range(3)]
+    assert [item and item.json().get("draining", False) for item in items] == [True, None, False]
+    assert (body_at(address), run.stop(), registered()) == (b"two", 0, [])
+    assert run.output().count("stopping with 0 registered") == 2
+
+    for member in cluster.members:
+        member.kill()
+    start(*arguments)
+    wait_for("the cached value is served", lambda: body_at(address) == b"two", WAIT_SECONDS)
+    start_all(cluster.members)
+    assert wait_for("the instance is registered", registered, WAIT_SECONDS) == [(address, ["a"])]
+
+
+def children_of(pid: int) -> list[str]:
+    command = ["ps", "-o", "pid=", "--ppid", str(pid)]
+    return subprocess.run(command, capture_output=True, text=True).stdout.split()
+
+
+@pytest.mark.parametrize("has_store", [True, False])
+def test_run_as_the_first_process_reaps_orphans_and_obeys_sigterm(
+    shared_cluster: Cluster, tmp_path: Path, has_store: bool
+) -> None:
+    if subprocess.run(["env", *UNSHARE, "true"], capture_output=True).returncode:
+        pytest.skip("cannot create a PID namespace")
+    url = shared_cluster.urls[0] if has_store else f"http://{HOST}:{free_ports(1)[0]}"
+    options = [f"--endpoints={url}", "--command-timeout=1s", "--prefix=first-process/"]
+    server = "trap 'echo stopped; exit' TERM; echo started; while :; do sleep 0.05; done"
+    script = f'(true &); (true &); sh -c "{server}" & wait'
+    command = [*UNSHARE, *KVSTORE, "run", "--no-report", *options, "sh", "-c", script]
+    program = Program("unshare", command, tmp_path / "log")
+    program.start()
+    try:
+        program.wait_output("started" if has_store else "waiting")
+        (pid,) = map(int, children_of(program.pid))
+        wait_for("no orphan remains", lambda: len(children_of(pid)) == has_store, WAIT_SECONDS)
+        os.kill(pid, signal.SIGTERM)
+        assert program.wait_end() == 128 + signal.SIGTERM
+        assert ("stopped" in program.output()) == has_store
+    finally:
+        program.discard()
+
+
+@NEEDS_NGINX
+def test_render_verifies_retries_and_follows_services_with_nginx(
+    cluster: Cluster, db: Store, start: Start, tmp_path: Path
+) -> None:
+    def wait_serves(text: bytes) -> None:
+        wait_for(f"nginx serves {text!r}", lambda: body_at(address) == text, WAIT_SECONDS)
+
+    port, other = free_ports(2)
+    address, file = f"{HOST}:{port}", tmp_path / "nginx.conf"
+    server = (
+        f'server {{ listen {address}; listen {HOST}:{{{{ key("port") }}}};'
+        ' location /checksum { return 200 "{{ checksum }}"; } location / { return 200'
+        ' "{% for each in service("web") %}{{ each.address }}{% endfor %}"; } }'
+    )
+    (tmp_path / "t.j2").write_text(NGINX.format(directory=tmp_path, servers=server))
+    db.put("services/web/1", "w:1")
+    first = db.put("app/port", str(other))
+    arguments = ("render", str(tmp_path / "t.j2"), str(file), "--prefix=app/")
+    assert kvstore(*arguments, "--once", f"--endpoints={cluster.urls[0]}").returncode == 0
+    verify = f'test "$(curl -s --noproxy "*" {address}/checksum)" = "$KVSTORE_CHECKSUM"'
+    start(*arguments, f"--reload=nginx -e stderr -c {file} -s reload", f"--verify={verify}")
+    assert verdict(db, first) == ""
+    assert "nginx.pid" in verdict(db, db.put("services/web/1", "w:2"))
+    nginx = Program("nginx", ["nginx", "-e", "stderr", "-c", str(file)], tmp_path / "nginx.log")
+    nginx.start()
+    try:
+        wait_serves(b"w:2")
+        with socket.create_server((HOST, 0)) as taken:
+            revision = db.put("app/port", str(taken.getsockname()[1]))
+            assert "the verify command exited with code 1" in verdict(db, revision)
+            db.put("services/web/1", "w:3")
+            wait_serves(b"w:3")
+    finally:
+        nginx.stop()
 
 
 @NEEDS_NGINX

@@ -1,138 +1,247 @@
-"""The child process that ``lock``, ``watch``, ``run`` and ``service register`` run."""
+"""The child processes of ``run``, ``render``, ``service register``, ``lock`` and other commands."""
 
 from __future__ import annotations
 
+import contextlib
+import math
 import os
 import shutil
 import signal
 import subprocess
-import threading
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+import time
+import weakref
+from collections.abc import Callable, Mapping, Sequence
 from queue import Empty, SimpleQueue
-from typing import Final
+from typing import Any, Final, Self
 
 import click
 
-from kvstore.runtime.portable import is_posix
+from kvstore.cli.common import signals
+from kvstore.cli.common.process_tree import ProcessId, ProcessTree, adopting_orphans
+from kvstore.clientutil.retry import print_status
+from kvstore.runtime.portable import is_posix, kill_group
+
+STOP_SECONDS: Final = 30.0
+KILL_SECONDS: Final = 5.0
+"""How long to wait for killed processes, which may be stuck in the kernel or not ours to kill."""
+SCAN_SECONDS: Final = 1.0
+"""How often descendants are recorded on systems where orphans cannot be adopted."""
+
+_STARTED: Final[weakref.WeakValueDictionary[int, subprocess.Popen[bytes]]] = (
+    weakref.WeakValueDictionary()
+)
+"""The children whose exit code is needed, unlike that of an adopted orphan."""
 
 
-def _available(*names: str) -> tuple[signal.Signals, ...]:
-    """Return those of the signals that this system has."""
-    return tuple(getattr(signal, name) for name in names if hasattr(signal, name))
-
-
-TERMINATING: Final = frozenset(_available("SIGINT", "SIGQUIT", "SIGTERM", "SIGBREAK"))
-"""Signals that ask a program to exit."""
-FORWARDED: Final = (*sorted(TERMINATING), *_available("SIGHUP", "SIGUSR1", "SIGUSR2"))
-QUIT: Final = _available("SIGQUIT", "SIGBREAK")
-"""The signal of Ctrl-Backslash, or of Ctrl-Break on Windows."""
-_FROM_TERMINALS: Final = (signal.SIGINT, *QUIT)
-WAIT_SECONDS: Final = None if is_posix() else 0.2
-"""The timeout of an indefinite wait. On Windows, signal handlers run only between waits."""
-
-
-def start(command: Sequence[str], variables: Mapping[str, str]) -> subprocess.Popen[bytes]:
-    """Start a command, with extra environment variables.
+def start(
+    command: Sequence[str] | str, variables: Mapping[str, str], **options: Any
+) -> subprocess.Popen[bytes]:
+    """Start a program, or a shell command if it is a string, with extra environment variables.
 
     Raises:
         click.ClickException: The command cannot be started.
     """
+    is_shell = isinstance(command, str)
     try:
-        if not is_posix():
+        if not is_posix() and not is_shell:
             # Windows itself finds only .exe files, and not scripts such as npm.cmd.
             command = [shutil.which(command[0]) or command[0], *command[1:]]
-        return subprocess.Popen(command, env=os.environ | variables)
+        process = subprocess.Popen(command, shell=is_shell, env=os.environ | variables, **options)
     except OSError as error:
-        raise click.ClickException(f"{command[0]}: {error.strerror}") from error
+        name = command if is_shell else command[0]
+        raise click.ClickException(f"{name}: {error.strerror}") from error
+    _STARTED[process.pid] = process
+    return process
 
 
-def exit_code(process: subprocess.Popen[bytes]) -> int:
-    """Return a finished process's exit code. As in a shell, signal n gives 128 + n."""
-    code = process.returncode
-    return code if code >= 0 else 128 - code
+class ChildProcess:
+    """A context manager that receives this process's signals, and forwards them to a command.
 
-
-def run(command: Sequence[str], before_end: Callable[[], None]) -> int:
-    """Run a command to completion, forwarding signals to it.
+    The command can be started and stopped repeatedly, or never. Signals are handled, and orphans
+    reaped, only while a method waits.
 
     Args:
-        command: The program and its arguments. If empty, just wait for a termination signal.
-        before_end: Called before a termination signal is forwarded.
+        stop_signal: The signal that ``stop`` sends.
+        stop_seconds: How long ``stop`` waits before it kills.
+        owns_descendants: Stop the command's descendants along with it.
+        log: Prints a message.
 
-    Returns:
-        The command's exit code.
-
-    Raises:
-        click.ClickException: The command cannot be started.
+    Attributes:
+        before_stop: Called before the command is told to stop, by ``stop`` or by a signal.
+        is_ending: Whether this process was asked to exit.
+        survives_quit: Forward SIGQUIT like any other signal. It makes a JVM print its threads.
+        enforces_sigterm: Kill the command ``stop_seconds`` after a forwarded SIGTERM.
     """
-    with signal_queue() as events:
-        process = start(command, {}) if command else None
-        if process is not None:
-            notify_exit(process, events)
-        while number := _next_event(events):
-            if number in TERMINATING:
-                before_end()
-                if process is None:
-                    return 0
-            if process is not None:
-                forward(process, number)
-        assert process is not None, "only an exiting process queues 0"
-        return exit_code(process)
+
+    def __init__(
+        self,
+        *,
+        stop_signal: int = signal.SIGTERM,
+        stop_seconds: float = STOP_SECONDS,
+        owns_descendants: bool = True,
+        log: Callable[[str], None] = print_status,
+    ) -> None:
+        self._stop_signal = stop_signal
+        self._stop_seconds = stop_seconds
+        self._log = log
+        self._tree = ProcessTree() if owns_descendants else None
+        self._exit_stack = contextlib.ExitStack()
+        self._events: SimpleQueue[int] = SimpleQueue()
+        self._process: subprocess.Popen[bytes] | None = None
+        self._name = ""
+        self._end_signal = 0
+        self._reaps = os.getpid() == 1
+        self._scan_at = self._kill_at = math.inf
+        self.before_stop: Callable[[], None] = lambda: None
+        self.is_ending = self.survives_quit = self.enforces_sigterm = False
+
+    def __enter__(self) -> Self:
+        self._events = self._exit_stack.enter_context(signals.signal_queue())
+        if self._tree is not None:
+            if self._exit_stack.enter_context(adopting_orphans()):
+                self._reaps = True
+            else:
+                self._scan_at = 0.0
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        with self._exit_stack:
+            # A command that exits unprompted may have started a daemon on purpose.
+            if self.is_running or self.is_ending:
+                self.stop()
+
+    @property
+    def is_running(self) -> bool:
+        """Whether the command was started and has not exited."""
+        return self._process is not None and self._process.poll() is None
+
+    @property
+    def exit_code(self) -> int:
+        """The exit code, or 128 + n if signal n killed the command or prevented its start."""
+        code = -self._end_signal if self._process is None else self._process.returncode
+        return code if code >= 0 else 128 - code
+
+    def start(self, command: Sequence[str], variables: Mapping[str, str]) -> None:
+        """Start a command with extra environment variables, unless this process is ending.
+
+        Raises:
+            click.ClickException: The command cannot be started.
+        """
+        if self.sleep(0):
+            self._process, self._name = start(command, variables), command[0]
+
+    def send(self, number: int) -> None:
+        """Send a signal to the command, if it is running."""
+        if self._process is not None:
+            self._scan()
+            self._process.send_signal(number)
+
+    def sleep(self, seconds: float) -> bool:
+        """Wait, and return False as soon as this process is asked to exit."""
+        return not self.wait(lambda: self.is_ending, seconds)
+
+    def survives(self, seconds: float) -> bool:
+        """Wait, and return False as soon as the command exits or this process is asked to."""
+        return not self.wait(lambda: self.is_ending or not self.is_running, seconds)
+
+    def wait(self, condition: Callable[[], bool], seconds: float = math.inf) -> bool:
+        """Handle signals until a condition holds, and return False if the time runs out first."""
+        deadline = time.monotonic() + seconds
+        while True:
+            if self._reaps:
+                _reap_orphans()
+            if self._events.empty() and condition():
+                return True
+            now = time.monotonic()
+            if now >= self._scan_at:
+                self._scan_at = now + SCAN_SECONDS
+                self._scan()
+            try:
+                number = self._events.get(timeout=min(max(deadline - now, 0), signals.POLL_SECONDS))
+            except Empty:
+                if now >= deadline:
+                    return False
+            else:
+                if number in signals.FORWARDED:
+                    self._forward(number)
+
+    def finish(self) -> int:
+        """Wait for the command to exit, and return its exit code."""
+        self.wait(lambda: not self.is_running or time.monotonic() >= self._kill_at)
+        if self.is_running:
+            self._kill()
+        return self.exit_code
+
+    def stop(self) -> None:
+        """Stop the command, then the descendants that outlive it, and kill them on timeout."""
+        if self._process is None:
+            return
+        if self.is_running:
+            self.before_stop()
+        deadline = min(time.monotonic() + self._stop_seconds, self._kill_at)
+        if is_posix():
+            self.send(self._stop_signal)
+        else:
+            kill_group(self._process)  # Windows has no signal that asks a program to exit.
+        signaled: set[ProcessId] = set()
+
+        def has_stopped() -> bool:
+            if self.is_running:
+                return False
+            remaining = self._scan()
+            # A process that appears later under a live parent may be part of its shutdown.
+            new = [
+                each
+                for each, parent in remaining.items()
+                if not signaled or (each not in signaled and parent == os.getpid())
+            ]
+            _signal_all(new, self._stop_signal)
+            signaled.update(new)
+            return not remaining
+
+        if not self.wait(has_stopped, deadline - time.monotonic()):
+            self._kill()
+
+    def _kill(self) -> None:
+        assert self._process is not None, "no command was started"
+        self._log(f"{self._name} did not stop within {self._stop_seconds:g}s; killing it")
+        if not is_posix():
+            kill_group(self._process)
+            return
+
+        def is_dead() -> bool:
+            _signal_all(remaining := list(self._scan()), signal.SIGKILL)
+            return not remaining
+
+        self.send(signal.SIGKILL)
+        self.wait(is_dead, KILL_SECONDS)
+        self._process.wait()
+
+    def _scan(self) -> dict[ProcessId, int]:
+        return {} if self._tree is None else self._tree.scan()
+
+    def _forward(self, number: int) -> None:
+        if number in signals.TERMINATING and not (self.survives_quit and number in signals.QUIT):
+            self.is_ending, self._end_signal = True, number
+            self.before_stop()
+        if number == signal.SIGTERM and self.enforces_sigterm:
+            self._kill_at = min(self._kill_at, time.monotonic() + self._stop_seconds)
+        if not signals.is_from_terminal(number):
+            self.send(number)
 
 
-def _next_event(events: SimpleQueue[int]) -> int:
-    while True:
-        with suppress(Empty):
-            return events.get(timeout=WAIT_SECONDS)
+def _signal_all(processes: Sequence[ProcessId], number: int) -> None:
+    for each in processes:
+        with contextlib.suppress(OSError):
+            os.kill(each.pid, number)
 
 
-def forward(process: subprocess.Popen[bytes], number: int) -> None:
-    """Forward a signal to a process, unless the terminal has sent it there too."""
-    if not _is_from_terminal(number):
-        process.send_signal(number)
-
-
-def notify_exit(process: subprocess.Popen[bytes], events: SimpleQueue[int]) -> None:
-    """Queue 0 when a process exits."""
-
-    def wait() -> None:
-        process.wait()
-        events.put(0)
-
-    threading.Thread(target=wait, daemon=True).start()
-
-
-@contextmanager
-def signal_queue() -> Iterator[SimpleQueue[int]]:
-    """Divert signals to a queue, in place of their usual handlers."""
-    events: SimpleQueue[int] = SimpleQueue()
-    # An ignored signal, as under nohup, stays ignored for the child too.
-    numbers = [signum for signum in FORWARDED if signal.getsignal(signum) is not signal.SIG_IGN]
-    previous = [signal.signal(signum, lambda number, _: events.put(number)) for signum in numbers]
-    try:
-        yield events
-    finally:
-        for number, handler in zip(numbers, previous, strict=True):
-            signal.signal(number, handler)
-
-
-def _is_from_terminal(number: int) -> bool:
-    """Check whether the signal came from the terminal (Ctrl-C), so the child received it too.
-
-    Many programs abort their graceful shutdown on a second Ctrl-C.
-    """
-    if number not in _FROM_TERMINALS:
-        return False
-    if not is_posix():
-        return True  # On Windows, only the console sends them.
-    try:
-        terminal = os.open("/dev/tty", os.O_RDONLY | os.O_NOCTTY)
-    except OSError:
-        return False
-    try:
-        return os.tcgetpgrp(terminal) == os.getpgrp()
-    except OSError:
-        return False
-    finally:
-        os.close(terminal)
+def _reap_orphans() -> None:
+    """Collect the exit status of adopted processes, which otherwise remain as zombies."""
+    with contextlib.suppress(ChildProcessError):
+        while exited := os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT):
+            process = _STARTED.get(exited.si_pid)
+            if process is None or process.returncode is not None:
+                os.waitpid(exited.si_pid, 0)
+            elif process.poll() is None:
+                return

@@ -13,7 +13,7 @@ from typing import Final, Self
 
 import click
 
-from kvstore.cli.common import child_process
+from kvstore.cli.common.child_process import ChildProcess
 from kvstore.runtime.portable import is_posix
 
 EDITORS: Final = ("VISUAL", "EDITOR")
@@ -83,7 +83,10 @@ class Draft:
         try:
             command = [*command_of(editor), str(self.path)]
             begun = time.monotonic()
-            code = child_process.run(command, before_end=lambda: None)
+            # A graphical editor's window may be a descendant, with other files open.
+            with ChildProcess(owns_descendants=False) as child:
+                child.start(command, {})
+                code = child.finish()
         except (ValueError, click.ClickException) as error:
             raise click.ClickException(
                 f"cannot start the editor; set VISUAL or EDITOR: {error}"

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import signal
-import subprocess
 import sys
 import threading
 from collections.abc import Iterator
@@ -17,24 +16,17 @@ from typing import Final
 
 import click
 
-from kvstore.cli.common.child_process import WAIT_SECONDS, exit_code, start
+from kvstore.cli.common.child_process import ChildProcess
 from kvstore.cli.common.global_options import FORMS, ClientCommand, TtlType, client_command
 from kvstore.cli.common.output import write_pair
 from kvstore.cli.common.param_types import encoded
+from kvstore.cli.common.signals import POLL_SECONDS
 from kvstore.cli.keys.following import StatusReporter, client_log_on_stderr
 from kvstore.client import Client, Store, WatchCanceledError, prefix_end
 from kvstore.clientutil.retry import print_status
 from kvstore.types import Event, EventType, KeyValue, ResponseHeader
 
-LOOK_SECONDS: Final = 0.2
-"""The interval at which a running command is polled."""
 GRACE_SECONDS: Final = 5.0
-
-
-class _Terminated(KeyboardInterrupt):
-    """SIGTERM, which unlike Ctrl-C reaches only this process."""
-
-
 EXPIRED: Final = (
     "the lease expired, and another client may hold the lock by now: is the cluster reachable?"
 )
@@ -169,7 +161,7 @@ def _hold(lost: threading.Event) -> None:
     """
     sys.stdout.flush()
     try:
-        while not lost.wait(WAIT_SECONDS):
+        while not lost.wait(POLL_SECONDS):
             continue
     except KeyboardInterrupt:
         return
@@ -183,29 +175,13 @@ def _run(command: tuple[str, ...], pair: KeyValue, lost: threading.Event) -> int
         for prefix in ("KVSTORE", "ETCD")
         for what, value in (("KEY", key), ("REV", revision))
     }
-    process = start(command, variables)
-    while True:
-        try:
-            process.wait(LOOK_SECONDS)
-            return exit_code(process)
-        except subprocess.TimeoutExpired:
-            if lost.is_set():
-                _end(process)
-                raise click.ClickException(f"{EXPIRED} The command was terminated.") from None
-        except _Terminated:
-            process.terminate()
-        except KeyboardInterrupt:
-            # The command also received the Ctrl-C, and decides whether to exit.
-            continue
-
-
-def _end(process: subprocess.Popen[bytes]) -> None:
-    process.terminate()
-    try:
-        process.wait(GRACE_SECONDS)
-    except subprocess.TimeoutExpired:
-        process.kill()
-        process.wait()
+    with ChildProcess(stop_seconds=GRACE_SECONDS) as child:
+        child.start(command, variables)
+        child.wait(lambda: not child.is_running or lost.is_set())
+        if child.is_running:
+            child.stop()
+            raise click.ClickException(f"{EXPIRED} The command was terminated.")
+        return child.exit_code
 
 
 @contextmanager
@@ -213,7 +189,7 @@ def terminable() -> Iterator[None]:
     """Treat SIGTERM like Ctrl-C, so that the lock is released."""
 
     def interrupt(_number: int, _frame: FrameType | None) -> None:
-        raise _Terminated
+        raise KeyboardInterrupt
 
     before = signal.signal(signal.SIGTERM, interrupt)
     try:

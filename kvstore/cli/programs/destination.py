@@ -1,22 +1,32 @@
-"""The file that ``kvstore render`` maintains, with its check and reload commands."""
+"""The file that ``kvstore render`` maintains, with the commands that load it."""
 
 from __future__ import annotations
 
 import os
 import shlex
-import subprocess
-import tempfile
+import time
+from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from kvstore.cli.common.shell_command import ShellCommand
 from kvstore.cli.programs.feed import Rejected
 from kvstore.cli.programs.files import file_errors, replace_file
-from kvstore.runtime.portable import is_posix, kill_group
+from kvstore.runtime.portable import is_posix
 
 PLACEHOLDER: Final = "{}"
-OUTPUT_BYTES_MAX: Final = 4096
-"""How much of a failed command's output is reported."""
+VERIFY_SECONDS: Final = 5.0
+"""How long a failing verify command is repeated, because a reload usually finishes later."""
+VERIFY_PAUSE_SECONDS: Final = 0.25
+
+
+class ReloadFailed(Rejected):
+    """The program did not load the new file, but reloaded the old one."""
+
+
+class ProgramDown(Rejected):
+    """The program reloaded neither the new file nor the old one, so it is probably stopped."""
 
 
 @dataclass(frozen=True)
@@ -27,16 +37,18 @@ class Destination:
         path: The file. If it is a symbolic link, its target is replaced.
         check: A shell command that validates the file, or an empty string.
         reload: A shell command that makes the program read the file, or an empty string.
+        verify: A shell command that succeeds once the program uses the file, or an empty string.
         timeout_seconds: The time limit of each command.
     """
 
     path: Path
     check: str = ""
     reload: str = ""
+    verify: str = ""
     timeout_seconds: float = 30.0
 
-    def update(self, content: bytes, *, is_private: bool = False) -> bool:
-        """Check, install and reload new content, and return whether there was anything to do.
+    def update(self, content: bytes, *, is_private: bool = False, checksum: str = "") -> bool:
+        """Check, install, reload and verify content, and return whether there was anything to do.
 
         Raises:
             Rejected: A step failed. The file has its previous content.
@@ -51,7 +63,7 @@ class Destination:
             if PLACEHOLDER in self.check:
                 quoted = shlex.quote(str(temporary)) if is_posix() else f'"{temporary}"'
                 self._run("check", self.check.replace(PLACEHOLDER, quoted))
-            if self.reload or checks_in_place:
+            if self.reload or self.verify or checks_in_place:
                 marker.touch()
 
         with file_errors(path):
@@ -59,54 +71,44 @@ class Destination:
             if content == old and not was_pending:
                 return False
             replace_file(path, content, is_private=is_private, before_replace=before_replace)
-            needs_reload = False
+            is_checked = False
             try:
                 if checks_in_place:
                     self._run("check", self.check)
-                if self.reload:
-                    needs_reload = True
-                    self._run("reload", self.reload)
-            except Rejected:
+                is_checked = True
+                self._run("reload", self.reload)
+                self._verify({"KVSTORE_CHECKSUM": checksum})
+            except Rejected as error:
+                is_restored = old is None
                 if old is None:
                     path.unlink()
-                    marker.unlink(missing_ok=True)
                 elif old != content:
                     replace_file(path, old, is_private=is_private)
-                    if self._reloads() if needs_reload else not was_pending:
-                        marker.unlink(missing_ok=True)
-                raise
+                    # The failed reload may have stopped the program.
+                    is_restored = not self._problem(self.reload) if is_checked else not was_pending
+                if is_restored:
+                    marker.unlink(missing_ok=True)
+                if not is_checked:
+                    raise
+                raise (ReloadFailed if is_restored else ProgramDown)(error.message) from error
             marker.unlink(missing_ok=True)
         return True
 
-    def _reloads(self) -> bool:
-        """Reload the restored file, because the failed reload may have stopped the program."""
-        try:
-            self._run("reload", self.reload)
-        except Rejected:
-            return False
-        return True
+    def _verify(self, variables: Mapping[str, str]) -> None:
+        deadline = time.monotonic() + min(VERIFY_SECONDS, self.timeout_seconds)
+        while problem := self._problem(self.verify, variables):
+            if time.monotonic() >= deadline:
+                raise Rejected(f"the verify command {problem}")
+            time.sleep(VERIFY_PAUSE_SECONDS)
 
     def _run(self, step: str, command: str) -> None:
-        # A file instead of a pipe, which a daemon started by the command would hold open.
-        with tempfile.TemporaryFile() as output:
-            process = subprocess.Popen(  # noqa: S602  # the user's own command line
-                command,
-                shell=True,
-                stdin=subprocess.DEVNULL,
-                stdout=output,
-                stderr=output,
-                start_new_session=True,
-            )
-            try:
-                if process.wait(self.timeout_seconds) == 0:
-                    return
-                outcome = f"exited with code {process.returncode}"
-            except subprocess.TimeoutExpired:
-                kill_group(process)
-                outcome = f"did not finish within {self.timeout_seconds:g}s (--exec-timeout)"
-            output.seek(0)
-            text = output.read(OUTPUT_BYTES_MAX).decode(errors="replace").strip()
-        raise Rejected(f"the {step} command {outcome}" + (f": {text}" if text else ""))
+        if problem := self._problem(command):
+            raise Rejected(f"the {step} command {problem}")
+
+    def _problem(self, command: str, variables: Mapping[str, str] | None = None) -> str:
+        if not command:
+            return ""
+        return ShellCommand(command, variables or {}, self.timeout_seconds, "--exec-timeout").wait()
 
 
 def _read(path: Path) -> bytes | None:

@@ -16,6 +16,7 @@ from kvstore.cli.common.global_options import DurationType
 from kvstore.client import Client
 from kvstore.client.lowlevel import run
 from kvstore.client.recipes.config_feed import BaseConfigFeed, ConfigView
+from kvstore.client.recipes.turns import Turns
 from kvstore.client.settings.layers import describe_violations, is_folder_marker, layer_prefix
 from kvstore.clientutil.retry import print_status, with_retries
 
@@ -23,8 +24,6 @@ F = TypeVar("F", bound=Callable[..., Any])
 
 START_SECONDS: Final = 60.0
 """How long to wait for a store that is still starting."""
-POLL_SECONDS: Final = 0.1
-"""How often the main thread, which waits for signals, checks for a change."""
 
 
 class Rejected(click.ClickException):
@@ -74,14 +73,28 @@ def instance_name(instance: str | None, *, no_report: bool) -> str | None:
 
 
 class Feed:
-    """A blocking configuration feed that prints each result it reports."""
+    """A blocking configuration feed that prints each result it reports.
 
-    def __init__(self, feed: BaseConfigFeed) -> None:
+    Attributes:
+        failure: How the program crashed, which is reported when the feed closes.
+        first_view: The first view that was polled.
+    """
+
+    def __init__(self, feed: BaseConfigFeed, turns: Turns | None) -> None:
         self._feed = feed
+        self._turns = turns
+        self.failure = ""
+        self.first_view: ConfigView | None = None
 
     def poll(self) -> ConfigView | None:
         """Return the newest view, or None if the values have not changed since the last call."""
-        return run(self._feed.next(0))
+        view = run(self._feed.next(0))
+        self.first_view = self.first_view or view
+        return view
+
+    def fall_back(self, rejected: ConfigView) -> ConfigView | None:
+        """Return the cached view to start from instead of a rejected first view, if any."""
+        return self._feed.fall_back(rejected)
 
     def applied(self, view: ConfigView) -> None:
         """Report that a view is in effect."""
@@ -92,6 +105,25 @@ class Feed:
         log(f"rejected {describe(view)}: {view.redact(reason)}")
         run(self._feed.rejected(view, reason))
 
+    @property
+    def is_paced(self) -> bool:
+        """Whether the instances take turns to restart."""
+        return self._turns is not None and self._turns.is_paced
+
+    def request_turn(self, *, failing: bool) -> bool:
+        """Ask for a turn to restart, and return whether the program may be stopped."""
+        return self._turns is None or self._turns.request(failing=failing)
+
+    def take_turn(self) -> None:
+        """Count as down without waiting, because the program is not serving."""
+        if self._turns is not None:
+            self._turns.take()
+
+    def release_turn(self) -> None:
+        """Let another instance restart."""
+        if self._turns is not None:
+            self._turns.release()
+
 
 @contextlib.contextmanager
 def open_feed(
@@ -99,8 +131,12 @@ def open_feed(
     prefixes: Sequence[bytes],
     instance: str | None,
     wait_seconds: float = START_SECONDS,
-) -> Iterator[tuple[Feed, ConfigView]]:
-    """Follow prefixes, and yield the feed and its first view.
+    *,
+    cache: str | None = None,
+    turns: Turns | None = None,
+    is_optional: bool = False,
+) -> Iterator[Feed]:
+    """Follow prefixes. The feed has a first view, unless ``is_optional`` and the cluster is down.
 
     Raises:
         click.UsageError: A prefix or the instance name is invalid.
@@ -108,19 +144,23 @@ def open_feed(
         KvError: The keys cannot be read.
     """
     try:
-        source = BaseConfigFeed(client.transport, prefixes, instance=instance)
+        source = BaseConfigFeed(
+            client.transport, prefixes, instance=instance, cache=cache, turns=turns
+        )
     except ValueError as error:
         raise click.UsageError(str(error)) from error
+    feed = Feed(source, turns)
     with _client_log():
-        with_retries(lambda: run(source.open()), on_wait=log, seconds=wait_seconds)
-        view = run(source.next())
-        assert view is not None, "an open feed has a first view"
+        with_retries(
+            lambda: run(source.open(is_optional=is_optional)), on_wait=log, seconds=wait_seconds
+        )
         try:
-            yield Feed(source), view
+            yield feed
         except Rejected as error:
-            raise Rejected(view.redact(error.message)) from None
+            view = feed.first_view
+            raise Rejected(error.message if view is None else view.redact(error.message)) from None
         finally:
-            run(source.close())
+            run(source.close(feed.failure))
 
 
 def merged_keys(view: ConfigView, layers: int | None = None) -> dict[bytes, bytes]:

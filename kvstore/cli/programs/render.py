@@ -3,32 +3,27 @@
 from __future__ import annotations
 
 import contextlib
-import random
 import sys
-import time
-from collections.abc import Callable
+from collections.abc import Mapping
 from pathlib import Path
-from queue import Empty, SimpleQueue
 from typing import Any
 
 import click
 
-from kvstore.cli.common import child_process
+from kvstore.cli.common.child_process import ChildProcess
 from kvstore.cli.common.global_options import ClientCommand, client_command
 from kvstore.cli.programs.destination import Destination
 from kvstore.cli.programs.feed import (
-    POLL_SECONDS,
     SECONDS,
     START_SECONDS,
-    Feed,
     Rejected,
-    describe,
     feed_options,
     instance_name,
     log,
     merged_keys,
     open_feed,
 )
+from kvstore.cli.programs.renderer import Renderer
 from kvstore.client import Client
 from kvstore.client.recipes.config_feed import ConfigView
 from kvstore.client.recipes.registry import SERVICES
@@ -51,11 +46,18 @@ from kvstore.types import INSTANCE_PREFIXES_MAX
     "--reload", default="", metavar="COMMAND", help="Shell command to run after DEST changes."
 )
 @click.option(
+    "--verify",
+    default="",
+    metavar="COMMAND",
+    help="Shell command that succeeds once the program uses the new file. It runs after --reload, "
+    "and is repeated for up to 5s. $KVSTORE_CHECKSUM is the template's variable 'checksum'.",
+)
+@click.option(
     "--exec-timeout",
     "timeout_seconds",
     type=SECONDS,
     default=30.0,
-    help="Time limit for --check and for --reload.  [default: 30s]",
+    help="Time limit for each of --check, --reload and --verify.  [default: 30s]",
 )
 @click.option(
     "--splay",
@@ -80,13 +82,14 @@ def render(
 ) -> None:
     """Generate a file from a Jinja template, and update it when keys or services change.
 
-    The template calls key("db/host"), keys("db/") and service("web"). A missing key, a failed check
-    or a failed reload rejects the change and keeps the previous file. If DEST is -, the result is
-    printed once.
+    The template calls key("db/host"), keys("db/") and service("web"). A missing key or a failed
+    command rejects the change: the file keeps the previous keys, and still follows the services. A
+    rejected change is retried. If DEST is -, the result is printed once.
 
     Example: kvstore render app.conf.j2 app.conf --prefix config/shop/ --reload 'app reload'
     """
-    from kvstore.cli.programs.template import Template  # Imported lazily for `kvstore --help`.
+    # Imported lazily for `kvstore --help`.
+    from kvstore.cli.programs.template import Template, with_checksum
 
     template, destination = Template(source), Destination(Path(dest), **commands)
     _check_destination(source, dest, destination)
@@ -94,65 +97,44 @@ def render(
     if services and len(prefixes) + len(services) > INSTANCE_PREFIXES_MAX:
         services = [SERVICES.encode()]
 
-    def update(view: ConfigView) -> None:
+    def instances_of(view: ConfigView) -> dict[bytes, bytes]:
         layers = zip(services, view.layers[len(prefixes) :], strict=True)
-        instances = {start + key: value for start, layer in layers for key, value in layer.items()}
-        content = template.render(merged_keys(view, len(prefixes)), instances)
-        if not content.strip() and not allow_empty:
+        return {start + key: value for start, layer in layers for key, value in layer.items()}
+
+    def write(view: ConfigView, instances: Mapping[bytes, bytes]) -> bool:
+        output = template.render(merged_keys(view, len(prefixes)), instances)
+        if not output.strip() and not allow_empty:
             raise Rejected(f"{source}: the output is empty; check --prefix, or pass --allow-empty")
+        content, checksum = with_checksum(output)
         if dest == "-":
             sys.stdout.buffer.write(content)
-        elif destination.update(content, is_private=bool(view.secrets)):
-            log(f"rendered {dest} from {describe(view)}")
+            return False
+        return destination.update(content, is_private=bool(view.secrets), checksum=checksum)
 
     once = once or dest == "-"
     name = instance_name(instance, no_report=no_report or once)
+    # The program can run on the existing file until the cluster is back.
+    has_file = not once and destination.path.is_file() and destination.path.stat().st_size > 0
+    wait_seconds = 0 if once else START_SECONDS
     with (
-        open_feed(client, prefixes + services, name, 0 if once else START_SECONDS) as (feed, view),
-        # Signals wait in the queue, so they cannot separate a replacement from its reload.
-        child_process.signal_queue() as signals,
+        open_feed(client, prefixes + services, name, wait_seconds, is_optional=has_file) as feed,
+        # Signals are handled only in waits, so they cannot separate a replacement from its reload.
+        ChildProcess(owns_descendants=False) as process,
     ):
-        update(view)
-        feed.applied(view)
+        renderer = Renderer(dest, feed, len(prefixes), instances_of, write, process.sleep)
+        if (view := feed.poll()) is None:
+            log(f"keeping {dest} until the cluster is available")
+        else:
+            renderer.start(view, waits_for_program=has_file)
         if not once:
-            _follow(feed, update, signals, splay)
+            renderer.follow(splay)
 
 
 def _check_destination(source: Path, dest: str, destination: Destination) -> None:
     if dest == "-":
-        if destination.check or destination.reload:
-            raise click.UsageError("--check and --reload require a file as DEST")
+        if destination.check or destination.reload or destination.verify:
+            raise click.UsageError("--check, --reload and --verify require a file as DEST")
         return
     with contextlib.suppress(OSError):
         if destination.path.samefile(source):
             raise click.UsageError("DEST is the template itself; name another file")
-
-
-def _follow(
-    feed: Feed, update: Callable[[ConfigView], None], signals: SimpleQueue[int], splay: float
-) -> None:
-    while _sleep(signals, POLL_SECONDS):
-        if (view := feed.poll()) is None:
-            continue
-        if not _sleep(signals, random.Random().random() * splay):
-            return
-        view = feed.poll() or view
-        try:
-            update(view)
-        except Rejected as error:
-            feed.rejected(view, error.message)
-        else:
-            feed.applied(view)
-
-
-def _sleep(signals: SimpleQueue[int], seconds: float) -> bool:
-    """Sleep, and return False on a termination signal."""
-    deadline = time.monotonic() + seconds
-    with contextlib.suppress(Empty):
-        while True:
-            if (
-                signals.get(timeout=max(deadline - time.monotonic(), 0))
-                in child_process.TERMINATING
-            ):
-                return False
-    return True

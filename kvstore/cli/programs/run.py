@@ -3,26 +3,34 @@
 from __future__ import annotations
 
 import contextlib
+import dataclasses
+import shlex
 import signal
 import tempfile
 from pathlib import Path
 from typing import Any
 
 import click
+from click.core import ParameterSource
 
-from kvstore.cli.common import child_process
+from kvstore.cli.common.child_process import ChildProcess
 from kvstore.cli.common.global_options import ClientCommand, client_command
+from kvstore.cli.common.readiness import Readiness
 from kvstore.cli.programs.environment import variables_of
 from kvstore.cli.programs.feed import (
     SECONDS,
     feed_options,
     instance_name,
+    log,
     merged_keys,
     open_feed,
 )
 from kvstore.cli.programs.supervisor import RunOptions, Supervisor
+from kvstore.cli.services.instance_options import TEXT, instance_options
+from kvstore.cli.services.registrar import Registrar
 from kvstore.client import Client
 from kvstore.client.recipes.config_feed import ConfigView
+from kvstore.client.recipes.turns import Turns
 from kvstore.runtime.portable import is_posix
 
 
@@ -56,18 +64,46 @@ class _SignalType(click.ParamType[int]):
     "the file $KVSTORE_ENV_FILE.",
 )
 @click.option(
+    "--cache",
+    type=click.Path(dir_okay=False, readable=False),
+    metavar="FILE",
+    help="Keep the last accepted values in FILE, and start from them if the cluster is down or "
+    "COMMAND rejects its values.",
+)
+@click.option(
+    "--ready",
+    metavar="URL|COMMAND",
+    help="COMMAND has started once this http, https or tcp URL responds, or this shell command "
+    "succeeds.  [default: with --service, the address accepts connections]",
+)
+@click.option(
+    "--ready-timeout",
+    "ready_seconds",
+    type=SECONDS,
+    default=120.0,
+    help="Reject a change if COMMAND is not ready within this time.  [default: 2m]",
+)
+@click.option(
+    "--max-down",
+    default="25%",
+    show_default=True,
+    metavar="COUNT|PERCENT",
+    help="How many instances may restart at a time.",
+)
+@click.option(
     "--splay",
     "splay_seconds",
     type=SECONDS,
     default=5.0,
-    help="Maximum random delay before applying a change.  [default: 5s]",
+    help="Maximum random delay before applying a change, if instances do not take turns.  "
+    "[default: 5s]",
 )
 @click.option(
     "--min-uptime",
     "min_uptime_seconds",
     type=SECONDS,
     default=5.0,
-    help="Reject a change if COMMAND fails within this time.  [default: 5s]",
+    help="Reject a change if COMMAND fails within this time of being ready.  [default: 5s]",
 )
 @click.option(
     "--stop-signal",
@@ -81,8 +117,17 @@ class _SignalType(click.ParamType[int]):
     "stop_seconds",
     type=SECONDS,
     default=30.0,
-    help="Kill COMMAND if it takes longer to stop for a restart.  [default: 30s]",
+    help="Kill COMMAND if it takes longer to stop for a restart or after SIGTERM.  [default: 30s]",
 )
+@click.option(
+    "--service",
+    type=TEXT,
+    metavar="NAME",
+    help="Register COMMAND as an instance of this service while it is ready, and drain it before "
+    "it stops. The options that follow describe the instance.",
+)
+@click.option("--address", type=TEXT, help="Address of the instance, as host:port.")
+@instance_options
 @click.argument("command", nargs=-1, required=True)
 @client_command
 def run(
@@ -93,13 +138,18 @@ def run(
     no_report: bool,
     env_prefix: str,
     allow: tuple[str, ...],
+    cache: str | None,
+    ready: str | None,
+    max_down: str,
+    service: str | None,
     **settings: Any,
 ) -> int:
     """Run a command with keys as environment variables, and restart it when they change.
 
-    The key db/host under the prefix becomes DB_HOST. If COMMAND fails soon after a change, the
-    change is rejected and COMMAND restarts with the last good values. Otherwise, this command
-    exits when COMMAND does, with the same code. Signals are forwarded.
+    The key db/host under the prefix becomes DB_HOST. Instances take turns to restart. If
+    COMMAND fails soon after a change or does not become ready, the change is rejected and COMMAND
+    restarts with the last good values. Otherwise, this command exits when COMMAND does, with the
+    same code. Signals are forwarded.
 
     Example: kvstore run --prefix config/shop/ -- ./server --port 8080
     """
@@ -107,12 +157,67 @@ def run(
     def convert(view: ConfigView) -> dict[str, str]:
         return variables_of(merged_keys(view), env_prefix, allow)
 
-    options = RunOptions(**settings)
+    options = RunOptions(
+        **{field.name: settings.pop(field.name) for field in dataclasses.fields(RunOptions)}
+    )
+    registrar = _registrar(client, service, instance, settings)
+    if ready is None and registrar is not None:
+        ready = registrar.tcp_url("--service without --ready")
+    try:
+        readiness = None if ready is None else Readiness(ready)
+    except ValueError as error:
+        raise click.BadParameter(str(error), param_hint="--ready") from error
+    turns = _turns(options, max_down, readiness, registrar)
     name = instance_name(instance, no_report=no_report)
-    with open_feed(client, prefixes, name) as (feed, view), contextlib.ExitStack() as stack:
-        signals = stack.enter_context(child_process.signal_queue())
+    with (
+        open_feed(client, prefixes, name, cache=cache, turns=turns) as feed,
+        ChildProcess(
+            stop_signal=options.stop_signal, stop_seconds=options.stop_seconds, log=log
+        ) as child,
+        contextlib.ExitStack() as stack,
+    ):
         env_file = None
         if options.reload_signal is not None:
             directory = stack.enter_context(tempfile.TemporaryDirectory(prefix="kvstore-"))
             env_file = Path(directory, "env")
-        return Supervisor(options, feed, convert, signals, env_file).run(view)
+        view = feed.poll()
+        assert view is not None, "an open feed has a first view"
+        return Supervisor(
+            options,
+            feed,
+            convert,
+            child,
+            env_file=env_file,
+            readiness=readiness,
+            registrar=registrar,
+        ).run(view)
+
+
+def _registrar(
+    client: Client, service: str | None, instance: str | None, options: dict[str, Any]
+) -> Registrar | None:
+    if service is not None:
+        if options["address"] is None:
+            raise click.UsageError("--service requires --address, such as 10.0.0.7:8080")
+        return Registrar(client, service, instance=instance, log=log, **options)
+    context = click.get_current_context()
+    for param in context.command.params:
+        name = param.name or ""
+        if name in options and context.get_parameter_source(name) is ParameterSource.COMMANDLINE:
+            raise click.UsageError(f"{param.opts[0]} describes an instance; add --service NAME")
+    return None
+
+
+def _turns(
+    options: RunOptions, max_down: str, readiness: Readiness | None, registrar: Registrar | None
+) -> Turns | None:
+    """Return the restart turns, or None for a command that is only signaled."""
+    restart_seconds = options.stop_seconds + options.min_uptime_seconds
+    restart_seconds += 0 if readiness is None else options.ready_seconds
+    restart_seconds += 0 if registrar is None else registrar.drain_seconds
+    try:
+        # A rejected change needs a second restart within the same turn.
+        turns = Turns(shlex.join(options.command), 2 * restart_seconds, max_down)
+    except ValueError as error:
+        raise click.BadParameter(str(error), param_hint="--max-down") from error
+    return turns if options.reload_signal is None else None

@@ -6,19 +6,19 @@ import os
 import random
 import shlex
 import signal
-import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from queue import Empty, SimpleQueue
 from typing import Final
 
 import click
 
-from kvstore.cli.common import child_process
-from kvstore.cli.programs.feed import POLL_SECONDS, Feed, Rejected, describe, log
+from kvstore.cli.common.child_process import ChildProcess
+from kvstore.cli.common.readiness import Readiness
+from kvstore.cli.common.signals import QUIT
+from kvstore.cli.programs.feed import Feed, Rejected, describe, log
 from kvstore.cli.programs.files import replace_file
-from kvstore.cli.programs.process_tree import ProcessTree
+from kvstore.cli.services.registrar import Registrar
 from kvstore.client.recipes.config_feed import ConfigView
 
 ENV_FILE_VARIABLE: Final = "KVSTORE_ENV_FILE"
@@ -34,6 +34,7 @@ class RunOptions:
     stop_seconds: float
     min_uptime_seconds: float
     splay_seconds: float
+    ready_seconds: float
 
 
 class Supervisor:
@@ -41,10 +42,12 @@ class Supervisor:
 
     Args:
         options: The command and its timing.
-        feed: The source of changes, which also receives the results.
+        feed: The source of changes and restart turns, which also receives the results.
         convert: Returns the variables of a view, or raises ``Rejected``.
-        signals: The signals that this process receives, and 0 when a child exits.
+        child: Starts and stops the command.
         env_file: The file that receives the variables, for a command that is not restarted.
+        readiness: Decides when the command has started. Without it, that is at once.
+        registrar: Registers the command while it is ready.
     """
 
     def __init__(
@@ -52,18 +55,30 @@ class Supervisor:
         options: RunOptions,
         feed: Feed,
         convert: Callable[[ConfigView], dict[str, str]],
-        signals: SimpleQueue[int],
-        env_file: Path | None,
+        child: ChildProcess,
+        *,
+        env_file: Path | None = None,
+        readiness: Readiness | None = None,
+        registrar: Registrar | None = None,
     ) -> None:
         self._options = options
         self._feed = feed
         self._convert = convert
-        self._signals = signals
+        self._child = child
         self._env_file = env_file
-        self._child: ProcessTree
+        self._readiness = readiness
+        self._registrar = registrar
+        self._view = ConfigView(0, ())
+        """The newest view."""
+        self._converted: tuple[ConfigView, Mapping[str, str] | None] = self._view, None
+        self._is_pending = False
+        """Whether the newest view still needs a result."""
         self._good: Mapping[str, str] = {}
-        self._is_ending = False
-        self._is_idle = False
+        self._current: Mapping[str, str] | None = None
+        """The variables that the command was last given."""
+        self._is_ready = False
+        child.enforces_sigterm = True
+        child.before_stop = self._before_stop
 
     def run(self, view: ConfigView) -> int:
         """Run the command until it exits for a reason other than a change, and return its code.
@@ -71,34 +86,76 @@ class Supervisor:
         Raises:
             click.ClickException: The first values are invalid, or the command cannot be started.
         """
-        self._good = self._convert(view)
-        self._start(self._good)
+        child = self._child
+        self._view = view
         try:
-            if self._survives(self._options.min_uptime_seconds):
-                self._feed.applied(view)
-            while self._survives_idle(POLL_SECONDS):
-                if changed := self._feed.poll():
-                    self._change(changed)
-            self._wait(lambda: not self._is_running(), float("inf"))
+            self._begin(view)
+            while self._idle_until(self._has_change):
+                self._change()
         finally:
-            self._stop()
-        return child_process.exit_code(self._child.process)
+            self._forget_readiness()
+            if self._registrar is not None:
+                self._registrar.deregister()
+        if code := child.finish():
+            if not child.is_ending:
+                self._feed.failure = f"{self._options.command[0]} exited with code {code}"
+            child.stop()
+        return code
 
-    def _change(self, view: ConfigView) -> None:
+    def _begin(self, view: ConfigView) -> None:
+        """Start the command for the first time, from the cache if it rejects the view."""
         try:
-            if self._convert(view) != self._good:
-                if not self._survives_idle(random.Random().random() * self._options.splay_seconds):
-                    return
-                view = self._feed.poll() or view
+            self._good = self._convert(view)
+            self._start(self._good)
+            if self._comes_up(self._options.min_uptime_seconds, "of starting"):
+                self._feed.applied(view)
+                self._feed.release_turn()
+        except Rejected as error:
+            cached = self._feed.fall_back(view)
+            if cached is None and self._current is None:
+                raise
+            if cached is not None or self._child.is_running:
+                self._feed.rejected(view, error.message)
+            if cached is not None:
+                self._good = self._convert(cached)
+                self._recover()
+
+    def _change(self) -> None:
+        if not self._await_turn():
+            return
+        view, self._is_pending = self._view, False
+        try:
             variables = self._convert(view)
-            if variables == self._good or self._try(view, variables):
+            if variables != self._current and not self._try(view, variables):
+                return
+            if self._is_ready:
                 self._good = variables
                 self._feed.applied(view)
         except Rejected as error:
             self._feed.rejected(view, error.message)
-            if not self._is_running() and not self._is_ending:
+            if self._current != self._good or not self._child.is_running:
                 log("restarting with the last good values")
-                self._start(self._good)
+                self._recover()
+        if self._is_ready:
+            self._feed.release_turn()
+
+    def _await_turn(self) -> bool:
+        """Wait until the newest view may be applied, and return False if this process must exit."""
+        child, feed = self._child, self._feed
+
+        def is_needless() -> bool:
+            self._has_change()
+            return self._variables() in (None, self._current)
+
+        is_due = self._idle_until(
+            lambda: is_needless() or feed.request_turn(failing=not self._is_ready)
+        )
+        if is_due and not feed.is_paced:
+            self._idle_until(is_needless, random.Random().random() * self._options.splay_seconds)
+        if child.is_running or child.is_ending:
+            return not child.is_ending
+        # A program that crashed needs no turn, and the change may be its fix.
+        return child.exit_code != 0 and not is_needless()
 
     def _try(self, view: ConfigView, variables: Mapping[str, str]) -> bool:
         """Give new variables to the command, and return whether it is running with them.
@@ -107,87 +164,141 @@ class Supervisor:
             Rejected: The command did not start, or failed soon after the change.
         """
         options = self._options
+        uptime_seconds = options.min_uptime_seconds
+        if options.reload_signal is None or not self._child.is_running:
+            log(f"restarting for {describe(view)}")
+            self._start(variables)
+        else:
+            log(f"sending {signal.Signals(options.reload_signal).name} for {describe(view)}")
+            self._write_env_file(variables)
+            self._current = variables
+            self._child.send(options.reload_signal)
+            # Until the command has reloaded, its old values would pass the check.
+            self._child.survives(uptime_seconds)
+            self._forget_readiness()
+            uptime_seconds = 0.0
+        return self._comes_up(uptime_seconds, "of the change")
+
+    def _recover(self) -> None:
+        """Restart the command with the last good values. If they fail too, nothing else is left."""
+        self._start(self._good)
         try:
-            if options.reload_signal is None:
-                log(f"restarting for {describe(view)}")
-                self._stop()
-                if self._is_ending:
-                    return False
-                self._start(variables)
-            else:
-                log(f"sending {signal.Signals(options.reload_signal).name} for {describe(view)}")
-                self._write_env_file(variables)
-                self._child.find_descendants()
-                self._child.process.send_signal(options.reload_signal)
-        except click.ClickException as error:
-            raise Rejected(error.message) from error
-        if self._survives(options.min_uptime_seconds):
-            return True
-        if self._is_ending or (code := child_process.exit_code(self._child.process)) == 0:
+            if self._comes_up(self._options.min_uptime_seconds, "of starting"):
+                self._feed.release_turn()
+        except Rejected as error:
+            log(error.message)
+
+    def _comes_up(self, uptime_seconds: float, since: str) -> bool:
+        """Wait until the command is ready and has stayed up.
+
+        Returns:
+            False if the result no longer matters: the change was undone, the command exited with
+            code 0, or this process is ending.
+
+        Raises:
+            Rejected: The command failed, or did not become ready.
+        """
+        child, options, name = self._child, self._options, self._options.command[0]
+
+        def is_undone() -> bool:
+            is_trial = self._current != self._good
+            return is_trial and self._has_change() and self._variables() == self._good
+
+        if not child.wait(
+            lambda: self._has_ended() or self._poll_readiness() or is_undone(),
+            options.ready_seconds,
+        ):
+            assert self._readiness is not None, "without a check, a command is ready at once"
+            raise Rejected(
+                f"{name} was not ready within {options.ready_seconds:g}s (--ready-timeout): "
+                f"{self._readiness.problem}"
+            )
+        if self._is_ready and child.survives(uptime_seconds):
+            if (registrar := self._registrar) is not None:
+                child.wait(
+                    lambda: self._has_ended() or registrar.is_registered or bool(registrar.error)
+                )
+            if not self._has_ended():
+                return True
+        if child.is_ending or child.is_running or child.exit_code == 0:
             return False
-        self._stop()
-        raise Rejected(
-            f"{options.command[0]} exited with code {code} within "
-            f"{options.min_uptime_seconds:g}s of the change"
-        )
+        when = f"within {options.min_uptime_seconds:g}s {since}"
+        if self._readiness is not None:
+            when = "soon after it was ready" if self._is_ready else "before it was ready"
+        raise Rejected(f"{name} exited with code {child.exit_code} {when}")
+
+    def _idle_until(self, condition: Callable[[], bool], seconds: float = float("inf")) -> bool:
+        """Wait at a time when an exit cannot be blamed on a change, and return False on one."""
+
+        def is_done() -> bool:
+            if self._has_ended():
+                return True
+            if not self._is_ready and self._poll_readiness():
+                log(f"{self._options.command[0]} is ready")
+                self._is_pending |= self._variables() == self._current
+                self._feed.release_turn()
+            return condition()
+
+        self._child.survives_quit = self._options.stop_signal not in QUIT
+        self._child.wait(is_done, seconds)
+        self._child.survives_quit = False
+        return not self._has_ended()
+
+    def _has_ended(self) -> bool:
+        return self._child.is_ending or not self._child.is_running
+
+    def _has_change(self) -> bool:
+        if (view := self._feed.poll()) is not None:
+            self._view, self._is_pending = view, True
+        return self._is_pending
+
+    def _variables(self) -> Mapping[str, str] | None:
+        """Return the variables of the newest view, or None if it is invalid."""
+        if self._converted[0] is not self._view:
+            try:
+                self._converted = self._view, self._convert(self._view)
+            except Rejected:
+                self._converted = self._view, None
+        return self._converted[1]
+
+    def _poll_readiness(self) -> bool:
+        if not self._is_ready:
+            self._is_ready = self._readiness is None or self._readiness.poll(self._current or {})
+            if self._is_ready and self._registrar is not None:
+                self._registrar.register()
+        return self._is_ready
+
+    def _forget_readiness(self) -> None:
+        self._is_ready = False
+        if self._readiness is not None:
+            self._readiness.reset()
+
+    def _before_stop(self) -> None:
+        if self._registrar is not None:
+            self._registrar.drain()
 
     def _start(self, variables: Mapping[str, str]) -> None:
+        """Stop the command and whatever it left running, and start it with these variables.
+
+        Raises:
+            Rejected: The command cannot be started.
+        """
+        self._feed.take_turn()
+        self._forget_readiness()
+        if self._registrar is not None and not self._child.is_running:
+            self._registrar.deregister()
+        self._child.stop()
+        extra = {}
         if self._env_file is not None:
             self._write_env_file(variables)
-            variables = {**variables, ENV_FILE_VARIABLE: str(self._env_file)}
-        process = child_process.start(self._options.command, variables)
-        child_process.notify_exit(process, self._signals)
-        self._child = ProcessTree(process)
+            extra[ENV_FILE_VARIABLE] = str(self._env_file)
+        try:
+            self._child.start(self._options.command, {**variables, **extra})
+        except click.ClickException as error:
+            raise Rejected(error.message) from error
+        self._current = variables
 
     def _write_env_file(self, variables: Mapping[str, str]) -> None:
         assert self._env_file is not None, "the command is restarted instead"
         lines = [f"{name}={shlex.quote(value)}\n" for name, value in variables.items()]
         replace_file(self._env_file, os.fsencode("".join(lines)), is_private=True)
-
-    def _stop(self) -> None:
-        """Stop the command, then the descendants that outlive it, and kill them on timeout."""
-        child, options = self._child, self._options
-        deadline = time.monotonic() + options.stop_seconds
-        child.stop(options.stop_signal)
-        if self._wait(lambda: not self._is_running(), deadline):
-            child.signal_descendants(options.stop_signal)
-            if self._wait(lambda: not child.signal_descendants(0), deadline):
-                return
-        log(f"{options.command[0]} did not stop within {options.stop_seconds:g}s; killing it")
-        child.kill()
-
-    def _is_running(self) -> bool:
-        return self._child.process.poll() is None
-
-    def _survives(self, seconds: float) -> bool:
-        """Wait, and return False as soon as the command exits or is asked to."""
-        deadline = time.monotonic() + seconds
-        return not self._wait(lambda: self._is_ending or not self._is_running(), deadline)
-
-    def _survives_idle(self, seconds: float) -> bool:
-        """Wait like ``_survives``, at a time when an exit cannot be blamed on a change."""
-        self._is_idle = True
-        survives = self._survives(seconds)
-        self._is_idle = False
-        return survives
-
-    def _wait(self, condition: Callable[[], bool], deadline: float) -> bool:
-        """Forward signals until a condition holds, and return False at the deadline."""
-        while not (self._signals.empty() and condition()):
-            remaining = deadline - time.monotonic()
-            try:
-                number = self._signals.get(timeout=min(max(remaining, 0), POLL_SECONDS))
-            except Empty:
-                if remaining <= 0:
-                    return False
-                continue
-            if number:
-                self._forward(number)
-        return True
-
-    def _forward(self, number: int) -> None:
-        if number in child_process.TERMINATING:
-            self._child.find_descendants()
-            # SIGQUIT makes a JVM print its threads and continue, so keep following changes.
-            self._is_ending |= number not in child_process.QUIT or not self._is_idle
-        child_process.forward(self._child.process, number)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import re
 import time
 import traceback
@@ -32,6 +33,8 @@ _LOADS: Final[tuple[type[nodes.Stmt], ...]] = (
     nodes.Import,
     nodes.FromImport,
 )
+_CHECKSUM: Final = "kvstore-checksum-5f0c9a7e"
+"""Stands for the checksum until the rest of the output is known."""
 _REQUIRED: Final = object()
 
 
@@ -92,6 +95,7 @@ class Template:
             finalize=_printable,
         )
         self._sandbox.filters["parse"] = parse_document
+        self._sandbox.globals["checksum"] = _CHECKSUM
         try:
             tree = self._sandbox.parse(source)
             self.service_prefixes = _service_prefixes(tree)
@@ -129,6 +133,12 @@ class Template:
             hint = '; read a key with key("NAME")' if is_name else ""
             raise Rejected(f"{self._path}{''.join(lines[-1:])}: {error}{hint}") from error
         raise Rejected(f"{self._path}: the output exceeds the limit of 16 MiB")
+
+
+def with_checksum(output: bytes) -> tuple[bytes, str]:
+    """Fill in the variable ``checksum`` of a template's output, and also return its value."""
+    checksum = hashlib.sha256(output).hexdigest()[:16]
+    return output.replace(_CHECKSUM.encode(), checksum.encode()), checksum
 
 
 class _Data:

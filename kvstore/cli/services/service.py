@@ -2,56 +2,33 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+import time
+from collections.abc import Callable
 from typing import Any, Final
 
 import click
 
 from kvstore.api.rest.drain import clear_draining, mark_draining
-from kvstore.cli.common import child_process
+from kvstore.cli.common.child_process import ChildProcess
 from kvstore.cli.common.consequences import warn_about
 from kvstore.cli.common.dry_run import dry_run_option
 from kvstore.cli.common.escaping import escape_bytes, write_lines
-from kvstore.cli.common.global_options import ClientGroup, DurationType, TtlType, client_command
+from kvstore.cli.common.global_options import ClientGroup, DurationType, client_command
 from kvstore.cli.common.message import message_option
 from kvstore.cli.common.param_types import encoded
+from kvstore.cli.common.readiness import Readiness
 from kvstore.cli.keys.compare_and_swap import save
-from kvstore.cli.keys.lock import terminable
+from kvstore.cli.services.instance_options import TEXT, instance_options
 from kvstore.cli.services.output import ChangePrinter, write_list, write_services
-from kvstore.cli.services.registration import InstanceRegistration, parse_address, report_busy
+from kvstore.cli.services.registrar import Registrar
+from kvstore.cli.services.registration import report_busy
 from kvstore.client import Client, KvError, Resynced, Store
 from kvstore.client.lowlevel import run
 from kvstore.client.recipes.registry import SERVICES, draining, wait_drained
 from kvstore.clientutil.consequences import KeyChanges
 from kvstore.clientutil.permissions import check_writable
-from kvstore.clientutil.retry import print_status, with_retries
+from kvstore.clientutil.retry import may_repeat, print_status, with_retries
 
-
-class _Text(click.ParamType[str]):
-    """A string that can be encoded as JSON."""
-
-    name = "text"
-
-    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> str:
-        """Reject invalid UTF-8."""
-        try:
-            str(value).encode()
-        except UnicodeEncodeError:
-            self.fail("must be UTF-8", param, ctx)
-        return str(value)
-
-
-class _Pair(_Text):
-    name = "key=value"
-
-    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> str:
-        """Reject a value without a key."""
-        if str(value).find("=") < 1:
-            self.fail(f"must be KEY=VALUE, not {value!r}", param, ctx)
-        return super().convert(value, param, ctx)
-
-
-_TEXT: Final = _Text()
 START_SECONDS: Final = 60.0
 """How long ``register`` waits for a store that is still starting."""
 
@@ -62,53 +39,19 @@ def service() -> None:
 
 
 @service.command(forms=("simple",), plain_after=1)
-@click.option("--name", type=_TEXT, required=True, help="Service name.")
-@click.option("--address", type=_TEXT, required=True, help="Address of the instance, as host:port.")
-@click.option("--instance", type=_TEXT, help="Instance name.  [default: host:port]")
-@click.option(
-    "--ttl",
-    type=TtlType(minimum=1),
-    default=10,
-    help="Time until the registration expires if this process is killed or disconnected.  "
-    "[default: 10s]",
-)
-@click.option("--weight", type=click.IntRange(min=0), help="Relative share of the requests.")
-@click.option("--zone", type=_TEXT, help="Zone that the instance runs in.")
-@click.option("--version", type=_TEXT, help="Version of the instance.")
-@click.option("--tag", "tags", type=_TEXT, multiple=True, help="Tag. Repeatable.")
-@click.option(
-    "--protocol",
-    type=_TEXT,
-    help="Protocol: http, h2c, grpc, or tcp for an instance that is never proxied.",
-)
-@click.option("--health", type=_TEXT, help="Health check path or URL, or tcp to only connect.")
-@click.option(
-    "--metadata", type=_Pair(), multiple=True, metavar="KEY=VALUE", help="Metadata. Repeatable."
-)
+@click.option("--name", type=TEXT, required=True, help="Service name.")
+@click.option("--address", type=TEXT, required=True, help="Address of the instance, as host:port.")
+@click.option("--instance", type=TEXT, help="Instance name.  [default: host:port]")
+@instance_options
 @click.option(
     "--when-ready",
     is_flag=True,
     help="Start COMMAND first, and register once the address accepts connections.",
 )
-@click.option(
-    "--drain-timeout",
-    type=DurationType(),
-    default=5.0,
-    help="How long to wait for in-flight gateway requests before signaling COMMAND.  [default: 5s]",
-)
 @click.argument("command", nargs=-1, type=click.UNPROCESSED)
 @client_command
 def register(
-    client: Client,
-    name: str,
-    address: str,
-    instance: str | None,
-    ttl: int,
-    drain_timeout: float,
-    command: tuple[str, ...],
-    *,
-    when_ready: bool,
-    **options: Any,
+    client: Client, name: str, command: tuple[str, ...], *, when_ready: bool, **options: Any
 ) -> int:
     """Register an instance while COMMAND runs, or until Ctrl-C.
 
@@ -117,47 +60,50 @@ def register(
     the instance is drained and deregistered before the signal is forwarded, so in-flight gateway
     requests finish and new ones go elsewhere. Ctrl-C in a terminal signals both processes
     simultaneously. SIGHUP, SIGUSR1 and SIGUSR2 are forwarded. If the lease is lost, the instance is
-    registered again.
+    registered again. To also pass configuration to COMMAND, use 'kvstore run --service'.
     """
-    options |= {"metadata": _pairs(options["metadata"]), "tags": list(options["tags"])}
-    details: Any = {option: value for option, value in options.items() if value or value == 0}
+    registrar = Registrar(client, name, **options)
+    readiness = Readiness(registrar.tcp_url("--when-ready")) if when_ready else None
+    with ChildProcess() as child:
+        child.before_stop = registrar.drain
 
-    def warn() -> None:
-        print_status(
-            f"{name}: the registration may have expired; it will be restored when a member responds"
-        )
+        def has_ended() -> bool:
+            return child.is_ending or (bool(command) and not child.is_running)
 
-    try:
-        registration = Store(client.transport).register(
-            name, address, instance=instance, ttl=ttl, on_lost=warn, **details
-        )
-        ready_address = parse_address(address) if when_ready else None
-    except ValueError as error:
-        raise click.UsageError(str(error)) from error
-    lifecycle = InstanceRegistration(registration)
-    with terminable():
         try:
-            if ready_address is None:
-                with_retries(lifecycle.begin, seconds=START_SECONDS)
-            else:
-                lifecycle.begin_when_ready(ready_address)
-            return child_process.run(command, before_end=lambda: lifecycle.end(drain_timeout))
+            if readiness is None:
+                _register_first(registrar, child)
+            if command:
+                child.start(command, {})
+            if readiness is not None:
+                child.wait(lambda: has_ended() or readiness.poll({}))
+                if not has_ended():
+                    registrar.register()
+            child.wait(has_ended)
+            code = child.finish() if command else 0
         finally:
-            lifecycle.end()
+            registrar.deregister()
+        if code:
+            child.stop()
+        return code
 
 
-def _pairs(strings: Sequence[str]) -> dict[str, str]:
-    """Parse ``KEY=VALUE`` strings.
+def _register_first(registrar: Registrar, child: ChildProcess) -> None:
+    """Register the instance, and wait until that is done or this process is asked to exit.
 
     Raises:
-        click.UsageError: A key is repeated.
+        KvError: The error is permanent, or the store stayed unavailable.
     """
-    pairs: dict[str, str] = {}
-    for key, _, value in (text.partition("=") for text in strings):
-        if key in pairs:
-            raise click.UsageError(f"--metadata: duplicate key {key!r}")
-        pairs[key] = value
-    return pairs
+    deadline = time.monotonic() + START_SECONDS
+    registrar.register()
+
+    def is_done() -> bool:
+        error = registrar.error
+        if error is not None and (not may_repeat(error) or time.monotonic() >= deadline):
+            raise error
+        return registrar.is_registered or child.is_ending
+
+    child.wait(is_done)
 
 
 _drain_timeout: Final = click.option(

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import signal
-import sys
 from collections.abc import Iterator
 from types import SimpleNamespace
 from typing import Any
@@ -14,10 +13,9 @@ import pytest
 
 from kvstore.api.rest.drain import merge_registration
 from kvstore.cli.common import child_process
-from kvstore.cli.services import service
+from kvstore.cli.services import registrar, service
 from kvstore.cli.services.output import ChangePrinter
-from kvstore.cli.services.registration import InstanceRegistration
-from kvstore.client import Item, UnreachableError
+from kvstore.client import Item, Registration, UnreachableError
 from kvstore.clientutil import retry
 from kvstore.errors import Code
 
@@ -31,13 +29,20 @@ def ran(monkeypatch, db):
     """Record the registered instances while the command runs and after it is signaled."""
     snapshots = []
 
-    def run(command, before_end):
+    def start(command, _variables):
         snapshots.append((command, db.instances("web")))
-        before_end()
-        snapshots.append(db.instances("web"))
-        return 7
+        process = SimpleNamespace(returncode=None)
 
-    monkeypatch.setattr(child_process, "run", run)
+        def send_signal(_number):
+            if process.returncode is None:
+                snapshots.append(db.instances("web"))
+                process.returncode = 7
+
+        process.poll, process.send_signal = lambda: process.returncode, send_signal
+        signal.raise_signal(signal.SIGTERM)
+        return process
+
+    monkeypatch.setattr(child_process, "start", start)
     return snapshots
 
 
@@ -52,24 +57,24 @@ def test_instance_is_registered_until_the_command_is_signaled(run, ran):
 
 
 def test_register_waits_for_a_starting_store_and_then_times_out(run, ran, monkeypatch):
-    begin, failures = (
-        InstanceRegistration.begin,
-        [UnreachableError(Code.UNAVAILABLE, "starting")] * 2,
-    )
-    monkeypatch.setattr(retry, "RETRY_SECONDS", 0)
+    enter, failures = Registration.__enter__, [UnreachableError(Code.UNAVAILABLE, "starting")] * 2
+    monkeypatch.setattr(registrar, "RETRY_SECONDS", 0)
 
-    def late(lifecycle: InstanceRegistration) -> None:
+    def late(registration: Registration) -> Registration:
         if failures:
             raise failures.pop()
-        begin(lifecycle)
+        return enter(registration)
 
-    monkeypatch.setattr(InstanceRegistration, "begin", late)
+    monkeypatch.setattr(Registration, "__enter__", late)
     code, _, err = run(*REGISTER, "--address=a:1", "serve")
-    assert (code, err, len(ran)) == (7, "waiting: starting\n", 2)
-    failures.append(UnreachableError(Code.UNAVAILABLE, "gone"))
+    assert (code, len(ran)) == (7, 2)
+    assert err == "cannot register the instance yet: starting\nregistered services/web/a:1\n"
+    gone = UnreachableError(Code.UNAVAILABLE, "gone")
+    monkeypatch.setattr(Registration, "__enter__", Mock(side_effect=gone))
+    monkeypatch.setattr(registrar, "RETRY_SECONDS", 3600)
     monkeypatch.setattr(service, "START_SECONDS", 0)
     code, _, err = run(*REGISTER, "--address=a:1", "serve")
-    assert (code, err, len(ran)) == (4, "error: gone\n", 2)
+    assert (code, err.splitlines()[-1], len(ran)) == (4, "error: gone", 2)
 
 
 def test_value_is_the_bare_address_without_options(run, ran, db):
@@ -100,33 +105,14 @@ def test_invalid_registration_fails_before_the_command_runs(run, ran, options, m
     assert message in err
 
 
-def test_stop_signal_runs_the_hook_before_reaching_the_command():
-    for number, expected_calls in ((signal.SIGTERM, 1), (signal.SIGUSR1, 0)):
-        script = (
-            "import os, signal\n"
-            f"signal.signal({number:d}, lambda *_: os._exit(5))\n"
-            f"os.kill(os.getppid(), {number:d})\n"
-            "while True: signal.pause()"
-        )
-        hook = Mock()
-        assert child_process.run((sys.executable, "-c", script), hook) == 5
-        assert hook.call_count == expected_calls
+def test_signal_ends_a_registration_without_a_command(run, db, monkeypatch):
+    def terminate_once_registered(*arguments, register=service._register_first):
+        register(*arguments)
+        assert len(db.instances("web")) == 1
+        signal.raise_signal(signal.SIGTERM)
 
-
-def test_ignored_signal_stays_ignored():
-    before = signal.signal(signal.SIGHUP, signal.SIG_IGN)
-    try:
-        script = "import signal; exit(signal.getsignal(signal.SIGHUP) is signal.SIG_IGN)"
-        assert child_process.run((sys.executable, "-c", script), lambda: None) == 1
-    finally:
-        signal.signal(signal.SIGHUP, before)
-
-
-def test_signal_ends_a_registration_without_a_command(monkeypatch):
-    hook = Mock()
-    monkeypatch.setattr(child_process, "SimpleQueue", lambda: Mock(get=lambda **_: signal.SIGINT))
-    assert child_process.run((), hook) == 0
-    hook.assert_called_once_with()
+    monkeypatch.setattr(service, "_register_first", terminate_once_registered)
+    assert (run(*REGISTER, "--address=a:1"), db.instances("web")) == ((0, b"", ""), [])
 
 
 def test_leave_works_for_any_registration_format(run, db):

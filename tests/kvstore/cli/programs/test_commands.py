@@ -27,6 +27,22 @@ def test_run_passes_layers_and_forwards_the_exit_code(keys, run):
     assert "protected variable LD_PRELOAD" in error
 
 
+@pytest.mark.parametrize(
+    ("options", "message"),
+    [
+        (["--service=web"], "--service requires --address"),
+        (["--tag=a"], "--tag describes an instance; add --service"),
+        (["--service=web", "--address=http://host"], "requires an address with a port"),
+        (["--service=a/b", "--address=host:1"], "without '/'"),
+        (["--ready=localhost:80"], "has no scheme"),
+        (["--max-down=0"], "--max-down"),
+    ],
+)
+def test_invalid_options_fail_before_the_command_runs(keys, run, options, message):
+    code, output, error = run("run", "--prefix=a/", *options, "echo", "started")
+    assert (code, output, message in error) == (2, b"", True)
+
+
 def test_render_writes_the_file_or_fails_without_touching_it(keys, run, tmp_path):
     template, dest = tmp_path / "t.j2", tmp_path / "out"
     template.write_text('{{ key("db/host") }} {{ service("web")[0].address }}\n')

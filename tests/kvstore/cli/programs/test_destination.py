@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from kvstore.cli.programs.destination import Destination
+from kvstore.cli.programs.destination import Destination, ProgramDown, ReloadFailed
 from kvstore.cli.programs.feed import Rejected
 
 RELOAD = "cat app.conf >> reloads"
@@ -57,9 +57,28 @@ def test_failed_check_keeps_the_old_file_and_does_not_reload(path, file):
 
 
 def test_failed_reload_restores_and_reloads_the_old_file(path):
-    with pytest.raises(Rejected, match="the reload command exited with code 1"):
+    with pytest.raises(ReloadFailed, match="the reload command exited with code 1"):
         Destination(path, reload=f"{RELOAD}; grep -q old app.conf").update(b"new;")
     assert files() == {"app.conf": "old;", "reloads": "new;old;"}
+
+
+def test_verify_is_repeated_until_the_program_has_the_checksum(path):
+    verify = 'echo "$KVSTORE_CHECKSUM" >> verified; test "$(wc -l < verified)" -eq 2'
+    assert Destination(path, reload=RELOAD, verify=verify).update(b"new;", checksum="c")
+    assert files() == {"app.conf": "new;", "reloads": "new;", "verified": "c\nc\n"}
+
+
+def test_failed_verify_restores_and_reloads_the_old_file(path, monkeypatch):
+    monkeypatch.setattr("kvstore.cli.programs.destination.VERIFY_SECONDS", 0)
+    with pytest.raises(ReloadFailed, match="the verify command exited with code 1"):
+        Destination(path, reload=RELOAD, verify="false").update(b"new;")
+    assert files() == {"app.conf": "old;", "reloads": "new;old;"}
+
+
+def test_program_that_reloads_neither_file_is_down(path):
+    with pytest.raises(ProgramDown):
+        Destination(path, reload="false").update(b"new;")
+    assert path.read_text() == "old;"
 
 
 def test_failed_reload_removes_a_new_file(path):

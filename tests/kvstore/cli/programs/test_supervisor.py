@@ -3,21 +3,21 @@
 from __future__ import annotations
 
 import signal
-from queue import SimpleQueue
 from typing import Any
 
 import click
 import pytest
 
-from kvstore.cli.common import child_process
+from kvstore.cli.common import child_process, signals
+from kvstore.cli.common.child_process import ChildProcess
 from kvstore.cli.programs import supervisor
 from kvstore.cli.programs.environment import variables_of
 from kvstore.cli.programs.feed import merged_keys
-from kvstore.cli.programs.process_tree import ProcessTree
 from kvstore.client.recipes.config_feed import ConfigView
 
 TERM, HUP, KILL = signal.SIGTERM, signal.SIGHUP, signal.SIGKILL
 TERMINATED = 128 + TERM
+BOOKKEEPING = ("take", "release", "wait", "register", "drain", "deregister", "ready")
 
 
 class Process:
@@ -35,113 +35,244 @@ class Process:
     def send_signal(self, number):
         if self.returncode is not None:
             return
-        self.scene.events.append(number)
+        self.scene.log.append(number)
         if number == HUP and self.scene.env_file.read_text() == "V=crash\n":
             self.returncode = 3
         if number == KILL or (number == TERM and self.value != "stubborn"):
             self.returncode = -number
             if self.value == "interrupted":
-                self.scene.signals.put(TERM)
-
-    def kill(self):
-        self.send_signal(KILL)
+                signal.raise_signal(TERM)
 
 
 class Scene:
-    """A feed that yields its values, then SIGTERM, and records what happens."""
+    """The feed, readiness check and registrar. Each step comes when the supervisor is idle.
+
+    A step is a value, a signal or a function. Those in ``urgent`` come at the next poll.
+    """
+
+    problem, failure, error, is_paced, is_registered = "refused", "", None, True, False
 
     def __init__(self, env_file):
         self.env_file = env_file
-        self.events: list[object] = []
-        self.signals: SimpleQueue[int] = SimpleQueue()
+        self.log: list[object] = []
         self.steps: list[Any] = []
+        self.urgent: list[str] = []
+        self.cached: str | None = None
+        self.has_turn = False
+        self.turn_steps: list[Any] = []
+        self.unready = {"hang"}
+        self.child = ChildProcess(stop_seconds=0, owns_descendants=False)
+
+    @property
+    def events(self):
+        return [event for event in self.log if event not in BOOKKEEPING]
 
     def start(self, command, variables):
         if variables["V"] == "missing":
             raise click.ClickException("server: No such file or directory")
-        self.events.append(f"start {variables['V']}")
-        return Process(self, variables["V"])
+        self.log.append(f"start {variables['V']}")
+        self.process = Process(self, variables["V"])
+        return self.process
 
-    def poll(self):
-        step = self.steps.pop(0) if self.steps else TERM
-        if isinstance(step, int):
-            self.signals.put(step)
-        return ConfigView(1, ({b"v": step.encode()},)) if isinstance(step, str) else None
+    def poll(self, variables=None):
+        if variables is not None:
+            if variables["V"] not in self.unready:
+                self.log.append("ready")
+            return variables["V"] not in self.unready
+        if self.urgent:
+            return view_of(self.urgent.pop(0))
+        if self.child.survives_quit and not self.runner._is_pending:
+            step = self.steps.pop(0) if self.steps else TERM
+            if isinstance(step, str):
+                return view_of(step)
+            signal.raise_signal(step) if isinstance(step, int) else step()
+        return None
+
+    def fall_back(self, view):
+        return self.cached and view_of(self.cached)
 
     def applied(self, view):
-        self.events.append(f"applied {view.layers[0][b'v'].decode()}")
+        self.log.append(f"applied {view.layers[0][b'v'].decode()}")
 
     def rejected(self, view, reason):
-        self.events.append(f"rejected: {reason}")
+        self.log.append(f"rejected: {reason}")
 
-    def run(self, *steps, reload_signal=None):
+    def request_turn(self, failing):
+        if not self.turn_steps:
+            return True
+        self.log.append("wait")
+        self.has_turn = True
+        self.turn_steps.pop(0)()
+        return False
+
+    def take_turn(self):
+        self.has_turn = True
+        self.log.append("take")
+
+    def release_turn(self):
+        self.log += ["release"] * self.has_turn
+        self.has_turn = False
+
+    def reset(self):
+        pass
+
+    def register(self):
+        self.log += ["register"] * (not self.is_registered)
+        self.is_registered = True
+
+    def drain(self, event="drain"):
+        self.log += [event] * self.is_registered
+        self.is_registered = False
+
+    def deregister(self):
+        self.drain("deregister")
+
+    def run(self, first, *steps, reload_signal=None, is_service=False, ready_seconds=0):
         self.steps = list(steps)
-        feed: Any = self
-        return supervisor.Supervisor(
-            supervisor.RunOptions(["server"], reload_signal, TERM, 0, 0, 0),
-            feed,
+        scene: Any = self
+        self.runner = supervisor.Supervisor(
+            supervisor.RunOptions(["server"], reload_signal, TERM, 0, 0, 0, ready_seconds),
+            scene,
             lambda view: variables_of(merged_keys(view)),
-            self.signals,
-            self.env_file if reload_signal else None,
-        ).run(self.poll())
+            self.child,
+            env_file=self.env_file if reload_signal else None,
+            readiness=scene if is_service else None,
+            registrar=scene if is_service else None,
+        )
+        with self.child:
+            return self.runner.run(view_of(first))
+
+
+def view_of(value):
+    return ConfigView(1, ({b"v": value.encode()},))
 
 
 @pytest.fixture
 def scene(monkeypatch, tmp_path):
     scene = Scene(tmp_path / "env")
-    monkeypatch.setattr(supervisor, "POLL_SECONDS", 0)
+    monkeypatch.setattr(signals, "POLL_SECONDS", 0)
     monkeypatch.setattr(child_process, "start", scene.start)
-    monkeypatch.setattr(child_process, "notify_exit", lambda *_: None)
-    monkeypatch.setattr(ProcessTree, "find_descendants", lambda _: None)
     return scene
 
 
-def test_changes_during_the_splay_cause_one_restart(scene):
-    assert scene.run("a", "b", "c") == TERMINATED
+def test_changes_while_waiting_for_a_turn_cause_one_restart(scene):
+    scene.turn_steps = [lambda: scene.urgent.append("c")]
+    assert scene.run("a", "b") == TERMINATED
     assert scene.events == ["start a", "applied a", TERM, "start c", "applied c", TERM]
 
 
+def test_change_that_is_undone_while_waiting_gives_up_the_turn(scene):
+    scene.turn_steps = [lambda: scene.urgent.append("a")]
+    scene.run("a", "b")
+    assert scene.log[4:] == ["wait", "applied a", "release", TERM]
+
+
+def test_command_that_crashes_while_waiting_needs_no_turn(scene):
+    scene.turn_steps = [lambda: setattr(scene.process, "returncode", 1), pytest.fail]
+    scene.run("a", "b")
+    assert scene.events[2:4] == ["start b", "applied b"]
+
+
+def test_restart_drains_first_and_holds_the_turn_until_registered_again(scene):
+    scene.run("a", "b", is_service=True)
+    assert scene.log == [
+        *("take", "start a", "ready", "register", "applied a", "release"),
+        *("take", "drain", TERM, "start b", "ready", "register", "applied b", "release"),
+        *("drain", TERM),
+    ]
+
+
+def test_command_that_is_never_ready_is_rejected_within_one_turn(scene):
+    scene.run("a", "hang", is_service=True)
+    reason = "rejected: server was not ready within 0s (--ready-timeout): refused"
+    assert scene.log[6:-2] == [
+        *("take", "drain", TERM, "start hang", reason),
+        *("take", TERM, "start a", "ready", "register", "release"),
+    ]
+
+
+def test_rollback_does_not_wait_for_the_ready_timeout(scene):
+    def poll(variables=None, poll=scene.poll):
+        if variables == {"V": "hang"} and not scene.runner._is_pending:
+            scene.urgent.append("a")
+        return poll(variables)
+
+    scene.poll = poll
+    scene.run("a", "hang", is_service=True, ready_seconds=3600)
+    assert scene.events[2:] == [TERM, "start hang", TERM, "start a", "applied a", TERM]
+
+
+def test_first_start_that_is_late_is_applied_once_ready(scene):
+    scene.run("hang", scene.unready.clear, is_service=True)
+    assert "not ready" in scene.log.pop(2)
+    assert scene.log[2:-2] == ["ready", "register", "release", "applied hang"]
+
+
+@pytest.mark.parametrize("value", ["crash", "missing", "\0", "hang"])
+def test_rejected_first_values_are_replaced_by_the_cache(scene, value):
+    scene.cached = "old"
+    scene.run(value, "new", is_service=True)
+    assert any(str(event).startswith("rejected") for event in scene.events[:2])
+    assert scene.events[-5:] == ["start old", TERM, "start new", "applied new", TERM]
+
+
+def test_crash_deregisters_without_a_drain_and_is_reported(scene):
+    assert scene.run("a", lambda: setattr(scene.process, "returncode", 4), is_service=True) == 4
+    assert (scene.log[-1], scene.failure) == ("deregister", "server exited with code 4")
+
+
 def test_crash_rejects_the_change_and_its_rollback_needs_no_restart(scene):
-    assert scene.run("a", "crash", None, "a") == TERMINATED
+    assert scene.run("a", "crash", "a") == TERMINATED
     reason = "rejected: server exited with code 3 within 0s of the change"
     assert scene.events[2:] == [TERM, "start crash", reason, "start a", "applied a", TERM]
+    assert scene.failure == ""
 
 
 def test_failure_to_start_returns_to_the_last_good_values(scene):
-    scene.run("a", "b", None, "missing", None)
+    scene.run("a", "b", "missing")
     assert scene.events[-3:] == ["rejected: server: No such file or directory", "start b", TERM]
 
 
 def test_invalid_change_leaves_the_command_running(scene):
     scene.run("a", "\0")
-    assert "NUL byte" in scene.events.pop(2)
-    assert scene.events == ["start a", "applied a", TERM]
+    events = scene.events
+    assert "NUL byte" in events.pop(2)
+    assert events == ["start a", "applied a", TERM]
 
 
-@pytest.mark.parametrize(("steps", "code"), [(["crash"], 3), (["a", "done", None], 0)])
+@pytest.mark.parametrize(("steps", "code"), [(["crash"], 3), (["a", "done"], 0)])
 def test_other_exits_are_forwarded(scene, steps, code):
     assert scene.run(*steps) == code
     assert scene.events[-1].startswith("start")
 
 
 def test_command_that_ignores_the_stop_signal_is_killed(scene):
-    scene.run("stubborn", "b", None)
+    scene.run("stubborn", "b")
     assert scene.events[2:5] == [TERM, KILL, "start b"]
 
 
+def test_command_that_ignores_a_forwarded_sigterm_is_killed(scene):
+    assert scene.run("stubborn") == 128 + KILL
+
+
 def test_termination_during_a_restart_starts_nothing(scene):
-    assert scene.run("interrupted", "b", None) == TERMINATED
+    assert scene.run("interrupted", "b") == TERMINATED
     assert scene.events == ["start interrupted", "applied interrupted", TERM]
 
 
 def test_changes_are_followed_after_signals_that_the_command_survives(scene, monkeypatch):
-    monkeypatch.setattr(child_process, "_is_from_terminal", lambda _: False)
-    scene.run("a", signal.SIGUSR1, signal.SIGQUIT, "b", None)
+    monkeypatch.setattr(signals, "is_from_terminal", lambda _: False)
+    # A background job inherits an ignored SIGQUIT.
+    before = signal.signal(signal.SIGQUIT, signal.SIG_DFL)
+    try:
+        scene.run("a", signal.SIGUSR1, signal.SIGQUIT, "b")
+    finally:
+        signal.signal(signal.SIGQUIT, before)
     assert scene.events[2:6] == [signal.SIGUSR1, signal.SIGQUIT, TERM, "start b"]
 
 
 def test_signal_mode_rewrites_the_file_and_restarts_only_after_a_crash(scene):
-    scene.run("a", "b c", None, "crash", None, reload_signal=HUP)
+    scene.run("a", "b c", "crash", reload_signal=HUP)
     assert scene.events[2:5] == [HUP, "applied b c", HUP]
     assert scene.events[-2] == "start b c"
     assert scene.env_file.read_text() == "V='b c'\n"

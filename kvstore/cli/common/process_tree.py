@@ -1,0 +1,141 @@
+"""The descendants of this process, which are stopped together with a command."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import subprocess
+import sys
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from kvstore.runtime.portable import is_posix
+
+_PROC: Final = Path("/proc")
+_PS: Final = ("ps", "-A", "-o", "pid=", "-o", "ppid=", "-o", "stat=", "-o", "lstart=")
+_PR_SET_CHILD_SUBREAPER: Final = 36
+
+
+class ProcessId(NamedTuple):
+    """A process ID, with the start time that distinguishes it from a later reuse."""
+
+    pid: int
+    started: bytes
+
+
+class ProcessTree:
+    """The processes that this one starts from now on, directly or indirectly.
+
+    A wrapper script that does not ``exec`` exits on SIGTERM and leaves its server running. A
+    process group would reach the server, but would detach the command from the terminal and from
+    signals to our own group. So descendants are found in the process table.
+    """
+
+    def __init__(self) -> None:
+        self._known: set[ProcessId] = set()
+        self._inherited: set[ProcessId] = set()
+        # A script that ends with `exec kvstore` leaves its background jobs as our children.
+        self._inherited = set(self.scan())
+
+    def scan(self) -> dict[ProcessId, int]:
+        """Return the parent of each running process in the tree.
+
+        A process that was found once stays in the tree when its parent exits.
+        """
+        table = {each: parent for each, parent in _parents().items() if each not in self._inherited}
+        known = self._known.intersection(table)
+        self._known = known | _descendants(table, [os.getpid(), *(each.pid for each in known)])
+        return {each: table[each] for each in sorted(self._known)}
+
+
+@contextlib.contextmanager
+def adopting_orphans() -> Iterator[bool]:
+    """Become the parent of descendants whose parent exits, and yield whether that is supported."""
+    try:
+        yield _set_subreaper(1)
+    finally:
+        _set_subreaper(0)
+
+
+def _set_subreaper(value: int) -> bool:
+    if sys.platform == "linux":
+        with contextlib.suppress(ImportError, OSError, AttributeError):
+            import ctypes  # Some builds of Python lack it.
+
+            arguments = map(ctypes.c_ulong, (value, 0, 0, 0))
+            return bool(ctypes.CDLL(None).prctl(_PR_SET_CHILD_SUBREAPER, *arguments) == 0)
+    return False
+
+
+def _descendants(table: Mapping[ProcessId, int], roots: Iterable[int]) -> set[ProcessId]:
+    children = defaultdict(list)
+    for each, parent in table.items():
+        children[parent].append(each)
+    descendants, parents = set(), list(roots)
+    while parents:
+        for child in children.pop(parents.pop(), ()):
+            descendants.add(child)
+            parents.append(child.pid)
+    return descendants
+
+
+def _parents() -> dict[ProcessId, int]:
+    """Return the parent of each running process."""
+    if not is_posix():
+        return {}
+    try:
+        own = int((_PROC / "self").readlink().name)
+    except OSError:
+        return _parents_from_ps()
+    pids = (int(entry.name) for entry in _PROC.glob("[0-9]*"))
+    table = dict(status for pid in pids if (status := _status(pid)))
+    if (depth := len(_namespace_pids(own)) - 1) < 1:
+        return table
+    # /proc belongs to an outer PID namespace, as after `unshare --pid` without --mount-proc.
+    descendants = _descendants(table, [own])
+    local = {own: os.getpid()}
+    local |= {
+        each.pid: pid for each in descendants for pid in _namespace_pids(each.pid)[depth:][:1]
+    }
+    return {
+        ProcessId(local[each.pid], each.started): local.get(table[each], os.getpid())
+        for each in descendants
+        if each.pid in local
+    }
+
+
+def _namespace_pids(pid: int) -> list[int]:
+    """Return a process's ID in each PID namespace, from that of /proc inward."""
+    with contextlib.suppress(OSError):
+        for line in (_PROC / f"{pid}/status").read_bytes().splitlines():
+            if line.startswith(b"NSpid:"):
+                return [int(each) for each in line.split()[1:]]
+    return []
+
+
+def _parents_from_ps() -> dict[ProcessId, int]:
+    """Read the process table on macOS, which has no ``/proc``."""
+    try:
+        with subprocess.Popen(_PS, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as ps:
+            table = ps.communicate()[0]
+    except OSError:
+        return {}
+    rows = (line.split(maxsplit=3) for line in table.splitlines())
+    return {
+        ProcessId(int(pid), started): int(parent)
+        for pid, parent, state, started in (row for row in rows if len(row) == 4)
+        if not state.startswith(b"Z") and int(pid) != ps.pid
+    }
+
+
+def _status(pid: int) -> tuple[ProcessId, int] | None:
+    """Return the identity and parent of a running process (proc_pid_stat(5))."""
+    try:
+        fields = (_PROC / f"{pid}/stat").read_bytes().rpartition(b")")[2].split()
+        # An exiting process is a zombie while its other threads still hold its files and ports.
+        has_exited = fields[0] == b"Z" and int(fields[17]) <= 1
+        return None if has_exited else (ProcessId(pid, fields[19]), int(fields[1]))
+    except (OSError, IndexError):
+        return None

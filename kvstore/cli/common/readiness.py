@@ -1,0 +1,123 @@
+"""The check that decides when a program has started."""
+
+from __future__ import annotations
+
+import contextlib
+import http.client
+import re
+import socket
+import ssl
+import threading
+import time
+from collections.abc import Mapping
+from typing import Final
+from urllib.parse import SplitResult, quote, urlsplit
+
+from kvstore.cli.common.shell_command import ShellCommand
+
+ATTEMPT_SECONDS: Final = 10.0
+PAUSE_SECONDS: Final = 0.25
+_URL: Final = re.compile(r"[A-Za-z][A-Za-z0-9+.-]*://")
+_ADDRESS: Final = re.compile(r"[\w.\[\]:-]*:\d+(/\S*)?")
+_URL_PUNCTUATION: Final = "%/:?@!$&'()*+,;=[]"
+
+
+class Readiness:
+    """Repeats a check, without blocking the caller.
+
+    Args:
+        target: An ``http``, ``https`` or ``tcp`` URL, or a shell command.
+
+    Attributes:
+        problem: Why the program is not ready.
+
+    Raises:
+        ValueError: The target is empty or an invalid URL.
+    """
+
+    def __init__(self, target: str) -> None:
+        self._target = target
+        self._url = _parse(target.strip())
+        self._attempt: ShellCommand | _Request | None = None
+        self._next_at = 0.0
+        self.problem = ""
+        self.reset()
+
+    def poll(self, variables: Mapping[str, str]) -> bool:
+        """Advance the check, and return whether it just passed. A command gets the variables."""
+        if self._attempt is None:
+            if time.monotonic() < self._next_at:
+                return False
+            if self._url is None:
+                self._attempt = ShellCommand(self._target, variables, ATTEMPT_SECONDS)
+            else:
+                self._attempt = _Request(self._url)
+        if (problem := self._attempt.poll()) is None:
+            return False
+        self._attempt, self._next_at = None, time.monotonic() + PAUSE_SECONDS
+        self.problem = f"the --ready command {problem}" if self._url is None else problem
+        return not problem
+
+    def reset(self) -> None:
+        """Abandon the attempt in progress, whose result would describe an earlier program."""
+        if isinstance(self._attempt, ShellCommand):
+            self._attempt.cancel()
+        self._attempt, self._next_at = None, 0.0
+        self.problem = "the check has not finished"
+
+
+class _Request:
+    """One attempt to reach a URL, on its own thread."""
+
+    def __init__(self, url: SplitResult) -> None:
+        self._url = url
+        self._problem: str | None = None
+        threading.Thread(target=self._send, daemon=True).start()
+
+    def poll(self) -> str | None:
+        return self._problem
+
+    def _send(self) -> None:
+        try:
+            problem = _problem_of(self._url)
+        except (OSError, ValueError, http.client.HTTPException) as error:
+            problem = getattr(error, "strerror", None) or str(error) or type(error).__name__
+        self._problem = problem and f"{self._url._replace(query='').geturl()}: {problem}"
+
+
+def _problem_of(url: SplitResult) -> str:
+    host = url.hostname or ""
+    if url.scheme == "tcp":
+        socket.create_connection((host, url.port), ATTEMPT_SECONDS).close()
+        return ""
+    if url.scheme == "https":
+        # A certificate rarely names the local address, and the request carries no secret.
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+        connection: http.client.HTTPConnection = http.client.HTTPSConnection(
+            host, url.port or 443, timeout=ATTEMPT_SECONDS, context=context
+        )
+    else:
+        connection = http.client.HTTPConnection(host, url.port or 80, timeout=ATTEMPT_SECONDS)
+    with contextlib.closing(connection):
+        path = (url.path or "/") + (f"?{url.query}" if url.query else "")
+        connection.request("GET", quote(path, _URL_PUNCTUATION))
+        with connection.getresponse() as response:
+            return "" if 200 <= response.status < 400 else f"status {response.status}"
+
+
+def _parse(target: str) -> SplitResult | None:
+    """Return the URL, or None for a command."""
+    if not target:
+        raise ValueError("expected a URL or a command")
+    if _ADDRESS.fullmatch(target):
+        raise ValueError(f"{target!r} has no scheme; add http:// or tcp://")
+    if not _URL.match(target):
+        return None
+    url = urlsplit(target)
+    has_port = url.port is not None or url.scheme != "tcp"
+    if url.scheme not in ("http", "https", "tcp") or not url.hostname or not has_port:
+        raise ValueError("expected http://HOST/PATH, https://HOST/PATH or tcp://HOST:PORT")
+    if url.username is not None:
+        raise ValueError("a URL cannot have credentials; use a command such as curl")
+    return url

@@ -1,0 +1,168 @@
+"""The loop of ``kvstore render``, which keeps a file as current as its program allows."""
+
+from __future__ import annotations
+
+import math
+import random
+import time
+from collections.abc import Callable, Mapping
+from typing import Final
+
+from kvstore.cli.common.signals import POLL_SECONDS
+from kvstore.cli.programs.destination import ProgramDown, ReloadFailed
+from kvstore.cli.programs.feed import Feed, Rejected, describe, log
+from kvstore.client.models import quote_key
+from kvstore.client.recipes.config_feed import ConfigView
+
+RETRY_SECONDS_MIN: Final = 2.0
+"""Also the constant pause while the program is stopped, since it will start with the old file."""
+RETRY_SECONDS_MAX: Final = 300.0
+"""Each retry of a bad file reloads the program twice, so retries become rare."""
+SINGLE_INSTANCES_MAX: Final = 20
+"""How many changed instances are tried one by one when they are rejected together."""
+
+Instances = Mapping[bytes, bytes]
+
+
+class Renderer:
+    """Writes each view, retries a rejected one, and meanwhile keeps the services current.
+
+    Args:
+        name: The file's name in messages.
+        feed: The source of changes, which also receives the results.
+        key_layers: How many layers hold keys. The others hold instances.
+        instances_of: Returns the instances of a view, by full key.
+        write: Installs the keys of a view with some instances, and returns whether the file
+            changed, or raises ``Rejected``.
+        sleep: Waits, and returns False if this process is asked to exit.
+    """
+
+    def __init__(
+        self,
+        name: str,
+        feed: Feed,
+        key_layers: int,
+        instances_of: Callable[[ConfigView], Instances],
+        write: Callable[[ConfigView, Instances], bool],
+        sleep: Callable[[float], bool],
+    ) -> None:
+        self._name = name
+        self._feed = feed
+        self._key_layers = key_layers
+        self._instances_of = instances_of
+        self._write = write
+        self._sleep = sleep
+        self._view = self._good = ConfigView(0, ())
+        self._installed: Instances = {}
+        self._skipped: set[tuple[bytes, bytes]] = set()
+        self._has_untried = False
+        self._failure: Rejected | None = None
+        self._pause_seconds = 0.0
+        self._retry_at = math.inf
+
+    def start(self, view: ConfigView, *, waits_for_program: bool) -> None:
+        """Write the first view.
+
+        Raises:
+            Rejected: The view cannot be used, other than by a stopped program that is waited for.
+        """
+        self._view = view
+        try:
+            self._apply()
+        except ProgramDown as error:
+            if not waits_for_program:
+                raise
+            self._feed.rejected(view, error.message)
+            self._schedule_retry(error)
+
+    def follow(self, splay_seconds: float) -> None:
+        """Write each change, until this process is asked to exit."""
+        while self._sleep(POLL_SECONDS):
+            if (view := self._feed.poll()) is not None:
+                if self._sleep(random.Random().random() * splay_seconds):
+                    self._change(self._feed.poll() or view)
+            elif time.monotonic() >= self._retry_at:
+                if not self._has_untried:
+                    self._skipped.clear()
+                self._try(is_retry=True)
+
+    def _change(self, view: ConfigView) -> None:
+        previous, self._view = self._view, view
+        keys, previous_keys, good_keys = (
+            each.layers[: self._key_layers] for each in (view, previous, self._good)
+        )
+        if keys != previous_keys:
+            self._pause_seconds = 0.0
+        elif keys != good_keys and isinstance(self._failure, ReloadFailed):
+            # These keys disturb the program, so only the timer tries them again.
+            self._follow_services()
+            self._feed.rejected(view, self._failure.message)
+            return
+        self._try(is_retry=False)
+
+    def _try(self, *, is_retry: bool) -> None:
+        try:
+            self._apply()
+        except Rejected as error:
+            # The message of a retry may differ in a time or a file name, which is not news.
+            if not is_retry or type(error) is not type(self._failure):
+                self._feed.rejected(self._view, error.message)
+            if not isinstance(error, ProgramDown):
+                self._follow_services()
+            self._schedule_retry(error)
+
+    def _schedule_retry(self, failure: Rejected) -> None:
+        self._failure = failure
+        seconds = 0 if isinstance(failure, ProgramDown) else 2 * self._pause_seconds
+        self._pause_seconds = min(max(seconds, RETRY_SECONDS_MIN), RETRY_SECONDS_MAX)
+        self._retry_at = time.monotonic() + self._pause_seconds
+
+    def _apply(self) -> None:
+        view = self._view
+        instances = self._instances_of(view)
+        if self._write(view, instances):
+            log(f"rendered {self._name} from {describe(view)}")
+        self._good, self._installed = view, instances
+        self._failure, self._pause_seconds, self._retry_at = None, 0.0, math.inf
+        self._skipped.clear()
+        self._feed.applied(view)
+
+    def _follow_services(self) -> None:
+        """Install the last good keys with as many of the current instances as are accepted."""
+        if not self._good.layers:
+            return
+        current = self._instances_of(self._view)
+        self._skipped.intersection_update(current.items())
+        changed = [
+            item
+            for item in sorted(current.items())
+            if self._installed.get(item[0]) != item[1] and item not in self._skipped
+        ]
+
+        def install(items: list[tuple[bytes, bytes]]) -> bool:
+            kept = {key: value for key, value in self._installed.items() if key in current}
+            return self._install(kept | dict(items))
+
+        self._has_untried = False
+        if install(changed) or not changed:
+            return
+        self._has_untried = len(changed) > SINGLE_INSTANCES_MAX
+        install([])
+        for item in changed[:SINGLE_INSTANCES_MAX]:
+            if not self._sleep(0):
+                return
+            if len(changed) == 1 or not install([item]):
+                log(f"skipping the rejected change to the instance {quote_key(item[0])}")
+                self._skipped.add(item)
+
+    def _install(self, instances: Instances) -> bool:
+        try:
+            if instances != self._installed and self._write(self._good, instances):
+                log(
+                    f"rendered {self._name} from the keys of {describe(self._good)} "
+                    f"and the services of revision {self._view.revision}"
+                )
+        except Rejected:
+            return False
+        self._installed = instances
+        return True

@@ -1,0 +1,104 @@
+"""The options that describe an instance, shared by ``service register`` and ``run``."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Any, Final, TypeVar
+
+import click
+
+from kvstore.cli.common.global_options import DurationType, TtlType
+from kvstore.cli.services.registration import DRAIN_SECONDS
+
+F = TypeVar("F", bound=Callable[..., Any])
+
+
+class _Text(click.ParamType[str]):
+    """A string that can be encoded as JSON."""
+
+    name = "text"
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> str:
+        """Reject invalid UTF-8."""
+        try:
+            str(value).encode()
+        except UnicodeEncodeError:
+            self.fail("must be UTF-8", param, ctx)
+        return str(value)
+
+
+class _Pair(_Text):
+    name = "key=value"
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> str:
+        """Reject a value without a key."""
+        if str(value).find("=") < 1:
+            self.fail(f"must be KEY=VALUE, not {value!r}", param, ctx)
+        return super().convert(value, param, ctx)
+
+
+TEXT: Final = _Text()
+
+
+def _pairs(strings: Sequence[str]) -> dict[str, str]:
+    """Parse ``KEY=VALUE`` strings.
+
+    Raises:
+        click.UsageError: A key is repeated.
+    """
+    pairs: dict[str, str] = {}
+    for key, _, value in (text.partition("=") for text in strings):
+        if key in pairs:
+            raise click.UsageError(f"--metadata: duplicate key {key!r}")
+        pairs[key] = value
+    return pairs
+
+
+_OPTIONS: Final = (
+    click.option(
+        "--ttl",
+        type=TtlType(minimum=1),
+        default=10,
+        help="Time until the registration expires if this process is killed or disconnected.  "
+        "[default: 10s]",
+    ),
+    click.option("--weight", type=click.IntRange(min=0), help="Relative share of the requests."),
+    click.option("--zone", type=TEXT, help="Zone that the instance runs in."),
+    click.option("--version", type=TEXT, help="Version of the instance."),
+    click.option(
+        "--tag",
+        "tags",
+        type=TEXT,
+        multiple=True,
+        callback=lambda _, __, given: list(given),
+        help="Tag. Repeatable.",
+    ),
+    click.option(
+        "--protocol",
+        type=TEXT,
+        help="Protocol: http, h2c, grpc, or tcp for an instance that is never proxied.",
+    ),
+    click.option("--health", type=TEXT, help="Health check path or URL, or tcp to only connect."),
+    click.option(
+        "--metadata",
+        type=_Pair(),
+        multiple=True,
+        metavar="KEY=VALUE",
+        callback=lambda _, __, given: _pairs(given),
+        help="Metadata. Repeatable.",
+    ),
+    click.option(
+        "--drain-timeout",
+        type=DurationType(),
+        default=DRAIN_SECONDS,
+        help="How long to wait for in-flight gateway requests and cached DNS records before "
+        f"signaling COMMAND.  [default: {DRAIN_SECONDS:g}s]",
+    ),
+)
+
+
+def instance_options(command: F) -> F:
+    """Add the options that ``Registrar`` takes, except the instance's address and name."""
+    for option in reversed(_OPTIONS):
+        command = option(command)
+    return command

@@ -1,0 +1,166 @@
+"""The registration of a program that ``service register`` or ``run`` supervises."""
+
+from __future__ import annotations
+
+import contextlib
+import threading
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+import click
+
+from kvstore.cli.services.registration import parse_address, report_busy, without_wildcard
+from kvstore.client import Client, Registration, Store
+from kvstore.clientutil.retry import print_status
+from kvstore.errors import Code, KvError
+
+DEREGISTER_SECONDS: Final = 3.0
+"""The time limit for deregistering if no member responds, in addition to the drain timeout."""
+RETRY_SECONDS: Final = 1.0
+
+
+@dataclass
+class _Period:
+    """The time from one registration to its end. A thread that outlives it affects no other."""
+
+    ended: threading.Event = field(default_factory=threading.Event)
+    deregistered: threading.Event = field(default_factory=threading.Event)
+    is_registered: bool = False
+    error: KvError | None = None
+    drain_seconds: float = 0.0
+
+
+class Registrar:
+    """Registers and deregisters an instance, repeatedly, without waiting for an unavailable store.
+
+    Raises:
+        click.UsageError: The instance is invalid.
+    """
+
+    def __init__(
+        self,
+        client: Client,
+        service: str,
+        *,
+        address: str,
+        instance: str | None,
+        ttl: int,
+        drain_timeout: float,
+        log: Callable[[str], None] = print_status,
+        **details: Any,
+    ) -> None:
+        self._client = client
+        self._service = service
+        self._address = address
+        self._instance = instance
+        self._ttl = ttl
+        self._log = log
+        self._details = details
+        self._period: _Period | None = None
+        self.drain_seconds = drain_timeout
+        self._is_resolved = False
+        try:
+            with contextlib.suppress(KvError):  # Without a route, a wildcard is replaced later.
+                self._new_registration()
+        except ValueError as error:
+            raise click.UsageError(str(error)) from error
+
+    @property
+    def is_registered(self) -> bool:
+        """Whether the store has accepted the current registration."""
+        return self._period is not None and self._period.is_registered
+
+    @property
+    def error(self) -> KvError | None:
+        """Why the last attempt to register failed, if the instance is not registered yet."""
+        return None if self._period is None else self._period.error
+
+    def tcp_url(self, option: str) -> str:
+        """Return the URL that accepts connections once the program listens.
+
+        Raises:
+            click.UsageError: The address has no port, which ``option`` requires.
+        """
+        address = self._address
+        try:
+            host, port = parse_address(
+                address if self._is_resolved else f"localhost:{address.rpartition(':')[2]}"
+            )
+        except ValueError as error:
+            message = f"{option} requires an address with a port, not {address!r}"
+            raise click.UsageError(message) from error
+        return f"tcp://[{host}]:{port}" if ":" in host else f"tcp://{host}:{port}"
+
+    def register(self) -> None:
+        """Register the instance in the background, and retry until that succeeds."""
+        if self._period is None:
+            self._period = _Period()
+            threading.Thread(target=self._hold, args=(self._period,), daemon=True).start()
+
+    def drain(self) -> None:
+        """Wait until callers have stopped using the instance, and deregister it."""
+        self._end(self.drain_seconds)
+
+    def deregister(self) -> None:
+        """Deregister the instance without draining it, because its program has exited."""
+        self._end(0.0)
+
+    def _end(self, drain_seconds: float) -> None:
+        period, self._period = self._period, None
+        if period is None:
+            return
+        period.drain_seconds = drain_seconds
+        period.ended.set()
+        # Process supervisors kill programs that are slow to stop, so bound the wait.
+        if period.error is None:
+            period.deregistered.wait(drain_seconds + DEREGISTER_SECONDS)
+
+    def _hold(self, period: _Period) -> None:
+        while not period.ended.is_set():
+            try:
+                with self._new_registration() as registration:
+                    if period.error is not None:
+                        self._log(f"registered {registration.key}")
+                    period.error, period.is_registered = None, True
+                    period.ended.wait()
+                    self._leave(registration, period.drain_seconds)
+            except KvError as error:
+                self._failed(period, error)
+            except ValueError as error:
+                self._failed(period, KvError(Code.INVALID_ARGUMENT, str(error)))
+        period.deregistered.set()
+
+    def _failed(self, period: _Period, error: KvError) -> None:
+        if period.error is None or period.error.code != error.code:
+            self._log(f"cannot register the instance yet: {error.message}")
+        period.error = error
+        period.ended.wait(RETRY_SECONDS)
+
+    def _leave(self, registration: Registration, seconds: float) -> None:
+        if seconds and not registration.lost:
+            try:
+                report_busy(registration.leave(seconds))
+            except KvError as error:
+                self._log(f"the instance may still have requests in flight: {error.message}")
+
+    def _new_registration(self) -> Registration:
+        transport, details = self._client.transport, self._details
+        self._address, details["health"] = without_wildcard(
+            transport, self._address, details["health"]
+        )
+        self._is_resolved = True
+        return Store(transport).register(
+            self._service,
+            self._address,
+            instance=self._instance,
+            ttl=self._ttl,
+            on_lost=self._warn,
+            **{name: value for name, value in details.items() if value or value == 0},
+        )
+
+    def _warn(self) -> None:
+        self._log(
+            f"{self._service}: the registration may have expired; "
+            "it will be restored when a member responds"
+        )

@@ -1,0 +1,120 @@
+"""Retries and partial updates of a rendered file, on a virtual clock."""
+
+from __future__ import annotations
+
+from itertools import pairwise
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from kvstore.cli.programs import renderer
+from kvstore.cli.programs.destination import ProgramDown, ReloadFailed
+from kvstore.cli.programs.feed import Rejected
+from kvstore.client.recipes.config_feed import ConfigView
+
+
+class Scene:
+    """A feed and a file. A key's value names how it fails, and instances named bad… fail."""
+
+    def __init__(self) -> None:
+        self.now = self.until = 0.0
+        self.is_down = False
+        self.file = ""
+        self.reloads: list[float] = []
+        self.reports: list[str] = []
+        self.view: ConfigView | None = None
+        feed: Any = self
+        self.renderer = renderer.Renderer(
+            "file", feed, 1, lambda view: view.layers[1], self.write, self.sleep
+        )
+
+    def write(self, view, instances):
+        value, names = view.layers[0][b"k"].decode(), [name.decode() for name in sorted(instances)]
+        if value == "invalid" or any(name.startswith("bad") for name in names):
+            raise Rejected("check")
+        if self.is_down:
+            raise ProgramDown("down")
+        if value == "unloadable":
+            self.reloads.append(self.now)
+            raise ReloadFailed("reload")
+        self.file = " ".join([value, *names])
+        return True
+
+    def sleep(self, seconds):
+        self.now += 1 if seconds else 0
+        return self.now <= self.until
+
+    def poll(self):
+        view, self.view = self.view, None
+        return view
+
+    def applied(self, view):
+        self.reports.append("applied")
+
+    def rejected(self, view, reason):
+        self.reports.append(reason)
+
+    def run(self, seconds, text=None):
+        self.view, self.until = text and view_of(text), self.now + seconds
+        self.renderer.follow(0)
+        self.now = self.until
+        return self.file
+
+
+def view_of(text):
+    value, *names = text.encode().split()
+    return ConfigView(1, ({b"k": value}, dict.fromkeys(names, b"address")))
+
+
+@pytest.fixture
+def scene(monkeypatch):
+    scene = Scene()
+    monkeypatch.setattr(renderer, "time", SimpleNamespace(monotonic=lambda: scene.now))
+    scene.renderer.start(view_of("one a"), waits_for_program=False)
+    return scene
+
+
+def test_change_is_applied_soon_after_a_long_stopped_program_returns(scene):
+    scene.is_down = True
+    assert scene.run(3600, "one b") == "one a"
+    scene.is_down = False
+    assert scene.run(2) == "one b"
+    assert scene.reports == ["applied", "down", "applied"]
+
+
+def test_stopped_program_is_waited_for_at_startup_only_on_request(scene):
+    scene.is_down = True
+    with pytest.raises(ProgramDown):
+        scene.renderer.start(view_of("two"), waits_for_program=False)
+    scene.renderer.start(view_of("two"), waits_for_program=True)
+    scene.is_down = False
+    assert scene.run(2) == "two"
+
+
+@pytest.mark.parametrize(("value", "reason"), [("invalid", "check"), ("unloadable", "reload")])
+def test_services_are_followed_while_a_key_is_rejected(scene, value, reason):
+    assert scene.run(1, f"{value} a b") == "one a b"
+    assert scene.run(1, f"{value} c") == "one c"
+    assert len(scene.reloads) <= 1
+    assert scene.run(1, "two c") == "two c"
+    assert scene.reports == ["applied", reason, reason, "applied"]
+
+
+def test_retries_of_a_bad_file_become_rare(scene):
+    scene.run(1200, "unloadable a")
+    pauses = [later - earlier for earlier, later in pairwise(scene.reloads)]
+    assert pauses == [2, 4, 8, 16, 32, 64, 128, 256, 300, 300]
+
+
+def test_rejected_instance_does_not_block_the_others(scene):
+    assert scene.run(1, "one bad c") == "one c"
+    assert scene.run(1, "one bad d") == "one d"
+    assert scene.run(1, "one d") == "one d"
+    assert scene.reports == ["applied", "check", "check", "applied"]
+
+
+def test_instances_beyond_the_limit_are_tried_in_later_attempts(scene):
+    bad = " ".join(f"bad{number}" for number in range(renderer.SINGLE_INSTANCES_MAX))
+    assert scene.run(1, f"one {bad} z") == "one"
+    assert scene.run(2) == "one z"
