@@ -243,6 +243,7 @@ class AsyncStore(AsyncScope):
         ttl: int = TTL_SECONDS,
         on_change: Callable[[T], object] | None = None,
         on_status: OnStatus | None = None,
+        cache: str | os.PathLike[str] | None = None,
     ) -> AsyncLiveSettings[T]:
         """Return live, typed settings, loaded by ``async with``. ``on_change`` may be async."""
         return AsyncLiveSettings(
@@ -253,6 +254,7 @@ class AsyncStore(AsyncScope):
             ttl=ttl,
             on_change=on_change,
             on_status=on_status,
+            cache=cache,
         )
 
     def lease(self, ttl: int = TTL_SECONDS, *, on_lost: OnLost = None) -> AsyncLease:

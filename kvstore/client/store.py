@@ -350,6 +350,7 @@ class Store(BlockingScope):
         ttl: int = TTL_SECONDS,
         on_change: Callable[[T], object] | None = None,
         on_status: OnStatus | None = None,
+        cache: str | os.PathLike[str] | None = None,
     ) -> LiveSettings[T]:
         """Return typed settings that are built from layered prefixes and stay up to date.
 
@@ -366,9 +367,11 @@ class Store(BlockingScope):
                 ``value``. If it raises, the change is rejected. It is not called for the first.
             on_status: Called with the error when the settings go stale, and with None when they
                 resume.
+            cache: A file for the last accepted values. The settings start from it if the cluster
+                is unavailable or its values do not fit the model, but not if access is denied.
 
         Raises:
-            SettingsError: The current values do not fit the model.
+            SettingsError: Neither the current nor the cached values fit the model.
 
         Examples:
             >>> with db.settings(Shop, "config/base/", "config/prod/") as settings:
@@ -382,6 +385,7 @@ class Store(BlockingScope):
             ttl=ttl,
             on_change=on_change,
             on_status=on_status,
+            cache=cache,
         ).opened()
 
     def lease(self, ttl: int = TTL_SECONDS, *, on_lost: OnLost = None) -> Lease:
