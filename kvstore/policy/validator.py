@@ -13,6 +13,7 @@ from kvstore.policy.schema import Schema, compile_schema
 from kvstore.policy.subschemas import Navigator, type_name
 from kvstore.policy.time_limit import TimeLimit
 from kvstore.types import Policy, Violation
+from kvstore.util.schema_shape import Shape
 from kvstore.util.values import DEPTH_MAX, ParseError, parse_document, parse_scalar, without_newline
 
 FormatCheck: TypeAlias = Callable[[bytes, bytes], str]
@@ -49,6 +50,7 @@ class PolicyValidator:
         self._schema: Schema = True
         if policy.schema:
             self._schema = compile_schema(policy.schema, limit, check=check_schema)
+        self._shape = Shape([self._schema])
 
     def check_value(self, key: bytes, data: bytes, limit: TimeLimit) -> list[Violation]:
         """Validate a value against the subschema of its key."""
@@ -73,7 +75,7 @@ class PolicyValidator:
         tree = _Tree()
         violations = []
         entries = {**values, **{name.removesuffix(b"/"): UNCHECKED for name in nested}}
-        for key in sorted(entries):
+        for key in sorted(sorted(entries), key=self._path):
             limit.tick()
             if not tree.add(self._path(key), key, entries[key]):
                 message = "a key above this one holds a value that is not an object"
@@ -88,7 +90,7 @@ class PolicyValidator:
         rest = key[len(self.policy.prefix) :]
         if not self.policy.prefix.endswith(b"/"):
             rest = rest.removeprefix(b"/")
-        return rest.decode(errors="surrogateescape").split("/") if rest else []
+        return self._shape.path_of(rest.decode(errors="surrogateescape").split("/") if rest else [])
 
     def _key(self, path: Sequence[str | int]) -> bytes:
         prefix = self.policy.prefix

@@ -257,3 +257,12 @@ def test_pydantic_1_models_are_parsed_alike(key, text, expected):
 def test_pydantic_1_model_inside_a_dataclass_names_the_fix():
     with pytest.raises(TypeError, match="is a pydantic 1 model; nest it in one, or use pydantic 2"):
         Model(dataclasses.make_dataclass("Outer", [("inner", PYDANTIC_1)]))
+
+
+def test_policy_resolves_dotted_names_as_settings_do():
+    schema = json.dumps(PYDANTIC.model_json_schema() | {"required": ["db"]})
+    limit = TimeLimit(1, clock=lambda: 0.0)
+    validator = PolicyValidator(Policy(b"p/", schema=schema), limit)
+    assert [each.rule for each in validator.check_value(b"p/db.port", b"x", limit)] == ["type"]
+    values = {b"p/db.port": validator.read_value(b"p/db.port", b"1", limit)}
+    assert validator.check_prefix(values, [], limit) == []
