@@ -5,19 +5,30 @@ kvstore put config/shop/greeting "Good morning"
 curl http://127.0.0.1:8000/
 """
 
+import os
+import socket
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
 from fastapi import FastAPI
+from pydantic import BaseModel, Field
 
 from kvstore import aconnect
-from kvstore.client import AsyncMirror
+from kvstore.client import AsyncLiveSettings
+
+
+class Shop(BaseModel):
+    greeting: str = Field(default="Hello", min_length=1)
 
 
 @asynccontextmanager
 async def lifespan(app: FastAPI) -> AsyncIterator[None]:
-    # The cache file lets the service start even if the cluster is unreachable.
-    async with aconnect() as db, db.mirror("config/shop/", file="settings.copy") as settings:
+    name = f"{socket.gethostname()}-{os.getpid()}"
+    # The cache file lets the service start while the cluster is down or holds invalid values.
+    async with (
+        aconnect() as db,
+        db.settings(Shop, "config/shop/", instance=name, cache="shop.cache") as settings,
+    ):
         app.state.settings = settings
         yield
 
@@ -27,12 +38,13 @@ app = FastAPI(lifespan=lifespan)
 
 @app.get("/")
 async def greet() -> dict[str, str]:
-    settings: AsyncMirror = app.state.settings
-    greeting = settings.get("config/shop/greeting")
-    return {"greeting": greeting.text if greeting else "Hello"}
+    settings: AsyncLiveSettings[Shop] = app.state.settings
+    return {"greeting": settings.value.greeting}
 
 
 @app.get("/health")
 async def health() -> dict[str, str | int]:
-    settings: AsyncMirror = app.state.settings
-    return {"revision": settings.revision, "problem": str(settings.error or "")}
+    # Stale settings do not fail the check, or an outage of the cluster would stop every instance.
+    settings: AsyncLiveSettings[Shop] = app.state.settings
+    problem = settings.error or settings.rejection or ""
+    return {"revision": settings.revision, "cached": settings.is_cached, "problem": str(problem)}

@@ -8,7 +8,10 @@ import sys
 from pathlib import Path
 from types import ModuleType, SimpleNamespace
 
+import pytest
+
 import kvstore
+from kvstore.client.recipes import config_feed
 
 EXAMPLE = Path(__file__).parents[3] / "examples" / "settings_service.py"
 
@@ -25,18 +28,33 @@ class Application:
         return lambda function: self.routes.setdefault(path, function)
 
 
-async def test_settings_change_while_the_service_runs(kvstore_server, monkeypatch, tmp_path):
+@pytest.fixture
+def app(kvstore_server, monkeypatch, tmp_path):
     framework = ModuleType("fastapi")
     vars(framework)["FastAPI"] = Application
     monkeypatch.setitem(sys.modules, "fastapi", framework)
     monkeypatch.setattr(kvstore, "aconnect", kvstore_server.aconnect, raising=False)
+    monkeypatch.setattr(config_feed, "START_SECONDS", 60)
     monkeypatch.chdir(tmp_path)
-    app = runpy.run_path(str(EXAMPLE))["app"]
+    return runpy.run_path(str(EXAMPLE))["app"]
+
+
+async def test_settings_change_while_the_service_runs(app, kvstore_server):
     async with app.lifespan(app), kvstore_server.aconnect() as db:
         assert await app.routes["/"]() == {"greeting": "Hello"}
         revision = await db.put("config/shop/greeting", "Good morning")
-        # The mirror receives the change shortly afterward.
+        # The service receives the change shortly afterward.
         while (await app.routes["/health"]())["revision"] < revision:  # noqa: ASYNC110  # no event
             await asyncio.sleep(0)
         assert await app.routes["/"]() == {"greeting": "Good morning"}
-    assert (tmp_path / "settings.copy").exists()
+
+
+async def test_service_restarts_although_a_value_is_invalid(app, kvstore_server):
+    async with kvstore_server.aconnect() as db:
+        await db.put("config/shop/greeting", "Good morning")
+        async with app.lifespan(app):
+            pass
+        await db.put("config/shop/greeting", "")
+    async with app.lifespan(app):
+        assert await app.routes["/"]() == {"greeting": "Good morning"}
+        assert "/greeting: " in (await app.routes["/health"]())["problem"]

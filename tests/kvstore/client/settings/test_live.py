@@ -13,6 +13,7 @@ from pydantic_settings import BaseSettings
 import kvstore.types as t
 from kvstore.client import SettingsError, op
 from kvstore.client.pydantic_settings import KvstoreSettingsSource
+from kvstore.client.recipes import config_feed
 from kvstore.client.transport import json_codec
 from kvstore.testing import MemoryServer
 from tests.support.async_adapter import AsyncAdapter
@@ -58,6 +59,12 @@ def admin(server):
 @pytest.fixture(params=["threads", "asyncio"])
 def db(request, server, admin):
     return server.aconnect() if request.param == "asyncio" else AsyncAdapter(server.connect)
+
+
+@pytest.fixture(autouse=True)
+def _patient_start(monkeypatch):
+    """Keep a loaded machine from looking like an outage."""
+    monkeypatch.setattr(config_feed, "START_SECONDS", 60)
 
 
 def reports(admin) -> list[t.InstanceReport]:
@@ -159,6 +166,42 @@ async def test_unreachable_cluster_is_reported():
     await until(lambda: statuses)
     assert (settings.value, settings.error is None) == (Login(), False)
     settings.close()
+
+
+async def test_settings_start_from_the_cache_if_the_values_are_invalid(db, admin, tmp_path, caplog):
+    options = {"instance": "a", "cache": tmp_path / "cache"}
+    async with db.settings(Shop, "base/", **options) as settings:
+        assert not settings.is_cached
+    bad = admin.put("base/rps", "many")
+    async with db.settings(Shop, "base/", **options) as settings:
+        assert (settings.value, settings.is_cached) == (Shop(1), True)
+        assert "starting from the cached values" in caplog.text
+        assert settings.rejection.revision >= bad
+        assert "$.rps" in await verdict(admin, bad)
+        assert await verdict(admin, admin.put("base/rps", "3")) == ""
+        assert (settings.value, settings.is_cached, settings.rejection) == (Shop(3), False, None)
+
+
+async def test_start_fails_if_the_cached_values_are_invalid_too(db, admin, tmp_path):
+    admin.put("prod/name", "n")
+    async with db.settings(dict[str, str], "prod/", cache=tmp_path / "cache"):
+        pass
+    bad = admin.put("prod/rps", "many")
+    with pytest.raises(SettingsError, match=r"\$.rps") as caught:
+        await db.settings(Shop, "prod/", cache=tmp_path / "cache").__aenter__()
+    assert caught.value.revision >= bad
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+async def test_settings_start_from_the_cache_if_login_is_impossible(tmp_path, is_async):
+    with MemoryServer() as server:
+        server.connect().put("base/rps", "5")
+        server.connect().settings(Shop, "base/", cache=tmp_path / "cache").close()
+        login = {"user": "shop", "password": SECRET}
+        db = server.aconnect(**login) if is_async else AsyncAdapter(lambda: server.connect(**login))
+    async with db.settings(Shop, "base/", cache=tmp_path / "cache") as settings:
+        assert (settings.value, settings.is_cached) == (Shop(5), True)
+        assert settings.error is not None
 
 
 def test_pydantic_settings_source(admin, monkeypatch):
