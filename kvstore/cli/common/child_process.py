@@ -67,7 +67,7 @@ class ChildProcess:
         log: Prints a message.
 
     Attributes:
-        before_stop: Called before the command is told to stop, by ``stop`` or by a signal.
+        before_stop: Called before the command is signaled to stop, by ``stop`` or by a signal.
         is_ending: Whether this process was asked to exit.
         survives_quit: Forward SIGQUIT like any other signal. It makes a JVM print its threads.
         enforces_sigterm: Kill the command ``stop_seconds`` after a forwarded SIGTERM.

@@ -25,7 +25,7 @@ Instances = Mapping[bytes, bytes]
 
 
 class Renderer:
-    """Writes each view, retries a rejected one, and meanwhile keeps the services current.
+    """Writes each view, and keeps the services current while it retries a rejected one.
 
     Args:
         name: The file's name in messages.

@@ -46,7 +46,7 @@ class Supervisor:
         convert: Returns the variables of a view, or raises ``Rejected``.
         child: Starts and stops the command.
         env_file: The file that receives the variables, for a command that is not restarted.
-        readiness: Decides when the command has started. Without it, that is at once.
+        readiness: Decides when the command has started. Without it, that is immediate.
         registrar: Registers the command while it is ready.
     """
 
@@ -208,7 +208,7 @@ class Supervisor:
             lambda: self._has_ended() or self._poll_readiness() or is_undone(),
             options.ready_seconds,
         ):
-            assert self._readiness is not None, "without a check, a command is ready at once"
+            assert self._readiness is not None, "without a check, a command is always ready"
             raise Rejected(
                 f"{name} was not ready within {options.ready_seconds:g}s (--ready-timeout): "
                 f"{self._readiness.problem}"

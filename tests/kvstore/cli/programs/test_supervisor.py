@@ -50,7 +50,7 @@ class Scene:
     A step is a value, a signal or a function. Those in ``urgent`` come at the next poll.
     """
 
-    problem, failure, error, is_paced, is_registered = "refused", "", None, True, False
+    problem, failure, error, is_paced, is_registered = "status 503", "", None, True, False
 
     def __init__(self, env_file):
         self.env_file = env_file
@@ -184,7 +184,7 @@ def test_restart_drains_first_and_holds_the_turn_until_registered_again(scene):
 
 def test_command_that_is_never_ready_is_rejected_within_one_turn(scene):
     scene.run("a", "hang", is_service=True)
-    reason = "rejected: server was not ready within 0s (--ready-timeout): refused"
+    reason = "rejected: server was not ready within 0s (--ready-timeout): status 503"
     assert scene.log[6:-2] == [
         *("take", "drain", TERM, "start hang", reason),
         *("take", TERM, "start a", "ready", "register", "release"),
