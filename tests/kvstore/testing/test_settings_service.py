@@ -13,6 +13,8 @@ import pytest
 import kvstore
 from kvstore.client.recipes import config_feed
 
+pytest_plugins = ["kvstore.testing.fixtures"]
+
 EXAMPLE = Path(__file__).parents[3] / "examples" / "settings_service.py"
 
 
