@@ -114,7 +114,7 @@ def render(
     once = once or dest == "-"
     name = instance_name(instance, no_report=no_report or once)
     # The program can run on the existing file until the cluster is back.
-    has_file = not once and destination.path.is_file() and destination.path.stat().st_size > 0
+    has_file = dest != "-" and destination.path.is_file() and destination.path.stat().st_size > 0
     wait_seconds = 0 if once else START_SECONDS
     with (
         open_feed(client, prefixes + services, name, wait_seconds, is_optional=has_file) as feed,
@@ -123,9 +123,9 @@ def render(
     ):
         renderer = Renderer(dest, feed, len(prefixes), instances_of, write, process.sleep)
         if (view := feed.poll()) is None:
-            log(f"keeping {dest} until the cluster is available")
+            log(f"warning: the cluster is unavailable; keeping {dest}, which may be outdated")
         else:
-            renderer.start(view, waits_for_program=has_file)
+            renderer.start(view, may_retry=has_file and not once)
         if not once:
             renderer.follow(splay)
 

@@ -60,17 +60,17 @@ class Renderer:
         self._pause_seconds = 0.0
         self._retry_at = math.inf
 
-    def start(self, view: ConfigView, *, waits_for_program: bool) -> None:
+    def start(self, view: ConfigView, *, may_retry: bool) -> None:
         """Write the first view.
 
         Raises:
-            Rejected: The view cannot be used, other than by a stopped program that is waited for.
+            Rejected: The view cannot be used, and ``may_retry`` is false.
         """
         self._view = view
         try:
             self._apply()
-        except ProgramDown as error:
-            if not waits_for_program:
+        except Rejected as error:
+            if not may_retry:
                 raise
             self._feed.rejected(view, error.message)
             self._schedule_retry(error)

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import pytest
 
+from kvstore.client.recipes import config_feed
+from kvstore.errors import ErrorKind
 from kvstore.testing.fixtures import kvstore_server  # noqa: F401  # a fixture
 
 
 @pytest.fixture
 def keys(db, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(config_feed, "START_SECONDS", 60)
     for key, value in {"a/db/host": "base", "b/db/host": "größe; $(x)", "a/port": "80"}.items():
         db.put(key, value)
     db.put("ab/other", "not under a/")
@@ -57,3 +60,26 @@ def test_render_writes_the_file_or_fails_without_touching_it(keys, run, tmp_path
         code, _, error = run(*arguments)
         assert (code, message in error) == (1, True)
     assert dest.read_text() == "größe; $(x) w:1\n"
+
+
+@pytest.mark.parametrize(
+    ("kind", "content", "code"),
+    [
+        (ErrorKind.NO_LEADER, "old", 0),
+        (ErrorKind.NO_LEADER, "", 1),
+        (ErrorKind.USER_EMPTY, "old", 1),
+    ],
+)
+def test_render_once_keeps_its_file_only_during_an_outage(
+    keys, run, tmp_path, monkeypatch, kind, content, code
+):
+    async def fail(*_, **__):
+        raise kind.error()
+
+    monkeypatch.setattr(keys.transport, "invoke", fail)
+    monkeypatch.setattr(config_feed, "START_SLACK_SECONDS", 60)
+    (tmp_path / "t.j2").write_text("new")
+    (tmp_path / "out").write_text(content)
+    result, _, error = run("render", "t.j2", "out", "--once", "--prefix=a/")
+    assert (result, "keeping out" in error) == (code, code == 0)
+    assert (tmp_path / "out").read_text() == content

@@ -71,7 +71,7 @@ def view_of(text):
 def scene(monkeypatch):
     scene = Scene()
     monkeypatch.setattr(renderer, "time", SimpleNamespace(monotonic=lambda: scene.now))
-    scene.renderer.start(view_of("one a"), waits_for_program=False)
+    scene.renderer.start(view_of("one a"), may_retry=False)
     return scene
 
 
@@ -86,10 +86,17 @@ def test_change_is_applied_soon_after_a_long_stopped_program_returns(scene):
 def test_stopped_program_is_waited_for_at_startup_only_on_request(scene):
     scene.is_down = True
     with pytest.raises(ProgramDown):
-        scene.renderer.start(view_of("two"), waits_for_program=False)
-    scene.renderer.start(view_of("two"), waits_for_program=True)
+        scene.renderer.start(view_of("two"), may_retry=False)
+    scene.renderer.start(view_of("two"), may_retry=True)
     scene.is_down = False
     assert scene.run(2) == "two"
+
+
+def test_rejected_first_values_keep_the_file_until_they_are_fixed():
+    scene = Scene()
+    scene.renderer.start(view_of("invalid"), may_retry=True)
+    assert scene.run(1, "two") == "two"
+    assert scene.reports == ["check", "applied"]
 
 
 @pytest.mark.parametrize(("value", "reason"), [("invalid", "check"), ("unloadable", "reload")])
