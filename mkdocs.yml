@@ -44,6 +44,7 @@ nav:
           - docs/guides/rollouts.md
       - Python client: docs/guides/python-client.md
       - Service discovery: docs/guides/service-discovery.md
+      - DNS: docs/guides/dns.md
       - Gateway:
           - Overview: docs/gateway/README.md
           - docs/gateway/routes.md

@@ -32,6 +32,8 @@ with an unknown field. Both accept any metadata.
 """
 PROTOCOLS: Final = ("http", "h2c", "grpc", TCP)
 WEIGHT_MAX: Final = 1_000_000
+SELECTORS: Final = ("tag", "version", "zone")
+"""The fields by which REST and DNS select instances."""
 
 _PORT_MAX: Final = 65535
 _PROTOCOL_ALIASES: Final = {
@@ -78,6 +80,12 @@ class ServiceInstance(msgspec.Struct, frozen=True, gc=False):
     metadata: Mapping[str, str] = {}
     draining: bool = False
     tls_name: str = ""
+
+
+def selectable_values(instance: ServiceInstance, selector: str) -> tuple[str, ...]:
+    """Return the values for which one of ``SELECTORS`` selects an instance."""
+    values = instance.tags if selector == "tag" else (getattr(instance, selector),)
+    return tuple(filter(None, values))
 
 
 def parse_instance(service: str, name: str, text: str) -> ServiceInstance:

@@ -111,8 +111,13 @@ for _command in (
     "--listen-dns",
     multiple=True,
     metavar="HOST:PORT",
-    help="Address that serves SERVICE.internal over DNS (UDP and TCP). Repeatable.  "
-    "[default: none]",
+    help="Address that serves SERVICE.ZONE over DNS (UDP and TCP). Repeatable.  [default: none]",
+)
+@click.option(
+    "--dns-zone",
+    metavar="DOMAIN",
+    help="Zone that --listen-dns serves, such as kv.internal. It does not affect the proxy.  "
+    "[default: internal]",
 )
 @click.option(
     "--shutdown-delay",
@@ -152,6 +157,7 @@ def run(
     instance_tls: OutgoingTls,
     listen_metrics: Sequence[str],
     listen_dns: Sequence[str],
+    dns_zone: str | None,
     shutdown_delay: float | None,
     workers: int | None,
     trusted_proxies: str,
@@ -194,7 +200,7 @@ def run(
         shutdown_delay=shutdown_delay,
         instance_tls=instance_tls,
         trusted_proxies=proxies,
-        dns=_dns_sockets(listen_dns),
+        dns=_dns_sockets(listen_dns, dns_zone),
     )
 
     def work(process: int) -> int:
@@ -223,12 +229,14 @@ def own_sockets(sockets: Sequence[ListeningSockets], process: int) -> ListeningS
     return own
 
 
-def _dns_sockets(addresses: Sequence[str]) -> DnsSockets | None:
+def _dns_sockets(addresses: Sequence[str], zone: str | None) -> DnsSockets | None:
     if not addresses:
+        if zone is not None:
+            raise click.UsageError("--dns-zone requires --listen-dns")
         return None
     from kvstore.gateway.discovery.dns_server import open_dns_sockets
 
-    sockets = open_dns_sockets(addresses)
+    sockets = open_dns_sockets(addresses, zone)
     log.info("serving DNS on %s", ", ".join(addresses))
     return sockets
 

@@ -11,142 +11,165 @@ from __future__ import annotations
 
 import socket
 import struct
-from collections.abc import Iterable
-from typing import Final, NamedTuple
+import zlib
+from collections.abc import Iterable, Mapping, Sequence
+from functools import lru_cache
+from typing import Final, NamedTuple, TypeAlias
 
-import dns.name
 from dns.rdataclass import IN
 from dns.rdatatype import AAAA, CNAME, SRV, A, RdataType
 
-from kvstore.gateway.discovery.catalog import KnownService
-from kvstore.gateway.discovery.health import HealthResults
-from kvstore.gateway.discovery.instances import ServiceInstance, is_available
+from kvstore.gateway.discovery.instances import ServiceInstance
 
 TTL_SECONDS: Final = 5
 """How long resolvers may cache a record, or its absence."""
 _SRV_WEIGHT_MAX: Final = 65535
+_SRV_WEIGHT_UNIT: Final = 256
+"""HAProxy divides SRV weights by this and rounds up, so smaller ones would all be equal."""
 _QUESTION: Final = b"\xc0\x0c"
 """A compression pointer to the question's name, which follows the 12-byte header."""
 _IPV4_BYTES: Final = 4
 _NAME_BYTES_MAX: Final = 255
+_CACHED_MAX: Final = 16_384
+"""How many parsed addresses and encoded records are kept, so that a change encodes only its own."""
+
+Host: TypeAlias = bytes | str
+"""A packed IP address, or a host name in lowercase without a final dot."""
+Addresses: TypeAlias = tuple[bytes, ...]
+"""Packed IP addresses."""
 
 
 class Record(NamedTuple):
     """An encoded record for the answer section.
 
     Attributes:
-        additional: The address record of an SRV record's target, or empty.
+        rank: Records with a low rank are kept if not all fit. It is the same on every gateway.
+        additional: The address records of an SRV record's target.
     """
 
+    rank: int
     answer: bytes
-    additional: bytes = b""
+    additional: tuple[bytes, ...] = ()
 
 
-class _Endpoint(NamedTuple):
-    """The encoded records of one ``host:port``.
-
-    Attributes:
-        kind: A or AAAA, or CNAME for a host name.
-        label: Identifies the host. For an IP address, it is the SRV target's first label.
-        node: The host's record, by ``kind``.
-        srv: The SRV record, or None if its target's name would be too long.
-    """
-
-    kind: RdataType
-    label: bytes
-    node: dict[RdataType, list[Record]]
-    srv: Record | None
+Records: TypeAlias = Mapping[RdataType, Sequence[Record]]
+"""The records at one name, by type, each in the order of their rank."""
 
 
 class ServiceRecords:
-    """The records of a service's healthy instances.
+    """The records of the instances that one name selects.
 
     Args:
-        name: The service's domain name.
+        name: The service's domain name in wire format. SRV targets are below it.
 
     Attributes:
-        by_type: The records at the service's name.
-        targets: The records at each SRV target, by its first label: the IP address in hexadecimal.
+        hosts: The hosts of the instances.
+        host_names: Those that are not IP addresses.
     """
 
-    def __init__(self, name: dns.name.Name) -> None:
-        self._name = name.to_digestable()
-        self._instances: list[ServiceInstance] = []
-        self._endpoints: dict[tuple[str, int], _Endpoint] = {}
-        """By address and SRV weight."""
-        self.targets: dict[bytes, dict[RdataType, list[Record]]] = {}
-        self.by_type: dict[RdataType, list[Record]] = {A: [], AAAA: [], SRV: [], CNAME: []}
+    def __init__(self, name: bytes) -> None:
+        self._name = name
+        self._instances: Sequence[ServiceInstance] = ()
+        self._weights: dict[tuple[Host, int], int] = {}
+        self._resolved: Mapping[str, Addresses] = {}
+        self._records: Records | None = None
+        self.hosts: list[Host] = []
+        self.host_names: list[str] = []
 
-    def publish(self, instances: list[ServiceInstance]) -> None:
-        """Replace the instances. Only new ones are encoded, because proxied requests wait."""
-        if instances == self._instances:
-            return
-        self._instances = instances
-        known = self._endpoints
-        self._endpoints = {
-            key: known.get(key) or self._encoded(*key) for key in _weights(instances)
-        }
-        endpoints = self._endpoints.values()
-        hosts = {each.label: each for each in endpoints}.values()
-        self.targets = {each.label: each.node for each in hosts if each.kind is not CNAME}
-        self.by_type = {
-            A: [],
-            AAAA: [],
-            SRV: [each.srv for each in endpoints if each.srv],
-            CNAME: [],
-        }
-        for kind, _, node, _ in hosts:
-            self.by_type[kind] += node[kind]
-        if self.targets:
-            # The gateway never resolves host names. It refers to one only if it has no address.
-            self.by_type[CNAME] = []
+    def publish(self, instances: Sequence[ServiceInstance]) -> None:
+        """Replace the instances."""
+        if instances != self._instances:
+            self._instances, self._weights, self._records = instances, _weights(instances), None
+            self.hosts = list(dict.fromkeys(host for host, _ in self._weights))
+            self.host_names = [host for host in self.hosts if isinstance(host, str)]
 
-    def _encoded(self, address: str, weight: int) -> _Endpoint:
-        # Targets are not compressed (RFC 2782), because Go's resolver used to reject that.
-        host, _, port = address.rpartition(":")
-        if data := _packed(host.strip("[]")):
-            kind, label = A if len(data) == _IPV4_BYTES else AAAA, data.hex().encode()
-            target = bytes([len(label)]) + label + self._name
-            additional = _encode(target, kind, data)
-        else:
-            labels = host.lower().removesuffix(".").encode().split(b".")
-            data = label = target = b"".join(bytes([len(each)]) + each for each in (*labels, b""))
-            kind, additional = CNAME, b""
-        node = {kind: [Record(_encode(_QUESTION, kind, data))]}
-        srv = _encode(_QUESTION, SRV, struct.pack("!HHH", 0, weight, int(port)) + target)
-        fits = len(target) <= _NAME_BYTES_MAX
-        return _Endpoint(kind, label, node, Record(srv, additional) if fits else None)
+    def records(self, resolved: Mapping[str, Addresses]) -> Records:
+        """Return the A, AAAA and SRV records, given the addresses of each of ``host_names``."""
+        if self._records is None or resolved != self._resolved:
+            addresses: list[bytes] = []
+            srv = []
+            for (host, port), weight in self._weights.items():
+                own = resolved[host] if isinstance(host, str) else (host,)
+                addresses += own
+                srv.append(_srv_record(self._name, host, port, weight, own))
+            self._resolved = resolved
+            self._records = {**address_records(addresses), SRV: sorted(filter(None, srv))}
+        return self._records
 
 
-def _weights(instances: list[ServiceInstance]) -> Iterable[tuple[str, int]]:
-    """Return each address with its SRV weight."""
-    weights: dict[str, int] = {}
-    for instance in instances:
-        weights[instance.address] = weights.get(instance.address, 0) + instance.weight
-    scale = _SRV_WEIGHT_MAX / max(weights.values(), default=1)
-    if scale >= 1:
-        return weights.items()
-    return [(address, max(1, round(weight * scale))) for address, weight in weights.items()]
+def address_records(addresses: Iterable[bytes]) -> Records:
+    """Return the A and AAAA records of packed addresses, without duplicates (RFC 2181 §5)."""
+    records: dict[RdataType, list[Record]] = {A: [], AAAA: []}
+    for address in dict.fromkeys(addresses):
+        records[_type_of(address)].append(_address_record(address))
+    return {kind: sorted(each) for kind, each in records.items()}
 
 
-def published_instances(service: KnownService, health: HealthResults) -> list[ServiceInstance]:
-    """Return the instances to publish. Unchecked ones count only if no other is healthy."""
-    instances = [
-        entry
-        for entry in service.entries.values()
-        if is_available(entry) and not health.is_unhealthy(entry)
-    ]
-    return [each for each in instances if not health.is_starting(each)] or instances
+def alias_record(host: str) -> Record:
+    """Return a CNAME record for a host name."""
+    return plain_record(CNAME, _wire_name(host))
 
 
-def _packed(host: str) -> bytes:
+def plain_record(kind: RdataType, data: bytes) -> Record:
+    """Return a record at the question's name."""
+    return Record(zlib.crc32(data), _encode(_QUESTION, kind, data))
+
+
+@lru_cache(_CACHED_MAX)
+def host_and_port(address: str) -> tuple[Host, int]:
+    """Split an instance's address."""
+    host, _, port = address.rpartition(":")
+    name = host.lower().removesuffix(".")
+    # RFC 6761 §6.3
+    return packed("127.0.0.1" if name == "localhost" else name.strip("[]")) or name, int(port)
+
+
+def packed(host: str) -> bytes:
     """Return the bytes of an IP address, or empty bytes for a host name."""
-    if host.lower().removesuffix(".") == "localhost":
-        host = "127.0.0.1"  # RFC 6761 §6.3
     try:
         return socket.inet_pton(socket.AF_INET6 if ":" in host else socket.AF_INET, host)
     except OSError:
         return b""
+
+
+def _weights(instances: Iterable[ServiceInstance]) -> dict[tuple[Host, int], int]:
+    """Return the SRV weight of each host and port."""
+    weights: dict[tuple[Host, int], int] = {}
+    for instance in instances:
+        endpoint = host_and_port(instance.address)
+        weights[endpoint] = weights.get(endpoint, 0) + instance.weight
+    scale = min(_SRV_WEIGHT_UNIT, _SRV_WEIGHT_MAX / max(weights.values(), default=1))
+    return {endpoint: round(weight * scale) or 1 for endpoint, weight in weights.items()}
+
+
+@lru_cache(_CACHED_MAX)
+def _address_record(address: bytes) -> Record:
+    return plain_record(_type_of(address), address)
+
+
+@lru_cache(_CACHED_MAX)
+def _srv_record(
+    service: bytes, host: Host, port: int, weight: int, addresses: Addresses
+) -> Record | None:
+    """Return an SRV record, or None if its target's name would be too long."""
+    # Targets are not compressed (RFC 2782), because Go's resolver used to reject that.
+    target = _wire_name(host) if isinstance(host, str) else _wire_name(host.hex())[:-1] + service
+    if len(target) > _NAME_BYTES_MAX:
+        return None
+    endpoint = port.to_bytes(2) + target
+    return Record(
+        zlib.crc32(endpoint),
+        _encode(_QUESTION, SRV, struct.pack("!HH", 0, weight) + endpoint),
+        tuple(_encode(target, _type_of(address), address) for address in addresses),
+    )
+
+
+def _type_of(address: bytes) -> RdataType:
+    return A if len(address) == _IPV4_BYTES else AAAA
+
+
+def _wire_name(host: str) -> bytes:
+    return b"".join(bytes([len(label)]) + label for label in (*host.encode().split(b"."), b""))
 
 
 def _encode(owner: bytes, kind: RdataType, data: bytes) -> bytes:

@@ -4,16 +4,22 @@ from __future__ import annotations
 
 import asyncio
 import random
+import re
 import socket
 import sys
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import Final, NamedTuple
+from functools import partial
+from typing import Any, Final, NamedTuple, TypeAlias
+
+import dns.name
 
 from kvstore.errors import ConfigError
 from kvstore.gateway.discovery.catalog import KnownServices
-from kvstore.gateway.discovery.dns_zone import QUERY_BYTES_MAX, ServiceZone
+from kvstore.gateway.discovery.dns_records import TTL_SECONDS, Addresses, packed
+from kvstore.gateway.discovery.dns_zone import DEFAULT_ORIGIN, QUERY_BYTES_MAX, ServiceZone
 from kvstore.gateway.discovery.health import HealthResults
+from kvstore.gateway.discovery.host_addresses import HostAddresses, system_lookup
 from kvstore.gateway.listeners import open_sockets
 from kvstore.http.connection_limit import ConnectionLimit
 from kvstore.http.listener import Listener
@@ -24,16 +30,30 @@ IDLE_SECONDS: Final = 10.0
 """How long a TCP client may take to send a query and read its response (RFC 7766 §6.2.3)."""
 DATAGRAMS_PER_ITERATION: Final = 8
 """Limits how long a flood of queries can delay proxied requests."""
+LOOKUP_SECONDS: Final = 2.0
+"""How long a query waits for the addresses of instances that are registered by host name."""
+WAITING_MAX: Final = 256
+"""The limit on UDP queries per worker that wait for such addresses."""
+_ZONE: Final = re.compile(r"(?!.{201})[a-z0-9_-]{1,63}(?:\.[a-z0-9_-]{1,63})*")
+"""The length leaves room for service names, since a whole name has at most 253 characters."""
 _IP_PKTINFO: Final = 8
 """Linux's value. The ``socket`` module has this constant only since Python 3.12."""
 _ANCILLARY_BYTES: Final = 64
 
+_Lookups: TypeAlias = set[asyncio.Future[Addresses]]
+
 
 class DnsSockets(NamedTuple):
-    """The sockets of ``--listen-dns``."""
+    """The sockets of ``--listen-dns``, and the zone that they serve."""
 
     tcp: tuple[socket.socket, ...]
     udp: tuple[socket.socket, ...]
+    origin: dns.name.Name = DEFAULT_ORIGIN
+
+    @property
+    def ttl(self) -> int:
+        """How many seconds resolvers may cache the records."""
+        return TTL_SECONDS
 
     def listen(
         self,
@@ -42,7 +62,11 @@ class DnsSockets(NamedTuple):
         rng: random.Random,
     ) -> DnsServer:
         """Start serving in this process. The arguments are those of ``ServiceZone``."""
-        return DnsServer(self, ServiceZone(services, health, rng))
+        hosts = HostAddresses(system_lookup, asyncio.get_running_loop().time)
+        # A wildcard address is all zeros.
+        own = tuple(filter(any, (packed(each.getsockname()[0]) for each in self.udp)))
+        zone = ServiceZone(services, health, rng, hosts.get, self.origin, own)
+        return DnsServer(self, zone, hosts)
 
     def close(self) -> None:
         """Close the sockets in this process."""
@@ -50,12 +74,13 @@ class DnsSockets(NamedTuple):
             each.close()
 
 
-def open_dns_sockets(addresses: Sequence[str]) -> DnsSockets:
+def open_dns_sockets(addresses: Sequence[str], zone: str | None = None) -> DnsSockets:
     """Open a TCP and a UDP socket on each address. Call this before forking workers.
 
     Raises:
-        ConfigError: An address is malformed, in use or not local.
+        ConfigError: An address is malformed, in use or not local, or the zone is malformed.
     """
+    origin = DEFAULT_ORIGIN if zone is None else _parse_zone(zone)
     for address in addresses:
         if "/" in address or not address.rpartition(":")[2].isdecimal():
             raise ConfigError(
@@ -73,7 +98,17 @@ def open_dns_sockets(addresses: Sequence[str]) -> DnsSockets:
             raise ConfigError(
                 f"--listen-dns: cannot listen on UDP port {port} of {host}: {error.strerror}"
             ) from error
-    return DnsSockets(tcp, tuple(udp))
+    return DnsSockets(tcp, tuple(udp), origin)
+
+
+def _parse_zone(zone: str) -> dns.name.Name:
+    name = zone.lower().removesuffix(".")
+    if not _ZONE.fullmatch(name):
+        raise ConfigError(
+            "--dns-zone: must be a domain name of at most 200 characters, such as kv.internal, "
+            f"not {zone!r}"
+        )
+    return dns.name.from_text(name)
 
 
 def _bind(udp: socket.socket, address: tuple[str, int]) -> None:
@@ -92,8 +127,10 @@ def _bind(udp: socket.socket, address: tuple[str, int]) -> None:
 class DnsServer:
     """Serves a zone in one worker, until it is closed."""
 
-    def __init__(self, sockets: DnsSockets, zone: ServiceZone) -> None:
+    def __init__(self, sockets: DnsSockets, zone: ServiceZone, hosts: HostAddresses) -> None:
         self._zone = zone
+        self._hosts = hosts
+        self._waiting: set[asyncio.Task[None]] = set()
         self._udp = sockets.udp
         self._loop = asyncio.get_running_loop()
         self._writers: set[asyncio.StreamWriter] = set()
@@ -113,17 +150,36 @@ class DnsServer:
             each.close()
         for writer in self._writers:
             writer.transport.abort()
+        for task in self._waiting:
+            task.cancel()
+        self._hosts.close()
 
     def _receive(self, udp: socket.socket) -> None:
-        # Another worker may have taken the datagram, or the send buffer is full. Clients retry.
+        # Another worker may have taken the datagram.
         with suppress(OSError):
             for _ in range(DATAGRAMS_PER_ITERATION):
                 packet, ancillary, _, client = udp.recvmsg(QUERY_BYTES_MAX + 1, _ANCILLARY_BYTES)
-                if response := self._zone.respond(packet, is_udp=True):
-                    if udp.family == socket.AF_INET:
-                        # Keep the source address, but let routing choose the interface.
-                        ancillary = [(*each[:2], bytes(4) + each[2][4:]) for each in ancillary]
-                    udp.sendmsg([response], ancillary, 0, client)
+                if udp.family == socket.AF_INET:
+                    # Keep the source address, but let routing choose the interface.
+                    ancillary = [(*each[:2], bytes(4) + each[2][4:]) for each in ancillary]
+                send = partial(_send, udp, ancillary, client)
+                response, lookups = self._respond(packet, is_udp=True)
+                if not lookups:
+                    send(response)
+                elif len(self._waiting) < WAITING_MAX:
+                    task = self._loop.create_task(self._send_later(packet, lookups, send))
+                    self._waiting.add(task)
+                    task.add_done_callback(self._waiting.discard)
+
+    def _respond(self, packet: bytes, *, is_udp: bool) -> tuple[bytes, _Lookups]:
+        """Return the response, and the lookups whose addresses it lacks."""
+        return self._zone.respond(packet, is_udp=is_udp), self._hosts.take_missing()
+
+    async def _send_later(
+        self, packet: bytes, lookups: _Lookups, send: Callable[[bytes], None]
+    ) -> None:
+        await asyncio.wait(lookups, timeout=LOOKUP_SECONDS)
+        send(self._respond(packet, is_udp=True)[0])
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._writers.add(writer)
@@ -145,9 +201,25 @@ class DnsServer:
             length = int.from_bytes(await reader.readexactly(2))
             if length > QUERY_BYTES_MAX:
                 return False
-            response = self._zone.respond(await reader.readexactly(length), is_udp=False)
+            packet = await reader.readexactly(length)
+            if writer.is_closing():
+                return False
+            response, lookups = self._respond(packet, is_udp=False)
+            if lookups:
+                await asyncio.wait(lookups, timeout=LOOKUP_SECONDS)
+                if not writer.is_closing():
+                    response, _ = self._respond(packet, is_udp=False)
             if not response or writer.is_closing():
                 return False
             writer.write(len(response).to_bytes(2) + response)
             await writer.drain()
             return True
+
+
+def _send(
+    udp: socket.socket, ancillary: list[tuple[int, int, bytes]], client: Any, response: bytes
+) -> None:
+    # The send buffer may be full. Clients retry.
+    with suppress(OSError):
+        if response:
+            udp.sendmsg([response], ancillary, 0, client)

@@ -6,6 +6,7 @@ import asyncio
 import random
 import socket
 import sys
+import threading
 from collections.abc import AsyncIterator
 from contextlib import closing
 
@@ -24,7 +25,10 @@ HOST = "127.0.0.1"
 QUERY = dns.message.make_query("web.internal", "A")
 FRAME = QUERY.to_wire(prepend_length=True)
 SERVICES = KnownServices("internal").changed(
-    {b"services/web/1": ServiceInstance("web", "1", "10.0.0.7:80")}
+    {
+        b"services/web/1": ServiceInstance("web", "1", "10.0.0.7:80"),
+        b"services/db/1": ServiceInstance("db", "1", "db.test:80"),
+    }
 )
 
 
@@ -99,3 +103,57 @@ def test_unusable_addresses_are_rejected():
         sockets.tcp[0].close()
         with pytest.raises(ConfigError, match="cannot listen on UDP port"):
             open_dns_sockets([f"{HOST}:{sockets.udp[0].getsockname()[1]}"])
+
+
+@pytest.mark.parametrize("zone", ["", ".", "a..b", "a b", "*.test", "a" * 64, "a." * 100 + "a"])
+def test_malformed_zone_is_rejected(zone: str):
+    with pytest.raises(ConfigError, match="--dns-zone: must be a domain name"):
+        open_dns_sockets([f"{HOST}:0"], zone)
+
+
+@pytest.mark.parametrize(("seconds", "expected"), [(60, "10.0.0.8"), (0, "db.test.")])
+async def test_queries_wait_for_a_host_name(
+    monkeypatch: pytest.MonkeyPatch, seconds: float, expected: str
+):
+    resolved = threading.Event()
+    monkeypatch.setattr(
+        dns_server, "system_lookup", lambda _: (bytes([10, 0, 0, 8]),) * resolved.wait(60)
+    )
+    monkeypatch.setattr(dns_server, "LOOKUP_SECONDS", seconds)
+    sockets = open_dns_sockets([f"{HOST}:0"], "KV.test.")
+    address, query = sockets.udp[0].getsockname(), dns.message.make_query("db.kv.test", "A")
+    with closing(listen(sockets)), socket.socket(type=socket.SOCK_DGRAM) as client:
+        client.setblocking(False)
+        client.sendto(query.to_wire(), address)
+        reader, writer = await asyncio.open_connection(*address)
+        with closing(writer):
+            writer.write(dns.message.make_query("web.kv.test", "A").to_wire(prepend_length=True))
+            writer.write(query.to_wire(prepend_length=True))
+            assert await read_answer(reader) == "10.0.0.7"
+            if seconds:
+                resolved.set()
+            assert await read_answer(reader) == expected
+        wire = await asyncio.get_running_loop().sock_recv(client, 512)
+        resolved.set()
+    assert str(dns.message.from_wire(wire).answer[0][0]) == expected
+
+
+async def test_waiting_queries_are_bounded(monkeypatch: pytest.MonkeyPatch):
+    resolved = threading.Event()
+    monkeypatch.setattr(dns_server, "system_lookup", lambda _: (bytes(4),) * resolved.wait(60))
+    monkeypatch.setattr(dns_server, "LOOKUP_SECONDS", 60)
+    monkeypatch.setattr(dns_server, "WAITING_MAX", 1)
+    sockets = open_dns_sockets([f"{HOST}:0"])
+    with closing(listen(sockets)), socket.socket(type=socket.SOCK_DGRAM) as client:
+        client.setblocking(False)
+
+        async def next_response_to(*queries: tuple[int, str]) -> int:
+            for number, name in queries:
+                wire = dns.message.make_query(f"{name}.internal", "A", id=number).to_wire()
+                client.sendto(wire, sockets.udp[0].getsockname())
+            return dns.message.from_wire(await asyncio.get_running_loop().sock_recv(client, 512)).id
+
+        assert await next_response_to((1, "db"), (2, "db"), (3, "web")) == 3
+        resolved.set()
+        assert await next_response_to() == 1
+        assert await next_response_to((4, "db")) == 4
