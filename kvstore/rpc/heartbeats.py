@@ -47,7 +47,13 @@ class Heartbeats:
         self._is_sweeping = False
 
     def open(
-        self, key: bytes, seconds: int, caller: CallContext, passes: Callable[[int], bool] | None
+        self,
+        key: bytes,
+        seconds: int,
+        caller: CallContext,
+        passes: Callable[[int], bool] | None,
+        *,
+        needs_value: bool = False,
     ) -> "Heartbeat":
         """Register a request until ``close``.
 
@@ -57,8 +63,10 @@ class Heartbeats:
             caller: The client, whose permissions apply to every read and renewal.
             passes: Returns whether the request's preconditions, if it has any, hold at a revision
                 of the key (0 if it is missing).
+            needs_value: Whether the write depends on the stored value, so that the key must be read
+                even if the caller may not. The value must then never be sent to the caller.
         """
-        heartbeat = Heartbeat(self, key, seconds, caller, passes)
+        heartbeat = Heartbeat(self, key, seconds, caller, passes, needs_value)
         self._due[heartbeat] = None
         if not self._is_sweeping:
             self._schedule()
@@ -96,7 +104,8 @@ class Heartbeat:
     counts only if the read shows the same lease; otherwise it extends one that the key has left.
 
     Attributes:
-        is_readable: Whether the caller may read the key. If not, the read's response is empty.
+        is_readable: Whether the caller may read the key. If not, the read's response is empty
+            unless the request needs the value.
         lease: The key's lease if it was granted for this TTL and has been renewed, otherwise 0.
     """
 
@@ -108,6 +117,7 @@ class Heartbeat:
         "_heartbeats",
         "_is_delayed",
         "_key",
+        "_needs_value",
         "_passes",
         "_reply",
         "_term",
@@ -123,7 +133,9 @@ class Heartbeat:
         seconds: int,
         caller: CallContext,
         passes: Callable[[int], bool] | None,
+        needs_value: bool,
     ) -> None:
+        self._needs_value = needs_value
         self._heartbeats = heartbeats
         self._key = key
         self._caller = caller
@@ -181,8 +193,14 @@ class Heartbeat:
     def _on_read(self, outcome: RangeResponse | KvError) -> None:
         if isinstance(outcome, KvError):
             self.is_readable = outcome != _DENIED
-            self._reply(outcome if self.is_readable else RangeResponse())
-            return
+            if self.is_readable or not self._needs_value or self._passes is not None:
+                self._reply(outcome if self.is_readable else RangeResponse())
+                return
+            # The denial came after the read barrier, so the local state is current. The renewal and
+            # the write still require the caller's write permission.
+            backend = self._heartbeats.backend
+            stored = backend.machine.store.get(self._key)
+            outcome = RangeResponse(backend.header(), [] if stored is None else [stored])
         item = outcome.kvs[0] if outcome.kvs else None
         if item is None or not item.lease:
             self._reply(outcome)

@@ -1,22 +1,21 @@
 """Service instances in the format of Prometheus' HTTP service discovery (``http_sd_configs``)."""
 
 import re
-from collections.abc import Iterable, Iterator
 from typing import Final
 
+from kvstore.api.rest.drain import MARK
 from kvstore.gateway.discovery.instances import ServiceInstance, read_instance
 from kvstore.types import KeyValue
 
 _NOT_IN_LABEL_NAMES: Final = re.compile(r"[^A-Za-z0-9_]")
 
 
-def target_groups(items: Iterable[KeyValue]) -> Iterator[tuple[list[str], dict[str, str]]]:
-    """Yield the targets and labels of each valid instance."""
-    for item in items:
-        instance = read_instance(item.key, item.value)
-        # One invalid target would make Prometheus discard the whole response.
-        if isinstance(instance, ServiceInstance):
-            yield [instance.address], _labels(instance)
+def target_group(item: KeyValue) -> tuple[list[str], dict[str, str]] | None:
+    """Return an instance's targets and labels, or None if it is invalid."""
+    instance = read_instance(item.key, item.value)
+    if not isinstance(instance, ServiceInstance):
+        return None
+    return [instance.address], _labels(instance)
 
 
 def _labels(instance: ServiceInstance) -> dict[str, str]:
@@ -32,6 +31,9 @@ def _labels(instance: ServiceInstance) -> dict[str, str]:
         "__meta_kvstore_tags": f",{','.join(instance.tags)}," if instance.tags else "",
     }
     for key, value in sorted(instance.metadata.items()):
+        if key == MARK or key.lower() == "draining":
+            # A label that changes with a drain would start new series.
+            continue
         # The prefix keeps metadata from setting labels such as ``job`` or ``__address__``.
         name = _NOT_IN_LABEL_NAMES.sub("_", key)
         if name == key or f"metadata_{name}" not in labels:

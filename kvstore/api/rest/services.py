@@ -6,6 +6,7 @@ The key is ``services/<service>/<instance>``. Its value is an address, or a JSON
 import re
 from collections import Counter
 from collections.abc import Callable, Iterator
+from functools import lru_cache, partial
 from typing import Annotated, Any, Final
 
 import msgspec
@@ -39,7 +40,8 @@ from kvstore.api.rest.route import (
     Route,
     route,
 )
-from kvstore.api.rest.serialize import as_of, closing, joined, opening, revision_of
+from kvstore.api.rest.serialize import as_of, closing, opening, revision_of
+from kvstore.api.rest.service_selection import Selection, is_selected
 from kvstore.api.rest.ttl import put_for
 from kvstore.api.rest.watch import EVENTS, RestWatches, after_revision, unchanged
 from kvstore.errors import Code, KvError
@@ -60,12 +62,17 @@ from kvstore.types import (
     TxnResponse,
 )
 from kvstore.types.rows import Rest
+from kvstore.types.service_instance import SELECTORS, parse_instance
 
 PATH: Final = "/v1/services"
 ROOT: Final = b"services/"
 
 ATTEMPTS_MAX: Final = 10
 """Maximum attempts at a read-modify-write of an instance."""
+
+CHECKED_VALUES_MAX: Final = 16_384
+CHECKED_VALUE_BYTES_MAX: Final = 512
+"""Registrations up to this size are validated once, rather than at every heartbeat."""
 
 _INSTANCE: Final = PATH + "/{service}/{instance}"
 
@@ -74,6 +81,15 @@ def _format(value: bytes, what: str) -> str:
     if value != b"prometheus":
         raise bad_request(f"{what} must be prometheus")
     return "prometheus"
+
+
+def _selector(value: bytes, what: str) -> str:
+    if not value:
+        raise bad_request(f"{what} must not be empty")
+    return value.decode(errors="replace")
+
+
+_SELECTOR: Final = Syntax(_selector, {"type": "string", "minLength": 1})
 
 
 class _ReadQuery(Query, frozen=True):
@@ -88,6 +104,9 @@ class _ListQuery(_ReadQuery, frozen=True):
         Syntax(_format, {"type": "string", "enum": ["prometheus"]}),
         "return the instances as targets for Prometheus' HTTP service discovery",
     ] = ""
+    tag: Annotated[str, _SELECTOR, "select the instances with this tag"] = ""
+    version: Annotated[str, _SELECTOR, "select the instances of this version"] = ""
+    zone: Annotated[str, _SELECTOR, "select the instances in this zone"] = ""
 
 
 class _WriteQuery(Query, frozen=True):
@@ -194,9 +213,15 @@ class RestServices(Handlers):
         key = ROOT + name + (b"/" if name else b"") + instance
         watched = Range(key) if instance else below(key)
         after = after_revision(request, query)
+        conditions = (
+            _conditions(query, lists_instances=bool(name or as_targets)) if query.given else ()
+        )
         if request.method == "GET" and query.watch:
             query.reject(("wait", "format"), "watch")
-            return self._watches.stream(watched, after, caller, self._shared)
+            events = (
+                SharedEvents(partial(_event, conditions=conditions)) if conditions else self._shared
+            )
+            return self._watches.stream(watched, after, caller, events)
         if not query.wait:
             if after is not None:
                 raise bad_request("parameter 'revision' requires 'watch' or 'wait'")
@@ -205,8 +230,15 @@ class RestServices(Handlers):
         read = RangeRequest(*watched, keys_only=not name and not as_targets)
         response: RangeResponse = await response_to(self._service.range, read, caller)
         revision = revision_of(response)
-        if as_targets:
-            return self._listings.response((key,), revision, b"[", response.kvs, _encode_targets)
+        if as_targets or conditions:
+            if as_targets:
+                start, selection = b"[", Selection(conditions, _target, b"]\n")
+            else:
+                start = opening(Instances(revision, []))
+                selection = Selection(conditions, _instance, b"]}\n")
+            # The name counts toward the cache's memory limit.
+            names = (key, *(value.encode() for _, value in conditions))
+            return self._listings.response(names, revision, start, response.kvs, selection)
         if not instance:
             start = opening(Instances(revision, []) if name else Services(revision, []))
             encode = _encode_instances if name else _encode_services
@@ -237,7 +269,8 @@ class RestServices(Handlers):
                 "parameter 'ttl' is missing: with ttl=30s the instance expires after 30 seconds, "
                 "unless it is registered again"
             )
-        put = _as_key(request, _stored_value(request.body))
+        is_small = len(request.body) <= CHECKED_VALUE_BYTES_MAX
+        put = _as_key(request, (_cached_usable_value if is_small else _usable_value)(request.body))
         return await put_for(self._service, put, query.ttl, caller, merge_registration)
 
     async def _change(
@@ -296,6 +329,17 @@ def _names(path: str) -> tuple[bytes, bytes]:
     return parts[0], parts[1] if len(parts) == 2 else b""
 
 
+def _conditions(query: _ReadQuery, *, lists_instances: bool) -> tuple[tuple[str, str], ...]:
+    """Return the selectors in a query, with their values."""
+    conditions = tuple((name, getattr(query, name)) for name in SELECTORS if name in query.given)
+    if conditions and not lists_instances:
+        raise bad_request(
+            f"parameter {conditions[0][0]!r} requires a service, as in {PATH}/web, "
+            "or format=prometheus"
+        )
+    return conditions
+
+
 def _as_key(request: RestRequest, value: bytes) -> RestRequest:
     """Rewrite a request to target the instance's key."""
     if not all(_names(request.path)):
@@ -310,6 +354,19 @@ def _instance_key(path: str) -> bytes:
     if not service or not instance:
         raise bad_request(f"the path must be {PATH}/SERVICE/INSTANCE")
     return ROOT + service + b"/" + instance
+
+
+def _usable_value(body: bytes) -> bytes:
+    """Return the value to store for a registration, unless gateways would ignore it."""
+    value = _stored_value(body)
+    try:
+        parse_instance("", "", value.decode())
+    except ValueError as error:
+        raise bad_request(f"invalid registration: {error}") from None
+    return value
+
+
+_cached_usable_value: Final = lru_cache(CHECKED_VALUES_MAX)(_usable_value)
 
 
 def _stored_value(value: bytes) -> bytes:
@@ -365,15 +422,19 @@ def _encode_services(items: list[KeyValue]) -> Iterator[bytes]:
     )
 
 
-def _encode_targets(items: list[KeyValue]) -> Iterator[bytes]:
-    # Imported lazily, like the registry, so that nodes start without the client library.
-    from kvstore.api.rest.prometheus_targets import target_groups
+def _target(item: KeyValue) -> bytes:
+    # Imported lazily, like the registry, so that nodes start without the gateway.
+    from kvstore.api.rest.prometheus_targets import target_group
 
-    yield from joined(_json(TargetGroup(*group)) for group in target_groups(items))
-    yield b"]\n"
+    # One invalid target would make Prometheus discard the whole response.
+    group = target_group(item)
+    return b"" if group is None else _json(TargetGroup(*group))
 
 
-def _event(change: Event) -> bytes:
+def _event(change: Event, conditions: tuple[tuple[str, str], ...] = ()) -> bytes:
     assert change.kv is not None, "an event has a key"
-    name = b"delete" if change.type is EventType.DELETE else b"put"
-    return b"event: %b\ndata: %b\n" % (name, _instance(change.kv))
+    # An instance may have left the selection, as when a primary becomes a replica.
+    is_gone = change.type is EventType.DELETE or (
+        conditions and not is_selected(change.kv, conditions)
+    )
+    return b"event: %b\ndata: %b\n" % (b"delete" if is_gone else b"put", _instance(change.kv))

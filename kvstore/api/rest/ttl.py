@@ -32,7 +32,8 @@ async def put_for(
 
     Repeating the same value and TTL only renews the lease, with no disk write and no watch event.
 
-    ``merge`` computes the value to write from the stored and submitted values.
+    ``merge`` computes the value to write from the stored and submitted values, also for a caller
+    that may not read the key.
 
     Raises:
         KvError: The write failed.
@@ -43,7 +44,7 @@ async def put_for(
     check_body(request)
     if_match, if_none_match = conditions_of(request)
     passes = partial(_passes, if_match, if_none_match) if if_match or if_none_match else None
-    heartbeat = service.heartbeats.open(key, seconds, caller, passes)
+    heartbeat = service.heartbeats.open(key, seconds, caller, passes, needs_value=merge is not None)
     try:
         waiter = Waiter()
         heartbeat.read_and_renew(waiter)

@@ -160,20 +160,28 @@ async def test_interceptors_see_the_read_and_the_renewal(cluster: Cluster) -> No
     assert sorted(line.call for line in lines) == ["KV/Range", "Lease/LeaseKeepAlive"]
 
 
-@scenario(size=1)
-async def test_heartbeat_needs_read_and_write_permission_to_renew(cluster: Cluster) -> None:
-    host = cluster[0]
+@scenario()
+async def test_heartbeat_needs_only_write_permission_and_keeps_a_drain(cluster: Cluster) -> None:
+    host, (other, _) = await cluster.wait_leader(), await cluster.followers()
     await add_user(host, "reader", (READ, KEY, b""))
     await add_user(host, "writer", (WRITE, KEY, b""))
-    root = await enable(host)
-    await RestClient(host, root)("PUT", TARGET, ADDRESS)
+    await add_user(host, "stranger", (WRITE, b"other", b""))
+    root = RestClient(host, await enable(host))
+    await root("PUT", TARGET, ADDRESS)
     lease, renewals = lease_of(host), host.node.leases.renewed_total
     assert (await RestClient(host)("PUT", TARGET, ADDRESS)).status == 401
-    reader, writer = await log_in(host, "reader"), await log_in(host, "writer")
-    assert (await RestClient(host, reader)("PUT", TARGET, ADDRESS)).status == 403
-    assert (await RestClient(host, writer)("PUT", TARGET, ADDRESS)).status == 200
-    assert lease_of(host) != lease
+    for name in ("reader", "stranger"):
+        client = RestClient(host, await log_in(host, name))
+        assert (await client("PUT", TARGET, ADDRESS)).status == 403
     assert host.node.leases.renewed_total == renewals
+    writer = RestClient(other, await log_in(other, "writer"))
+    drained = await root("PUT", "/v1/services/web/1?draining")
+    renewed = await writer("PUT", TARGET, ADDRESS)
+    assert (renewed.status, renewed.body, renewed.revision) == (200, b"", drained.revision)
+    assert (lease_of(host), host.node.leases.renewed_total) == (lease, renewals + 1)
+    await writer("PUT", TARGET, b"10.0.0.8:80")
+    instance = (await root("GET", "/v1/services/web/1")).json
+    assert (instance["address"], instance["draining"]) == ("10.0.0.8:80", True)
 
 
 @scenario(size=1)

@@ -5,7 +5,10 @@ from __future__ import annotations
 import asyncio
 import json
 
+from kvstore.api.json.encode import SLICE_RECORDS
 from kvstore.api.openapi import document
+from kvstore.api.rest.service_selection import Selection
+from kvstore.types import KeyValue
 from tests.kvstore.api.json_schema import faults
 from tests.kvstore.api.rest_client import RestClient
 from tests.support.cluster import Cluster
@@ -59,6 +62,11 @@ async def test_invalid_registration_is_rejected(cluster: Cluster) -> None:
         (f"{WEB}/1?ttl=5", b"\xff", "invalid registration"),
         (f"{WEB}/1?ttl=5", b'{"addres":"a"}', "unknown field `addres`; allowed fields: address"),
         (f"{WEB}/1?ttl=5", b'{"address":"a","weight":"5"}', "Expected `int"),
+        (f"{WEB}/1?ttl=5", b"0.0.0.0:80", "is a wildcard address"),
+        (f"{WEB}/1?ttl=5", b"10.0.0.7", "must be host:port"),
+        (f"{WEB}/1?ttl=5", b'{"address":"a:1","health":"healthz"}', "health must be a path"),
+        (f"{WEB}/1?ttl=5", b'{"address":"a:1","protocol":"redis"}', "grpc or tcp, not"),
+        (f"{WEB}/1?ttl=5", b'{"address":"[::]:1","zone":"%b"}' % (b"z" * 512), "wildcard"),
         (f"{WEB}?ttl=5", b"a:1", "/v1/services/SERVICE/INSTANCE"),
         (f"{WEB}/%FF?ttl=5", b"a:1", "must be UTF-8"),
         (f"{WEB}/1/2?ttl=5", b"a:1", "without further slashes"),
@@ -203,3 +211,42 @@ async def test_tcp_health_check_is_stored_as_metadata(cluster: Cluster) -> None:
             "address": "10.0.0.7:5432",
             "metadata": metadata | {"health_check": "tcp"},
         }
+
+
+@scenario(size=1)
+async def test_draining_keeps_the_labels_of_a_prometheus_target(cluster: Cluster) -> None:
+    client = RestClient(cluster[0])
+    await client("PUT", f"{WEB}/1?ttl=6s", b"10.0.0.7:80")
+    (before,) = (await client("GET", f"{WEB}?format=prometheus")).json
+    await client("PUT", f"{WEB}/1?draining")
+    (after,) = (await client("GET", f"{WEB}?format=prometheus")).json
+    assert after["labels"] == before["labels"] | {"__meta_kvstore_draining": "true"}
+
+
+@scenario(size=1)
+async def test_instances_are_selected_by_tag_version_and_zone(cluster: Cluster) -> None:
+    client = RestClient(cluster[0])
+    await client("PUT", f"{WEB}/1?ttl=6s", b'{"address":"a:1","tags":["x","y"],"zone":"b"}')
+    await client("PUT", f"{WEB}/2?ttl=6s", b'{"address":"a:2","tags":["x"],"version":"1.2"}')
+    await client("PUT", "/v1/kv/services/web/3", b'{"Addr":"a:3","Metadata":{"zone":"b"}}')
+    await client("PUT", "/v1/kv/services/web/4", b"\xff")
+    for query, expected in (
+        ("tag=x", ["1", "2"]),
+        ("zone=b", ["1", "3"]),
+        ("version=1.2", ["2"]),
+        ("tag=x&zone=b", ["1"]),
+        ("tag=b", []),
+    ):
+        listed = (await client("GET", f"{WEB}?{query}")).json["instances"]
+        assert [each["instance"] for each in listed] == expected
+        targets = (await client("GET", f"/v1/services?format=prometheus&{query}")).json
+        assert [each["labels"]["instance"] for each in targets] == expected
+    events = await client.events(f"{WEB}?watch&zone=b&revision=1", 4)
+    assert events == ["put 2", "delete 3", "put 4", "delete 5"]
+    for target in ("/v1/services?tag=x", f"{WEB}?tag=", f"{WEB}/1?tag=x", f"{WEB}?tag=x&tag=y"):
+        assert (await client("GET", target)).status == 400
+
+
+def test_selection_pauses_while_it_skips_instances() -> None:
+    items = [KeyValue(b"k", value=b"a:1")] * (2 * SLICE_RECORDS)
+    assert list(Selection((("tag", "x"),), lambda _: b"1", b"]")(items)) == [b" ", b" ", b"]"]
