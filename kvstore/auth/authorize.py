@@ -34,6 +34,7 @@ from kvstore.types import (
     ConfigReportRequest,
     ConfigViewRequest,
     DeleteRangeRequest,
+    DrainStatusRequest,
     HistoryRequest,
     LeaderKey,
     LeaderRequest,
@@ -232,7 +233,9 @@ def _range(auth: AuthStore, identity: Identity, request: RangeRequest, _: LeaseK
     _read(_access(auth, identity), request.key, request.range_end)
 
 
-def _history(auth: AuthStore, identity: Identity, request: HistoryRequest, _: LeaseKeys) -> None:
+def _history(
+    auth: AuthStore, identity: Identity, request: HistoryRequest | DrainStatusRequest, _: LeaseKeys
+) -> None:
     _read(_access(auth, identity), request.key, b"")
 
 

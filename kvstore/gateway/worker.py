@@ -203,6 +203,7 @@ class Worker:
             faults=dict(islice(self._dispatcher.balancer.faults().items(), REPORTED_MAX)),
             stale=self._why_stale(),
             fallbacks=sorted(key.decode() for key in self._documents.fallbacks)[:REPORTED_MAX],
+            dns_ttl=self._settings.dns.ttl if self._settings.dns else 0,
             rates=self._rates.measure(self._records.counts.by_success, now),
         )
 

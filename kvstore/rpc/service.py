@@ -7,6 +7,7 @@ from kvstore.errors import KvError
 from kvstore.node.node import Node
 from kvstore.policy.checker import Formats
 from kvstore.rpc.context import CallContext
+from kvstore.rpc.drain_status import DrainHandlers
 from kvstore.rpc.fairness.interceptor import FairInterceptor
 from kvstore.rpc.handlers import ServiceHandlers, create_handlers
 from kvstore.rpc.heartbeats import Heartbeats
@@ -68,6 +69,8 @@ class Service:
         self.rollout_status = wrap("rollout_status", handlers.rollouts.rollout_status)
         self.rollout_start = wrap("rollout_start", handlers.rollouts.rollout_start)
         self.rollout_update = wrap("rollout_update", handlers.rollouts.rollout_update)
+
+        self.drain_status = wrap("drain_status", DrainHandlers(backend).drain_status)
 
         self.open_watch = wrap("open_watch", handlers.watch.open_watch)
 

@@ -292,6 +292,15 @@ LOG_LEVEL: Final = Rpc(
     learners=Learners.YES, retry=Retry.SAFE,
 )
 
+# --- kvstorepb.Discovery --------------------------------------------------------------------------
+
+DRAIN_STATUS: Final = Rpc(
+    "drain_status", t.DrainStatusRequest, t.DrainStatusResponse, Shape.UNARY,
+    rpc="/kvstorepb.Discovery/DrainStatus", path="/discovery/drain", rest=(),
+    access=Access.READ_KEY, lane=Lane.LISTS, effect=Effect.READ,
+    learners=Learners.NO, retry=Retry.SAFE,
+)
+
 # --- kvstorepb.Usage ------------------------------------------------------------------------------
 
 TOP: Final = Rpc(

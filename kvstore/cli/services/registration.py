@@ -10,6 +10,7 @@ from typing import Any, Final
 
 from kvstore.client import Registration
 from kvstore.client.lowlevel import Failover
+from kvstore.client.recipes.drain import DNS_CACHES
 from kvstore.clientutil.retry import print_status
 from kvstore.errors import Code, KvError
 from kvstore.types.service_instance import is_wildcard
@@ -74,10 +75,12 @@ class InstanceRegistration:
             self._exit_stack.close()
 
 
-def report_busy(gateways: Sequence[str]) -> None:
-    """Report the gateways that still have requests in flight to an instance."""
-    if gateways:
+def report_busy(pending: Sequence[str]) -> None:
+    """Report the gateways and DNS caches that may still send requests to an instance."""
+    if gateways := [each for each in pending if each != DNS_CACHES]:
         print_status(f"gateways that did not drain the instance in time: {', '.join(gateways)}")
+    if DNS_CACHES in pending:
+        print_status("DNS caches may still have the instance's address; raise --drain-timeout")
 
 
 def parse_address(address: str) -> tuple[str, int]:

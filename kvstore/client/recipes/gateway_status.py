@@ -28,6 +28,7 @@ class Gateway(msgspec.Struct, frozen=True, omit_defaults=True):
         rates: Requests per second and failures per second, by service.
         stale: The reason the gateway is not following the store, or empty if it is.
         fallbacks: The keys of invalid documents whose last valid version is still in use.
+        dns_ttl: How many seconds resolvers may cache its DNS records, or 0 if it serves none.
     """
 
     name: str = ""
@@ -39,6 +40,7 @@ class Gateway(msgspec.Struct, frozen=True, omit_defaults=True):
     rates: dict[str, tuple[float, float]] = {}
     stale: str = ""
     fallbacks: list[str] = []
+    dns_ttl: int = 0
 
     @classmethod
     def of(cls, item: Item) -> Gateway | None:

@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Annotated, Any, Final, Self, TypedDict, TypeVa
 import msgspec
 
 from kvstore.client.models import Item, Pages, range_of
+from kvstore.client.recipes.drain import wait_drained as wait_drained
 from kvstore.client.recipes.ephemeral_key import BaseEphemeralKey
-from kvstore.client.recipes.gateway_status import wait_gateways
 from kvstore.client.transport.base import Failover
 from kvstore.client.transport.json_codec import as_bytes
 from kvstore.client.transport.sync_bridge import AsyncScope, BlockingScope, run
@@ -161,19 +161,6 @@ class BaseRegistration(BaseEphemeralKey):
             await self._transport.pause(PAUSE_SECONDS)
 
 
-async def wait_drained(
-    transport: Failover[Any], instance: str, revision: int, until: float
-) -> list[str]:
-    """Wait until no gateway has requests to the instance that began draining at ``revision``.
-
-    Returns:
-        The gateways that still have requests, or have not applied that revision, at ``until``.
-    """
-    return await wait_gateways(
-        transport, lambda gateway: gateway.has_drained(instance, revision), until
-    )
-
-
 def draining(value: bytes) -> bytes:
     """Return an instance's value with ``draining`` set.
 
@@ -201,13 +188,15 @@ class Registration(BaseRegistration, BlockingScope):
         """Drain this instance: stop new requests, and wait for those in flight to finish.
 
         Call this inside the block, before the server shuts down. The instance stays registered as
-        draining until the block exits.
+        draining until the block exits. If a gateway serves DNS, this also waits until cached
+        records have expired, about seven seconds.
 
         Args:
             timeout: The maximum time to wait, in seconds.
 
         Returns:
-            The gateways that had not finished when the timeout expired; normally empty.
+            The gateways that had not finished when the timeout expired, and ``"DNS caches"`` if
+            records may still be cached; normally empty.
         """
         return run(self._leave(timeout))
 

@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+from typing import Any
+
+import pytest
+
 from kvstore.client import Instance
 from kvstore.gateway.discovery.instances import ServiceInstance, read_instance
 from kvstore.testing import MemoryServer
@@ -16,3 +20,24 @@ def test_tcp_health_check_is_stored_in_a_form_that_older_gateways_accept() -> No
         instance = read_instance(item.key_bytes, value)
         assert isinstance(instance, ServiceInstance)
         assert instance.health == "tcp"
+
+
+@pytest.mark.parametrize(
+    ("address", "details", "message"),
+    [
+        ("0.0.0.0:80", {}, "wildcard address"),
+        ("0:80", {}, "wildcard address"),
+        ("http://[::]:80", {}, "wildcard address"),
+        ("[::ffff:0.0.0.0]:80", {}, "wildcard address"),
+        ("10.0.0.256:80", {}, "not a valid host"),
+        ("10.0.0.7", {}, "must be host:port"),
+        ("http://a:1/api", {}, "must not have a path"),
+        ("a:1", {"health": "healthz"}, "health must be a path"),
+        ("a:1", {"protocol": "redis"}, "grpc or tcp"),
+    ],
+)
+def test_registration_that_gateways_would_ignore_is_rejected(
+    address: str, details: dict[str, Any], message: str
+) -> None:
+    with MemoryServer() as server, server.connect() as db, pytest.raises(ValueError, match=message):
+        db.register("web", address, **details)
