@@ -27,7 +27,7 @@ entry. Its commands have consecutive sequences and are applied in order, each at
 import enum
 from collections.abc import Callable, Mapping, Sequence
 from types import GenericAlias
-from typing import Final, TypeAlias, TypeVar
+from typing import Annotated, Final, TypeAlias, TypeVar
 
 import msgspec
 
@@ -58,6 +58,8 @@ FORMAT_WITH_REPLICAS: Final = 4
 
 FORMAT_WITH_CREDENTIALS: Final = 4
 """The state format that service tokens and trusted issuers need."""
+FORMAT_WITH_LEADER_ROLLOUTS: Final = 5
+"""The state format from which the leader drives rollouts, and tokens record their creators."""
 FORMAT_WITH_REWINDS: Final = 5
 """The state format that ``RewindTime`` needs."""
 
@@ -228,7 +230,8 @@ class ServiceToken(t.Record):
     """Adds a service token, and is also its stored form.
 
     ``digest`` is the SHA-256 hash of the secret. Times are Unix seconds, and ``expires_at`` is 0 if
-    the token never expires.
+    the token never expires. ``creator`` is the user or subject who created it, directly or through
+    other tokens, and is empty if unknown.
     """
 
     name: str
@@ -236,6 +239,7 @@ class ServiceToken(t.Record):
     roles: list[str]
     created_at: t.Int64
     expires_at: t.Int64
+    creator: Annotated[str, t.since(5)] = ""
 
 
 Body: TypeAlias = (

@@ -40,6 +40,7 @@ from kvstore.node.storage.data_dir import check_not_foreign
 from kvstore.node.tracing import Traces
 from kvstore.node.transport.http import INCOMING_MAX, HttpNetwork
 from kvstore.node.transport.interfaces import Network, NetworkError
+from kvstore.rollout.leader import LeaderRollouts
 from kvstore.rpc import service as services
 from kvstore.rpc.audit import CLOSE_SECONDS as AUDIT_CLOSE_SECONDS
 from kvstore.rpc.audit import AuditInterceptor, AuditLog
@@ -319,6 +320,7 @@ def _client_server(node: Node, tls: Ports, files: FdShares, records: CallRecorde
     )
     browsers = CsrfPolicy(is_enabled=config.enable_ui, is_read_only=config.ui_read_only)
     service = services.of_node(node, FORMATS)
+    LeaderRollouts(node, service)
     service = records.intercept(node, service)
     server = ClientServer(
         service,

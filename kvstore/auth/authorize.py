@@ -145,7 +145,7 @@ def permits_plain_puts(auth: AuthStore, identity: Identity, puts: Sequence[PutRe
 
 def read_coverage(auth: AuthStore, identity: Identity) -> Coverage:
     """Return the keys that an already authorized user may read."""
-    if not auth.enabled or auth.is_root(identity.user):
+    if not auth.enabled or identity is SYSTEM or auth.is_root(identity.user):
         return Coverage([(b"", OPEN_END)])
     return auth.access(identity.user).read
 

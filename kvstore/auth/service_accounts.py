@@ -68,6 +68,14 @@ class ServiceAccounts:
         matched = (each for bit, each in enumerate(issuer.mappings) if matches >> bit & 1)
         return tuple(sorted({role for mapping in matched for role in mapping.roles}))
 
+    def person_of(self, principal: str) -> str:
+        """Return the user or subject who answers for a principal: for a token, its creator."""
+        name, *details = principal.split(SEPARATOR)
+        if details != [""]:
+            return name
+        token = self.tokens.get(name)
+        return "" if token is None else token.creator
+
     def add_token(self, token: ServiceToken) -> None:
         """Add a token that passed ``check_token``.
 

@@ -13,22 +13,17 @@ from collections.abc import Awaitable, Callable
 from typing import Any, Final, TypeVar
 
 import kvstore.types as t
-from kvstore.client import is_transient
 from kvstore.clientutil.quoting import escape_text, some_of
 from kvstore.errors import Code, ErrorKind, KvError
-from kvstore.rollout.api import RolloutApi
+from kvstore.rollout.api import POLL_SECONDS, Rollouts, after_takeover, through_outage
 from kvstore.rollout.canaries import Standing, choose, judge
 from kvstore.rollout.check import Check
 
 T = TypeVar("T")
 
-POLL_SECONDS: Final = 0.2
 CHECK_INTERVAL_SECONDS: Final = 10.0
 RECOVERY_SECONDS: Final = 15.0
 """How long after an outage or election a canary may still be reconnecting."""
-OUTAGE_SECONDS_MAX: Final = 300.0
-TAKEOVER_SECONDS: Final = 3 * t.DRIVER_TTL_SECONDS
-"""How long to wait for a killed driver's lease, which an election may have extended."""
 
 
 class _Ended(Exception):
@@ -45,7 +40,7 @@ class _Failed(Exception):
 
 
 class Driver:
-    """The only command that advances a rollout.
+    """Advances a rollout, in a command or in the leader. A rollout has one driver at a time.
 
     Args:
         api: The cluster.
@@ -55,17 +50,20 @@ class Driver:
     """
 
     def __init__(
-        self, api: RolloutApi, rollout: t.Rollout, check: Check | None, say: Callable[[str], None]
+        self, api: Rollouts, rollout: t.Rollout, check: Check | None, say: Callable[[str], None]
     ) -> None:
         self._api = api
         self._rollout = rollout
         self._check = check
         self._say = say
-        self._clock = api.transport.clock
+        self._clock = api.clock
         self._token = secrets.token_hex(8)
         self._keys = [change.key for change in rollout.changes]
         self._renew_at = self._recovering_until = -math.inf
         self._term = 0
+        if rollout.by_leader and rollout.step:
+            # A leader continues a rollout after an election.
+            self._recovering_until = self._clock() + RECOVERY_SECONDS
 
     async def drive(self) -> t.Rollout:
         """Run the rollout to its end, and return its final record.
@@ -74,7 +72,7 @@ class Driver:
             KvError: Another command drives it, or the cluster is unavailable. It is not ended.
         """
         with contextlib.suppress(_Ended):
-            await self._take_over()
+            await after_takeover(self._api, lambda: self._update(t.RolloutAction.DRIVE), self._say)
             try:
                 await self._run_steps()
                 await self._commit()
@@ -91,23 +89,10 @@ class Driver:
         with contextlib.suppress(KvError):
             await self._api.update(self._request(t.RolloutAction.PAUSE))
 
-    async def _take_over(self) -> None:
-        deadline, is_waiting = self._clock() + TAKEOVER_SECONDS, False
-        while True:
-            try:
-                await self._update(t.RolloutAction.DRIVE)
-            except KvError as error:
-                if error != ErrorKind.ROLLOUT_DRIVEN.error() or self._clock() >= deadline:
-                    raise
-            else:
-                return
-            if not is_waiting:
-                self._say("waiting for the lease of the previous command to expire")
-                is_waiting = True
-            await self._api.transport.pause(POLL_SECONDS)
-
     async def _run_steps(self) -> None:
         steps, first = self._rollout.steps, max(self._rollout.step, 1)
+        if steps == [t.NO_STEPS]:
+            return
         for step in range(first, len(steps) + 1):
             instances = await self._instances(self._keys)
             canaries = choose(self._rollout, step, instances)
@@ -139,7 +124,7 @@ class Driver:
                 return
             if self._clock() >= max(deadline, self._recovering_until):
                 raise _Failed(f"{some_of(waiting)} did not confirm the change within {timeout:g}s")
-            await self._api.transport.pause(POLL_SECONDS)
+            await self._api.pause(POLL_SECONDS)
 
     async def _bake(self) -> None:
         """Watch the canaries for the bake time. The last check starts after that time."""
@@ -147,11 +132,15 @@ class Driver:
         while True:
             now = self._clock()
             await self._run_check()
+            overdue = self._clock() - now - self._rollout.timeout_ms / 1000
+            if self._rollout.by_leader and overdue > t.DRIVER_TTL_SECONDS:
+                # No command was attached, so the check did not cover that time.
+                end = self._clock() + self._rollout.bake_ms / 1000
             if now >= end:
                 return
             until = min(self._clock() + CHECK_INTERVAL_SECONDS, end)
             while (left := until - self._clock()) > 0:
-                await self._api.transport.pause(min(left, POLL_SECONDS * 2))
+                await self._api.pause(min(left, POLL_SECONDS * 2))
                 await self._standing()
 
     async def _run_check(self) -> None:
@@ -161,9 +150,10 @@ class Driver:
         deadline = self._clock() + timeout
         self._check.start()
         while (failure := self._check.poll()) is None:
-            if self._clock() >= deadline:
+            # The leader waits for the attached command, which enforces the timeout itself.
+            if self._clock() >= deadline and not self._rollout.by_leader:
                 raise _Failed(f"the check did not finish within {timeout:g}s")
-            await self._api.transport.pause(POLL_SECONDS / 2)
+            await self._api.pause(POLL_SECONDS / 2)
             await self._standing()
         if failure:
             raise _Failed(f"the check {failure}")
@@ -222,18 +212,7 @@ class Driver:
 
     async def _retry(self, call: Callable[[], Awaitable[T]]) -> T:
         """Repeat a call through an outage, which then counts against no canary."""
-        deadline, is_waiting = self._clock() + OUTAGE_SECONDS_MAX, False
-        while True:
-            try:
-                result = await call()
-            except KvError as error:
-                if not is_transient(error) or self._clock() >= deadline:
-                    raise
-                if not is_waiting:
-                    self._say(f"waiting for the cluster: {error.message}")
-                is_waiting = True
-                await self._api.transport.pause(POLL_SECONDS)
-            else:
-                if is_waiting:
-                    self._recovering_until = self._clock() + RECOVERY_SECONDS
-                return result
+        result, was_unavailable = await through_outage(self._api, call, self._say)
+        if was_unavailable:
+            self._recovering_until = self._clock() + RECOVERY_SECONDS
+        return result

@@ -48,6 +48,12 @@ authentication enabled requires a password instead. Others serve anyone, as etcd
 """
 
 
+class AuthorContext(CallContext, frozen=True, gc=False):
+    """A call that the leader makes for the author of a rollout. No protocol can produce one."""
+
+    principal: str = ""
+
+
 def _as_user(identity: Identity) -> Identity:
     """Return the identity of a login or certificate, unless it names a service's principal."""
     if SEPARATOR in identity.user:
@@ -131,6 +137,8 @@ class Authorizer:
             return self.issuers.identify(token, revision)
         if caller.common_name and self._client_cert_auth:
             return _as_user(Identity(caller.common_name, revision))
+        if type(caller) is AuthorContext:
+            return Identity(caller.principal, revision)
         return ANONYMOUS
 
     def when_verifiable(self, token: str | None, then: Callable[[], None]) -> None:

@@ -7,7 +7,13 @@ from typing import Any, Final
 from kvstore import types as t
 from kvstore.auth.identity import Identity
 from kvstore.auth.service_accounts import check_issuer, check_token
-from kvstore.commands import FORMAT_WITH_CREDENTIALS, Body, Kind, ServiceToken
+from kvstore.commands import (
+    FORMAT_WITH_CREDENTIALS,
+    FORMAT_WITH_LEADER_ROLLOUTS,
+    Body,
+    Kind,
+    ServiceToken,
+)
 from kvstore.errors import ErrorKind, KvError
 from kvstore.issuers.trusted import settings_of
 from kvstore.rpc.auth import AuthHandlers
@@ -34,12 +40,15 @@ class CredentialHandlers:
     ) -> None:
         """Create a service token, and return its secret once."""
 
-        def admitted(_: Identity) -> None:
+        def admitted(identity: Identity) -> None:
             secret, digest = self._authorizer.service_tokens.new_secret()
             now = self._authorizer.wall_clock()
             expires_at = request.ttl and math.ceil(now) + request.ttl
             roles = sorted(set(request.roles))
             token = ServiceToken(request.name, digest, roles, int(now), expires_at)
+            machine = self._backend.machine
+            if machine.state_format >= FORMAT_WITH_LEADER_ROLLOUTS:
+                token.creator = machine.auth.services.person_of(identity.user)
             try:
                 _check_ttl(request.ttl)
                 if is_token(request.name):

@@ -16,6 +16,7 @@ from kvstore.api.policy_formats import FORMATS
 from kvstore.config.server import ServerConfig
 from kvstore.node.node import Environment, Node
 from kvstore.node.transport.interfaces import NetworkError, NetworkReceiver, SnapshotOffer
+from kvstore.rollout.leader import LeaderRollouts
 from kvstore.rpc import service as services
 from kvstore.testing.disk import VolatileDisk
 
@@ -161,6 +162,7 @@ class MemoryMember:
         while not node.ready.is_set():
             await self._advance(STEP_SECONDS)
         service = services.of_node(node, FORMATS)
+        LeaderRollouts(node, service)
         limits = StreamLimits(
             request_bytes_max=config.max_request_bytes * 2, watch_bytes_max=config.watch_bytes_max
         )

@@ -145,13 +145,15 @@ ROLLOUT_STATUS: Final = Rpc(
 )
 ROLLOUT_START: Final = Rpc(
     "rollout_start", t.RolloutStartRequest, t.RolloutStartResponse, Shape.UNARY,
-    rpc="/kvstorepb.Rollouts/Start", path="/rollout/start", rest=(),
+    rpc="/kvstorepb.Rollouts/Start", path="/rollout/start",
+    rest=(Rest("POST", "/v1/rollouts/{prefix}"),),
     access=Access.ROLLOUT, lane=Lane.EXEMPT, effect=Effect.WRITE,
     learners=Learners.NO, retry=Retry.UNSAFE,
 )
 ROLLOUT_UPDATE: Final = Rpc(
     "rollout_update", t.RolloutUpdateRequest, t.RolloutUpdateResponse, Shape.UNARY,
-    rpc="/kvstorepb.Rollouts/Update", path="/rollout/update", rest=(),
+    rpc="/kvstorepb.Rollouts/Update", path="/rollout/update",
+    rest=(Rest("PATCH", "/v1/rollouts/{prefix}"),),
     access=Access.ROLLOUT, lane=Lane.EXEMPT, effect=Effect.WRITE,
     learners=Learners.NO, retry=Retry.SAFE,
 )

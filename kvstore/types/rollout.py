@@ -4,18 +4,31 @@ import enum
 import re
 from typing import Final
 
-from kvstore.types.base import Int64, Record, ResponseEnum, ResponseHeader, masked
+from kvstore.types.base import Int64, Record, ResponseEnum, ResponseHeader, Uint64, masked
+from kvstore.types.policy import SYSTEM_PREFIX
 from kvstore.types.reports import InstanceReport, StoredRecord
 
 DRIVER_TTL_SECONDS: Final = 5
 """How long after its driver's last call a rollout counts as paused."""
+DEFAULT_STEPS: Final = ("1", "25%", "100%")
+NO_STEPS: Final = "none"
+"""The only step of a rollout that is committed without canaries."""
+CURRENT_REVISION: Final = -1
+"""In a new rollout, the base revision of a change that applies to any version of its key."""
+ROLLOUT_MS_MAX: Final = 30 * 24 * 3600 * 1000
+"""The longest bake time and timeout."""
 
+ROLLOUTS_PREFIX: Final = SYSTEM_PREFIX + b"rollouts/"
+RESTORED_KEY: Final = SYSTEM_PREFIX + b"restored"
+"""A restore writes this key, which aborts the rollouts that are older than it."""
 
 _STEP: Final = re.compile(r"[1-9][0-9]{0,8}|([1-9][0-9]?|100)%")
 
 
 def steps_problem(steps: list[str]) -> str:
     """Return why these are not the steps of a rollout, or an empty string."""
+    if steps == [NO_STEPS]:
+        return ""
     if not steps or not all(map(_STEP.fullmatch, steps)):
         return "steps must be counts or percentages of instances, such as 1,25%,100%"
     for is_share in (False, True):
@@ -42,6 +55,7 @@ class RolloutChange(StoredRecord):
         base_revision: The key's mod revision before the change, or 0 if it does not exist.
         value: The candidate. In responses, it is set only if ``values`` was requested.
         masked: Whether the value is secret and was replaced by the mask.
+        old_value: The value at ``base_revision``. It is set and masked like ``value``.
     """
 
     key: bytes = b""
@@ -49,9 +63,10 @@ class RolloutChange(StoredRecord):
     deleted: bool = False
     value: bytes = b""
     masked: bool = False
+    old_value: bytes = b""
 
     def __repr__(self) -> str:
-        return masked(self, "value")
+        return masked(self, "value", "old_value")
 
 
 class Canary(StoredRecord):
@@ -60,6 +75,20 @@ class Canary(StoredRecord):
     id: str = ""
     name: str = ""
     is_replacement: bool = False
+
+
+class RolloutAuthor(StoredRecord):
+    """The identity in whose name the leader commits. Responses omit it.
+
+    Attributes:
+        principal: The user, token or subject, as commands name it.
+        person: The user or subject who answers for it, and so cannot approve.
+        mappings: For a JWT, the hashes of the issuer's mappings that it matched.
+    """
+
+    principal: str = ""
+    person: str = ""
+    mappings: list[str] = []
 
 
 class Rollout(StoredRecord):
@@ -77,6 +106,12 @@ class Rollout(StoredRecord):
         revision: The revision of its last update, which canaries must confirm. Once it is
             committed, this is the revision of the change.
         time: The time of that revision, in Unix milliseconds.
+        cluster_id: The cluster in which it was started, or 0 if that is unknown.
+        by_leader: Whether the leader drives it. Clients then cannot advance or commit it.
+        needs_approval: Whether a policy required approval when it was started.
+        emergency: Whether root started it in an emergency, so that no rule applies.
+        digest: In responses, identifies the diff to approve, if the caller may read all of it.
+        check_run: In responses, identifies the run of the check that the leader waits for.
     """
 
     prefix: bytes = b""
@@ -98,17 +133,41 @@ class Rollout(StoredRecord):
     time: Int64 = 0
     exited: list[str] = []
     immediate: bool = False
+    cluster_id: Uint64 = 0
+    by_leader: bool = False
+    author: RolloutAuthor | None = None
+    needs_approval: bool = False
+    approved_by: str = ""
+    emergency: bool = False
+    digest: str = ""
+    check_run: Int64 = 0
 
     @property
     def in_progress(self) -> bool:
         """Whether the rollout is running or paused."""
         return self.state in (RolloutState.PAUSED, RolloutState.RUNNING)
 
+    @property
+    def awaits_approval(self) -> bool:
+        """Whether the rollout is paused because nobody has approved it yet."""
+        return self.in_progress and self.needs_approval and not self.approved_by
+
+    @property
+    def is_for_leader(self) -> bool:
+        """Whether the leader may advance the rollout now."""
+        return self.by_leader and not self.awaits_approval
+
+    @property
+    def state_name(self) -> str:
+        """The state as users see it. ``RolloutState`` cannot grow, because old clients parse it."""
+        return "awaiting_approval" if self.awaits_approval else self.state.name.lower()
+
     def described(self) -> dict[str, object]:
         """Return the REST API's fields, except for the prefix, the time and the changes."""
         plain = ("id", "steps", "step", "bake_ms", "timeout_ms", "has_check", "revision", "reason")
-        return {name: getattr(self, name) for name in (*plain, "user", "message", "commit")} | {
-            "state": self.state.name.lower(),
+        people = ("user", "message", "commit", "needs_approval", "approved_by", "digest")
+        return {name: getattr(self, name) for name in (*plain, *people, "by_leader")} | {
+            "state": self.state_name,
             "canaries": [{"id": canary.id, "name": canary.name} for canary in self.canaries],
             "rejection": None if self.rejection is None else self.rejection.described(),
         }
@@ -156,7 +215,7 @@ class RolloutStartRequest(Record):
 
 
 class RolloutStartResponse(Record):
-    """The stored rollout."""
+    """The stored rollout, or after a dry run, the one that would be stored."""
 
     header: ResponseHeader | None = None
     rollout: Rollout | None = None
@@ -166,14 +225,21 @@ class RolloutAction(enum.IntEnum):
     """An action on a rollout."""
 
     DRIVE = 0
-    """Become or remain its only driver, for ``DRIVER_TTL_SECONDS``."""
+    """Become or remain its only driver, for ``DRIVER_TTL_SECONDS``.
+
+    If the leader drives the rollout, the caller only runs its check.
+    """
     PAUSE = 1
     STEP = 2
     """Set the step and the canaries, which must all confirm again."""
     COMMIT = 3
     ROLL_BACK = 4
     ABORT = 5
-    """The only action that is allowed while another command is the driver."""
+    """Like ``APPROVE``, this is allowed while another command is the driver."""
+    APPROVE = 6
+    RESUME = 7
+    """Hand the rollout to the leader, or change whether the leader waits for a check."""
+    PASS_CHECK = 8
 
 
 class RolloutUpdateRequest(Record):
@@ -183,6 +249,10 @@ class RolloutUpdateRequest(Record):
         driver: A random string that identifies the calling command.
         exited: For ``STEP``, the names of all canaries that have made a planned exit.
         immediate: For ``ABORT``, let the canaries restart without turns.
+        digest: For ``APPROVE``, the digest of the diff that was reviewed.
+        check_run: For ``PASS_CHECK``, the run that passed.
+        has_check: For ``RESUME``, whether the caller will run a check.
+        no_check: For ``RESUME``, continue without the check that the rollout had.
     """
 
     prefix: bytes = b""
@@ -195,6 +265,10 @@ class RolloutUpdateRequest(Record):
     rejection: InstanceReport | None = None
     exited: list[str] = []
     immediate: bool = False
+    digest: str = ""
+    check_run: Int64 = 0
+    has_check: bool = False
+    no_check: bool = False
 
 
 class RolloutUpdateResponse(Record):

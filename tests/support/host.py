@@ -16,6 +16,7 @@ from kvstore.config.server import ServerConfig
 from kvstore.errors import KvError, RemovedError
 from kvstore.node.auto_replace import NodeOpener
 from kvstore.node.node import Environment, Node
+from kvstore.rollout.leader import LeaderRollouts
 from kvstore.rpc.context import ANONYMOUS_CALLER, CallContext
 from kvstore.rpc.service import Service, of_node
 from kvstore.runtime.memory_limit import MemoryLimit
@@ -218,6 +219,7 @@ class Host:
             # Notify immediately, so that the node never runs unobserved.
             self._node = node
             self._service = of_node(node, FORMATS)
+            LeaderRollouts(node, self._service)
             self._known_id = node.member_id
             for notice in self.cluster.on_node:
                 notice(self)

@@ -16,7 +16,16 @@ from kvstore.api.rest.errors import JSON_HEAD, RestViolation
 from kvstore.api.rest.fields import INT64_MAX, Base64, Maybe, Timestamp, text_field
 from kvstore.api.rest.query import Flag, Number, Query, Syntax, Wait, duration
 from kvstore.api.rest.request import RestRequest, bad_request, decode_key
-from kvstore.api.rest.route import REVISION, TIMED_OUT, Handlers, Response, Returns, route
+from kvstore.api.rest.rollout_actions import NewRollout, RolloutCommand, parse_action, parse_rollout
+from kvstore.api.rest.route import (
+    ATTRIBUTION,
+    REVISION,
+    TIMED_OUT,
+    Handlers,
+    Response,
+    Returns,
+    route,
+)
 from kvstore.api.rest.serialize import (
     as_of,
     format_time,
@@ -80,6 +89,10 @@ class _RolloutsQuery(Query, frozen=True):
     reveal: Annotated[Flag, "show secret candidates instead of the mask"] = False
 
 
+class _StartQuery(Query, frozen=True):
+    dry_run: Annotated[Flag, "only check the rollout"] = False
+
+
 class ConfigView(msgspec.Struct):
     """An instance's values at one revision."""
 
@@ -141,10 +154,12 @@ class _Change(msgspec.Struct, kw_only=True):
     key_base64: Maybe[Base64] = UNSET
     value: Maybe[str] = UNSET
     value_base64: Maybe[Base64] = UNSET
+    old_value: Maybe[str] = UNSET
+    old_value_base64: Maybe[Base64] = UNSET
 
 
 class StagedRollout(msgspec.Struct, kw_only=True):
-    """A rollout. Its changes have values only while it is in progress."""
+    """A rollout. Its changes have values only in listings, while it is in progress."""
 
     id: str
     steps: list[str]
@@ -157,7 +172,11 @@ class StagedRollout(msgspec.Struct, kw_only=True):
     user: str
     message: str
     commit: str
-    state: Literal["running", "paused", "committed", "rolled_back", "aborted"]
+    by_leader: bool
+    needs_approval: bool
+    approved_by: str
+    digest: str
+    state: Literal["awaiting_approval", "running", "paused", "committed", "rolled_back", "aborted"]
     canaries: list[_Canary]
     rejection: ReportedInstance | None
     time: Timestamp | None
@@ -243,6 +262,23 @@ class RestRollouts(Handlers):
         response = await response_to(self._service.rollout_status, read, caller)
         return json_as_of(revision_of(response), _status(response))
 
+    @route(calls.ROLLOUT_START, Returns(StagedRollout), body=NewRollout, headers=ATTRIBUTION)
+    async def post_rollout(
+        self, request: RestRequest, query: _StartQuery, caller: CallContext
+    ) -> Response:
+        """Start a rollout that the leader drives."""
+        rollout = parse_rollout(decode_key(request.path), request.body)
+        start = t.RolloutStartRequest(rollout, query.dry_run)
+        response = await response_to(self._service.rollout_start, start, caller)
+        return json_response(_staged(response.rollout, has_values=False))
+
+    @route(calls.ROLLOUT_UPDATE, Returns(StagedRollout), body=RolloutCommand)
+    async def patch_rollout(self, request: RestRequest, _: Query, caller: CallContext) -> Response:
+        """Approve, abort or resume a rollout."""
+        update = parse_action(decode_key(request.path), request.body)
+        response = await response_to(self._service.rollout_update, update, caller)
+        return json_response(_staged(response.rollout, has_values=False))
+
 
 def _reporter(request: RestRequest, query: _ReporterQuery) -> t.Reporter:
     return t.Reporter(list(query.prefix), _text(decode_key(request.path)), query.session)
@@ -286,18 +322,20 @@ def _status(status: t.RolloutStatusResponse) -> Iterator[bytes]:
     yield b'{"revision":%d,"instances":[' % revision_of(status)
     yield from joined(_json(instance.described()) for instance in status.instances)
     yield b'],"rollouts":['
-    yield from joined(map(_rollout, status.rollouts))
+    yield from joined(_json(_staged(each, has_values=each.in_progress)) for each in status.rollouts)
     yield b"]}\n"
 
 
-def _rollout(rollout: t.Rollout) -> bytes:
+def _staged(rollout: t.Rollout, *, has_values: bool) -> StagedRollout:
     fields: dict[str, Any] = rollout.described() | text_field("prefix", rollout.prefix)
-    changes = [_change(each, has_value=rollout.in_progress) for each in rollout.changes]
-    return _json(StagedRollout(**fields, time=format_time(rollout.time), changes=changes))
+    changes = [_change(each, has_value=has_values) for each in rollout.changes]
+    return StagedRollout(**fields, time=format_time(rollout.time), changes=changes)
 
 
 def _change(change: t.RolloutChange, *, has_value: bool) -> _Change:
     fields = text_field("key", change.key)
     if has_value and not change.deleted:
         fields |= text_field("value", change.value)
+    if has_value and change.base_revision:
+        fields |= text_field("old_value", change.old_value)
     return _Change(deleted=change.deleted, masked=change.masked, **fields)

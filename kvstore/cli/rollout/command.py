@@ -5,9 +5,11 @@ from __future__ import annotations
 import math
 import os
 import secrets
+import shlex
 import signal
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 import click
 
@@ -15,6 +17,7 @@ import kvstore.types as t
 from kvstore.cli.common.dry_run import dry_run_option
 from kvstore.cli.common.global_options import ClientGroup, DurationType, client_command
 from kvstore.cli.common.message import message_option
+from kvstore.cli.common.param_types import with_options
 from kvstore.cli.gitops.common import (
     keys_only_option,
     read_source,
@@ -22,26 +25,34 @@ from kvstore.cli.gitops.common import (
     show_plan,
     source_options,
 )
+from kvstore.cli.rollout.approve import confirm_review, show_review
 from kvstore.cli.rollout.output import outcome_of, resume_hint, write_status
 from kvstore.client import Client, Store, attributed
 from kvstore.client.lowlevel import run
-from kvstore.clientutil.quoting import escape_bytes, some_of
+from kvstore.clientutil.quoting import escape_bytes, escape_text, some_of
 from kvstore.clientutil.retry import print_status, with_retries
 from kvstore.errors import ErrorKind, KvError
-from kvstore.gitops.plan import check_not_emptying, plan_for
-from kvstore.rollout.api import RolloutApi
+from kvstore.gitops.plan import Plan, check_not_emptying, plan_for
+from kvstore.rollout.api import RolloutApi, after_takeover
 from kvstore.rollout.check import ShellCheck
 from kvstore.rollout.driver import Driver
+from kvstore.rollout.follower import Follower, approval_hint
 from kvstore.rollout.wait import no_instances
 
-RETRY_TIMEOUT_SECONDS: Final = 30.0
-DURATION_SECONDS_MAX: Final = 30 * 24 * 3600
+F = TypeVar("F", bound=Callable[..., Any])
 
+RETRY_TIMEOUT_SECONDS: Final = 30.0
+DURATION_SECONDS_MAX: Final = t.ROLLOUT_MS_MAX // 1000
+
+_NO_DETACHED_CHECK: Final = "members never run commands, so --check cannot be used with --detach"
 _check_option: Final = click.option(
     "--check",
     metavar="COMMAND",
     default="",
     help="A shell command that must succeed while each step bakes, and at its end.",
+)
+_detach_option: Final = click.option(
+    "--detach", is_flag=True, help="Let the leader drive the rollout, and return at once."
 )
 _prefix_argument: Final = click.argument("prefix", default="", type=str)
 
@@ -60,7 +71,9 @@ class RolloutGroup(ClientGroup):
         return super().parse_args(ctx, ["start", *args] if is_source else args)
 
 
-@click.group(cls=RolloutGroup, switches=["--prune", "--keys-only", "--no-check"])
+@click.group(
+    cls=RolloutGroup, switches=["--prune", "--keys-only", "--no-check", "--detach", "--emergency"]
+)
 def rollout() -> None:
     """Give a change to instances in steps, and roll it back if they reject it.
 
@@ -70,27 +83,37 @@ def rollout() -> None:
     """
 
 
+def rollout_options(command: F) -> F:
+    """Add the options that ``roll_out`` reads, except for the message and ``--dry-run``."""
+    options = [
+        click.option(
+            "--steps",
+            default=",".join(t.DEFAULT_STEPS),
+            show_default=True,
+            help="How many of the affected instances have the change after each step, or 'none' "
+            "to commit an approved change without canaries.",
+        ),
+        click.option(
+            "--bake",
+            type=DurationType(),
+            default=60.0,
+            help="How long the instances of each step must stay alive.  [default: 1m]",
+        ),
+        click.option(
+            "--timeout",
+            type=DurationType(),
+            default=60.0,
+            help="How long to wait for confirmations, and for --check.  [default: 1m]",
+        ),
+        _check_option,
+        _detach_option,
+    ]
+    return with_options(command, options)
+
+
 @rollout.command(forms=("simple",))
 @source_options
-@click.option(
-    "--steps",
-    default="1,25%,100%",
-    show_default=True,
-    help="How many of the affected instances have the change after each step.",
-)
-@click.option(
-    "--bake",
-    type=DurationType(),
-    default=60.0,
-    help="How long the instances of each step must stay alive.  [default: 1m]",
-)
-@click.option(
-    "--timeout",
-    type=DurationType(),
-    default=60.0,
-    help="How long to wait for confirmations, and for --check.  [default: 1m]",
-)
-@_check_option
+@rollout_options
 @message_option
 @click.option("--prune", is_flag=True, help="Delete keys that are not in DIR.")
 @dry_run_option
@@ -103,7 +126,7 @@ def start(client: Client, location: Path, **options: Any) -> int:
     stayed alive for --bake. The change is rolled back if one rejects it or dies, or if --check
     fails. The real keys change in one transaction at the end.
     """
-    record = _settings(options)
+    _settings(options)
     source = read_source(location, options)
     plan = plan_for(Store(client.transport), source, prune=options["prune"])
     show_plan(plan, keys_only=options["keys_only"])
@@ -112,6 +135,16 @@ def start(client: Client, location: Path, **options: Any) -> int:
         print("nothing to change")
         return 0
     check_not_emptying(plan)
+    return roll_out(client, plan, options, source.commit)
+
+
+def roll_out(client: Client, plan: Plan, options: Mapping[str, Any], commit: str = "") -> int:
+    """Roll out a plan that has changes, and return the exit status.
+
+    Raises:
+        click.ClickException: An option is invalid, or the rollout was rolled back or aborted.
+    """
+    record = _settings(options)
     record.prefix = plan.prefix
     record.changes = [
         t.RolloutChange(
@@ -125,22 +158,31 @@ def start(client: Client, location: Path, **options: Any) -> int:
     api = RolloutApi(client.transport)
 
     def store(*, dry_run: bool) -> t.Rollout | None:
-        with attributed(options["message"], source.commit):
+        with attributed(options["message"], commit):
             return with_retries(
                 lambda: run(api.start(record, dry_run=dry_run)), seconds=RETRY_TIMEOUT_SECONDS
             ).rollout
 
-    store(dry_run=True)
+    preview = store(dry_run=True)
+    if preview is not None:
+        record.by_leader = preview.by_leader
+    elif record.by_leader:
+        raise click.ClickException(
+            "this member is too old for --detach and --steps none; upgrade all members, and run "
+            "'kvstore upgrade finalize'"
+        )
     instances = run(api.status(plan.prefix, [each.key for each in plan.changes])).instances
     affected = sum(instance.affected for instance in instances)
-    if not affected:
+    if not affected and record.steps != [t.NO_STEPS]:
         raise no_instances(plan.prefix, len(instances))
     if options["dry_run"]:
         print(f"dry run: {plan.counts()}, affecting {affected} of {len(instances)} instances")
+        if preview is not None and preview.needs_approval:
+            print("it would wait for approval")
         return 0
     stored = store(dry_run=False)
     assert stored is not None, "response has no rollout"
-    return _drive(api, stored, options["check"])
+    return _detached(stored) if options["detach"] else _drive(api, stored, options["check"])
 
 
 @rollout.command(forms=("simple", "json"))
@@ -155,11 +197,17 @@ def status(client: Client, prefix: str) -> None:
 @_prefix_argument
 @_check_option
 @click.option("--no-check", is_flag=True, help="Resume without the check that the rollout had.")
+@_detach_option
 @client_command
-def resume(client: Client, prefix: str, check: str, no_check: bool) -> int:
-    """Continue a paused rollout, from the beginning of its current step."""
+def resume(client: Client, prefix: str, check: str, no_check: bool, detach: bool) -> int:
+    """Continue a paused rollout, or attach to one that the leader drives.
+
+    A paused rollout continues from the beginning of its current step.
+    """
     if check and no_check:
         raise click.UsageError("--check and --no-check are mutually exclusive")
+    if check and detach:
+        raise click.UsageError(_NO_DETACHED_CHECK)
     api = RolloutApi(client.transport)
     paused = _in_progress(api, prefix)
     if paused.has_check and not (check or no_check):
@@ -167,7 +215,47 @@ def resume(client: Client, prefix: str, check: str, no_check: bool) -> int:
             "this rollout was started with --check, and the command is not stored: "
             "pass --check COMMAND again, or --no-check"
         )
-    return _drive(api, paused, check)
+    if detach or (paused.by_leader and paused.has_check != bool(check)):
+        request = t.RolloutUpdateRequest(
+            paused.prefix,
+            paused.id,
+            t.RolloutAction.RESUME,
+            has_check=bool(check),
+            no_check=no_check,
+        )
+        paused = run(after_takeover(api, lambda: api.update(request), _say))
+    return _detached(paused) if detach else _drive(api, paused, check)
+
+
+@rollout.command(forms=("simple",))
+@_prefix_argument
+@click.option("--digest", default="", help="Approve the diff with this digest, without a prompt.")
+@click.option("--yes", "-y", is_flag=True, help="Skip the confirmation prompt.")
+@click.option("--reveal", is_flag=True, help="Show secret values instead of the mask.")
+@dry_run_option
+@client_command
+def approve(client: Client, prefix: str, digest: str, **options: bool) -> None:
+    """Review and approve a rollout that another user started."""
+    api = RolloutApi(client.transport)
+    rollouts = run(api.review(os.fsencode(prefix), reveal=options["reveal"]))
+    current = _only_current([each for each in rollouts if each.awaits_approval] or rollouts)
+    if not current.awaits_approval:
+        reason = f"{escape_text(current.approved_by)} has approved it"
+        raise click.ClickException(
+            f"nothing to approve: {reason if current.approved_by else 'it needs no approval'}"
+        )
+    if not current.digest:
+        raise click.ClickException("to review this rollout, you need read permission on its keys")
+    show_review(current)
+    if options["dry_run"]:
+        return
+    if not digest and not options["yes"]:
+        confirm_review(current)
+    request = t.RolloutUpdateRequest(
+        current.prefix, current.id, t.RolloutAction.APPROVE, digest=digest or current.digest
+    )
+    run(api.update(request))
+    print(f"approved the rollout of '{escape_bytes(current.prefix)}'")
 
 
 @rollout.command(forms=("simple",))
@@ -187,7 +275,7 @@ def abort(client: Client, prefix: str) -> None:
     print(outcome_of(ended))
 
 
-def _settings(options: dict[str, Any]) -> t.Rollout:
+def _settings(options: Mapping[str, Any]) -> t.Rollout:
     """Return a new rollout without changes.
 
     Raises:
@@ -200,22 +288,29 @@ def _settings(options: dict[str, Any]) -> t.Rollout:
         raise click.UsageError("--bake must be between 0 and 30 days")
     if not 0 < options["timeout"] <= DURATION_SECONDS_MAX:
         raise click.UsageError("--timeout must be positive, and at most 30 days")
+    if options["check"] and options["detach"]:
+        raise click.UsageError(_NO_DETACHED_CHECK)
     return t.Rollout(
         id=secrets.token_hex(8),
         steps=steps,
         bake_ms=math.ceil(options["bake"] * 1000),
         timeout_ms=math.ceil(options["timeout"] * 1000),
         has_check=bool(options["check"]),
+        by_leader=options["detach"] or steps == [t.NO_STEPS],
     )
 
 
 def _in_progress(api: RolloutApi, prefix: str) -> t.Rollout:
-    """Return the only rollout in progress under a prefix.
+    """Return the only rollout in progress under a prefix."""
+    return _only_current(run(api.status(os.fsencode(prefix))).rollouts)
+
+
+def _only_current(rollouts: Sequence[t.Rollout]) -> t.Rollout:
+    """Return the only rollout that is in progress.
 
     Raises:
         click.ClickException: There is none, or more than one.
     """
-    rollouts = run(api.status(os.fsencode(prefix))).rollouts
     current = [each for each in rollouts if each.in_progress]
     if len(current) > 1:
         names = some_of([f"'{escape_bytes(each.prefix)}'" for each in current])
@@ -227,23 +322,44 @@ def _in_progress(api: RolloutApi, prefix: str) -> t.Rollout:
     return current[0]
 
 
+def _detached(stored: t.Rollout) -> int:
+    """Say what happens next to a rollout that the leader drives."""
+    if not stored.in_progress:
+        return _concluded(stored)
+    print(approval_hint(stored) if stored.awaits_approval else "the leader drives the rollout")
+    print(_follow_hint(stored))
+    return 0
+
+
+def _follow_hint(stored: t.Rollout) -> str:
+    prefix = shlex.quote(escape_bytes(stored.prefix))
+    return f"to wait for its result, run: kvstore rollout resume {prefix}"
+
+
 def _drive(api: RolloutApi, stored: t.Rollout, check: str) -> int:
-    """Drive a rollout to its end. If that is interrupted, leave it paused.
+    """Drive or follow a rollout to its end. If that is interrupted, leave it to be resumed.
 
     Raises:
         click.ClickException: The rollout was rolled back or aborted.
     """
-    driver = Driver(api, stored, ShellCheck(check) if check else None, _say)
+    kind = Follower if stored.by_leader else Driver
+    driver = kind(api, stored, ShellCheck(check) if check else None, _say)
     previous = signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:
         ended = run(driver.drive())
     except (KeyboardInterrupt, KvError) as error:
-        if error != ErrorKind.ROLLOUT_DRIVEN.error():
+        if stored.by_leader and not check:
+            print_status(f"the rollout continues unless it has ended; {_follow_hint(stored)}")
+        elif error != ErrorKind.ROLLOUT_DRIVEN.error():
             print_status(f"the rollout is paused unless it has ended; {resume_hint(stored)}")
             run(driver.pause())
         raise
     finally:
         signal.signal(signal.SIGTERM, previous)
+    return _concluded(ended)
+
+
+def _concluded(ended: t.Rollout) -> int:
     if ended.state is not t.RolloutState.COMMITTED:
         raise click.ClickException(outcome_of(ended))
     print(outcome_of(ended))

@@ -23,6 +23,8 @@ from kvstore.apply import StateMachine, convert_to_new_cluster
 from kvstore.apply.new_cluster import enable_restored_auth
 from kvstore.config.server import ServerConfig
 from kvstore.errors import ConfigError
+from kvstore.mvcc.keyrange import prefix_end
+from kvstore.mvcc.store import Store
 from kvstore.node.backup.file import Backup, read_backup
 from kvstore.node.identity import LOCKED_ROOT, MemberIdentity, derive, member_rows
 from kvstore.node.storage.archive import archive_member
@@ -35,7 +37,7 @@ from kvstore.node.storage.bootstrap import (
     new_log,
 )
 from kvstore.node.storage.data_dir import check_not_foreign
-from kvstore.types import AlarmMember, MemberId
+from kvstore.types import RESTORED_KEY, ROLLOUTS_PREFIX, AlarmMember, MemberId
 from raft.types import Index, SnapshotMeta, Term
 from wal.interfaces import Disk
 from wal.lock import LOCK_NAME
@@ -120,7 +122,8 @@ def restore_state(
     if machine.auth.enabled:
         identity = msgspec.structs.replace(identity, root_hash=LOCKED_ROOT)
     alarms = machine.alarms
-    log_ids = _log_ids(backup, identity, bump_revision)
+    has_rollouts = _abort_rollouts(machine.store)
+    log_ids = _log_ids(backup, identity, bump_revision + has_rollouts)
     convert_to_new_cluster(machine, identity.members, log_ids, bump_revision=bump_revision)
     with _temporary_directory(disk, config.data_dir) as directory:
         _write(disk, directory, config, identity, machine, rng)
@@ -130,6 +133,18 @@ def restore_state(
     return Restored(
         identity, machine.store.revision, machine.store.key_count, alarms, bool(root_hash)
     )
+
+
+def _abort_rollouts(store: Store) -> bool:
+    """Abort the rollouts in progress with one new revision, and return whether there were any.
+
+    The original cluster may have rolled them back since the backup.
+    """
+    if not store.count_keys(ROLLOUTS_PREFIX, prefix_end(ROLLOUTS_PREFIX)):
+        return False
+    store.put(RESTORED_KEY, b"", 0)
+    store.publish()
+    return True
 
 
 def check_unused(disk: Disk, data_dir: str) -> None:

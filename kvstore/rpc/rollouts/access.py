@@ -58,8 +58,12 @@ class SystemAccess:
 
     async def admit_current(self, request: t.Record, caller: CallContext) -> Identity:
         """Catch up with all acknowledged writes, and then authorize a request."""
-        await self.outcome(lambda reply: self.backend.read(caller, reply, partial(reply, None)))
+        await self.catch_up(caller)
         return self.backend.authorizer.authorize(request, caller)
+
+    async def catch_up(self, caller: CallContext = ANONYMOUS_CALLER) -> None:
+        """Wait until this member has applied all acknowledged writes."""
+        await self.outcome(lambda reply: self.backend.read(caller, reply, partial(reply, None)))
 
     async def require_support(self) -> None:
         """Raise UPGRADE_REQUIRED unless every member supports reports and rollouts.
@@ -90,7 +94,7 @@ class SystemAccess:
         """Return the rollouts in a namespace whose prefixes overlap any of the given ones."""
         request = t.RangeRequest(namespace, prefix_end(namespace), revision=revision)
         stored = (
-            rollout_in(record, namespace)
+            rollout_in(record, namespace, self.backend.cluster_id)
             for record in (await self.read(request)).kvs
             if overlaps(record.key[len(namespace) :], prefixes)
         )

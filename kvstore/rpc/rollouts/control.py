@@ -1,31 +1,35 @@
 """Starting, advancing and ending rollouts. Each is one transaction on the rollout's record."""
 
-import re
+import asyncio
+from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Final
 
 import msgspec
 
 from kvstore import types as t
+from kvstore.auth.authorize import authorize
 from kvstore.auth.identity import SYSTEM, Identity, delegated
 from kvstore.commands import Kind
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.mvcc.validation import check_txn, request_cost
 from kvstore.policy.checker import ViolationError
-from kvstore.rpc.authorization import STALE
-from kvstore.rpc.context import CallContext
+from kvstore.rpc.authorization import STALE, AuthorContext
+from kvstore.rpc.context import CallContext, CommitContext
 from kvstore.rpc.kv import KvHandlers
 from kvstore.rpc.policies import PolicyHandlers
 from kvstore.rpc.request_size import ENVELOPE_BYTES, too_large, txn_bytes
-from kvstore.rpc.rollouts import transactions
+from kvstore.rpc.rollouts import requirements, transactions
 from kvstore.rpc.rollouts.access import SystemAccess
+from kvstore.rpc.rollouts.authors import principal_of
 from kvstore.rpc.rollouts.records import (
+    CHECKS,
     DRIVERS,
     RESULTS,
     ROLLOUTS,
     StoredRollout,
+    mod_revision,
     rollout_in,
-    stray_key,
     text_of,
 )
 from kvstore.rpc.rollouts.status import StatusReader
@@ -34,9 +38,10 @@ from kvstore.rpc.write_guard import values_to_validate
 
 ATTEMPTS_MAX: Final = 8
 """How often to read the record again after a concurrent update."""
-STEPS_MAX: Final = 100
+LEADER_ROLLOUTS_MAX: Final = 256
+"""How many rollouts the leader drives or holds for approval at a time."""
 
-_TOKEN: Final = re.compile(r"[0-9a-f]{8,32}")
+_WITHOUT_DRIVER: Final = (t.RolloutAction.ABORT, t.RolloutAction.APPROVE, t.RolloutAction.RESUME)
 _NOT_AUTHORIZED: Final = (*STALE, ErrorKind.PERMISSION_DENIED.error())
 """The backend retries a stale write as the caller, who has no permission on reserved keys."""
 _ENDINGS: Final = {
@@ -68,9 +73,17 @@ class RolloutControl:
         self, request: t.RolloutStartRequest, caller: CallContext
     ) -> t.RolloutStartResponse:
         """Check a change as its final transaction will be checked, and store the rollout."""
+        given, backend = request.rollout or t.Rollout(), self._access.backend
         for _ in range(ATTEMPTS_MAX):
             identity = await self._admit(request, caller)
-            rollout = _new_rollout(request.rollout, identity.name, caller)
+            rollout = requirements.new_rollout(backend.machine, given, identity, caller)
+            rollout.cluster_id = backend.cluster_id
+            if rollout.by_leader and not given.by_leader and not request.dry_run:
+                raise KvError(
+                    Code.FAILED_PRECONDITION,
+                    "a policy requires that the leader drives this rollout; upgrade the kvstore "
+                    "command, or run it again if the policy is new",
+                )
             self._check_size(rollout)
             revision = self._access.store.revision
             for stored in await self._in_progress(rollout.prefix):
@@ -81,13 +94,19 @@ class RolloutControl:
                         "wait for it, or use 'kvstore rollout resume' or 'kvstore rollout abort'",
                     )
                 return t.RolloutStartResponse(*self._described(stored, identity))
+            # The leader may have finished it before the client repeated this call.
+            if given.by_leader and (result := self._stored(RESULTS, rollout)) is not None:
+                return t.RolloutStartResponse(*self._described(result, identity))
             for change in rollout.changes:
                 if transactions.has_changed(self._access.store, change):
                     message = f"{text_of(change.key)} changed since the plan was made; plan again"
                     raise KvError(Code.ABORTED, message)
             await self._check_policies(rollout.changes, caller)
+            if rollout.by_leader:
+                await self._check_for_leader(rollout)
             if request.dry_run:
-                return t.RolloutStartResponse(self._access.backend.header())
+                preview = msgspec.structs.replace(rollout, changes=[], author=None)
+                return t.RolloutStartResponse(backend.header(), preview)
             if await self._write(transactions.start(rollout, revision), caller, identity):
                 return t.RolloutStartResponse(*self._described(self._find(rollout), identity))
         raise _contended()
@@ -96,23 +115,74 @@ class RolloutControl:
         self, request: t.RolloutUpdateRequest, caller: CallContext
     ) -> t.RolloutUpdateResponse:
         """Act on a rollout, unless it has ended or a conflicting write ends it now."""
-        if request.action != t.RolloutAction.ABORT and not _TOKEN.fullmatch(request.driver):
+        if request.action not in _WITHOUT_DRIVER and not requirements.TOKEN.fullmatch(
+            request.driver
+        ):
             raise KvError(Code.INVALID_ARGUMENT, "driver must be 8 to 32 hexadecimal digits")
+        response = await self._update(
+            request, partial(self._admit, request, caller), partial(self._act, request, caller)
+        )
+        ended = response.rollout
+        if request.action == t.RolloutAction.APPROVE and ended and not ended.approved_by:
+            raise KvError(Code.ABORTED, f"the rollout ended before its approval: {ended.reason}")
+        return response
+
+    async def leader_status(self, request: t.RolloutStatusRequest) -> t.RolloutStatusResponse:
+        """List instances and rollouts for the leader's driver."""
+        return await StatusReader(self._access, await self._as_leader()).status(request)
+
+    async def leader_update(self, request: t.RolloutUpdateRequest, revision: int) -> t.Rollout:
+        """Act for the leader's driver, which last saw the record at a revision. No RPC leads here.
+
+        The revision fences off a former leader, whose last proposal may still be in flight.
+        """
+        response = await self._update(
+            request, self._as_leader, partial(self._lead, request, revision)
+        )
+        assert response.rollout is not None, "response has no rollout"
+        return response.rollout
+
+    async def await_check(self, rollout: t.Rollout, poll_seconds: float) -> None:
+        """Ask the attached command for a run of its check, and wait until that has passed."""
+        key = CHECKS + rollout.prefix
+        put = t.RequestOp(request_put=t.PutRequest(key))
+        txn = t.TxnRequest([transactions.is_current(self._find(rollout))], [put])
+        if not (await self._access.propose(Kind.TXN, txn)).succeeded:
+            raise ErrorKind.ROLLOUT_DRIVEN.error()
+        while self._access.store.get(key) is not None:  # noqa: ASYNC110  # the driver polls too
+            await asyncio.sleep(poll_seconds)
+
+    async def end_conflicted(self, stored: StoredRollout) -> None:
+        """Abort a rollout if another write has changed one of its keys, or a policy forbids it."""
+        if stored.is_current(self._access.store) and (reason := self._conflict(stored)):
+            await self._end(stored, _ended(stored, t.RolloutState.ABORTED, reason), [], SYSTEM)
+
+    def _conflict(self, stored: StoredRollout) -> str:
+        machine = self._access.backend.machine
+        reason = stored.conflict(machine.store)
+        return reason or requirements.unmet_rule(machine.policies, stored.rollout)
+
+    async def _update(
+        self,
+        request: t.RolloutUpdateRequest,
+        admit: Callable[[], Awaitable[Identity]],
+        act: Callable[[StoredRollout, Identity], Awaitable[bool]],
+    ) -> t.RolloutUpdateResponse:
         for _ in range(ATTEMPTS_MAX):
-            identity = await self._admit(request, caller)
+            identity = await admit()
             stored = self._find(request)
-            if stored.rollout.in_progress and stored.conflict(self._access.store):
+            if stored.rollout.in_progress and self._conflict(stored):
                 await self.end_conflicted(stored)
                 continue
-            if not stored.rollout.in_progress or await self._act(stored, request, caller, identity):
+            if not stored.rollout.in_progress or await act(stored, identity):
                 return self._result(stored, request, identity)
         raise _contended()
 
-    async def end_conflicted(self, stored: StoredRollout) -> None:
-        """Abort a rollout if another write has changed one of its keys."""
-        store = self._access.store
-        if stored.is_current(store) and (reason := stored.conflict(store)):
-            await self._end(stored, _ended(stored, t.RolloutState.ABORTED, reason), [], SYSTEM)
+    async def _as_leader(self) -> Identity:
+        await self._access.catch_up()
+        if not self._access.backend.view.leads:
+            raise ErrorKind.ROLLOUT_DRIVEN.error()
+        return SYSTEM
 
     async def _admit(self, request: t.Record, caller: CallContext) -> Identity:
         identity = await self._access.admit_current(request, caller)
@@ -125,11 +195,16 @@ class RolloutControl:
             await self.end_conflicted(stored)
         return await self._access.rollouts(ROLLOUTS, [prefix])
 
+    def _stored(
+        self, namespace: bytes, wanted: t.Rollout | t.RolloutUpdateRequest
+    ) -> StoredRollout | None:
+        record = self._access.store.get(namespace + wanted.prefix)
+        stored = rollout_in(record, namespace, self._access.backend.cluster_id)
+        return stored if stored is not None and stored.rollout.id == wanted.id else None
+
     def _find(self, wanted: t.Rollout | t.RolloutUpdateRequest) -> StoredRollout:
-        for namespace in (ROLLOUTS, RESULTS):
-            stored = rollout_in(self._access.store.get(namespace + wanted.prefix), namespace)
-            if stored is not None and stored.rollout.id == wanted.id:
-                return stored
+        if stored := self._stored(ROLLOUTS, wanted) or self._stored(RESULTS, wanted):
+            return stored
         message = f"this rollout of {text_of(wanted.prefix)} has ended, or never existed"
         raise KvError(Code.FAILED_PRECONDITION, f"{message}; see 'kvstore rollout status'")
 
@@ -153,17 +228,23 @@ class RolloutControl:
 
     async def _act(
         self,
-        stored: StoredRollout,
         request: t.RolloutUpdateRequest,
         caller: CallContext,
+        stored: StoredRollout,
         identity: Identity,
     ) -> bool:
-        """Perform an action, and return False if the record changed in the meantime."""
+        """Perform a client's action, and return False if the record changed in the meantime."""
         access, action, rollout = self._access, request.action, stored.rollout
+        if rollout.by_leader and action in (t.RolloutAction.STEP, t.RolloutAction.COMMIT):
+            raise KvError(
+                Code.FAILED_PRECONDITION,
+                "only the leader advances and commits this rollout; to follow it, upgrade the "
+                "kvstore command",
+            )
         key = DRIVERS + rollout.prefix
         driver = access.store.get(key)
         guards = [transactions.unchanged(key, 0 if driver is None else driver.mod_revision)]
-        if action == t.RolloutAction.ABORT:
+        if action in (t.RolloutAction.ABORT, t.RolloutAction.APPROVE):
             guards = []
         elif driver is not None and driver.value != request.driver.encode():
             raise ErrorKind.ROLLOUT_DRIVEN.error()
@@ -172,11 +253,17 @@ class RolloutControl:
             return await self._end(stored, result, guards, identity)
         if action == t.RolloutAction.COMMIT:
             return await self._commit(stored, guards, caller, identity)
-        if action == t.RolloutAction.STEP:
-            rollout = msgspec.structs.replace(rollout, step=request.step, canaries=request.canaries)
-            if not 1 <= rollout.step <= len(rollout.steps):
-                raise KvError(Code.INVALID_ARGUMENT, f"step must be 1 to {len(rollout.steps)}")
-            operation = transactions.put_record(ROLLOUTS, rollout)
+        if action in (t.RolloutAction.STEP, t.RolloutAction.APPROVE, t.RolloutAction.RESUME):
+            changed = self._changed(stored, request, identity)
+            if changed == rollout and action != t.RolloutAction.STEP:
+                return True
+            operation = transactions.put_record(ROLLOUTS, changed)
+        elif action == t.RolloutAction.PASS_CHECK:
+            if mod_revision(access.store, CHECKS + rollout.prefix) != request.check_run:
+                # The call was repeated, or a new leader has asked for another run.
+                return True
+            guards.append(transactions.unchanged(CHECKS + rollout.prefix, request.check_run))
+            operation = transactions.delete(CHECKS + rollout.prefix)
         elif action == t.RolloutAction.PAUSE:
             operation = transactions.delete(key)
         elif action != t.RolloutAction.DRIVE:
@@ -190,6 +277,56 @@ class RolloutControl:
         self._check_bytes(txn)
         return await self._write(txn, _without_message(caller), identity)
 
+    def _changed(
+        self, stored: StoredRollout, request: t.RolloutUpdateRequest, identity: Identity
+    ) -> t.Rollout:
+        """Return the record after a step, an approval or a handover to the leader."""
+        machine, rollout = self._access.backend.machine, stored.rollout
+        if request.action == t.RolloutAction.APPROVE:
+            return requirements.approved(machine, stored, request.digest, identity)
+        if request.action == t.RolloutAction.RESUME:
+            return requirements.resumed(machine, rollout, request, identity)
+        if not 1 <= request.step <= len(rollout.steps):
+            raise KvError(Code.INVALID_ARGUMENT, f"step must be 1 to {len(rollout.steps)}")
+        return msgspec.structs.replace(rollout, step=request.step, canaries=request.canaries)
+
+    async def _lead(
+        self, request: t.RolloutUpdateRequest, revision: int, stored: StoredRollout, _: Identity
+    ) -> bool:
+        """Perform the leader's action, and return False if the record changed in the meantime."""
+        action = request.action
+        if stored.record.mod_revision != revision or not stored.rollout.is_for_leader:
+            raise ErrorKind.ROLLOUT_DRIVEN.error()
+        if action in _ENDINGS:
+            result = _ended(stored, _ENDINGS[action], request.reason, request.rejection)
+            return await self._end(stored, result, [], SYSTEM)
+        if action == t.RolloutAction.COMMIT:
+            author = self._author(stored.rollout, request)
+            return await self._commit(stored, [], AuthorContext(principal=author.user), author)
+        if action == t.RolloutAction.STEP:
+            operation = transactions.put_record(ROLLOUTS, self._changed(stored, request, SYSTEM))
+            txn = t.TxnRequest([transactions.is_current(stored)], [operation])
+            self._check_bytes(txn)
+            return bool((await self._access.propose(Kind.TXN, txn)).succeeded)
+        return True
+
+    def _author(self, rollout: t.Rollout, request: t.RolloutUpdateRequest) -> Identity:
+        """Authorize the commit for a rollout's author, whose credential may have expired."""
+        machine = self._access.backend.machine
+        auth = machine.auth
+        author = Identity(principal_of(auth, rollout.author or t.RolloutAuthor()), auth.revision)
+        try:
+            authorize(auth, author, request, machine.lessor)
+        except KvError:
+            problem = f"may no longer write {text_of(rollout.prefix)}"
+        else:
+            if not (rollout.emergency and auth.enabled) or auth.is_root(author.user):
+                return author
+            problem = "is no longer root, as an emergency requires"
+        raise KvError(
+            Code.INVALID_ARGUMENT, f"its author {rollout.user or '(anonymous)'} {problem}"
+        )
+
     async def _commit(
         self,
         stored: StoredRollout,
@@ -202,6 +339,10 @@ class RolloutControl:
         caller = msgspec.structs.replace(caller, message=rollout.message, commit=rollout.commit)
         # Policies and other keys may have changed since the start.
         await self._check_policies(changes, caller)
+        if rollout.by_leader:
+            attributed = CallContext(message=rollout.message, commit=rollout.commit)
+            is_approved = bool(rollout.approved_by) or rollout.emergency
+            caller = CommitContext.of(attributed, is_approved=is_approved)
         return await self._write(transactions.commit(stored, changes, guards), caller, identity)
 
     async def _end(
@@ -240,6 +381,26 @@ class RolloutControl:
         revision = self._access.backend.machine.auth.revision
         return identity is not SYSTEM and identity.revision != revision and error in _NOT_AUTHORIZED
 
+    async def _check_for_leader(self, rollout: t.Rollout) -> None:
+        """Check that the leader has room for a rollout, and canaries to give it to."""
+        others = await self._access.rollouts(ROLLOUTS, [b""])
+        if sum(each.rollout.by_leader for each in others) >= LEADER_ROLLOUTS_MAX:
+            raise KvError(
+                Code.FAILED_PRECONDITION,
+                f"the leader already has {LEADER_ROLLOUTS_MAX} rollouts; wait for one, or abort one",
+            )
+        if rollout.steps == [t.NO_STEPS]:
+            return
+        request = t.RolloutStatusRequest(rollout.prefix, [each.key for each in rollout.changes])
+        status = await StatusReader(self._access, SYSTEM).status(request)
+        if not any(instance.affected for instance in status.instances):
+            advice = ", or use steps 'none' if they do not report" if rollout.needs_approval else ""
+            raise KvError(
+                Code.FAILED_PRECONDITION,
+                f"no instance reports that it reads the changed keys under "
+                f"{text_of(rollout.prefix)}; start the instances{advice}",
+            )
+
     def _check_size(self, rollout: t.Rollout) -> None:
         """Check that the change would be accepted as one ordinary transaction."""
         txn = transactions.plain(rollout.changes)
@@ -273,34 +434,6 @@ class RolloutControl:
         response = await call_async(self._policies.policy_validate, request, caller)
         if response.violations:
             raise ViolationError(response.violations)
-
-
-def _new_rollout(given: t.Rollout | None, user: str, caller: CallContext) -> t.Rollout:
-    """Return the fields of a rollout that its client chooses, with its author."""
-    given = given or t.Rollout()
-    problem = ""
-    if not _TOKEN.fullmatch(given.id):
-        problem = "id must be 8 to 32 hexadecimal digits"
-    elif not given.changes or len({change.key for change in given.changes}) < len(given.changes):
-        problem = "a rollout must change at least one key, and each key only once"
-    elif (key := stray_key(given)) is not None:
-        problem = f"{text_of(key)} is empty, reserved, or not under {text_of(given.prefix)}"
-    elif len(given.steps) > STEPS_MAX or min(given.bake_ms, given.timeout_ms - 1) < 0:
-        problem = f"a rollout needs a positive timeout, and at most {STEPS_MAX} steps"
-    if problem := problem or t.steps_problem(given.steps):
-        raise KvError(Code.INVALID_ARGUMENT, problem)
-    return t.Rollout(
-        given.prefix,
-        given.id,
-        given.changes,
-        given.steps,
-        given.bake_ms,
-        given.timeout_ms,
-        given.has_check,
-        user,
-        caller.message,
-        caller.commit,
-    )
 
 
 def _ended(

@@ -30,13 +30,14 @@ class RolloutHandlers:
         kv: KvHandlers,
         policies: PolicyHandlers,
     ) -> None:
+        self.access = access
         self._tasks = Tasks()
         self._policies = policies
         self._views = ConfigViews(
             access, hub, watch, self._tasks, self._find_violations, self._on_conflict
         )
         self._reports = Reports(access, self._views)
-        self._control = RolloutControl(access, kv, policies)
+        self.control = RolloutControl(access, kv, policies)
 
     def config_view(
         self, request: t.ConfigViewRequest, caller: CallContext, reply: Reply[t.ConfigViewResponse]
@@ -70,7 +71,7 @@ class RolloutHandlers:
         reply: Reply[t.RolloutStatusResponse],
     ) -> None:
         """List the instances and rollouts under a prefix."""
-        self._tasks.start(self._control.status(request, caller), reply)
+        self._tasks.start(self.control.status(request, caller), reply)
 
     def rollout_start(
         self,
@@ -79,7 +80,7 @@ class RolloutHandlers:
         reply: Reply[t.RolloutStartResponse],
     ) -> None:
         """Check a change, and store it as a rollout."""
-        self._tasks.start(self._control.start(request, caller), reply)
+        self._tasks.start(self.control.start(request, caller), reply)
 
     def rollout_update(
         self,
@@ -88,7 +89,7 @@ class RolloutHandlers:
         reply: Reply[t.RolloutUpdateResponse],
     ) -> None:
         """Drive, advance or end a rollout."""
-        self._tasks.start(self._control.update(request, caller), reply)
+        self._tasks.start(self.control.update(request, caller), reply)
 
     async def stop(self) -> None:
         """End all calls and watches at shutdown."""
@@ -97,7 +98,7 @@ class RolloutHandlers:
 
     def _on_conflict(self, stored: StoredRollout) -> None:
         # If this fails, views still omit the candidates, and the next call tries again.
-        self._tasks.start(self._control.end_conflicted(stored), lambda _: None)
+        self._tasks.start(self.control.end_conflicted(stored), lambda _: None)
 
     async def _find_violations(
         self, prefixes: Sequence[bytes], changes: Changes, revision: int

@@ -6,6 +6,8 @@
     __kvstore/rollouts/<prefix>                          Rollout in progress, without values
     __kvstore/candidates/<key>                           a value, written with its rollout
     __kvstore/drivers/<prefix>                           the driver's token, under its lease
+    __kvstore/checks/<prefix>                            empty, while the leader waits for a check
+    __kvstore/restored                                   empty, written by the latest restore
     __kvstore/results/<prefix>                           the prefix's last finished Rollout
 
 Records are JSON arrays of their fields. Anyone with write permission on the namespace can store
@@ -24,8 +26,9 @@ from kvstore.mvcc.keyrange import prefix_end
 from kvstore.mvcc.store import Store
 
 REPORTS: Final = t.SYSTEM_PREFIX + b"reports/"
-ROLLOUTS: Final = t.SYSTEM_PREFIX + b"rollouts/"
+ROLLOUTS: Final = t.ROLLOUTS_PREFIX
 DRIVERS: Final = t.SYSTEM_PREFIX + b"drivers/"
+CHECKS: Final = t.SYSTEM_PREFIX + b"checks/"
 RESULTS: Final = t.SYSTEM_PREFIX + b"results/"
 
 encode: Final = msgspec.json.Encoder().encode
@@ -34,17 +37,39 @@ _decode_rollout: Final = msgspec.json.Decoder(t.Rollout).decode
 
 
 class StoredRollout(NamedTuple):
-    """A rollout and the key version that it was decoded from."""
+    """A rollout and the key version that it was decoded from, and whether it is a copy."""
 
     rollout: t.Rollout
     record: t.KeyValue
+    is_foreign: bool = False
 
     def is_current(self, store: Store) -> bool:
         """Return whether this is still the record's latest version."""
         return mod_revision(store, self.record.key) == self.record.mod_revision
 
+    def state(self, store: Store, revision: int = 0) -> t.RolloutState:
+        """Return the rollout's state, which depends on whether a command is attached."""
+        rollout = self.rollout
+        if not rollout.in_progress:
+            return rollout.state
+        needs_command = rollout.has_check or not rollout.by_leader
+        is_held = needs_command and store.get(DRIVERS + rollout.prefix, revision) is None
+        is_paused = is_held or rollout.awaits_approval
+        return t.RolloutState.PAUSED if is_paused else t.RolloutState.RUNNING
+
+    def digest(self) -> str:
+        """Identify the diff. Revisions stand for its values, since ``conflict`` pins both sides."""
+        rollout = self.rollout
+        changes = [(each.key, each.base_revision, each.deleted) for each in rollout.changes]
+        fields = (rollout.id, self.record.create_revision, changes, rollout.steps, rollout.bake_ms)
+        return hashlib.blake2b(encode(fields), digest_size=16).hexdigest()
+
     def conflict(self, store: Store) -> str:
         """Return why the rollout can no longer be committed, or an empty string."""
+        if mod_revision(store, t.RESTORED_KEY) > self.record.create_revision:
+            return "the cluster was restored from a backup"
+        if self.is_foreign:
+            return "it was copied from another cluster"
         for change in self.rollout.changes:
             if mod_revision(store, change.key) != change.base_revision:
                 return f"{text_of(change.key)} was changed by another write"
@@ -82,7 +107,9 @@ def report_in(record: t.KeyValue | None) -> t.InstanceReport | None:
         return None
 
 
-def rollout_in(record: t.KeyValue | None, namespace: bytes) -> StoredRollout | None:
+def rollout_in(
+    record: t.KeyValue | None, namespace: bytes, cluster_id: int = 0
+) -> StoredRollout | None:
     """Decode a rollout under ``ROLLOUTS`` or ``RESULTS``, or return None if there is none."""
     if record is None:
         return None
@@ -94,7 +121,8 @@ def rollout_in(record: t.KeyValue | None, namespace: bytes) -> StoredRollout | N
     if record.key != namespace + rollout.prefix or stray_key(rollout) is not None:
         return None
     rollout.revision = record.mod_revision
-    return StoredRollout(rollout, record)
+    is_foreign = bool(cluster_id) and rollout.cluster_id not in (0, cluster_id)
+    return StoredRollout(rollout, record, is_foreign)
 
 
 def stray_key(rollout: t.Rollout) -> bytes | None:

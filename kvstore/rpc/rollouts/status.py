@@ -12,7 +12,7 @@ from kvstore.errors import Code, KvError
 from kvstore.mvcc.keyrange import prefix_area, prefix_end
 from kvstore.rpc.rollouts.access import SystemAccess
 from kvstore.rpc.rollouts.records import (
-    DRIVERS,
+    CHECKS,
     REPORTS,
     RESULTS,
     ROLLOUTS,
@@ -60,9 +60,11 @@ class StatusReader:
         rollout = msgspec.structs.replace(stored.rollout)
         rollout.time = store.time_of(rollout.revision)
         rollout.changes = [each for each in rollout.changes if self._readable.covers(each.key)]
-        if rollout.in_progress:
-            is_driven = store.get(DRIVERS + rollout.prefix, revision) is not None
-            rollout.state = t.RolloutState.RUNNING if is_driven else t.RolloutState.PAUSED
+        rollout.state, rollout.author = stored.state(store, revision), None
+        if rollout.awaits_approval and len(rollout.changes) == len(stored.rollout.changes):
+            rollout.digest = stored.digest()
+        if rollout.in_progress and (check := store.get(CHECKS + rollout.prefix, revision)):
+            rollout.check_run = check.mod_revision
         if rollout.reason and not self._may_read([rollout.prefix]):
             rollout.reason = HIDDEN
         if rollout.rejection is not None and not self._may_read(rollout.rejection.prefixes):
@@ -70,12 +72,14 @@ class StatusReader:
         return rollout
 
     def _with_value(self, change: t.RolloutChange, revision: int, reveal: bool) -> t.RolloutChange:
-        candidate = self._access.store.get(t.CANDIDATES_PREFIX + change.key, revision)
-        if candidate is None:
-            return change
+        store = self._access.store
         is_secret = not reveal and self._access.backend.machine.policies.is_secret(change.key)
-        value = t.MASK if is_secret else candidate.value
-        return msgspec.structs.replace(change, value=value, masked=is_secret)
+        value, old_value = (
+            b"" if record is None else t.MASK if is_secret else record.value
+            for key in (t.CANDIDATES_PREFIX + change.key, change.key)
+            for record in [store.get(key, revision)]
+        )
+        return msgspec.structs.replace(change, value=value, masked=is_secret, old_value=old_value)
 
     async def _reports(
         self, namespace: bytes, request: t.RolloutStatusRequest, revision: int

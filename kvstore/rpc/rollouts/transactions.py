@@ -6,6 +6,7 @@ from kvstore import types as t
 from kvstore.mvcc.keyrange import prefix_end
 from kvstore.mvcc.store import Store
 from kvstore.rpc.rollouts.records import (
+    CHECKS,
     DRIVERS,
     RESULTS,
     ROLLOUTS,
@@ -58,9 +59,10 @@ def commit(
 
 
 def removal(rollout: t.Rollout) -> list[t.RequestOp]:
-    """Return the operations that delete a rollout's record, driver and candidates."""
+    """Return the operations that delete a rollout's record, driver, check and candidates."""
     candidates = [t.CANDIDATES_PREFIX + each.key for each in rollout.changes if not each.deleted]
-    return list(map(delete, [*candidates, ROLLOUTS + rollout.prefix, DRIVERS + rollout.prefix]))
+    own = [namespace + rollout.prefix for namespace in (ROLLOUTS, DRIVERS, CHECKS)]
+    return list(map(delete, candidates + own))
 
 
 def with_candidates(store: Store, changes: list[t.RolloutChange]) -> list[t.RolloutChange]:

@@ -1,0 +1,46 @@
+"""The review of a rollout that awaits approval."""
+
+from __future__ import annotations
+
+import sys
+
+import click
+
+import kvstore.types as t
+from kvstore.cli.common.escaping import write_lines
+from kvstore.cli.keys.diff import difference
+from kvstore.clientutil.quoting import escape_bytes, escape_text
+
+
+def show_review(rollout: t.Rollout) -> None:
+    """Print who wants a change and why, and its whole diff: nothing unseen may be approved."""
+    details = {
+        "user": rollout.user,
+        "message": rollout.message,
+        "commit": rollout.commit,
+        "steps": ",".join(rollout.steps),
+        "bake": "" if rollout.steps == [t.NO_STEPS] else f"{rollout.bake_ms / 1000:g}s",
+    }
+    write_lines(*(f"{name}: {escape_text(text)}" for name, text in details.items() if text))
+    for change in rollout.changes:
+        before = change.old_value if change.base_revision else None
+        after = None if change.deleted else change.value
+        kind = "deleted" if after is None else "added" if before is None else "changed"
+        lines = difference(before, after, masked=change.masked)
+        write_lines(f"{kind} {escape_bytes(change.key)}", *lines)
+    write_lines(f"digest: {rollout.digest}")
+
+
+def confirm_review(rollout: t.Rollout) -> None:
+    """Ask whether to approve the diff that was just shown.
+
+    Raises:
+        click.ClickException: There is no terminal, or the user declined.
+    """
+    if not sys.stdin.isatty():
+        raise click.ClickException(
+            f"not approved: there is no terminal; to approve this diff, pass --digest "
+            f"{rollout.digest}, or --yes"
+        )
+    if not click.confirm("Approve this change?", err=True):
+        raise click.ClickException("not approved; 'kvstore rollout abort' declines it")
