@@ -1,14 +1,12 @@
-"""The registration lifecycle for ``kvstore service register``."""
+"""The address and the drain of an instance that a command registers."""
 
 from __future__ import annotations
 
 import socket
-import threading
 from collections.abc import Sequence
-from contextlib import ExitStack, suppress
+from contextlib import suppress
 from typing import Any, Final
 
-from kvstore.client import Registration
 from kvstore.client.lowlevel import Failover
 from kvstore.client.recipes.drain import DNS_CACHES
 from kvstore.clientutil.retry import print_status
@@ -17,62 +15,6 @@ from kvstore.types.service_instance import is_wildcard
 
 DRAIN_SECONDS: Final = 8.0
 """The default drain timeout: longer than DNS records are cached, shorter than Docker waits."""
-DEREGISTER_SECONDS: Final = 3.0
-"""The time limit for deregistering if no member responds, in addition to the drain timeout."""
-POLL_SECONDS: Final = 0.1
-CONNECT_SECONDS: Final = 1.0
-
-
-class InstanceRegistration:
-    """Registers an instance at most once, and deregisters it at most once."""
-
-    def __init__(self, registration: Registration) -> None:
-        self._registration = registration
-        self._exit_stack = ExitStack()
-        self._lock = threading.Lock()
-        self._stopped = threading.Event()
-
-    def begin(self) -> None:
-        """Register the instance now."""
-        self._exit_stack.enter_context(self._registration)
-
-    def begin_when_ready(self, address: tuple[str, int]) -> None:
-        """Register the instance from a thread once its address accepts connections."""
-        threading.Thread(target=self._wait_ready, args=(address,), daemon=True).start()
-
-    def end(self, drain_seconds: float = 0.0) -> None:
-        """Drain the instance, then deregister it."""
-        self._stopped.set()
-        # Process supervisors kill programs that are slow to stop, so bound the wait for the
-        # cluster.
-        thread = threading.Thread(target=self._deregister, args=(drain_seconds,), daemon=True)
-        thread.start()
-        thread.join(drain_seconds + DEREGISTER_SECONDS)
-
-    def _wait_ready(self, address: tuple[str, int]) -> None:
-        last_error = ""
-        while not self._stopped.wait(POLL_SECONDS):
-            try:
-                socket.create_connection(address, CONNECT_SECONDS).close()
-                with self._lock:
-                    if not self._stopped.is_set():
-                        self.begin()
-                return
-            except OSError:
-                continue
-            except KvError as error:
-                if error.message != last_error:
-                    last_error = error.message
-                    print_status(f"cannot register the instance yet: {last_error}")
-
-    def _deregister(self, drain_seconds: float) -> None:
-        with self._lock:
-            if drain_seconds and not self._registration.lost:
-                try:
-                    report_busy(self._registration.leave(drain_seconds))
-                except KvError as error:
-                    print_status(f"the instance may still have requests in flight: {error.message}")
-            self._exit_stack.close()
 
 
 def report_busy(pending: Sequence[str]) -> None:
@@ -91,7 +33,7 @@ def parse_address(address: str) -> tuple[str, int]:
     """
     host, _, port = address.rpartition("//")[2].partition("/")[0].rpartition(":")
     if not host or not port.isdecimal():
-        raise ValueError(f"--when-ready requires an address with a port, not {address!r}")
+        raise ValueError(f"the address {address!r} has no port")
     return host.strip("[]"), int(port)
 
 
