@@ -39,7 +39,7 @@ _HINTS: Final = {
 
 
 class YamlError(ValueError):
-    """A text cannot be read. The message gives the reason and, if there is one, the fix.
+    """The YAML cannot be read. The message gives the reason and, if there is one, the fix.
 
     Attributes:
         advice: The part of the message that never quotes the text, which may be empty.

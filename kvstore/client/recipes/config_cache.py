@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import os
-import tempfile
 import zlib
 from collections.abc import Sequence
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -157,16 +157,15 @@ class ConfigCache:
         _check_regular(path)
         _check_size(len(data))
         path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-        # mkstemp uses mode 0600, as secrets require.
-        descriptor, temporary = tempfile.mkstemp(prefix=".kvstore-", dir=path.parent)
+        temporary = path.with_name(f".kvstore-{os.urandom(6).hex()}")
         try:
-            with open(descriptor, "wb") as file:
+            with open(temporary, "xb", opener=partial(os.open, mode=0o600)) as file:
                 file.write(data)
                 file.flush()
-                os.fsync(descriptor)  # noqa: TID251  # the client wheel does not include wal
-            Path(temporary).replace(path)
+                os.fsync(file.fileno())  # noqa: TID251  # the client wheel does not include wal
+            temporary.replace(path)
         finally:
-            Path(temporary).unlink(missing_ok=True)
+            temporary.unlink(missing_ok=True)
 
     def _warn(self, message: str) -> None:
         if message != self._logged:

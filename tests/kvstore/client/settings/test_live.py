@@ -62,7 +62,7 @@ def db(request, server, admin):
 
 
 @pytest.fixture(autouse=True)
-def _patient_start(monkeypatch):
+def _long_start_timeout(monkeypatch):
     """Keep a loaded machine from looking like an outage."""
     monkeypatch.setattr(config_feed, "START_SECONDS", 60)
 
