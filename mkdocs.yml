@@ -86,6 +86,7 @@ nav:
           - docs/runbooks/damage.md
           - docs/runbooks/backups.md
           - docs/runbooks/certificates.md
+          - docs/runbooks/rollouts.md
           - docs/runbooks/gateway.md
   - Reference:
       - CLI: docs/reference/cli.md

@@ -185,3 +185,19 @@ tests:
     exp_samples:
     - {labels: '{alertname="etcdInsufficientMembers", job="etcd-lost"}', value: 1}
     - {labels: '{alertname="KvstoreReplicaStale", job="etcd-lost"}', value: 1}
+
+- name: Paused rollouts and rejecting instances alert once per cluster, unless they are brief
+  interval: 1m
+  input_series:
+  - {series: 'kvstore_rollouts_paused{job="etcd-stuck", instance="a"}', values: 1x20}
+  - {series: 'kvstore_rollouts_paused{job="etcd-stuck", instance="b"}', values: 1x20}
+  - {series: 'kvstore_instances_rejecting{job="etcd-stuck", instance="a"}', values: 3x20}
+  - {series: 'kvstore_instances_rejecting{job="etcd-stuck", instance="b"}', values: 3x20}
+  - {series: 'kvstore_rollouts_paused{job="etcd-brief", instance="a"}', values: 0x10 1x10}
+  - {series: 'kvstore_instances_rejecting{job="etcd-brief", instance="a"}', values: 0x17 1x3}
+  promql_expr_test:
+  - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+    eval_time: 20m
+    exp_samples:
+    - {labels: '{alertname="KvstoreInstancesRejecting", job="etcd-stuck"}', value: 1}
+    - {labels: '{alertname="KvstoreRolloutPaused", job="etcd-stuck"}', value: 1}

@@ -1,6 +1,6 @@
 # Prometheus alerts for conditions that etcd's alerts do not cover: quota, corrupt files, rebuilt or replaced
-# members, backups, certificates and limits. Load this file together with etcd-alerts.yaml or etcd's own
-# alerts. See docs/runbooks/README.md for how to respond.
+# members, backups, certificates, rollouts and limits. Load this file together with etcd-alerts.yaml or
+# etcd's own alerts. See docs/runbooks/README.md for how to respond.
 groups:
 - name: kvstore-space
   rules:
@@ -344,3 +344,27 @@ groups:
         The {{ $labels.flag }} certificate on {{ $labels.instance }} expires in
         {{ $value | humanizeDuration }}. After that, new connections to its port will fail.
       runbook_url: docs/runbooks/certificates.md#kvstorecertificateexpires
+
+- name: kvstore-rollouts
+  rules:
+  - alert: KvstoreRolloutPaused
+    expr: max without (instance, pod) (kvstore_rollouts_paused) > 0
+    for: 15m
+    labels: {severity: warning}
+    annotations:
+      summary: A rollout in {{ $labels.job }} is paused.
+      description: >-
+        Paused rollouts: {{ $value }}. Their canaries keep running values that are not in the store until
+        someone resumes or aborts them.
+      runbook_url: docs/runbooks/rollouts.md#kvstorerolloutpaused
+
+  - alert: KvstoreInstancesRejecting
+    expr: max without (instance, pod) (kvstore_instances_rejecting) > 0
+    for: 5m
+    labels: {severity: warning}
+    annotations:
+      summary: Instances reject their configuration in {{ $labels.job }}.
+      description: >-
+        Processes that rejected the stored values: {{ $value }}. They keep their previous values, and may be
+        unable to restart.
+      runbook_url: docs/runbooks/rollouts.md#kvstoreinstancesrejecting

@@ -46,6 +46,8 @@ from kvstore.types import (
     LockRequest,
     PolicyListRequest,
     PolicyValidateRequest,
+    PrefixHistoryRequest,
+    PrefixStateRequest,
     ProclaimRequest,
     PutRequest,
     RangeRequest,
@@ -237,6 +239,15 @@ def _history(
     auth: AuthStore, identity: Identity, request: HistoryRequest | DrainStatusRequest, _: LeaseKeys
 ) -> None:
     _read(_access(auth, identity), request.key, b"")
+
+
+def _whole_prefix(
+    auth: AuthStore,
+    identity: Identity,
+    request: PrefixHistoryRequest | PrefixStateRequest,
+    _: LeaseKeys,
+) -> None:
+    _read(_access(auth, identity), request.prefix or b"\0", prefix_end(request.prefix))
 
 
 def _below(
@@ -504,6 +515,7 @@ _IMPLEMENTATIONS: Final[dict[rows.Access, _Rule]] = {
     rows.Access.FILTERED: _policy_list,
     rows.Access.READ_RANGE: _range,
     rows.Access.READ_KEY: _history,
+    rows.Access.READ_PREFIX: _whole_prefix,
     rows.Access.READ_UNDER_PREFIX: _below,
     rows.Access.READ_LAYERS: _instance,
     rows.Access.WATCH: _watch_stream,

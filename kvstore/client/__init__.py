@@ -23,6 +23,7 @@ from kvstore.client.errors import (
 from kvstore.client.factory import aconnect, connect
 from kvstore.client.lease import AsyncLease, Lease
 from kvstore.client.models import Change, Item, Resynced, TxnResult
+from kvstore.client.prefix_history import PrefixChange, PrefixState
 from kvstore.client.recipes.barrier import AsyncBarrier, AsyncDoubleBarrier, Barrier, DoubleBarrier
 from kvstore.client.recipes.lock import (
     AsyncLeadership,
@@ -100,6 +101,8 @@ __all__ = [
     "NotAcquiredError",
     "Outcome",
     "PastValue",
+    "PrefixChange",
+    "PrefixState",
     "Registration",
     "Resynced",
     "RevisionTime",

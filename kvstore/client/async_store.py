@@ -17,6 +17,15 @@ from kvstore.client.browse import (
 from kvstore.client.kv import KeyOperations
 from kvstore.client.lease import TTL_SECONDS, AsyncLease, BaseLease
 from kvstore.client.models import Change, Item, Pages, Resynced, TxnResult, range_of
+from kvstore.client.prefix_history import (
+    PrefixChange,
+    PrefixState,
+    logged,
+    read_prefix_history,
+    read_state,
+    revert,
+    start_revert,
+)
 from kvstore.client.recipes.barrier import AsyncBarrier, AsyncDoubleBarrier, wait_lifted
 from kvstore.client.recipes.lock import AsyncLeadership, AsyncLock, BaseLock
 from kvstore.client.recipes.mirror import AsyncMirror, OnChange
@@ -29,7 +38,7 @@ from kvstore.client.transport.json_codec import Data, as_bytes
 from kvstore.client.transport.sync_bridge import AsyncIteratorBase, AsyncScope
 from kvstore.client.watch.changes import AsyncChanges
 from kvstore.client.watch.status import OnStatus
-from kvstore.types import Compare, RequestOp, SearchPlace
+from kvstore.types import DEFAULT_STEPS, Compare, RequestOp, SearchPlace
 
 if TYPE_CHECKING:
     from typing import Unpack
@@ -155,6 +164,36 @@ class AsyncStore(AsyncScope):
     async def history(self, key: Data, *, reveal: bool = False) -> list[KeyVersion]:
         """Return the versions of a key that are uncompacted or retained, oldest first."""
         return await read_history(self._transport, key, reveal=reveal)
+
+    async def prefix_history(
+        self, prefix: Data, *, limit: int = 0, reveal: bool = False
+    ) -> list[PrefixChange]:
+        """Return the changes under a prefix that are uncompacted or retained, oldest first."""
+        return await read_prefix_history(self._transport, prefix, limit, reveal=reveal)
+
+    async def state_at(
+        self, prefix: Data, at: int | datetime, *, reveal: bool = False
+    ) -> PrefixState:
+        """Return the keys that a prefix had, even after compaction if a policy retains them."""
+        return logged(await read_state(self._transport, prefix, at, reveal=reveal))
+
+    async def revert(self, prefix: Data, to: int | datetime, *, message: str = "") -> int:
+        """Restore the keys that a prefix had in one transaction, and return its revision."""
+        with attributed(message):
+            return await revert(self._transport, prefix, to)
+
+    async def start_revert(
+        self,
+        prefix: Data,
+        to: int | datetime,
+        *,
+        steps: Sequence[str] = DEFAULT_STEPS,
+        bake: float = 60.0,
+        message: str = "",
+    ) -> str | None:
+        """Start a revert as a rollout that the leader drives, and return its ID."""
+        with attributed(message):
+            return await start_revert(self._transport, prefix, to, steps, bake)
 
     async def revisions(self, time: datetime | None = None) -> Revisions:
         """Return the current and oldest readable revisions, and the revision at ``time``."""

@@ -232,7 +232,7 @@ async def read_history(
     versions: list[KeyVersion] = []
     while True:
         page = await transport.invoke(calls.HISTORY, request)
-        versions += [_key_version(request.key, version) for version in page.versions]
+        versions += [key_version_of(request.key, version) for version in page.versions]
         if not page.more or not page.versions:
             return versions
         request.after = page.versions[-1].revision
@@ -282,18 +282,20 @@ def _child(entry: t.Child) -> Child:
     )
 
 
-def _key_version(key: bytes, entry: t.KeyVersion) -> KeyVersion:
+def key_version_of(key: bytes, entry: t.KeyVersion) -> KeyVersion:
+    """Convert an API version of a key."""
     item = None
     if not entry.deleted:
         written = (entry.revision, entry.create_revision, entry.version, entry.lease)
         item = Item(key, entry.value, *written)
     attribution = (entry.user, entry.message, entry.commit)
-    return KeyVersion(entry.revision, _time(entry.time), item, *attribution, entry.masked)
+    return KeyVersion(entry.revision, time_of(entry.time), item, *attribution, entry.masked)
 
 
 def _revision_time(entry: t.RevisionTime) -> RevisionTime:
-    return RevisionTime(entry.revision, _time(entry.time))
+    return RevisionTime(entry.revision, time_of(entry.time))
 
 
-def _time(milliseconds: int) -> datetime | None:
+def time_of(milliseconds: int) -> datetime | None:
+    """Convert Unix milliseconds to a time, or 0 to None."""
     return _EPOCH + milliseconds * _MILLISECOND if milliseconds else None

@@ -18,6 +18,15 @@ from kvstore.client.browse import (
 from kvstore.client.kv import KeyOperations
 from kvstore.client.lease import TTL_SECONDS, BaseLease, Lease
 from kvstore.client.models import Change, Item, Pages, Resynced, TxnResult, range_of
+from kvstore.client.prefix_history import (
+    PrefixChange,
+    PrefixState,
+    logged,
+    read_prefix_history,
+    read_state,
+    revert,
+    start_revert,
+)
 from kvstore.client.recipes.barrier import Barrier, DoubleBarrier, wait_lifted
 from kvstore.client.recipes.lock import BaseLock, Leadership, Lock
 from kvstore.client.recipes.mirror import Mirror, OnChange
@@ -31,7 +40,7 @@ from kvstore.client.transport.sync import Transport
 from kvstore.client.transport.sync_bridge import BlockingIterator, BlockingScope, run
 from kvstore.client.watch.changes import Changes
 from kvstore.client.watch.status import OnStatus
-from kvstore.types import Compare, RequestOp, SearchPlace
+from kvstore.types import DEFAULT_STEPS, Compare, RequestOp, SearchPlace
 
 T = TypeVar("T")
 OnLost: TypeAlias = Callable[[], object] | None
@@ -225,6 +234,72 @@ class Store(BlockingScope):
             reveal: Return secret values instead of masking them.
         """
         return run(read_history(self._transport, key, reveal=reveal))
+
+    def prefix_history(
+        self, prefix: Data, *, limit: int = 0, reveal: bool = False
+    ) -> list[PrefixChange]:
+        """Return the changes under a prefix that are uncompacted or retained, oldest first.
+
+        Args:
+            prefix: The prefix to read.
+            limit: Return only this many of the latest changes; 0 for all.
+            reveal: Return secret values instead of masking them.
+        """
+        return run(read_prefix_history(self._transport, prefix, limit, reveal=reveal))
+
+    def state_at(self, prefix: Data, at: int | datetime, *, reveal: bool = False) -> PrefixState:
+        """Return the keys that a prefix had, even after compaction if a policy retains them.
+
+        Args:
+            prefix: The prefix to read.
+            at: A revision, or a timezone-aware time.
+            reveal: Return secret values instead of masking them.
+
+        Raises:
+            KvError: ``OUT_OF_RANGE`` if the retained history does not cover all keys.
+        """
+        return logged(run(read_state(self._transport, prefix, at, reveal=reveal)))
+
+    def revert(self, prefix: Data, to: int | datetime, *, message: str = "") -> int:
+        """Restore the keys that a prefix had in one transaction, and return its revision.
+
+        Keys that were created since are deleted. Keys that appeared or disappeared with a lease are
+        skipped.
+
+        Args:
+            prefix: The prefix to restore.
+            to: A revision, or a timezone-aware time.
+            message: The reason for the change.
+
+        Raises:
+            KvError: The retained history does not cover all keys, the prefix had none, one
+                changed concurrently, or a rollout is in progress. Nothing was written.
+        """
+        with attributed(message):
+            return run(revert(self._transport, prefix, to))
+
+    def start_revert(
+        self,
+        prefix: Data,
+        to: int | datetime,
+        *,
+        steps: Sequence[str] = DEFAULT_STEPS,
+        bake: float = 60.0,
+        message: str = "",
+    ) -> str | None:
+        """Start a revert as a rollout that the leader drives, and return its ID.
+
+        The result is None if there is nothing to change. Errors are as for ``revert``.
+
+        Args:
+            prefix: The prefix to restore.
+            to: A revision, or a timezone-aware time.
+            steps: Counts or percentages of instances.
+            bake: The seconds for which the instances of each step must stay alive.
+            message: The reason for the change.
+        """
+        with attributed(message):
+            return run(start_revert(self._transport, prefix, to, steps, bake))
 
     def revisions(self, time: datetime | None = None) -> Revisions:
         """Return the current revision and the oldest readable one.

@@ -7,11 +7,14 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Final, NamedTuple
 
 from kvstore.client import Client
-from kvstore.doctor.cluster_checks import CHECKED, problems
+from kvstore.doctor.cluster_checks import CHECKED, SEVERITIES, problems
 from kvstore.doctor.merge import group_by_cluster, merge_reports
 from kvstore.doctor.models import ClientView, EndpointStatus, MemberHealth, Problem
 from kvstore.doctor.probe import EndpointHealth, ask
+from kvstore.doctor.rollout_checks import check_rollouts
 from kvstore.doctor.setup_warnings import setup_warnings
+from kvstore.errors import KvError
+from kvstore.types import RolloutStatusRequest, RolloutStatusResponse, calls
 from kvstore.version import KVSTORE_VERSION
 
 CONCURRENT_PROBES_MAX: Final = 16
@@ -25,6 +28,8 @@ class Diagnosis(NamedTuple):
     warnings: Sequence[Problem]
     members: Sequence[MemberHealth]
     endpoints: Sequence[EndpointStatus]
+    has_rollouts: bool = False
+    """Whether rollouts were checked, which needs a leader and read permission."""
 
     @property
     def is_healthy(self) -> bool:
@@ -34,7 +39,8 @@ class Diagnosis(NamedTuple):
     @property
     def checked(self) -> Sequence[str]:
         """The areas that were checked; only the endpoints if none returned a report."""
-        return (*CHECKED, *CHECKED_BY_CLIENT) if self.members else CHECKED_BY_CLIENT[:1]
+        rollouts = ("rollouts and instances",) if self.has_rollouts else ()
+        return (*CHECKED, *CHECKED_BY_CLIENT, *rollouts) if self.members else CHECKED_BY_CLIENT[:1]
 
 
 def diagnose(client: Client, *, cluster: bool) -> Diagnosis:
@@ -48,7 +54,33 @@ def diagnose(client: Client, *, cluster: bool) -> Diagnosis:
     health = merge_reports([reports[url] for urls in clusters[:1] for url in urls])
     endpoints = tuple(each.seen for each in results)
     view = ClientView(version=KVSTORE_VERSION, endpoints=endpoints, clusters=clusters)
-    return Diagnosis(problems(health, view), setup_warnings(health), health.members, endpoints)
+    findings = list(problems(health, view))
+    can_read = all(each.id not in ("quorum-lost", "no-leader") for each in findings)
+    status = _rollout_status(client, results) if can_read else None
+    findings += check_rollouts(status or RolloutStatusResponse())
+    findings.sort(key=lambda problem: SEVERITIES.index(problem.severity))
+    warnings = setup_warnings(health)
+    return Diagnosis(tuple(findings), warnings, health.members, endpoints, status is not None)
+
+
+def _rollout_status(
+    client: Client, results: Sequence[EndpointHealth]
+) -> RolloutStatusResponse | None:
+    """List all rollouts and instances through an endpoint that knows the leader, if possible."""
+    urls = [
+        each.seen.url
+        for each in results
+        if each.health is not None
+        for member in each.health.members
+        if member.id == each.health.reporter_id and member.leader and member.role != "learner"
+    ]
+    if not urls:
+        return None
+    try:
+        with client.clone(urls) as connected:
+            return connected.call(calls.ROLLOUT_STATUS, RolloutStatusRequest())
+    except KvError:
+        return None
 
 
 def _other_urls(results: Sequence[EndpointHealth]) -> list[str]:

@@ -15,6 +15,7 @@ SYNC_CRITICAL_SECONDS: Final = 1.0
 """Matches the etcdHighFsyncDurations alert."""
 SYNCS_MIN: Final = 20
 """With fewer samples, the 99th percentile is meaningless."""
+SLOW_SECONDS: Final = 1.0
 DISK_WAITS_SECONDS: Final = 1.0
 DISK_HEADROOM_BYTES: Final = 64 * 1024 * 1024
 """Space that the WAL needs in addition to the next snapshot."""
@@ -51,6 +52,19 @@ def _leader(cluster: ClusterHealth, member: MemberHealth) -> Iterator[Problem]:
             "connection problem reported here name the cause.",
             command="kvstore endpoint status --cluster -w table",
             runbook="docs/runbooks/members.md#etcdnoleader",
+        )
+
+
+def _slow(cluster: ClusterHealth, member: MemberHealth) -> Iterator[Problem]:
+    if (seconds := member.response_seconds or 0.0) > SLOW_SECONDS:
+        yield Problem(
+            id="member-slow",
+            severity="info",
+            member=member.display_name,
+            title=f"{member.display_name} took {seconds:.1f} s to respond to {cluster.reporter}",
+            advice="If this repeats, check its CPU and the network between the two.",
+            command="kvstore top",
+            runbook="docs/runbooks/slow.md#etcdmembercommunicationslow",
         )
 
 
@@ -336,6 +350,7 @@ _CHECKS: Final[tuple[Check, ...]] = (
     _leader,
     missing_links,
     peer_port,
+    _slow,
     _lag,
     _alarms,
     _quota,

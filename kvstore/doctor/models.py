@@ -64,6 +64,7 @@ class MemberHealth(msgspec.Struct, frozen=True, kw_only=True):
         role: ``leader``, ``follower``, ``learner`` or ``replica``.
         reachable: Whether it responds to the reporting member.
         unreachable_seconds: How long it has been unreachable.
+        response_seconds: How long its health report took to arrive.
         version: Its kvstore version. Empty if it is reachable but too old to report one.
         state_format: The state format that it has applied.
         newest_format: The newest state format that it supports.
@@ -109,6 +110,7 @@ class MemberHealth(msgspec.Struct, frozen=True, kw_only=True):
     role: str = ""
     reachable: bool = False
     unreachable_seconds: float | None = None
+    response_seconds: float | None = None
     version: str = ""
     state_format: int | None = None
     newest_format: int | None = None

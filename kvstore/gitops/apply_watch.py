@@ -108,6 +108,7 @@ class ApplyLoop:
         self._check_cluster()
         plan = self._retry(lambda: plan_for(self._store, source, prune=self._prune))
         self._log_notices(state, list(plan.notices))
+        plan.check_rollouts(any_key=False)
         if not plan.changes:
             return f"nothing to change at revision {plan.revision}"
         check_not_emptying(plan)
@@ -125,6 +126,7 @@ class ApplyLoop:
         return state.message()[:SUBJECT_LENGTH_MAX]
 
     def _write(self, plan: Plan, message: str, commit: str) -> None:
+        plan.check_direct()
         plan.check_message(message)
         writer = PlanWriter(self._store, self._retry)
         with attributed(message, commit):

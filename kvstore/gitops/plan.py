@@ -9,14 +9,20 @@ from kvstore.client import Item, Store
 from kvstore.clientutil.consequences import KeyChanges, Reader, warnings_for
 from kvstore.clientutil.policies import Policies
 from kvstore.clientutil.quoting import escape_bytes, some_of
+from kvstore.clientutil.rollouts import PrefixActivity, abort_warning, describe
 from kvstore.errors import ConfigError, KvstoreError
 from kvstore.gitops.apply_plan import PlannedChange, changes_of, values_by_key
 from kvstore.gitops.escaping import printable
 from kvstore.gitops.formats.syntax import syntax_warnings
+from kvstore.gitops.past import Listing, read_listing
 from kvstore.gitops.safeguards import SPARSE, beyond_prefix, joins_words, protected_keys
 from kvstore.gitops.sources import SourceKeys
 from kvstore.gitops.yaml_file import Document
-from kvstore.types import MASK, SYSTEM_PREFIX
+from kvstore.types import MASK, SYSTEM_PREFIX, Rollout
+
+
+class RolloutInProgressError(KvstoreError):
+    """A rollout would keep instances on values other than the planned ones."""
 
 
 class Plan(NamedTuple):
@@ -30,6 +36,8 @@ class Plan(NamedTuple):
         is_emptying: Whether all keys would be deleted, and nothing written.
         notices: Skipped files, protected keys and warnings, one per line.
         policies: The policies of the keys.
+        rollouts: The rollouts in progress that change a key under the prefix.
+        unmanaged: The keys of those rollouts for which the source neither has a value nor prunes.
     """
 
     prefix: bytes
@@ -39,10 +47,42 @@ class Plan(NamedTuple):
     is_emptying: bool
     notices: Sequence[str]
     policies: Policies = Policies()
+    rollouts: Sequence[Rollout] = ()
+    unmanaged: frozenset[bytes] = frozenset()
+
+    def accounting_for(self, activity: PrefixActivity) -> Plan:
+        """Return the plan with the rollouts of its prefix, and warnings about them."""
+        aborted = [each for each in activity.rollouts if self._aborts(each)]
+        others = tuple(each for each in activity.rollouts if each not in aborted)
+        warnings = [*map(abort_warning, aborted), *activity._replace(rollouts=others).warnings()]
+        notices = [*self.notices, *(f"warning: {each}" for each in warnings)]
+        return self._replace(rollouts=activity.rollouts, notices=notices)
+
+    def check_rollouts(self, *, any_key: bool = True) -> None:
+        """Check that no rollout outlives the plan. Writing one of a rollout's keys aborts it.
+
+        Args:
+            any_key: If false, ignore the rollouts that change only unmanaged keys.
+
+        Raises:
+            RolloutInProgressError: A rollout would remain in progress.
+        """
+        for rollout in self.rollouts:
+            is_managed = any(change.key not in self.unmanaged for change in rollout.changes)
+            if (any_key or is_managed) and not self._aborts(rollout):
+                raise RolloutInProgressError(f"nothing was written: {describe(rollout)}")
+
+    def _aborts(self, rollout: Rollout) -> bool:
+        keys = {change.key for change in rollout.changes}
+        return any(change.key in keys for change in self.changes)
 
     def check_message(self, message: str) -> None:
         """Raise a ``KvError`` if the message is empty and a policy requires one."""
         self.policies.check_message((change.key for change in self.changes), message)
+
+    def check_direct(self) -> None:
+        """Raise a ``KvError`` if a policy requires a rollout for one of the changes."""
+        self.policies.check_direct(change.key for change in self.changes)
 
     def counts(self) -> str:
         """Summarize the changes: ``2 added, 1 changed``."""
@@ -51,7 +91,7 @@ class Plan(NamedTuple):
         return ", ".join(f"{count} {kind}" for kind, count in counts.items() if count)
 
 
-def plan_for(store: Store, source: SourceKeys, *, prune: bool) -> Plan:
+def plan_for(store: Store, source: SourceKeys, *, prune: bool, past: Listing | None = None) -> Plan:
     """Compare the keys of a source with the store, at one revision.
 
     Masked values and the reserved namespace are neither written nor pruned.
@@ -60,14 +100,17 @@ def plan_for(store: Store, source: SourceKeys, *, prune: bool) -> Plan:
         store: The store, which is only read.
         source: The desired keys.
         prune: Delete the other keys under the prefix, unless their files were skipped.
+        past: An earlier state of the prefix, to compare with instead of the current one.
 
     Raises:
         ConfigError: A key is empty, or keys would be pruned because the prefix lacks its slash.
     """
     prefix = source.prefix
     wanted = values_by_key(Document(prefix, source.values))
-    items = store.items(prefix)
-    stored = {i.key_bytes: i for i in items if not i.key_bytes.startswith(SYSTEM_PREFIX)}
+    # Read first, so that a rollout that commits in the meantime is in one of the two results.
+    activity = PrefixActivity() if past else PrefixActivity.read(store.transport, prefix)
+    listing = past or read_listing(store, prefix)
+    stored = dict(listing.items)
     policies = Policies.read(store.transport, prefix)
     if source.is_prefix_inferred:
         if prune:
@@ -77,7 +120,7 @@ def plan_for(store: Store, source: SourceKeys, *, prune: bool) -> Plan:
             )
         stored = {key: item for key, item in stored.items() if key in wanted}
     names = {key[len(prefix) :] for key in stored}
-    notices = list(_source_notices(source))
+    notices = [*_source_notices(source), *(f"warning: {each}" for each in listing.warnings)]
     protected = protected_keys(names - source.values.keys(), source.skipped, source.ignored)
     for name in sorted(protected):
         del stored[prefix + name]
@@ -101,10 +144,18 @@ def plan_for(store: Store, source: SourceKeys, *, prune: bool) -> Plan:
     notices += _syntax_warnings(changes)
     kept_keys = [] if prune else [change for change in changes if change.value is None]
     planned = changes if prune else [change for change in changes if change.value is not None]
-    action = KeyChanges.of((change.key, change.value) for change in planned)
-    notices += [f"warning: {each}" for each in warnings_for(Reader.of(store.transport), action)]
+    notices += [] if past else consequences_of(store, planned)
     is_emptying = prune and len(wanted) == len(reserved) and bool(stored)
-    return Plan(prefix, items.revision, planned, kept_keys, is_emptying, notices, policies)
+    rolled_out = {change.key for rollout in activity.rollouts for change in rollout.changes}
+    unmanaged = rolled_out & omitted if prune else rolled_out - (wanted.keys() - omitted)
+    plan = Plan(prefix, listing.revision, planned, kept_keys, is_emptying, notices, policies)
+    return plan._replace(unmanaged=frozenset(unmanaged)).accounting_for(activity)
+
+
+def consequences_of(store: Store, changes: Sequence[PlannedChange]) -> list[str]:
+    """Return the notices about what some changes break or expose."""
+    action = KeyChanges.of((change.key, change.value) for change in changes)
+    return [f"warning: {each}" for each in warnings_for(Reader.of(store.transport), action)]
 
 
 def _source_notices(source: SourceKeys) -> Iterator[str]:

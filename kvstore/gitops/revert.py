@@ -133,6 +133,6 @@ def _conflict(revision: int, keys: Sequence[bytes]) -> RevertError:
 def _too_large(revision: int) -> RevertError:
     return RevertError(
         revision,
-        "its changes do not fit in one transaction. Restore them with "
-        f"'kvstore export --rev={revision - 1} --reveal PREFIX DIR' and 'kvstore apply DIR'",
+        "its changes do not fit in one transaction. Restore their prefix with "
+        f"'kvstore revert --prefix PREFIX --to {revision - 1}'",
     )

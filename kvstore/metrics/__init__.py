@@ -8,7 +8,17 @@ components that it reads, and ``of_node`` supplies them.
 from collections.abc import Callable, Iterable
 from typing import TypeVar
 
-from kvstore.metrics import alarms, consensus, disk, peers, process, snapshots, storage, watches
+from kvstore.metrics import (
+    alarms,
+    consensus,
+    disk,
+    peers,
+    process,
+    rollouts,
+    snapshots,
+    storage,
+    watches,
+)
 from kvstore.metrics.definition import Metric, families
 from kvstore.node.node import Node
 from kvstore.util.prometheus import Family, render
@@ -69,5 +79,7 @@ def of_node(node: Node) -> Metrics:
     )
     metrics.add(peers.METRICS, lambda: peers.Parts(node.view, node.driver, node.peers))
     metrics.add(snapshots.METRICS, lambda: snapshots.Parts(node.view, node.snapshots, node.exports))
+    census = rollouts.Census(lambda: node.view.machine.store)
+    metrics.add(rollouts.METRICS, lambda: census)
     metrics.add(process.METRICS, process.sampler())
     return metrics

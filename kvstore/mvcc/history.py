@@ -25,6 +25,18 @@ def versions_of(store: Store, key: bytes, first: int, count: int) -> list[PastVe
     return retained + [_with_details(store, record) for record in records[: count - len(retained)]]
 
 
+def version_at(store: Store, key: bytes, revision: int) -> PastVersion | None:
+    """Return the version that a key had at a revision, which may be a retained tombstone.
+
+    Before the oldest readable revision, None can also mean that the version is gone.
+    """
+    oldest = store.oldest_revision
+    record = store.get(key, max(revision, oldest))
+    if record is not None and record.mod_revision <= revision:
+        return _with_details(store, record)
+    return store.retained.before(key, revision + 1) if revision < oldest else None
+
+
 def written_at(store: Store, revision: int, count: int) -> list[PastVersion]:
     """Return up to ``count`` of the remaining versions that a revision wrote, one for each key."""
     start, stop = store.log_position(revision), store.log_position(revision + 1)

@@ -1,6 +1,6 @@
 """Retained history: the versions that policies keep after compaction.
 
-Only History and Revisions read it, so etcd's API sees ordinary compaction. A key's retained
+Only the history RPCs read it, so etcd's API sees ordinary compaction. A key's retained
 versions always directly precede its versions in the log: they are dropped oldest first.
 
 A version counts the same against quotas here as in the log, and only in one of them at a time, so
@@ -163,6 +163,28 @@ class RetainedHistory:
         while batch := list(islice(_from(self._by_key, start, stop), _STEP)):
             start = batch[-1][0], batch[-1][1] + 1
             yield [item[2] for item in batch]
+
+    def keys_from(self, low: bytes, high: bytes | None, count: int) -> list[bytes]:
+        """Return up to ``count`` keys in ``[low, high)`` that have retained versions, in order."""
+        keys: list[bytes] = []
+        start, stop = (low, 0), None if high is None else (high, 0)
+        while len(keys) < count and (item := next(_from(self._by_key, start, stop), None)):
+            keys.append(item[0])
+            start = item[0], _NO_REVISION
+        return keys
+
+    def newest_first(self, revision: int) -> Iterator[list[tuple[int, bytes]]]:
+        """Yield the revisions and keys up to a revision in batches, in descending order."""
+        stop = (revision + 1, b"")
+        while batch := list(
+            islice(self._by_revision.irange(None, stop, (True, False), reverse=True), 8 * _STEP)
+        ):
+            stop = batch[-1]
+            yield batch
+
+    def is_full(self, key: bytes, count: int) -> bool:
+        """Return whether a limit of ``count`` may have dropped versions of a key."""
+        return bool(self.since(key, 0, 1)) and self._excess(key, count) >= 0
 
     @property
     def oldest_time(self) -> int:

@@ -19,7 +19,7 @@ from kvstore.util.time_slicing import Budget, Sliced
 FORMAT_WITHOUT_STATUS_HISTORY: Final = 5
 """The first state format in which no policy retains the status of gateways."""
 
-_GATEWAY_STATUS: Final = b"gateway/members/"
+GATEWAY_STATUS: Final = b"gateway/members/"
 _STEP: Final = 16
 """Versions handled between budget checks."""
 _SLOTS_PER_KEY: Final = 4
@@ -74,10 +74,10 @@ class Retention:
         """
         omits_status = state_format >= FORMAT_WITHOUT_STATUS_HISTORY
         if omits_status:
-            yield from self._retained.drop(_GATEWAY_STATUS, budget)
+            yield from self._retained.drop(GATEWAY_STATUS, budget)
         for records in self._writes(compacted, revision):
             for record in records:
-                if omits_status and record.key.startswith(_GATEWAY_STATUS):
+                if omits_status and record.key.startswith(GATEWAY_STATUS):
                     continue
                 policy = self._policies.match(record.key)
                 if policy is not None and keeps_history(policy):

@@ -11,19 +11,22 @@ from kvstore.client import Store
 from kvstore.client.lowlevel import run
 from kvstore.clientutil.quoting import escape_bytes, escape_text, some_of
 from kvstore.clientutil.retry import with_retries
+from kvstore.clientutil.rollouts import changes, describe
 from kvstore.errors import KvstoreError
 from kvstore.rollout.api import RolloutApi
 
 WAIT_SECONDS: Final = 60.0
 POLL_SECONDS: Final = 0.1
+RETURN_SECONDS: Final = 5.0
+"""How long an instance that disappeared has to report again under its name."""
 
 
 class NotConfirmedError(KvstoreError):
-    """Some instances rejected a change or have not applied it, or there are none.
+    """Some instances rejected a change or have not applied it or disappeared, or there are none.
 
     Attributes:
         rejected: The reason of each instance that rejected it.
-        lagging: The instances that have not reported on it.
+        lagging: The instances that have not reported on it, including those that disappeared.
     """
 
     def __init__(
@@ -48,15 +51,17 @@ def no_instances(prefix: bytes, reporting: int = 0) -> NotConfirmedError:
     )
 
 
-def require_instances(store: Store, prefix: bytes) -> None:
-    """Check that some instance reports under a prefix.
+def require_instances(store: Store, prefix: bytes) -> list[t.InstanceReport]:
+    """Return the instances that report under a prefix.
 
     Raises:
         NotConfirmedError: None does.
         KvError: The cluster does not support reports.
     """
-    if not run(RolloutApi(store.transport).status(prefix)).instances:
+    instances = run(RolloutApi(store.transport).status(prefix)).instances
+    if not instances:
         raise no_instances(prefix)
+    return instances
 
 
 def wait_for_instances(
@@ -66,6 +71,7 @@ def wait_for_instances(
     revision: int,
     *,
     seconds: float = WAIT_SECONDS,
+    expected: Sequence[t.InstanceReport] = (),
 ) -> list[str]:
     """Wait until every live instance that reads a changed key has applied the change.
 
@@ -74,13 +80,14 @@ def wait_for_instances(
         prefix: A prefix of all the keys.
         keys: The changed keys. If empty, wait for the latest write to each key under the prefix.
         revision: The revision of the change's last transaction.
-        seconds: How long to wait for instances that lag.
+        seconds: How long to wait for instances that lag, not counting the wait for their turns.
+        expected: The instances that were live before the change. It may have killed them since.
 
     Returns:
         The names of the instances.
 
     Raises:
-        NotConfirmedError: An instance rejected the change or lags, or there is no instance.
+        NotConfirmedError: An instance rejected the change, lags or disappeared, or there is none.
     """
     transport = store.transport
     api, deadline = RolloutApi(transport), transport.clock() + seconds
@@ -98,22 +105,50 @@ def wait_for_instances(
         )
         return max(revisions, default=0 if keys else 1)
 
+    seen = {_identity(each): (each.name, transport.clock()) for each in expected}
     while True:
         left = deadline - transport.clock()
-        reporting = with_retries(lambda: run(api.status(prefix)), seconds=left).instances
-        instances = [each for each in reporting if needed(tuple(each.prefixes))]
-        lagging = [each for each in instances if each.revision < needed(tuple(each.prefixes))]
-        if not lagging or transport.clock() >= deadline:
+        status = with_retries(lambda: run(api.status(prefix)), seconds=left)
+        now = transport.clock()
+        instances = [each for each in status.instances if needed(tuple(each.prefixes))]
+        seen |= {_identity(each): (each.name, now) for each in instances}
+        live = set(map(_identity, instances))
+        gone = [seen[each] for each in seen if each not in live and needed(each[2])]
+        uncommitted = {
+            each.id
+            for each in status.rollouts
+            if each.state is not t.RolloutState.COMMITTED and changes(each, prefix)
+        }
+        lagging = [
+            each
+            for each in instances
+            if each.revision < needed(tuple(each.prefixes))
+            or not uncommitted.isdisjoint(each.rollout.split(","))
+        ]
+        if any(each.is_waiting for each in lagging):
+            deadline = now + seconds
+        may_return = any(now < last_seen + RETURN_SECONDS for _, last_seen in gone)
+        if not (lagging or may_return) or now >= deadline:
             break
         run(transport.pause(POLL_SECONDS))
-    if not instances:
-        raise no_instances(prefix, len(reporting))
-    _check_confirmed(instances, lagging, seconds)
+    if not (instances or gone):
+        raise no_instances(prefix, len(status.instances))
+    rollouts = [each for each in status.rollouts if each.in_progress and each.id in uncommitted]
+    _check_confirmed(instances, lagging, [name for name, _ in gone], rollouts, seconds)
     return [instance.name for instance in instances]
 
 
+def _identity(instance: t.InstanceReport) -> tuple[str, str, tuple[bytes, ...]]:
+    """Return what identifies an instance across restarts."""
+    return instance.user, instance.name, tuple(instance.prefixes)
+
+
 def _check_confirmed(
-    instances: list[t.InstanceReport], lagging: list[t.InstanceReport], seconds: float
+    instances: list[t.InstanceReport],
+    lagging: list[t.InstanceReport],
+    gone: list[str],
+    rollouts: list[t.Rollout],
+    seconds: float,
 ) -> None:
     behind = {instance.id for instance in lagging}
     rejected = {each.name: each.error for each in instances if each.error and each.id not in behind}
@@ -124,6 +159,9 @@ def _check_confirmed(
         problems.append(f"rejected by {some_of(reasons)}")
     if lagging:
         problems.append(f"not applied within {seconds:g}s by {some_of(names)}")
+    if gone:
+        problems.append(f"not confirmed by {some_of(gone)}, which disappeared during the wait")
     if problems:
         message = f"the change is stored, but was {', and '.join(problems)}"
-        raise NotConfirmedError(message, rejected, names)
+        message = "; ".join([message, *map(describe, rollouts)])
+        raise NotConfirmedError(message, rejected, names + gone)

@@ -26,6 +26,8 @@ from kvstore.types import (
     ChildrenRequest,
     HistoryRequest,
     PolicyListRequest,
+    PrefixHistoryRequest,
+    PrefixStateRequest,
     RangeRequest,
     Record,
     ResponseHeader,
@@ -54,6 +56,8 @@ AnyRead: TypeAlias = (
     | SearchRequest
     | HistoryRequest
     | RevisionsRequest
+    | PrefixHistoryRequest
+    | PrefixStateRequest
     | PolicyListRequest
 )
 """The requests that have a ``serializable`` option."""

@@ -1,17 +1,26 @@
-"""The History and Revisions RPCs: a key's past values, and who changed what and when.
+"""The history RPCs: the past values of a key or prefix, and who changed what and when.
 
-Both cover the history that has not been compacted, and the versions that policies retain.
+They cover the history that has not been compacted, and the versions that policies retain.
 """
 
 from bisect import bisect_right
+from collections.abc import Callable
 from functools import partial
-from typing import Final
+from typing import Any, Final
 
 from kvstore import types as t
 from kvstore.auth.authorize import Identity, readable_below
 from kvstore.errors import Code, ErrorKind, KvError
-from kvstore.mvcc.history import changes_at, versions_of, written_at
+from kvstore.mvcc.history import changes_at, version_at, versions_of, written_at
 from kvstore.mvcc.keyrange import Area
+from kvstore.mvcc.prefix_changes import PrefixChanges
+from kvstore.mvcc.prefix_state import (
+    check_coverage,
+    keys_under,
+    last_change_by,
+    retaining_policies,
+    value_at,
+)
 from kvstore.mvcc.retained import PastVersion
 from kvstore.mvcc.store import Store
 from kvstore.rpc.backend import Backend
@@ -29,7 +38,7 @@ KEYS_CHECKED_MAX: Final = 128
 
 
 class HistoryHandlers:
-    """Handlers for History and Revisions, which are extensions to etcd's API."""
+    """Handlers for the history RPCs, which are extensions to etcd's API."""
 
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
@@ -53,7 +62,7 @@ class HistoryHandlers:
             reply(error)
             return
         store = self._backend.machine.store
-        count = min(request.limit, VERSIONS_MAX) if request.limit > 0 else VERSIONS_MAX
+        count = _page_size(request.limit)
         versions = versions_of(store, request.key, request.after + 1, count + 1)
         page: list[t.KeyVersion] = []
         size = 0
@@ -92,6 +101,128 @@ class HistoryHandlers:
                 reply(response)
 
         backend.read_for(request, caller, reply, here)
+
+    def prefix_history(
+        self,
+        request: t.PrefixHistoryRequest,
+        caller: CallContext,
+        reply: Reply[t.PrefixHistoryResponse],
+    ) -> None:
+        """List the changes under a prefix."""
+        self._read_prefix(request, caller, reply, _history_page)
+
+    def prefix_state(
+        self,
+        request: t.PrefixStateRequest,
+        caller: CallContext,
+        reply: Reply[t.PrefixStateResponse],
+    ) -> None:
+        """Read the keys that a prefix had at a revision or time."""
+        self._read_prefix(request, caller, reply, _state_page)
+
+    def _read_prefix(
+        self,
+        request: t.PrefixHistoryRequest | t.PrefixStateRequest,
+        caller: CallContext,
+        reply: Reply[Any],
+        read: Callable[[Store, Any, int, Budget], Sliced[Any]],
+    ) -> None:
+        backend = self._backend
+
+        def pinned(store: Store, budget: Budget) -> Sliced[Any]:
+            pin = store.pin()
+            try:
+                return (yield from read(store, request, backend.config.max_request_bytes, budget))
+            finally:
+                store.unpin(pin)
+
+        def here() -> None:
+            try:
+                identity = backend.authorizer.authorize(request, caller)
+            except KvError as error:
+                reply(error)
+                return
+            budget = backend.round_robin.new_budget()
+            backend.run_sliced(pinned(backend.machine.store, budget), budget, reply, identity)
+
+        backend.read_for(request, caller, reply, here)
+
+
+def _history_page(
+    store: Store, request: t.PrefixHistoryRequest, bytes_max: int, budget: Budget
+) -> Sliced[t.PrefixHistoryResponse]:
+    count, response = _page_size(request.limit), t.PrefixHistoryResponse()
+    start = min(request.revision, store.revision) if request.revision > 0 else store.revision
+    changes = PrefixChanges(store, request.prefix, start, request.from_key, count + 1)
+    describe, size = partial(_version, store, reveal=request.reveal), 0
+    for written in (yield from changes.read(budget)):
+        record = written.record
+        if len(response.changes) == count or size > bytes_max:
+            response.next_revision, response.next_key = record.mod_revision, record.key
+            break
+        previous = version_at(store, record.key, record.mod_revision - 1)
+        old = describe(previous) if previous is not None and previous.record.version else None
+        new = describe(written)
+        response.changes.append(t.KeyChange(record.key, new, old))
+        size += len(record.key) + _size_of(new) + (_size_of(old) if old else 0)
+        if budget.spent():
+            yield
+    return response
+
+
+def _state_page(
+    store: Store, request: t.PrefixStateRequest, bytes_max: int, budget: Budget
+) -> Sliced[t.PrefixStateResponse]:
+    now = store.revision
+    revision = yield from _requested_revision(store, request, budget)
+    time = max((each.time for each in written_at(store, revision, 1)), default=0)
+    response, size = t.PrefixStateResponse(None, revision, time), 0
+    describe = partial(_version, store, reveal=request.reveal)
+    if not request.from_key:
+        response.warnings = yield from check_coverage(
+            store, request.prefix, revision, request.time, budget
+        )
+    for keys in keys_under(store, request.prefix, request.from_key):
+        for key in keys:
+            past = value_at(store, key, revision)
+            current = value_at(store, key, max(now, store.oldest_revision))
+            current = current if request.changes else None
+            if (past and past.record.value) == (current and current.record.value):
+                continue
+            if len(response.keys) == _page_size(request.limit) or size > bytes_max:
+                response.next_key = key
+                break
+            old, new = (None if each is None else describe(each) for each in (past, current))
+            response.keys.append(t.PastKey(key, old, new))
+            size += len(key) + sum(_size_of(each) for each in (old, new) if each is not None)
+        if response.next_key:
+            break
+        if budget.spent():
+            yield
+    if revision < store.oldest_revision:
+        # History may have been dropped since the first page was checked.
+        retaining_policies(store, request.prefix)
+    return response
+
+
+def _requested_revision(store: Store, request: t.PrefixStateRequest, budget: Budget) -> Sliced[int]:
+    if request.time <= 0:
+        if request.revision > store.revision:
+            raise ErrorKind.FUTURE_REVISION.error()
+        return request.revision if request.revision > 0 else store.revision
+    if request.revision:
+        raise KvError(Code.INVALID_ARGUMENT, "kvstore: give a revision or a time, not both")
+    if store.oldest_revision == 1 or store.revision_at(request.time) is not None:
+        return _revision_at(store, request.time)
+    revision = yield from last_change_by(store, request.prefix, request.time, budget)
+    is_undated = revision > 1 and not any(each.time for each in written_at(store, revision, 1))
+    if is_undated and store.first_time_after(request.time) is None:
+        raise _undated()
+    return revision
+
+
+def _page_size(limit: int) -> int:
+    return min(limit, VERSIONS_MAX) if limit > 0 else VERSIONS_MAX
 
 
 class _RevisionLookup:
@@ -179,7 +310,11 @@ def _revision_at(store: Store, time: int) -> int:
         return revision
     if store.oldest_revision > 1:
         raise ErrorKind.COMPACTED.error()
-    raise KvError(
+    raise _undated()
+
+
+def _undated() -> KvError:
+    return KvError(
         Code.OUT_OF_RANGE,
         "kvstore: the revision at that time is unknown",
         hint="it predates timestamp support on all members; use a revision instead",

@@ -57,6 +57,8 @@ class Service:
 
         self.history = wrap("history", handlers.history.history)
         self.revisions = wrap("revisions", handlers.history.revisions)
+        self.prefix_history = wrap("prefix_history", handlers.history.prefix_history)
+        self.prefix_state = wrap("prefix_state", handlers.history.prefix_state)
 
         self.policy_set = wrap("policy_set", handlers.policies.policy_set)
         self.policy_delete = wrap("policy_delete", handlers.policies.policy_delete)

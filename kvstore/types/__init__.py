@@ -21,6 +21,7 @@ from kvstore.types.maintenance import *
 from kvstore.types.password_header import *
 from kvstore.types.policy import *
 from kvstore.types.policy_change import *
+from kvstore.types.prefix_history import *
 from kvstore.types.redaction import *
 from kvstore.types.reports import *
 from kvstore.types.rollout import *

@@ -83,6 +83,20 @@ REVISIONS: Final = Rpc(
     access=Access.ANY_USER, lane=Lane.LISTS, effect=Effect.READ,
     learners=Learners.IF_SERIALIZABLE, retry=Retry.SAFE,
 )
+PREFIX_HISTORY: Final = Rpc(
+    "prefix_history", t.PrefixHistoryRequest, t.PrefixHistoryResponse, Shape.UNARY,
+    rpc="/kvstorepb.Keys/PrefixHistory", path="/kv/prefix-history",
+    rest=(Rest("GET", "/v1/history/{prefix}"),),
+    access=Access.READ_PREFIX, lane=Lane.LISTS, effect=Effect.READ,
+    learners=Learners.IF_SERIALIZABLE, retry=Retry.SAFE,
+)
+PREFIX_STATE: Final = Rpc(
+    "prefix_state", t.PrefixStateRequest, t.PrefixStateResponse, Shape.UNARY,
+    rpc="/kvstorepb.Keys/PrefixState", path="/kv/prefix-state",
+    rest=(Rest("GET", "/v1/state/{prefix}"),),
+    access=Access.READ_PREFIX, lane=Lane.LISTS, effect=Effect.READ,
+    learners=Learners.IF_SERIALIZABLE, retry=Retry.SAFE,
+)
 
 # --- kvstorepb.Policies ---------------------------------------------------------------------------
 

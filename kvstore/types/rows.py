@@ -44,6 +44,7 @@ class Access(enum.Enum):
     FILTERED = "any user; the response holds only what they may see"
     READ_RANGE = "read permission on the range"
     READ_KEY = "read permission on the key"
+    READ_PREFIX = "read permission on the whole prefix"
     READ_UNDER_PREFIX = "read permission on any key under the prefix"
     READ_LAYERS = "read permission on all of the instance's prefixes"
     WATCH = "read permission on each watched range"

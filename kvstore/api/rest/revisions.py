@@ -58,7 +58,9 @@ class _Revision(msgspec.Struct):
     commit: Maybe[str] = UNSET
 
 
-class _Change(msgspec.Struct, kw_only=True):
+class Change(msgspec.Struct, kw_only=True):
+    """The version that a revision wrote, and the one that it replaced."""
+
     key: Maybe[str] = UNSET
     key_base64: Maybe[Base64] = UNSET
     written: Version
@@ -72,7 +74,7 @@ class Revisions(msgspec.Struct):
     oldest: _Revision
     asked: Maybe[_Revision] = UNSET
     revisions: Maybe[list[_Revision]] = UNSET
-    changes: Maybe[list[_Change]] = UNSET
+    changes: Maybe[list[Change]] = UNSET
     more: Maybe[bool] = UNSET
 
 
@@ -103,7 +105,7 @@ class RestRevisions(Handlers):
         if "revisions" in query.given:
             body.revisions = list(map(_revision, response.revisions))
         if query.changes:
-            body.changes, body.more = list(map(_change, response.changes)), response.more
+            body.changes, body.more = list(map(change_of, response.changes)), response.more
         return json_response(body)
 
 
@@ -127,9 +129,10 @@ def _revision(entry: t.RevisionTime | None) -> _Revision:
     return _Revision(entry.revision, format_time(entry.time), **attribution(entry))
 
 
-def _change(change: t.KeyChange) -> _Change:
+def change_of(change: t.KeyChange) -> Change:
+    """Convert the change of one key to its REST form."""
     assert change.written is not None, "a change has a new version"
-    return _Change(
+    return Change(
         **text_field("key", change.key),
         written=key_version(change.written),
         previous=None if change.previous is None else key_version(change.previous),

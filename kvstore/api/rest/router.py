@@ -12,6 +12,7 @@ from kvstore.api.rest.gateway import RestGateway
 from kvstore.api.rest.key_routes import RestKeys
 from kvstore.api.rest.leases import RestLeases
 from kvstore.api.rest.policies import RestPolicies
+from kvstore.api.rest.prefix_history import RestPrefixHistory
 from kvstore.api.rest.request import PATH, RestRequest
 from kvstore.api.rest.revisions import RestRevisions
 from kvstore.api.rest.rollouts import RestRollouts
@@ -37,6 +38,7 @@ GROUPS: Final[tuple[type[Handlers], ...]] = (
     RestPolicies,
     RestRollouts,
     RestRevisions,
+    RestPrefixHistory,
     RestCluster,
     RestTop,
     RestGateway,

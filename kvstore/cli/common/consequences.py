@@ -3,18 +3,41 @@
 from __future__ import annotations
 
 import sys
+from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from kvstore.cli.common.escaping import write_lines
-from kvstore.clientutil.consequences import Action, Reader, warnings_for
+from kvstore.clientutil.consequences import Action, KeyChanges, Reader, warnings_for
+from kvstore.clientutil.consequences.reader import checked
 
 if TYPE_CHECKING:
     from kvstore.client.lowlevel import Transport
 
 
-def warn_about(transport: Transport, action: Action) -> None:
-    """Compute and print an action's warnings."""
+def warn_about(transport: Transport, action: Action, *, rollouts: bool = True) -> None:
+    """Compute and print an action's warnings. Those about ``rollouts`` cost one request."""
     print_warnings(warnings_for(Reader.of(transport), action))
+    if rollouts and isinstance(action, KeyChanges):
+        warn_about_rollouts(transport, action)
+
+
+def warn_about_rollouts(transport: Transport, subject: KeyChanges | bytes) -> None:
+    """Print the rollouts that concern some writes, or a prefix that is read."""
+    # Imported lazily for startup time.
+    from kvstore.clientutil.rollouts import PrefixActivity, write_warnings
+
+    def warnings() -> Iterator[str]:
+        if isinstance(subject, KeyChanges):
+            yield from write_warnings(transport, subject)
+        else:
+            yield from PrefixActivity.read(transport, subject).warnings()
+
+    print_warnings(list(checked("whether a rollout is in progress", warnings())))
+
+
+def is_interactive() -> bool:
+    """Return whether a person sees warnings. In scripts, etcdctl's commands ask for no more."""
+    return sys.stderr.isatty()
 
 
 def print_warnings(warnings: list[str]) -> None:

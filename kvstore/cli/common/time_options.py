@@ -10,6 +10,7 @@ import click
 
 from kvstore.cli.common.global_options import DurationType
 from kvstore.client import Client
+from kvstore.util.durations import seconds_with_days
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -29,7 +30,8 @@ class TimeType(click.ParamType[datetime]):
         text = str(value)
         try:
             if text[-1:].isalpha() and text[:1].isdigit() and "-" not in text:
-                return now - timedelta(seconds=_AGO.convert(text, param, ctx))
+                days = seconds_with_days(text) if "d" in text else None
+                return now - timedelta(seconds=days or _AGO.convert(text, param, ctx))
             if ":" in text[:3]:
                 return datetime.combine(now, time.fromisoformat(text.zfill(5)), now.tzinfo)
             return datetime.fromisoformat(text).astimezone()
@@ -38,6 +40,20 @@ class TimeType(click.ParamType[datetime]):
                 f"{text!r} is not a time such as '2026-12-22 14:03', 14:03 (today) or 10m (ago)"
             )
             self.fail(message, param, ctx)
+
+
+class PointType(click.ParamType[int | datetime]):
+    """A revision or a time."""
+
+    name = "time|revision"
+
+    def convert(
+        self, value: Any, param: click.Parameter | None, ctx: click.Context | None
+    ) -> int | datetime:
+        """Parse a number as a revision, and anything else as a time."""
+        if str(value).isdecimal():
+            return int(click.IntRange(1, 2**63 - 1).convert(value, param, ctx))
+        return TimeType().convert(value, param, ctx)
 
 
 _AGO: Final = DurationType()
@@ -58,6 +74,17 @@ def revision_option(function: F) -> F:
     return option(time_option(function))
 
 
+def point_of(revision: int, moment: datetime | None) -> int | datetime:
+    """Return the requested time or revision, or 0 for the latest.
+
+    Raises:
+        click.UsageError: Both were given.
+    """
+    if moment is not None and revision:
+        raise click.UsageError("--time and --revision are mutually exclusive")
+    return moment or max(revision, 0)
+
+
 def revision_at(client: Client, revision: int, moment: datetime | None) -> int:
     """Return the revision to read, or 0 for the latest.
 
@@ -65,10 +92,8 @@ def revision_at(client: Client, revision: int, moment: datetime | None) -> int:
         click.UsageError: Both a revision and a time were given.
         KvError: The revision at that time has been compacted.
     """
-    if moment is None:
+    if not isinstance(point_of(revision, moment), datetime):
         return revision
-    if revision:
-        raise click.UsageError("--time and --revision are mutually exclusive")
     match = client.revisions(time=moment).asked
     assert match is not None, "the request has a time"
     return match.revision

@@ -43,6 +43,7 @@ from kvstore.gitops.plan_writer import ConcurrentChangeError, PlanWriter
 from kvstore.gitops.sources import DIRTY, SourcePoller
 from kvstore.gitops.validation import check_plan
 from kvstore.rollout.wait import WAIT_SECONDS, require_instances, wait_for_instances
+from kvstore.types import InstanceReport
 
 RETRY_TIMEOUT_SECONDS: Final = 30.0
 """How long to retry a transaction while no member responds."""
@@ -85,6 +86,7 @@ def apply(client: Client, location: Path, **options: Any) -> int:
     The changes are shown first, then made in one transaction, or in several if they exceed the
     server's limits. Nothing is written if any of the keys changed after it was shown, or if the
     result would violate a policy's schema. The Git commit of DIR is recorded with the changes.
+    The command fails if a rollout in progress would keep instances on other values.
 
     With --watch, each commit checked out in DIR is applied, or each new commit on --branch. Outside
     a Git repository, the files are applied once they stop changing. The default message is the
@@ -130,14 +132,14 @@ def _apply_once(client: Client, location: Path, options: dict[str, Any]) -> int:
     if not as_json:
         show_plan(plan, **display)
     show_notices(plan, location)
-    if options["wait"]:
-        require_instances(store, plan.prefix)
+    plan.check_rollouts(any_key=options["wait"])
+    instances = require_instances(store, plan.prefix) if options["wait"] else []
     if plan.changes and source.commit.endswith(DIRTY):
         print_status(
             f"{location} has uncommitted changes: recording commit {source.commit[:12]}{DIRTY}"
         )
     with attributed(commit=source.commit):
-        revision = _confirm_and_write(store, plan, options) if plan.changes else None
+        revision = confirm_and_write(store, plan, options) if plan.changes else None
     if as_json:
         show_json(plan, **display, new_revision=revision)
     elif not plan.changes:
@@ -147,24 +149,28 @@ def _apply_once(client: Client, location: Path, options: dict[str, Any]) -> int:
     else:
         print(f"{plan.counts()}, revision {revision}")
     if options["wait"] and not options["dry_run"]:
-        _wait(store, plan, revision or plan.revision, options["wait_timeout"])
+        _wait(store, plan, revision or plan.revision, options["wait_timeout"], instances)
     return 0
 
 
-def _wait(store: Store, plan: Plan, revision: int, seconds: float) -> None:
+def _wait(
+    store: Store, plan: Plan, revision: int, seconds: float, instances: Sequence[InstanceReport]
+) -> None:
     """Wait for the instances under a plan's prefix to confirm it.
 
     Raises:
-        NotConfirmedError: An instance rejected the change or lags.
+        NotConfirmedError: An instance rejected the change, lags or disappeared.
     """
     sys.stdout.flush()
     keys = [change.key for change in plan.changes]
-    names = wait_for_instances(store, plan.prefix, keys, revision, seconds=seconds)
+    names = wait_for_instances(
+        store, plan.prefix, keys, revision, seconds=seconds, expected=instances
+    )
     listed = some_of(list(map(escape_text, names)))
     print_status(f"applied by {counted(len(names), 'instance')}: {listed}")
 
 
-def _confirm_and_write(store: Store, plan: Plan, options: dict[str, Any]) -> int | None:
+def confirm_and_write(store: Store, plan: Plan, options: dict[str, Any]) -> int | None:
     """Confirm and write a plan, and return the revision of its last transaction.
 
     With --dry-run, run all checks but write nothing, and return None.
@@ -179,6 +185,7 @@ def _confirm_and_write(store: Store, plan: Plan, options: dict[str, Any]) -> int
         check_not_emptying(plan)
     elif not options["dry_run"] and not sys.stdin.isatty():
         raise click.UsageError("cannot prompt without a terminal: pass --yes to apply")
+    plan.check_direct()
     retry = partial(with_retries, seconds=RETRY_TIMEOUT_SECONDS)
     retry(lambda: check_plan(store, plan))
     plan.check_message(options["message"])

@@ -35,10 +35,11 @@ keys_only_option: Final = click.option(
 )
 
 
-def source_options(command: F) -> F:
+def source_options(command: F, *, required: bool = True) -> F:
     """Add the ``DIR`` argument and the options that ``read_source`` uses."""
+    metavar, path = "DIR" if required else "[DIR]", click.Path(path_type=Path)
     options = [
-        click.argument("location", metavar="DIR", type=click.Path(path_type=Path)),
+        click.argument("location", metavar=metavar, type=path, required=required),
         click.option("--prefix", help="Target prefix.  [default: the one that DIR names]"),
         click.option(
             "--format",
@@ -111,6 +112,8 @@ def show_json(plan: Plan, *, keys_only: bool, reveal: bool = False, **result: An
         for change in plan.changes
     ]
     fields = named("prefix", plan.prefix) | {"revision": plan.revision, "changes": changes}
+    if plan.rollouts:
+        fields["rollouts"] = [named("prefix", r.prefix) | r.described() for r in plan.rollouts]
     write_line(encode_printable(fields | result))
 
 

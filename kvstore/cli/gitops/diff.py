@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+from datetime import datetime
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
 import click
+from msgspec.structs import replace
 
 from kvstore.cli.common.global_options import ClientCommand, client_command, current_options
-from kvstore.cli.common.param_types import reveal_option
+from kvstore.cli.common.param_types import encoded, reveal_option
+from kvstore.cli.common.time_options import point_of, revision_option
 from kvstore.cli.gitops.common import (
     keys_only_option,
     read_source,
@@ -19,9 +24,13 @@ from kvstore.cli.gitops.common import (
 from kvstore.client import Client, Store
 from kvstore.clientutil.hints import describe_error, print_error
 from kvstore.clientutil.permissions import check_writable
+from kvstore.clientutil.policies import Policies
 from kvstore.clientutil.retry import print_status
+from kvstore.clientutil.rollouts import PrefixActivity
 from kvstore.errors import KvError, KvstoreError
-from kvstore.gitops.plan import plan_for
+from kvstore.gitops.apply_plan import changes_of
+from kvstore.gitops.past import read_listing
+from kvstore.gitops.plan import Plan, plan_for
 from kvstore.gitops.validation import PolicyViolationError, check_plan
 
 DIFFERENT: Final = 1
@@ -30,7 +39,7 @@ FAILED: Final = 2
 
 
 @click.command(cls=ClientCommand, forms=("simple", "json"))
-@source_options
+@partial(source_options, required=False)
 @click.option(
     "--prune",
     type=bool,
@@ -38,28 +47,33 @@ FAILED: Final = 2
     metavar="",
     help="Use =false to ignore keys that exist only in the store, as apply does without --prune.",
 )
+@revision_option
 @keys_only_option
 @reveal_option
 @client_command
-def diff(client: Client, location: Path, *, prune: bool, keys_only: bool, **options: Any) -> int:
-    """Compare a folder or file with the store.
+def diff(client: Client, location: Path | None, *, keys_only: bool, **options: Any) -> int:
+    """Compare a folder or file with the store, or a prefix with its past.
 
-    Exits with 0 if there are no differences, 1 if there are, and 2 on error. Keys that are not in
-    DIR are shown as deleted, although apply deletes them only with --prune.
+    Exits with 0 if there are no differences, 1 if there are or a rollout is in progress, and 2 on
+    error. Keys that are not in DIR are shown as deleted, although apply deletes them only with
+    --prune.
+
+    With --time or --revision, DIR is compared with the store as it was then. Without DIR, the
+    changes under --prefix since then are shown.
     """
+    store, at = Store(client.transport), point_of(options["revision"], options["moment"])
     try:
-        source = read_source(location, options)
-        prune = prune and not source.is_prefix_inferred
-        plan = plan_for(Store(client.transport), source, prune=prune)
+        if location is not None:
+            plan = _compare_source(store, location, at, options)
+        elif at and options["prefix"] is not None:
+            plan = _changes_since(store, encoded(options["prefix"]), at)
+        else:
+            raise click.UsageError("Missing argument 'DIR', or --prefix with --time or --revision.")
     except KvstoreError as error:
         print_error(error)
         return FAILED
-    try:
-        check_writable(client.transport, [change.key for change in plan.changes])
-        check_plan(Store(client.transport), plan)
-    except (KvError, PolicyViolationError) as error:
-        # Read-only users can still see the diff.
-        print_status(f"not all of this can be applied: {describe_error(error)}")
+    if not at:
+        _check_applicable(store, plan)
     if current_options().write_out == "json":
         show_json(plan, keys_only=keys_only, reveal=options["reveal"])
     else:
@@ -68,4 +82,32 @@ def diff(client: Client, location: Path, *, prune: bool, keys_only: bool, **opti
         print_status(notice)
     if plan.is_emptying:
         print_status("warning: there are no keys to apply; 'apply --yes --prune' rejects this plan")
-    return DIFFERENT if plan.changes else 0
+    return DIFFERENT if plan.changes or plan.rollouts else 0
+
+
+def _compare_source(
+    store: Store, location: Path, at: int | datetime, options: Mapping[str, Any]
+) -> Plan:
+    source = read_source(location, options)
+    prune = options["prune"] and not source.is_prefix_inferred
+    past = read_listing(store, source.prefix, at) if at else None
+    return plan_for(store, source, prune=prune, past=past)
+
+
+def _changes_since(store: Store, prefix: bytes, at: int | datetime) -> Plan:
+    activity = PrefixActivity.read(store.transport, prefix)
+    then, now = read_listing(store, prefix, at), read_listing(store, prefix)
+    values = {key: item.value for key, item in now.items.items()}
+    before = {key: replace(item, lease=0) for key, item in then.items.items()}
+    notices = [f"warning: {each}" for each in (*then.warnings, *activity.warnings())]
+    changes, policies = changes_of(values, before), Policies.read(store.transport, prefix)
+    return Plan(prefix, then.revision, changes, (), False, notices, policies, activity.rollouts)
+
+
+def _check_applicable(store: Store, plan: Plan) -> None:
+    try:
+        check_writable(store.transport, [change.key for change in plan.changes])
+        check_plan(store, plan)
+    except (KvError, PolicyViolationError) as error:
+        # Read-only users can still see the diff.
+        print_status(f"not all of this can be applied: {describe_error(error)}")

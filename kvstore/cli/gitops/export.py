@@ -11,20 +11,21 @@ from typing import Final
 
 import click
 
+from kvstore.cli.common.consequences import print_warnings, warn_about_rollouts
 from kvstore.cli.common.dry_run import dry_run_option
 from kvstore.cli.common.escaping import escape_bytes, write_lines
 from kvstore.cli.common.global_options import ClientCommand, client_command
 from kvstore.cli.common.output import counted
 from kvstore.cli.common.param_types import encoded, reveal_option
-from kvstore.cli.common.time_options import revision_at, revision_option
+from kvstore.cli.common.time_options import point_of, revision_option
 from kvstore.client import Client, Store
 from kvstore.clientutil.policies import Policies
 from kvstore.clientutil.quoting import some_of
 from kvstore.clientutil.retry import print_status
 from kvstore.gitops.escaping import printable
 from kvstore.gitops.export import export_files, export_yaml
+from kvstore.gitops.past import read_listing
 from kvstore.gitops.yaml_file import Document
-from kvstore.types import SYSTEM_PREFIX
 
 FILES: Final = "files"
 YAML: Final = "yaml"
@@ -69,14 +70,15 @@ def export(
 
     All keys are read at one revision. Use 'kvstore diff DIR' and 'kvstore apply DIR' to bring your
     edits back. Values that a policy marks as secret are masked, unless DIR already has them.
+    --time and --revision also work after compaction if a policy keeps the history.
     """
     start = encoded(prefix)
-    items = Store(client.transport).items(start, revision=revision_at(client, revision, moment))
-    values = {
-        item.key_bytes[len(start) :]: item.value
-        for item in items
-        if not item.key_bytes.startswith(SYSTEM_PREFIX)
-    }
+    at = point_of(revision, moment)
+    listing = read_listing(Store(client.transport), start, at)
+    print_warnings(list(listing.warnings))
+    if not at:
+        warn_about_rollouts(client.transport, start)
+    values = {key[len(start) :]: item.value for key, item in listing.items.items()}
     policies = Policies() if reveal else Policies.read(client.transport, start)
     secrets = {name for name in values if policies.is_secret(start + name)}
     document = Document(start, values, is_exact=exact)
@@ -99,7 +101,7 @@ def export(
     for path in result.ignored:
         print_status(f"warning: Git ignores {path}, so apply skips it: add it with 'git add -f'")
     note = "dry run: " if dry_run else ""
-    print(f"{counted(len(values), 'key')} at revision {items.revision}: {note}{result.summary}")
+    print(f"{counted(len(values), 'key')} at revision {listing.revision}: {note}{result.summary}")
     if dry_run:
         write_lines(*(f"would remove {name}" for name in result.removed))
     if result.kept:

@@ -1,40 +1,110 @@
-"""``kvstore revert``: undo one revision as a new one."""
+"""``kvstore revert``: undo one revision, or return a prefix to an earlier state."""
 
 from __future__ import annotations
 
+import os.path
+from typing import Any, Final
+
 import click
+from click.core import ParameterSource
 
 from kvstore.cli.common.consequences import warn_about
 from kvstore.cli.common.dry_run import dry_run_option
 from kvstore.cli.common.global_options import ClientCommand, client_command, current_options
 from kvstore.cli.common.message import message_option
-from kvstore.cli.common.param_types import reveal_option
+from kvstore.cli.common.param_types import encoded, reveal_option
+from kvstore.cli.common.time_options import PointType
+from kvstore.cli.gitops.apply import confirm_and_write
 from kvstore.cli.gitops.common import keys_only_option, show_json, show_plan
-from kvstore.client import Client
+from kvstore.cli.rollout.command import roll_out, rollout_options
+from kvstore.client import Client, Store
 from kvstore.clientutil.consequences import KeyChanges
+from kvstore.clientutil.retry import print_status
+from kvstore.gitops.plan import Plan
+from kvstore.gitops.prefix_revert import plan_prefix_revert
 from kvstore.gitops.revert import plan_revert, write_revert
+
+_ROLLOUT_OPTIONS: Final = ("rollout", "steps", "bake", "timeout", "check", "detach")
 
 
 @click.command(cls=ClientCommand, forms=("simple", "json"))
-@click.argument("revision", type=click.IntRange(1, 2**63 - 1))
+@click.argument("revision", type=click.IntRange(1, 2**63 - 1), required=False)
+@click.option("--prefix", help="Restore all keys under this prefix, as they were at --to.")
+@click.option(
+    "--to",
+    type=PointType(),
+    help="A revision, or a time: '2026-12-22 14:03', 14:03 (today), or 10m or 7d (ago).",
+)
+@click.option("--rollout", is_flag=True, help="Roll the revert out in steps, as 'kvstore rollout'.")
+@rollout_options
 @message_option
 @dry_run_option
 @keys_only_option
 @reveal_option
 @client_command
-def revert(client: Client, revision: int, message: str, *, dry_run: bool, **display: bool) -> None:
-    """Undo the changes of one revision.
+def revert(client: Client, revision: int | None, **options: Any) -> int:
+    """Undo the changes of one revision, or return a prefix to an earlier state.
 
     All keys that REVISION wrote or deleted get their previous values back, in one new revision.
     Nothing is written if any of them has changed since. 'kvstore history KEY' lists revisions.
+
+    With --prefix and --to, changed and deleted keys are restored, and newer keys are deleted. This
+    also works after compaction if a policy keeps the history; otherwise nothing is written.
+
+    --steps, --bake, --timeout, --check and --detach imply --rollout.
     """
+    given = (revision is not None, options["prefix"] is not None, options["to"] is not None)
+    if given not in ((True, False, False), (False, True, True)):
+        raise click.UsageError("give either REVISION, or both --prefix and --to")
+    sources = map(click.get_current_context().get_parameter_source, _ROLLOUT_OPTIONS)
+    options["rollout"] = ParameterSource.COMMANDLINE in sources
+    if options["rollout"] and current_options().write_out == "json":
+        raise click.UsageError("a rollout has no JSON output; use 'kvstore rollout status -w json'")
+    if revision is None:
+        return _revert_prefix(client, options)
     inverse = plan_revert(client, revision)
     plan = inverse.plan
-    plan.check_message(message)
+    if options["rollout"]:
+        if inverse.leases:
+            raise click.ClickException("a rollout cannot restore leases; omit --rollout")
+        shared = os.path.commonprefix([each.key for each in plan.changes]) or b""  # noqa: RUF071 # keys
+        return _roll_out(
+            client, plan._replace(prefix=shared[: shared.rfind(b"/") + 1] or shared), options
+        )
+    plan.check_direct()
+    plan.check_message(options["message"])
     warn_about(client.transport, KeyChanges.of((each.key, each.value) for each in plan.changes))
-    written = None if dry_run else write_revert(client, inverse)
+    written = None if options["dry_run"] else write_revert(client, inverse)
+    _show_result(plan, written, options)
+    return 0
+
+
+def _revert_prefix(client: Client, options: dict[str, Any]) -> int:
+    store = Store(client.transport)
+    plan, restored = plan_prefix_revert(store, encoded(options["prefix"]), options["to"])
+    print_status(f"reverting to revision {restored}")
+    for notice in plan.notices:
+        print_status(notice)
+    plan.check_rollouts()
+    if options["rollout"] and plan.changes:
+        return _roll_out(client, plan, options)
+    written = confirm_and_write(store, plan, options | {"yes": True}) if plan.changes else None
+    _show_result(plan, written, options)
+    return 0
+
+
+def _roll_out(client: Client, plan: Plan, options: dict[str, Any]) -> int:
+    show_plan(plan, keys_only=options["keys_only"], reveal=options["reveal"])
+    return roll_out(client, plan, options)
+
+
+def _show_result(plan: Plan, written: int | None, options: dict[str, Any]) -> None:
+    display = {"keys_only": options["keys_only"], "reveal": options["reveal"]}
     if current_options().write_out == "json":
         show_json(plan, **display, new_revision=written)
         return
     show_plan(plan, **display)
-    print(f"dry run: {plan.counts()}" if dry_run else f"{plan.counts()}, revision {written}")
+    if not plan.changes:
+        print("nothing to change")
+    else:
+        print(f"{plan.counts()}, revision {written}" if written else f"dry run: {plan.counts()}")

@@ -1,15 +1,16 @@
-"""``kvstore history``: list and restore earlier values of a key."""
+"""``kvstore history``: list the changes of a key or prefix, and restore a key."""
 
 from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Sequence
 from datetime import datetime
+from itertools import groupby
 from typing import Any, Final
 
 import click
 
-from kvstore.cli.common.consequences import warn_about
+from kvstore.cli.common.consequences import warn_about, warn_about_rollouts
 from kvstore.cli.common.escaping import escape_bytes, escape_text, escape_truncated, write_lines
 from kvstore.cli.common.global_options import ClientCommand, client_command, current_options
 from kvstore.cli.common.message import message_option
@@ -18,9 +19,10 @@ from kvstore.cli.common.output_json import encode_printable, named
 from kvstore.cli.common.param_types import encoded, reveal_option
 from kvstore.cli.keys.compare_and_swap import save
 from kvstore.cli.keys.diff import difference
-from kvstore.client import Client, Item, KeyVersion, Store
+from kvstore.client import Client, Item, KeyVersion, PrefixChange, Store
 from kvstore.clientutil.consequences import KeyChanges
 from kvstore.clientutil.retry import print_status
+from kvstore.gitops.past import requiring_prefix_history
 from kvstore.types import MASK
 
 VALUE_WIDTH: Final = 60
@@ -29,6 +31,13 @@ _FULL_HASH: Final = re.compile(r"\A([0-9a-f]{12})[0-9a-f]{28,}")
 
 @click.command(cls=ClientCommand, forms=("simple", "json"))
 @click.argument("key")
+@click.option("--prefix", is_flag=True, help="Show the changes of all keys that begin with KEY.")
+@click.option(
+    "--limit",
+    type=click.IntRange(min=0),
+    default=0,
+    help="With --prefix, show only this many of the latest changes.",
+)
 @click.option(
     "--diff",
     "differences",
@@ -51,7 +60,9 @@ def history(
     key: str,
     revision: int | None,
     message: str,
+    limit: int,
     *,
+    prefix: bool,
     differences: bool | None,
     reveal: bool,
 ) -> None:
@@ -60,7 +71,13 @@ def history(
     Prints the revision, time, user and message of each version, oldest first, with its value or a
     diff. Compaction discards old versions unless a policy keeps them; the oldest available revision
     is reported on standard error.
+
+    With --prefix, each revision is listed with the keys that it changed.
     """
+    if prefix and revision is not None:
+        raise click.UsageError("to restore a prefix, use 'kvstore revert --prefix P --to REVISION'")
+    if limit and not prefix:
+        raise click.UsageError("--limit requires --prefix")
     store = Store(client.transport)
     name = encoded(key)
     if revision is not None:
@@ -68,6 +85,10 @@ def history(
         return
     if message:
         raise click.UsageError("--message requires --restore")
+    warn_about_rollouts(client.transport, name)
+    if prefix:
+        _show_prefix(store, name, limit, differences=differences, reveal=reveal)
+        return
     versions = store.history(name, reveal=reveal)
     oldest = store.revisions().oldest
     if oldest.revision > 1:
@@ -92,6 +113,47 @@ def history(
             details = [f"{field}: {text}" for field, text in _details(version)]
             write_lines("  ".join([str(version.revision), _time(version.time), what, *details]))
         before = value
+
+
+def _show_prefix(
+    store: Store, prefix: bytes, limit: int, *, differences: bool | None, reveal: bool
+) -> None:
+    with requiring_prefix_history():
+        changes = store.prefix_history(prefix, limit=limit, reveal=reveal)
+    oldest = store.revisions().oldest
+    if oldest.revision > 1 and (not changes or changes[0].written.revision <= oldest.revision):
+        print_status(
+            f"changes before revision {oldest.revision} ({_time(oldest.time)}) are compacted, and "
+            "listed only if they are still current or a policy keeps them"
+        )
+    if not changes:
+        raise click.ClickException(f"no history under the prefix {escape_bytes(prefix)}")
+    if differences is None:
+        differences = any(_attribution(change.written) for change in changes)
+    if current_options().write_out == "json":
+        for change in changes:
+            fields = _to_object(change.written, _diff_of(change) if differences else None)
+            write_line(encode_printable(named("key", change.key_bytes) | fields))
+        return
+    for revision, group in groupby(changes, lambda change: change.written.revision):
+        first, *rest = group
+        write_lines(f"revision {revision}, {_time(first.written.time)}")
+        write_lines(*(f"{field}: {text}" for field, text in _details(first.written)))
+        for change in (first, *rest):
+            item, name = change.written.item, escape_bytes(change.key_bytes)
+            kind = "deleted" if item is None else "added" if item.version == 1 else "changed"
+            if differences:
+                write_lines(f"{kind} {name}", *_diff_of(change))
+            else:
+                value = "" if item is None else f"  {escape_truncated(item.value, VALUE_WIDTH)}"
+                write_lines(f"{kind} {name}{value}")
+        write_lines("")
+
+
+def _diff_of(change: PrefixChange) -> list[str]:
+    versions = (change.previous, change.written)
+    before, after = (each.item.value if each and each.item else None for each in versions)
+    return difference(before, after, masked=any(each and each.masked for each in versions))
 
 
 def _heading(version: KeyVersion) -> Iterator[str]:

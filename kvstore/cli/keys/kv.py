@@ -10,7 +10,7 @@ from typing import Any
 import click
 
 import kvstore.types as t
-from kvstore.cli.common.consequences import warn_about
+from kvstore.cli.common.consequences import is_interactive, warn_about, warn_about_rollouts
 from kvstore.cli.common.dry_run import dry_run_option, preview_deletion
 from kvstore.cli.common.global_options import ClientCommand, client_command, current_options
 from kvstore.cli.common.message import message_option
@@ -44,7 +44,8 @@ def put(client: Client, **options: Any) -> None:
     content = sys.stdin.buffer.read() if from_stdin else None
     request = put_request(options, content)
     if not request.ignore_value:
-        warn_about(client.transport, KeyChanges.of([(request.key, request.value)]))
+        changes = KeyChanges.of([(request.key, request.value)])
+        warn_about(client.transport, changes, rollouts=is_interactive())
     response = client.put(
         request.key,
         request.value,
@@ -151,6 +152,9 @@ def get(client: Client, *, moment: datetime | None, **options: Any) -> None:
             write_pair(pair, keys=not options["print_value_only"], values=not request.keys_only)
 
     show(response, simple)
+    # A serializable read must work without a leader, which the check needs.
+    if is_interactive() and not (request.revision or request.serializable or options["range_end"]):
+        warn_about_rollouts(client.transport, encoded(options["key"]))
 
 
 def range_request(options: Mapping[str, Any]) -> t.RangeRequest:
@@ -201,7 +205,8 @@ def _range(options: Mapping[str, Any]) -> tuple[bytes, bytes]:
 def delete(client: Client, *, dry_run: bool, **options: Any) -> None:
     """Delete KEY, or the keys from KEY up to RANGE_END."""
     request = delete_request(options)
-    warn_about(client.transport, KeyChanges(deletes=[Delete(request.key, request.range_end)]))
+    changes = KeyChanges(deletes=[Delete(request.key, request.range_end)])
+    warn_about(client.transport, changes, rollouts=dry_run or is_interactive())
     if dry_run:
         preview_deletion(client, request, options["message"])
         return

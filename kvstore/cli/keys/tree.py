@@ -9,6 +9,7 @@ from typing import Any, Final, TypeAlias
 
 import click
 
+from kvstore.cli.common.consequences import warn_about_rollouts
 from kvstore.cli.common.escaping import escape_bytes, supports_unicode, write_lines
 from kvstore.cli.common.global_options import ClientCommand, client_command, current_options
 from kvstore.cli.common.output import counted, write_line
@@ -87,6 +88,8 @@ def tree(
         root.name, separator=ends, limit=1, revision=revision_at(client, revision, moment)
     )
     root.keys = first.count
+    if not (revision or moment):
+        warn_about_rollouts(client.transport, root.name)
 
     store = Store(client.transport)
 

@@ -18,7 +18,7 @@ from typing import BinaryIO, Final
 import click
 
 import kvstore.types as t
-from kvstore.cli.common.consequences import print_warnings
+from kvstore.cli.common.consequences import is_interactive, print_warnings, warn_about_rollouts
 from kvstore.cli.common.dry_run import check_message, dry_run_option, preview_deletion
 from kvstore.cli.common.escaping import escape_bytes, write_lines
 from kvstore.cli.common.global_options import ClientCommand, client_command
@@ -98,6 +98,10 @@ def txn(client: Client, message: str, *, interactive: bool, dry_run: bool) -> No
         [request_of(line) for line in failure],
     )
     _warn(client, request)
+    if dry_run or is_interactive():
+        is_true = client.txn(request.compare, []).succeeded
+        branch = request.success if is_true else request.failure
+        warn_about_rollouts(client.transport, _changes(branch))
     if dry_run:
         _show_dry_run(client, request, message)
         return

@@ -132,6 +132,7 @@ def start(client: Client, location: Path, **options: Any) -> int:
     show_plan(plan, keys_only=options["keys_only"])
     show_notices(plan, location)
     if not plan.changes:
+        plan.check_rollouts()
         print("nothing to change")
         return 0
     check_not_emptying(plan)

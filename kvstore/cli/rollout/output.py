@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
-
 import msgspec
 
 import kvstore.types as t
@@ -11,6 +9,7 @@ from kvstore.cli.common.global_options import current_options
 from kvstore.cli.common.output import counted, write_line
 from kvstore.cli.common.output_json import named
 from kvstore.clientutil.quoting import escape_bytes, escape_text, some_of
+from kvstore.clientutil.rollouts import next_steps, state_of
 from kvstore.runtime.json_log import timestamp
 
 
@@ -25,9 +24,8 @@ def outcome_of(rollout: t.Rollout) -> str:
 
 
 def resume_hint(rollout: t.Rollout) -> str:
-    """Name the commands that continue or end a paused rollout."""
-    prefix = shlex.quote(escape_bytes(rollout.prefix))
-    return f"run: kvstore rollout resume {prefix}, or: kvstore rollout abort {prefix}"
+    """Name the commands that continue or end a rollout once it is paused."""
+    return next_steps(msgspec.structs.replace(rollout, state=t.RolloutState.PAUSED))
 
 
 def write_status(status: t.RolloutStatusResponse) -> None:
@@ -44,6 +42,7 @@ def write_status(status: t.RolloutStatusResponse) -> None:
     rows = [("INSTANCE", "PREFIXES", "STATUS")]
     for each in status.instances:
         state = _state_of(each) + (" (canary)" if each.id in canaries else "")
+        state += "".join(f" ({note})" for note in each.notes())
         rows.append((escape_text(each.name), ",".join(map(escape_bytes, each.prefixes)), state))
     names, prefixes = (max(len(row[column]) for row in rows) for column in range(2))
     for row in rows:
@@ -61,6 +60,8 @@ def _lines_of(rollout: t.Rollout) -> list[str]:
     details = {
         "keys": keys,
         "user": escape_text(rollout.user),
+        "approved by": escape_text(rollout.approved_by),
+        "driver": "the leader" if rollout.by_leader and rollout.in_progress else "",
         "message": escape_text(rollout.message),
         "commit": escape_text(rollout.commit),
         "updated": timestamp(rollout.time) if rollout.time else "",
@@ -68,11 +69,13 @@ def _lines_of(rollout: t.Rollout) -> list[str]:
     lines = [f"  {name}: {value}" for name, value in details.items() if value]
     if not rollout.in_progress:
         return [outcome_of(rollout), *lines]
-    head = (
-        f"the rollout of '{escape_bytes(rollout.prefix)}' is {rollout.state.name.lower()} at step "
-        f"{rollout.step} of {len(rollout.steps)} ({escape_text(','.join(rollout.steps))}), "
-        f"on {counted(len(rollout.canaries), 'instance')}"
-    )
+    head = f"the rollout of '{escape_bytes(rollout.prefix)}' is {state_of(rollout)}"
+    if not rollout.awaits_approval:
+        head += (
+            f" at step {rollout.step} of {len(rollout.steps)} "
+            f"({escape_text(','.join(rollout.steps))}), "
+            f"on {counted(len(rollout.canaries), 'instance')}"
+        )
     is_paused = rollout.state is t.RolloutState.PAUSED
     return [head, *lines, *([f"  {resume_hint(rollout)}"] if is_paused else [])]
 

@@ -12,6 +12,7 @@ from typing import Final
 import msgspec
 
 from kvstore.doctor.cluster_checks import problems
+from kvstore.doctor.member_checks import SLOW_SECONDS
 from kvstore.doctor.models import ClusterHealth, ConnectionFailure, MemberHealth
 from kvstore.errors import Code, KvError
 from kvstore.node.maintenance.member_health import MemberHealthSampler
@@ -21,7 +22,8 @@ from kvstore.types import AlarmMember, AlarmType, Member
 
 log = logging.getLogger("kvstore.server")
 
-CALL_SECONDS_MAX: Final = 1.0
+CALL_SECONDS_MAX: Final = 4.0
+"""A busy or distant member can take seconds. One without a connection fails immediately."""
 CHECK_SECONDS: Final = 5.0
 """The interval between checks for added and promoted members."""
 ERROR_CHARACTERS_MAX: Final = 1000
@@ -74,6 +76,7 @@ class ClusterHealthCollector:
         self._outdated: set[int] = set()
         """Members that run a version without the health call."""
         self._clocks: dict[int, float] = {}
+        self._response_seconds: dict[int, float] = {}
         self._silent_since: dict[int, float] = {}
         self._known_since: dict[tuple[int, bool], float] = {}
         """When each (member ID, is learner) pair was first seen."""
@@ -130,7 +133,7 @@ class ClusterHealthCollector:
     # --- the collecting member --------------------------------------------------------------------
 
     def ask(self, reply: HealthReply) -> None:
-        """Call ``reply`` with the cluster's health within one second.
+        """Call ``reply`` with the cluster's health within ``CALL_SECONDS_MAX``.
 
         Concurrent requests share one round, so each peer has at most one call in flight.
         """
@@ -141,6 +144,7 @@ class ClusterHealthCollector:
         self._reports = {view.member_id: self._own_report()}
         self._outdated.clear()
         self._clocks.clear()
+        self._response_seconds.clear()
         others = view.others
         self._waiting = set(others)
         for member in others:
@@ -165,8 +169,11 @@ class ClusterHealthCollector:
                 log.debug("%s sent a malformed health report: %s", self._view.named(member), error)
                 self._outdated.add(member)
             else:
-                here = self._wall_clock() - (now - sent_at) / 2
-                self._clocks[member] = round(report.unix_seconds - here, 3)
+                self._response_seconds[member] = round(now - sent_at, 3)
+                # The estimate can be off by half the round trip.
+                if now - sent_at <= SLOW_SECONDS:
+                    here = self._wall_clock() - (now - sent_at) / 2
+                    self._clocks[member] = round(report.unix_seconds - here, 3)
         if member in self._reports or member in self._outdated:
             self._silent_since.pop(member, None)
         if not self._waiting:
@@ -228,6 +235,7 @@ class ClusterHealthCollector:
             role="replica" if row.isReplica else "learner" if row.isLearner else health.role,
             reachable=is_reachable,
             unreachable_seconds=None if silent is None else round(silent, 1),
+            response_seconds=self._response_seconds.get(member),
             lag=lag,
             alarms=tuple([_name(each.alarm) for each in alarms if each.memberID == member]),
             clock_seconds=0.0 if member == self._view.member_id else self._clocks.get(member),

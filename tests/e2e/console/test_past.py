@@ -3,13 +3,17 @@
 from __future__ import annotations
 
 import re
+from urllib.parse import quote
 
 import pytest
 from playwright.sync_api import Locator, Page, expect
 
 from kvstore.client import Store, connect, op
+from kvstore.types import Policy
 from tests.e2e.cluster import Cluster
+from tests.e2e.conftest import ClusterMaker
 from tests.e2e.console.conftest import OpenPage
+from tests.e2e.processes import wait_for
 
 pytestmark = pytest.mark.e2e
 
@@ -149,12 +153,55 @@ def test_compacted_revision_links_to_the_oldest_available(
     page = open_page(cluster.urls[0], "#/past/past/")
     notice = page.get_by_text(f"History before revision {last - 1} was compacted")
     expect(notice).to_be_visible()
-    expect(page.get_by_role("spinbutton", name="Revision")).to_have_attribute("min", str(last - 1))
     open_history(page, last - 2)
     expect(page.get_by_text(f"Revision {last - 2} was compacted")).to_be_visible()
+    expect(page.get_by_text("no policy keeps the history of all keys under")).to_be_visible()
     expect(page.get_by_role("button", name="Restore")).to_have_count(0)
     page.get_by_role("link", name=f"revision {last - 1}").click()
     expect(page.get_by_role("button", name="Restore 1 key…")).to_be_visible()
+
+
+@pytest.mark.long
+def test_retained_history_is_listed_and_restored_after_compaction(
+    open_page: OpenPage, new_cluster: ClusterMaker
+) -> None:
+    cluster = new_cluster(size=1)
+    with connect(cluster.urls) as db, cluster.client() as client:
+        client.policy_set(Policy(b"past/", keep_seconds=3600))
+        client.policy_set(Policy(b"past/secret/", keep_seconds=3600, secret=True))
+        before = {"changed": "old", "deleted": MARKUP, "secret/token": "sesame"}
+        then = db.txn(then=[op.put(f"past/{k}", v) for k, v in before.items()], message=MARKUP)
+        time = db.revisions().current.time
+        assert time is not None
+        wait_for("time passes", lambda: db.put("tick", "") and db.revisions().current.time != time)
+        for number in range(60):
+            db.put("past/changed", str(number))
+        db.txn(then=[op.delete("past/deleted"), op.put("past/added", "x")])
+        client.compact(db.put("past/secret/token", "hunter2"))
+
+        page = open_page(cluster.urls[0], "#/past/past/")
+        page.get_by_text("All changes, including retained history").click()
+        rows = page.get_by_role("list", name="All changes").get_by_role("listitem")
+        expect(rows).to_have_count(50)
+        page.get_by_role("button", name="Older changes").click()
+        expect(rows).to_have_count(66)
+        rows.last.get_by_text("Diff").click()
+        expect(rows.last.get_by_role("img", name="Secret value")).to_be_visible()
+        rows.last.get_by_role("button", name=f"Revision {then.revision}").click()
+        expect(page.get_by_text("Since then: 1 added, 1 deleted, 2 changed.")).to_be_visible()
+
+        page = open_page(cluster.urls[0], f"#/past/past/?time={quote(time.isoformat())}")
+        expect(page.get_by_text("Deleted keys may be missing").first).to_be_visible()
+        secret = plan(page).filter(has_text="past/secret/token")
+        secret.get_by_role("button", name="Diff").click()
+        expect(secret.get_by_role("img", name="Secret value")).to_be_visible()
+        page.get_by_text("All keys at this revision").click()
+        expect(page.get_by_role("list", name="All keys").get_by_role("listitem")).to_have_count(3)
+        assert "sesame" not in page.content()
+        page.get_by_role("button", name="Restore 3 keys and delete 1 key…").click()
+        page.get_by_role("dialog").get_by_role("button", name="Restore 3 keys").click()
+        expect(page.get_by_text("Done: 4 keys")).to_be_visible()
+        assert values(db) == before
 
 
 @pytest.mark.long

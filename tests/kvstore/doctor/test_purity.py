@@ -8,8 +8,8 @@ import pytest
 ROOT = Path(__file__).parents[3]
 DOES_IO = {
     "doctor": "diagnose probe",
-    "gitops": "apply_watch commits directory export git plan plan_writer revert sources "
-    "validation work_tree",
+    "gitops": "apply_watch commits directory export git past plan plan_writer prefix_revert "
+    "revert sources validation work_tree",
 }
 
 

@@ -1,8 +1,9 @@
-// A picker for a readable revision: by slider, number or time.
+// A picker for a revision: by slider, number or time.
 
 import { fill, h, svg } from "../lib/dom.js";
 import { formatTime } from "../lib/format.js";
 import { watch } from "../lib/http.js";
+import { revisionAt } from "../lib/prefix_history.js";
 import { revisions, timeOf } from "../lib/revisions.js";
 import { kvPath } from "../lib/store.js";
 import { attempt, errorBox, notify } from "./notice.js";
@@ -13,15 +14,16 @@ const MARKED_BYTES = 16 * 1024 * 1024;
 const BARS = 240;
 const BAR_HEIGHT = 28;
 const DRAW_MS = 300;
-const MINUTES = { "5 minutes ago": 5, "An hour ago": 60, "A day ago": 1440 };
+const MINUTES = { "5 minutes ago": 5, "An hour ago": 60, "A day ago": 1440, "A week ago": 10080 };
 
 export class Timeline {
   /**
    * @param {Uint8Array} prefix the keys whose changes are marked
    * @param {{oldest, current}} known the response of GET /v1/revisions
-   * @param {object} options `signal`; `onChoice` receives each selected revision
+   * @param {object} options `signal`; `onChoice` receives each selected revision, and its time if that was compacted
    */
   constructor(prefix, { oldest, current }, { signal, onChoice }) {
+    this.prefix = prefix;
     this.signal = signal;
     this.onChoice = onChoice;
     this.oldest = oldest;
@@ -32,7 +34,7 @@ export class Timeline {
     const field = (type, name, more) => h("input", { type, name, ...more, on: { change: (event) => this.#taken(event.target) } });
     const range = { min: oldest.revision, max: this.current, value: this.current };
     this.slider = field("range", "slider", { ...range, "aria-label": "Revision" });
-    this.number = field("number", "revision", { ...range, required: true });
+    this.number = field("number", "revision", { ...range, min: 1, required: true });
     this.time = field("datetime-local", "time", { step: 1 });
     this.slider.addEventListener("input", () => {
       this.number.value = this.slider.value;
@@ -54,7 +56,7 @@ export class Timeline {
       this.bars,
       this.slider,
       h("div.ends.quiet", {}, h("span", {}, `revision ${oldest}`, time ? `, ${formatTime(time)}` : ""), this.newest),
-      oldest > 1 ? h("p.quiet", {}, `History before revision ${oldest} was compacted.`) : null,
+      oldest > 1 ? h("p.quiet", {}, `History before revision ${oldest} was compacted. If a policy keeps it, enter an earlier revision or time.`) : null,
       h("div.fields", {}, h("label", {}, "Revision", this.number), h("label", {}, "Time", this.time)),
       h(
         "div.buttons",
@@ -68,19 +70,24 @@ export class Timeline {
     );
   }
 
-  choose(revision) {
+  choose(revision, moment) {
     this.revision = revision;
     for (const input of [this.slider, this.number]) input.value = revision;
     timeOf(revision).then((time) => {
       if (time) this.time.value = localTime(new Date(time));
     });
-    this.onChoice(revision);
+    this.onChoice(revision, moment);
   }
 
   chooseMoment(date) {
     return attempt(this.failure, async () => {
-      const { asked: requested } = await revisions({ time: date.toISOString(), signal: this.signal });
-      this.choose(requested.revision);
+      try {
+        const { asked: requested } = await revisions({ time: date.toISOString(), signal: this.signal });
+        this.choose(requested.revision);
+      } catch (error) {
+        if (!/compacted/.test(error.serverMessage)) throw error;
+        this.choose(await revisionAt(this.prefix, date, this.signal), date);
+      }
     });
   }
 

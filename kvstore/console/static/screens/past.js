@@ -27,6 +27,7 @@ import { Timeline } from "../parts/timeline.js";
 import { revisionError } from "../parts/revision_error.js";
 import { maskIfSecret } from "../parts/secret.js";
 import { valueDiff } from "../parts/value_diff.js";
+import { changeList, retainedKeys, retainedPlan, retainedSnippets } from "./past_retained.js";
 
 export const styles = ["parts/rows.css", "screens/past.css"];
 
@@ -46,17 +47,19 @@ export async function open({ view, route, signal, title, shortcut, moved, guard 
   let latest = null;
 
   /** Show a revision once the slider settles. */
-  async function show(revision) {
+  async function show(revision, time) {
     latest?.abort();
     latest = new AbortController();
     const both = AbortSignal.any([signal, latest.signal]);
-    moved(link("past", route.key, { revision }));
+    moved(link("past", route.key, time ? { time: time.toISOString() } : { revision }));
     await attempt(content, async () => {
       await sleep(SETTLE_MS, both);
       fill(content, h("p.quiet", {}, "Comparing with the current revision"));
-      const state = await stateAt(route.key, revision, both);
+      const context = { prefix: route.key, policies, summarize, signal, refresh: () => show(revision, time) };
+      const now = await revisions({ signal: both });
+      const shown = revision < now.oldest.revision ? await compacted({ revision, time }, now, context, both) : differences(await stateAt(route.key, revision, both), context);
       both.throwIfAborted();
-      fill(content, differences(state, { prefix: route.key, policies, summarize, signal, refresh: () => show(revision) }));
+      fill(content, shown);
     });
   }
 
@@ -64,12 +67,46 @@ export async function open({ view, route, signal, title, shortcut, moved, guard 
   shortcut("[", "previous change", () => line.earlier());
   shortcut("]", "next change", () => line.later());
   const form = prefixForm(route.key, (prefix) => link("past", prefix, { revision: line.revision }));
-  fill(view, form, line.element, content);
+  const changes = changeList(route.key, { policies, signal, choose: (revision) => line.choose(revision) });
+  fill(view, form, line.element, content, changes);
   const requested = Number(route.query.get("revision")) || known.current.revision;
   const blocker = revisionError(requested, known, (revision) => link("past", route.key, { revision }));
-  if (blocker) fill(content, blocker);
+  if (requested > known.current.revision) fill(content, blocker);
   else if (route.query.has("time")) await line.chooseMoment(new Date(route.query.get("time")));
   else line.choose(requested);
+}
+
+/** Compare with a compacted revision, or explain why the retained history does not cover it. */
+async function compacted(point, known, context, signal) {
+  const { prefix, policies } = context;
+  const { revision } = point;
+  let plan;
+  try {
+    plan = await retainedPlan(prefix, { ...point, signal });
+  } catch (error) {
+    if (!/compacted/.test(error.serverMessage)) throw error;
+    const box = revisionError(revision, known, (nearest) => link("past", prefix, { revision: nearest }));
+    box.append(h("p", {}, error.serverMessage.replace(/^.*?compacted, and /, "It cannot be restored: "), "."));
+    return box;
+  }
+  const written = await describeRevision(revision);
+  const heading = h("div.buttons", {}, titleOf({ revision, time: written.time, written }), copyAs(retainedSnippets(prefix, revision)));
+  const { entries, notices } = plan;
+  const body = entries.length ? restoreForm(entries, revision, context) : h("p", {}, "No changes since this revision.");
+  return [heading, notices, body, retainedKeys(prefix, { ...point, policies, signal: context.signal })];
+}
+
+function titleOf({ revision, time, written }) {
+  const by = author(written);
+  return [h("strong", {}, `Revision ${revision}, ${formatTime(time)}${time ? `, ${ago(time)}` : ""}`), by && h("span", {}, "· ", by)];
+}
+
+function restoreForm(entries, revision, { prefix, policies, signal, refresh, detail, warning }) {
+  const about = (chosen) => h("p", {}, `Restore to revision ${revision}: ${tally(chosen)}.`);
+  const plan = canAccessPrefix("write", prefix)
+    ? [h("h2", {}, "Restore preview"), planForm(entries, { signal, verb: "Restore", prefix, about, refresh, policies, detail })]
+    : [h("h2", {}, "Differences"), planView(entries, { signal, policies, detail, chooses: false }).element];
+  return [h("p", {}, `Since then: ${tally(entries, SINCE)}.`), warning, plan];
 }
 
 /** Return the state at a revision and the plan that restores it. */
@@ -107,26 +144,20 @@ async function compared(entries, signal) {
 }
 
 function differences(state, { prefix, policies, summarize, signal, refresh }) {
-  const { revision, time, now, entries, number } = state;
+  const { revision, now, entries, number } = state;
   const detail = ({ key, before, after }) => {
     const describe = async () => (before ? describeRevision(before.revision) : ((await lastVersion(key, now, { oldest: revision, signal })) ?? {}));
     return [h("span.quiet", {}, "Later change: "), summarize({ key, before: after && revision, after: before && now, describe })];
   };
-  const when = `Revision ${revision}, ${formatTime(time)}${time ? `, ${ago(time)}` : ""}`;
-  const written = author(state.written);
   const copy = copyAs(snippets(prefix, revision));
   const save = link("bulk", prefix, { do: "export", revision });
-  const heading = h("div.buttons", {}, h("strong", {}, when), written && h("span", {}, "· ", written), copy, number ? h("a.button", { href: save }, "Export this revision") : null);
+  const heading = h("div.buttons", {}, titleOf(state), copy, number ? h("a.button", { href: save }, "Export this revision") : null);
   const all = number ? allKeys(prefix, { number, revision, policies, signal }) : null;
   if (!entries.length) {
     const label = revision >= now ? "This is the current revision. Choose an earlier revision or time." : "No changes since this revision.";
     return [heading, h("p", {}, label), all];
   }
-  const about = (chosen) => h("p", {}, `Restore to revision ${revision}: ${tally(chosen)}.`);
-  const plan = canAccessPrefix("write", prefix)
-    ? [h("h2", {}, "Restore preview"), planForm(entries, { signal, verb: "Restore", prefix, about, refresh, policies, detail })]
-    : [h("h2", {}, "Differences"), planView(entries, { signal, policies, detail, chooses: false }).element];
-  return [heading, h("p", {}, `Since then: ${tally(entries, SINCE)}.`), leaseWarning(state.withoutLease), plan, all];
+  return [heading, restoreForm(entries, revision, { prefix, policies, signal, refresh, detail, warning: leaseWarning(state.withoutLease) }), all];
 }
 
 function leaseWarning(keys) {

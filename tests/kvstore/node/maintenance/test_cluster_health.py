@@ -83,9 +83,20 @@ async def test_down_member_is_reported_with_its_downtime(cluster: Cluster) -> No
 
 
 @scenario(1, 2)
-async def test_frozen_member_delays_the_report_by_at_most_a_second(cluster: Cluster) -> None:
+async def test_slow_member_is_reachable_and_its_clock_is_not_blamed(cluster: Cluster) -> None:
+    slow, other = await cluster.followers()
+    slow.pause(3.0)
+    health = await ask(other)
+    assert all(member.reachable for member in health.members)
+    assert [(each.id, each.severity, each.member) for each in health.problems] == [
+        ("member-slow", "info", slow.config.name)
+    ]
+
+
+@scenario(1, 2)
+async def test_frozen_member_delays_the_report_only_until_the_timeout(cluster: Cluster) -> None:
     hanging, other = await cluster.followers()
-    hanging.pause(3.0)
+    hanging.pause(CALL_SECONDS_MAX + 2.0)
     began = cluster.loop.now
     responses = await asyncio.gather(*(ask(other) for _ in range(5)))
     assert cluster.loop.now - began <= CALL_SECONDS_MAX + 0.1

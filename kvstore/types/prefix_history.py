@@ -1,0 +1,161 @@
+"""Messages for the history of a prefix, which includes the versions that policies retain."""
+
+from collections.abc import Iterable
+from typing import Final
+
+from kvstore.types.base import Int64, Record, ResponseHeader
+from kvstore.types.browsing import KeyChange, KeyVersion
+from kvstore.types.kv import (
+    Compare,
+    CompareTarget,
+    DeleteRangeRequest,
+    PutRequest,
+    RequestOp,
+    TxnRequest,
+)
+from kvstore.types.rollout import Rollout, RolloutChange
+
+EMPTY_PAST: Final = (
+    "the prefix had no keys then, so a revert would delete them all; check the time, or delete "
+    "the prefix if that is intended"
+)
+REVERT_CONFLICT: Final = "a key changed during the revert, so nothing was written; try again"
+REVERT_DURING_ROLLOUT: Final = (
+    "a rollout under this prefix is in progress, so nothing was written; wait for it, or abort it"
+)
+_TIMEOUT_MS: Final = 60_000
+
+
+class PrefixHistoryRequest(Record):
+    """List the changes under a prefix, newest revision first, and by key within a revision.
+
+    Attributes:
+        revision: Start at this revision; 0 for the current one.
+        from_key: Start at this key within that revision.
+        limit: The maximum number of changes; 0 for the server's maximum.
+        serializable: Read from the local member, which may be stale.
+        reveal: Whether to include secret values.
+    """
+
+    prefix: bytes = b""
+    revision: Int64 = 0
+    from_key: bytes = b""
+    limit: Int64 = 0
+    serializable: bool = False
+    reveal: bool = False
+
+
+class PrefixHistoryResponse(Record):
+    """A page of changes. ``previous`` is also None if that version is no longer retained.
+
+    Attributes:
+        next_revision: The ``revision`` for the next page; 0 on the last page.
+        next_key: The ``from_key`` for the next page.
+    """
+
+    header: ResponseHeader | None = None
+    changes: list[KeyChange] = []
+    next_revision: Int64 = 0
+    next_key: bytes = b""
+
+
+class PrefixStateRequest(Record):
+    """Read the keys that a prefix had at a revision or time, even if that has been compacted.
+
+    The call fails if the retained history does not cover all keys.
+
+    Attributes:
+        revision: The revision to read; 0 for the current one.
+        time: Alternatively, a time in Unix milliseconds.
+        changes: List only the keys that differ now, including those that were created since.
+        from_key: Start at this key.
+        limit: The maximum number of keys; 0 for the server's maximum.
+        serializable: Read from the local member, which may be stale.
+        reveal: Whether to include secret values.
+    """
+
+    prefix: bytes = b""
+    revision: Int64 = 0
+    time: Int64 = 0
+    changes: bool = False
+    from_key: bytes = b""
+    limit: Int64 = 0
+    serializable: bool = False
+    reveal: bool = False
+
+
+class PastKey(Record):
+    """A key at a past revision.
+
+    Attributes:
+        past: Its version then, or None if it did not exist.
+        current: With ``changes``, its version now, or None if it does not exist.
+    """
+
+    key: bytes = b""
+    past: KeyVersion | None = None
+    current: KeyVersion | None = None
+
+    @property
+    def follows_lease(self) -> bool:
+        """Whether it appeared or disappeared with a lease, as a lock does. A revert skips it."""
+        versions = [each for each in (self.past, self.current) if each is not None]
+        return len(versions) == 1 and bool(versions[0].lease)
+
+
+class PrefixStateResponse(Record):
+    """A page of keys, sorted. Reserved keys are omitted.
+
+    Attributes:
+        revision: The revision that was read. Request it for the following pages.
+        time: When that revision was written, in Unix milliseconds, or 0 if unknown.
+        next_key: The ``from_key`` for the next page; empty on the last page.
+        warnings: On the first page, why deleted keys may be missing.
+    """
+
+    header: ResponseHeader | None = None
+    revision: Int64 = 0
+    time: Int64 = 0
+    keys: list[PastKey] = []
+    next_key: bytes = b""
+    warnings: list[str] = []
+
+
+def outlives_revert(rollouts: Iterable[Rollout], prefix: bytes, keys: Iterable[PastKey]) -> bool:
+    """Return whether a rollout under a prefix continues after a write of these keys."""
+    written = {each.key for each in keys}
+    changed = ([c.key for c in each.changes] for each in rollouts if each.in_progress)
+    return any(
+        written.isdisjoint(names) and any(name.startswith(prefix) for name in names)
+        for names in changed
+    )
+
+
+def reverting_txn(keys: Iterable[PastKey]) -> TxnRequest:
+    """Return the transaction that restores unmasked past values, unless a key changes first."""
+    txn = TxnRequest()
+    for each in keys:
+        revision = 0 if each.current is None else each.current.revision
+        txn.compare.append(Compare(target=CompareTarget.MOD, key=each.key, mod_revision=revision))
+        if each.past is None:
+            txn.success.append(RequestOp(request_delete_range=DeleteRangeRequest(each.key)))
+        else:
+            put = PutRequest(each.key, each.past.value, ignore_lease=bool(revision))
+            txn.success.append(RequestOp(request_put=put))
+    return txn
+
+
+def reverting_rollout(
+    prefix: bytes, keys: Iterable[PastKey], rollout_id: str, steps: list[str], bake_ms: int
+) -> Rollout:
+    """Return a rollout that the leader drives, with the changes of ``reverting_txn``."""
+    changes = [
+        RolloutChange(
+            each.key,
+            0 if each.current is None else each.current.revision,
+            deleted=each.past is None,
+            value=b"" if each.past is None else each.past.value,
+        )
+        for each in keys
+    ]
+    return Rollout(prefix, rollout_id, changes, steps, bake_ms, _TIMEOUT_MS, by_leader=True)

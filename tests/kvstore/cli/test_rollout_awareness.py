@@ -1,0 +1,160 @@
+"""Commands account for a rollout in progress, and for instances that disappear."""
+
+import json
+
+import pytest
+
+import kvstore.types as t
+from kvstore.cli.keys import kv
+from kvstore.client import Client, KvError, op
+from kvstore.client.lowlevel import run as finish
+from kvstore.doctor.rollout_checks import check_rollouts
+from kvstore.gitops.apply_watch import ApplyLoop
+from kvstore.gitops.sources import SourcePoller
+from kvstore.rollout import wait
+from kvstore.rollout.api import RolloutApi
+from kvstore.types import calls
+from tests.kvstore.cli.test_rollout_command import instance as instance
+
+pytest_plugins = ["kvstore.testing.fixtures"]
+
+PAUSED = "the rollout of 'shop/' is paused"
+
+
+def report(db, name, revision, session="1", **fields):
+    request = t.ConfigReportRequest(t.Reporter([b"shop/"], name, session), revision, **fields)
+    request.ttl = 300
+    Client.of(db.transport).call(calls.CONFIG_REPORT, request)
+
+
+@pytest.fixture
+def paused(db):
+    """Return a rollout of ``shop/rps`` that nothing drives."""
+    revision = db.put("shop/rps", "1")
+    report(db, "a", revision)
+    change = t.RolloutChange(b"shop/rps", revision, value=b"2")
+    rollout = t.Rollout(b"shop/", "0123abcd", [change], ["1"], 0, 1000)
+    return finish(RolloutApi(db.transport).start(rollout)).rollout
+
+
+@pytest.fixture
+def source(tmp_path):
+    def write(**values):
+        file = tmp_path / "shop.json"
+        file.write_text(json.dumps({"prefix": "shop/", "keys": values}))
+        return str(file)
+
+    return write
+
+
+@pytest.mark.usefixtures("paused")
+def test_reverted_file_does_not_succeed_until_the_rollout_ends(run, db, source):
+    commands = [["diff"], ["apply", "--yes"], ["apply", "--yes", "--wait"], ["rollout"]]
+    for command in commands:
+        code, output, errors = run(*command, source(rps="1"))
+        assert (code, output, PAUSED in errors) == (1, b"", True), command
+        assert "kvstore rollout abort shop/" in errors
+    assert json.loads(run("diff", "-w=json", source(rps="1"))[1])["rollouts"][0]["id"] == "0123abcd"
+    assert run("apply", "--yes", source(rps="1", other="1"))[0] == 1
+    assert run("revert", "--prefix=shop/", "--to=2")[0] == 1
+    with pytest.raises(KvError, match="a rollout under this prefix is in progress"):
+        db.revert("shop/", 2)
+    assert db.get("shop/other") is None
+    run("rollout", "abort")
+    assert [run(*command, source(rps="1"))[0] for command in commands] == [0] * 4
+
+
+@pytest.mark.usefixtures("paused")
+def test_apply_warns_about_a_rollout_that_it_leaves_alone_or_aborts(run, source):
+    code, _, errors = run("apply", "--yes", source(other="1"))
+    assert (code, PAUSED in errors) == (0, True)
+    code, _, errors = run("apply", "--yes", source(rps="3"))
+    assert (code, "aborts it" in errors) == (0, True)
+
+
+@pytest.mark.usefixtures("paused")
+def test_watch_applies_a_state_only_after_the_rollout(run, db, source, tmp_path, caplog):
+    source(rps="1", other="1")
+    states = SourcePoller(tmp_path / "shop.json", "", uncommitted=True, report=print)
+    loop = ApplyLoop(db, states, prune=False)
+    for _ in range(3):
+        loop.poll()
+    assert (db.get("shop/other"), PAUSED in caplog.text) == (None, True)
+    run("rollout", "abort")
+    loop.poll()
+    assert db.get("shop/other").text == "1"
+
+
+@pytest.mark.usefixtures("paused")
+def test_readers_warn_on_standard_error(run, tmp_path):
+    for command in (
+        ["export", "shop/", str(tmp_path / "out")],
+        ["history", "shop/rps"],
+        ["history", "--prefix", "shop/"],
+        ["tree", "shop/"],
+    ):
+        code, output, errors = run(*command)
+        assert (code, b"rollout of" in output, PAUSED in errors) == (0, False, True), command
+    assert run("tree", "other/")[2] == ""
+
+
+@pytest.mark.usefixtures("paused")
+def test_etcdctl_commands_warn_only_at_a_terminal_or_in_a_dry_run(run, monkeypatch):
+    assert run("get", "shop/rps") == (0, b"shop/rps\n1\n", "")
+    assert run("put", "shop/other", "1") == (0, b"OK\n", "")
+    assert "aborts it" in run("del", "--prefix", "shop/", "--dry-run")[2]
+    monkeypatch.setattr(kv, "is_interactive", lambda: True)
+    assert PAUSED in run("get", "shop/rps")[2]
+    assert run("put", "elsewhere", "1") == (0, b"OK\n", "")
+    _, output, errors = run("put", "shop/rps", "3")
+    assert (output, "aborts it" in errors) == (b"OK\n", True)
+
+
+def test_instance_that_disappears_fails_the_wait_unless_it_returns(db, monkeypatch):
+    monkeypatch.setattr(wait, "RETURN_SECONDS", 0.0)
+    for name in "ab":
+        report(db, name, 1)
+    before = wait.require_instances(db, b"shop/")
+    revision = db.put("shop/rps", "1")
+    report(db, "a", revision)
+    report(db, "b", 0, remove=True)
+    with pytest.raises(wait.NotConfirmedError, match="not confirmed by b, which disappeared"):
+        wait.wait_for_instances(db, b"shop/", [b"shop/rps"], revision, expected=before)
+    report(db, "b", revision, session="2")
+    names = wait.wait_for_instances(db, b"shop/", [b"shop/rps"], revision, expected=before)
+    assert names == ["a", "b"]
+
+
+def test_canary_of_an_aborted_rollout_has_not_applied_the_stored_values(run, db, paused):
+    report(db, "a", paused.revision, rollout=paused.id)
+    run("rollout", "abort")
+    with pytest.raises(wait.NotConfirmedError, match="not applied within 0s by a"):
+        wait.wait_for_instances(db, b"shop/", [], paused.revision, seconds=0)
+
+
+@pytest.mark.usefixtures("paused")
+def test_doctor_and_diff_report_rejecting_instances(run, db, source):
+    report(db, "b", 2, error="the pool is too small")
+    assert "1 instance rejected the stored values: b" in run("diff", source(rps="1"))[2]
+    problems = check_rollouts(finish(RolloutApi(db.transport).status(b"")))
+    assert [each.id for each in problems] == ["rollout-paused", "instances-rejecting"]
+
+
+@pytest.mark.parametrize("arguments", ["--prefix=shop/ --to=2 --bake=0", "LAST --rollout --bake=0"])
+def test_revert_is_rolled_out(run, db, instance, arguments):
+    instance("a")
+    last = db.txn(then=[op.put("shop/rps", "2"), op.put("shop/new", "2")]).revision
+    code, output, _ = run("revert", *arguments.replace("LAST", str(last)).split(), "-m", "back")
+    assert (code, b"the rollout of 'shop/' was committed" in output) == (0, True)
+    assert [(item.key, item.text) for item in db.items("shop/")] == [("shop/rps", "1")]
+    assert db.history("shop/rps")[-1].message == "back"
+
+
+def test_python_client_starts_a_revert_that_the_leader_drives(db):
+    then = db.put("shop/rps", "1")
+    assert db.start_revert("shop/", then) is None
+    report(db, "a", db.put("shop/rps", "2"))
+    started = db.start_revert("shop/", then, steps=["1"], message="back")
+    (rollout,) = finish(RolloutApi(db.transport).review(b"shop/", reveal=True))
+    assert (rollout.id, rollout.by_leader, rollout.message) == (started, True, "back")
+    assert (rollout.changes[0].value, db.get("shop/rps").text) == (b"1", "2")
