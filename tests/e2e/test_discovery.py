@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
+import yaml
 from playwright.sync_api import sync_playwright
 
 from kvstore import connect
@@ -113,7 +114,7 @@ def test_dig_resolves_services_even_without_the_store(store: Cluster, start: Sta
             )
         listen = f"--listen={HOST}:{port}", f"--listen-dns={HOST}:{dns_port}"
         gateway = start(*KVSTORE, "gateway", f"--endpoints={store.urls[0]}", "--workers=3", *listen)
-        healthy = {f"0 1 {open_port} 7f000001.db.internal."}
+        healthy = {f"0 256 {open_port} 7f000001.db.internal."}
         wait_for(
             "all workers omit the closed port",
             lambda: all(dig("db.internal", "SRV") == healthy for _ in range(12)),
@@ -129,11 +130,13 @@ def test_dig_resolves_services_even_without_the_store(store: Cluster, start: Sta
 
 
 @needs_prometheus
-def test_prometheus_scrapes_a_new_instance(
+def test_documented_prometheus_job_scrapes_http_instances_through_a_drain(
     store: Cluster, start: Start, backend: str, tmp_path: Path
 ) -> None:
-    discovery = {"url": f"{store.urls[0]}/v1/services?format=prometheus", "refresh_interval": "1s"}
-    job = {"job_name": "services", "metrics_path": "/metrics.txt", "http_sd_configs": [discovery]}
+    guide = (Path(__file__).parents[2] / "docs/guides/service-discovery.md").read_text("utf-8")
+    block = guide.partition("```yaml\n")[2].partition("```")[0]
+    block = block.replace("http://127.0.0.1:2379", store.urls[0]).replace("10s", "1s")
+    job = yaml.safe_load(block)["scrape_configs"][0] | {"metrics_path": "/metrics.txt"}
     config = tmp_path / "prometheus.yaml"
     config.write_text(json.dumps({"global": {"scrape_interval": "1s"}, "scrape_configs": [job]}))
     address = f"{HOST}:{free_ports(1)[0]}"
@@ -147,6 +150,7 @@ def test_prometheus_scrapes_a_new_instance(
     metadata = {"team-name": "Z\u00fcrich"}
     with (
         connect(store.urls) as db,
+        db.register("db", backend, protocol="tcp"),
         db.register("shop", backend, instance="1", zone="b", version="2", metadata=metadata),
     ):
         (sample,) = wait_for(
@@ -154,6 +158,17 @@ def test_prometheus_scrapes_a_new_instance(
             lambda: json.loads(get(query))["data"]["result"],
             WAIT_SECONDS,
         )
+
+        def targets() -> list[tuple[dict[str, str], str]]:
+            active = json.loads(get(f"http://{address}/api/v1/targets"))["data"]["activeTargets"]
+            return [
+                (each["labels"], each["discoveredLabels"]["__meta_kvstore_draining"])
+                for each in active
+            ]
+
+        ((labels, _),) = targets()
+        output_of(*KVSTORE, f"--endpoints={store.urls[0]}", "service", "drain", "shop", "1")
+        wait_for("only the drain is new", lambda: targets() == [(labels, "true")], WAIT_SECONDS)
     assert sample["value"][1] == "7"
     assert sample["metric"] == {
         "__name__": "orders",
