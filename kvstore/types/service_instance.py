@@ -22,14 +22,9 @@ from typing import Any, Final
 
 import msgspec
 
-TCP: Final = "tcp"
-"""The ``health`` and ``protocol`` of an instance that does not speak HTTP."""
-HEALTH_CHECK: Final = "health_check"
-"""The metadata key that stores ``health="tcp"``.
+from kvstore.types.health_check import TCP as TCP
+from kvstore.types.health_check import CheckOptions, read_options, stored_health
 
-Older gateways ignore an instance whose ``health`` is not a path, and older members cannot list one
-with an unknown field. Both accept any metadata.
-"""
 PROTOCOLS: Final = ("http", "h2c", "grpc", TCP)
 WEIGHT_MAX: Final = 1_000_000
 SELECTORS: Final = ("tag", "version", "zone")
@@ -66,6 +61,7 @@ class ServiceInstance(msgspec.Struct, frozen=True, gc=False):
         health: The health check path, ``tcp`` to check only that it accepts connections, or empty.
         draining: Whether it is finishing its requests and accepts no new ones.
         tls_name: The name that its certificate must match, or empty for plaintext.
+        check: The options of the health check.
     """
 
     service: str
@@ -80,6 +76,7 @@ class ServiceInstance(msgspec.Struct, frozen=True, gc=False):
     metadata: Mapping[str, str] = {}
     draining: bool = False
     tls_name: str = ""
+    check: CheckOptions = CheckOptions()
 
 
 def selectable_values(instance: ServiceInstance, selector: str) -> tuple[str, ...]:
@@ -126,6 +123,7 @@ def _instance(service: str, name: str, fields: dict[str, Any]) -> ServiceInstanc
         raise ValueError(
             f"the protocol must be {', '.join(PROTOCOLS[:-1])} or {PROTOCOLS[-1]}, not {protocol!r}"
         )
+    health = _health(fields, address)
     return ServiceInstance(
         service,
         name,
@@ -135,12 +133,13 @@ def _instance(service: str, name: str, fields: dict[str, Any]) -> ServiceInstanc
         _text(fields, "zone"),
         _text(fields, "version"),
         _tags(fields.get("tags", ())),
-        _health(fields, address),
+        health,
         {str(field): _as_text(entry) for field, entry in metadata.items()},
         _draining(fields.get("draining", False)),
         _tls_name(fields, address)
         if scheme in _TLS_PROTOCOLS or declared in _TLS_PROTOCOLS
         else "",
+        read_options(fields if health else {}),
     )
 
 
@@ -217,8 +216,8 @@ def _tags(value: Any) -> tuple[str, ...]:
 
 
 def _health(fields: Mapping[str, Any], address: str) -> str:
-    value = _text(fields, "health")
-    if value == TCP or (not value and fields.get(HEALTH_CHECK) == TCP):
+    value = _text(fields, "health") or stored_health(fields)
+    if value == TCP:
         return TCP
     # Some registries store the full URL.
     path = value.removeprefix(f"http://{address}").removeprefix(f"https://{address}")

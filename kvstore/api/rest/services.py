@@ -61,6 +61,7 @@ from kvstore.types import (
     TxnRequest,
     TxnResponse,
 )
+from kvstore.types.health_check import as_stored, from_stored
 from kvstore.types.rows import Rest
 from kvstore.types.service_instance import SELECTORS, parse_instance
 
@@ -124,6 +125,10 @@ class Registration(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=Tru
     tags: list[str] | None = None
     protocol: str | None = None
     health: str | None = None
+    health_host: str | None = None
+    health_port: int | None = None
+    health_interval: float | str | None = None
+    health_timeout: float | str | None = None
     metadata: dict[str, str] | None = None
     draining: bool | None = None
 
@@ -382,21 +387,19 @@ def _stored_value(value: bytes) -> bytes:
             "the body must be an address such as 10.0.0.7:8080, without spaces, quotes or line "
             "breaks, or a JSON object with such an 'address'"
         )
-    if record.health != "tcp":
+    if b"health" not in value:
         return value
-    from kvstore.client.recipes.registry import as_stored
-
-    return _json(as_stored(record))
+    try:
+        converted = as_stored(record)
+    except ValueError as error:
+        raise bad_request(f"invalid registration: {error}") from None
+    return value if converted == record else _json(converted)
 
 
 def _registration(value: bytes) -> Registration:
     """Decode a stored value as it was registered."""
     record = _decode(value)
-    if "tcp" not in (record.metadata or {}).values():
-        return record
-    from kvstore.client.recipes.registry import with_tcp_health
-
-    return with_tcp_health(record)
+    return from_stored(record) if record.metadata else record
 
 
 def _instance(item: KeyValue) -> bytes:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Annotated, Any, Final, Self, TypedDict, TypeVar
+from typing import TYPE_CHECKING, Annotated, Any, Final, Self, TypedDict
 
 import msgspec
 
@@ -15,8 +15,9 @@ from kvstore.client.transport.base import Failover
 from kvstore.client.transport.json_codec import as_bytes
 from kvstore.client.transport.sync_bridge import AsyncScope, BlockingScope, run
 from kvstore.errors import ErrorKind, KvError
-from kvstore.types.service_instance import HEALTH_CHECK, parse_instance
+from kvstore.types.health_check import as_stored, from_stored
 from kvstore.types.service_instance import TCP as TCP
+from kvstore.types.service_instance import parse_instance
 
 if TYPE_CHECKING:
     from typing import Unpack
@@ -27,7 +28,6 @@ REQUEST_SECONDS_MIN: Final = 0.1
 """The minimum timeout of a request, even after the deadline."""
 PAUSE_SECONDS: Final = 0.2
 
-_Record = TypeVar("_Record", bound=msgspec.Struct)
 _ADDRESS: Final = re.compile(r"""[^\s"']+""")
 
 
@@ -40,6 +40,10 @@ class Details(TypedDict, total=False):
     tags: list[str]
     protocol: str
     health: str
+    health_host: str
+    health_port: int
+    health_interval: float | str
+    health_timeout: float | str
     metadata: dict[str, str]
     draining: bool
 
@@ -56,6 +60,10 @@ class Instance(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         tags: Free-form labels.
         protocol: The protocol the instance speaks.
         health: The health check path, or ``tcp`` to check only that the port accepts connections.
+        health_host: The ``Host`` header of the check, if not the checked address.
+        health_port: The port to check, if not the instance's own.
+        health_interval: The time between checks, in seconds or as a duration such as ``10s``.
+        health_timeout: The timeout of a check, in the same form.
         metadata: Arbitrary string fields.
         draining: Whether the instance has stopped accepting new requests.
     """
@@ -68,6 +76,10 @@ class Instance(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     tags: list[str] = []
     protocol: str = ""
     health: str = ""
+    health_host: str = ""
+    health_port: int | None = None
+    health_interval: float | str | None = None
+    health_timeout: float | str | None = None
     metadata: dict[str, str] = {}
     draining: bool = False
 
@@ -80,28 +92,9 @@ class Instance(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         """
         name = item.key_bytes.rpartition(b"/")[2].decode(errors="replace")
         try:
-            return with_tcp_health(msgspec.structs.replace(item.json(cls), name=name))
+            return from_stored(msgspec.structs.replace(item.json(cls), name=name))
         except (ValueError, RecursionError):
             return cls(name=name, address=item.value.decode(errors="replace"))
-
-
-def as_stored(record: _Record) -> _Record:
-    """Move a registration's TCP health check into its metadata. See ``HEALTH_CHECK``."""
-    fields = msgspec.structs.asdict(record)
-    if fields["health"] != TCP:
-        return record
-    del fields["health"]
-    fields["metadata"] = {**(fields["metadata"] or {}), HEALTH_CHECK: TCP}
-    return type(record)(**fields)
-
-
-def with_tcp_health(record: _Record) -> _Record:
-    """Reverse ``as_stored``."""
-    fields = msgspec.structs.asdict(record)
-    metadata = dict(fields.pop("metadata") or {})
-    if fields["health"] or metadata.pop(HEALTH_CHECK, "") != TCP:
-        return record
-    return type(record)(**fields | {"health": TCP} | ({"metadata": metadata} if metadata else {}))
 
 
 async def instances(transport: Failover[Any], service: str) -> list[Instance]:
