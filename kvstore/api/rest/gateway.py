@@ -49,7 +49,7 @@ _CONFIG_PREFIXES: Final = (
 _MEMBERS: Final = b"gateway/members/"
 
 
-class GatewayQuestion(msgspec.Struct, forbid_unknown_fields=True):
+class GatewayExplainRequest(msgspec.Struct, forbid_unknown_fields=True):
     """A request to explain."""
 
     url: str
@@ -60,7 +60,7 @@ class GatewayQuestion(msgspec.Struct, forbid_unknown_fields=True):
     public: bool = False
 
 
-_decode_explain_request: Final = msgspec.json.Decoder(GatewayQuestion).decode
+_decode_explain_request: Final = msgspec.json.Decoder(GatewayExplainRequest).decode
 
 
 class _Target(msgspec.Struct):
@@ -94,7 +94,7 @@ class _Reason(msgspec.Struct):
     address: str
 
 
-class GatewayAnswer(msgspec.Struct):
+class GatewayExplanation(msgspec.Struct):
     """How the gateways would handle a request."""
 
     revision: int
@@ -125,7 +125,9 @@ class RestGateway(Handlers):
         """List the gateway routes."""
         return await self._one_at_a_time(self._routes(caller))
 
-    @route(Rest("POST", "/v1/gateway/explain"), Returns(GatewayAnswer), body=GatewayQuestion)
+    @route(
+        Rest("POST", "/v1/gateway/explain"), Returns(GatewayExplanation), body=GatewayExplainRequest
+    )
     async def explain_gateway(
         self, request: RestRequest, _: Query, caller: CallContext
     ) -> Response:
@@ -133,7 +135,7 @@ class RestGateway(Handlers):
         try:
             query = _decode_explain_request(request.body)
         except (msgspec.DecodeError, RecursionError) as error:
-            names = ", ".join(GatewayQuestion.__struct_fields__)
+            names = ", ".join(GatewayExplainRequest.__struct_fields__)
             raise bad_request(
                 f"invalid explain request: {error}; allowed fields: {names}"
             ) from None
@@ -166,27 +168,29 @@ class RestGateway(Handlers):
         routes = await asyncio.to_thread(describe_routes, stored)
         return GatewayRoutes(revision, [_GatewayRoute(**fields) for fields in routes])
 
-    async def _explain(self, query: GatewayQuestion, caller: CallContext) -> GatewayAnswer:
-        from kvstore.gateway import dry_run as asked
+    async def _explain(
+        self, query: GatewayExplainRequest, caller: CallContext
+    ) -> GatewayExplanation:
+        from kvstore.gateway import dry_run
         from kvstore.http.tls.server import wall_clock
 
-        head = asked.build_request_head(query.method, query.url, query.headers)
+        head = dry_run.build_request_head(query.method, query.url, query.headers)
         stored, revision = await self._stored(_CONFIG_PREFIXES, query.revision, caller)
-        invalid_docs = await asyncio.to_thread(asked.document_errors, stored)
+        invalid_docs = await asyncio.to_thread(dry_run.document_errors, stored)
         invalid_docs = dict(list(invalid_docs.items())[:WRONG_MAX])
         versions = _DocumentHistory(self._service, caller)
-        problems = await asked.apply_fallbacks(versions, stored, invalid_docs, revision)
+        problems = await dry_run.apply_fallbacks(versions, stored, invalid_docs, revision)
         running = [] if query.revision else await self._running(caller)
 
-        def evaluate() -> GatewayAnswer:
+        def evaluate() -> GatewayExplanation:
             name = query.consumer
-            named = asked.named_consumer(stored, name) if name else None
-            consumer, explanation = asked.explain_dry_run(
-                asked.build_table(stored),
+            named = dry_run.named_consumer(stored, name) if name else None
+            consumer, explanation = dry_run.explain_dry_run(
+                dry_run.build_table(stored),
                 head,
                 named,
-                lambda is_open: asked.authenticate(stored, head, wall_clock(), is_open=is_open),
-                asked.ejected_addresses(stored, running),
+                lambda is_open: dry_run.authenticate(stored, head, wall_clock(), is_open=is_open),
+                dry_run.ejected_addresses(stored, running),
                 is_public=query.public,
             )
             body = msgspec.to_builtins(explanation)
@@ -195,8 +199,8 @@ class RestGateway(Handlers):
                     part: getattr(explanation.refusal, part)
                     for part in ("status", "title", "detail")
                 }
-            notes = [*problems.values(), *asked.fallback_notes(stored, running)]
-            return GatewayAnswer(
+            notes = [*problems.values(), *dry_run.fallback_notes(stored, running)]
+            return GatewayExplanation(
                 revision, consumer.name if consumer else None, **body, problems=notes
             )
 

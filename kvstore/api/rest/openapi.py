@@ -49,6 +49,11 @@ _PLAIN_TYPES: Final[dict[object, Json]] = {
     Any: {},
     msgspec.Raw: {},
 }
+_FORMER_NAMES: Final = {
+    "GatewayExplainRequest": "GatewayQuestion",
+    "GatewayExplanation": "GatewayAnswer",
+}
+"""Renamed schemas keep their former names too, because generated clients refer to them."""
 
 
 class RestDescription:
@@ -62,6 +67,9 @@ class RestDescription:
             for route in group.routes():
                 method, path = route.rest
                 self.paths.setdefault(path, {})[method.lower()] = self._operation(route)
+        for name, former in _FORMER_NAMES.items():
+            alias = {"description": f"The former name of {name}.", "deprecated": True}
+            self.schemas[former] = self.schemas[name] | alias
 
     def _operation(self, route: Route) -> Json:
         parameters = [

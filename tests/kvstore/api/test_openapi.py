@@ -104,7 +104,8 @@ def test_references_resolve():
             target = target[name]
         assert target
     schemas = {f"#/components/schemas/{name}" for name in DOCUMENT["components"]["schemas"]}
-    assert schemas <= result
+    former = {f"#/components/schemas/{name}" for name in ("GatewayAnswer", "GatewayQuestion")}
+    assert schemas - result == former
 
 
 @pytest.mark.parametrize("path", PATHS)

@@ -89,7 +89,7 @@ def test_explain_names_route_consumer_and_instances(ask: Ask) -> None:
         ("2", "it is draining"),
     ]
     assert result["sent"]["target"] == "/shop/a?b"
-    schema = {"$ref": "#/components/schemas/GatewayAnswer"}
+    schema = {"$ref": "#/components/schemas/GatewayExplanation"}
     assert faults(result, schema, document("3.7.1")) == []
 
 
