@@ -35,7 +35,7 @@ class ServerStream(PipedStream):
     """
 
     __slots__ = (
-        "_heard_at", "_receiver", "_requests", "_server", "peer", "trailers",
+        "_heard_at", "_receiver", "_requests", "_sent_at", "_server", "peer", "trailers",
     )  # fmt: skip
     is_eager = True
 
@@ -50,6 +50,8 @@ class ServerStream(PipedStream):
         self._receiver: Receiver | None = None
         self._heard_at = protocol.server.deadlines.now
         """The time at which body data last arrived, or reading last resumed."""
+        self._sent_at: float | None = None
+        """When the response was completely sent, if the request body was still arriving."""
         self.trailers = b""
 
     @property
@@ -79,6 +81,18 @@ class ServerStream(PipedStream):
         if self._receiver is not None and not self.is_responded:
             self._receiver.on_body(data[start:end], is_last=is_last)
         self.took(end - start)
+        if is_last and self._sent_at is not None and not self.is_over:
+            super().on_sent()
+
+    def on_sent(self) -> None:
+        """Close the stream, or linger during an upload: curl hides a response before a reset."""
+        if self.is_client_done or self._requests[0].is_grpc:
+            super().on_sent()
+            return
+        self._sent_at = self._protocol.now()
+        # After an error response, a client may end its body short of the declared length.
+        self.expected_bytes = None
+        self.resume()
 
     def on_abort(self) -> None:
         """Notify the receiver that the client canceled the request or disconnected."""
@@ -95,7 +109,10 @@ class ServerStream(PipedStream):
     def on_tick(self, now: float) -> None:
         """Reset the stream if the response is not being read or the body has timed out."""
         limits = self._protocol.limits
-        if self.connection.outbox.has_stalled(self, now, limits.stall_seconds):
+        if self._sent_at is not None:
+            if now >= self._sent_at + limits.linger_seconds:
+                super().on_sent()
+        elif self.connection.outbox.has_stalled(self, now, limits.stall_seconds):
             self.connection.counters.untaken += 1
             self.connection.reset(self, ErrorCode.CANCEL)
         elif (
@@ -118,7 +135,8 @@ class ServerStream(PipedStream):
 
     def pause_body(self) -> None:
         """See ``Exchange``."""
-        self.pause()
+        if self._sent_at is None:
+            self.pause()
 
     def resume_body(self) -> None:
         """See ``Exchange``."""

@@ -18,12 +18,15 @@ from kvstore.http.h2.frames import (
     PREFACE,
     RST_STREAM,
     SETTINGS,
+    WINDOW_UPDATE,
     ErrorCode,
     frame,
 )
+from kvstore.http.h2.limits import Http2Limits
 from kvstore.http.head_parser import Request
 from kvstore.http.interfaces import Exchange
 from kvstore.http.server import Server
+from kvstore.http.server_http2 import ServerStream
 from tests.kvstore.http.h2.raw import data, frames_of
 from tests.kvstore.http.h2.test_client import Transport
 
@@ -138,16 +141,38 @@ async def test_response_of_known_length_ends_with_its_last_byte(place: Place) ->
     assert body == (DATA, END_STREAM, 1, b"hello")
 
 
-async def test_early_response_does_not_wait_for_the_request(place: Place) -> None:
+@pytest.mark.parametrize("size", [100, 10])
+async def test_early_response_is_not_followed_by_a_reset(place: Place, size: int) -> None:
     place.ask(("content-length", "100"))
     [exchange] = place.exchanges
     exchange.begin_response(OK, 0)
     exchange.end_response()
-    head, reset = place.take()
+    [head] = place.take()
     assert head[1] == END_STREAM | END_HEADERS
-    assert reset == (RST_STREAM, 0, 1, bytes([0, 0, 0, ErrorCode.NO_ERROR]))
-    place.protocol.data_received(data(1, bytes(100), END_STREAM))
-    assert place.body == b""
+    place.protocol.data_received(data(1, bytes(size), END_STREAM))
+    assert (place.take(), place.body) == ([], b"")
+    assert isinstance(exchange, ServerStream)
+    assert exchange.is_over
+
+
+async def test_unwanted_body_is_read_only_until_the_linger_timeout(place: Place) -> None:
+    place.ask()
+    [exchange] = place.exchanges
+    assert isinstance(exchange, ServerStream)
+    exchange.pause_body()
+    before = asyncio.get_running_loop().time()
+    exchange.respond(OK, b"no")
+    place.protocol.data_received(data(1, bytes(2000)))
+    exchange.on_tick(before)
+    assert [each[0] for each in place.take()] == [HEADERS, DATA, WINDOW_UPDATE]
+    exchange.on_tick(asyncio.get_running_loop().time() + Http2Limits().linger_seconds)
+    assert place.take() == [(RST_STREAM, 0, 1, bytes([0, 0, 0, ErrorCode.NO_ERROR]))]
+
+
+async def test_early_grpc_response_resets_the_stream(place: Place) -> None:
+    place.ask(("content-type", "application/grpc"))
+    place.exchanges[0].respond(OK, b"")
+    assert place.take()[-1] == (RST_STREAM, 0, 1, bytes([0, 0, 0, ErrorCode.NO_ERROR]))
 
 
 async def test_declared_but_missing_body_is_rejected(place: Place) -> None:
