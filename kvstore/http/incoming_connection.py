@@ -19,6 +19,7 @@ from kvstore.http.connection_limit import ConnectionLimit
 from kvstore.http.proxy_protocol import (
     HEADER_BYTES_MAX,
     ProxiedTransport,
+    ProxyHeader,
     ProxyHeaderError,
     parse_header,
 )
@@ -66,7 +67,7 @@ class IncomingConnection(asyncio.Protocol):
         self._tls = tls
         self._has_plain = has_plain
         self._proxy_from = proxy_from
-        self._client: tuple[str, int] | None = None
+        self._header: ProxyHeader | None = None
         self._accepted = accepted
         self._address = address
         self._has_begun = False
@@ -124,7 +125,7 @@ class IncomingConnection(asyncio.Protocol):
             header = parse_header(consumed + data)
             consumed += self._accepted.recv(header.size - len(consumed) if header else len(data))
             if header is not None:
-                self._client = header.client
+                self._header = header
                 self._address = header.client[0] if header.client else self._address
                 return
         raise ConnectionResetError("the connection was closed before the end of the PROXY header")
@@ -174,8 +175,8 @@ class IncomingConnection(asyncio.Protocol):
         self._is_taken_over = True
         successor = self._new_protocol()
         stream.set_protocol(successor)
-        if self._client is not None:
-            stream = ProxiedTransport(stream, self._client)
+        if self._header is not None:
+            stream = ProxiedTransport(stream, self._header)
         successor.connection_made(stream)
 
     def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002

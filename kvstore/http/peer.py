@@ -14,15 +14,18 @@ class Peer(msgspec.Struct, gc=False):
 
     Attributes:
         address: The IP address, or empty for a Unix socket.
-        is_tls: Whether the connection is encrypted.
+        is_tls: Whether the client's connection is encrypted, up to this process or to the load
+            balancer that sent a PROXY header.
         certificate: The result of ``getpeercert``; None or empty without a verified certificate.
         note: The handler's cached result for this connection.
+        has_proxy_header: Whether the connection began with a PROXY header.
     """
 
     address: bytes = b""
     is_tls: bool = False
     certificate: Mapping[str, Any] | None = None
     note: Any = None
+    has_proxy_header: bool = False
 
 
 def address_of(transport: asyncio.BaseTransport) -> str:
@@ -33,8 +36,10 @@ def address_of(transport: asyncio.BaseTransport) -> str:
 
 def peer_of(transport: asyncio.BaseTransport) -> Peer:
     """Return the client of an accepted connection."""
+    header = transport.get_extra_info("proxy_header")
     return Peer(
         address_of(transport).encode(),
-        transport.get_extra_info("sslcontext") is not None,
+        transport.get_extra_info("sslcontext") is not None or bool(header and header.is_tls),
         transport.get_extra_info("peercert"),
+        has_proxy_header=header is not None,
     )

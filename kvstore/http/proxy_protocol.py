@@ -29,6 +29,9 @@ _V2_ADDRESSES: Final = {0x11: struct.Struct("!4s4sHH"), 0x21: struct.Struct("!16
 """TCP over IPv4 and IPv6."""
 _V2_WITHOUT_ADDRESS: Final = frozenset({0x00, 0x12, 0x22, 0x31, 0x32})
 """Unspecified, UDP and Unix sockets."""
+_V2_TLV: Final = struct.Struct("!BH")
+_PP2_TYPE_SSL: Final = 0x20
+_PP2_CLIENT_SSL: Final = 0x01
 _PORT_MAX: Final = 65535
 
 HEADER_BYTES_MAX: Final = 16 * 1024
@@ -46,10 +49,12 @@ class ProxyHeader(NamedTuple):
         size: Its length in bytes.
         client: The client's address and port, or None for the proxy's own connection, such as a
             health check.
+        is_tls: Whether the client connected to the proxy over TLS.
     """
 
     size: int
     client: tuple[str, int] | None
+    is_tls: bool = False
 
 
 def parse_header(data: bytes) -> ProxyHeader | None:
@@ -104,7 +109,20 @@ def _parse_v2(data: bytes) -> ProxyHeader | None:
         return None
     source, _, port, _ = addresses.unpack_from(data, _V2_FIXED.size)
     address = IPv4Address(source) if len(source) == 4 else IPv6Address(source)
-    return ProxyHeader(size, (_text(address), port))
+    extensions = data[_V2_FIXED.size + addresses.size : size]
+    return ProxyHeader(size, (_text(address), port), _reports_tls(extensions))
+
+
+def _reports_tls(extensions: bytes) -> bool:
+    """Return whether the type-length-value extensions say that the client used TLS (§2.2.6)."""
+    at = 0
+    while at + _V2_TLV.size < len(extensions):
+        kind, length = _V2_TLV.unpack_from(extensions, at)
+        at += _V2_TLV.size
+        if kind == _PP2_TYPE_SSL and length:
+            return bool(extensions[at] & _PP2_CLIENT_SSL)
+        at += length
+    return False
 
 
 def _text(address: IPv4Address | IPv6Address) -> str:
@@ -115,13 +133,17 @@ def _text(address: IPv4Address | IPv6Address) -> str:
 class ProxiedTransport:
     """A transport that reports the address from a PROXY header as its peer."""
 
-    def __init__(self, transport: asyncio.BaseTransport, client: tuple[str, int]) -> None:
+    def __init__(self, transport: asyncio.BaseTransport, header: ProxyHeader) -> None:
         self._transport = transport
-        self._client = client
+        self._header = header
 
     def get_extra_info(self, name: str, default: Any = None) -> Any:
-        """Return information about the connection."""
-        return self._client if name == "peername" else self._transport.get_extra_info(name, default)
+        """Return information about the connection, including its ``proxy_header``."""
+        if name == "proxy_header":
+            return self._header
+        if name == "peername" and self._header.client is not None:
+            return self._header.client
+        return self._transport.get_extra_info(name, default)
 
     def __getattr__(self, name: str) -> Any:
         # Cache the bound method, so that later calls go to the transport directly.

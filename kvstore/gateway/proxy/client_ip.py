@@ -1,7 +1,8 @@
 """The client's real address, scheme and host, for requests that arrive through other proxies.
 
 A client can put anything in ``X-Forwarded-For``, so only the entries appended by trusted proxies
-are used.
+are used. A load balancer that sends a PROXY header passes the client's headers on unchanged, so
+none of those are used, even if the client's address is in a trusted network.
 """
 
 from __future__ import annotations
@@ -63,7 +64,7 @@ def read_networks(strings: Iterable[str]) -> Networks:
 
 def origin_of(peer: Peer, head: RequestHead, trusted: Networks) -> Origin:
     """Return the origin of a request, relying only on the proxies in ``trusted``."""
-    if not trusted or not _identify(peer.address, trusted)[1]:
+    if not trusted or peer.has_proxy_header or not _identify(peer.address, trusted)[1]:
         return Origin(peer.address, peer.address, peer.is_tls)
     values = [value for name, value in head.headers if name == b"x-forwarded-for"]
     chain = [part.strip() for part in b",".join(values).split(b",") if part.strip()]

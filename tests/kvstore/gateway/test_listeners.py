@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import ssl
+from ipaddress import ip_address
 from pathlib import Path
 
 import pytest
@@ -16,6 +17,7 @@ from kvstore.http.server import Server
 from kvstore.http.tls.settings import TlsSettings
 from tests.kvstore.gateway.support import FakeInstance, echo_request, gateway
 from tests.kvstore.gateway.workers import running_gateways
+from tests.kvstore.http.test_proxy_protocol import v2
 from tests.support.certificates import Authority
 
 CONSUMER = b"certificates:\n- dns: shop.internal\n"
@@ -155,3 +157,27 @@ async def test_proxy_header_is_accepted_only_where_enabled_and_from_trusted_prox
         assert await _send(proxied, GET) == b""
         response = await _send(proxied, request)
     assert b"X-Forwarded-For: 192.0.2.7\r\n" in response if is_accepted else response == b""
+
+
+async def test_only_the_proxy_header_describes_the_client(monkeypatch: pytest.MonkeyPatch):
+    addresses = ["127.0.0.1:0,proxy-protocol", "127.0.0.1:0,proxy-protocol,redirect-to-https"]
+    sockets = open_sockets("--listen", addresses, None)
+    plain, redirecting = (each.getsockname()[1] for each in sockets.plain)
+    client = ip_address("10.0.0.7")
+
+    def forged(path: bytes, number: int = 1) -> bytes:
+        lines = b"X-Forwarded-For: 192.0.2.%d\r\nX-Forwarded-Proto: https\r\nHost" % number
+        return GET.replace(b"/web/", path).replace(b"Host", lines)
+
+    async with running_gateways(monkeypatch) as gateways:
+        await gateways.start(sockets, trusted_proxies=read_networks(["127.0.0.1", "10.0.0.0/8"]))
+        route = "path: /once\nservice: web\nrate_limit: {requests: 1, per: 1h, by: address}"
+        await gateways.put("gateway/routes/once", route)
+        for header, address in ((v2(client, 1), b"10.0.0.7"), (b"PROXY UNKNOWN\r\n", b"127.0.0.1")):
+            response = await _send(plain, header + forged(b"/web/"))
+            assert b"X-Forwarded-Proto: http\r\nX-Forwarded-For: %b\r\n" % address in response
+        responses = [await _send(plain, v2(client, 1) + forged(b"/once", n)) for n in (1, 2)]
+        assert [each.split()[1] for each in responses] == [b"200", b"429"]
+        assert (await _send(redirecting, v2(client, 1) + forged(b"/web/"))).split()[1] == b"301"
+        response = await _send(redirecting, v2(client, 1, b"\x20\0\5\1\0\0\0\0") + GET)
+        assert b"X-Forwarded-Proto: https\r\n" in response

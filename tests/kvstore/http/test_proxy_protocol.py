@@ -31,7 +31,7 @@ headers = st.builds(v1, addresses, ports) | st.builds(v2, addresses, ports, st.b
 def test_header_is_parsed_as_soon_as_it_is_complete(encode, address, port, following):
     header = encode(address, port)
     assert [parse_header(header[:size]) for size in range(len(header))] == [None] * len(header)
-    assert parse_header(header + following) == (len(header), (str(address), port))
+    assert parse_header(header + following) == (len(header), (str(address), port), False)
 
 
 @given(headers, st.integers(0, 110), st.integers(0, 3), st.binary(max_size=4), st.binary())
@@ -79,9 +79,26 @@ def test_malformed_header_is_rejected_without_waiting(header):
     "header", [b"PROXY UNKNOWN\r\n", b"PROXY UNKNOWN a b\r\n", SIGNATURE + b"\x20\x00\x00\x02ab"]
 )
 def test_health_check_has_no_client(header):
-    assert parse_header(header + b"GET") == (len(header), None)
+    assert parse_header(header + b"GET") == (len(header), None, False)
 
 
 def test_mapped_address_is_reported_as_ipv4():
     header = v2(ipaddress.ip_address("::ffff:203.0.113.7"), 5)
-    assert parse_header(header) == (len(header), ("203.0.113.7", 5))
+    assert parse_header(header) == (len(header), ("203.0.113.7", 5), False)
+
+
+@pytest.mark.parametrize(
+    ("extensions", "is_tls"),
+    [
+        (b"\x20\0\5\1\0\0\0\0", True),
+        (b"\1\0\2h2\4\0\0\x20\0\5\7\0\0\0\0", True),
+        (b"\x20\0\5\0\0\0\0\0", False),
+        # The client chooses the value of other extensions, such as the server name.
+        (b"\2\0\4\x20\0\5\1", False),
+        (b"\x20\0\5", False),
+    ],
+)
+def test_tls_is_read_from_the_ssl_extension(extensions, is_tls):
+    header = parse_header(v2(ipaddress.ip_address("192.0.2.7"), 1, extensions) + b"\1")
+    assert header is not None
+    assert header.is_tls is is_tls
