@@ -23,6 +23,8 @@ CORS_HEADERS: Final = frozenset(
 )
 """The response headers that only the gateway sets on a route with ``cors``."""
 
+_SAFELISTED_METHODS: Final = frozenset({b"GET", b"HEAD", b"POST"})
+"""Browsers allow these whatever ``Access-Control-Allow-Methods`` lists."""
 _TOKEN: Final = re.compile(rb"[A-Za-z0-9!#$%&'*+.^_`|~-]+")  # RFC 9110 §5.6.2
 _SUBDOMAIN: Final = re.compile(rb"[a-z0-9_-]+(\.[a-z0-9_-]+)*")
 
@@ -55,7 +57,7 @@ class Cors(msgspec.Struct, frozen=True, gc=False):
     Attributes:
         origins: The allowed origins as browsers serialize them, or ``*``.
         wildcards: For each origin such as ``https://*.example.com``, the text around the ``*``.
-        methods: The methods that a preflight may request, or empty for any.
+        methods: The methods that a preflight may request besides the safelisted, or empty for any.
         headers: The lowercase header names that a preflight may request, or empty for any.
         exposed: The response headers that the page may read, besides the safelisted ones.
         max_age_seconds: How long browsers may cache a preflight, or None for their default.
@@ -115,7 +117,7 @@ class Cors(msgspec.Struct, frozen=True, gc=False):
             return f"Add {shown(preflight.origin)} to cors.origins"
         if not all(_TOKEN.fullmatch(name) for name in (preflight.method, *preflight.headers)):
             return "Request only valid methods and header names"
-        if self.methods and preflight.method not in self.methods:
+        if self.methods and preflight.method not in self.methods | _SAFELISTED_METHODS:
             return f"Add {shown(preflight.method)} to cors.methods"
         for name in preflight.headers if self.headers else ():
             if name not in self.headers:

@@ -211,3 +211,12 @@ def test_response_header_does_not_narrow_an_invalid_route() -> None:
         api="host: a\nservce: shop\nresponse_headers:\n  set:\n    content-location: /docs\n",
     )
     assert status_of(table, "GET http://a/other") == 503
+
+
+@pytest.mark.parametrize(
+    ("method", "status"), [("GET", 204), ("HEAD", 204), ("POST", 204), ("PUT", 204), ("PATCH", 403)]
+)
+async def test_safelisted_methods_need_not_be_listed(method: str, status: int) -> None:
+    async with gateway() as front:
+        _configure(front, API.replace("[GET, PUT]", "[PUT]"))
+        assert (await _send(front, "OPTIONS", *_asks(method, "content-type")))[0] == status
