@@ -63,12 +63,13 @@ class DialContext(ssl.SSLContext):
         return handshake
 
 
-def server_context(settings: TlsSettings) -> ssl.SSLContext:
+def server_context(settings: TlsSettings, *, allows_unused: bool = False) -> ssl.SSLContext:
     """Create the context for incoming connections.
 
     With several certificates, the first one serves the clients that request none of their names.
     Certificates for the same names with different key types share a context, in which OpenSSL picks
-    the one that the client supports.
+    the one that the client supports. A certificate that would never be selected is an error, or
+    only a warning with ``allows_unused``.
 
     Raises:
         ConfigError: A file is missing or invalid. The message names the flag.
@@ -81,14 +82,17 @@ def server_context(settings: TlsSettings) -> ssl.SSLContext:
     seen: set[sni.Coverage] = set()
     for cert, key in ((settings.cert_file, settings.key_file), *settings.more_certificates):
         context = _server_context(settings, cert, key) if seen else default
-        coverage = sni.coverage_of(cert, _read("--cert-file", cert))
+        coverage = sni.coverage_of(cert, read_file("--cert-file", cert))
         if coverage.names in by_names and coverage not in seen:
             _load_pair(by_names[coverage.names], settings, "cert-file", cert, key)
         elif seen and all(name in by_name for name in coverage.names):
-            raise ConfigError(
+            problem = (
                 f"--cert-file {cert}: would never be selected, because it has no DNS name that an "
                 "earlier certificate lacks; remove it or list it first"
             )
+            if not allows_unused:
+                raise ConfigError(problem)
+            log.warning("%s", problem)
         else:
             by_names[coverage.names] = context
             for name in coverage.names:
@@ -157,7 +161,7 @@ def _trust(context: ssl.SSLContext, settings: TlsSettings) -> None:
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     if settings.crl_file:
         flag = settings.flag("crl-file")
-        if b"-----BEGIN X509 CRL-----" not in _read(flag, settings.crl_file):
+        if b"-----BEGIN X509 CRL-----" not in read_file(flag, settings.crl_file):
             raise ConfigError(
                 f"{flag} {settings.crl_file}: contains no PEM certificate revocation list; "
                 "convert DER with 'openssl crl -inform DER -in FILE -out NEW'"
@@ -170,7 +174,7 @@ def _trust(context: ssl.SSLContext, settings: TlsSettings) -> None:
 
 
 def _load_authorities(context: ssl.SSLContext, flag: str, path: str) -> None:
-    data = _read(flag, path)
+    data = read_file(flag, path)
     try:
         context.load_verify_locations(cadata=data.decode("ascii", "ignore"))
     except (ssl.SSLError, ValueError) as error:
@@ -184,9 +188,9 @@ def _load_pair(
 ) -> None:
     cert_flag = settings.flag(name)
     key_flag = settings.flag(name.replace("cert-file", "key-file"))
-    if b"-----BEGIN CERTIFICATE-----" not in _read(cert_flag, cert):
+    if b"-----BEGIN CERTIFICATE-----" not in read_file(cert_flag, cert):
         raise ConfigError(f"{cert_flag} {cert}: contains no PEM certificate")
-    if b"PRIVATE KEY-----" not in _read(key_flag, key):
+    if b"PRIVATE KEY-----" not in read_file(key_flag, key):
         raise ConfigError(f"{key_flag} {key}: contains no PEM private key")
 
     def reject() -> NoReturn:
@@ -207,7 +211,8 @@ def _load_pair(
         raise ConfigError(f"{key_flag} {key}: {error.strerror or error}") from error
 
 
-def _read(flag: str, path: str) -> bytes:
+def read_file(flag: str, path: str) -> bytes:
+    """Read a PEM file, or raise a ConfigError that names its flag."""
     try:
         if stat.S_ISFIFO(os.stat(path).st_mode):
             # Opening a pipe would block until another process writes to it.
@@ -291,5 +296,7 @@ class Watched(Generic[C]):
             except OSError:
                 versions.append(None)
             else:
-                versions.append((status.st_dev, status.st_ino, status.st_mtime_ns, status.st_size))
+                # The change time also reveals corrected permissions.
+                times = status.st_mtime_ns, status.st_ctime_ns
+                versions.append((status.st_dev, status.st_ino, status.st_size, *times))
         return versions

@@ -5,6 +5,7 @@ from __future__ import annotations
 import datetime
 import logging
 import warnings
+from collections.abc import Iterator
 from pathlib import Path
 
 from kvstore.http.tls.settings import TlsSettings
@@ -13,29 +14,46 @@ log = logging.getLogger("kvstore.http.tls")
 
 
 def expiries_by_flag(settings: TlsSettings) -> dict[str, float]:
-    """Return the Unix time at which each flag's certificates expire.
+    """Return the Unix time at which the first of each flag's files expires."""
+    expiries: dict[str, float] = {}
+    for flag, _, end in _expiries(settings):
+        expiries[flag] = min(end, expiries.get(flag, end))
+    return expiries
+
+
+def expiries_by_file(settings: TlsSettings, usable: TlsSettings) -> dict[str, float]:
+    """Return the Unix time at which each file expires, reading its counterpart in ``usable``."""
+    ends = {path: end for _, path, end in _expiries(usable)}
+    pairs = zip(_files(settings), _files(usable), strict=True)
+    return {path: ends[source] for (_, path), (_, source) in pairs if source in ends}
+
+
+def _files(settings: TlsSettings) -> list[tuple[str, str]]:
+    """Return the option name and the path of each certificate file."""
+    cert_flag = "auto-tls" if settings.self_signed else "cert-file"
+    named = (
+        (cert_flag, settings.cert_file),
+        *((cert_flag, cert) for cert, _ in settings.more_certificates),
+        ("client-cert-file", settings.dial_cert_file),
+        ("trusted-ca-file", settings.trusted_ca_file),
+    )
+    return [(name, path) for name, path in named if path]
+
+
+def _expiries(settings: TlsSettings) -> Iterator[tuple[str, str, float]]:
+    """Yield the flag, path and Unix expiry time of each file.
 
     A chain expires with its earliest certificate. A CA bundle expires with its latest, because
     older CAs may be present only during a rotation.
     """
-    cert_flag = "auto-tls" if settings.self_signed else "cert-file"
-    named = (
-        (cert_flag, settings.cert_file, min),
-        *((cert_flag, cert, min) for cert, _ in settings.more_certificates),
-        ("client-cert-file", settings.dial_cert_file, min),
-        ("trusted-ca-file", settings.trusted_ca_file, max),
-    )
-    expiries: dict[str, float] = {}
-    for name, path, choose in named:
-        if path:
-            try:
-                flag, end = settings.flag(name), choose(_ends(path)).timestamp()
-                expiries[flag] = min(end, expiries.get(flag, end))
-            except (OSError, ValueError, TypeError) as error:
-                # OpenSSL accepted the file, but cryptography rejects the names that some older CAs
-                # write.
-                log.debug("cannot inspect %s: %s", path, error)
-    return expiries
+    for name, path in _files(settings):
+        choose = max if name == "trusted-ca-file" else min
+        try:
+            yield settings.flag(name), path, choose(_ends(path)).timestamp()
+        except (OSError, ValueError, TypeError) as error:
+            # OpenSSL accepted the file, but cryptography rejects the names that some older CAs
+            # write.
+            log.debug("cannot inspect %s: %s", path, error)
 
 
 def _ends(path: str) -> list[datetime.datetime]:

@@ -17,7 +17,8 @@ from kvstore.http.tls.contexts import (
     dial_context,
     server_context,
 )
-from kvstore.http.tls.expiry import expiries_by_flag
+from kvstore.http.tls.expiry import expiries_by_file, expiries_by_flag
+from kvstore.http.tls.last_valid import LastValidFiles
 from kvstore.http.tls.self_check import check_handshake
 from kvstore.http.tls.server import IncomingTls
 from kvstore.http.tls.settings import TlsSettings
@@ -45,14 +46,18 @@ class Port:
         self._settings = settings
         self._dial: Watched[DialContext] | None = None
         self._listen: Watched[ssl.SSLContext] | None = None
+        self._files = LastValidFiles(settings)
         self._ends: dict[str, float] = {}
+        self._ends_by_file: dict[str, float] = {}
         if any(is_https(url) for url in urls):
             self._listen = Watched(self._build, settings.files)
 
     def _build(self) -> ssl.SSLContext:
-        context = server_context(self._settings)
+        with self._files.usable() as usable:
+            context = server_context(usable, allows_unused=self._listen is not None)
+            self._ends = expiries_by_flag(usable)
+            self._ends_by_file = expiries_by_file(self._settings, usable)
         _log_certificates(self._settings)
-        self._ends = expiries_by_flag(self._settings)
         return context
 
     def certificate_expiries(self) -> dict[str, float]:
@@ -65,7 +70,7 @@ class Port:
     def incoming(self) -> IncomingTls:
         """Return the TLS settings for a listener."""
         assert self._listen is not None, "the port was created without an https URL"
-        return IncomingTls(self._listen, self._settings)
+        return IncomingTls(self._listen, self._settings, lambda: self._ends_by_file)
 
     def self_check(self, hosts: Sequence[str]) -> None:
         """Log the TLS errors that other members will hit when they connect to this one."""

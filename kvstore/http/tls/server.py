@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import datetime
 import ssl
+from collections.abc import Callable
 
 from kvstore.http.tls import hostnames
 from kvstore.http.tls.contexts import Watched
@@ -22,15 +23,27 @@ class IncomingTls:
     Args:
         contexts: The reloading context.
         settings: The allowed client certificates.
+        expiries: Returns the expiry times of the files in the current context.
     """
 
-    def __init__(self, contexts: Watched[ssl.SSLContext], settings: TlsSettings) -> None:
+    def __init__(
+        self,
+        contexts: Watched[ssl.SSLContext],
+        settings: TlsSettings,
+        expiries: Callable[[], dict[str, float]] = dict,
+    ) -> None:
+        self._expiries = expiries
         self._contexts = contexts
         self._settings = settings
 
     def context(self) -> ssl.SSLContext:
         """Return the context for a new connection."""
         return self._contexts.current()
+
+    def expiries(self) -> dict[str, float]:
+        """Reload any replaced files, and return the Unix expiry time of each one in effect."""
+        self._contexts.current()
+        return self._expiries()
 
     def rejection_reason(self, transport: asyncio.BaseTransport) -> str:
         """Return why the client is not allowed, or "" if it is."""
