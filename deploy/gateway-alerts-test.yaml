@@ -79,3 +79,14 @@ tests:
   - {series: 'kvstore_gateway_store_connected{instance="a"}', values: 1x5 0 1x20}
   promql_expr_test:
   - {expr: 'ALERTS{alertstate="firing"}', eval_time: 7m, exp_samples: []}
+
+- name: An expiring certificate
+  interval: 1m
+  input_series:
+  - {series: 'kvstore_gateway_certificate_seconds_left{file="old.pem"}', values: 1000000-60x30}
+  - {series: 'kvstore_gateway_certificate_seconds_left{file="new.pem"}', values: 7000000-60x30}
+  promql_expr_test:
+  - expr: count by (alertname, file) (ALERTS{alertstate="firing"})
+    eval_time: 20m
+    exp_samples:
+    - {labels: '{alertname="KvstoreGatewayCertificateExpires", file="old.pem"}', value: 1}

@@ -137,3 +137,14 @@ groups:
       description: >-
         The disk for --access-log is full or slow, or the reader of standard output has stalled.
       runbook_url: docs/runbooks/gateway.md#kvstoregatewayloglinesdropped
+
+  - alert: KvstoreGatewayCertificateExpires
+    expr: kvstore_gateway_certificate_seconds_left < 14 * 86400
+    for: 10m
+    labels: {severity: warning}
+    annotations:
+      summary: The certificate {{ $labels.file }} at {{ $labels.instance }} expires within 14 days.
+      description: >-
+        Renew it; no restart is needed. If the file was already replaced, the gateway's log shows
+        why it still uses the previous one.
+      runbook_url: docs/runbooks/gateway.md#kvstoregatewaycertificateexpires

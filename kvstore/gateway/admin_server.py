@@ -119,7 +119,7 @@ def _respond(
 
 def _all_metrics(buffers: Sequence[SharedBuffer], table: RoutingTable) -> str:
     workers = [_decode(data) for buffer in buffers if (data := buffer.read())]
-    # Workers publish only the ejected instances.
+    # Workers publish only the ejected and starting instances.
     counts = total(workers)
     ejected = counts.instances
     counts.instances = {

@@ -29,6 +29,7 @@ from kvstore.gateway.discovery.instances import (
     SERVICES,
     InvalidInstance,
     ServiceInstance,
+    instance_id,
     names_of,
     read_instance,
 )
@@ -52,7 +53,7 @@ from kvstore.http.connection_limit import ConnectionLimit
 from kvstore.http.listener import Listener
 from kvstore.http.server import Server
 from kvstore.http.tls.client import OutgoingTls
-from kvstore.http.tls.server import wall_clock
+from kvstore.http.tls.server import IncomingTls, wall_clock
 from kvstore.issuers.jwks_fetch import fetch_keys
 from kvstore.runtime.gc_tuning import tune_gc
 from kvstore.tracing.export import Exporter
@@ -67,7 +68,12 @@ log = logging.getLogger("kvstore.gateway")
 DOCUMENTS: Final = (ROUTES, CONSUMERS, ISSUERS)
 """Followed separately, because ``gateway/`` also holds the frequently updated worker records."""
 REPORTED_MAX: Final = 50
-"""The limit on ejections, faults and fallbacks in a worker's status record."""
+"""The limit on faults and fallbacks in a worker's status record."""
+REPORTED_INSTANCES_MAX: Final = 500
+"""The limit on ejected instances, and on starting ones, in that record."""
+FIRST_CHECKS_SECONDS: Final = 3.0
+"""How long requests wait for the first health checks. Readiness waits for all of them."""
+FIRST_CHECKS_POLL_SECONDS: Final = 0.02
 START_SECONDS: Final = 2.0
 """How long startup waits for the store before serving from the saved cache."""
 ADMIN_CONNECTIONS_MAX: Final = 256
@@ -181,6 +187,7 @@ class Worker:
         self._registration = WorkerRegistration(db, name, self._describe, self._on_gateways)
         self._rates = Rates()
         self._address = ""
+        self._tls: IncomingTls | None = None
         self._settings = settings
         self._admin = AdminServer(
             settings.buffers.counts,
@@ -189,18 +196,26 @@ class Worker:
             lambda: self.proxy.table,
             self._why_not_ready,
         )
-        self._is_serving = False
+        self._is_serving = self._is_checked = False
+        self._is_routing = asyncio.Event()
         self.stopping = asyncio.Event()
 
     def _describe(self) -> Gateway:
         now = self._dispatcher.now()
-        in_flight = self._dispatcher.balancer.requests_left().items()
+        balancer = self._dispatcher.balancer
+        in_flight = balancer.requests_left().items()
+        ejected, starting = balancer.ejected_keys(now), balancer.unchecked()
         return Gateway(
             address=self._address,
             revisions={each.prefix: each.revision for each in self._caches},
             requests={key.decode(errors="replace"): count for key, count in sorted(in_flight)},
-            aside=self._dispatcher.balancer.ejected_keys(now)[:REPORTED_MAX],
-            faults=dict(islice(self._dispatcher.balancer.faults().items(), REPORTED_MAX)),
+            aside=ejected[:REPORTED_INSTANCES_MAX],
+            starting=sorted(
+                f"{SERVICES.decode()}{each.service}/{each.name}"
+                for each in starting[:REPORTED_INSTANCES_MAX]
+            ),
+            is_truncated=max(len(ejected), len(starting)) > REPORTED_INSTANCES_MAX,
+            faults=dict(islice(balancer.faults().items(), REPORTED_MAX)),
             stale=self._why_stale(),
             fallbacks=sorted(key.decode() for key in self._documents.fallbacks)[:REPORTED_MAX],
             dns_ttl=self._settings.dns.ttl if self._settings.dns else 0,
@@ -248,10 +263,29 @@ class Worker:
         return tasks
 
     async def _begin_to_route(self) -> None:
-        """Start routing only once everything is loaded, because an unread route may deny access."""
+        """Start routing once everything is loaded and checked, and then keep checking.
+
+        An unread route may deny access, and an unchecked instance may be failing.
+        """
         for each in self._caches:
             await each.known.wait()
-        self.proxy.is_loaded = True
+        await asyncio.gather(self._health(), self._await_first_checks())
+
+    async def _await_first_checks(self) -> None:
+        balancer, now = self._dispatcher.balancer, self._dispatcher.now
+        until = now() + FIRST_CHECKS_SECONDS
+        # Instances that register later must not postpone readiness.
+        pending = set(map(instance_id, balancer.unchecked()))
+        while True:
+            if pending:
+                pending.intersection_update(map(instance_id, balancer.unchecked()))
+            if not pending or now() >= until:
+                self.proxy.is_loaded = True
+                self._is_routing.set()
+            if not pending:
+                break
+            await asyncio.sleep(FIRST_CHECKS_POLL_SECONDS)
+        self._is_checked = True
 
     def _on_documents(self) -> None:
         self._dispatcher.revision = max(each.revision for each in self._caches)
@@ -262,6 +296,11 @@ class Worker:
         counts, dispatcher = self._records.counts, self._dispatcher
         ejected = dispatcher.balancer.ejected_keys(dispatcher.now())
         counts.instances = {names_of(key.encode()): False for key in ejected}
+        counts.instances |= {
+            (each.service, each.name): False for each in dispatcher.balancer.unchecked()
+        }
+        expiries = self._tls.expiries() if self._tls else {}
+        counts.certificates = {path: round(end - wall_clock()) for path, end in expiries.items()}
         counts.invalid_documents = self._documents.count_invalid()
         counts.open_streams = dict.fromkeys(STREAM_KINDS, 0) | dispatcher.open_streams()
         counts.connections_open = self._connection_limit.open
@@ -279,7 +318,7 @@ class Worker:
         """Return the health task: worker 0 runs the checks, and the others follow its results."""
         buffer, dispatcher = self._settings.buffers.health, self._dispatcher
         if self._settings.process:
-            return follow_health(buffer, dispatcher.balancer)
+            return follow_health(buffer, dispatcher.balancer, lambda: not self._is_checked)
         return HealthChecks(
             buffer,
             dispatcher.balancer,
@@ -294,12 +333,15 @@ class Worker:
             return "the gateway is starting"
         if not all(each.revision for each in self._caches):
             return "the store has not been read yet; check --endpoints"
+        if not self._is_checked:
+            return "the first health checks have not finished"
         return ""
 
     async def run(
         self, sockets: ListeningSockets, admin_sockets: ListeningSockets = NO_SOCKETS
     ) -> None:
         """Serve until ``stopping`` is set and all requests have finished."""
+        self._tls = sockets.tls or admin_sockets.tls
         limit = ConnectionLimit(
             ADMIN_CONNECTIONS_MAX, closing_response(503, "too many connections")
         )
@@ -324,8 +366,10 @@ class Worker:
         tune_gc()
         if self._cache_file is not None:
             tasks.append(asyncio.create_task(self._cache_file.run()))
-        tasks.append(asyncio.create_task(self._health()))
         tasks.append(asyncio.create_task(self._begin_to_route()))
+        if all(each.known.is_set() for each in self._caches):
+            # Clients wait in the sockets' queues meanwhile, instead of getting errors.
+            await self._is_routing.wait()
         listeners: list[Listener] = []
         for options, group in sockets.by_options().items():
             proxy_from = self._is_trusted_proxy if options.expects_proxy else None

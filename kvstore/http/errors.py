@@ -1,5 +1,7 @@
 """HTTP protocol errors and descriptions of connection failures."""
 
+import errno
+
 from kvstore.errors import KvstoreError
 from kvstore.http.tls.contexts import forget_stack, reason
 
@@ -14,6 +16,14 @@ class HttpError(KvstoreError):
     def __init__(self, reason: str, status: int = 400) -> None:
         super().__init__(reason)
         self.status = status
+
+
+def is_refused(error: OSError) -> bool:
+    """Return whether a connection failed because nothing listens on the port."""
+    # For a host name with several addresses, asyncio keeps only the text of each error.
+    return isinstance(error, ConnectionRefusedError) or f"[Errno {errno.ECONNREFUSED}]" in str(
+        error
+    )
 
 
 def describe_connect_error(error: OSError) -> str:

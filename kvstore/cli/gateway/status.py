@@ -188,6 +188,10 @@ def _instance(
         state = "disabled: its weight is 0"
     elif ejections:
         state = f"failed, ejected by {ejections} of {len(running)} processes"
+    elif entry.health and running and all(_is_starting(name, gateway) for gateway in running):
+        state = "starting: awaiting its first health check"
+    elif entry.health and running and all(gateway.is_truncated for gateway in running):
+        state = "unknown: too many instances are failing or starting to report"
     elif faults:
         state = "up, but its last request failed"
     if faults and state.startswith(("up", "failed")):
@@ -198,6 +202,11 @@ def _instance(
         "address": entry.address,
         "state": state,
     }
+
+
+def _is_starting(key: str, gateway: Gateway) -> bool:
+    """Return whether a gateway process has no health check result for an instance yet."""
+    return key in gateway.starting or not gateway.has_applied(key, 1)
 
 
 def _services(

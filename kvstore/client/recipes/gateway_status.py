@@ -23,12 +23,14 @@ class Gateway(msgspec.Struct, frozen=True, omit_defaults=True):
         address: The listen address.
         revisions: The last applied revision of each watched prefix.
         requests: The number of in-flight requests to each draining instance, by key.
-        aside: The keys of instances that are temporarily ejected after failures.
+        aside: The keys of instances that are ejected after failed requests or health checks.
         faults: The error of each instance whose last request failed, by key.
         rates: Requests per second and failures per second, by service.
         stale: The reason the gateway is not following the store, or empty if it is.
         fallbacks: The keys of invalid documents whose last valid version is still in use.
         dns_ttl: How many seconds resolvers may cache its DNS records, or 0 if it serves none.
+        starting: The keys of instances that await their first health check.
+        is_truncated: Whether ``aside`` or ``starting`` is incomplete because it was too long.
     """
 
     name: str = ""
@@ -41,6 +43,8 @@ class Gateway(msgspec.Struct, frozen=True, omit_defaults=True):
     stale: str = ""
     fallbacks: list[str] = []
     dns_ttl: int = 0
+    starting: list[str] = []
+    is_truncated: bool = False
 
     @classmethod
     def of(cls, item: Item) -> Gateway | None:

@@ -100,7 +100,7 @@ def _route(name: str, document: Section) -> GatewayRoute:
     document.only(FIELDS)
     conditions = read_conditions(document)
     targets = _targets(document)
-    sticky = _key(document, "sticky", "header:NAME", "cookie:NAME")
+    sticky = _key(document, "sticky", "address", "header:NAME", "cookie:NAME")
     rewrite, host, headers, without = _rewrite(document, conditions.path)
     keeps_slashes = _keeps_slashes(document, conditions.path, rewrite)
     policy = Policy(

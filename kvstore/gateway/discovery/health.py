@@ -1,10 +1,28 @@
-"""The results of health checks, which the load balancer and the DNS server both follow."""
+"""The definition of health that the proxy, DNS, ``/readyz`` and the status reports share."""
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+from enum import IntEnum
+
 import msgspec
 
-from kvstore.gateway.discovery.instances import InstanceId, ServiceInstance, instance_id
+from kvstore.gateway.discovery.instances import (
+    InstanceId,
+    ServiceInstance,
+    instance_id,
+    is_available,
+)
+
+
+class Health(IntEnum):
+    """The health of an instance, best first. Only a service's best instances get traffic."""
+
+    PASSING = 0
+    """It passes its check, or has none."""
+    STARTING = 1
+    """It awaits the result of its first check."""
+    FAILING = 2
 
 
 class HealthResults(msgspec.Struct, frozen=True):
@@ -25,3 +43,22 @@ class HealthResults(msgspec.Struct, frozen=True):
     def is_unhealthy(self, instance: ServiceInstance) -> bool:
         """Return whether an instance currently fails its health checks."""
         return instance_id(instance) in self.unhealthy
+
+    def of(self, instance: ServiceInstance) -> Health:
+        """Return the health of an instance."""
+        if self.is_unhealthy(instance):
+            return Health.FAILING
+        return Health.STARTING if self.is_starting(instance) else Health.PASSING
+
+    def usable(self, instances: Iterable[ServiceInstance]) -> list[ServiceInstance]:
+        """Return the passing instances or, if there are none, the starting ones."""
+        candidates = [each for each in instances if not self.is_unhealthy(each)]
+        return [each for each in candidates if not self.is_starting(each)] or candidates
+
+    def unchecked(self, instances: Iterable[ServiceInstance]) -> list[ServiceInstance]:
+        """Return the instances whose first check is scheduled or in flight."""
+        return [
+            each
+            for each in instances
+            if each.health and is_available(each) and self.of(each) is Health.STARTING
+        ]

@@ -115,7 +115,9 @@ class Dispatcher:
     def choose(self, decision: Decision, tried: Sequence[InstanceState]) -> InstanceState | None:
         """Choose an instance for a request, or return None if all have been tried."""
         group = self.balancer.group(decision.instances)
-        return group.choose(self.now(), self.draw(), tried)
+        if decision.affinity is None:
+            return group.choose(self.now(), self.draw(), tried)
+        return group.choose_sticky(self.now(), decision.affinity, tried)
 
     def may_retry(self) -> bool:
         """Spend one retry from the budget. Return False if it is exhausted."""

@@ -41,7 +41,7 @@ class _CachedHead(msgspec.Struct, frozen=True, gc=False):
     """The results for a request head, reused by later requests with identical bytes.
 
     Attributes:
-        table_number: The table for which the decision holds, or 0 if it was chosen at random.
+        table_number: The table for which the decision holds, or 0 if it cannot be reused.
         lines: The header lines to forward.
         authenticator: The authenticator, if its result is reusable; None to authenticate again.
         edits: The changes to the response headers, or None.
@@ -66,6 +66,7 @@ class Proxy:
     def __init__(self, registry: ConsumerRegistry, dispatcher: Dispatcher) -> None:
         self._registry = registry
         self._dispatcher = dispatcher
+        self._health_of = dispatcher.balancer.health_of
         self._table = RoutingTable()
         self._table_number = 1
         self.rate_limits = RateLimits()
@@ -158,7 +159,13 @@ class Proxy:
             relay.edits = cached.edits
         else:
             head = relay.request.head
-            decision = self._table.decide(head, self._dispatcher.draw(), is_public=is_public)
+            decision = self._table.decide(
+                head,
+                self._dispatcher.draw(),
+                is_public=is_public,
+                address=(relay.origin or relay.client.peer).address,
+                health_of=self._health_of,
+            )
             relay.edits = response_edits(self._table.routes.by_name.get(decision.route), head)
         relay.service, relay.route = decision.service, decision.route
         if isinstance(decision, GatewayError):

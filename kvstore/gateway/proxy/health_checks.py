@@ -8,16 +8,15 @@ state in either direction takes several consecutive results.
 from __future__ import annotations
 
 import asyncio
-import errno
 import logging
 import math
-from collections import deque
 from collections.abc import Callable, Iterable
+from heapq import heappop, heappush
+from itertools import count
 from typing import Final
 
 import msgspec
 
-from kvstore.client.recipes.registry import TCP
 from kvstore.gateway.discovery.health import HealthResults
 from kvstore.gateway.discovery.instances import (
     InstanceId,
@@ -27,18 +26,11 @@ from kvstore.gateway.discovery.instances import (
 )
 from kvstore.gateway.proxy.load_balancer import InstanceState, LoadBalancer
 from kvstore.gateway.shared_memory import SharedBuffer
-from kvstore.http.client import ClientConnection
-from kvstore.http.errors import describe_connect_error
-from kvstore.http.h2.client import ClientStream
-from kvstore.http.head_parser import Request, ResponseHead
-from kvstore.http.request_head import RequestHead
+from kvstore.http.probes import probe_grpc, probe_http, probe_tcp
+from kvstore.types.health_check import INTERVAL_SECONDS, TCP
 
 log = logging.getLogger("kvstore.gateway")
 
-INTERVAL_SECONDS: Final = 5.0
-"""The interval between checks of one instance."""
-TIMEOUT_SECONDS: Final = 2.0
-"""The timeout for a whole check, including connecting."""
 FAILURES_MAX: Final = 3
 """The number of consecutive failures after which a healthy instance is ejected."""
 SUCCESSES_MIN: Final = 2
@@ -50,24 +42,16 @@ POLL_SECONDS: Final = 0.5
 BATCHES_PER_POLL: Final = 10
 """Checks start in small batches, so that they do not delay requests."""
 BATCH_MIN: Final = 16
-_OUT_OF_FILES: Final = (errno.EMFILE, errno.ENFILE)
-_HEALTHY_STATUSES: Final = range(200, 400)
-_NO_MESSAGE: Final = bytes(5)
-"""An empty ``grpc.health.v1.HealthCheckRequest``, which checks the whole server."""
-_SERVING: Final = b"\0\0\0\0\2\x08\1"
-"""A ``HealthCheckResponse`` with the status SERVING."""
 
 
 class HealthState(msgspec.Struct):
     """The health check state of one instance.
 
     Attributes:
-        due: When the next check is due, on the loop's clock.
         streak: The number of consecutive results that contradict ``is_healthy``.
         is_new: Whether the instance has never passed a check.
     """
 
-    due: float = 0.0
     is_healthy: bool = True
     streak: int = 0
     is_new: bool = True
@@ -112,8 +96,10 @@ class HealthChecks:
         self._published = _decode(buffer.read())
         self._states: dict[InstanceId, HealthState] = {}
         self._checked: dict[InstanceId, ServiceInstance] = {}
-        self._queue: deque[InstanceId] = deque()
-        """Ordered by due time, which is simple because all instances have the same interval."""
+        self._queue: list[tuple[float, int, InstanceId, HealthState]] = []
+        """A heap by due time, without the checks in flight. Replaced states are skipped."""
+        self._order = count()
+        self._checks_per_second = 0.0
         self._tasks: set[asyncio.Task[None]] = set()
         self._now = asyncio.get_running_loop().time
         self._has_changed = False
@@ -129,6 +115,8 @@ class HealthChecks:
                 for _ in range(batches):
                     self._start_due_checks(POLL_SECONDS / batches)
                     await asyncio.sleep(POLL_SECONDS / batches)
+                    if self._has_changed and not self._tasks:
+                        self._publish()
                 if self._has_changed:
                     self._publish()
         finally:
@@ -137,20 +125,30 @@ class HealthChecks:
 
     def _follow_instances(self) -> None:
         """Schedule new instances first, and forget those that are gone."""
-        self._checked = checked = {
+        checked = {
             instance_id(each): each
             for each in self._instances()
             if each.health and is_available(each)
         }
-        if checked.keys() == self._states.keys():
+        before, self._checked = self._checked, checked
+        if checked == before:
             return
-        new = [identity for identity in checked if identity not in self._states]
-        self._queue = deque(new + [identity for identity in self._queue if identity in checked])
-        self._states = {
-            identity: self._states.get(identity) or self._initial_state(identity)
-            for identity in checked
-        }
-        self._has_changed = True
+        self._has_changed |= checked.keys() != before.keys()
+        self._states = {key: state for key, state in self._states.items() if key in checked}
+        for identity, instance in checked.items():
+            previous = before.get(identity)
+            if previous is None:
+                state = self._initial_state(identity)
+            elif (previous.health, previous.check) != (instance.health, instance.check):
+                # Run a changed check now, because the old interval may be long.
+                state = msgspec.structs.replace(self._states[identity])
+            else:
+                continue
+            self._states[identity] = state
+            heappush(self._queue, (-math.inf, next(self._order), identity, state))
+        self._checks_per_second = sum(
+            1 / min(each.check.interval, INTERVAL_SECONDS) for each in checked.values()
+        )
 
     def _initial_state(self, identity: InstanceId) -> HealthState:
         """Return an instance's state, which a previous worker may have published."""
@@ -162,24 +160,31 @@ class HealthChecks:
     def _start_due_checks(self, seconds: float) -> None:
         """Start the checks for the next ``seconds``, at up to three times the average rate."""
         now = self._now()
-        batch = max(BATCH_MIN, math.ceil(3 * len(self._queue) * seconds / INTERVAL_SECONDS))
-        for _ in range(min(batch, len(self._queue), CONCURRENT_CHECKS_MAX - len(self._tasks))):
-            identity = self._queue[0]
-            state = self._states[identity]
-            if state.due > now:
-                return
-            state.due = now + INTERVAL_SECONDS
-            self._queue.rotate(-1)
-            task = asyncio.create_task(self._check(self._checked[identity], state))
-            self._tasks.add(task)
-            task.add_done_callback(self._tasks.discard)
+        batch = max(BATCH_MIN, math.ceil(3 * self._checks_per_second * seconds))
+        tasks_max = min(len(self._tasks) + batch, CONCURRENT_CHECKS_MAX)
+        while self._queue and self._queue[0][0] <= now and len(self._tasks) < tasks_max:
+            _, _, identity, state = heappop(self._queue)
+            if self._states.get(identity) is state:
+                task = asyncio.create_task(self._check_and_schedule(self._checked[identity], state))
+                self._tasks.add(task)
+                task.add_done_callback(self._tasks.discard)
+
+    async def _check_and_schedule(self, instance: ServiceInstance, state: HealthState) -> None:
+        began = self._now()
+        try:
+            await self._check(instance, state)
+        finally:
+            interval = instance.check.interval
+            # A long interval must not keep a program waiting after it has become ready.
+            due = began + (min(interval, INTERVAL_SECONDS) if state.is_new else interval)
+            heappush(self._queue, (due, next(self._order), instance_id(instance), state))
 
     async def _check(self, instance: ServiceInstance, state: HealthState) -> None:
         instance_state = self._balancer.current_state(instance)
         if instance_state is None:
             return
         try:
-            fault = await check_health(instance_state, self._now())
+            fault = await check_health(instance_state)
         except OSError as error:
             self._warn(f"skipping health checks: {error.strerror}; raise the open file limit")
             return
@@ -207,8 +212,13 @@ class HealthChecks:
             log.warning("%s", message)
 
 
-async def follow_health(buffer: SharedBuffer, balancer: LoadBalancer) -> None:
-    """Apply the health results published by another worker, until canceled."""
+async def follow_health(
+    buffer: SharedBuffer, balancer: LoadBalancer, is_urgent: Callable[[], bool] = bool
+) -> None:
+    """Apply the health results published by another worker, until canceled.
+
+    They are polled more often while ``is_urgent`` returns True.
+    """
     applied = b""
     while True:
         data = buffer.read()
@@ -216,114 +226,28 @@ async def follow_health(buffer: SharedBuffer, balancer: LoadBalancer) -> None:
         if data and data != applied:
             balancer.set_health(_decode(data))
             applied = data
-        await asyncio.sleep(POLL_SECONDS)
+        await asyncio.sleep(POLL_SECONDS / BATCHES_PER_POLL if is_urgent() else POLL_SECONDS)
 
 
 def _decode(data: bytes) -> HealthResults:
     return msgspec.msgpack.decode(data, type=HealthResults) if data else HealthResults()
 
 
-async def check_health(instance_state: InstanceState, now: float) -> str:
+async def check_health(instance_state: InstanceState) -> str:
     """Check an instance and return the reason for a failure, or an empty string.
 
     Raises:
         OSError: The gateway is out of file descriptors, which is not the instance's fault.
     """
-    try:
-        async with asyncio.timeout(TIMEOUT_SECONDS):
-            if instance_state.instance.health != TCP:
-                return await _request_health(instance_state, now)
-            transport, _ = await asyncio.get_running_loop().create_connection(
-                asyncio.Protocol, instance_state.pool.host, instance_state.pool.port
-            )
-            transport.close()
-            return ""
-    except OSError as error:
-        if error.errno in _OUT_OF_FILES:
-            raise
-        return describe_connect_error(error)
-
-
-async def _request_health(instance_state: InstanceState, now: float) -> str:
     instance = instance_state.instance
-    is_grpc = instance.protocol == "grpc"
-    head = RequestHead(b"POST" if is_grpc else b"GET", instance.health.encode())
-    pool = instance_state.pool_for(
-        Request(head, b"", 0, keeps_alive=True, upgrade=b"", expects_continue=False)
-    )
-    lines = b"%b %b HTTP/1.1\r\nHost: %b\r\nUser-Agent: kvstore-gateway\r\n" % (
-        head.method,
-        head.target,
-        instance.address.encode(),
-    )
-    if is_grpc:
-        lines += b"Content-Type: application/grpc\r\nTE: trailers\r\n"
-    connection = pool.take(now, is_repeatable=True)
-    if connection is not None:
-        check = _Check(connection, head.method, lines, is_grpc=is_grpc)
-        fault = await check.fault
-        if not check.is_lost:
-            return fault
-        # The pooled connection may have been closed for being idle, so try a new one.
-    connection = await pool.connect(TIMEOUT_SECONDS)
-    return await _Check(connection, head.method, lines, is_grpc=is_grpc).fault
-
-
-class _Check:
-    """One health check request.
-
-    Attributes:
-        fault: Resolves to the reason for a failure, or an empty string.
-        is_lost: Whether the connection closed without a response.
-    """
-
-    def __init__(
-        self,
-        connection: ClientConnection | ClientStream,
-        method: bytes,
-        lines: bytes,
-        *,
-        is_grpc: bool,
-    ) -> None:
-        self.fault: asyncio.Future[str] = asyncio.get_running_loop().create_future()
-        self.fault.add_done_callback(self._on_done)
-        self.is_lost = False
-        self._connection = connection
-        self._is_grpc = is_grpc
-        self._status = 0
-        self._body = b""
-        body = _NO_MESSAGE if is_grpc else b""
-        connection.send(self, method, lines, len(body), body, is_whole=True)
-
-    def _on_done(self, fault: asyncio.Future[str]) -> None:
-        if fault.cancelled():
-            self._connection.abort()
-
-    def _end(self, fault: str) -> None:
-        if not self.fault.done():
-            self.fault.set_result(fault)
-
-    def on_response(self, response: ResponseHead, first: bytes, *, is_whole: bool) -> None:
-        self._status = response.status
-        self.on_response_body(first, is_last=is_whole)
-
-    def on_response_body(self, data: bytes, *, is_last: bool, trailers: bytes = b"") -> None:
-        """Evaluate the response once it is complete."""
-        del trailers
-        if self._is_grpc and len(self._body) <= len(_SERVING):
-            self._body += data
-        if is_last:
-            fault = (
-                "" if self._status in _HEALTHY_STATUSES else f"health check returned {self._status}"
-            )
-            if self._is_grpc and self._body != _SERVING:
-                fault = "health check did not return SERVING"
-            self._end(fault)
-
-    def on_lost(self, reason: str, *, response_started: bool, unread: bytes | None = None) -> None:
-        del response_started, unread
-        self.is_lost = True
-        self._end(reason)
-
-    def on_server_slow(self, *, is_slow: bool) -> None:
-        """Ignore backpressure, since the request is tiny."""
+    path, options = instance.health, instance.check
+    pool, http2 = instance_state.check_pools()
+    if path == TCP:
+        return await probe_tcp(pool.host, pool.port, options.timeout)
+    host = options.host or f"{instance.address.rpartition(':')[0]}:{pool.port}"
+    is_own_port = pool is instance_state.pool
+    if instance.protocol == "grpc" and (is_own_port or path.endswith("/Check")):
+        return await probe_grpc(http2, path, host, options.timeout)
+    # A separate management port rarely speaks HTTP/2.
+    is_http2 = instance.protocol == "h2c" and is_own_port
+    return await probe_http(http2 if is_http2 else pool, path, host, options.timeout)

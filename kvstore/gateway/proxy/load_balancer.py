@@ -1,9 +1,12 @@
 """Load balancing: the less busy of two instances drawn by weight (power of two choices).
 
-An instance is ejected temporarily after consecutive failures, and for as long as it fails its
-health checks (``health_checks.py``). If most instances are ejected, the fault probably lies
-elsewhere, so all that accept connections are used. An instance that has never passed its health
-check is used only if no other is healthy.
+Only the instances with the best ``Health`` are candidates. Among them, an instance is ejected
+temporarily after consecutive failed requests. If most are ejected, the fault probably lies
+elsewhere, so all candidates that accept connections are used.
+
+A sticky client goes to the candidate that ranks first for it (weighted rendezvous hashing). The
+ranking depends only on names and weights, so all gateways agree, and a change to one instance moves
+only the clients that it gains or loses.
 """
 
 from __future__ import annotations
@@ -14,11 +17,12 @@ from bisect import bisect_right
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 from functools import partial
+from hashlib import blake2b
 from itertools import accumulate
 from typing import Final
 
 from kvstore.gateway.discovery.catalog import KnownServices
-from kvstore.gateway.discovery.health import HealthResults
+from kvstore.gateway.discovery.health import Health, HealthResults
 from kvstore.gateway.discovery.instances import (
     SERVICES,
     InvalidInstance,
@@ -26,7 +30,7 @@ from kvstore.gateway.discovery.instances import (
     accepts_requests,
     is_available,
 )
-from kvstore.http.client import Pool
+from kvstore.http.client import Pool, TlsOptions
 from kvstore.http.h2.client import Http2Pool
 from kvstore.http.h2.limits import Http2Limits, StreamCounters
 from kvstore.http.h2.protocol import Connections
@@ -53,7 +57,8 @@ class InstanceState:
         pool: The HTTP/1 connection pool.
         ejected_until: When the ejection ends, on the loop's clock.
         is_down: Whether the last connection was refused, which means that the program is down.
-        is_starting: Whether it has a health check that it has never passed.
+        health: The result of its health checks.
+        is_starting: Whether it awaits its first health check.
         fault: Why the last request or health check failed, or empty.
         draining_since: When the instance started draining, on the loop's clock.
     """
@@ -69,8 +74,10 @@ class InstanceState:
         name = instance.tls_name
         options = partial(tls.options, name) if name else None
         self.instance = instance
-        self._http2 = Http2Pool(host.strip("[]"), int(port), http2, options)
-        self.pool = Pool(host.strip("[]"), int(port), head_cache, options)
+        self._new_pools = partial(_pools, host.strip("[]"), http2, head_cache, options)
+        self.pool, self._http2 = self._new_pools(int(port))
+        self._check_pools = self.pool, self._http2
+        self.health = Health.PASSING
         self.in_flight = 0
         self.ejected_until = self._health_ejected_until = 0.0
         self.draining_since = math.inf
@@ -86,15 +93,34 @@ class InstanceState:
             return self._http2
         return self.pool
 
+    def check_pools(self) -> tuple[Pool, Http2Pool]:
+        """Return the connection pools for the port of the health check."""
+        port = self.instance.check.port or self.pool.port
+        if port == self.pool.port:
+            return self.pool, self._http2
+        if port != self._check_pools[0].port:
+            if self._check_pools[0] is not self.pool:
+                for pool in self._check_pools:
+                    pool.close()
+            self._check_pools = self._new_pools(port)
+        return self._check_pools
+
     def close(self) -> None:
         """Close the idle connections."""
-        self.pool.close()
-        self._http2.close()
+        for pool in dict.fromkeys((self.pool, self._http2, *self._check_pools)):
+            pool.close()
+
+    def distance(self, affinity: int) -> float:
+        """Return the instance's rank for a sticky client; the lowest wins."""
+        digest = blake2b(b"%d/%b" % (affinity, self.instance.name.encode()), digest_size=6).digest()
+        # The minimum of exponential variables is won in proportion to their rates.
+        return -math.log((int.from_bytes(digest) + 1) / (1 << 48)) / (self.instance.weight or 1)
 
     def follow_health(self, health: HealthResults) -> None:
         """Apply the current health check results."""
-        self.is_starting = health.is_starting(self.instance)
-        until = math.inf if health.is_unhealthy(self.instance) else 0.0
+        self.health = health.of(self.instance)
+        self.is_starting = self.health is Health.STARTING
+        until = math.inf if self.health is Health.FAILING else 0.0
         if until != self._health_ejected_until:
             self.ejected_until = self._health_ejected_until = until
             if not until:
@@ -129,6 +155,18 @@ class InstanceGroup:
         self._states = states
         weights = [state.instance.weight for state in states]
         self._bounds = list(accumulate(weights if any(weights) else [1] * len(weights)))
+        self._preferred: dict[int, InstanceState] = {}
+        """The first instance in the ranking, by affinity."""
+
+    @property
+    def health(self) -> Health:
+        """The best health among the instances."""
+        best = Health.FAILING
+        for state in self._states:
+            if not state.health:
+                return state.health
+            best = min(best, state.health)
+        return best
 
     def choose(
         self, now: float, draw: float, tried: Collection[InstanceState]
@@ -146,20 +184,36 @@ class InstanceGroup:
             first = second
         if first.ejected_until <= now and not first.is_starting and first not in tried:
             return first
-        return self._choose_fallback(now, draw, tried)
+        untried = self._candidates(now, tried)
+        if tried:
+            untried = [state for state in untried if not state.is_down] or untried
+        return untried[int(draw * len(untried))] if untried else None
 
-    def _choose_fallback(
-        self, now: float, draw: float, tried: Collection[InstanceState]
+    def choose_sticky(
+        self, now: float, affinity: int, tried: Collection[InstanceState]
     ) -> InstanceState | None:
-        states: Sequence[InstanceState] = [each for each in self._states if not each.is_starting]
+        """Choose the instance for a sticky client, or return None if all have been tried."""
+        first = self._preferred.get(affinity)
+        if first is None and self._states:
+            first = min(self._states, key=lambda state: state.distance(affinity))
+            self._preferred[affinity] = first
+        if first and first.ejected_until <= now and not first.is_starting and first not in tried:
+            return first
+        untried = self._candidates(now, tried)
+        return min(untried, key=lambda state: state.distance(affinity), default=None)
+
+    def _candidates(self, now: float, tried: Collection[InstanceState]) -> list[InstanceState]:
+        """Return the untried instances that may get a request."""
+        states = [each for each in self._states if each.health is Health.PASSING]
         if not any(each.ejected_until <= now and not each.is_down for each in states):
-            states = self._states
+            states = [each for each in self._states if each.health is not Health.FAILING]
+        # If every check fails, the check itself may be wrong, and trying is better than a 503.
+        states = states or list(self._states)
         available = [state for state in states if state.ejected_until <= now]
         if 2 * len(available) < len(states):
-            available = [each for each in states if not each.is_down] or list(states)
+            available = [each for each in states if not each.is_down] or states
         untried = [state for state in available if state not in tried]
-        untried = untried or [state for state in states if state not in tried]
-        return untried[int(draw * len(untried))] if untried else None
+        return untried or [state for state in states if state not in tried]
 
 
 class LoadBalancer:
@@ -181,6 +235,7 @@ class LoadBalancer:
         """Draining or removed instances that still have requests in flight, with their keys."""
         self.health = HealthResults()
         self._services: KnownServices | None = None
+        self._unchecked: list[ServiceInstance] | None = None
         self._groups: dict[int, tuple[Sequence[ServiceInstance], InstanceGroup]] = {}
         """Keyed by the identity of the instance tuple, which is stable until the service
         changes.
@@ -201,6 +256,7 @@ class LoadBalancer:
     def set_health(self, health: HealthResults) -> None:
         """Replace the health check results."""
         self.health = health
+        self._unchecked = None
         for state in self._by_key.values():
             state.follow_health(health)
 
@@ -212,6 +268,7 @@ class LoadBalancer:
     ) -> None:
         """Apply registry changes, retiring instances that no longer accept requests."""
         self._services = services
+        self._unchecked = None
         for key, entry in changes.items():
             state = self._by_key.get(key)
             if state is None:
@@ -245,6 +302,17 @@ class LoadBalancer:
         # A worker has no state for an instance that it has neither checked nor chosen.
         keys.update(SERVICES + f"{each[0]}/{each[1]}".encode() for each in self.health.unhealthy)
         return sorted(key.decode(errors="replace") for key in keys)
+
+    def unchecked(self) -> list[ServiceInstance]:
+        """Return the instances that await their first health check."""
+        if self._unchecked is None:
+            instances = self._services.all_instances() if self._services else ()
+            self._unchecked = self.health.unchecked(instances)
+        return self._unchecked
+
+    def health_of(self, instances: Sequence[ServiceInstance]) -> Health:
+        """Return the best health among a route target's instances."""
+        return self.group(instances).health
 
     def faults(self) -> dict[str, str]:
         """Return the last failure of each failing instance, by key."""
@@ -298,6 +366,16 @@ class LoadBalancer:
         for protocol in self._http2.protocols:
             protocol.flush()
             protocol.abort()
+
+
+def _pools(
+    host: str,
+    http2: Connections,
+    head_cache: HeadCache[ResponseHead],
+    tls: TlsOptions | None,
+    port: int,
+) -> tuple[Pool, Http2Pool]:
+    return Pool(host, port, head_cache, tls), Http2Pool(host, port, http2, tls)
 
 
 def _key(instance: ServiceInstance) -> bytes:

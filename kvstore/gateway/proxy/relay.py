@@ -26,7 +26,7 @@ from kvstore.gateway.proxy.websocket import Frames
 from kvstore.gateway.telemetry.request_record import RequestOutcome
 from kvstore.http.bodies import CHUNKED, NO_BODY
 from kvstore.http.client import ClientConnection
-from kvstore.http.errors import describe_connect_error
+from kvstore.http.errors import describe_connect_error, is_refused
 from kvstore.http.head_parser import SWITCHING, Request, ResponseHead
 from kvstore.tracing.propagation import formats_of, lines
 
@@ -181,11 +181,14 @@ class Relay:
             connection = await pool.connect(decision.policy.timeouts.connect)
         except OSError as error:
             self.task = None
-            state.is_down = isinstance(error, ConnectionRefusedError)
+            state.is_down = is_refused(error)
             title = f"Service {decision.service} cannot be reached"
             self._attempts.fail(title, describe_connect_error(error))
             # Nothing was sent, so any method is safe to retry.
-            self._retry("connection_refused", decision)
+            if state.is_down and self._attempts.excuse_refusal(decision):
+                self._attempt(decision, "connection_refused")
+            else:
+                self._retry("connection_refused", decision)
             return
         self.task = None
         if self._is_ended:

@@ -18,6 +18,8 @@ if TYPE_CHECKING:
 
 REPLAY_BYTES_MAX: Final = 64 * 1024
 """The longest request body that is kept for a retry."""
+REFUSALS_MAX: Final = 32
+"""The refused connections per request that do not count as retries."""
 _UNAVAILABLE: Final = frozenset({502, 503, 504})
 _NO_INSTANCE: Final = GatewayError(502, "No instance could be reached", "Check the instance logs.")
 
@@ -32,13 +34,16 @@ class Attempts:
         retries: The failed attempts before the last one.
     """
 
-    __slots__ = ("_began", "_dispatcher", "_tried", "failure", "retries", "state", "was_idle")
+    __slots__ = (
+        "_began", "_dispatcher", "_refusals", "_tried", "failure", "retries", "state", "was_idle",
+    )  # fmt: skip
 
     def __init__(self, dispatcher: Dispatcher) -> None:
         self._dispatcher = dispatcher
         self._began = 0.0
         """When the last attempt started, on the dispatcher's clock."""
         self._tried: tuple[InstanceState, ...] = ()
+        self._refusals = 0
         self.was_idle = False
         self.state: InstanceState | None = None
         self.failure = _NO_INSTANCE
@@ -103,7 +108,7 @@ class Attempts:
         return (
             request.head.method in retry.methods
             and 0 <= request.length <= REPLAY_BYTES_MAX
-            and len(self.retries) < retry.times
+            and len(self.retries) - self._refusals < retry.times
         )
 
     def fail(self, title: str, reason: str) -> None:
@@ -114,9 +119,16 @@ class Attempts:
 
     def may_retry(self, decision: Decision, *, is_free: bool) -> bool:
         """Return whether another attempt is allowed. A free retry does not spend the budget."""
-        return len(self.retries) < decision.policy.retry.times and (
+        return len(self.retries) - self._refusals < decision.policy.retry.times and (
             is_free or self._dispatcher.may_retry()
         )
+
+    def excuse_refusal(self, decision: Decision) -> bool:
+        """Allow another attempt after a refused connection, which costs no instance any work."""
+        if not decision.policy.retry.times or self._refusals >= REFUSALS_MAX:
+            return False
+        self._refusals += 1
+        return True
 
     def complete(self, status: int) -> None:
         """End the current attempt with the instance's status, or 0 if it has not responded."""

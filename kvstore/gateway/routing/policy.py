@@ -134,6 +134,7 @@ class Decision(msgspec.Struct, frozen=True, gc=False):
         prefix: The start of the path that is not forwarded, because it named the service or the
             route rewrites it.
         base: The start of the forwarded path that replaces ``prefix``; empty if nothing does.
+        affinity: The hash that pins the client to an instance, or None if it is not sticky.
     """
 
     route: str
@@ -143,3 +144,4 @@ class Decision(msgspec.Struct, frozen=True, gc=False):
     policy: Policy
     prefix: bytes = b""
     base: bytes = b""
+    affinity: int | None = None

@@ -66,8 +66,8 @@ class GatewayRoute(msgspec.Struct, frozen=True, gc=False):
 
     Attributes:
         targets: The destinations, at least one.
-        sticky: ``header:NAME`` or ``cookie:NAME``, to send requests with the same value to the same
-            target. If empty, targets are chosen at random.
+        sticky: ``address``, ``header:NAME`` or ``cookie:NAME``, to send requests with the same
+            value to the same target and instance. If empty, both are chosen at random.
         policy: The settings for matching requests.
         keeps_slashes: Whether paths with ``%2F`` are forwarded. With None, the default, they are
             forwarded unless decoding would lead to a path that clients cannot otherwise reach.

@@ -6,11 +6,12 @@ A table is immutable. Each change creates a new one that shares the unchanged pa
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from types import MappingProxyType
-from typing import Final
+from typing import Final, TypeAlias
 
 from kvstore.gateway.discovery.catalog import KnownServices
+from kvstore.gateway.discovery.health import Health
 from kvstore.gateway.discovery.instances import InvalidInstance, ServiceInstance
 from kvstore.gateway.errors import GatewayError
 from kvstore.gateway.path_normalization import (
@@ -35,6 +36,11 @@ _NOT_PUBLIC: Final = GatewayError(
 """The same for every request, so that it does not reveal which services exist."""
 _DIGEST_BYTES: Final = 6
 """Few enough bits for a float to represent exactly."""
+_AFFINITIES: Final = 1 << 16
+"""Sticky clients fall into this many classes, so that each class's instance can be cached."""
+
+_Instances: TypeAlias = tuple[ServiceInstance, ...]
+_Choice: TypeAlias = tuple[RouteTarget, _Instances]
 
 
 class RoutingTable:
@@ -86,7 +92,13 @@ class RoutingTable:
         return {target.service for target in targets if target.weight or target.headers}
 
     def decide(
-        self, head: RequestHead, draw: float, *, is_public: bool = False
+        self,
+        head: RequestHead,
+        draw: float,
+        *,
+        is_public: bool = False,
+        address: bytes = b"",
+        health_of: Callable[[_Instances], Health] = lambda _: Health.PASSING,
     ) -> Decision | GatewayError:
         """Route a request.
 
@@ -94,6 +106,8 @@ class RoutingTable:
             head: The request head as received.
             draw: A random number in [0, 1) that chooses among weighted targets.
             is_public: Whether it arrived on a public address, where services have no names.
+            address: The client's IP address, for ``sticky: address``.
+            health_of: Returns the best health among a target's instances.
         """
         try:
             path, query = split_target(head.target)
@@ -120,7 +134,11 @@ class RoutingTable:
                     return rejection
         if route is None:
             return self._by_name(host, parts, path, query, head)
-        chosen = _choose(route, self.services, head, draw)
+        affinity = None
+        if route.sticky and (digest := _client_digest(route, head, address)) is not None:
+            # The high bits pick the target, and the low bits the instance.
+            draw, affinity = digest / (1 << 8 * _DIGEST_BYTES), digest % _AFFINITIES
+        chosen = _choose(route, self.services, head, draw, health_of)
         if chosen is None:
             names = dict.fromkeys(target.service for target in route.targets)
             return self._unavailable(list(names), next(iter(names)), route.name)
@@ -132,11 +150,15 @@ class RoutingTable:
             if path == b"/" and is_prefix and is_navigation(head):
                 return slash_redirect(received, query, chosen[0].service, route.name)
         service, instances = chosen[0].service, chosen[1]
-        return Decision(route.name, service, instances, path + query, route.policy, prefix, base)
+        path += query
+        return Decision(route.name, service, instances, path, route.policy, prefix, base, affinity)
 
     def has_drawn(self, decision: Decision) -> bool:
-        """Return whether the decision depended on the random number."""
-        return bool(decision.route) and len(self.routes.by_name[decision.route].targets) > 1
+        """Return whether the decision depended on more than the request head and this table."""
+        if not decision.route:
+            return False
+        route = self.routes.by_name[decision.route]
+        return len(route.targets) > 1 or route.sticky == "address"
 
     def _preflight(
         self, host: bytes, parts: Sequence[bytes], head: RequestHead, route: GatewayRoute | None
@@ -306,23 +328,40 @@ def _not_found_error(host: bytes, parts: Sequence[bytes]) -> GatewayError:
 
 
 def _choose(
-    route: GatewayRoute, services: KnownServices, head: RequestHead, draw: float
-) -> tuple[RouteTarget, tuple[ServiceInstance, ...]] | None:
+    route: GatewayRoute,
+    services: KnownServices,
+    head: RequestHead,
+    draw: float,
+    health_of: Callable[[_Instances], Health],
+) -> _Choice | None:
     """Choose a target and return it with its instances, or None if no target has any.
 
-    A target whose headers match wins; otherwise the weights decide. Targets without instances are
-    skipped.
+    Targets without instances are skipped, as are those that are less healthy than another.
     """
-    targets = [
-        (target, services.instances(target.service, target.version)) for target in route.targets
+    if len(route.targets) == 1:
+        target = route.targets[0]
+        instances = services.instances(target.service, target.version)
+        return (target, instances) if instances else None
+    available = [
+        (target, instances)
+        for target in route.targets
+        if (instances := services.instances(target.service, target.version))
     ]
-    available = [chosen for chosen in targets if chosen[1]]
-    if len(targets) == 1:
-        return available[0] if available else None
+    chosen = _pick(available, head, draw)
+    while chosen is not None and (health := health_of(chosen[1])):
+        healthier = _pick([each for each in available if health_of(each[1]) < health], head, draw)
+        if healthier is None:
+            break
+        chosen = healthier
+    return chosen
+
+
+def _pick(available: Sequence[_Choice], head: RequestHead, draw: float) -> _Choice | None:
+    """Pick the target whose headers match, or else one by weight."""
     for chosen in available:
         if chosen[0].headers and has_fields(head, chosen[0].headers):
             return chosen
-    rest = sum(chosen[0].weight for chosen in available) * _share_of(route, head, draw)
+    rest = sum([chosen[0].weight for chosen in available]) * draw
     for chosen in available:
         rest -= chosen[0].weight
         if rest < 0:
@@ -330,12 +369,11 @@ def _choose(
     return None
 
 
-def _share_of(route: GatewayRoute, head: RequestHead, draw: float) -> float:
-    """Return the number in [0, 1) that picks the target. It is stable per client if sticky."""
+def _client_digest(route: GatewayRoute, head: RequestHead, address: bytes) -> int | None:
+    """Return the hash of a request's sticky value, or None if it has none."""
     kind, _, name = route.sticky.partition(":")
     key = name.encode()
-    value = None if not kind else cookie_of(head, key) if kind == "cookie" else head.first(key)
+    value = address if not name else cookie_of(head, key) if kind == "cookie" else head.first(key)
     if not value:
-        return draw
-    digest = hashlib.blake2b(value, digest_size=_DIGEST_BYTES).digest()
-    return int.from_bytes(digest, "big") / (1 << 8 * _DIGEST_BYTES)
+        return None
+    return int.from_bytes(hashlib.blake2b(value, digest_size=_DIGEST_BYTES).digest())

@@ -107,6 +107,7 @@ class Counts(msgspec.Struct):
         revision: The store revision by which requests are routed.
         revision_age_seconds: The time since the store last confirmed that revision as its latest.
         is_store_connected: Whether the worker is receiving changes.
+        certificates: The seconds until each certificate in effect expires, by file.
     """
 
     requests: dict[SeriesKey, RequestSeries] = {}
@@ -125,6 +126,7 @@ class Counts(msgspec.Struct):
     is_store_connected: bool = False
     spans_dropped: int = 0
     log_lines_dropped: int = 0
+    certificates: dict[str, int] = {}
 
     def add(self, outcome: RequestOutcome) -> None:
         """Count a completed request."""
@@ -192,6 +194,8 @@ def total(workers: Iterable[Counts]) -> Counts:
             result.instances[pair] = result.instances.get(pair, True) and is_up
         for pair, count in counts.invalid_documents.items():
             result.invalid_documents[pair] = max(count, result.invalid_documents.get(pair, 0))
+        for path, left in counts.certificates.items():
+            result.certificates[path] = min(left, result.certificates.get(path, left))
         result.retry_budget_exhausted += counts.retry_budget_exhausted
         result.spans_dropped += counts.spans_dropped
         result.log_lines_dropped += counts.log_lines_dropped
@@ -290,6 +294,12 @@ def _other_families(counts: Counts) -> Iterator[Family]:
             (labels(kind=kind, in_effect=in_effect), count)
             for (kind, in_effect), count in sorted(counts.invalid_documents.items())
         ],
+    )
+    yield Family(
+        "kvstore_gateway_certificate_seconds_left",
+        "gauge",
+        "Seconds until the certificate in effect expires (negative afterward), by file.",
+        [(labels(file=path), left) for path, left in sorted(counts.certificates.items())],
     )
     kinds = [(labels(kind=kind), count) for kind, count in sorted(counts.open_streams.items())]
     yield Family("kvstore_gateway_open_streams", "gauge", "Open long-lived streams.", kinds)

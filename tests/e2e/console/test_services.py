@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 import urllib.request
 from pathlib import Path
@@ -110,3 +111,22 @@ def test_drained_instance_is_reported_safe_to_stop(
             expect(page.get_by_text("safe to stop")).to_be_visible()
     finally:
         gateway.discard()
+
+
+@pytest.mark.long
+def test_only_healthy_instances_count_as_serving(page: Page, db: Store) -> None:
+    for name in "abc":
+        db.put(f"services/checked/{name}", '{"address": "127.0.0.7:80", "health": "/up"}')
+    record = {
+        "revisions": {"services/": 10**9},
+        "aside": ["services/checked/a"],
+        "starting": ["services/checked/b"],
+    }
+    db.put("gateway/members/checking/1", json.dumps(record))
+    try:
+        show(page, "checked")
+        expect(page.get_by_text("3 instances, 1 serving")).to_be_visible()
+        expect(page.get_by_text("awaiting its first health check")).to_be_visible()
+    finally:
+        for key in ("gateway/members/checking/1", *(f"services/checked/{name}" for name in "abc")):
+            db.delete(key)

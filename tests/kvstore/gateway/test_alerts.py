@@ -14,10 +14,13 @@ from pathlib import Path
 import pytest
 import yaml
 
+from kvstore.gateway.listeners import incoming_tls, open_sockets
 from kvstore.gateway.proxy.load_balancer import FAILURES_MAX
+from kvstore.http.tls.settings import TlsSettings
 from tests.kvstore.gateway.outcomes import outcome
 from tests.kvstore.gateway.support import FakeInstance, echo_request
 from tests.kvstore.gateway.workers import Gateways, running_gateways
+from tests.support.certificates import Authority
 
 DEPLOY = Path(__file__).parents[3] / "deploy"
 ALERTS = DEPLOY / "gateway-alerts.yaml"
@@ -53,12 +56,18 @@ def queries() -> list[tuple[str, set[str]]]:
     return [(query, set(re.findall(pattern, str(text)))) for query, pattern, text in sources]
 
 
-async def exported_labels(gateways: Gateways) -> dict[str, set[str]]:
+async def exported_labels(gateways: Gateways, directory: Path) -> dict[str, set[str]]:
     """Return the label names of each metric after retries, an ejection and a gRPC call."""
     dead = await FakeInstance(echo_request).start()
     await dead.stop()
     await gateways.put("services/web/2", f"127.0.0.1:{dead.port}")
-    running = await gateways.start()
+    cert, key = Authority(directory).pair("server")
+    addresses = ["127.0.0.1:0", "https://127.0.0.1:0"]
+    tls = incoming_tls(TlsSettings(port="client", cert_file=cert, key_file=key), addresses)
+    running = await gateways.start(open_sockets("--listen", addresses, tls))
+    assert (await running.metrics())[
+        f'kvstore_gateway_certificate_seconds_left{{file="{cert}"}}'
+    ] > 0
     for _ in range(20 * FAILURES_MAX):
         await running.status("http://shop.test/")
     running.worker._records.end(outcome(grpc_status="INTERNAL"))
@@ -68,8 +77,10 @@ async def exported_labels(gateways: Gateways) -> dict[str, set[str]]:
     return dict(exported)
 
 
-async def test_every_label_in_alerts_and_dashboard_is_exported(gateways: Gateways) -> None:
-    exported = await exported_labels(gateways)
+async def test_every_label_in_alerts_and_dashboard_is_exported(
+    gateways: Gateways, tmp_path: Path
+) -> None:
+    exported = await exported_labels(gateways, tmp_path)
     assert len(queries()) > 35
     for query, displayed in queries():
         groups = [set(names.split(", ")) for names in GROUPING.findall(query)]

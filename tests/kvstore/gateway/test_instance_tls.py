@@ -79,7 +79,7 @@ async def test_certificate_must_be_trusted_and_match_the_instance(
         assert response.startswith(b"HTTP/1.1 502" if cause else b"HTTP/1.1 200")
         assert cause in response.decode()
         assert cause in "".join(front.dispatcher.balancer.faults().values())
-        fault = await check_health(front.dispatcher.balancer.of(instance), 0.0)
+        fault = await check_health(front.dispatcher.balancer.of(instance))
         assert cause in fault
         assert bool(fault) == bool(cause)
 

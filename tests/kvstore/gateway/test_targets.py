@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import pytest
+
+from kvstore.gateway.discovery.health import Health
 from kvstore.gateway.discovery.instances import ServiceInstance
 from kvstore.gateway.errors import GatewayError
 from kvstore.gateway.routing.matchers import Conditions, read_path
@@ -78,3 +81,21 @@ def test_sticky_client_keeps_its_target_as_the_share_grows() -> None:
         assert all(
             later == "2" for now, later in zip(sides[0], sides[2], strict=True) if now == "2"
         )
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "expected"),
+    [
+        (Health.PASSING, Health.FAILING, "111"),
+        (Health.PASSING, Health.STARTING, "111"),
+        (Health.FAILING, Health.STARTING, "222"),
+        (Health.FAILING, Health.FAILING, "122"),
+    ],
+)
+def test_less_healthy_target_is_skipped(first: Health, second: Health, expected: str) -> None:
+    health, versions = {"1": first, "2": second}, ""
+    for head, draw in ((_head(), 0.0), (_head(), 0.95), (_head((b"x-canary", b"1")), 0.0)):
+        decision = _table(CANARY).decide(head, draw, health_of=lambda it: health[it[0].version])
+        assert isinstance(decision, Decision)
+        versions += decision.instances[0].version
+    assert versions == expected

@@ -10,8 +10,8 @@ const PROCESSES_MAX = 1000;
 
 /**
  * Return the status of every gateway process; null if the user lacks read permission.
- * @returns {Promise<Array<{name, address, revisions, requests, aside, faults, rates}>>} `requests`, `aside` (ejected)
- *     and `faults` refer to instance keys; `rates` is keyed by service name
+ * @returns {Promise<Array<{name, address, revisions, requests, aside, starting, isTruncated, faults, rates}>>} `requests`,
+ *     `aside` (ejected), `starting` and `faults` refer to instance keys; `rates` is keyed by service name
  */
 export async function readGateways(signal) {
   const prefix = bytesOf(MEMBERS);
@@ -30,6 +30,8 @@ function read(record) {
       revisions: status.revisions ?? {},
       requests: status.requests ?? {},
       aside: status.aside ?? [],
+      starting: status.starting ?? [],
+      isTruncated: status.is_truncated === true,
       faults: status.faults ?? {},
       rates: status.rates ?? {},
     };

@@ -10,7 +10,7 @@ const decoder = new TextDecoder();
 /**
  * Parse a key under services/. Its value is an address, or JSON in one of several schemas.
  * @returns {{bytes, key, service, name, address, zone, version, health, tags, weight, draining, byHand, lease,
- *     revision}} `bytes` is the key, and `key` its string form as gateways report it
+ *     revision, created}} `bytes` is the key, and `key` its string form as gateways report it
  */
 export function instanceOf(record) {
   const bytes = bytesField(record, "key");
@@ -29,14 +29,21 @@ export function instanceOf(record) {
     address: host && fields.port && !host.endsWith(`:${fields.port}`) ? `${host}:${fields.port}` : host,
     zone: text(fields.zone ?? metadata.zone),
     version: text(fields.version ?? metadata.version),
-    health: text(fields.health ?? metadata.health),
+    health: text(fields.health ?? metadata.health ?? storedHealth(metadata)),
     tags: [text(fields.protocol), ...(Array.isArray(fields.tags) ? fields.tags.map(text) : [])].filter(Boolean),
     weight: Number(fields.weight ?? metadata.weight ?? 1),
     draining: text(fields.draining).toLowerCase() === "true",
     byHand: metadata.drained === "by hand",
     lease: record.lease ?? "0",
     revision: record.mod_revision,
+    created: record.create_revision,
   };
+}
+
+/** Return a health check that is stored in the metadata, where older gateways ignore it. */
+function storedHealth(metadata) {
+  const hasOptions = ["host", "port", "interval", "timeout"].some((option) => `health_${option}` in metadata);
+  return hasOptions || metadata.health_check === "tcp" ? metadata.health_check : "";
 }
 
 /** Parse a JSON object and lowercase its field names, which etcd's Go package capitalizes. */
@@ -49,8 +56,8 @@ function object(text) {
   }
 }
 
-/** Check whether gateways can send new requests to an instance. */
-export const isServing = (instance) => !instance.draining && instance.weight > 0;
+/** Check whether an instance is healthy and accepts new requests. */
+export const isServing = (instance, gateways) => stateOf(instance, gateways).label === "serving";
 
 /** Describe an instance's status as {kind, label, more}; `gateways` comes from `readGateways`. */
 export function stateOf(instance, gateways) {
@@ -61,6 +68,13 @@ export function stateOf(instance, gateways) {
   if (aside.length) {
     const where = `ejected by ${aside.length} of ${gateways.length} gateway processes`;
     return { kind: "bad", label: "failed", more: fault ? `${where}: ${fault}` : where };
+  }
+  if (instance.health && gateways?.length) {
+    const isStarting = (gateway) => gateway.starting.includes(instance.key) || (gateway.revisions[SERVICES] ?? 0) < instance.created;
+    if (gateways.every(isStarting)) return { kind: "warning", label: "starting", more: "awaiting its first health check" };
+    if (gateways.every((gateway) => gateway.isTruncated)) {
+      return { kind: "warning", label: "unknown", more: "too many instances are failing or starting to report" };
+    }
   }
   if (fault) return { kind: "warning", label: "serving", more: `last request failed: ${fault}` };
   return { kind: "good", label: "serving", more: "" };

@@ -92,8 +92,8 @@ async function readServices(signal) {
 function serviceRow(service, gateways) {
   const states = (service.instances ?? []).map((instance) => stateOf(instance, gateways));
   const [requests, errors] = ratesOf(gateways, service.name).map((rate) => rate.toFixed(1));
-  const ready = service.instances?.filter(isServing).length;
-  const trouble = ["failed", "draining", "drained"]
+  const ready = service.instances?.filter((instance) => isServing(instance, gateways)).length;
+  const trouble = ["failed", "starting", "unknown", "draining", "drained"]
     .map((label) => [states.filter((state) => state.label === label).length, label])
     .filter(([number]) => number)
     .map(([number, label]) => `${number} ${label}`);
@@ -140,7 +140,7 @@ async function openService({ view, route, signal, title }) {
   let gateways = null;
 
   const show = () => {
-    const ready = instances.filter(isServing).length;
+    const ready = instances.filter((instance) => isServing(instance, gateways)).length;
     rows.show(instances.map((instance) => instanceRow(instance, gateways, (draining) => drain(instance, draining))));
     const rates = gateways?.length ? `, ${ratesOf(gateways, name)[0].toFixed(1)} requests per second` : "";
     fill(summary, `${plural(instances.length, "instance")}, ${count(ready)} serving${rates}`);

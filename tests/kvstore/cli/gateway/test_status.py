@@ -61,3 +61,20 @@ def test_gateway_that_is_not_following_the_store_is_stale(run, db):
     db.put("gateway/members/g/1", '{"revisions": {"": 99}, "stale": "no leader"}')
     code, out, _ = run("gateway", "status", "-w=json")
     assert (code, json.loads(out)["gateways"][0]["state"]) == (0, "stale: no leader")
+
+
+def test_instance_is_not_up_before_a_gateway_has_checked_it(run, db, monkeypatch):
+    monkeypatch.setattr(status, "LATE_SECONDS", 0)
+    db.put("services/web/1", '{"address": "10.0.0.7:80", "health": "/up"}')
+    loaded = {"revisions": {"services/": 99}}
+    for records, state in (
+        ([{}], "starting"),
+        ([{}, loaded | {"starting": ["services/web/1"]}], "starting"),
+        ([{}, loaded], "up"),
+        ([loaded | {"is_truncated": True}] * 2, "unknown"),
+    ):
+        for number, record in enumerate(records):
+            db.put(f"gateway/members/g/{number}", json.dumps(record))
+        report = json.loads(run("gateway", "status", "-w=json")[1])
+        assert report["instances"][0]["state"].partition(":")[0] == state
+        assert report["services"][0]["up"] == (state == "up")

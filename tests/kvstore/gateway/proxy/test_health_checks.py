@@ -19,6 +19,7 @@ from kvstore.gateway.proxy.health_checks import (
 )
 from kvstore.gateway.proxy.load_balancer import InstanceState, LoadBalancer
 from kvstore.gateway.shared_memory import SharedBuffer
+from kvstore.types.health_check import INTERVAL_SECONDS, TIMEOUT_SECONDS, CheckOptions
 from tests.kvstore.gateway.support import FakeInstance, Reader, Writer, echo_request, gateway
 from tests.kvstore.gateway.test_grpc_status import GrpcInstance
 from tests.kvstore.gateway.workers import until
@@ -58,11 +59,11 @@ async def test_check_requests_the_health_path():
     instance = ServiceInstance("web", "1", f"127.0.0.1:{server.port}", health="/healthz")
     other = msgspec.structs.replace(instance, health="/other")
     for each, is_healthy in ((instance, True), (other, False), (instance, True)):
-        assert bool(await check_health(balancer.of(each), 0.0)) is not is_healthy
+        assert bool(await check_health(balancer.of(each))) is not is_healthy
     assert server.connections == 1
     balancer.close()
     await server.stop()
-    assert "Connect" in await check_health(balancer.of(instance), 0.0)
+    assert "Connect" in await check_health(balancer.of(instance))
 
 
 async def test_grpc_instances_use_the_grpc_health_protocol():
@@ -72,11 +73,11 @@ async def test_grpc_instances_use_the_grpc_health_protocol():
     instance = ServiceInstance(
         "web", "1", f"127.0.0.1:{server.port}", "grpc", health="/a.Health/Check"
     )
-    assert await check_health(balancer.of(instance), 0.0) == ""
+    assert await check_health(balancer.of(instance)) == ""
     server.calls.health = b"\x08\2"
-    assert "health check" in await check_health(balancer.of(instance), 0.0)
+    assert "health check" in await check_health(balancer.of(instance))
     other = msgspec.structs.replace(instance, health="/a.Health/Missing")
-    assert "health check" in await check_health(balancer.of(other), 0.0)
+    assert "health check" in await check_health(balancer.of(other))
     balancer.close()
     await server.stop()
 
@@ -85,11 +86,39 @@ async def test_tcp_check_only_connects():
     server = await FakeInstance(echo_request).start()
     instance = ServiceInstance("db", "1", f"127.0.0.1:{server.port}", "tcp", health="tcp")
     state = LoadBalancer().of(instance)
-    assert await check_health(state, 0.0) == ""
+    assert await check_health(state) == ""
     await until(lambda: server.connections == 1)
     await server.stop()
-    assert "Connect" in await check_health(state, 0.0)
+    assert "Connect" in await check_health(state)
     assert server.heads == []
+
+
+@pytest.mark.parametrize("protocol", ["http", "h2c", "grpc", "tcp"])
+@pytest.mark.parametrize("host", ["", "www.example.com"])
+async def test_check_uses_its_own_port_and_host(protocol: str, host: str):
+    server = await FakeInstance(echo_request).start()
+    options = CheckOptions(host, server.port)
+    balancer = LoadBalancer()
+    for health in ("/up", "/up", "tcp"):
+        instance = ServiceInstance("a", "1", "127.0.0.1:1", protocol, health=health, check=options)
+        assert await check_health(balancer.of(instance)) == ""
+    expected = f"GET /up HTTP/1.1\r\nHost: {host or f'127.0.0.1:{server.port}'}\r\n".encode()
+    assert [head[: len(expected)] for head in server.heads] == [expected] * 2
+    await until(lambda: server.connections == 2)
+    balancer.close()
+    await server.stop()
+
+
+def test_check_uses_its_own_timeout(monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setattr("kvstore.http.probes._connect", lambda *_: asyncio.sleep(5, ""))
+
+    async def main() -> None:
+        for seconds, fault in ((4.0, "timed out"), (6.0, "")):
+            options = CheckOptions(timeout=seconds)
+            instance = msgspec.structs.replace(ONE, health="tcp", check=options)
+            assert await check_health(LoadBalancer().of(instance)) == fault
+
+    run_virtual(lambda _: main(), 100)
 
 
 class Checker:
@@ -105,7 +134,7 @@ class Checker:
         self.checks: Counter[str] = Counter()
         self.ejected: list[ServiceInstance] = []
 
-    async def _check(self, state: InstanceState, _: float) -> str:
+    async def _check(self, state: InstanceState) -> str:
         self.checks[state.instance.name] += 1
         await asyncio.sleep(self.seconds)
         if isinstance(self.result, OSError):
@@ -122,14 +151,50 @@ class Checker:
             await asyncio.wait_for(work, seconds)
 
 
-@pytest.mark.parametrize("seconds", [0.0, health_checks.TIMEOUT_SECONDS])
+@pytest.mark.parametrize("seconds", [0.0, TIMEOUT_SECONDS])
 def test_thousands_of_instances_keep_the_interval(monkeypatch: pytest.MonkeyPatch, seconds: float):
     async def main() -> None:
         instances = [msgspec.structs.replace(ONE, name=str(n)) for n in range(2000)]
         checker = Checker(monkeypatch, instances)
         checker.seconds = seconds
-        await checker.run(1.5 * health_checks.INTERVAL_SECONDS)
+        await checker.run(1.5 * INTERVAL_SECONDS)
         assert checker.checks == {each.name: 2 for each in instances}
+
+    run_virtual(lambda _: main(), 100)
+
+
+def _every(name: str, seconds: float) -> ServiceInstance:
+    return msgspec.structs.replace(ONE, name=name, check=CheckOptions(interval=seconds))
+
+
+@pytest.mark.parametrize(
+    ("result", "seconds", "expected"),
+    [
+        ("", 0.0, {"fast": 12, "slow": 1}),
+        # Checks of one instance never overlap.
+        ("", 4.0, {"fast": 3, "slow": 1}),
+        # An instance that has never passed does not wait for a long interval.
+        ("timed out", 0.0, {"fast": 12, "slow": 3}),
+    ],
+)
+def test_each_instance_has_its_own_interval(
+    monkeypatch: pytest.MonkeyPatch, result: str, seconds: float, expected: dict[str, int]
+):
+    async def main() -> None:
+        checker = Checker(monkeypatch, [_every("slow", 60), _every("fast", 1)])
+        checker.result, checker.seconds = result, seconds
+        await checker.run(11.9)
+        assert checker.checks == expected
+
+    run_virtual(lambda _: main(), 100)
+
+
+def test_changed_check_replaces_the_scheduled_one(monkeypatch: pytest.MonkeyPatch):
+    async def main() -> None:
+        checker = Checker(monkeypatch, [_every("a", 3)])
+        asyncio.get_running_loop().call_later(1, setattr, checker, "instances", [_every("a", 60)])
+        await checker.run(10)
+        assert checker.checks == {"a": 2}
 
     run_virtual(lambda _: main(), 100)
 

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from itertools import product
 
 from kvstore.gateway.discovery.health import HealthResults
 from kvstore.gateway.discovery.instances import InvalidInstance, ServiceInstance, instance_id
@@ -124,3 +126,70 @@ async def test_unhealthy_instance_is_reported_by_a_worker_that_never_used_it():
     pool.change({ONE: instance("1"), TWO: instance("2")})
     pool.balancer.set_health(HealthResults(unhealthy=frozenset({instance_id(instance("2"))})))
     assert pool.balancer.ejected_keys(0.0) == [TWO.decode()]
+
+
+async def test_proxy_and_dns_use_the_same_instances():
+    instances = [ServiceInstance("web", name, "10.0.0.1:80", health="/up") for name in "abcd"]
+    balancer = LoadBalancer()
+    group = balancer.group(instances)
+    for results in product("+-?", repeat=len(instances)):
+        pairs = list(zip(map(instance_id, instances), results, strict=True))
+        health = HealthResults(
+            passed=frozenset(each for each, result in pairs if result != "?"),
+            unhealthy=frozenset(each for each, result in pairs if result == "-"),
+        )
+        balancer.set_health(health)
+        best = min(results, key="+?-".index)
+        expected = {each[1] for each, result in pairs if result == best}
+        assert {each.name for each in health.usable(instances)} == (
+            set() if best == "-" else expected
+        )
+        for states in (
+            [group.choose(1.0, draw / 40, ()) for draw in range(40)],
+            [group.choose_sticky(1.0, affinity, ()) for affinity in range(40)],
+        ):
+            assert {state.instance.name for state in states if state} == expected
+
+
+async def test_failing_instance_is_no_fallback_for_an_ejected_one():
+    instances = [ServiceInstance("web", name, "10.0.0.1:80", health="/up") for name in "ab"]
+    a, b = map(instance_id, instances)
+    balancer = LoadBalancer()
+    balancer.set_health(HealthResults(passed=frozenset({a, b}), unhealthy=frozenset({b})))
+    group, passing = balancer.group(instances), balancer.of(instances[0])
+    for _ in range(FAILURES_MAX):
+        passing.failed(0.0, "timed out")
+    assert {group.choose(1.0, draw / 9, ()) for draw in range(9)} == {passing}
+    assert group.choose(1.0, 0.5, (passing,)) is None
+
+
+def _pinned(instances: Sequence[ServiceInstance]) -> list[str]:
+    """Return the instance of each of 3,000 sticky clients on a new gateway."""
+    group = LoadBalancer().group(instances)
+    states = (group.choose_sticky(0.0, affinity, ()) for affinity in range(3000))
+    return [state.instance.name for state in states if state]
+
+
+async def test_sticky_clients_follow_the_weights_and_move_only_when_they_must():
+    three = [instance("a"), instance("b"), instance("c", weight=2)]
+    before = _pinned(three)
+    assert before == _pinned(three[::-1])
+    # Gateways of different versions must agree too.
+    assert "".join(before[:12]) == "accccabaaccb"
+    assert {name: round(count / 750) for name, count in Counter(before).items()} == {
+        "a": 1,
+        "b": 1,
+        "c": 2,
+    }
+    added = zip(before, _pinned([*three, instance("d")]), strict=True)
+    assert {new for old, new in added if new != old} == {"d"}
+    removed = zip(before, _pinned(three[1:]), strict=True)
+    assert {old for old, new in removed if new != old} == {"a"}
+
+
+async def test_sticky_retry_goes_where_the_client_would_move():
+    three = [instance(name) for name in "abc"]
+    balancer = LoadBalancer()
+    group, tried = balancer.group(three), (balancer.of(three[0]),)
+    retried = [group.choose_sticky(0.0, affinity, tried) for affinity in range(3000)]
+    assert [state.instance.name for state in retried if state] == _pinned(three[1:])

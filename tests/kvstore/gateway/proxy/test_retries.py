@@ -1,14 +1,17 @@
-"""Requests that race with the close of an idle connection."""
+"""Retries after a refused connection, or after a race with the close of an idle one."""
 
 from __future__ import annotations
 
+import socket
+
 import pytest
 
+from kvstore.gateway.config.route_parser import read_route
 from kvstore.gateway.proxy.dispatcher import RETRY_BURST
-from kvstore.gateway.proxy.retries import REPLAY_BYTES_MAX
+from kvstore.gateway.proxy.retries import REFUSALS_MAX, REPLAY_BYTES_MAX
 from kvstore.http.client import IDLE_SECONDS_SAFE
 from tests.kvstore.gateway.messages import Message, call, read_message
-from tests.kvstore.gateway.support import FakeInstance, Reader, Writer, gateway
+from tests.kvstore.gateway.support import FakeInstance, Reader, Writer, echo_request, gateway
 from tests.kvstore.gateway.workers import until
 
 
@@ -96,3 +99,35 @@ async def test_closed_idle_connections_do_not_exhaust_the_retry_budget():
         for _ in range(2 * int(RETRY_BURST)):
             response = await call(front, "http", _request(b"PUT", 2, is_chunked=False))
             assert response.start == b"204"
+
+
+class Stopped:
+    """An instance that refuses connections. Its port stays reserved."""
+
+    def __init__(self) -> None:
+        self._socket = socket.socket()
+        self._socket.bind(("127.0.0.1", 0))
+        self.port: int = self._socket.getsockname()[1]
+
+    async def stop(self) -> None:
+        self._socket.close()
+
+
+def _stopped(count: int) -> list[Stopped]:
+    return [Stopped() for _ in range(count)]
+
+
+async def test_refused_connections_use_neither_retries_nor_the_budget():
+    async with gateway(*_stopped(12), await FakeInstance(echo_request).start()) as front:
+        for _ in range(3 * int(RETRY_BURST)):
+            response = await call(front, "http", _request(b"POST", 2, is_chunked=False))
+            assert (response.start, response.body[-2:]) == (b"200", b"01")
+
+
+@pytest.mark.parametrize(("times", "attempts"), [(0, 1), (1, REFUSALS_MAX + 2)])
+async def test_attempts_after_refused_connections_are_limited(times: int, attempts: int):
+    async with gateway(*_stopped(REFUSALS_MAX + 5)) as front:
+        route = read_route("r", b"service: web\nretry: {times: %d}" % times)
+        front.proxy.table = front.proxy.table.with_routes({"r": route})
+        assert (await call(front, "http", Message(b"GET /"))).start == b"502"
+        assert len(front.dispatcher.balancer.faults()) == attempts
