@@ -368,7 +368,7 @@ class Worker:
             tasks.append(asyncio.create_task(self._cache_file.run()))
         tasks.append(asyncio.create_task(self._begin_to_route()))
         if all(each.known.is_set() for each in self._caches):
-            # Clients wait in the sockets' queues meanwhile, instead of getting errors.
+            # Clients wait in the sockets' queues, instead of getting errors.
             await self._is_routing.wait()
         listeners: list[Listener] = []
         for options, group in sockets.by_options().items():

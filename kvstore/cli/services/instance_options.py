@@ -9,6 +9,7 @@ import click
 
 from kvstore.cli.common.global_options import DurationType, TtlType
 from kvstore.cli.services.registration import DRAIN_SECONDS
+from kvstore.types.health_check import INTERVAL_SECONDS, TIMEOUT_SECONDS
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -79,6 +80,26 @@ _OPTIONS: Final = (
         help="Protocol: http, h2c, grpc, or tcp for an instance that is never proxied.",
     ),
     click.option("--health", type=TEXT, help="Health check path or URL, or tcp to only connect."),
+    click.option(
+        "--health-host",
+        metavar="HOST",
+        help="Host header of the health check.  [default: the checked address]",
+    ),
+    click.option(
+        "--health-port",
+        metavar="PORT",
+        help="Port of the health check.  [default: the port of --address]",
+    ),
+    click.option(
+        "--health-interval",
+        metavar="DURATION",
+        help=f"Time between health checks.  [default: {INTERVAL_SECONDS:g}s]",
+    ),
+    click.option(
+        "--health-timeout",
+        metavar="DURATION",
+        help=f"Timeout of a health check.  [default: {TIMEOUT_SECONDS:g}s]",
+    ),
     click.option(
         "--metadata",
         type=_Pair(),

@@ -140,9 +140,7 @@ class ServiceNames:
         instances = list(filter(is_available, service.entries.values()))
         for field, value in conditions:
             instances = [each for each in instances if _matches(each, field, value)]
-        instances = [each for each in instances if not self._health.is_unhealthy(each)]
-        passing = [each for each in instances if not self._health.is_starting(each)]
-        self._selections[labels].publish(passing or instances)
+        self._selections[labels].publish(self._health.usable(instances))
         self._current.add(labels)
         return self._selections[labels]
 

@@ -99,16 +99,21 @@ class InstanceState:
         if port == self.pool.port:
             return self.pool, self._http2
         if port != self._check_pools[0].port:
-            if self._check_pools[0] is not self.pool:
-                for pool in self._check_pools:
-                    pool.close()
+            self._close_check_pools()
             self._check_pools = self._new_pools(port)
         return self._check_pools
 
     def close(self) -> None:
         """Close the idle connections."""
-        for pool in dict.fromkeys((self.pool, self._http2, *self._check_pools)):
+        self.pool.close()
+        self._http2.close()
+        self._close_check_pools()
+
+    def _close_check_pools(self) -> None:
+        pool, http2 = self._check_pools
+        if pool is not self.pool:
             pool.close()
+            http2.close()
 
     def distance(self, affinity: int) -> float:
         """Return the instance's rank for a sticky client; the lowest wins."""

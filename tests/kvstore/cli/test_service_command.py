@@ -56,6 +56,15 @@ def test_instance_is_registered_until_the_command_is_signaled(run, ran):
     assert instance.metadata == {"k": "v=w"}
 
 
+def test_health_check_options_are_registered(run, ran):
+    options = ["--health=/up", "--health-host=a.test", "--health-port=9090"]
+    options += ["--health-interval=1m", "--health-timeout=0.5"]
+    assert run(*REGISTER, "--address=a:1", *options, "serve")[0] == 7
+    (_, [instance]), _ = ran
+    assert (instance.health, instance.health_host, instance.health_port) == ("/up", "a.test", 9090)
+    assert (instance.health_interval, instance.health_timeout) == (60, 0.5)
+
+
 def test_register_waits_for_a_starting_store_and_then_times_out(run, ran, monkeypatch):
     enter, failures = Registration.__enter__, [UnreachableError(Code.UNAVAILABLE, "starting")] * 2
     monkeypatch.setattr(registrar, "RETRY_SECONDS", 0)
@@ -96,6 +105,8 @@ def test_value_is_the_bare_address_without_options(run, ran, db):
         (["--address=a:1", "--metadata=k=v", "--metadata=k=w"], "duplicate key 'k'"),
         (["--address=a:1", "--zone=\udcff"], "must be UTF-8"),
         (["--address=a:1", "--weight=-1"], "--weight"),
+        (["--address=a:1", "--health-port=1"], "health_port requires health"),
+        (["--address=a:1", "--health=/", "--health-timeout=soon"], "must be a duration"),
         ([], "--address"),
     ],
 )
