@@ -33,6 +33,7 @@ CHECKERS = {
     "mutual exclusion": "a lock has one holder at a time, ordered by fencing token",
     "auth": "a revoked permission allows no further reads or writes",
     "policy": "every write satisfies the policy in effect when it is applied",
+    "rollout": "a rollout is approved by another user, bakes in full, and has a permitted author",
     "history": "a key's history has exactly the uncompacted and the retained versions",
     "time": "one wrong clock among three or more voters dates no command in the future",
     "replica": "a replica never votes or raises an alarm, and its reads have bounded staleness",

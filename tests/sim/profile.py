@@ -144,6 +144,17 @@ PROFILES = {
             settings={"snapshot_count": 30, "snapshot_catchup_entries": 5},
         ),
         Profile(
+            name="rollouts",
+            sizes=(3, 3, 5),
+            seconds=20.0,
+            faults=_table("""
+                crash 2, pause 1, partition 1, restart 2, leader isolated 2, leader wakes late 1
+            """),
+            fault_every_seconds=4.0,
+            waiting_for=_table("leader elected 1"),
+            workloads=_table("rollouts 1, leadership 1, compaction 1"),
+        ),
+        Profile(
             name="fairness",
             sizes=(1, 3, 3),
             seconds=12.0,

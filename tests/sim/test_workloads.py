@@ -58,6 +58,7 @@ CALLS = {
     },
     "visitor": {"put", "range", "delete_range", "txn"},
     "policies": {"policy_set", "policy_change", "policy_delete", "put", "txn", "delete_range"},
+    "rollouts": {"rollout_start", "rollout_status", "rollout_update", "config_report"},
     "noisy": {"put"},
     "compaction": {"compact", "defragment"},
     "backups": set(),
@@ -69,7 +70,7 @@ CALLS = {
 """The calls that each workload completes without faults."""
 GUARDED = ["administrator", "visitor", "register"]
 """Some of these need authentication to be enabled."""
-OTHERS = [name for name in CALLS if name not in GUARDED]
+OTHERS = [name for name in CALLS if name not in (*GUARDED, "rollouts")]
 
 
 def calm(*names: str, seconds: float = 40.0, seed: int = 1, **settings: object) -> Report:
@@ -90,7 +91,7 @@ def test_every_workload_is_described() -> None:
     assert CALLS.keys() == workloads.WORKLOADS.keys()
 
 
-@pytest.mark.parametrize("names", [*(OTHERS[first::3] for first in range(3)), GUARDED])
+@pytest.mark.parametrize("names", [*(OTHERS[first::3] for first in range(3)), GUARDED, ["rollouts", "hashes"]])
 def test_workloads_complete_their_calls(names: list[str]) -> None:
     report = calm(*names, seconds=30.0, seed=2)
     done = {call.method for call in report.history.operations if call.outcome is Outcome.OK}

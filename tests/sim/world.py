@@ -21,6 +21,7 @@ from tests.sim.checkers.consensus import Consensus
 from tests.sim.checkers.disk_truth import DiskTruth
 from tests.sim.checkers.policies import Policies
 from tests.sim.checkers.replicas import Replicas
+from tests.sim.checkers.rollouts import Rollouts
 from tests.sim.checkers.states import States
 from tests.sim.checkers.times import Times
 from tests.sim.client import Client, Site
@@ -115,6 +116,8 @@ class World(Site):
         self.observer.checkers = [self.truth, disks, consensus, self.situation_observer]
         if "policies" in profile.workloads:
             self.observer.checkers.insert(0, Policies(self))
+        if "rollouts" in profile.workloads:
+            self.observer.checkers.insert(0, Rollouts(self))
         self.times = Times(self)
         self.observer.checkers.append(self.times)
         self.replicas = Replicas(self)

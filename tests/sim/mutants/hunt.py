@@ -7,12 +7,12 @@ from collections.abc import Iterable
 
 import msgspec
 
-from tests.sim.mutants import fairness, policies, raft, replicas, server, service, state, wal
+from tests.sim.mutants import fairness, policies, raft, replicas, rollouts, server, service, state, wal
 from tests.sim.mutants.planting import Mutant
 from tests.sim.profile import PROFILES
 from tests.sim.run import run
 
-ROOMS = (raft, wal, server, state, service, policies, replicas, fairness)
+ROOMS = (raft, wal, server, state, service, policies, rollouts, replicas, fairness)
 MUTANTS = {
     mutant.name: mutant
     for room in ROOMS

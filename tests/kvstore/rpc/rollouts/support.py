@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Mapping
 from typing import Any
 
@@ -44,6 +45,13 @@ async def status(
     host: Host, prefix: bytes = b"", caller: CallContext = ANONYMOUS_CALLER, **fields: Any
 ) -> t.RolloutStatusResponse:
     return await host.call("rollout_status", t.RolloutStatusRequest(prefix, **fields), caller)
+
+
+async def ended(host: Host, caller: CallContext = ANONYMOUS_CALLER) -> t.Rollout:
+    """Wait until the rollout of shop/ has ended, and return it."""
+    while (rollout := (await status(host, b"shop/", caller)).rollouts[0]).in_progress:  # noqa: ASYNC110
+        await asyncio.sleep(0.2)
+    return rollout
 
 
 def planned(
