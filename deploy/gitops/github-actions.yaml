@@ -1,8 +1,9 @@
 # Save as .github/workflows/config.yaml in a repository that keeps its keys in the config folder.
-# Pull requests show a diff; pushes to main are applied.
+# Pull requests show a diff; pushes to main are rolled out, and fail if instances reject them.
+# With 'kvstore policy set config/ --require-rollout', a rollout outlives a canceled job.
 # The runner must be able to reach the nodes. Use a read-only user for pull requests.
 # For submodules or Git LFS, add git (and git-lfs) to the image, and set 'submodules: recursive' or
-# 'lfs: true' for actions/checkout. Without them, diff and apply reject the incomplete checkout.
+# 'lfs: true' for actions/checkout. Without them, diff and rollout reject the incomplete checkout.
 
 name: config
 on:
@@ -29,7 +30,7 @@ jobs:
       # Exit code 1 means that there are differences; 2 means an error.
       - run: kvstore diff --keys-only config || [ $? -eq 1 ]
 
-  apply:
+  rollout:
     if: github.event_name == 'push'
     runs-on: self-hosted
     container: {image: "kvstore:0.2.0", options: --user root}
@@ -38,4 +39,4 @@ jobs:
       KVSTORE_USER: ${{ secrets.KVSTORE_WRITER }}
     steps:
       - uses: actions/checkout@v4
-      - run: kvstore apply --yes --prune --keys-only config
+      - run: kvstore rollout --prune --keys-only config

@@ -17,6 +17,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from kvstore.errors import KvError
+from kvstore.types import SYSTEM_PREFIX
 from tests.checking import compactions
 from tests.checking.calls import (
     FIRST_REVISION,
@@ -124,6 +125,9 @@ def _check_writers(past: Past, writers: dict[int, list[PossibleWrite]]) -> None:
         return False
 
     for revision, calls in writers.items():
+        if any(change.key.startswith(SYSTEM_PREFIX) for change in past.changes_at(revision)):
+            # Members write reports and rollouts themselves, which the rollout checker covers.
+            continue
         if not _is_end_of_lease(past, revision) and not find_writer(revision, set()):
             message = f"no call can have written revision {revision}: {past.changes_at(revision)}"
             raise _wrong(message, *(call.operation for call in calls))

@@ -9,6 +9,7 @@ import shutil
 import signal
 import subprocess
 import sys
+import threading
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any, Final
@@ -17,6 +18,10 @@ import pytest
 import yaml
 
 from kvstore.client import Client, KvError, prefix_end
+from kvstore.client.recipes.config_feed import BaseConfigFeed
+from kvstore.client.transport.sync_bridge import run as finish
+from kvstore.rollout.api import RolloutApi
+from kvstore.types import SYSTEM_PREFIX
 from tests.e2e.cluster import Cluster
 from tests.e2e.commands import Foreground
 from tests.e2e.conftest import ClusterMaker
@@ -170,10 +175,32 @@ def test_jenkinsfile_previews_branches_and_applies_main(cluster: Client, shell: 
     assert "'" not in without_strings
     assert without_strings.count("{") == without_strings.count("}")
     stages = re.findall(r"stage\('(\w+)'\) \{(.*?)\n {8}\}\n", text, re.DOTALL)
-    assert [name for name, _ in stages] == ["Diff", "Apply"]
+    assert [name for name, _ in stages] == ["Diff", "Rollout"]
     assert ["branch 'main'" in body for _, body in stages] == [False, True]
     (show, apply) = (re.findall(r"^ +sh '(.*)'$", body, re.MULTILINE)[0] for _, body in stages)
     check_pipeline(cluster, shell, show, apply)
+
+
+@contextlib.contextmanager
+def reporting_instance(client: Client) -> Iterator[None]:
+    """Run an instance that accepts every change, and then remove the records that it leaves."""
+    feed = BaseConfigFeed(client.transport, [PREFIX], instance="web")
+    finish(feed.open())
+
+    def follow() -> None:
+        while view := finish(feed.next()):
+            finish(feed.applied(view))
+
+    thread = threading.Thread(target=follow)
+    thread.start()
+    try:
+        api = RolloutApi(client.transport)
+        wait_for("a report", lambda: finish(api.status(b"")).instances or None, SECONDS)
+        yield
+    finally:
+        finish(feed.close())
+        thread.join()
+        client.delete(SYSTEM_PREFIX, prefix_end(SYSTEM_PREFIX))
 
 
 def check_pipeline(cluster: Client, shell: Shell, show: str, apply: str) -> None:
@@ -186,7 +213,8 @@ def check_pipeline(cluster: Client, shell: Shell, show: str, apply: str) -> None
     shell("printf 'x' >config/100%")
     assert "write a percent sign in a key as %25" in shell(show, 1).stderr
     shell("rm config/100%")
-    assert shell(apply).stdout.startswith(names)
+    with reporting_instance(cluster):
+        assert shell(f"{apply} --bake=0").stdout.startswith(names)
     assert stored(cluster) == {"password": "secret", "db/host": "db1"}
 
 
@@ -208,9 +236,9 @@ def test_argo_cd_hook_applies_its_config_map(cluster: Client, shell: Shell, tmp_
         (mounted / "..data" / name).write_bytes((folder / name).read_bytes())
         (mounted / name).symlink_to(f"..data/{name}")
     command = [part.replace(mount["mountPath"], str(mounted)) for part in container["command"]]
-    assert shell(" ".join(command)).stdout.startswith(
-        "added config/db/host\nadded config/db/port\n"
-    )
+    with reporting_instance(cluster):
+        output = shell(" ".join([*command, "--bake=0"])).stdout
+    assert output.startswith("added config/db/host\nadded config/db/port\n")
     assert stored(cluster) == {
         "db/host": "db1", "db/port": "5432", "web/greeting": "Hello.\nHow are you?\n",
     }  # fmt: skip

@@ -91,7 +91,9 @@ def test_every_workload_is_described() -> None:
     assert CALLS.keys() == workloads.WORKLOADS.keys()
 
 
-@pytest.mark.parametrize("names", [*(OTHERS[first::3] for first in range(3)), GUARDED, ["rollouts", "hashes"]])
+@pytest.mark.parametrize(
+    "names", [*(OTHERS[first::3] for first in range(3)), GUARDED, ["rollouts", "hashes"]]
+)
 def test_workloads_complete_their_calls(names: list[str]) -> None:
     report = calm(*names, seconds=30.0, seed=2)
     done = {call.method for call in report.history.operations if call.outcome is Outcome.OK}

@@ -1,4 +1,5 @@
-# Runs after each sync. If the job fails, the sync fails too; see the job's log for the cause.
+# Rolls the keys out after each sync. If instances reject them, the job and the sync fail.
+# With 'kvstore policy set config/ --require-rollout', a rollout outlives an evicted pod.
 
 apiVersion: batch/v1
 kind: Job
@@ -8,15 +9,16 @@ metadata:
     argocd.argoproj.io/hook: PostSync
     argocd.argoproj.io/hook-delete-policy: BeforeHookCreation
 spec:
-  backoffLimit: 3
+  # A retry would give a rejected change to more instances.
+  backoffLimit: 0
   template:
     spec:
       restartPolicy: Never
       automountServiceAccountToken: false
       containers:
-        - name: apply
+        - name: rollout
           image: kvstore:0.2.0
-          command: [kvstore, apply, --yes, --prune, --keys-only, /keys/config.yaml]
+          command: [kvstore, rollout, --prune, --keys-only, /keys/config.yaml]
           env:
             - name: KVSTORE_ENDPOINTS
               value: http://kvstore.kvstore.svc.cluster.local:2379

@@ -387,7 +387,7 @@ class RolloutControl:
         if sum(each.rollout.by_leader for each in others) >= LEADER_ROLLOUTS_MAX:
             raise KvError(
                 Code.FAILED_PRECONDITION,
-                f"the leader already has {LEADER_ROLLOUTS_MAX} rollouts; wait for one, or abort one",
+                f"the leader already has {LEADER_ROLLOUTS_MAX} rollouts; wait, or abort one",
             )
         if rollout.steps == [t.NO_STEPS]:
             return

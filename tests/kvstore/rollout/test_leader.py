@@ -45,7 +45,9 @@ async def test_new_leader_continues_a_rollout(cluster: Cluster) -> None:
         await cluster.wait(lambda: any(b"2" in each.seen for each in fleet.instances.values()))
         assert (await status(other)).rollouts[0].state is State.RUNNING
         leader.kill()
-        assert (await follow(fleet, (await fleet.api.status(b"")).rollouts[0])).state is State.COMMITTED
+        assert (
+            await follow(fleet, (await fleet.api.status(b"")).rollouts[0])
+        ).state is State.COMMITTED
         assert await fleet.histories() == [[b"1", b"2"]] * 2 + [[b"1", b"bad", b"1", b"2"]]
 
 
@@ -82,15 +84,15 @@ async def test_attached_command_holds_or_fails_a_rollout(cluster: Cluster) -> No
             failed = await follow(fleet, await detach(host, b"2", has_check=True), check)
             assert (failed.state, failed.reason) == (State.ROLLED_BACK, reason)
 
-        rollout = await detach(host, b"2", has_check=True)
+        rollout = await detach(host, b"2", has_check=True, bake_ms=3000)
         await asyncio.sleep(15)
         held = (await status(host)).rollouts[0]
         assert (held.state, held.step) == (State.PAUSED, 1)
         await update(host, Action.PASS_CHECK, id=held.id, check_run=held.check_run - 1)
         assert (await status(host)).rollouts[0].check_run == held.check_run
-        check = ScriptedCheck("", "", "")
-        assert (await follow(fleet, rollout, check)).state is State.COMMITTED
-        assert not check.results, "the bake starts over after a hold"
+        resumed_at = fleet.api.clock()
+        assert (await follow(fleet, rollout, ScriptedCheck("", "", ""))).state is State.COMMITTED
+        assert fleet.api.clock() - resumed_at > 3, "the bake starts over after a hold"
 
         rollout = await detach(host, b"3", has_check=True)
         await asyncio.sleep(2)
@@ -108,7 +110,10 @@ async def test_rest_starts_resumes_and_aborts(cluster: Cluster) -> None:
         async def send(method: str, query: str = "", **body: Any) -> Any:
             return await rest(method, f"/v1/rollouts/shop/{query}", json.dumps(body).encode())
 
-        changes = [{"key": "shop/rps", "value": "2"}, {"key": "shop/b", "value": {"base64": "/w=="}}]
+        changes = [
+            {"key": "shop/rps", "value": "2"},
+            {"key": "shop/b", "value": {"base64": "/w=="}},
+        ]
         for invalid in ({"key": "shop/a"}, {"key": "shop/a", "value": "", "deleted": True}):
             assert (await send("POST", changes=[invalid])).status == 400
         assert (await send("POST", changes=[changes[0] | {"revision": 0}])).status == 409

@@ -54,7 +54,9 @@ class Rollouts(NodeChecker):
             return "has a step without canaries"
         if rollout.approved_by and not self._was_reviewed(rollout):
             return f"was approved by {rollout.approved_by}, who is its author or saw another diff"
-        return "has canaries before its approval" if rollout.step and not rollout.approved_by else ""
+        return (
+            "has canaries before its approval" if rollout.step and not rollout.approved_by else ""
+        )
 
     def _was_reviewed(self, rollout: t.Rollout) -> bool:
         shown = {

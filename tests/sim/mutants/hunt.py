@@ -7,7 +7,17 @@ from collections.abc import Iterable
 
 import msgspec
 
-from tests.sim.mutants import fairness, policies, raft, replicas, rollouts, server, service, state, wal
+from tests.sim.mutants import (
+    fairness,
+    policies,
+    raft,
+    replicas,
+    rollouts,
+    server,
+    service,
+    state,
+    wal,
+)
 from tests.sim.mutants.planting import Mutant
 from tests.sim.profile import PROFILES
 from tests.sim.run import run

@@ -120,8 +120,14 @@ async def test_commit_needs_the_authors_permission_but_not_a_valid_login(cluster
 
     rollout = await propose(host, jwt(host), b"3")
     await trust(host, admin, other)
-    assert await outcome(rollout) == (State.ROLLED_BACK, "its author ci:ada may no longer write 'shop/'")
+    assert await outcome(rollout) == (
+        State.ROLLED_BACK,
+        "its author ci:ada may no longer write 'shop/'",
+    )
 
     rollout = await propose(host, await log_in(host, "alice"), b"3")
     await host.call("user_revoke_role", t.AuthUserRevokeRoleRequest("alice", "alice"), admin)
-    assert await outcome(rollout) == (State.ROLLED_BACK, "its author alice may no longer write 'shop/'")
+    assert await outcome(rollout) == (
+        State.ROLLED_BACK,
+        "its author alice may no longer write 'shop/'",
+    )
