@@ -53,7 +53,7 @@ def test_approved_rollout_outlives_its_command_and_the_leader(
     run("root", "policy set shop/ --require-approval")
 
     with contextlib.ExitStack() as stack:
-        background("root", "run shop/ --instance web -- sleep 600")
+        background("root", "run --prefix shop/ --instance web -- sleep 600")
         wait_status("applied revision")
         source.write_text("prefix: shop/\nkeys:\n  rps: '2'\n")
         assert "cannot be used" in run("alice", f"rollout {source} --detach --check true", 2)
