@@ -5,6 +5,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 
 from kvstore.errors import ErrorKind, KvError
+from kvstore.policy.scope import ParsedLayer, PrefixValues
 from kvstore.policy.time_limit import TimeLimit, TimeLimitExceeded
 from kvstore.policy.workers import SLOW_SECONDS, Step, Workers
 from kvstore.types import Policy, Violation
@@ -46,15 +47,19 @@ class ViolationError(KvError):
     ) -> None:
         kind = ErrorKind.POLICY_VIOLATION
         shown = violations[:SHOWN_MAX]
-        details = [
-            ": ".join(filter(None, (key_text(v.key), v.location[:200], v.message))) for v in shown
-        ]
-        if len(violations) > SHOWN_MAX:
-            details.append("and more")
-        super().__init__(kind.code, f"{kind.message}: {context}{'; '.join(details)}{advice}")
+        super().__init__(kind.code, f"{kind.message}: {context}{summary_of(violations)}{advice}")
         self.violations = violations[:VIOLATIONS_MAX]
         rules = "; ".join(f"{key_text(each.key)}: {each.rule}" for each in shown)
         self.summary = f"{kind.message}: {rules}"
+
+
+def summary_of(violations: Sequence[Violation]) -> str:
+    """Describe the first violations on one line."""
+    details = [
+        ": ".join(filter(None, (key_text(each.key), each.location[:200], each.message)))
+        for each in violations[:SHOWN_MAX]
+    ]
+    return "; ".join(details + ["and more"] * (len(violations) > SHOWN_MAX))
 
 
 def key_text(key: bytes) -> str:
@@ -81,15 +86,19 @@ class Checker:
         self._formats = formats
         self._validators: dict[Policy, PolicyValidator] = {}
 
-    async def check_policy(self, client: Hashable, policy: Policy) -> None:
-        """Check that a new policy's schema is valid.
+    async def check_policy(self, client: Hashable, policy: Policy) -> list[str]:
+        """Check that a new policy's schema is valid, and return the warnings about it.
 
         Raises:
             KvError: INVALID_POLICY.
         """
-        step = partial(self._compile, policy, check_schema=True)
+
+        def review(limit: TimeLimit) -> list[str]:
+            return self._compile(policy, limit, check_schema=True).review()
+
+        steps: list[Step[list[str]]] = [review]
         try:
-            await self._workers.advance(client, [step], PREFIX_SECONDS)
+            return (await self._workers.advance(client, steps, PREFIX_SECONDS))[0]
         except TimeLimitExceeded:
             raise ErrorKind.INVALID_POLICY.detailed("the schema is too complex") from None
 
@@ -107,27 +116,30 @@ class Checker:
             violations += [violation for result in results for violation in result]
         return violations
 
-    async def check_prefix(
-        self,
-        client: Hashable,
-        policy: Policy,
-        values: Mapping[bytes, bytes],
-        nested: Sequence[bytes],
+    async def check_layers(
+        self, client: Hashable, policy: Policy, layers: Sequence[PrefixValues]
     ) -> list[Violation]:
-        """Check the rules that span keys. ``nested`` lists the prefixes under other policies."""
-        keys = list(values)
+        """Check the rules that span keys, on layers that are merged in order."""
+        values = [Value(policy, *pair) for layer in layers for pair in layer.own.items()]
         parsed: list[Any] = []
         try:
-            while len(parsed) < len(keys):
-                batch = keys[len(parsed) : len(parsed) + _BATCH]
-                steps = [partial(self._read, Value(policy, key, values[key])) for key in batch]
-                parsed += await self._workers.advance(client, steps)
+            while len(parsed) < len(values):
+                batch = values[len(parsed) : len(parsed) + _BATCH]
+                parsed += await self._workers.advance(
+                    client, [partial(self._read, v) for v in batch]
+                )
         except TimeLimitExceeded:
-            return [_too_slow(keys[len(parsed)], SLOW_SECONDS)]
+            return [_too_slow(values[len(parsed)].key, SLOW_SECONDS)]
 
         def check(limit: TimeLimit) -> list[Violation]:
-            by_key = dict(zip(keys, parsed, strict=True))
-            return self._validator(policy, limit).check_prefix(by_key, nested, limit)
+            results = iter(parsed)
+            parsed_layers = [
+                ParsedLayer(
+                    {key: next(results) for key in each.own}, list(each.nested), each.is_inherited
+                )
+                for each in layers
+            ]
+            return self._validator(policy, limit).check_layers(parsed_layers, limit)
 
         whole: list[Step[list[Violation]]] = [check]
         try:

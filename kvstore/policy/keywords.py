@@ -11,6 +11,7 @@ from typing import Any, Final, NamedTuple, TypeAlias
 import jsonschema
 from jsonschema import ValidationError
 
+from kvstore.policy.formats import FORMATS
 from kvstore.policy.schema import Node, Schema
 from kvstore.policy.time_limit import TimeLimit, TimeLimitExceeded
 
@@ -71,8 +72,8 @@ class _Pass:
         began = self._steps
         distinct: dict[Hashable, _Error] = {}
         for name, rule in schema.items():
-            if name in _KEYWORDS and len(distinct) < self._errors_max:
-                for error in _KEYWORDS[name](self, rule, value, schema):
+            if name in KEYWORDS and len(distinct) < self._errors_max:
+                for error in KEYWORDS[name](self, rule, value, schema):
                     distinct[error.keyword, id(error.rule), error.path, error.message] = error
                     if len(distinct) == self._errors_max:
                         break
@@ -167,6 +168,12 @@ def _hashable(value: Any, limit: TimeLimit) -> Hashable:
 def _pattern(run: _Pass, pattern: Any, value: Any, _: Node) -> _Errors:
     if isinstance(value, str) and not matches(pattern, value, run.limit):
         yield _Error("pattern", pattern, value)
+
+
+def _format(_: _Pass, name: Any, value: Any, __: Node) -> _Errors:
+    is_valid = FORMATS.get(str(name))
+    if is_valid is not None and isinstance(value, str) and not is_valid(value):
+        yield _Error("format", name, value)
 
 
 def _size(keyword: str, kind: type[Any]) -> _Keyword:
@@ -379,7 +386,7 @@ def _evaluated(probe: _Pass, value: Any, node: Schema, seen: set[int]) -> Iterat
         yield from _evaluated(probe, value, schema, seen)
 
 
-_KEYWORDS: Final[dict[str, _Keyword]] = {
+KEYWORDS: Final[dict[str, _Keyword]] = {
     "additionalProperties": _additional_properties,
     "allOf": _all_of,
     "anyOf": _union("anyOf"),
@@ -390,6 +397,7 @@ _KEYWORDS: Final[dict[str, _Keyword]] = {
     "enum": _enum,
     "exclusiveMaximum": _from_library("exclusiveMaximum"),
     "exclusiveMinimum": _from_library("exclusiveMinimum"),
+    "format": _format,
     "if": _if,
     "items": _items,
     "maxItems": _size("maxItems", list),

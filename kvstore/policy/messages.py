@@ -19,6 +19,7 @@ _TEMPLATES: Final = {
     "enum": "{value} is not one of {rule}",
     "exclusiveMaximum": "{value} is not less than {rule}",
     "exclusiveMinimum": "{value} is not greater than {rule}",
+    "format": "{value} does not have the format {rule}",
     "items": "{value} has too many items",
     "maxContains": "{value} has more than {rule} items that match the schema in contains",
     "maxItems": "{value} has more than {rule} items",

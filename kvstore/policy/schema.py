@@ -51,8 +51,12 @@ class Node(dict[str, Any]):
 Schema: TypeAlias = Node | bool
 
 
-def compile_schema(text: str, limit: TimeLimit, *, check: bool = False) -> Schema:
+def compile_schema(
+    text: str, limit: TimeLimit, *, check: bool = False, formats: bool = False
+) -> Schema:
     """Compile a schema. With ``check``, first validate it against its draft's metaschema.
+
+    The ``format`` keywords are dropped unless ``formats`` is set.
 
     Raises:
         SchemaError: The schema is invalid, or refers to another document.
@@ -60,7 +64,7 @@ def compile_schema(text: str, limit: TimeLimit, *, check: bool = False) -> Schem
     """
     try:
         source = json.loads(text, parse_constant=_reject_constant)
-        return _Compiler(source, limit, check=check).compile()
+        return _Compiler(source, limit, check=check, formats=formats).compile()
     except SchemaError:
         raise
     except ValueError as error:
@@ -89,7 +93,8 @@ def _bare(uri: str) -> str:
 
 
 class _Compiler:
-    def __init__(self, source: Any, limit: TimeLimit, *, check: bool) -> None:
+    def __init__(self, source: Any, limit: TimeLimit, *, check: bool, formats: bool) -> None:
+        self._dropped = _RESOLVED if formats else _RESOLVED | {"format"}
         self._source = source
         self._limit = limit
         self._is_checked = check
@@ -159,7 +164,7 @@ class _Compiler:
             resolver = resolver.in_subresource(self._specification.create_resource(source))
         for keyword, value in source.items():
             compiled = self._keyword(keyword, value, resolver)
-            if keyword not in _RESOLVED:
+            if keyword not in self._dropped:
                 node[keyword] = compiled
         _modernize(node)
         if "$ref" in source:

@@ -1,6 +1,7 @@
 """The keys that a policy's schema describes: all under its prefix but locks and nested policies."""
 
-from typing import Final
+from collections.abc import Mapping, Sequence
+from typing import Any, Final, NamedTuple
 
 from kvstore.types import Policy
 
@@ -19,9 +20,11 @@ class PrefixValues:
     Attributes:
         own: The values that the policy governs.
         nested: The keys and prefixes under longer policies, which only count as present.
+        is_inherited: Whether the values come from another layer, which the policy does not govern.
     """
 
-    def __init__(self, policy: Policy) -> None:
+    def __init__(self, policy: Policy, *, is_inherited: bool = False) -> None:
+        self.is_inherited = is_inherited
         self._prefix = policy.prefix
         self.own: dict[bytes, bytes] = {}
         self.nested: dict[bytes, None] = {}
@@ -34,3 +37,11 @@ class PrefixValues:
             self.own[key] = value
         else:
             self.nested[owner.prefix if owner.prefix.endswith(b"/") else key] = None
+
+
+class ParsedLayer(NamedTuple):
+    """A ``PrefixValues`` with the parsed value of each of its own keys."""
+
+    values: Mapping[bytes, Any]
+    nested: Sequence[bytes]
+    is_inherited: bool = False

@@ -20,7 +20,7 @@ _IMPLIED_TYPES: Final = {
     "object": ("properties", "patternProperties", "additionalProperties", "required"),
     "array": ("items", "prefixItems", "contains", "minItems", "maxItems", "uniqueItems"),
     "number": ("minimum", "maximum", "exclusiveMinimum", "exclusiveMaximum", "multipleOf"),
-    "string": ("pattern", "minLength", "maxLength"),
+    "string": ("format", "pattern", "minLength", "maxLength"),
 }
 """The keywords that suggest a type when the schema declares none."""
 

@@ -3,13 +3,16 @@
 import json
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import reduce
 from typing import Any, Final, TypeAlias
 
 from jsonschema import ValidationError
 
 from kvstore.policy.keywords import UNCHECKED, find_errors
 from kvstore.policy.messages import describe, pointer, printable
+from kvstore.policy.review import review_schema
 from kvstore.policy.schema import Schema, compile_schema
+from kvstore.policy.scope import ParsedLayer
 from kvstore.policy.subschemas import Navigator, type_name
 from kvstore.policy.time_limit import TimeLimit
 from kvstore.types import Policy, Violation
@@ -49,8 +52,14 @@ class PolicyValidator:
         self._check_format = check_format
         self._schema: Schema = True
         if policy.schema:
-            self._schema = compile_schema(policy.schema, limit, check=check_schema)
+            self._schema = compile_schema(
+                policy.schema, limit, check=check_schema, formats=policy.check_formats
+            )
         self._shape = Shape([self._schema])
+
+    def review(self) -> list[str]:
+        """Return the warnings about the schema."""
+        return review_schema(self._schema) if self.policy.schema else []
 
     def check_value(self, key: bytes, data: bytes, limit: TimeLimit) -> list[Violation]:
         """Validate a value against the subschema of its key."""
@@ -72,14 +81,24 @@ class PolicyValidator:
             nested: The keys and prefixes under other policies, which only count as present.
             limit: Limits the time.
         """
+        return self.check_layers([ParsedLayer(values, nested)], limit)
+
+    def check_layers(self, layers: Sequence[ParsedLayer], limit: TimeLimit) -> list[Violation]:
+        """Like ``check_prefix``, for the object that results from merging layers in order."""
         tree = _Tree()
         violations = []
-        entries = {**values, **{name.removesuffix(b"/"): UNCHECKED for name in nested}}
-        for key in sorted(sorted(entries), key=self._path):
-            limit.tick()
-            if not tree.add(self._path(key), key, entries[key]):
-                message = "a key above this one holds a value that is not an object"
-                violations.append(Violation(key, "", "type", message))
+        for values, nested, is_inherited in layers:
+            layer = _Tree()
+            entries = {**values, **{name.removesuffix(b"/"): UNCHECKED for name in nested}}
+            for key in sorted(sorted(entries), key=self._path):
+                limit.tick()
+                # Other programs may share that layer, and read keys that this schema forbids.
+                if is_inherited and entries[key] is UNCHECKED and not self._allows(key, limit):
+                    continue
+                if not layer.add(self._path(key), key, entries[key]) and not is_inherited:
+                    message = "a key above this one holds a value that is not an object"
+                    violations.append(Violation(key, "", "type", message))
+            tree.merge(layer, limit)
         for error in self._errors(self._schema, tree.root[""], limit):
             path = list(error.absolute_path)
             key, depth = tree.key_at(path) or (self._key(path), len(path))
@@ -91,6 +110,9 @@ class PolicyValidator:
         if not self.policy.prefix.endswith(b"/"):
             rest = rest.removeprefix(b"/")
         return self._shape.path_of(rest.decode(errors="surrogateescape").split("/") if rest else [])
+
+    def _allows(self, key: bytes, limit: TimeLimit) -> bool:
+        return reduce(Navigator(limit).child, self._path(key), self._schema) is not False
 
     def _key(self, path: Sequence[str | int]) -> bytes:
         prefix = self.policy.prefix
@@ -198,11 +220,12 @@ class _Tree:
 
     Attributes:
         root: Holds the object under the empty name, so that a key can replace it.
+        keys: The key at each path.
     """
 
     def __init__(self) -> None:
         self.root: dict[str, Any] = {"": {}}
-        self._keys: dict[tuple[str | int, ...], bytes] = {}
+        self.keys: dict[tuple[str | int, ...], bytes] = {}
         self._own = {id(self.root[""])}
 
     def add(self, path: list[str], key: bytes, value: Any) -> bool:
@@ -218,13 +241,28 @@ class _Tree:
                 self._own.add(id(child))
             parent, name = child, following
         parent[name] = value
-        self._keys[tuple(path)] = key
+        self.keys[tuple(path)] = key
         return True
+
+    def merge(self, later: "_Tree", limit: TimeLimit) -> None:
+        """Override this tree with a later layer. No keys may be added afterward."""
+        self.root = _merged(self.root, later.root, limit)
+        self.keys |= later.keys
 
     def key_at(self, path: list[str | int]) -> tuple[bytes, int] | None:
         """Return the key whose value contains a path, and the length of that key's own path."""
         for depth in range(len(path), -1, -1):
-            key = self._keys.get(tuple(path[:depth]))
+            key = self.keys.get(tuple(path[:depth]))
             if key is not None:
                 return key, depth
         return None
+
+
+def _merged(base: Any, override: Any, limit: TimeLimit) -> Any:
+    limit.tick()
+    if not isinstance(override, dict):
+        return override
+    if not isinstance(base, dict):
+        # An unchecked value may be an object that has the remaining properties.
+        return base if base is UNCHECKED else override
+    return base | {name: _merged(base.get(name), value, limit) for name, value in override.items()}

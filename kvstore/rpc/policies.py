@@ -1,8 +1,8 @@
 """The Policies service: Set, Delete, Change, List and Validate."""
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Coroutine, Hashable, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Coroutine, Hashable, Iterator, Sequence
+from contextlib import aclosing, suppress
 from functools import partial
 from typing import Any, Final
 
@@ -11,18 +11,24 @@ from kvstore.apply.policies import check_no_leases
 from kvstore.auth.authorize import Identity
 from kvstore.auth.store import Access
 from kvstore.errors import ErrorKind, KvError
-from kvstore.mvcc.keyrange import KeyRanges, prefix_area, prefix_end, upper_bound
+from kvstore.mvcc.keyrange import prefix_area
 from kvstore.node.sliced_task import run_sliced
-from kvstore.policy.checker import VIOLATIONS_MAX, Checker, Value, ViolationError, checks_values
-from kvstore.policy.scope import PrefixValues, is_lock_key
+from kvstore.policy.checker import (
+    VIOLATIONS_MAX,
+    Checker,
+    Value,
+    ViolationError,
+    checks_values,
+    key_text,
+    summary_of,
+)
 from kvstore.rpc.backend import Backend
 from kvstore.rpc.context import CallContext, Reply
 from kvstore.rpc.policy_proposer import PolicyProposer
+from kvstore.rpc.rollouts.records import overlaps
+from kvstore.rpc.spanning_rules import SpanningCheck, chunks, distinct, range_of, reported_layers
 from kvstore.rpc.waiter import Tasks
 
-PREFIX_KEYS_MAX: Final = 50_000
-PREFIX_BYTES_MAX: Final = 32 * 1024 * 1024
-"""The largest prefix whose rules that span keys can be checked, since it is parsed as a whole."""
 SCAN_SECONDS_MAX: Final = 60.0
 """The maximum duration of a call that validates stored values."""
 SCANS_MAX: Final = 64
@@ -31,8 +37,7 @@ CHANGE_ATTEMPTS_MAX: Final = 64
 """How often a policy change starts over because another one was applied first."""
 
 _GATEWAY: Final = b"gateway/"
-_CHUNK_KEYS: Final = 256
-_CHUNK_BYTES: Final = 1024 * 1024
+_LEASED_PREFIXES: Final = (b"services/", b"gateway/members/")
 
 
 class PolicyHandlers:
@@ -79,7 +84,7 @@ class PolicyHandlers:
             policies, access = self._backend.machine.policies, self._access(identity)
             listed = [
                 policy
-                for policy in policies.with_enclosing(*_range_of(request.prefix))
+                for policy in policies.with_enclosing(*range_of(request.prefix))
                 if (policy.prefix == request.prefix or not request.exact)
                 and _overlaps(access, policy.prefix)
             ]
@@ -106,54 +111,17 @@ class PolicyHandlers:
         client: Hashable = "",
         revision: int = 0,
     ) -> list[t.Violation]:
-        """Check the rules that span keys, on the local state with some writes applied.
+        """Check the rules that span keys, on an instance's layers with some writes applied.
 
-        This covers the policies of the written keys, and of all keys under ``prefixes``. It does
-        not authorize. Deletes apply before puts. ``client`` identifies whose turn it takes.
+        It does not authorize. See ``SpanningCheck`` for the arguments.
 
         Raises:
             KvError: The validation threads are overloaded.
         """
-        policies = self._backend.machine.policies
-        ranges = [t.DeleteRangeRequest(*_range_of(prefix)) for prefix in prefixes]
-        affected = {policies.match(put.key) for put in puts}
-        for each in (*ranges, *deletes):
-            affected.update(policies.overlapping(each.key, each.range_end))
-        deleted = KeyRanges()
-        for delete in deletes:
-            deleted.add(delete.key, upper_bound(delete.key, delete.range_end) or b"\xff" * 64)
-        revision = revision or self._backend.machine.store.revision
-        violations: list[t.Violation] = []
-        for policy in sorted((p for p in affected if p and p.schema), key=lambda p: p.prefix):
-            violations += await self._check_prefix(policy, revision, puts, deleted, client)
-        return violations
-
-    async def _check_prefix(
-        self,
-        policy: t.Policy,
-        revision: int,
-        puts: Sequence[t.PutRequest],
-        deleted: KeyRanges,
-        client: Hashable,
-    ) -> list[t.Violation]:
-        values: dict[bytes, bytes] = {}
-        size = 0
-        async for records in self._chunks(policy.prefix, revision):
-            values.update((each.key, each.value) for each in records if each.key not in deleted)
-            size += sum(len(each.value) for each in records)
-            if len(values) > PREFIX_KEYS_MAX or size > PREFIX_BYTES_MAX:
-                message = (
-                    f"rules that span keys are checked for at most {PREFIX_KEYS_MAX} keys and "
-                    f"{PREFIX_BYTES_MAX >> 20} MiB; use several policies with longer prefixes"
-                )
-                return [t.Violation(policy.prefix, "", "size", message)]
-        values.update((put.key, put.value) for put in puts if not put.ignore_value)
-        scope = PrefixValues(policy)
-        for position, (key, value) in enumerate(values.items(), 1):
-            scope.add(key, value, self._backend.machine.policies.match(key))
-            if not position % _CHUNK_KEYS:
-                await asyncio.sleep(0)
-        return await self._checker.check_prefix(client, policy, scope.own, list(scope.nested))
+        check = SpanningCheck(
+            self._backend, self._checker, client, puts=puts, deletes=deletes, revision=revision
+        )
+        return await check.of_layers(tuple(prefixes))
 
     def subject_of(self, violation: t.Violation, revision: int = 0) -> bytes:
         """Return the key whose readers may see a violation of the rules that span keys.
@@ -178,7 +146,14 @@ class PolicyHandlers:
         ]
         violations = await self._checker.check_values(client, values)
         if request.whole:
-            spanning = await self.spanning_violations((), request.puts, request.deletes, client)
+            spanning = await SpanningCheck(
+                self._backend,
+                self._checker,
+                client,
+                puts=request.puts,
+                deletes=request.deletes,
+                may_quote=lambda key: access is None or access.read.covers_key(key),
+            ).of_writes()
             violations += [each for each in spanning if self._may_see(access, each)]
         more = len(violations) > VIOLATIONS_MAX
         return t.PolicyValidateResponse(header, violations[:VIOLATIONS_MAX], more)
@@ -198,13 +173,10 @@ class PolicyHandlers:
             await self._check_rollout_rules(response.policy, response.previous)
             checked = response.policy if _sets_checks(request) else None
             scanned = self._backend.machine.store.revision
-            violations: list[t.Violation] = []
-            if checked is not None:
-                if checked.format and not _GATEWAY.startswith(checked.prefix[: len(_GATEWAY)]):
-                    raise ErrorKind.INVALID_POLICY.detailed("gateway documents are under gateway/")
-                if checks_values(checked):
-                    await self._checker.check_policy(client, checked)
-                violations = await self._existing_violations(checked, 0, client)
+            violations, warnings = (
+                ([], []) if checked is None else await self._review(checked, client)
+            )
+            warnings += self._rollout_warnings(response.policy, response.previous)
             if not request.dry_run:
                 if violations and not request.force:
                     advice = "; fix them, or force the policy"
@@ -218,10 +190,69 @@ class PolicyHandlers:
                     with suppress(KvError):
                         late = await self._existing_violations(checked, scanned, client)
                         violations += [each for each in late if each not in violations]
+            response.warnings = warnings
             response.violations = violations[:VIOLATIONS_MAX]
             response.more = len(violations) > VIOLATIONS_MAX
             return response
         raise ErrorKind.POLICY_CHANGED.error()
+
+    async def _review(
+        self, policy: t.Policy, client: Hashable
+    ) -> tuple[list[t.Violation], list[str]]:
+        """Check a new policy against the existing values, and return violations and warnings."""
+        if policy.format and not _GATEWAY.startswith(policy.prefix[: len(_GATEWAY)]):
+            raise ErrorKind.INVALID_POLICY.detailed("gateway documents are under gateway/")
+        warnings = await self._checker.check_policy(client, policy) if checks_values(policy) else []
+        if policy.check_formats and not policy.schema:
+            warnings.append("The policy has no schema, so there are no formats to check.")
+        is_empty = await self._is_empty(policy.prefix)
+        if is_empty:
+            warnings.append(
+                f'No key starts with "{key_text(policy.prefix)}" yet; check the prefix.'
+            )
+        violations = await self._existing_violations(policy, 0, client)
+        if not policy.schema or len(violations) > VIOLATIONS_MAX:
+            return violations, warnings
+        check = SpanningCheck(self._backend, self._checker, client)
+        lists = await reported_layers(self._backend)
+        for layers in lists:
+            violations += await check.of_policy(policy, layers)
+        # Only running instances tell which layers are merged, but layers often share a schema.
+        may_be_layer = is_empty or any(
+            each.schema == policy.schema and each.prefix != policy.prefix
+            for each in self._backend.machine.policies
+        )
+        doubts = []
+        for each in await check.of_unread_keys(policy, lists):
+            (doubts if may_be_layer or each.rule in ("size", "time") else violations).append(each)
+        if doubts:
+            warnings.append(
+                f"Instances that read only this prefix cannot start: {summary_of(doubts)}."
+            )
+        return distinct(violations), warnings
+
+    async def _is_empty(self, prefix: bytes) -> bool:
+        async with aclosing(chunks(self._backend, prefix)) as pages:
+            async for records in pages:
+                if any(not each.key.startswith(t.SYSTEM_PREFIX) for each in records):
+                    return False
+        return True
+
+    def _rollout_warnings(self, policy: t.Policy | None, old: t.Policy | None) -> Iterator[str]:
+        """Yield the warnings about a change that starts to require rollouts."""
+        if policy is None or not policy.require_rollout or (old and old.require_rollout):
+            return
+        if not self._backend.machine.auth.enabled:
+            yield (
+                "Authentication is disabled, so any client can remove the rollout requirement, or "
+                "bypass it with --emergency."
+            )
+        for prefix in _LEASED_PREFIXES:
+            if overlaps(prefix, [policy.prefix]):
+                yield (
+                    f"Services and gateways cannot register under {prefix.decode()} where a "
+                    "rollout is required; use a prefix that holds only configuration."
+                )
 
     async def _check_rollout_rules(self, policy: t.Policy | None, old: t.Policy | None) -> None:
         """Check that the rollout rules that a change turns on can be enforced."""
@@ -243,7 +274,7 @@ class PolicyHandlers:
         violations: list[t.Violation] = []
         if not checks_values(policy):
             return violations
-        async for records in self._chunks(policy.prefix):
+        async for records in chunks(self._backend, policy.prefix):
             match = self._backend.machine.policies.match
             values = [
                 Value(policy, each.key, each.value)
@@ -256,22 +287,6 @@ class PolicyHandlers:
             if len(violations) > VIOLATIONS_MAX:
                 break
         return violations
-
-    async def _chunks(self, prefix: bytes, revision: int = 0) -> AsyncIterator[list[t.KeyValue]]:
-        """Read a prefix, except for its locks, in chunks at a revision or else at the latest."""
-        turns = self._backend.round_robin
-        first, range_end = _range_of(prefix)
-        while True:
-            budget = turns.new_budget()
-            request = t.RangeRequest(first, range_end, revision=revision)
-            store = self._backend.machine.store
-            work = store.range_chunk(request, budget, _CHUNK_KEYS, _CHUNK_BYTES)
-            records, last = await run_sliced(turns, work, budget)
-            yield [each for each in records if not is_lock_key(each.key, each.lease)]
-            if last is None:
-                return
-            first = last + b"\0"
-            await asyncio.sleep(0)
 
     def _scan(
         self,
@@ -324,10 +339,6 @@ def _sets_checks(request: t.PolicyChangeRequest) -> bool:
     return request.action == t.PolicyAction.SET or any(
         getattr(request.policy, name) for name in given
     )
-
-
-def _range_of(prefix: bytes) -> tuple[bytes, bytes]:
-    return prefix or b"\0", prefix_end(prefix)
 
 
 def _overlaps(access: Access | None, prefix: bytes) -> bool:

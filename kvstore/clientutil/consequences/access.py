@@ -11,7 +11,7 @@ from kvstore.clientutil.consequences import holders
 from kvstore.clientutil.consequences.holders import Holder
 from kvstore.clientutil.consequences.reader import Reader, checked
 from kvstore.clientutil.permissions import ROOT, describe_range
-from kvstore.clientutil.quoting import some_of
+from kvstore.clientutil.quoting import escape_bytes, some_of
 from kvstore.errors import ErrorKind, KvError
 
 _KINDS: Final = {"read": t.PermissionType.READ, "write": t.PermissionType.WRITE}
@@ -30,6 +30,7 @@ def _warnings(reader: Reader, action: t.Record) -> Iterator[str]:
     reader.read(t.AuthUserListRequest(), t.AuthUserListResponse)
     if isinstance(action, t.AuthDisableRequest):
         yield "any client that can reach the cluster then has full access"
+        yield from _lost_rollout_rules(reader)
         return
     labels_by_loss: dict[str, list[str]] = {}
     try:
@@ -43,6 +44,14 @@ def _warnings(reader: Reader, action: t.Record) -> Iterator[str]:
             raise
     for loss, labels in labels_by_loss.items():
         yield f"{some_of(labels)} {'loses' if len(labels) == 1 else 'lose'} {loss}"
+
+
+def _lost_rollout_rules(reader: Reader) -> Iterator[str]:
+    policies = reader.read_extension(t.PolicyListRequest(), t.PolicyListResponse).policies
+    if names := [f"'{escape_bytes(each.prefix)}'" for each in policies if each.require_rollout]:
+        yield f"any client can then remove or bypass the rollout requirement of {some_of(names)}"
+    if names := [f"'{escape_bytes(each.prefix)}'" for each in policies if each.require_approval]:
+        yield f"nobody can approve a rollout of {some_of(names)} until authentication is enabled"
 
 
 def _new_permissions(reader: Reader, action: t.Record) -> dict[str, list[t.Permission]]:

@@ -12,19 +12,21 @@ from kvstore.clientutil.consequences.changes import KeyChanges
 from kvstore.clientutil.consequences.reader import Reader, checked
 from kvstore.clientutil.permissions import BATCH_MAX
 from kvstore.clientutil.policies import Policies
-from kvstore.clientutil.quoting import counted, escape_bytes, some_of
+from kvstore.clientutil.quoting import counted, escape_bytes, escape_text, some_of
 from kvstore.policy.scope import is_lock_key
 
 _GATEWAY: Final = b"gateway/"
 _SERVICES: Final = b"services/"
+_PRESENCE_RULES: Final = ("required", "dependentRequired", "minProperties")
 _ENDS_IN_LEASE_ID: Final = re.compile(rb"/[0-9a-f]{8,16}\Z")
 """Only a key with such a name can be a lock, so other deletions need no read."""
 
 
 def key_warnings(reader: Reader, changes: KeyChanges) -> Iterator[str]:
-    """Yield the warnings about changing keys. Ordinary keys need no request."""
+    """Yield the warnings about changing keys. Writing ordinary keys needs no request."""
     yield from _subsystem_warnings(reader, changes)
     yield from checked("whether this unmasks secrets", _unmasked(reader, changes), "the policies")
+    yield from checked("whether this deletes a required key", _missing(reader, changes))
     yield from checked("whether this releases a lock", _deleted_locks(reader, changes), "the key")
     yield from checked(
         "whether this deletes rollouts", _reserved(reader, changes), t.SYSTEM_PREFIX.decode()
@@ -67,6 +69,27 @@ def _unmasked(reader: Reader, changes: KeyChanges) -> Iterator[str]:
             f"{counted(number, 'secret')} will not be masked under the new name; "
             "set a secret policy on the target first"
         )
+
+
+def _missing(reader: Reader, changes: KeyChanges) -> Iterator[str]:
+    if not changes.deletes:
+        return
+    # The schema that requires a key may be that of another layer.
+    listed = reader.read_extension(t.PolicyListRequest(serializable=True), t.PolicyListResponse)
+    if not any(policy.schema for policy in listed.policies):
+        return
+    request = t.PolicyValidateRequest(
+        [t.PutRequest(put.key, put.value, ignore_value=bool(put.source)) for put in changes.puts],
+        [t.DeleteRangeRequest(delete.key, delete.range_end) for delete in changes.deletes],
+        whole=True,
+    )
+    for each in reader.read(request, t.PolicyValidateResponse).violations:
+        if each.rule in _PRESENCE_RULES:
+            place = escape_bytes(each.key) + escape_text(each.location)
+            yield (
+                f"after this change, instances that read {place} reject their values and cannot "
+                f"start: {escape_text(each.message)}"
+            )
 
 
 def _deleted_locks(reader: Reader, changes: KeyChanges) -> Iterator[str]:

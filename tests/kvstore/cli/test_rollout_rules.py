@@ -1,0 +1,74 @@
+"""The rollout rules, ``--emergency`` and required keys, on the command line and in Python."""
+
+import json
+
+import pytest
+from msgspec.structs import replace
+
+from kvstore.client import KvError, attributed
+from kvstore.client.rpc.policies import PolicyMethods
+from kvstore.types import Policy
+
+pytest_plugins = ["kvstore.testing.fixtures"]
+
+
+def test_commands_are_rejected_unless_they_declare_an_emergency(db, run, tmp_path) -> None:
+    db.put("shop/a", "0")
+    revision = db.put("shop/a", "1")
+    (tmp_path / "b").write_text("2")
+    code, _, errors = run("policy", "set", "shop/", "--require-rollout")
+    assert (code, "Authentication is disabled" in errors) == (0, True)
+    assert b"Changes: rollout" in run("policy", "get", "shop/")[1]
+    for command in (
+        ["revert", str(revision)],
+        ["put", "shop/a", "3"],
+        ["history", "shop/a", "--restore", str(revision)],
+        ["apply", str(tmp_path), "--prefix", "shop/"],
+        ["del", "shop/b"],
+    ):
+        before = db.items("shop/")
+        code, _, errors = run(*command)
+        assert (code, "kvstore rollout PATH --prefix shop/" in errors) == (1, True), command
+        assert run(*command, "--emergency")[0] == 2
+        assert db.items("shop/") == before
+        assert run(*command, "--emergency", "-m", "outage")[0] == 0
+        assert db.items("shop/") != before
+    assert run("del", "shop/a", "--dry-run")[0] == 1
+    assert b"[emergency] outage" in run("history", "shop/b")[1]
+
+    with pytest.raises(KvError, match="a rollout is required"):
+        db.put("shop/a", "4", message="outage")
+    with attributed(emergency=True):
+        db.put("shop/a", "4", message="from Python")
+    assert db.history("shop/a")[-1].message == "[emergency] from Python"
+
+    code, _, errors = run("policy", "update", "shop/", "--no-require-rollout")
+    assert (code, "lose the rollout requirement" in errors) == (0, True)
+    db.put("shop/a", "5")
+
+
+def test_member_that_ignores_a_rule_is_not_sent_the_change(db, monkeypatch) -> None:
+    client, call = PolicyMethods(db.transport), PolicyMethods.call
+
+    def older(self, row, request):
+        return call(self, row, replace(request, policy=Policy(request.policy.prefix)))
+
+    with monkeypatch.context() as patch:
+        patch.setattr(PolicyMethods, "call", older)
+        with pytest.raises(KvError, match="does not support require_rollout"):
+            client.policy_set(Policy(b"shop/", require_rollout=True))
+    assert client.policy_list().policies == []
+
+
+def test_missing_required_key_is_reported(db, run, tmp_path) -> None:
+    path = tmp_path / "schema.json"
+    path.write_text(json.dumps({"required": ["url"], "properties": {"url": {"format": "uri"}}}))
+    command = ["policy", "set", "shop/", "--schema", str(path), "--check-formats"]
+    code, _, errors = run(*command)
+    assert (code, 'No key starts with "shop/"' in errors, "shop/url" in errors) == (0, True, True)
+    assert '"db" does not have the format "uri"' in run("put", "shop/url", "db")[2]
+    revision = db.put("shop/url", "http://db")
+    db.put("shop/other", "1")
+    assert run("del", "shop/other")[2] == ""
+    for undo in (["del", "shop/url"], ["revert", str(revision)]):
+        assert "shop/url reject their values and cannot start" in run(*undo, "--dry-run")[2]
