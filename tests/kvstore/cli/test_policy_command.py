@@ -155,7 +155,7 @@ def test_update_turns_one_rule_on_and_off(
     assert lost(run("policy", "update", "gateway/", off)) == [name]
     others = {field: value for field, value in every.items() if field not in rules}
     assert stored(db) == [Policy(prefix=b"gateway/", **others)]
-    assert run("policy", "update", "gateway/", on) == (0, b"Policy updated\n", "")
+    assert run("policy", "update", "gateway/", on)[:2] == (0, b"Policy updated\n")
     assert stored(db) == [Policy(prefix=b"gateway/", **every)]
 
 

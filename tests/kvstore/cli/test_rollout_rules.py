@@ -15,7 +15,8 @@ pytest_plugins = ["kvstore.testing.fixtures"]
 def test_commands_are_rejected_unless_they_declare_an_emergency(db, run, tmp_path) -> None:
     db.put("shop/a", "0")
     revision = db.put("shop/a", "1")
-    (tmp_path / "b").write_text("2")
+    (tmp_path / "source").mkdir()
+    (tmp_path / "source/b").write_text("2")
     code, _, errors = run("policy", "set", "shop/", "--require-rollout")
     assert (code, "Authentication is disabled" in errors) == (0, True)
     assert b"Changes: rollout" in run("policy", "get", "shop/")[1]
@@ -23,16 +24,16 @@ def test_commands_are_rejected_unless_they_declare_an_emergency(db, run, tmp_pat
         ["revert", str(revision)],
         ["put", "shop/a", "3"],
         ["history", "shop/a", "--restore", str(revision)],
-        ["apply", str(tmp_path), "--prefix", "shop/"],
+        ["apply", str(tmp_path / "source"), "--prefix", "shop/", "--yes"],
         ["del", "shop/b"],
     ):
-        before = db.items("shop/")
+        before = list(db.items("shop/"))
         code, _, errors = run(*command)
         assert (code, "kvstore rollout PATH --prefix shop/" in errors) == (1, True), command
         assert run(*command, "--emergency")[0] == 2
-        assert db.items("shop/") == before
+        assert list(db.items("shop/")) == before
         assert run(*command, "--emergency", "-m", "outage")[0] == 0
-        assert db.items("shop/") != before
+        assert list(db.items("shop/")) != before
     assert run("del", "shop/a", "--dry-run")[0] == 1
     assert b"[emergency] outage" in run("history", "shop/b")[1]
 

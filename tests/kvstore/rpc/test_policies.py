@@ -110,6 +110,7 @@ async def test_write_that_races_a_policy_change_is_validated_again(cluster: Clus
 async def test_setting_a_schema_reports_existing_violations(cluster: Cluster) -> None:
     host = await cluster.wait_leader()
     await asyncio.gather(*(host.put(b"shop/k%03d" % n, b"1") for n in range(300)))
+    await host.put(b"shop/port", b"80")
     await host.put(b"shop/z", b"many")
     error = await rejection(host, "policy_set", t.PolicySetRequest(SHOP))
     assert 'existing values violate the policy: shop/z: "many" is not' in error.message

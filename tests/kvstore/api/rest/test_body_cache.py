@@ -192,7 +192,7 @@ class Changes:
     async def _policy(self) -> None:
         schema = self._rng.choice(("", json.dumps({"required": ["0"]})))
         policy = t.Policy(b"shop/", schema, secret=self._rng.random() < 0.5)
-        await self._call("policy_set", t.PolicySetRequest(policy))
+        await self._call("policy_set", t.PolicySetRequest(policy, force=True))
 
     async def _permission(self) -> None:
         key = self._rng.choice(PREFIXES)

@@ -207,7 +207,7 @@ def test_releasing_a_lock_warns(warned, db):
 
 
 def test_many_keys_named_like_locks_are_read_in_batches(db, monkeypatch):
-    monkeypatch.setattr(limits, "READS_MAX", 3)
+    monkeypatch.setattr(limits, "READS_MAX", 4)
     changes = KeyChanges.of((b"events/%d" % (10**9 + number), None) for number in range(300))
     assert warnings_for(Reader.of(db.transport), changes) == []
 
@@ -402,9 +402,21 @@ def test_clearing_corrupt_warns(warned, db):
     assert warning.startswith(f"clearing CORRUPT does not repair member {member:x}")
 
 
-def test_ordinary_keys_need_no_request():
-    changes = KeyChanges([Put(b"app/a", b"x")], [Delete(b"app/b"), Delete(b"c/", b"c0")])
-    assert warnings_for(failing(AssertionError()), changes) == []
+def test_ordinary_keys_need_at_most_a_list_of_policies():
+    assert warnings_for(failing(AssertionError()), KeyChanges([Put(b"app/a", b"x")])) == []
+    sent = []
+    reader = Reader(lambda _, request: sent.append(request) or t.PolicyListResponse())
+    assert warnings_for(reader, KeyChanges([], [Delete(b"app/b"), Delete(b"c/", b"c0")])) == []
+    assert sent == [t.PolicyListRequest(serializable=True)]
+
+
+def test_disabling_authentication_warns_about_rollout_rules(log_in):
+    client = Client.of(log_in("root").transport)
+    client.policy_set(t.Policy(b"shop/", require_approval=True))
+    assert warnings_for(Reader.of(client.transport), t.AuthDisableRequest())[1:] == [
+        "any client can then remove or bypass the rollout requirement of 'shop/'",
+        "nobody can approve a rollout of 'shop/' until authentication is enabled",
+    ]
 
 
 def test_failed_check_is_reported_unless_the_action_must_fail_too():
@@ -436,7 +448,7 @@ def test_servers_without_tokens_and_issuers_are_checked(log_in):
     ("module", "limit", "enough", "message"),
     [
         (limits, "KEYS_MAX", 5, "it involves over 4 keys"),
-        (limits, "READS_MAX", 8, "it takes over 7 requests"),
+        (limits, "READS_MAX", 9, "it takes over 8 requests"),
         (consequences, "WARNINGS_MAX", 5, "only the first 4 warnings are shown"),
     ],
 )

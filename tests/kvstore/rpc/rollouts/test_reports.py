@@ -194,7 +194,8 @@ async def test_reports_ignore_policies_and_mask_secrets(cluster: Cluster) -> Non
     await host.put(b"shop/db/password", b"hunter2-correct-horse")
     schema = json.dumps({"properties": {"shop": {"required": ["port"]}}})
     await host.call("policy_set", t.PolicySetRequest(t.Policy(b"shop/db/", secret=True)))
-    await host.call("policy_set", t.PolicySetRequest(t.Policy(b"", schema, require_message=True)))
+    policy = t.Policy(b"", schema, require_message=True)
+    await host.call("policy_set", t.PolicySetRequest(policy, force=True))
     await report(host, revision=3, error="cannot log in with 'hunter2-corr...orse'")
     assert (await status(host)).instances[0].error == "cannot log in with '********...orse'"
     current = await view(host)
