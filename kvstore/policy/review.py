@@ -9,7 +9,7 @@ from kvstore.policy.messages import printable
 from kvstore.policy.schema import Node, Schema
 
 _NAMES_MAX: Final = 5
-_NO_RULES: Final = (("type", "object"), ("required", []))
+_NO_RULES: Final[tuple[tuple[str, object], ...]] = (("type", "object"), ("required", []))
 _PARENTS: Final = frozenset(
     (
         *("additionalProperties", "allOf", "anyOf", "dependentSchemas", "else", "if", "items"),

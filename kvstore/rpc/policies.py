@@ -222,7 +222,7 @@ class PolicyHandlers:
             each.schema == policy.schema and each.prefix != policy.prefix
             for each in self._backend.machine.policies
         )
-        doubts = []
+        doubts: list[t.Violation] = []
         for each in await check.of_unread_keys(policy, lists):
             (doubts if may_be_layer or each.rule in ("size", "time") else violations).append(each)
         if doubts:

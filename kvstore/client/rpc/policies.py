@@ -114,14 +114,11 @@ class PolicyMethods(ClientMethods):
     def _change(self, request: t.PolicyChangeRequest) -> t.PolicySetResponse:
         """Send a change. An older member ignores rules that it does not know, so try them first."""
         newer = [name for name in _NEWER_RULES if getattr(request.policy, name)]
-        for each in (
-            [replace(request, dry_run=True), request]
-            if newer and not request.dry_run
-            else [request]
-        ):
-            response = self._send_change(each, newer)
-            if not all(getattr(response.policy, name, False) for name in newer):
-                raise _too_old(newer)
+        if newer and not request.dry_run:
+            self._change(replace(request, dry_run=True))
+        response = self._send_change(request, newer)
+        if not all(getattr(response.policy, name, False) for name in newer):
+            raise _too_old(newer)
         return response
 
     def _send_change(self, request: t.PolicyChangeRequest, newer: list[str]) -> t.PolicySetResponse:

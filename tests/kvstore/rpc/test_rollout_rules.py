@@ -115,12 +115,12 @@ async def test_rule_and_lease_exclude_each_other(cluster: Cluster) -> None:
     await leader.call("put", leased)
     for options in ({}, {"force": True}, {"dry_run": True}):
         with pytest.raises(KvError, match="'shop/a' has a lease"):
-            await set_policy(follower, SHOP, **options)
+            await set_policy(follower, SHOP, ANONYMOUS_CALLER, **options)
     # The state machine rejects it too, for a lease that is attached after the member's check.
     outcome = await leader.node.internal_proposals.propose(
         Kind.POLICY_SET, t.PolicySetRequest(SHOP)
     )
-    assert "'shop/a' has a lease" in getattr(outcome, "response", outcome).message
+    assert "'shop/a' has a lease" in str(getattr(outcome, "response", outcome))
 
     await leader.put(b"shop/a", b"1")
     await set_policy(follower, SHOP)
@@ -164,7 +164,9 @@ async def test_commit_needs_the_approval_of_the_strictest_policy(cluster: Cluste
     with pytest.raises(KvError, match="approvals need authentication"):
         await set_policy(host, approved)
     root = await enable(host)
-    assert (await set_policy(host, approved, root)).policy.require_rollout
+    assert (await set_policy(host, approved, root)).policy == replace(
+        approved, require_rollout=True
+    )
     assert not (await set_policy(host, replace(SHOP, prefix=b"shop/a/"), root)).losses
     await set_policy(host, t.Policy(b"shop/a/b/"), root)
     listed = await host.call("policy_list", t.PolicyListRequest(b"shop/a/b/c"), root)
