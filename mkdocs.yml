@@ -42,6 +42,7 @@ nav:
           - docs/guides/settings.md
           - docs/guides/programs.md
           - docs/guides/rollouts.md
+          - docs/guides/fleets.md
       - Python client: docs/guides/python-client.md
       - Service discovery: docs/guides/service-discovery.md
       - DNS: docs/guides/dns.md

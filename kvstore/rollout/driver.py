@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import math
 import secrets
+from collections import defaultdict
 from collections.abc import Awaitable, Callable
 from typing import Any, Final, TypeVar
 
@@ -16,7 +17,7 @@ import kvstore.types as t
 from kvstore.clientutil.quoting import escape_text, some_of
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.rollout.api import POLL_SECONDS, Rollouts, after_takeover, through_outage
-from kvstore.rollout.canaries import Standing, choose, judge
+from kvstore.rollout.canaries import CanaryMonitor, RollBack, Standing, choose, reports_of
 from kvstore.rollout.check import Check
 
 T = TypeVar("T")
@@ -30,13 +31,8 @@ class _Ended(Exception):
     """The rollout is no longer in progress."""
 
 
-class _Failed(Exception):
-    """The rollout must be rolled back."""
-
-    def __init__(self, reason: str, rejection: t.InstanceReport | None = None) -> None:
-        super().__init__(reason)
-        self.reason = reason
-        self.rejection = rejection
+class _Replaced(Exception):
+    """An instance has taken the place of a canary, so the step must begin again."""
 
 
 class Driver:
@@ -61,6 +57,7 @@ class Driver:
         self._keys = [change.key for change in rollout.changes]
         self._renew_at = self._recovering_until = -math.inf
         self._term = 0
+        self._monitor = CanaryMonitor()
         if rollout.by_leader and rollout.step:
             # A leader continues a rollout after an election.
             self._recovering_until = self._clock() + RECOVERY_SECONDS
@@ -76,7 +73,7 @@ class Driver:
             try:
                 await self._run_steps()
                 await self._commit()
-            except _Failed as failure:
+            except RollBack as failure:
                 fields = {"reason": failure.reason, "rejection": failure.rejection}
                 await self._update(t.RolloutAction.ROLL_BACK, **fields)
             finally:
@@ -94,36 +91,60 @@ class Driver:
         if steps == [t.NO_STEPS]:
             return
         for step in range(first, len(steps) + 1):
-            instances = await self._instances(self._keys)
-            canaries = choose(self._rollout, step, instances)
+            status = await self._status(self._keys)
+            self._monitor.note_earlier_exits(self._rollout, status.exits)
+            added = choose(self._rollout, step, status.instances)
+            canaries = [*self._rollout.canaries, *added]
             if not canaries:
-                raise _Failed("no instance that the change affects is left")
-            added = [canary.name for canary in canaries[len(self._rollout.canaries) :]]
+                raise RollBack("no instance that the change affects is left")
             if not added and step > first:
                 continue
-            total = max(sum(each.affected for each in instances), len(canaries))
+            total = max(sum(each.affected for each in status.instances), len(canaries))
             label = f"step {step} of {len(steps)} ({steps[step - 1]})"
-            names = f": {some_of(added)}" if added else ""
+            names = f": {some_of([canary.name for canary in added])}" if added else ""
             self._say(escape_text(f"{label}: {len(canaries)} of {total} instances{names}"))
-            await self._confirm(step, canaries)
+            await self._write_step(step, canaries, self._rollout.exited)
+            while not await self._run_step(label):
+                self._say(f"{label}: starting again with the replacement")
+
+    async def _run_step(self, label: str) -> bool:
+        """Confirm and bake the current step. Return False if a canary was replaced meanwhile."""
+        try:
+            await self._confirm()
             if self._rollout.bake_ms or self._check is not None:
                 self._say(f"{label}: confirmed; baking for {self._rollout.bake_ms / 1000:g}s")
                 await self._bake()
                 # A lease outlives its instance, so only a new report proves that it is alive.
-                await self._confirm(step, canaries)
+                rollout = self._rollout
+                await self._write_step(rollout.step, rollout.canaries, rollout.exited)
+                await self._confirm()
+            if self._rollout.exited:
+                # An instance may have started since there was none to take a place.
+                await self._replace([])
+        except _Replaced:
+            if self._check is not None:
+                self._check.stop()
+            return False
+        return True
 
-    async def _confirm(self, step: int, canaries: list[t.Canary]) -> None:
-        """Write the record, and wait until every canary has reported on that revision."""
-        await self._update(t.RolloutAction.STEP, step=step, canaries=canaries)
+    async def _write_step(self, step: int, canaries: list[t.Canary], exited: list[str]) -> None:
+        await self._update(t.RolloutAction.STEP, step=step, canaries=canaries, exited=exited)
+
+    async def _confirm(self) -> None:
+        """Wait until every canary has reported on the record's revision."""
         timeout = self._rollout.timeout_ms / 1000
-        deadline = self._clock() + timeout
+        spent: defaultdict[str, float] = defaultdict(float)
+        now = self._clock()
         while True:
             standing = await self._standing()
-            waiting = standing.lagging + standing.missing
-            if not waiting:
+            if not standing.lagging and not standing.excused:
                 return
-            if self._clock() >= max(deadline, self._recovering_until):
-                raise _Failed(f"{some_of(waiting)} did not confirm the change within {timeout:g}s")
+            before, now = now, self._clock()
+            for canary in standing.lagging:
+                spent[canary.id] += now - before
+            late = [canary.name for canary in standing.lagging if spent[canary.id] >= timeout]
+            if late and now >= self._recovering_until:
+                raise RollBack(f"{some_of(late)} did not confirm the change within {timeout:g}s")
             await self._api.pause(POLL_SECONDS)
 
     async def _bake(self) -> None:
@@ -148,30 +169,40 @@ class Driver:
             return
         timeout = self._rollout.timeout_ms / 1000
         deadline = self._clock() + timeout
-        self._check.start()
+        self._check.start(reports_of(self._rollout, (await self._status([])).instances))
         while (failure := self._check.poll()) is None:
             # The leader waits for the attached command, which enforces the timeout itself.
             if self._clock() >= deadline and not self._rollout.by_leader:
-                raise _Failed(f"the check did not finish within {timeout:g}s")
+                raise RollBack(f"the check did not finish within {timeout:g}s")
             await self._api.pause(POLL_SECONDS / 2)
             await self._standing()
         if failure:
-            raise _Failed(f"the check {failure}")
+            raise RollBack(f"the check {failure}")
 
     async def _standing(self) -> Standing:
-        """Read the canaries' reports, and raise ``_Failed`` if one rejected the change or died."""
-        instances = await self._instances([])
-        standing = judge(self._rollout, instances)
-        if standing.rejections:
-            names = some_of([report.name for report in standing.rejections])
-            raise _Failed(f"{names} rejected the change", standing.rejections[0])
-        if standing.restarted:
-            raise _Failed(f"{some_of(standing.restarted)} restarted, or two processes share a name")
-        if standing.missing and self._clock() >= self._recovering_until:
-            raise _Failed(f"{some_of(standing.missing)} exited or died")
-        return standing
+        """Judge the canaries. Raise ``RollBack`` if one failed, or ``_Replaced``."""
+        while True:
+            status = await self._status([])
+            is_recovering = self._clock() < self._recovering_until
+            standing = self._monitor.judge(self._rollout, status, is_recovering=is_recovering)
+            if not standing.exited:
+                return standing
+            self._say(escape_text(f"{some_of([each.name for each in standing.exited])} exited"))
+            await self._replace(standing.exited)
 
-    async def _instances(self, keys: list[bytes]) -> list[t.InstanceReport]:
+    async def _replace(self, exited: list[t.Canary]) -> None:
+        """Drop canaries that made a planned exit. Raise ``_Replaced`` if others take any place."""
+        rollout = self._monitor.without(self._rollout, exited)
+        added = choose(rollout, 0, (await self._status(self._keys)).instances)
+        if not rollout.canaries and not added:
+            names = some_of([each.name for each in exited])
+            raise RollBack(f"{names} exited, and no instance that the change affects is left")
+        if exited or added:
+            await self._write_step(rollout.step, [*rollout.canaries, *added], rollout.exited)
+        if added:
+            raise _Replaced
+
+    async def _status(self, keys: list[bytes]) -> t.RolloutStatusResponse:
         """List the instances, after checking that this command still drives the rollout."""
         rollout = self._rollout
         status = await self._retry(lambda: self._api.status(rollout.prefix, keys))
@@ -187,7 +218,7 @@ class Driver:
             if self._rollout.canaries != rollout.canaries:
                 # Another command advanced it while this one was frozen or cut off.
                 raise ErrorKind.ROLLOUT_DRIVEN.error()
-        return status.instances
+        return status
 
     async def _commit(self) -> None:
         try:
@@ -195,7 +226,7 @@ class Driver:
         except KvError as error:
             if error.code is not Code.INVALID_ARGUMENT:
                 raise
-            raise _Failed(f"the final transaction was rejected: {error.message}") from error
+            raise RollBack(f"the final transaction was rejected: {error.message}") from error
 
     def _request(self, action: t.RolloutAction, **fields: Any) -> t.RolloutUpdateRequest:
         rollout = self._rollout

@@ -106,11 +106,16 @@ def wait_for_instances(
         return max(revisions, default=0 if keys else 1)
 
     seen = {_identity(each): (each.name, transport.clock()) for each in expected}
+    identities = {each.id: _identity(each) for each in expected}
     while True:
         left = deadline - transport.clock()
         status = with_retries(lambda: run(api.status(prefix)), seconds=left)
         now = transport.clock()
         instances = [each for each in status.instances if needed(tuple(each.prefixes))]
+        # An instance is named after one of its workers, which may be recycled.
+        for each in instances:
+            seen.pop(identities.get(each.id, _identity(each)), None)
+            identities[each.id] = _identity(each)
         seen |= {_identity(each): (each.name, now) for each in instances}
         live = set(map(_identity, instances))
         gone = [seen[each] for each in seen if each not in live and needed(each[2])]

@@ -43,6 +43,7 @@ class RolloutCommand(msgspec.Struct, forbid_unknown_fields=True):
     digest: str = ""
     reason: str = ""
     no_check: bool = False
+    now: bool = False
 
 
 def parse_rollout(prefix: bytes, body: bytes) -> t.Rollout:
@@ -71,6 +72,7 @@ def parse_action(prefix: bytes, body: bytes) -> t.RolloutUpdateRequest:
         reason=given.reason or "an abort was requested",
         digest=given.digest,
         no_check=given.no_check,
+        immediate=given.now,
     )
 
 

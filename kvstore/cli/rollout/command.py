@@ -72,7 +72,8 @@ class RolloutGroup(ClientGroup):
 
 
 @click.group(
-    cls=RolloutGroup, switches=["--prune", "--keys-only", "--no-check", "--detach", "--emergency"]
+    cls=RolloutGroup,
+    switches=["--prune", "--keys-only", "--no-check", "--detach", "--emergency", "--now"],
 )
 def rollout() -> None:
     """Give a change to instances in steps, and roll it back if they reject it.
@@ -261,19 +262,22 @@ def approve(client: Client, prefix: str, digest: str, **options: bool) -> None:
 
 @rollout.command(forms=("simple",))
 @_prefix_argument
+@click.option("--now", is_flag=True, help="Restart all canaries at once, instead of in turns.")
 @client_command
-def abort(client: Client, prefix: str) -> None:
+def abort(client: Client, prefix: str, now: bool) -> None:
     """End a rollout, and return its instances to the stable values."""
     api = RolloutApi(client.transport)
     current = _in_progress(api, prefix)
     reason = "'kvstore rollout abort' was run"
     request = t.RolloutUpdateRequest(
-        current.prefix, current.id, t.RolloutAction.ABORT, reason=reason
+        current.prefix, current.id, t.RolloutAction.ABORT, reason=reason, immediate=now
     )
     ended = run(api.update(request))
     if ended.state is t.RolloutState.COMMITTED:
         raise click.ClickException(f"too late: {outcome_of(ended)}; 'kvstore revert' undoes it")
     print(outcome_of(ended))
+    if now and not ended.immediate:
+        print_status("warning: --now had no effect: the rollout had ended, or the member is old")
 
 
 def _settings(options: Mapping[str, Any]) -> t.Rollout:

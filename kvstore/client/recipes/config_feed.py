@@ -13,7 +13,7 @@ from kvstore.client.recipes.config_cache import ConfigCache
 from kvstore.client.recipes.config_reporter import ReportSender, sessions_in_use
 from kvstore.client.recipes.config_view import ConfigView, ViewReader, is_access_denied
 from kvstore.client.recipes.turns import Turns
-from kvstore.client.recipes.workers import join_parent, join_program
+from kvstore.client.recipes.workers import forbids_threads, join_parent, join_program
 from kvstore.client.transport.base import PAUSE_SECONDS_MAX, Failover, Rest
 from kvstore.client.transport.json_codec import Data, as_bytes
 from kvstore.client.transport.retry import UnreachableError
@@ -148,6 +148,15 @@ class BaseConfigFeed:
         )
         return cached.view
 
+    async def read_stable(self) -> ConfigView:
+        """Read the values without candidates, for a worker that starts in a canary.
+
+        Raises:
+            KvError: No member could serve them.
+        """
+        anonymous = t.Reporter(self._reporter.prefixes)
+        return await ViewReader(self._transport, anonymous, self._status).read()
+
     async def next(self, seconds: float | None = None) -> ConfigView | None:
         """Return the newest view once its values differ from the last one returned.
 
@@ -227,6 +236,8 @@ class BaseConfigFeed:
 
     def _start(self, reader: ViewReader) -> None:
         self._reader = reader
+        if forbids_threads():
+            return
         if self._reporter.name:
             self._sender = ReportSender(self._transport, self._reporter, self._ttl, self._turns)
         self._stop = self._transport.start(self._follow)
@@ -236,6 +247,10 @@ class BaseConfigFeed:
         self._lock, self._saving = threading.Lock(), threading.Lock()
         self._changed = self._transport.signal()
         self._is_fresh = False
+        # A parent that does not follow the cluster may have older values than its workers saved.
+        cached = self._cache.load() if self._cache and self._stop is None else None
+        if cached and self._latest and cached.view.revision > self._latest.revision:
+            self._latest = cached.view
         self._reader = self._sender = self._stop = None
         if not isinstance(self._transport, Transport):
             self.closed = True

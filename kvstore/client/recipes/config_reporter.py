@@ -54,9 +54,7 @@ class ReportSender:
             turns.attach(self._wakeup.set, transport.clock)
         _SENDERS[self] = os.getpid()
         if isinstance(transport, Transport):
-            hooks = _exit_hooks()
-            if reporter.main_session:
-                hooks.watch_worker()
+            _exit_hooks()
         self._stop = transport.start(self._run)
 
     def update(self, revision: int, rollout: str, error: str) -> None:
@@ -88,12 +86,15 @@ class ReportSender:
             start = clock() + (FORK_SECONDS if self.reporter.main_name else 0)
             while not self._closed and (left := start - clock()) > 0:
                 await self._wakeup.wait(left)
-            has_sent = False
+            sent = None
             while not self._closed:
-                has_sent = True
+                sent = self._report
                 await self._wakeup.wait(await self._send())
+            # A worker may exit before its first result is sent, and so may every later worker.
+            if sent is not None and self._report is not sent and self.reporter.main_session:
+                await self._send()
             # Removing it here, rather than in ``close``, orders it after the last report.
-            if has_sent or self._failure:
+            if sent is not None or self._failure:
                 with contextlib.suppress(KvError):
                     removal = t.ConfigReportRequest(self.reporter, error=self._failure, remove=True)
                     await self._request(removal, REMOVE_SECONDS)

@@ -52,6 +52,17 @@ def join_parent(reporter: t.Reporter) -> None:
         reporter.name = _with_pid(reporter.name)
 
 
+def forbids_threads() -> bool:
+    """Return whether this is a uWSGI master that forks without holding the interpreter lock.
+
+    A worker hangs forever if another thread held that lock at the fork.
+    """
+    uwsgi = sys.modules.get("uwsgi")
+    if uwsgi is None or not hasattr(uwsgi, "masterpid") or uwsgi.masterpid() != os.getpid():
+        return False
+    return not uwsgi.opt.get("py-call-uwsgi-fork-hooks")
+
+
 def _with_pid(name: str) -> str:
     suffix = f"-{os.getpid()}"
     return name.encode()[: t.INSTANCE_NAME_BYTES_MAX - len(suffix)].decode(errors="ignore") + suffix
@@ -81,24 +92,27 @@ def _program_secret() -> bytes | None:
     return ctypes.string_at(address, 16) if address else None
 
 
+def failure_of(error: BaseException | None) -> str:
+    """Describe the crash that an exception amounts to, or return an empty string."""
+    if isinstance(error, SystemExit):
+        status = error.code if isinstance(error.code, int | None) else 1
+        return "" if status in _PLANNED_STATUSES else f"a process exited with status {status}"
+    # The message may quote a secret.
+    return f"uncaught {type(error).__name__}" if isinstance(error, Exception) else ""
+
+
 class ExitHooks:
-    """Calls a function when the process exits, with how it failed or an empty string."""
+    """Calls a function when the process exits, with how it failed or an empty string.
+
+    It wraps ``sys.exit`` and ``os._exit``, because ``atexit`` does not reveal the status, and
+    Celery and ``multiprocessing`` bypass it.
+    """
 
     def __init__(self, on_exit: Callable[[str], None]) -> None:
         self._on_exit = on_exit
-        self._is_wrapped = False
         self._last_failure = (0, 0.0, "")
         """The process, time and description of the last ``sys.exit`` with an error status."""
         atexit.register(self._exiting)
-
-    def watch_worker(self) -> None:
-        """Wrap the functions that end a worker.
-
-        ``atexit`` does not reveal the status, and Celery and ``multiprocessing`` bypass it.
-        """
-        if self._is_wrapped:
-            return
-        self._is_wrapped = True
         raise_exit, exit_now = sys.exit, os._exit
 
         def noting_exit(status: str | int | None = None, /) -> NoReturn:
@@ -117,14 +131,11 @@ class ExitHooks:
 
     def _note(self, status: object) -> None:
         # A success does not clear a failure: gunicorn catches the exit of a worker that timed out.
-        if status not in _PLANNED_STATUSES:
-            failure = f"a worker exited with status {status if isinstance(status, int) else 1}"
+        if failure := failure_of(SystemExit(status)):
             self._last_failure = os.getpid(), time.monotonic(), failure
 
     def _exiting(self) -> None:
         pid, when, failure = self._last_failure
         if pid != os.getpid() or time.monotonic() - when > _UNWIND_SECONDS:
-            error = getattr(sys, "last_value", None)
-            is_uncaught = isinstance(error, Exception)
-            failure = f"uncaught {type(error).__name__}" if is_uncaught else ""
+            failure = failure_of(getattr(sys, "last_value", None))
         self._on_exit(failure)

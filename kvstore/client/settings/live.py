@@ -5,6 +5,7 @@ from __future__ import annotations
 import inspect
 import logging
 import os
+import sys
 import threading
 import time
 import traceback
@@ -12,6 +13,7 @@ from collections.abc import Callable, Sequence
 from typing import Any, Final, Generic, Self, TypeVar
 
 from kvstore.client.recipes.config_feed import BaseConfigFeed, ConfigView
+from kvstore.client.recipes.workers import failure_of, forbids_threads
 from kvstore.client.settings.errors import SettingsError
 from kvstore.client.settings.layers import layer_prefix
 from kvstore.client.settings.model import Model, describe_failure
@@ -124,14 +126,20 @@ class BaseLiveSettings(Generic[T]):
                 view, reason = newer, await self._apply(newer)
         if (rejection := self.rejection) is None:
             return
-        if cached := self._feed.fall_back(view):
+        if view.rollout:
+            # gunicorn shuts down if a worker fails to start.
+            await self._apply(await self._feed.read_stable())
+        if self._good is None and (cached := self._feed.fall_back(view)):
             await self._apply(cached)
             if self._good is None:
                 log.error("cannot use the cached values: %s", self.rejection)
         if self._good is None:
             raise rejection
         self.rejection = rejection
-        log.error("using the cached settings of revision %d; %s", self.revision, rejection.message)
+        kind = "cached" if self.is_cached else "stable"
+        log.error(
+            "using the %s settings of revision %d; %s", kind, self.revision, rejection.message
+        )
         await self._feed.rejected(view, reason)
 
     def _catch_up(self) -> None:
@@ -142,7 +150,8 @@ class BaseLiveSettings(Generic[T]):
         self._catch_up_until = 0.0
 
     def _start(self) -> None:
-        self._stop = self._transport.start(self._follow)
+        if not forbids_threads():
+            self._stop = self._transport.start(self._follow)
 
     def _after_fork(self) -> None:
         """Restart the background thread, which does not survive a fork."""
@@ -152,12 +161,11 @@ class BaseLiveSettings(Generic[T]):
             self._start()
 
     async def _end(self, error: BaseException | None) -> None:
-        del error
         detect_fork()
         self._transport.fork_handlers.pop(self._after_fork, None)
         stop, self._stop = self._stop, None
         try:
-            await self._feed.close()
+            await self._feed.close(failure_of(error))
         finally:
             if stop is not None:
                 stop()
@@ -175,7 +183,7 @@ class BaseLiveSettings(Generic[T]):
             # If the callback raised SystemExit or was canceled, this instance must not look alive.
             # If another thread is closing the feed, that thread must wait for the report's removal.
             if not self._feed.closed:
-                await self._feed.close()
+                await self._feed.close(failure_of(sys.exception()))
 
     async def _apply(self, view: ConfigView) -> str:
         """Put a view into effect, or return why it is rejected."""

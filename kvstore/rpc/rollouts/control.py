@@ -250,6 +250,7 @@ class RolloutControl:
             raise ErrorKind.ROLLOUT_DRIVEN.error()
         if action in _ENDINGS:
             result = _ended(stored, _ENDINGS[action], request.reason, request.rejection)
+            result.immediate = request.immediate
             return await self._end(stored, result, guards, identity)
         if action == t.RolloutAction.COMMIT:
             return await self._commit(stored, guards, caller, identity)
@@ -288,7 +289,9 @@ class RolloutControl:
             return requirements.resumed(machine, rollout, request, identity)
         if not 1 <= request.step <= len(rollout.steps):
             raise KvError(Code.INVALID_ARGUMENT, f"step must be 1 to {len(rollout.steps)}")
-        return msgspec.structs.replace(rollout, step=request.step, canaries=request.canaries)
+        return msgspec.structs.replace(
+            rollout, step=request.step, canaries=request.canaries, exited=request.exited
+        )
 
     async def _lead(
         self, request: t.RolloutUpdateRequest, revision: int, stored: StoredRollout, _: Identity

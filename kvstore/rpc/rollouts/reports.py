@@ -103,15 +103,15 @@ class Reports:
         """Replace a report with a record of the exit, which tells it from an expired lease."""
         if record is None and not request.error:
             return
+        await self._fill(report, request, previous)
+        report.crashed = bool(request.error)
         if previous is not None:
-            report.reload = previous.reload
-        if request.error:
-            await self._fill(report, request, previous)
-            report.crashed = True
-        elif previous is not None and previous.rollout:
-            # The driver may not have seen a rejection yet.
+            report.reload, report.applied_revision = previous.reload, previous.applied_revision
             report.revision, report.rollout = previous.revision, previous.rollout
-            report.error = previous.error
+            # A driver may not have seen a rejection yet.
+            report.error = report.error or (previous.error if previous.rollout else "")
+            if previous.error and not previous.rollout:
+                report.revision = previous.applied_revision
 
         def build(lease_now: int) -> t.TxnRequest:
             operations = [put(EXITS + report.processes[0].encode(), encode(report), lease_now)]

@@ -35,20 +35,10 @@ def merged(
     live, exited = _by_instance(reports), _by_instance(exits)
     instances = [_merge(each) if len(each) > 1 else each[0] for each in live.values()]
     # Without a main process that reports, a program has no report between two workers.
-    instances += [
-        t.InstanceReport(
-            each[0].id,
-            each[0].name,
-            each[0].user,
-            each[0].prefixes,
-            affected=each[0].affected,
-            reload=each[0].reload,
-            address=each[0].address,
-            recycling=True,
-        )
-        for instance, each in exited.items()
-        if instance not in live and all(report.workers and not report.error for report in each)
-    ]
+    for instance, each in exited.items():
+        if instance not in live and all(report.workers for report in each):
+            newest = max(each, key=lambda report: report.revision)
+            instances.append(msgspec.structs.replace(newest, workers=[], recycling=True))
     return instances
 
 

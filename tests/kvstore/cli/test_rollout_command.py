@@ -81,7 +81,7 @@ def test_rollout_commits_or_reports_the_reason(db, run, instance, source):
 def test_interrupted_rollout_pauses_and_never_stores_its_check(
     db, run, instance, source, monkeypatch
 ):
-    def interrupt(_):
+    def interrupt(*_):
         raise KeyboardInterrupt
 
     instance("a")

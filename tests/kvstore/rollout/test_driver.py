@@ -158,7 +158,7 @@ class ScriptedCheck:
         self.results = list(results)
         self.is_stopped = False
 
-    def start(self) -> None:
+    def start(self, _: object) -> None:
         self.result = self.results.pop(0)
 
     def poll(self) -> str | None:

@@ -33,7 +33,9 @@ def test_records_keep_their_format() -> None:
     key = records.report_key("a/b", t.Reporter([b"shop/"], "é 1"))
     assert key == b"__kvstore/reports/a%2Fb/%C3%A9%201/d09a8ff5da6058a5"
     stored = t.InstanceReport("i", "n", "u", [b"p/"], 3, 2, "r", "e")
-    assert records.encode(stored) == b'["i","n","u",["cC8="],3,2,"r","e",false]'
+    assert records.encode(stored) == (
+        b'["i","n","u",["cC8="],3,2,"r","e",false,"","","",[],false,false]'
+    )
     rollout = t.Rollout(
         b"p/",
         "r",
@@ -49,8 +51,8 @@ def test_records_keep_their_format() -> None:
         [t.Canary("i", "n")],
     )
     assert records.encode(rollout) == (
-        b'["cC8=","r",[["cC9r",4,false,"",false]],["1"],5,6,true,"u","m","c",1,[["i","n"]],'
-        b'0,"",null,0,0]'
+        b'["cC8=","r",[["cC9r",4,false,"",false,""]],["1"],5,6,true,"u","m","c",1,'
+        b'[["i","n",false]],0,"",null,0,0,[],false,0,false,null,false,"",false,"",0]'
     )
 
 
@@ -231,7 +233,7 @@ async def test_rest_protocol(cluster: Cluster) -> None:
     assert (rollout["id"], rollout["state"]) == (canary["rollout"], "paused")
     assert rollout["canaries"] == [{"id": instance["id"], "name": "é"}]
     assert rollout["changes"] == [
-        {"key": "shop/a", "deleted": True, "masked": False},
+        {"key": "shop/a", "deleted": True, "masked": False, "old_value_base64": "/w=="},
         {"key": "shop/b", "deleted": False, "masked": False, "value": "2"},
     ]
 
