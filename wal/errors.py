@@ -101,6 +101,10 @@ class FormatError(WalError):
         self.supported = supported
 
 
+class EncryptionKeyError(WalError):
+    """The file is intact, but its key is missing or wrong. It must not be treated as corrupt."""
+
+
 class ForeignError(WalError):
     """A file or directory may belong to another program, and must not be moved or removed."""
 

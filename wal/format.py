@@ -21,6 +21,7 @@ header fits in one sector, which disks write atomically::
 
 Flag 1 seals the segment, so the next batch starts the next segment. Future formats must keep the
 magic, format and header CRC in place, so that a newer format is distinguishable from corruption.
+Format 2 differs from format 1 only in that the payload is encrypted (``wal/encryption.py``).
 
 **Sentinels distinguish torn writes from corruption.** Segments are zero-filled in advance, so a
 sector lost in a power failure reads as zeros. Because clients may also store zeros, every 256th
@@ -71,15 +72,18 @@ from raft.codec import (  # type: ignore[attr-defined]  # CodecError: its module
     encode_configuration,
 )
 from raft.types import Entry, HardState, Index, NodeId, SnapshotMeta, Term
+from wal.encryption import KEY_ID_BYTES, NO_KEYS, OVERHEAD_BYTES, Encryptor, Keyring
 from wal.errors import CorruptError, FormatError
 from wal.interfaces import SECTOR_BYTES
 
 MAGIC: Final = b"KWAL"
 FORMAT: Final = 1
+ENCRYPTED_FORMAT: Final = 2
 FLAG_SEAL: Final = 1
 
 _HEADER: Final = struct.Struct("<4sHHQQQIII")
 _CRC: Final = struct.Struct("<I")
+_POSITION: Final = struct.Struct("<4sQQI")
 HEADER_BYTES: Final = _HEADER.size + _CRC.size
 FIRST_SENTINEL: Final = SECTOR_BYTES - HEADER_BYTES
 """The body offset at which the second sector starts."""
@@ -140,7 +144,11 @@ def batch_size(length: int) -> int:
 
 
 def encode_batch(
-    parts: Sequence[bytes], length: int, place: Place, flags: int = 0
+    parts: Sequence[bytes],
+    length: int,
+    place: Place,
+    flags: int = 0,
+    encryptor: Encryptor | None = None,
 ) -> tuple[bytes, bytes, int]:
     """Frame a payload.
 
@@ -149,10 +157,15 @@ def encode_batch(
         length: The total size of ``parts``.
         place: The position at which the batch will be written.
         flags: ``FLAG_SEAL`` or 0.
+        encryptor: Encrypts the payload, which adds ``OVERHEAD_BYTES`` to it.
 
     Returns:
         The header, the body, and the header CRC for the next batch to chain to.
     """
+    version = FORMAT
+    if encryptor is not None:
+        parts = encryptor.encrypt(b"".join(parts), _position(place))
+        version, length = ENCRYPTED_FORMAT, length + OVERHEAD_BYTES
     count = sentinel_count(length)
     padding = -(HEADER_BYTES + length + count) % SECTOR_BYTES
     if count:
@@ -173,7 +186,7 @@ def encode_batch(
         body = b"".join((*parts, _PADDING[:padding]))
     fields = _HEADER.pack(
         MAGIC,
-        FORMAT,
+        version,
         flags,
         place.segment,
         place.batch,
@@ -186,19 +199,27 @@ def encode_batch(
     return fields + _CRC.pack(crc), body, crc
 
 
-def decode_batch(data: bytes, place: Place, file: str) -> DecodedBatch | Unwritten:
+def _position(place: Place) -> bytes:
+    return _POSITION.pack(MAGIC, place.segment, place.batch, place.chain)
+
+
+def decode_batch(
+    data: bytes, place: Place, file: str, keys: Keyring = NO_KEYS
+) -> DecodedBatch | Unwritten:
     """Decode the batch at ``place.offset`` in a segment.
 
     Args:
         data: The entire segment.
         place: The position and expected header values.
         file: The segment's path, for error messages.
+        keys: Decrypts the payload, if it is encrypted.
 
     Returns:
         The batch, or ``Unwritten`` if it was never completely written.
 
     Raises:
         CorruptError: The batch was corrupted after it was written.
+        EncryptionKeyError: The batch is intact, but its key is missing or wrong.
         FormatError: The format version is unsupported.
     """
     offset = place.offset
@@ -221,7 +242,10 @@ def decode_batch(data: bytes, place: Place, file: str) -> DecodedBatch | Unwritt
             if not data[sector] and data[sector : sector + SECTOR_BYTES] == _ZERO_SECTOR:
                 return Unwritten(torn=True)
         raise CorruptError(file, start, f"batch {place.batch} fails its checksum")
-    return DecodedBatch(_without_sentinels(body, length), flags == FLAG_SEAL, size, crc)
+    payload = _without_sentinels(body, length)
+    if header[4] == ENCRYPTED_FORMAT:
+        payload = keys.decrypt(payload, _position(place), file)
+    return DecodedBatch(payload, flags == FLAG_SEAL, size, crc)
 
 
 def decode_batch_header(
@@ -249,8 +273,8 @@ def decode_batch_header(
     (crc,) = _CRC.unpack_from(header, _HEADER.size)
     if magic != MAGIC or crc != _crc32c(header[: _HEADER.size]):
         raise CorruptError(file, offset, "a batch's header fails its checksum")
-    if version != FORMAT:
-        raise FormatError(file, version, FORMAT)
+    if version not in (FORMAT, ENCRYPTED_FORMAT):
+        raise FormatError(file, version, ENCRYPTED_FORMAT)
     if segment_size != size:
         reason = (
             f"the segment had {segment_size} bytes when the batch was written, but now has {size}"
@@ -271,6 +295,18 @@ def peek_place(data: bytes) -> tuple[int, int]:
     """Return the batch number and chain from a segment's first header, without verifying it."""
     fields = _HEADER.unpack_from(data)
     return fields[4], fields[8]
+
+
+def peek_key_id(data: bytes) -> bytes | None:
+    """Return the ID of the key of a segment, from its first sector and without verifying it.
+
+    All batches of a segment have the same key. The result is empty if they are not encrypted, and
+    None if the segment is unused.
+    """
+    if not any(data):
+        return None
+    is_encrypted = data[4:5] == bytes([ENCRYPTED_FORMAT])
+    return data[HEADER_BYTES : HEADER_BYTES + KEY_ID_BYTES] if is_encrypted else b""
 
 
 def find_batch(data: bytes, offset: int, number: int, newer_than: int) -> Place | None:

@@ -11,9 +11,10 @@ from contextlib import suppress
 import msgspec
 
 from raft.types import HardState, Index, NodeId, SnapshotMeta, Term
+from wal.encryption import NO_KEYS, Keyring
 from wal.errors import NoLogError, disk_error
-from wal.format import Mark, Metadata, encode_hard_state, encode_mark, encode_metadata
-from wal.interfaces import Disk, write_and_sync
+from wal.format import Mark, Metadata, encode_hard_state, encode_mark, encode_metadata, peek_key_id
+from wal.interfaces import SECTOR_BYTES, Disk, write_and_sync
 from wal.recovery import Found, Recovered, SegmentInfo, recover, remove_clean
 from wal.replay import Consumer
 from wal.segment import (
@@ -46,6 +47,7 @@ def open_log(
     metadata_if_new: Metadata | None,
     judge: Callable[[Recovered], None],
     consumer: Consumer | None = None,
+    keys: Keyring = NO_KEYS,
 ) -> Opened:
     """Open the log in an existing, locked directory. See ``Wal.open``."""
     numbers = segment_numbers(disk, directory)
@@ -54,21 +56,26 @@ def open_log(
             with suppress(FileNotFoundError):
                 disk.remove(f"{directory}/{name}")
     if numbers:
-        scan = recover(disk, directory, numbers, consumer=consumer)
+        scan = recover(disk, directory, numbers, consumer=consumer, keys=keys)
         judge(scan.recovered)
-        return _reopen(disk, directory, segment_bytes, scan)
+        return _reopen(disk, directory, segment_bytes, scan, keys)
     if metadata_if_new is None:
         raise NoLogError(f"{directory}: no log found")
     first = max(1, metadata_if_new.incarnation)
     metadata = msgspec.structs.replace(metadata_if_new, incarnation=first)
     recovered = Recovered(metadata, NO_STATE, None, [], 0, clean=True)
     judge(recovered)
-    tail = begin(disk, directory, segment_bytes, opening_records(metadata, NO_STATE, None))
+    tail = begin(disk, directory, segment_bytes, opening_records(metadata, NO_STATE, None), keys)
     return Opened(recovered, tail, [SegmentInfo(1, tail.size)], [])
 
 
 def create_after_snapshot(
-    disk: Disk, directory: str, segment_bytes: int, metadata: Metadata, snapshot: SnapshotMeta
+    disk: Disk,
+    directory: str,
+    segment_bytes: int,
+    metadata: Metadata,
+    snapshot: SnapshotMeta,
+    keys: Keyring = NO_KEYS,
 ) -> None:
     """Durably create a log that starts after a snapshot, in a locked directory.
 
@@ -80,7 +87,7 @@ def create_after_snapshot(
     state = HardState(snapshot.term, NodeId(0), snapshot.index)
     records = opening_records(metadata, state, Mark(snapshot, log_kept=False))
     try:
-        begin(disk, directory, segment_bytes, records).file.close()
+        begin(disk, directory, segment_bytes, records, keys).file.close()
     except OSError as error:
         raise disk_error(error) from error
 
@@ -122,7 +129,7 @@ def _resync_tail(disk: Disk, directory: str, scan: Found) -> None:
             file.close()
 
 
-def _reopen(disk: Disk, directory: str, segment_bytes: int, scan: Found) -> Opened:
+def _reopen(disk: Disk, directory: str, segment_bytes: int, scan: Found, keys: Keyring) -> Opened:
     """Erase any torn batch at the end of the log, and record the next incarnation."""
     if not scan.recovered.clean:
         _resync_tail(disk, directory, scan)
@@ -137,7 +144,7 @@ def _reopen(disk: Disk, directory: str, segment_bytes: int, scan: Found) -> Open
     parts = opening_records(metadata, recovered.hard_state, mark)
     length = sum(map(len, parts))
 
-    tail = Tail(disk.open(segment_path(directory, end.segment)), end)
+    tail = Tail(disk.open(segment_path(directory, end.segment)), end, keys)
     if scan.remnant_end > end.offset:
         # Do this first: remnants after a new batch would look like a later batch.
         fill(tail.file, end.offset, scan.remnant_end)
@@ -146,7 +153,9 @@ def _reopen(disk: Disk, directory: str, segment_bytes: int, scan: Found) -> Open
         for info in scan.spares
     ]
     segments = scan.segments
-    if tail.fits(length):
+    # A segment has only one key, so its first sector tells whether it is outdated.
+    has_same_key = peek_key_id(tail.file.read(SECTOR_BYTES, 0)) in (None, keys.current_id)
+    if tail.fits(length) and has_same_key:
         write_and_sync(tail.file, *tail.frame(parts, length))
     else:
         if not spares:

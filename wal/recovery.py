@@ -23,7 +23,8 @@ import google_crc32c
 import msgspec
 
 from raft.types import Entry, HardState, SnapshotMeta
-from wal.errors import CorruptError, FormatError
+from wal.encryption import NO_KEYS, Keyring
+from wal.errors import CorruptError, EncryptionKeyError, FormatError
 from wal.format import (
     Metadata,
     Place,
@@ -102,6 +103,7 @@ def recover(
     *,
     keep_covered: bool = False,
     consumer: Consumer | None = None,
+    keys: Keyring = NO_KEYS,
 ) -> Found:
     """Read and verify the log, except for what the consumer does not need.
 
@@ -111,14 +113,16 @@ def recover(
         numbers: The segment numbers in ascending order; at least one.
         keep_covered: Whether to include entries that a snapshot already covers.
         consumer: See ``Replay``. It gets no entries that follow corruption.
+        keys: Decrypts the batches that are encrypted.
 
     Raises:
         CorruptError: The log is corrupt, and the term, vote or last index is in doubt.
+        EncryptionKeyError: A key is missing or wrong.
         FormatError: The format version is unsupported.
     """
     replay = Replay(keep_covered=keep_covered, consumer=consumer)
-    skipped = 0 if consumer is None else _skip_covered(disk, directory, numbers, consumer)
-    reader = _LogReader(disk, directory, numbers[skipped:], replay, None)
+    skipped = 0 if consumer is None else _skip_covered(disk, directory, numbers, consumer, keys)
+    reader = _LogReader(disk, directory, numbers[skipped:], replay, None, keys)
     damage: CorruptError | None = None
     while True:
         try:
@@ -136,7 +140,7 @@ def recover(
                 replay = Replay(keep_covered=keep_covered)
             else:
                 replay = reader.replay.behind(start.batch - reader.next_batch)
-            reader = _LogReader(disk, directory, numbers, replay, start)
+            reader = _LogReader(disk, directory, numbers, replay, start, keys)
     recovered = _finish(reader, segment_path(directory, numbers[0]), damage)
     segments = _segments_before(disk, directory, numbers[0], reader) + reader.segments
     if not recovered.complete:
@@ -154,7 +158,9 @@ def recover(
     )
 
 
-def _skip_covered(disk: Disk, directory: str, numbers: list[int], consumer: Consumer) -> int:
+def _skip_covered(
+    disk: Disk, directory: str, numbers: list[int], consumer: Consumer, keys: Keyring
+) -> int:
     """Return how many leading segments to leave unread, as if they had been released.
 
     A segment that starts with a covered entry supersedes all later entries in earlier segments.
@@ -167,8 +173,8 @@ def _skip_covered(disk: Disk, directory: str, numbers: list[int], consumer: Cons
         try:
             with closing(disk.open_to_read(path)) as file:
                 data = cast("bytes", _SegmentView(file, path))
-                first = _first_index(data, number, path)
-        except (CorruptError, FormatError, RecordError):
+                first = _first_index(data, number, path, keys)
+        except (CorruptError, EncryptionKeyError, FormatError, RecordError):
             break
         if first > index:
             break
@@ -181,9 +187,10 @@ def _skip_covered(disk: Disk, directory: str, numbers: list[int], consumer: Cons
     return count
 
 
-def _first_index(data: bytes, number: int, path: str) -> int:
+def _first_index(data: bytes, number: int, path: str, keys: Keyring) -> int:
     """Return the index of the first entry in a segment's first batch, or 0 if it has none."""
-    batch = decode_batch(data, Place(number, len(data), 0, *peek_place(data[:SECTOR_BYTES])), path)
+    place = Place(number, len(data), 0, *peek_place(data[:SECTOR_BYTES]))
+    batch = decode_batch(data, place, path, keys)
     records = () if isinstance(batch, Unwritten) else decode_records(batch.payload)
     return next((run[0].index for run in records if isinstance(run, list) and run), 0)
 
@@ -267,8 +274,15 @@ class _LogReader:
     """
 
     def __init__(
-        self, disk: Disk, directory: str, numbers: list[int], replay: Replay, start: Place | None
+        self,
+        disk: Disk,
+        directory: str,
+        numbers: list[int],
+        replay: Replay,
+        start: Place | None,
+        keys: Keyring,
     ) -> None:
+        self._keys = keys
         self._disk = disk
         self._directory = directory
         self._numbers = numbers
@@ -349,7 +363,7 @@ class _LogReader:
             self._place = Place(number, len(data), 0, place.batch, place.chain)
         while self.end.offset < len(data):
             place = self.end
-            batch_read = decode_batch(data, place, path)
+            batch_read = decode_batch(data, place, path, self._keys)
             if isinstance(batch_read, Unwritten):
                 if self.replay.metadata is None:
                     raise CorruptError(path, place.offset, "the log's first batch is missing")

@@ -19,7 +19,7 @@ from wal.errors import CorruptError, disk_error
 from wal.format import FLAG_SEAL, HEADER_BYTES, Place, batch_size, decode_batch_header, peek_place
 from wal.interfaces import Disk, File
 from wal.segment import segment_path, segment_size
-from wal.snapshot_file import walk
+from wal.snapshot_file import walk_stored
 
 CHUNK_BYTES: Final = 64 * 1024
 """The read size, unless a batch or section is larger."""
@@ -115,7 +115,7 @@ def scrub_snapshot(disk: Disk, path: str) -> Iterator[int]:
         return
     try:
         file.uncache()
-        for chunk in walk(file, path):
+        for chunk in walk_stored(file, path):
             yield len(chunk)
     except OSError as error:
         raise disk_error(error) from error

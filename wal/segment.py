@@ -18,6 +18,7 @@ from typing import Final, TypeAlias
 
 import msgspec
 
+from wal.encryption import NO_KEYS, OVERHEAD_BYTES, Encryptor, Keyring
 from wal.errors import CorruptError, ForeignError
 from wal.etcd_files import is_etcd_segment
 from wal.format import FLAG_SEAL, Place, batch_size, encode_batch
@@ -175,9 +176,11 @@ class Ready(msgspec.Struct):
 class Tail:
     """The end of the log: the current segment and the position of the next batch."""
 
-    __slots__ = ("_batch", "_chain", "file", "number", "offset", "size")
+    __slots__ = ("_batch", "_chain", "_encryptor", "_keys", "file", "number", "offset", "size")
 
-    def __init__(self, file: File, place: Place) -> None:
+    def __init__(self, file: File, place: Place, keys: Keyring = NO_KEYS) -> None:
+        self._keys = keys
+        self._encryptor = keys.new_encryptor()
         self.file = file
         self.number = place.segment
         self.size = place.segment_size
@@ -191,11 +194,13 @@ class Tail:
 
     def fits(self, length: int) -> bool:
         """Return whether a payload of ``length`` bytes fits, leaving a sector for the seal."""
-        return self.offset + batch_size(length) + SECTOR_BYTES <= self.size
+        return self.offset + _room(length, self._encryptor) <= self.size
 
     def frame(self, parts: Sequence[bytes], length: int, flags: int = 0) -> Framed:
         """Frame a payload as the next batch. The caller must write it at the returned offset."""
-        header, body, crc = encode_batch(parts, length, self.place(), flags)
+        # A seal has no payload to protect.
+        encryptor = None if flags else self._encryptor
+        header, body, crc = encode_batch(parts, length, self.place(), flags, encryptor)
         offset = self.offset
         self.offset = offset + len(header) + len(body)
         self._batch += 1
@@ -213,13 +218,18 @@ class Tail:
             The new tail, and the job that writes and syncs both batches.
         """
         seal = self.frame((), 0, FLAG_SEAL)
-        size = max(ready.size, batch_size(length) + SECTOR_BYTES)
-        tail = Tail(ready.file, Place(ready.number, size, 0, self._batch, self._chain))
+        size = max(ready.size, _room(length, self._encryptor))
+        tail = Tail(ready.file, Place(ready.number, size, 0, self._batch, self._chain), self._keys)
         return tail, partial(_roll, self.file, seal, ready, size, tail.frame(parts, length))
 
 
 Framed: TypeAlias = tuple[tuple[bytes, bytes], int]
 """A batch's bytes, and its offset in the segment."""
+
+
+def _room(length: int, encryptor: Encryptor | None) -> int:
+    """Return the space that a payload and a seal after it need."""
+    return batch_size(length if encryptor is None else length + OVERHEAD_BYTES) + SECTOR_BYTES
 
 
 def _roll(old: File, seal: Framed, ready: Ready, size: int, first: Framed) -> None:
@@ -231,13 +241,16 @@ def _roll(old: File, seal: Framed, ready: Ready, size: int, first: Framed) -> No
     write_and_sync(ready.file, *first)
 
 
-def begin(disk: Disk, directory: str, size: int, parts: list[bytes]) -> Tail:
+def begin(
+    disk: Disk, directory: str, size: int, parts: list[bytes], keys: Keyring = NO_KEYS
+) -> Tail:
     """Atomically create a log's first segment, including its first batch.
 
     The segment is small because startup waits for it. Later ones are filled in the background.
     """
     length = sum(map(len, parts))
-    size = max(min(size, _FIRST_BYTES_MAX), batch_size(length) + SECTOR_BYTES)
-    header, body, crc = encode_batch(parts, length, Place(1, size, 0, 1, 0))
+    encryptor = keys.new_encryptor()
+    size = max(min(size, _FIRST_BYTES_MAX), _room(length, encryptor))
+    header, body, crc = encode_batch(parts, length, Place(1, size, 0, 1, 0), 0, encryptor)
     file = prepare(disk, directory, 1, size, first_batch=(header, body))
-    return Tail(file, Place(1, size, len(header) + len(body), 2, crc))
+    return Tail(file, Place(1, size, len(header) + len(body), 2, crc), keys)

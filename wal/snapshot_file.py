@@ -20,6 +20,9 @@ Integers are little-endian::
           |              |                  | CRC32C before u32| bytes before it u32   |
           +--------------+------------------+------------------+-----------------------+
 
+Format 2 differs from format 1 only in that each section's bytes are encrypted
+(``wal/encryption.py``).
+
 A file is written under a temporary name, synced and renamed, so one with its final name is either
 complete or corrupt. Names contain the index and term in hexadecimal, so they sort by age. A file
 that fails verification is renamed with a ``.corrupt`` suffix for inspection.
@@ -43,12 +46,14 @@ from raft.codec import (  # type: ignore[attr-defined]  # CodecError: its module
     encode_configuration,
 )
 from raft.types import Index, SnapshotMeta, Term
+from wal.encryption import KEY_ID_BYTES, NO_KEYS, OVERHEAD_BYTES, Keyring
 from wal.errors import CorruptError, FormatError, TransferError, WalError, disk_error
 from wal.etcd_files import HEAD_BYTES, is_etcd_snapshot
 from wal.interfaces import Disk, File, ReadableFile
 
 MAGIC: Final = b"KSNP"
 FORMAT: Final = 1
+ENCRYPTED_FORMAT: Final = 2
 SECTION_BYTES_MAX: Final = 1 << 20
 SUFFIX: Final = ".snap"
 _WRITING_SUFFIX: Final = ".new"
@@ -62,6 +67,7 @@ _HEAD: Final = struct.Struct("<4sIQQI")
 _SECTION: Final = struct.Struct("<II")
 _FOOT: Final = struct.Struct("<IQI")
 _CRC: Final = struct.Struct("<I")
+_POSITION: Final = struct.Struct("<4sQQQ")
 FOOT_BYTES: Final = _FOOT.size + _CRC.size
 SECTION_HEADER_BYTES: Final = _SECTION.size
 _CONFIGURATION_BYTES_MAX: Final = 1 << 16
@@ -75,12 +81,17 @@ _extend: Final = google_crc32c.extend
 
 
 class SnapshotFile(msgspec.Struct, frozen=True):
-    """A complete snapshot file. ``crc`` is the checksum of everything before its footer."""
+    """A complete snapshot file. ``crc`` is the checksum of everything before its footer.
+
+    ``size_bytes`` and ``crc`` are those of the unencrypted file. If the file is encrypted, it is
+    ``overhead_bytes`` larger.
+    """
 
     path: str
     meta: SnapshotMeta
     size_bytes: int
     crc: int
+    overhead_bytes: int = 0
 
 
 class SnapshotEncoder:
@@ -88,22 +99,33 @@ class SnapshotEncoder:
 
     Attributes:
         crc: The checksum of everything before the footer.
+        size_bytes: The size of the file, once the footer is added.
     """
 
-    __slots__ = ("_sections", "crc", "head")
+    __slots__ = ("_encryptor", "_meta", "_sections", "crc", "head", "size_bytes")
 
-    def __init__(self, meta: SnapshotMeta) -> None:
-        self.head = _encode_head(meta)
+    def __init__(self, meta: SnapshotMeta, keys: Keyring = NO_KEYS) -> None:
+        self._meta = meta
+        self._encryptor = keys.new_encryptor()
+        self.head = _encode_head(meta, FORMAT if self._encryptor is None else ENCRYPTED_FORMAT)
         self.crc: int = _crc32c(self.head)
+        self.size_bytes = len(self.head) + FOOT_BYTES
         self._sections = 0
 
     def section(self, chunk: bytes) -> tuple[bytes, bytes]:
         """Return the parts of a section of 1 to ``SECTION_BYTES_MAX`` bytes."""
         assert 0 < len(chunk) <= SECTION_BYTES_MAX, "a section holds 1 byte to 1 MiB"
+        if self._encryptor is not None:
+            chunk = b"".join(self._encryptor.encrypt(chunk, _position(self._meta, self._sections)))
+        return self.frame(chunk)
+
+    def frame(self, chunk: bytes) -> tuple[bytes, bytes]:
+        """Return the parts of a section whose bytes are already in their stored form."""
         length = _CRC.pack(len(chunk))
         header = length + _CRC.pack(_extend(_crc32c(length), chunk))
         self.crc = _extend(_extend(self.crc, header), chunk)
         self._sections += 1
+        self.size_bytes += len(header) + len(chunk)
         return header, chunk
 
     def foot(self) -> bytes:
@@ -174,16 +196,20 @@ class SnapshotWriter:
         disk: The disk that holds the snapshots.
         directory: The snapshot directory, created if missing.
         meta: The snapshot's index, term and configuration.
+        keys: Encrypts the sections, if it has a current key.
 
     Raises:
         DiskError: A disk operation failed, here or in ``append`` or ``finish``.
     """
 
-    __slots__ = ("_encoder", "_meta", "_new")
+    __slots__ = ("_encoder", "_meta", "_new", "_unencrypted")
 
-    def __init__(self, disk: Disk, directory: str, meta: SnapshotMeta) -> None:
+    def __init__(
+        self, disk: Disk, directory: str, meta: SnapshotMeta, keys: Keyring = NO_KEYS
+    ) -> None:
         self._meta = meta
-        self._encoder = SnapshotEncoder(meta)
+        self._encoder = SnapshotEncoder(meta, keys)
+        self._unencrypted = SnapshotEncoder(meta) if keys.current_id else self._encoder
         self._new = _NewFile(disk, directory, meta, _WRITING_SUFFIX)
         if self._new.size:
             # Left over from an interrupted writer. Only receivers resume partial files.
@@ -198,13 +224,16 @@ class SnapshotWriter:
 
     def append(self, *chunks: bytes) -> None:
         """Add sections of 1 to ``SECTION_BYTES_MAX`` bytes each, in one write."""
+        if self._unencrypted is not self._encoder:
+            for chunk in chunks:
+                self._unencrypted.section(chunk)
         self._new.append(*[part for chunk in chunks for part in self._encoder.section(chunk)])
 
     def finish(self) -> SnapshotFile:
         """Write the footer and durably publish the snapshot."""
         self._new.append(self._encoder.foot())
         self._new.publish()
-        return SnapshotFile(self._new.path, self._meta, self._new.size, self._encoder.crc)
+        return _describe(self._new.path, self._meta, self._unencrypted, self._new.size)
 
     def abort(self) -> None:
         """Discard the partial snapshot."""
@@ -217,14 +246,16 @@ class SnapshotReader:
     Args:
         disk: The disk that holds the snapshots.
         file: The snapshot to read.
+        keys: Decrypts the sections, if they are encrypted.
 
     Raises:
         DiskError: A disk operation failed, here or in any method.
     """
 
-    __slots__ = ("_file", "_path")
+    __slots__ = ("_file", "_keys", "_path")
 
-    def __init__(self, disk: Disk, file: SnapshotFile) -> None:
+    def __init__(self, disk: Disk, file: SnapshotFile, keys: Keyring = NO_KEYS) -> None:
+        self._keys = keys
         self._path = file.path
         with _disk_errors():
             self._file = disk.open(file.path)
@@ -235,7 +266,7 @@ class SnapshotReader:
         Raises:
             CorruptError: The file is corrupt, and the sections already yielded must be discarded.
         """
-        yield from walk(self._file, self._path)
+        yield from walk(self._file, self._path, keys=self._keys)
 
     def read_raw(self, offset: int, length: int) -> bytes:
         """Read ``length`` raw bytes at ``offset``, or fewer at the end of the file."""
@@ -256,21 +287,35 @@ class SnapshotReceiver:
         disk: The disk that holds the snapshots.
         directory: The snapshot directory, created if missing.
         file: The sender's description of the file. Its path is ignored.
+        keys: Only for a subclass that encrypts (``wal/snapshot_transfer.py``).
 
     Raises:
         DiskError: A disk operation failed, here or in any method. The partial file is removed.
     """
 
-    __slots__ = ("_announced", "_disk", "_new")
+    __slots__ = ("_announced", "_keys", "_new")
 
-    def __init__(self, disk: Disk, directory: str, file: SnapshotFile) -> None:
-        self._disk = disk
+    def __init__(
+        self, disk: Disk, directory: str, file: SnapshotFile, keys: Keyring = NO_KEYS
+    ) -> None:
+        self._keys = keys
         self._announced = file
-        suffix = f".{file.crc:08x}{_RECEIVING_SUFFIX}"
+        suffix = f".{file.crc:08x}{keys.current_id.hex()}{_RECEIVING_SUFFIX}"
         self._new = _NewFile(disk, directory, file.meta, suffix)
-        if self._new.size > file.size_bytes:
+        if not self._resume():
             self._new.abort()
             self._new = _NewFile(disk, directory, file.meta, suffix)
+            self._resume()
+
+    def _resume(self) -> bool:
+        """Prepare to continue after the file's contents, and return whether that is possible."""
+        return self._new.size <= self._announced.size_bytes
+
+    def _append(self, data: bytes) -> None:
+        self._new.append(data)
+
+    def _complete(self) -> None:
+        """Finish storing the file, before it is verified."""
 
     @property
     def offset(self) -> int:
@@ -283,14 +328,14 @@ class SnapshotReceiver:
         Raises:
             TransferError: The chunk is out of sequence or exceeds the announced size.
         """
-        expected = self._new.size
+        expected = self.offset
         if offset != expected:
             raise TransferError(f"received a chunk at offset {offset}", expected)
         if expected + len(data) > self._announced.size_bytes:
             raise TransferError(
                 f"received more than the announced {self._announced.size_bytes} bytes", expected
             )
-        self._new.append(data)
+        self._append(data)
 
     def finish(self) -> SnapshotFile:
         """Verify the file and durably publish it.
@@ -301,10 +346,11 @@ class SnapshotReceiver:
         """
         announced = self._announced
         new = self._new
-        if new.size != announced.size_bytes:
-            raise TransferError(f"incomplete snapshot of {announced.size_bytes} bytes", new.size)
+        if self.offset != announced.size_bytes:
+            raise TransferError(f"incomplete snapshot of {announced.size_bytes} bytes", self.offset)
+        self._complete()
         try:
-            verified = _verify(new.file, new.path)
+            verified = _verify(new.file, new.path, self._keys)
             if (verified.meta, verified.crc) != (announced.meta, announced.crc):
                 raise CorruptError(new.path, 0, "not the announced snapshot", _HINT)
         except WalError:
@@ -358,6 +404,7 @@ def newest_valid(
     directory: str,
     accept: Callable[[SnapshotMeta], bool],
     report: Callable[[WalError], None],
+    keys: Keyring = NO_KEYS,
 ) -> SnapshotFile | None:
     """Return the newest snapshot that passes full verification, or None.
 
@@ -367,8 +414,10 @@ def newest_valid(
         accept: Selects the usable snapshots. Others are skipped and kept.
         report: Called for each corrupt snapshot, which is quarantined, and for each one in an
             unsupported format, which is kept.
+        keys: Decrypts the snapshots that are encrypted.
 
     Raises:
+        EncryptionKeyError: A key is missing or wrong. The file is kept.
         DiskError: A disk operation failed.
     """
     with _disk_errors():
@@ -379,7 +428,7 @@ def newest_valid(
                 try:
                     if not accept(_read_head(file, path)[0]):
                         continue
-                    return _verify(file, path)
+                    return _verify(file, path, keys)
                 finally:
                     file.close()
             except CorruptError as error:
@@ -439,9 +488,20 @@ def _disk_errors() -> Iterator[None]:
         raise disk_error(error) from error
 
 
-def _encode_head(meta: SnapshotMeta) -> bytes:
+def _position(meta: SnapshotMeta, section: int) -> bytes:
+    return _POSITION.pack(MAGIC, meta.index, meta.term, section)
+
+
+def _describe(
+    path: str, meta: SnapshotMeta, unencrypted: SnapshotEncoder, stored_bytes: int
+) -> SnapshotFile:
+    size = unencrypted.size_bytes
+    return SnapshotFile(path, meta, size, unencrypted.crc, stored_bytes - size)
+
+
+def _encode_head(meta: SnapshotMeta, version: int) -> bytes:
     configuration = encode_configuration(meta.configuration)
-    head = _HEAD.pack(MAGIC, FORMAT, meta.index, meta.term, len(configuration)) + configuration
+    head = _HEAD.pack(MAGIC, version, meta.index, meta.term, len(configuration)) + configuration
     return head + _CRC.pack(_crc32c(head))
 
 
@@ -454,8 +514,8 @@ def _read_head(file: ReadableFile, path: str) -> tuple[SnapshotMeta, bytes]:
     configuration = rest[: -_CRC.size]
     if magic != MAGIC or rest[-_CRC.size :] != _CRC.pack(_crc32c(fixed + configuration)):
         raise CorruptError(path, 0, "the header fails its checksum", _HINT)
-    if version != FORMAT:
-        raise FormatError(path, version, FORMAT)
+    if version not in (FORMAT, ENCRYPTED_FORMAT):
+        raise FormatError(path, version, ENCRYPTED_FORMAT)
     try:
         meta = SnapshotMeta(Index(index), Term(term), decode_configuration(configuration))
     except CodecError as error:
@@ -463,8 +523,22 @@ def _read_head(file: ReadableFile, path: str) -> tuple[SnapshotMeta, bytes]:
     return meta, fixed + rest
 
 
+def snapshot_key_id(file: ReadableFile, path: str) -> bytes:
+    """Return the ID of a snapshot's key, which is empty if it is not encrypted.
+
+    Raises:
+        WalError: The header is corrupt or in an unsupported format.
+    """
+    _, head = _read_head(file, path)
+    return file.read(KEY_ID_BYTES, len(head) + _SECTION.size) if _is_encrypted(head) else b""
+
+
+def _is_encrypted(head: bytes) -> bool:
+    return head[len(MAGIC)] == ENCRYPTED_FORMAT
+
+
 def walk(
-    file: ReadableFile, path: str, *, alone: bool = True
+    file: ReadableFile, path: str, *, alone: bool = True, keys: Keyring = NO_KEYS
 ) -> Generator[bytes, None, SnapshotFile]:
     """Yield each verified section, then return the description of the verified file.
 
@@ -472,14 +546,42 @@ def walk(
         file: The open file.
         path: The file's path, for error messages.
         alone: Whether the file must end at the footer. If not, the caller checks what follows.
+        keys: Decrypts the sections, if they are encrypted.
 
     Raises:
         CorruptError: The file is corrupt.
+        EncryptionKeyError: The key is missing or wrong.
         FormatError: The format version is unsupported.
         DiskError: A read failed.
     """
     with _disk_errors():
         meta, head = _read_head(file, path)
+    sections = _walk_sections(file, path, meta, head, alone=alone)
+    if not _is_encrypted(head):
+        return (yield from sections)
+    unencrypted, count = SnapshotEncoder(meta), 0
+    while True:
+        try:
+            chunk = keys.decrypt(next(sections), _position(meta, count), path)
+        except StopIteration as stop:
+            return _describe(path, meta, unencrypted, stop.value.size_bytes)
+        unencrypted.section(chunk)
+        count += 1
+        yield chunk
+
+
+def walk_stored(file: ReadableFile, path: str) -> Iterator[bytes]:
+    """Yield each verified section as it is stored, which needs no key. See ``walk``."""
+    with _disk_errors():
+        meta, head = _read_head(file, path)
+    yield from _walk_sections(file, path, meta, head, alone=True)
+
+
+def _walk_sections(
+    file: ReadableFile, path: str, meta: SnapshotMeta, head: bytes, *, alone: bool
+) -> Generator[bytes, None, SnapshotFile]:
+    bytes_max = SECTION_BYTES_MAX + (OVERHEAD_BYTES if _is_encrypted(head) else 0)
+    with _disk_errors():
         crc = _crc32c(head)
         offset = len(head)
         sections = 0
@@ -491,7 +593,7 @@ def walk(
             if not length:
                 break
             # Bound the read, so that a corrupt length cannot allocate gigabytes.
-            chunk = file.read(min(length, SECTION_BYTES_MAX), offset + _SECTION.size)
+            chunk = file.read(min(length, bytes_max), offset + _SECTION.size)
             if len(chunk) != length or section_crc != _extend(_crc32c(header[:4]), chunk):
                 raise CorruptError(path, offset, f"section {sections} fails its checksum", _HINT)
             crc = _extend(_extend(crc, header[: _SECTION.size]), chunk)
@@ -508,10 +610,15 @@ def walk(
 
 
 def read_sections(
-    file: ReadableFile, path: str, feed: Callable[[bytes], object], *, alone: bool = True
+    file: ReadableFile,
+    path: str,
+    feed: Callable[[bytes], object],
+    *,
+    alone: bool = True,
+    keys: Keyring = NO_KEYS,
 ) -> SnapshotFile:
     """Pass each verified section to ``feed``, and describe the verified file. See ``walk``."""
-    sections = walk(file, path, alone=alone)
+    sections = walk(file, path, alone=alone, keys=keys)
     while True:
         try:
             feed(next(sections))
@@ -520,5 +627,5 @@ def read_sections(
             return verified
 
 
-def _verify(file: File, path: str) -> SnapshotFile:
-    return read_sections(file, path, lambda _: None)
+def _verify(file: File, path: str, keys: Keyring) -> SnapshotFile:
+    return read_sections(file, path, lambda _: None, keys=keys)

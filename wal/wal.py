@@ -22,6 +22,7 @@ from functools import partial
 from typing import Final
 
 from raft.types import Entry, HardState, Seq, SnapshotMeta
+from wal.encryption import NO_KEYS, Keyring
 from wal.errors import DiskFullError, WalError, disk_error, lost_file_error, wal_error
 from wal.format import ENTRY_OVERHEAD_BYTES, Mark, Metadata
 from wal.interfaces import DirectoryLock, Disk, File
@@ -165,6 +166,7 @@ class Wal:
         clock: Callable[[], float],
         judge: Callable[[Recovered], None] = reject_gaps,
         consumer: Consumer | None = None,
+        keys: Keyring = NO_KEYS,
     ) -> tuple[Wal, Recovered]:
         """Open or create the log in ``directory``. This blocks, so call it only at startup.
 
@@ -180,6 +182,7 @@ class Wal:
             judge: Inspects the recovered state before anything is written, and raises to abort. The
                 default rejects a log with missing entries.
             consumer: Takes over the older committed entries of a long log, to save memory.
+            keys: Decrypts the log, and encrypts new batches if it has a current key.
 
         Returns:
             The writable log and its recovered state. The incarnation is durably incremented; a new
@@ -189,6 +192,7 @@ class Wal:
             LockedError: Another node is using the directory.
             NoLogError: There is no log and ``metadata_if_new`` is None.
             CorruptError: The log is corrupt.
+            EncryptionKeyError: A key is missing or wrong. Nothing was written.
             FormatError: The format version is unsupported.
             DiskError: A disk operation failed.
         """
@@ -197,7 +201,7 @@ class Wal:
             lock = disk.lock(directory)
             try:
                 size = options.segment_bytes_for(disk.free_bytes(directory))
-                opened = open_log(disk, directory, size, metadata_if_new, judge, consumer)
+                opened = open_log(disk, directory, size, metadata_if_new, judge, consumer, keys)
             except BaseException:
                 lock.release()
                 raise
