@@ -73,6 +73,7 @@ nav:
       - Read replicas: docs/operations/replicas.md
       - Noisy clients: docs/operations/fairness.md
       - Users and permissions: docs/operations/users.md
+      - Encryption at rest: docs/operations/encryption.md
       - Backups: docs/operations/backups.md
       - Upgrades: docs/operations/upgrades.md
       - Disk space: docs/operations/space.md

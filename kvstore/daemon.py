@@ -247,6 +247,8 @@ async def _run(
                 node.driver.raft.term,
             )
             await node.replay()
+            if node.view.is_encrypted and tls.peer is None and len(node.view.roster.members) > 1:
+                log.warning("entries and snapshots travel unencrypted: use https peer URLs")
             if config.initial_root_password_hash and not node.view.machine.auth.enabled:
                 log.warning(
                     "authentication is disabled: --initial-root-password-hash applies only to a "

@@ -175,6 +175,14 @@ class ServerConfig(TlsConfig, frozen=True, kw_only=True):
     wal_segment_bytes: Annotated[
         int, Setting("Size of each log segment in bytes.", minimum=64 * KIB, maximum=GIB)
     ] = SEGMENT_BYTES_DEFAULT
+    encryption_key_file: Annotated[
+        str,
+        Setting(
+            "File with the keys that encrypt the data directory, one per line. The first encrypts "
+            "new files.",
+            shown_default="none",
+        ),
+    ] = ""
     scrub_bytes_per_second: Annotated[
         int,
         Setting(

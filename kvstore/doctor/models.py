@@ -88,6 +88,9 @@ class MemberHealth(msgspec.Struct, frozen=True, kw_only=True):
         rebuilding: Whether it is waiting for a snapshot to replace corrupt files.
         stale: Whether it is a replica that rejects reads because it has not caught up.
         damaged_files: Corrupt files that it has not been able to rewrite yet.
+        encryption_key: The ID of the key that encrypts its new files, or empty.
+        old_key_files: The number of its files that were written with another key, or without one.
+        old_key_file: The path of one of them.
         not_linked: The IDs of the members that it has no connection to.
         connection_errors: Why those connections fail.
         rejected_connection: Why it rejected an unknown peer in the last minute, or empty.
@@ -136,6 +139,9 @@ class MemberHealth(msgspec.Struct, frozen=True, kw_only=True):
     rebuilding: bool = False
     stale: bool = False
     damaged_files: int = 0
+    encryption_key: str = ""
+    old_key_files: int | None = None
+    old_key_file: str = ""
     not_linked: tuple[str, ...] = ()
     connection_errors: tuple[ConnectionFailure, ...] = ()
     rejected_connection: str = ""

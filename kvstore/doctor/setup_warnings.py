@@ -4,6 +4,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from kvstore.doctor.cluster_checks import BACKUP_CRITICAL_SECONDS, unknown_backups
+from kvstore.doctor.encryption import encryption_warnings
 from kvstore.doctor.formatting import DAY, listed
 from kvstore.doctor.models import ClusterHealth, MemberHealth, Problem
 
@@ -18,7 +19,12 @@ def setup_warnings(cluster: ClusterHealth) -> tuple[Problem, ...]:
     members = [member for member in cluster.members if member.up_seconds is not None]
     if not members:
         return ()
-    return (*_no_backup(cluster, members), *_no_compaction(members), *_different_settings(members))
+    return (
+        *_no_backup(cluster, members),
+        *_no_compaction(members),
+        *_different_settings(members),
+        *encryption_warnings(members),
+    )
 
 
 def _no_backup(cluster: ClusterHealth, members: list[MemberHealth]) -> Iterator[Problem]:

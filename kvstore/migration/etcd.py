@@ -37,6 +37,7 @@ from kvstore.runtime.portable import is_posix
 from kvstore.types import AlarmMember, KeyValue, Permission, UserAddOptions
 from kvstore.types.base import Int64, Record
 from kvstore.util.time_slicing import finish
+from wal.encryption import NO_KEYS, Keyring
 from wal.errors import CorruptError, ForeignError
 from wal.etcd_files import HEAD_BYTES, is_etcd_database
 from wal.interfaces import SECTOR_BYTES, Disk, File, OsFile
@@ -90,13 +91,21 @@ class EtcdReader:
     def __init__(self) -> None:
         self.notes: list[str] = []
 
-    def __call__(self, disk: Disk, path: str, *, check_hash: bool) -> Backup:
+    def __call__(
+        self,
+        disk: Disk,
+        path: str,
+        *,
+        check_hash: bool,
+        keys: Keyring = NO_KEYS,  # noqa: ARG002
+    ) -> Backup:
         """Read a database without modifying it.
 
         Args:
             disk: The disk that holds the file.
             path: The output of ``etcdctl snapshot save``, or a data directory's ``member/snap/db``.
             check_hash: Whether to verify a snapshot's SHA-256.
+            keys: Unused, because etcd does not encrypt its files.
 
         Raises:
             CorruptError: The file is corrupt or truncated. The message gives the offset.

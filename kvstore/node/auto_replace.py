@@ -126,6 +126,10 @@ class NodeOpener:
             )
         return self._new_node(await join.discover_identity(config, self._query))
 
+    def _owner(self) -> archive.Owner | None:
+        keys = self._environment.keyring(self._config)
+        return archive.owner_of(self._environment.disk, self._config.data_dir, keys)
+
     def _new_node(self, identity: MemberIdentity | None) -> Node:
         node = Node(self._config, self._environment, identity)
         self._member_id = node.member_id
@@ -232,7 +236,7 @@ class NodeOpener:
         Raises:
             ConfigError: It belongs to another member.
         """
-        owner = archive.owner_of(self._environment.disk, self._config.data_dir)
+        owner = self._owner()
         if owner is None:
             return
         known = (member_id, *view.removed)
@@ -262,7 +266,7 @@ class NodeOpener:
 
     async def _listen(self, view: ClusterView, member_id: int) -> ReplacementListener:
         identity = MemberIdentity(view.cluster_id, member_id, view.founders)
-        owner = archive.owner_of(self._environment.disk, self._config.data_dir)
+        owner = self._owner()
         log_id = owner.log_id if owner is not None and owner.member_id == member_id else 0
         network = self._environment.new_network(identity)
         listener = ReplacementListener(member_id, log_id, view, network)

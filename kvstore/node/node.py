@@ -64,7 +64,9 @@ from kvstore.node.status import NodeStatus
 from kvstore.node.storage import bootstrap, quarantine
 from kvstore.node.storage.data_dir import begin_log
 from kvstore.node.storage.directory_watch import DirectoryWatch
+from kvstore.node.storage.key_file import member_keyring
 from kvstore.node.storage.rebuild import Rebuild
+from kvstore.node.storage.reencryption import Reencryption
 from kvstore.node.storage.scrub import Scrub
 from kvstore.node.storage.state_factory import StateFactory
 from kvstore.node.transport.framing import UNSENT_BYTES_MAX
@@ -78,6 +80,7 @@ from raft.config import RaftConfig
 from raft.errors import RaftError
 from raft.node import RaftNode
 from raft.types import NodeId
+from wal.encryption import Keyring
 from wal.errors import WalError
 from wal.interfaces import Disk
 from wal.snapshot_file import SnapshotFile
@@ -116,6 +119,10 @@ class Environment(msgspec.Struct, frozen=True):
     """Returns the Unix time. Defaults to the event loop's clock."""
     memory_limit: MemoryLimit | None = None
 
+    def keyring(self, config: ServerConfig) -> Keyring:
+        """Read the keys of a member's data directory, or raise ``ConfigError``."""
+        return member_keyring(config, self.read_file, (self.secret_rng or self.rng).randbytes)
+
 
 class Node:
     """A cluster member. ``start`` connects it to its peers.
@@ -153,6 +160,7 @@ class Node:
         self._states = StateFactory(
             self.hub, self.tokens, config.quota_bytes or 0, self._apply_budget
         )
+        keys = environment.keyring(config)
         log_metadata = begin_log(config, environment.disk, environment.rng, joining)
         self.is_new = log_metadata is not None
         recovery = bootstrap.recover(
@@ -161,13 +169,14 @@ class Node:
             bootstrap.LogEvents(self.fail, self.clock),
             fresh=log_metadata,
             states=self._states,
+            keys=keys,
         )
         self.wal = recovery.wal
         self.identity = recovery.identity
         self.cluster_id = recovery.identity.cluster_id
         self.member_id = recovery.identity.member_id
         self._add_replication(recovery, environment)
-        self._add_storage(recovery.start.file, environment.disk)
+        self._add_storage(recovery.start.file, environment.disk, keys)
         self.snapshots.memory_bytes_max = states_bytes(environment.memory_limit)
         self._wire_driver()
         self._add_membership(recovery.bootstrap_info, environment.wall_clock or loop.time)
@@ -252,7 +261,7 @@ class Node:
         )
         self.internal_proposals = InternalProposals(self.view, self.proposals)
 
-    def _add_storage(self, latest: SnapshotFile | None, disk: Disk) -> None:
+    def _add_storage(self, latest: SnapshotFile | None, disk: Disk, keys: Keyring) -> None:
         layout = bootstrap.layout(self.config.data_dir)
         lane = disk.lane("snapshots")
         self.rebuild = Rebuild(self.view)
@@ -263,6 +272,7 @@ class Node:
             wal=self.wal,
             disk=disk,
             directory=layout.snapshots,
+            keys=keys,
             lane=lane,
             snapshot_count=self.config.snapshot_count,
             network=self.network,
@@ -288,6 +298,10 @@ class Node:
             rebuild=self.rebuild,
             scrub=self.scrub,
         )
+        self.reencryption = Reencryption(
+            disk, self.config.data_dir, keys, self.snapshots, lane, self.ready
+        )
+        self.view.is_encrypted = bool(keys.current_id)
         self.exports = SnapshotExports(self.snapshots, self.clock)
         self.health_sampler = MemberHealthSampler(
             self.config,
@@ -300,6 +314,7 @@ class Node:
             exports=self.exports,
             rebuild=self.rebuild,
             scrub=self.scrub,
+            reencryption=self.reencryption,
             clock=self.clock,
         )
 
@@ -454,6 +469,7 @@ class Node:
         self.links.refresh()
         self._publishing = self.loop.create_task(self._publish())
         self.scrub.start()
+        self.reencryption.start()
         self.directory_watch.start()
 
     def _has_caught_up(self) -> bool:
@@ -501,6 +517,7 @@ class Node:
         await self.directory_watch.stop()
         await self.reachability.stop()
         await self.scrub.stop()
+        await self.reencryption.stop()
         await self.snapshots.stop()
         await self.network.stop()
         closed: asyncio.Future[WalError | None] = self.loop.create_future()

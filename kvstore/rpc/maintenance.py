@@ -119,6 +119,7 @@ class MaintenanceHandlers:
                 machine.downgrade.enabled, machine.downgrade.target_version
             ),
             isReplica=self._backend.view.is_replica,
+            isEncrypted=self._backend.view.is_encrypted,
         )
 
     def defragment(

@@ -13,6 +13,7 @@ from kvstore.types.base import (
     ResponseHeader,
     Uint32,
     Uint64,
+    numbered,
 )
 from kvstore.types.cluster import ReplicaFlag
 
@@ -93,6 +94,8 @@ class StatusResponse(Record):
     dbSizeQuota: Int64 = 0
     downgradeInfo: DowngradeInfo | None = None
     isReplica: ReplicaFlag = False
+    isEncrypted: Annotated[bool, numbered(101)] = False
+    """An extension: whether the member encrypts its data directory."""
 
 
 class DefragmentRequest(Record):

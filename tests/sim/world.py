@@ -33,7 +33,7 @@ from tests.sim.schedule import Fault
 from tests.sim.situation_observer import SituationObserver
 from tests.sim.workloads import WORKLOADS
 from tests.support.cluster import Cluster
-from tests.support.host import Host
+from tests.support.host import KEY_FILE, Host
 from tests.support.memory_disk import PowerCutError
 from tests.support.operator import Operator
 from tests.support.upgrades import created_at, formats
@@ -50,6 +50,8 @@ NO_MEMBER = -1
 """The member number for events of the network or the run itself."""
 UPGRADE_EVERY = 7
 """One seed in this many starts at the previous state format."""
+ENCRYPT_EVERY = 5
+"""One seed in this many has encrypted disks, whose keys change at some restarts."""
 UPGRADE_PAUSE_SECONDS_MAX = 5.0
 READY_SECONDS_MAX = 30.0
 RECOVERY_SECONDS_MAX = 60.0
@@ -106,6 +108,8 @@ class World(Site):
             **profile.settings,
             "replace_damaged_member": alone,
         }
+        if seed % ENCRYPT_EVERY == 0:
+            settings["encryption_key_file"] = KEY_FILE
         size = random.Random(f"size {seed}").choice(profile.sizes)
         self.cluster = Cluster(loop, seed, size, **settings)
         self.observer = Observer(self.report)
@@ -125,12 +129,18 @@ class World(Site):
             self.observer.checkers.insert(0, self.replicas)
         self.machines = Machines(self, replace_themselves=alone)
         self.cluster.on_node.append(self.observer.on_node)
+        self._key_rng = random.Random(f"keys {seed}")
+        self.cluster.on_node.append(self._change_key)
         self.changing_members = asyncio.Lock()
         """Held during membership changes, so that operators do not conflict."""
         self.struck: list[str] = []
         loop.clock_cost_seconds = random.Random(f"clock {seed}").choice(profile.clock_costs)
         self._listening: list[tuple[str, Callable[[int], bool]]] = []
         self._striking: list[asyncio.Task[None]] = []
+
+    def _change_key(self, host: Host) -> None:
+        if (draw := self._key_rng.random()) < 0.5:
+            host.add_key(is_on=draw > 0.1)
 
     # --- for workloads, faults and checkers -------------------------------------------------------
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import hashlib
 import random
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
@@ -46,6 +47,8 @@ if TYPE_CHECKING:
 DISK_SECONDS = (0.0001, 0.003)
 FILES = {"hmac.key": b"a secret that only the members share"}
 """The values that member settings may refer to."""
+KEY_FILE = "encryption.key"
+"""A file that differs between machines: see ``Host.add_key``."""
 EPOCH_SECONDS = 1_700_000_000.0
 """The wall-clock time at which every virtual run starts."""
 
@@ -92,6 +95,18 @@ class Host:
         """Whether it was started to join an existing cluster."""
         self.ids: list[int] = []
         """The member IDs that it has used on the network, in order."""
+        self.key_lines: list[bytes] = []
+        """The lines of its key file."""
+        self.add_key()
+
+    def add_key(self, *, is_on: bool = True) -> None:
+        """Rotate the encryption key, or turn encryption off, from the next start."""
+        key = hashlib.sha256(b"%d %d" % (self.number, len(self.key_lines))).hexdigest()
+        self.key_lines.insert(0, key.encode() if is_on else b"none")
+
+    def read_file(self, path: str) -> bytes:
+        """Return a file that the member's settings refer to."""
+        return b"\n".join(self.key_lines) if path == KEY_FILE else FILES[path]
 
     @property
     def up(self) -> bool:
@@ -187,7 +202,7 @@ class Host:
             new_network,
             node_rng,
             check_invariants=True,
-            read_file=FILES.__getitem__,
+            read_file=self.read_file,
             memory_limit=self.memory_limit,
             wall_clock=lambda: EPOCH_SECONDS + loop.now + self.wall_offset_seconds,
         )

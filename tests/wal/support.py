@@ -23,6 +23,7 @@ from raft.types import (
     Term,
 )
 from tests.support.memory_disk import MemoryDisk
+from wal.encryption import NO_KEYS, Keyring
 from wal.errors import WalError
 from wal.format import Metadata
 from wal.open import reject_gaps
@@ -62,6 +63,7 @@ class Node:
         metadata: Metadata | None = METADATA,
         options: WalOptions = OPTIONS,
         judge: Callable[[Recovered], None] = reject_gaps,
+        keys: Keyring = NO_KEYS,
     ) -> None:
         self.disk = disk
         self.persisted: list[int] = []
@@ -78,6 +80,7 @@ class Node:
             on_failed=self.failures.append,
             clock=lambda: self.now,
             judge=judge,
+            keys=keys,
         )
         self.wal: Wal = wal
         self.recovered: Recovered = recovered

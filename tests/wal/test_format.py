@@ -166,14 +166,14 @@ def test_truncated_segment_is_corruption() -> None:
 
 def test_newer_format_is_distinguished_from_corruption() -> None:
     segment = _on_disk(b"payload")
-    segment[PLACE.offset + 4] = 2
+    segment[PLACE.offset + 4] = 3
     with pytest.raises(CorruptError):
         decode_batch(bytes(segment), PLACE, "f")
     fields = bytes(segment[PLACE.offset : PLACE.offset + HEADER_BYTES - 4])
     struct.pack_into("<I", segment, PLACE.offset + HEADER_BYTES - 4, google_crc32c.value(fields))
     with pytest.raises(FormatError) as caught:
         decode_batch(bytes(segment), PLACE, "f")
-    assert (caught.value.found, caught.value.supported) == (2, 1)
+    assert (caught.value.found, caught.value.supported) == (3, 2)
 
 
 @given(payloads)

@@ -147,7 +147,7 @@ def test_a_newer_format_is_reported_and_left_alone() -> None:
     disk = MemoryDisk()
     file = _written(disk, 6)
     head = bytearray(disk.content(file.path)[:36])
-    head[4] = 2
+    head[4] = 3
     disk.overwrite(file.path, 0, bytes(head) + _crc(bytes(head)))
     found, reported = _newest(disk)
     assert found is None

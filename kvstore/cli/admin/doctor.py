@@ -16,6 +16,7 @@ from kvstore.cli.common.param_types import cluster_option
 from kvstore.client import Client
 from kvstore.doctor.cluster_checks import rollback_range, state_formats
 from kvstore.doctor.diagnose import Diagnosis, diagnose
+from kvstore.doctor.encryption import encryption_summary
 from kvstore.doctor.formatting import format_duration
 
 WIDTH_MAX: Final = 100
@@ -74,6 +75,8 @@ def _show(diagnosis: Diagnosis) -> None:
         if current < newest:
             rollback = f"is still possible, but {rollback_range(current)}"
         print(f"state format {current}: rollback {rollback}")
+    if encryption := encryption_summary(diagnosis.members):
+        print(escape_text(encryption))
     print("\n".join(textwrap.wrap(f"checked: {', '.join(diagnosis.checked)}", width)))
     if not diagnosis.problems:
         rest = f", apart from {counted(len(warnings), 'setup warning')}"

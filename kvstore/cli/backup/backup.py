@@ -14,6 +14,7 @@ from urllib.parse import urlsplit
 import click
 from prometheus_client import start_http_server
 
+from kvstore.cli.backup.keys import unencrypted_backup_warning
 from kvstore.cli.backup.restore import disk_errors, no_loop
 from kvstore.cli.common import logs
 from kvstore.cli.common.dry_run import dry_run_option
@@ -199,6 +200,8 @@ class Job(NamedTuple):
         now = datetime.now(UTC)
         latest = newest(self.place, header.cluster_id)
         if latest is None or every is None or not timedelta() <= now - latest.time < every:
+            if not self.recipients and (warning := unencrypted_backup_warning(self.client)):
+                log.warning("%s", warning)
             source = BackupSource(header.cluster_id, header.revision, self.client.save_snapshot)
             latest = take(self.place, source, now, self.keep, self.recipients)
             log.info("saved %s", latest.name)

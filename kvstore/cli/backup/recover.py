@@ -12,6 +12,7 @@ from typing import Final
 import click
 
 from kvstore.apply import StateMachine
+from kvstore.cli.backup.keys import decryption_option, reading_keys, writing_keys
 from kvstore.cli.backup.restore import cluster_options, disk_errors, no_loop, print_restored
 from kvstore.cli.common.dry_run import dry_run_option
 from kvstore.cli.common.global_options import ClientCommand, connect, current_options
@@ -30,7 +31,8 @@ from kvstore.node.backup.quorum_recovery import (
 )
 from kvstore.node.backup.restore import check_unused, restore_state
 from wal.disk import OsDisk
-from wal.errors import WalError
+from wal.encryption import Keyring
+from wal.errors import EncryptionKeyError, WalError
 from wal.lock import lock_to_read
 
 BUMP_REVISION: Final = 1_000_000_000
@@ -40,6 +42,7 @@ BUMP_REVISION: Final = 1_000_000_000
 @click.command(cls=ClientCommand, forms=("simple",))
 @click.argument("directories", nargs=-1, metavar="[DIR…]")
 @cluster_options
+@decryption_option
 @click.option(
     "--bump-revision",
     metavar="N",
@@ -54,6 +57,7 @@ BUMP_REVISION: Final = 1_000_000_000
 def recover(
     directories: tuple[str, ...],
     *,
+    key_files: tuple[str, ...],
     bump_revision: int,
     yes: bool,
     dry_run: bool,
@@ -74,9 +78,8 @@ def recover(
             _report_members(client)
         return
     disk = OsDisk(no_loop)
-    survivors = [
-        examined for path in directories if (examined := _try_examine(disk, path)) is not None
-    ]
+    keys = _reading_keys(key_files, member)
+    survivors = [each for path in directories if (each := _try_examine(disk, path, keys))]
     if not survivors:
         raise click.ClickException(
             "none of these directories is recoverable: fix the errors above. Restore a "
@@ -84,8 +87,9 @@ def recover(
         )
     survivor = newest(survivors)
     with disk_errors(Path(survivor.data_dir)), lock_to_read(survivor.where.wal):
-        backup = recover_state(disk, survivor)
+        backup = recover_state(disk, survivor, keys)
     config = _config_of(survivor, backup, member)
+    new_keys = writing_keys(config)
     if config.data_dir != survivor.data_dir:
         check_unused(disk, config.data_dir)
     _explain(survivors, survivor, backup.machine, bump_revision)
@@ -99,7 +103,9 @@ def recover(
         click.confirm("Create the new cluster?", abort=True, err=True)
     rng = random.Random(secrets.randbits(64))
     with disk_errors(Path(config.data_dir)):
-        restored = restore_state(disk, backup, config, rng, bump_revision=bump_revision)
+        restored = restore_state(
+            disk, backup, config, rng, bump_revision=bump_revision, keys=new_keys
+        )
     print_restored(Path(survivor.data_dir), config, restored, member)
 
 
@@ -142,11 +148,21 @@ def _report_members(client: Client) -> None:
     )
 
 
-def _try_examine(disk: OsDisk, data_dir: str) -> Survivor | None:
+def _reading_keys(key_files: Sequence[str], options: dict[str, str | None]) -> Keyring:
+    """Return the keys for the directories, before the new member's other settings are known."""
+    names = ("config_file", "encryption_key_file")
+    flags = {name.replace("_", "-"): text for name in names if (text := options[name])}
+    return reading_keys(key_files, load(flags, {}, lambda path: Path(path).read_bytes()).config)
+
+
+def _try_examine(disk: OsDisk, data_dir: str, keys: Keyring) -> Survivor | None:
     """Examine a data directory. If it is unusable, print why and return None."""
     try:
         with lock_to_read(f"{member_directory(disk, data_dir)}/wal"):
-            survivor = examine(disk, data_dir)
+            survivor = examine(disk, data_dir, keys)
+    except EncryptionKeyError as error:
+        # This may be the newest log, so skipping it could lose writes.
+        raise click.ClickException(str(error)) from error
     except (KvstoreError, WalError, OSError) as error:
         print(f"skipping {data_dir}: {error}", file=sys.stderr)
         return None

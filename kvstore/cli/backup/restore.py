@@ -7,13 +7,14 @@ import random
 import secrets
 import shlex
 import sys
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import click
 
 from kvstore.cli.admin.alarm import alarm_name
+from kvstore.cli.backup.keys import reading_keys, writing_keys
 from kvstore.cli.common.param_types import with_options
 from kvstore.config.sources import load
 
@@ -34,6 +35,7 @@ _CLUSTER_OPTIONS: Final = (
         metavar="URL,…",
         help="Peer URLs of this member. [default: from --initial-cluster]",
     ),
+    click.option("--encryption-key-file", metavar="FILE", help="The new member's key file."),
 )
 _OPTIONS: Final = (
     *_CLUSTER_OPTIONS,
@@ -70,6 +72,7 @@ def restore_member(
     skip_hash_check: bool,
     bump_revision: int,
     mark_compacted: bool,
+    key_files: Sequence[str] = (),
     **options: str | None,
 ) -> Restored:
     """Create a member's data directory from a file, and print how to start the member."""
@@ -89,6 +92,8 @@ def restore_member(
             bump_revision=bump_revision,
             check_hash=not skip_hash_check,
             read=read,
+            source_keys=reading_keys(key_files, config),
+            keys=writing_keys(config),
         )
     print_restored(file, config, restored, options)
     return restored
@@ -122,6 +127,8 @@ def print_restored(
         f"--data-dir={config.data_dir}",
         f"--initial-cluster={cluster}",
     ]
+    if config.encryption_key_file:
+        start.append(f"--encryption-key-file={config.encryption_key_file}")
     if options.get("config_file"):
         # The flags that overrode the file must override it again, above all the directory.
         start[2:] = [

@@ -16,6 +16,7 @@ from typing import Any
 import click
 import msgspec
 
+from kvstore.cli.backup.keys import decryption_option, reading_keys, unencrypted_backup_warning
 from kvstore.cli.backup.restore import disk_errors, member_options, no_loop, restore_member
 from kvstore.cli.common.global_options import FORMS, ClientGroup, client_command, current_options
 from kvstore.cli.common.output import size_text, write_line, write_table
@@ -40,6 +41,8 @@ def save(client: Client, file: str) -> None:
     """
     if "://" in file:
         raise click.UsageError("FILE must be a local path; for a URL, use 'kvstore backup --to'")
+    if warning := unencrypted_backup_warning(client):
+        print(f"warning: {warning}", file=sys.stderr)
     part = Path(f"{file}.part")
     try:
         with open(part, "wb", opener=_open_private) as sink:
@@ -85,7 +88,8 @@ STATUS_HEADERS = ("hash", "revision", "total keys", "total size", "version")
 @snapshot.command(forms=("simple", "json", "table"))
 @click.argument("file", type=click.Path())
 @_identity_option
-def status(file: str, identities: list[Any]) -> None:
+@decryption_option
+def status(file: str, identities: list[Any], key_files: tuple[str, ...]) -> None:
     """Verify a snapshot, and print a summary.
 
     The columns are: state hash, revision, number of keys, file size, and cluster version. A corrupt
@@ -97,7 +101,7 @@ def status(file: str, identities: list[Any]) -> None:
     from wal.disk import OsDisk
 
     with disk_errors(file):
-        backup = summarize_path_or_url(OsDisk(no_loop), file, identities)
+        backup = summarize_path_or_url(OsDisk(no_loop), file, identities, reading_keys(key_files))
     version = backup.cluster_version
     form = current_options().write_out
     if form == "json":
@@ -127,6 +131,7 @@ def status(file: str, identities: list[Any]) -> None:
 @click.argument("file", type=click.Path())
 @member_options
 @_identity_option
+@decryption_option
 @click.option(
     "--log",
     "log_of",

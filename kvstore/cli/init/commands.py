@@ -39,6 +39,12 @@ _days_option = click.option(
     show_default=True,
     help="Validity of the member certificates.",
 )
+_encrypt_option = click.option(
+    "--encrypt", is_flag=True, help="Give each member its own key to encrypt its data directory."
+)
+_KEY_ADVICE: Final = (
+    f"Keep a copy of each {files.KEY_FILE}, and move it or the data directory to another volume."
+)
 
 
 class _InitGroup(pflag.FlagsGroup):
@@ -79,7 +85,10 @@ def init() -> None:
     type=_PATH,
     help="Move a cluster to new addresses: reuse its CA and admin credentials.",
 )
-def cluster(directory: Path, addresses: tuple[str, ...], days: int, source: Path | None) -> None:
+@_encrypt_option
+def cluster(
+    directory: Path, addresses: tuple[str, ...], days: int, source: Path | None, *, encrypt: bool
+) -> None:
     """Write a CA, a folder for each member, and an admin configuration.
 
     The cluster has TLS, authentication and automatic compaction. This works offline, and never
@@ -100,6 +109,7 @@ def cluster(directory: Path, addresses: tuple[str, ...], days: int, source: Path
         credentials = {name: admin[name] for name in names if name in admin}
         # Without the recovered data, a member must fail instead of creating an empty cluster.
         settings["initial-cluster-state"] = "existing"
+        encrypt = encrypt or files.is_encrypted(source)
     endpoints = [member.url(member.client_port) for member in members]
     contents = {
         directory / CA_FILE: authority.certificate_pem,
@@ -108,14 +118,18 @@ def cluster(directory: Path, addresses: tuple[str, ...], days: int, source: Path
     }
     for member in members:
         folder = _new_member_folder(directory, member.name)
-        contents |= files.member_files(folder, member, authority, days, settings)
+        contents |= files.member_files(folder, member, authority, days, settings, encrypt=encrypt)
     with files.creating(contents):
         pass
     print(f"Created {directory}. Keep {CA_KEY_FILE} and {files.ADMIN_FILE} private.")
+    if encrypt:
+        print(_KEY_ADVICE)
     if source is not None:
         print("Stop the old members, and fill each folder from their data directories:")
         for member in members:
             option = _config_option(directory / member.name)
+            if files.is_encrypted(source):
+                option += " --decryption-key-file OLD_KEY_FILE…"
             print(f"  kvstore recover OLD_DATA_DIR… --bump-revision 0 {option}")
     print("Copy each member's folder to its machine, and start it there:")
     for member in members:
@@ -131,10 +145,12 @@ def cluster(directory: Path, addresses: tuple[str, ...], days: int, source: Path
 @click.argument("address", metavar=SYNTAX)
 @click.option("--replica", is_flag=True, help="Add it as a read replica, which never votes.")
 @_days_option
-def member(directory: Path, address: str, days: int, *, replica: bool) -> None:
+@_encrypt_option
+def member(directory: Path, address: str, days: int, *, replica: bool, encrypt: bool) -> None:
     """Write a new member's folder, and add it to the running cluster as a learner.
 
     If the cluster is already waiting for a member at this address, only the folder is written.
+    The member is encrypted if another folder in DIR is.
     """
     [new] = parse_members([address])
     authority, folder = Authority.load(directory), _new_member_folder(directory, new.name)
@@ -163,11 +179,15 @@ def member(directory: Path, address: str, days: int, *, replica: bool) -> None:
             "initial-cluster": ",".join([*others, f"{new.name}={url}"]),
             "initial-cluster-state": "existing",
         }
-        with files.creating(files.member_files(folder, new, authority, days, settings)):
+        encrypt = encrypt or files.is_encrypted(directory)
+        contents = files.member_files(folder, new, authority, days, settings, encrypt=encrypt)
+        with files.creating(contents):
             added = added or admin.member_add([url], learner=not replica, replica=replica).member
     assert added is not None, "the response names the new member"
     print(f"Added member {added.ID:x}. Copy {folder} to its machine, and start it there:")
     print(f"  kvstore serve {_config_option(folder)}")
+    if encrypt:
+        print(_KEY_ADVICE)
     if added.isLearner and not added.isReplica:
         print(f"Then let it vote:\n  {_admin_command(directory, f'member promote {added.ID:x}')}")
     print(f"Add {new.url(new.client_port)} to the endpoints in your client configurations.")

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import base64
 import contextlib
 import os
+import secrets
 import tempfile
 from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
@@ -16,17 +18,25 @@ from kvstore.cli.init.authority import CA_FILE, PEER_NAME, SERVER_NAME, Authorit
 from kvstore.config.sources import RELATIVE_PATHS
 from kvstore.errors import ConfigError
 from wal.durability import sync_directory, sync_file
+from wal.encryption import KEY_BYTES
 
 ADMIN_FILE: Final = "admin.yaml"
 MEMBER_FILE: Final = "kvstore.yaml"
 SERVER_FILE: Final = "server.pem"
 PEER_FILE: Final = "peer.pem"
+KEY_FILE: Final = "encryption.key"
 CLIENTS: Final = "clients"
 RETENTION: Final = "24h"
 
 
 def member_files(
-    folder: Path, member: MemberAddress, authority: Authority, days: int, cluster: Mapping[str, str]
+    folder: Path,
+    member: MemberAddress,
+    authority: Authority,
+    days: int,
+    cluster: Mapping[str, str],
+    *,
+    encrypt: bool = False,
 ) -> dict[Path, bytes]:
     """Return the contents of a member's folder. ``cluster`` has the ``initial-…`` settings."""
     settings = {
@@ -48,14 +58,24 @@ def member_files(
             "allowed-cn": PEER_NAME,
         },
     }
+    key: dict[Path, bytes] = {}
+    if encrypt:
+        settings["encryption-key-file"] = KEY_FILE
+        key[folder / KEY_FILE] = base64.b64encode(secrets.token_bytes(KEY_BYTES)) + b"\n"
     # The loopback names let clients connect through a tunnel or a published container port.
     server_hosts = [member.host, "localhost", "127.0.0.1", "::1"]
-    return {
+    return key | {
         folder / MEMBER_FILE: _yaml(f"kvstore serve --config-file {MEMBER_FILE}", settings),
         folder / CA_FILE: authority.certificate_pem,
         folder / SERVER_FILE: authority.issue(SERVER_NAME, server_hosts, days),
         folder / PEER_FILE: authority.issue(PEER_NAME, [member.host], days),
     }
+
+
+def is_encrypted(directory: Path) -> bool:
+    """Return whether a member folder in this directory is configured with a key file."""
+    members = directory.glob(f"*/{MEMBER_FILE}")
+    return any(b"\nencryption-key-file:" in path.read_bytes() for path in members)
 
 
 def client_file(endpoints: Iterable[str], credentials: Mapping[str, str]) -> bytes:

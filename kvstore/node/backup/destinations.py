@@ -17,6 +17,7 @@ from kvstore.errors import ConfigError, KvstoreError
 from kvstore.node.backup.encryption import decrypting
 from kvstore.node.backup.file import Backup, Summary, load, open_backup, summarize
 from kvstore.node.backup.streams import Fetch, Read
+from wal.encryption import NO_KEYS, Keyring
 from wal.errors import ForeignError, WalError, disk_error
 from wal.interfaces import Disk
 
@@ -250,17 +251,25 @@ def open_path_or_url(disk: Disk, path: str) -> AbstractContextManager[Read]:
 
 
 def read_path_or_url(
-    disk: Disk, path: str, *, check_hash: bool = True, identities: Sequence[Any] = ()
+    disk: Disk,
+    path: str,
+    *,
+    check_hash: bool = True,
+    identities: Sequence[Any] = (),
+    keys: Keyring = NO_KEYS,
 ) -> Backup:
     """Load and verify a backup. See ``open_path_or_url`` and ``decrypting``."""
     with open_path_or_url(disk, path) as read:
-        return decrypting(read, path, identities, partial(load, path=path, check_hash=check_hash))
+        parse = partial(load, path=path, check_hash=check_hash, keys=keys)
+        return decrypting(read, path, identities, parse)
 
 
-def summarize_path_or_url(disk: Disk, path: str, identities: Sequence[Any] = ()) -> Summary:
+def summarize_path_or_url(
+    disk: Disk, path: str, identities: Sequence[Any] = (), keys: Keyring = NO_KEYS
+) -> Summary:
     """Verify a backup in constant memory. See ``open_path_or_url`` and ``decrypting``."""
     with open_path_or_url(disk, path) as read:
-        return decrypting(read, path, identities, partial(summarize, path=path))
+        return decrypting(read, path, identities, partial(summarize, path=path, keys=keys))
 
 
 def _is_url(location: str) -> bool:

@@ -31,6 +31,7 @@ from kvstore.node.backup.streams import ForwardFile, Read
 from kvstore.node.storage.data_dir import check_not_foreign, how_to_import
 from kvstore.types import KeyValue, Member
 from kvstore.util.time_slicing import CountedBudget, finish
+from wal.encryption import NO_KEYS, Keyring
 from wal.errors import CorruptError, ForeignError
 from wal.etcd_files import HEAD_BYTES, is_etcd_database, is_etcd_segment, is_etcd_snapshot
 from wal.interfaces import SECTOR_BYTES, Disk, File, ReadableFile
@@ -110,7 +111,9 @@ def new_machine(founders: Sequence[Member]) -> StateMachine:
     )
 
 
-def read_backup(disk: Disk, path: str, *, check_hash: bool = True) -> Backup:
+def read_backup(
+    disk: Disk, path: str, *, check_hash: bool = True, keys: Keyring = NO_KEYS
+) -> Backup:
     """Load and verify a whole backup file.
 
     Args:
@@ -118,6 +121,7 @@ def read_backup(disk: Disk, path: str, *, check_hash: bool = True) -> Backup:
         path: The file, which is not modified.
         check_hash: Whether to verify a trailing SHA-256. The format's own checksums are always
             verified.
+        keys: Decrypts a snapshot file from an encrypted data directory.
 
     Raises:
         CorruptError: The file is corrupt or not a snapshot.
@@ -127,7 +131,7 @@ def read_backup(disk: Disk, path: str, *, check_hash: bool = True) -> Backup:
         OSError: The file is missing or unreadable.
     """
     with open_backup(disk, path) as read:
-        return load(read, path, check_hash=check_hash)
+        return load(read, path, check_hash=check_hash, keys=keys)
 
 
 @contextmanager
@@ -146,18 +150,24 @@ def open_backup(disk: Disk, path: str) -> Iterator[Read]:
         yield read
 
 
-def load(read: Read, path: str, *, check_hash: bool = True) -> Backup:
+def load(read: Read, path: str, *, check_hash: bool = True, keys: Keyring = NO_KEYS) -> Backup:
     """Load and verify a stream. See ``read_backup``."""
     sha = hashlib.sha256()
-    machine, size_bytes, crc = _parse(read, path, new_loader(), sha.update, check_hash=check_hash)
+    machine, size_bytes, crc = _parse(
+        read, path, new_loader(), sha.update, keys, check_hash=check_hash
+    )
     return Backup(machine, size_bytes, crc, sha.digest())
 
 
-def summarize(read: Read, path: str, *, check_hash: bool = True) -> Summary:
+def summarize(
+    read: Read, path: str, *, check_hash: bool = True, keys: Keyring = NO_KEYS
+) -> Summary:
     """Verify a stream in constant memory. Raises the same errors as ``read_backup``."""
     loader = new_loader()
     counter = loader.count_only()
-    machine, size_bytes, crc = _parse(read, path, loader, lambda _: None, check_hash=check_hash)
+    machine, size_bytes, crc = _parse(
+        read, path, loader, lambda _: None, keys, check_hash=check_hash
+    )
     revision = machine.store.revision
     return Summary(revision, counter.key_count, size_bytes, crc, machine.cluster_version)
 
@@ -167,6 +177,7 @@ def _parse(
     path: str,
     loader: SnapshotLoader,
     observe: Callable[[bytes], None],
+    keys: Keyring,
     *,
     check_hash: bool,
 ) -> tuple[StateMachine, int, int]:
@@ -181,7 +192,8 @@ def _parse(
         loader.feed(chunk)
 
     try:
-        end = read_sections(file, path, feed, alone=False).size_bytes
+        snapshot = read_sections(file, path, feed, alone=False, keys=keys)
+        end = snapshot.size_bytes + snapshot.overhead_bytes
         _check_trailer(file, path, end, check_hash=check_hash)
         return finish(loader.finish(), loader.budget), file.size(), crc
     except CorruptError as error:

@@ -17,6 +17,7 @@ from kvstore.node.backup.replay import ReplayBound, replay, state_digest
 from kvstore.node.identity import BootstrapInfo
 from kvstore.node.storage.bootstrap import layout_of
 from kvstore.types import MemberId
+from wal.encryption import NO_KEYS, Keyring
 from wal.interfaces import Disk
 from wal.recovery import Recovered
 
@@ -41,7 +42,9 @@ class PointInTimeReader:
         self._until = until
         self.notes: list[str] = []
 
-    def __call__(self, disk: Disk, path: str, *, check_hash: bool = True) -> Backup:
+    def __call__(
+        self, disk: Disk, path: str, *, check_hash: bool = True, keys: Keyring = NO_KEYS
+    ) -> Backup:
         """Read the backup and replay the log. See ``read_backup``.
 
         Raises:
@@ -49,12 +52,14 @@ class PointInTimeReader:
             StateError: A log entry has no timestamp.
             CommandError: A newer version wrote an entry.
         """
-        backup = read_path_or_url(disk, path, check_hash=check_hash, identities=self._identities)
+        backup = read_path_or_url(
+            disk, path, check_hash=check_hash, identities=self._identities, keys=keys
+        )
         machine = backup.machine
         self._check_not_newer(machine, path)
         reached = machine.store.revision == self._until.revision
         if self._log_of:
-            recovered = _read_following_log(disk, self._log_of, machine, path)
+            recovered = _read_following_log(disk, self._log_of, machine, path, keys)
             reached = replay(machine, recovered.entries, self._until)
             backup = msgspec.structs.replace(backup, digest=state_digest(machine))
         self._add_notes(machine, path, reached=reached)
@@ -94,10 +99,12 @@ def time_text(milliseconds: int) -> str:
     return time.isoformat(timespec="milliseconds").replace("+00:00", "Z")
 
 
-def _read_following_log(disk: Disk, data_dir: str, machine: StateMachine, path: str) -> Recovered:
+def _read_following_log(
+    disk: Disk, data_dir: str, machine: StateMachine, path: str, keys: Keyring
+) -> Recovered:
     """Read a log, and check that it continues the backup."""
     paths = layout_of(member_directory(disk, data_dir))
-    recovered = read_log(disk, data_dir, paths, keep_covered=True)
+    recovered = read_log(disk, data_dir, paths, keep_covered=True, keys=keys)
     if not recovered.complete:
         summary = "" if recovered.damage is None else f": {recovered.damage.summary}"
         raise ConfigError(f"the log is corrupt{summary}; use another member's log")

@@ -20,6 +20,7 @@ from kvstore.node.storage.data_dir import check_not_foreign
 from kvstore.node.storage.rebuild import choose_start
 from kvstore.types import Member, MemberId
 from raft.types import Configuration, Index, NodeId, SnapshotMeta, Term
+from wal.encryption import NO_KEYS, Keyring
 from wal.interfaces import Disk
 from wal.recovery import Recovered, recover
 from wal.segment import segment_numbers
@@ -65,7 +66,9 @@ def member_directory(disk: Disk, data_dir: str) -> str:
     return os.path.join(data_dir, with_log[0] if with_log else "member")
 
 
-def read_log(disk: Disk, data_dir: str, where: Layout, *, keep_covered: bool = False) -> Recovered:
+def read_log(
+    disk: Disk, data_dir: str, where: Layout, *, keep_covered: bool = False, keys: Keyring = NO_KEYS
+) -> Recovered:
     """Read a stopped member's log. See ``recover`` for ``keep_covered``.
 
     Raises:
@@ -75,10 +78,10 @@ def read_log(disk: Disk, data_dir: str, where: Layout, *, keep_covered: bool = F
     numbers = segment_numbers(disk, where.wal)
     if not numbers:
         raise ConfigError(f"{data_dir} contains no log; pass the member's --data-dir")
-    return recover(disk, where.wal, numbers, keep_covered=keep_covered).recovered
+    return recover(disk, where.wal, numbers, keep_covered=keep_covered, keys=keys).recovered
 
 
-def examine(disk: Disk, data_dir: str) -> Survivor:
+def examine(disk: Disk, data_dir: str, keys: Keyring = NO_KEYS) -> Survivor:
     """Read a stopped member's directory without modifying it.
 
     Raises:
@@ -89,7 +92,7 @@ def examine(disk: Disk, data_dir: str) -> Survivor:
     check_not_foreign(disk, data_dir)
     where = layout_of(member_directory(disk, data_dir))
     quarantine.check(disk, where.member)
-    recovered = read_log(disk, data_dir, where)
+    recovered = read_log(disk, data_dir, where, keys=keys)
     metadata = recovered.metadata
     bootstrap_info = BootstrapInfo.read(metadata.bootstrap, metadata.member_id)
     return Survivor(data_dir, where, bootstrap_info, recovered)
@@ -108,7 +111,7 @@ def newest(survivors: Sequence[Survivor]) -> Survivor:
     return max(survivors, key=lambda survivor: survivor.age)
 
 
-def recover_state(disk: Disk, survivor: Survivor) -> Backup:
+def recover_state(disk: Disk, survivor: Survivor, keys: Keyring = NO_KEYS) -> Backup:
     """Rebuild a member's state from its newest valid snapshot and all later entries.
 
     This includes entries that the member did not know were committed, because a client may have
@@ -122,7 +125,7 @@ def recover_state(disk: Disk, survivor: Survivor) -> Backup:
     founders = survivor.bootstrap_info.founders
     voters = tuple(NodeId(member.ID) for member in founders)
     origin = SnapshotMeta(Index(0), Term(0), Configuration(voters))
-    start = choose_start(disk, survivor.where.snapshots, origin, survivor.recovered)
+    start = choose_start(disk, survivor.where.snapshots, origin, survivor.recovered, keys)
     machine: StateMachine
     if start.file is None:
         if start.required_index:
@@ -133,7 +136,7 @@ def recover_state(disk: Disk, survivor: Survivor) -> Backup:
         machine = new_machine(founders)
         enable_initial_auth(machine, survivor.bootstrap_info.root_hash)
     else:
-        machine = read_backup(disk, start.file.path).machine
+        machine = read_backup(disk, start.file.path, keys=keys).machine
     replay(machine, start.entries, ReplayBound())
     return Backup(machine, 0, 0, state_digest(machine))
 

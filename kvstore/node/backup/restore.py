@@ -39,6 +39,7 @@ from kvstore.node.storage.bootstrap import (
 from kvstore.node.storage.data_dir import check_not_foreign
 from kvstore.types import RESTORED_KEY, ROLLOUTS_PREFIX, AlarmMember, MemberId
 from raft.types import Index, SnapshotMeta, Term
+from wal.encryption import NO_KEYS, Keyring
 from wal.interfaces import Disk
 from wal.lock import LOCK_NAME
 from wal.open import create_after_snapshot
@@ -55,7 +56,7 @@ LOG_ID_SHIFT: Final = 2
 class StateFileReader(Protocol):
     """Reads and verifies a file that contains a state."""
 
-    def __call__(self, disk: Disk, path: str, *, check_hash: bool) -> Backup:
+    def __call__(self, disk: Disk, path: str, *, check_hash: bool, keys: Keyring) -> Backup:
         """Return the file's contents. Raises the same errors as ``read_backup``."""
 
 
@@ -81,6 +82,8 @@ def restore(
     bump_revision: int = 0,
     check_hash: bool = True,
     read: StateFileReader = read_backup,
+    source_keys: Keyring = NO_KEYS,
+    keys: Keyring = NO_KEYS,
 ) -> Restored:
     """Durably create a member's directory from a backup. Blocks.
 
@@ -92,6 +95,8 @@ def restore(
         bump_revision: The amount to add to the revision.
         check_hash: Whether to verify a trailing SHA-256.
         read: Reads the backup, which may be in another program's format.
+        source_keys: Decrypts files from an encrypted data directory.
+        keys: The new member's encryption keys.
 
     Raises:
         ConfigError: The flags conflict, or the directory is not empty.
@@ -102,12 +107,18 @@ def restore(
     """
     config.check_initial_cluster()
     check_unused(disk, config.data_dir)
-    backup = read(disk, path, check_hash=check_hash)
-    return restore_state(disk, backup, config, rng, bump_revision=bump_revision)
+    backup = read(disk, path, check_hash=check_hash, keys=source_keys)
+    return restore_state(disk, backup, config, rng, bump_revision=bump_revision, keys=keys)
 
 
 def restore_state(
-    disk: Disk, backup: Backup, config: ServerConfig, rng: random.Random, *, bump_revision: int = 0
+    disk: Disk,
+    backup: Backup,
+    config: ServerConfig,
+    rng: random.Random,
+    *,
+    bump_revision: int = 0,
+    keys: Keyring = NO_KEYS,
 ) -> Restored:
     """Create a member's directory from a loaded state, archiving any existing one.
 
@@ -126,7 +137,7 @@ def restore_state(
     log_ids = _log_ids(backup, identity, bump_revision + has_rollouts)
     convert_to_new_cluster(machine, identity.members, log_ids, bump_revision=bump_revision)
     with _temporary_directory(disk, config.data_dir) as directory:
-        _write(disk, directory, config, identity, machine, rng)
+        _write(disk, directory, config, identity, machine, rng, keys)
         archive_member(disk, config.data_dir)
         disk.rename(directory, os.path.join(config.data_dir, "member"))
         disk.sync_directory(config.data_dir)
@@ -204,12 +215,13 @@ def _write(
     identity: MemberIdentity,
     machine: StateMachine,
     rng: random.Random,
+    keys: Keyring,
 ) -> None:
     paths = layout_of(directory)
     index, term = machine.applied_index, machine.applied_term
     meta = SnapshotMeta(Index(index), Term(term), initial_configuration(identity))
     capture = machine.capture()
-    writer = SnapshotWriter(disk, paths.snapshots, meta)
+    writer = SnapshotWriter(disk, paths.snapshots, meta, keys)
     try:
         for chunk in filter(None, capture.chunks()):
             writer.append(chunk)
@@ -227,4 +239,4 @@ def _write(
         restored=(index, term),
     )
     segment_bytes = log_options(config).segment_bytes_for(disk.free_bytes(paths.wal))
-    create_after_snapshot(disk, paths.wal, segment_bytes, metadata, meta)
+    create_after_snapshot(disk, paths.wal, segment_bytes, metadata, meta, keys)

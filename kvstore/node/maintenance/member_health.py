@@ -15,6 +15,7 @@ from kvstore.node.replication.driver import Driver
 from kvstore.node.status import NodeStatus
 from kvstore.node.storage.bootstrap import layout
 from kvstore.node.storage.rebuild import Rebuild
+from kvstore.node.storage.reencryption import Reencryption
 from kvstore.node.storage.scrub import Scrub
 from kvstore.version import KVSTORE_VERSION
 from kvstore.watch.hub import WatchHub
@@ -89,6 +90,7 @@ class MemberHealthSampler:
         exports: SnapshotExports,
         rebuild: Rebuild,
         scrub: Scrub,
+        reencryption: Reencryption,
         clock: Callable[[], float],
     ) -> None:
         self._quota_bytes = config.quota_bytes
@@ -103,6 +105,7 @@ class MemberHealthSampler:
         self._exports = exports
         self._rebuild = rebuild
         self._scrub = scrub
+        self._reencryption = reencryption
         self._clock = clock
         self.clients: Callable[[], ClientStats] | None = None
         self.certificates: Callable[[], tuple[Certificate, ...]] = tuple
@@ -177,6 +180,7 @@ class MemberHealthSampler:
         syncs = [after - before for before, after in zip(counts, sample.sync_counts, strict=True)]
         before = _since(self._samples, sample, RATE_SECONDS)
         started = self._wal.write_started
+        outdated = self._reencryption.outdated
         return MemberHealth(
             id=f"{view.member_id:x}",
             role=view.role_name,
@@ -203,6 +207,9 @@ class MemberHealthSampler:
             rebuilding=self._rebuild.active,
             stale=view.is_replica and view.is_stale,
             damaged_files=max(0, self._scrub.damaged_total - self._scrub.repaired_total),
+            encryption_key=self._reencryption.key_id,
+            old_key_files=None if outdated is None else len(outdated),
+            old_key_file=outdated[0] if outdated else "",
             puts_per_second=_rate(before, sample, before.puts_total, sample.puts_total),
             gets_per_second=_rate(before, sample, before.gets_total, sample.gets_total),
             watchers=self._hub.watchers,

@@ -28,6 +28,7 @@ from kvstore.node.transport.interfaces import Network, NetworkError, SnapshotOff
 from raft.events import LogCompacted, Receive, SnapshotSent
 from raft.messages import InstallSnapshot
 from raft.types import Index, NodeId, SnapshotMeta, Term
+from wal.encryption import Keyring
 from wal.errors import WalError
 from wal.interfaces import Disk, Lane
 from wal.snapshot_file import (
@@ -37,6 +38,7 @@ from wal.snapshot_file import (
     prune,
     quarantine_snapshot,
 )
+from wal.snapshot_transfer import open_to_send
 from wal.wal import Wal
 
 log = logging.getLogger("kvstore.snapshot")
@@ -88,6 +90,7 @@ class SnapshotManager:
         wal: Wal,
         disk: Disk,
         directory: str,
+        keys: Keyring,
         lane: Lane,
         snapshot_count: int,
         network: Network,
@@ -103,6 +106,7 @@ class SnapshotManager:
         self._wal = wal
         self._disk = disk
         self._directory = directory
+        self._keys = keys
         self._lane = lane
         self._snapshot_count = snapshot_count
         self._network = network
@@ -218,7 +222,7 @@ class SnapshotManager:
         return latest is not None and self._wal.mark_durable_index >= latest.meta.index
 
     async def rewrite_log(self) -> bool:
-        """Take a snapshot and rewrite the later entries, to replace a corrupt segment.
+        """Take a snapshot and rewrite the later entries, to replace all current segments.
 
         Returns:
             Whether the rewrite has started. It cannot if some entries are no longer in memory.
@@ -287,7 +291,7 @@ class SnapshotManager:
         capture = machine.capture()
         try:
             writer = await in_lane(
-                self._lane, lambda: SnapshotWriter(self._disk, self._directory, meta)
+                self._lane, lambda: SnapshotWriter(self._disk, self._directory, meta, self._keys)
             )
             try:
                 await self._write_out(capture, writer)
@@ -313,6 +317,9 @@ class SnapshotManager:
             # Otherwise, a newer snapshot was installed concurrently.
             self.latest = file
             self._awaits_mark = True
+        elif self.latest.path == file.path:
+            # It replaced the same snapshot, which may have had another key.
+            self.latest = file
         log.info("took a snapshot at index %d, %d bytes", meta.index, file.size_bytes)
         return file
 
@@ -398,7 +405,7 @@ class SnapshotManager:
             # An offer under a later term would depose that term's leader.
             raise NetworkError("leadership changed before the snapshot was sent")
         log.info("sending the snapshot at index %d to %s", file.meta.index, view.named(member))
-        reader = await in_lane(self._lane, lambda: SnapshotReader(self._disk, file))
+        reader = await in_lane(self._lane, lambda: open_to_send(self._disk, file, self._keys))
         offer = SnapshotOffer(self._view.member_id, term, file.meta, file.size_bytes, file.crc)
 
         async def read(offset: int, length: int) -> bytes:
@@ -445,6 +452,7 @@ class SnapshotManager:
             self._directory,
             self._lane,
             offer,
+            keys=self._keys,
             load=self._load,
             accept=self._offer_to_raft,
             fail=self._fail,
@@ -466,7 +474,7 @@ class SnapshotManager:
         """Load a file into a new state machine, in slices, while the current one keeps serving."""
         loader = self._new_loader()
         loader.share_with(self._applier.machine.store)
-        reader = await in_lane(self._lane, lambda: SnapshotReader(self._disk, file))
+        reader = await in_lane(self._lane, lambda: SnapshotReader(self._disk, file, self._keys))
         chunks = reader.chunks()
         try:
             while (chunk := await in_lane(self._lane, lambda: next(chunks, None))) is not None:

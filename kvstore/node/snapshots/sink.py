@@ -7,9 +7,11 @@ from kvstore.apply import StateMachine
 from kvstore.errors import KvstoreError, UnsupportedStateError
 from kvstore.node.sliced_task import in_lane
 from kvstore.node.transport.interfaces import NetworkError, SnapshotOffer
+from wal.encryption import Keyring
 from wal.errors import FormatError, WalError
 from wal.interfaces import Disk, Lane
 from wal.snapshot_file import SnapshotFile, SnapshotReceiver
+from wal.snapshot_transfer import open_to_receive
 
 log = logging.getLogger("kvstore.snapshot")
 
@@ -32,6 +34,7 @@ class ReceivedSnapshot:
         lane: Lane,
         offer: SnapshotOffer,
         *,
+        keys: Keyring,
         load: Callable[[SnapshotFile], Awaitable[StateMachine]],
         accept: Callable[[SnapshotOffer, SnapshotFile, StateMachine], None],
         fail: Callable[[BaseException], None],
@@ -39,6 +42,7 @@ class ReceivedSnapshot:
     ) -> None:
         self._disk = disk
         self._directory = directory
+        self._keys = keys
         self._lane = lane
         self._offer = offer
         self._load = load
@@ -54,7 +58,7 @@ class ReceivedSnapshot:
 
         def begin() -> SnapshotReceiver:
             file = SnapshotFile("", offer.meta, offer.size_bytes, offer.crc)
-            return SnapshotReceiver(self._disk, self._directory, file)
+            return open_to_receive(self._disk, self._directory, file, self._keys)
 
         self._receiver = await in_lane(self._lane, begin)
         self.offset = self._receiver.offset

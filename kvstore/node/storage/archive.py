@@ -13,6 +13,7 @@ import msgspec
 from kvstore.errors import StateError
 from kvstore.node.identity import BootstrapInfo
 from kvstore.node.storage.bootstrap import layout
+from wal.encryption import NO_KEYS, Keyring
 from wal.errors import WalError
 from wal.format import (
     DecodedBatch,
@@ -106,16 +107,16 @@ def archive_member(disk: Disk, data_dir: str) -> str:
     return target
 
 
-def owner_of(disk: Disk, data_dir: str) -> Owner | None:
+def owner_of(disk: Disk, data_dir: str, keys: Keyring = NO_KEYS) -> Owner | None:
     """Return the owner of the active or last archived directory, or None if it is unreadable."""
     for name in (_IN_USE, *reversed(kept(disk, data_dir))):
         directory = os.path.join(data_dir, name, "wal")
         if disk.list(directory):
-            return _read_owner(disk, directory)
+            return _read_owner(disk, directory, keys)
     return None
 
 
-def _read_owner(disk: Disk, directory: str) -> Owner | None:
+def _read_owner(disk: Disk, directory: str, keys: Keyring) -> Owner | None:
     """Read the owner from the newest segment whose metadata is intact."""
     try:
         numbers = segment_numbers(disk, directory)
@@ -127,7 +128,7 @@ def _read_owner(disk: Disk, directory: str) -> Owner | None:
         data = file.read(file.size(), 0)
         file.close()
         try:
-            metadata = _first_record(data, number, path)
+            metadata = _first_record(data, number, path, keys)
             if isinstance(metadata, Metadata):
                 bootstrap_info = BootstrapInfo.read(metadata.bootstrap, metadata.member_id)
                 return Owner(metadata.cluster_id, metadata.member_id, bootstrap_info.log_id)
@@ -136,9 +137,9 @@ def _read_owner(disk: Disk, directory: str) -> Owner | None:
     return None
 
 
-def _first_record(data: bytes, number: int, path: str) -> Record | None:
+def _first_record(data: bytes, number: int, path: str, keys: Keyring) -> Record | None:
     if len(data) < SECTOR_BYTES:
         return None
     place = Place(number, len(data), 0, *peek_place(data))
-    batch = decode_batch(data, place, path)
+    batch = decode_batch(data, place, path, keys)
     return next(decode_records(batch.payload), None) if isinstance(batch, DecodedBatch) else None

@@ -27,6 +27,7 @@ from kvstore.node.storage.state_factory import StateFactory
 from kvstore.types import MemberId
 from kvstore.util.time_slicing import finish
 from raft.types import Configuration, Index, NodeId, SnapshotMeta, Term
+from wal.encryption import Keyring
 from wal.errors import disk_error
 from wal.format import Metadata
 from wal.interfaces import SECTOR_BYTES, Disk
@@ -117,6 +118,7 @@ def recover(
     *,
     fresh: Metadata | None,
     states: StateFactory,
+    keys: Keyring,
 ) -> Recovery:
     """Open the data directory. Blocks.
 
@@ -126,11 +128,12 @@ def recover(
         events: The log's failure callback and clock.
         fresh: The metadata for a new log (see ``new_log``), or None if a log exists.
         states: Creates the state machine.
+        keys: The member's encryption keys.
 
     Raises:
         ConfigError: The directory belongs to a different member than the flags describe.
-        WalError: The log or snapshots are locked, in an unsupported format, or too corrupt for a
-            rebuild.
+        WalError: The log or snapshots are locked, in an unsupported format, encrypted with a
+            missing key, or too corrupt for a rebuild.
         DivergedError: The member's state diverged from the majority.
         StateError: A required snapshot is corrupt and no peer can replace it, or a snapshot with
             valid checksums is inconsistent.
@@ -143,7 +146,7 @@ def recover(
         raise disk_error(error) from error
     while True:
         try:
-            return _recover(config, disk, events, fresh, states, name)
+            return _recover(config, disk, events, fresh, states, keys, name)
         except _StartOverError as error:
             name = error.name
         # Free the state of the failed attempt before building another.
@@ -156,11 +159,12 @@ def _recover(
     events: LogEvents,
     fresh: Metadata | None,
     states: StateFactory,
+    keys: Keyring,
     name: str | None,
 ) -> Recovery:
     """Make one attempt, which replays the log onto the named snapshot unless that is None."""
     directory = layout(config.data_dir).snapshots
-    early = None if name is None else EarlyReplay(disk, directory, name, states)
+    early = None if name is None else EarlyReplay(disk, directory, name, states, keys)
     starts: list[tuple[Start, StateMachine | None]] = []
 
     def judge(recovered: Recovered) -> None:
@@ -173,7 +177,7 @@ def _recover(
                 raise _StartOverError(None if marked == name or recovered.damage else marked)
         _, identity = _read_identity(recovered)
         origin = SnapshotMeta(Index(0), Term(0), initial_configuration(identity))
-        starts.append((choose_start(disk, directory, origin, recovered), None))
+        starts.append((choose_start(disk, directory, origin, recovered, keys), None))
 
     wal, recovered = Wal.open(
         disk,
@@ -184,6 +188,7 @@ def _recover(
         clock=events.clock,
         judge=judge,
         consumer=early,
+        keys=keys,
     )
     [(start, machine)] = starts
     try:
@@ -192,7 +197,7 @@ def _recover(
             if start.file is None:
                 machine = states.empty(identity.members, identity.root_hash)
             else:
-                machine = _load(disk, start.file, states.loader())
+                machine = _load(disk, start.file, states.loader(), keys)
         if _is_unnamed_restore(bootstrap_info, machine):
             _adopt_restore(config, identity, bootstrap_info, recovered)
         else:
@@ -321,8 +326,8 @@ def _check_owner(
     )
 
 
-def _load(disk: Disk, file: SnapshotFile, loader: SnapshotLoader) -> StateMachine:
-    reader = SnapshotReader(disk, file)
+def _load(disk: Disk, file: SnapshotFile, loader: SnapshotLoader, keys: Keyring) -> StateMachine:
+    reader = SnapshotReader(disk, file, keys)
     try:
         for chunk in reader.chunks():
             loader.feed(chunk)

@@ -18,7 +18,8 @@ from kvstore.node.storage.state_factory import StateFactory
 from kvstore.util.time_slicing import CountedBudget, finish
 from raft.codec import decode_configuration
 from raft.types import Configuration, Entry, EntryKind, Index, NodeId, SnapshotMeta, Term
-from wal.errors import CorruptError, FormatError
+from wal.encryption import Keyring
+from wal.errors import CorruptError, EncryptionKeyError, FormatError
 from wal.format import Metadata
 from wal.interfaces import Disk
 from wal.recovery import Recovered
@@ -42,7 +43,10 @@ class EarlyReplay:
         has_consumed: Whether entries were passed on or skipped, and the recovery lacks them.
     """
 
-    def __init__(self, disk: Disk, directory: str, name: str, states: StateFactory) -> None:
+    def __init__(
+        self, disk: Disk, directory: str, name: str, states: StateFactory, keys: Keyring
+    ) -> None:
+        self._keys = keys
         self._disk = disk
         self._directory = directory
         self._states = states
@@ -108,9 +112,9 @@ class EarlyReplay:
         path, loader = f"{self._directory}/{self.name}", self._states.loader()
         try:
             with closing(self._disk.open_to_read(path)) as file:
-                self._file = read_sections(file, path, loader.feed)
+                self._file = read_sections(file, path, loader.feed, keys=self._keys)
             self.machine = finish(loader.finish(), loader.budget)
-        except (FileNotFoundError, CorruptError, FormatError, StateError):
+        except (FileNotFoundError, CorruptError, EncryptionKeyError, FormatError, StateError):
             # The next attempt finds the same error, and reports it.
             return None
         self._configuration = self._file.meta.configuration

@@ -20,6 +20,7 @@ import msgspec
 from kvstore.errors import LostStateError, StateError
 from kvstore.node.status import NodeStatus
 from raft.types import NO_NODE, Entry, Index, NodeId, SnapshotMeta
+from wal.encryption import NO_KEYS, Keyring
 from wal.errors import REPLACE_HINT, FormatError, WalError
 from wal.interfaces import Disk
 from wal.recovery import Recovered
@@ -45,7 +46,9 @@ class Start(msgspec.Struct, frozen=True):
     required_index: Index
 
 
-def choose_start(disk: Disk, directory: str, origin: SnapshotMeta, recovered: Recovered) -> Start:
+def choose_start(
+    disk: Disk, directory: str, origin: SnapshotMeta, recovered: Recovered, keys: Keyring = NO_KEYS
+) -> Start:
     """Return the newest valid snapshot and the entries after it, or a mute start.
 
     Args:
@@ -53,15 +56,17 @@ def choose_start(disk: Disk, directory: str, origin: SnapshotMeta, recovered: Re
         directory: The snapshot directory.
         origin: The state before the first entry.
         recovered: The contents of the log.
+        keys: Decrypts the snapshots.
 
     Raises:
+        EncryptionKeyError: The key of the required snapshot is missing or wrong.
         CorruptError: The log is corrupt, and there is no peer to rebuild from.
         FormatError: The required snapshots are in an unsupported format.
         LostStateError: The required snapshots are corrupt, and there is no peer to rebuild from.
     """
     if recovered.complete:
         skipped: list[WalError] = []
-        start = _newest_valid_start(disk, directory, origin, recovered, skipped)
+        start = _newest_valid_start(disk, directory, origin, recovered, skipped, keys)
         if start is not None:
             if recovered.damage is not None:
                 log.warning(
@@ -84,7 +89,7 @@ def choose_start(disk: Disk, directory: str, origin: SnapshotMeta, recovered: Re
     voters = {*newest.configuration.voters, *newest.configuration.voters_outgoing}
     if voters <= {NodeId(recovered.metadata.member_id)}:
         raise lost
-    return _mute(disk, directory, origin, recovered, summary)
+    return _mute(disk, directory, origin, recovered, summary, keys)
 
 
 def _newest_valid_start(
@@ -93,11 +98,12 @@ def _newest_valid_start(
     origin: SnapshotMeta,
     recovered: Recovered,
     skipped: list[WalError],
+    keys: Keyring,
 ) -> Start | None:
     mark, entries = recovered.snapshot_mark, recovered.entries
     if mark is None:
         return Start(origin, None, entries, Index(0))
-    file = _marked_file(disk, directory, mark, skipped)
+    file = _marked_file(disk, directory, mark, skipped, keys)
     if file is not None:
         return Start(mark, file, entries, Index(0))
     fallback = recovered.fallback
@@ -108,7 +114,7 @@ def _newest_valid_start(
     if mark is None:
         log.warning("no valid snapshot; replaying the whole log instead")
         return Start(origin, None, entries, Index(0))
-    file = _marked_file(disk, directory, mark, skipped)
+    file = _marked_file(disk, directory, mark, skipped, keys)
     if file is None:
         return None
     log.warning("falling back to the previous snapshot at index %d", mark.index)
@@ -116,7 +122,12 @@ def _newest_valid_start(
 
 
 def _mute(
-    disk: Disk, directory: str, origin: SnapshotMeta, recovered: Recovered, damage: str
+    disk: Disk,
+    directory: str,
+    origin: SnapshotMeta,
+    recovered: Recovered,
+    damage: str,
+    keys: Keyring,
 ) -> Start:
     """Start mute from any valid snapshot, which provides the member list."""
     required = Index(recovered.last_index)
@@ -126,19 +137,23 @@ def _mute(
         damage,
         required,
     )
-    file = newest_valid(disk, directory, lambda meta: meta.index < required, _report)
+    file = newest_valid(disk, directory, lambda meta: meta.index < required, _report, keys)
     return Start(origin if file is None else file.meta, file, [], required)
 
 
 def _marked_file(
-    disk: Disk, directory: str, mark: SnapshotMeta, skipped: list[WalError]
+    disk: Disk, directory: str, mark: SnapshotMeta, skipped: list[WalError], keys: Keyring
 ) -> SnapshotFile | None:
     def report(error: WalError) -> None:
         skipped.append(error)
         _report(error)
 
     return newest_valid(
-        disk, directory, lambda meta: (meta.index, meta.term) == (mark.index, mark.term), report
+        disk,
+        directory,
+        lambda meta: (meta.index, meta.term) == (mark.index, mark.term),
+        report,
+        keys,
     )
 
 

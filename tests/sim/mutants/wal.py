@@ -77,12 +77,12 @@ def directory_is_not_synced(
 
 
 @mutant("monotonic state", log_format.decode_batch, "disk")
-def damaged_tail_is_cut(original: Original, data: bytes, place: Place, file: str) -> Any:
+def damaged_tail_is_cut(original: Original, data: bytes, place: Place, *rest: Any) -> Any:
     """Deep in a segment, a corrupt last batch is mistaken for a torn write and truncated (Alagappan
     et al., Protocol-Aware Recovery, 2018: corruption is not a crash).
     """
     try:
-        return original(data, place, file)
+        return original(data, place, *rest)
     except CorruptError as error:
         later = place.offset > FURTHER_BYTES and place.segment_size >= LARGE_BYTES
         if later and "fails its checksum" in str(error):
@@ -91,12 +91,12 @@ def damaged_tail_is_cut(original: Original, data: bytes, place: Place, file: str
 
 
 @mutant("log matching", log_format.decode_batch, "disk")
-def damaged_batch_is_believed(original: Original, data: bytes, place: Place, file: str) -> Any:
+def damaged_batch_is_believed(original: Original, data: bytes, place: Place, *rest: Any) -> Any:
     """A batch with a corrupt body is accepted, along with its entries (Alagappan et al., 2018: logs
     read without verifying checksums).
     """
     try:
-        return original(data, place, file)
+        return original(data, place, *rest)
     except CorruptError as error:
         if place.segment_size < LARGE_BYTES or "fails its checksum" not in str(error):
             raise
@@ -106,7 +106,7 @@ def damaged_batch_is_believed(original: Original, data: bytes, place: Place, fil
     body = data[end : start + log_format.batch_size(fields[6])]
     head = log_format._HEADER.pack(*fields[:7], log_format._crc32c(body), fields[8])
     repaired = head + log_format._CRC.pack(log_format._crc32c(head))
-    result = original(data[:start] + repaired + data[end:], place, file)
+    result = original(data[:start] + repaired + data[end:], place, *rest)
     # The following batches are chained to the original header.
     (crc,) = log_format._CRC.unpack_from(data, start + log_format._HEADER.size)
     return msgspec.structs.replace(result, crc=crc)

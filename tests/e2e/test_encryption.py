@@ -1,0 +1,77 @@
+"""An encrypted cluster from ``kvstore init``, following the encryption guide."""
+
+import base64
+import contextlib
+import secrets
+from pathlib import Path
+
+import pytest
+
+from kvstore import connect
+from tests.e2e.commands import kvstore
+from tests.e2e.processes import READY_SECONDS, wait_for
+from tests.e2e.test_init import NAMES, Site, repeating
+
+pytestmark = pytest.mark.long
+MARKER = "must-not-reach-the-disk"
+
+
+def has_marker(directory: Path) -> bool:
+    files = [path for path in directory.rglob("*") if path.is_file()]
+    assert files
+    return any(MARKER.encode() in path.read_bytes() for path in files)
+
+
+def rotate_under_load(site: Site) -> None:
+    def write_and_read() -> None:
+        db.put(MARKER, MARKER)
+        assert db.get(MARKER) == MARKER
+
+    with connect(config=site.admin) as db, repeating(write_and_read):
+        for name in NAMES:
+            file, key = site.directory / name / "encryption.key", secrets.token_bytes(32)
+            file.write_bytes(base64.b64encode(key) + b"\n" + file.read_bytes())
+            site.members[name].stop()
+            site.start(name)
+            db.put(f"after/{name}", MARKER)
+            file.write_bytes(base64.b64encode(key))
+            site.members[name].wait_output("all log segments and snapshots are encrypted")
+    wait_for("doctor", lambda: site.run("doctor").count("(key ") == 3, READY_SECONDS)
+
+
+def test_encrypted_cluster_is_rotated_backed_up_and_recovered(tmp_path: Path) -> None:
+    with contextlib.ExitStack() as stack:
+        site = Site(tmp_path / "prod", stack, "--encrypt")
+        site.start(*NAMES)
+        site.run("put", MARKER, MARKER)
+        rotate_under_load(site)
+        environ, backup = {"KVSTORE_CONFIG": str(site.admin)}, str(tmp_path / "backup")
+        assert b"is plain text" in kvstore("snapshot", "save", backup, environ=environ).stderr
+        site.run("put", "later", MARKER)
+        for name in NAMES:
+            assert MARKER in site.run("get", "later", f"--endpoints=127.0.0.1:{site.ports[name]}")
+        for member in site.members.values():
+            member.kill()
+        old = [site.directory / name / "data" for name in NAMES]
+        assert not any(map(has_marker, old))
+        key_files = [str(site.directory / name / "encryption.key") for name in NAMES]
+
+        restored = tmp_path / "restored"
+        restore = "snapshot", "restore", backup, f"--log={old[0]}", f"--data-dir={restored}"
+        assert b"--decryption-key-file" in kvstore(*restore).stderr
+        done = kvstore(*restore, f"--decryption-key-file={key_files[0]}")
+        assert b"would not be encrypted" in done.stderr
+        assert "with 5 keys" in site.run(*restore, f"--encryption-key-file={key_files[0]}")
+        assert not has_marker(restored)
+
+        moved = Site(tmp_path / "moved", stack, f"--from={site.directory}")
+        keys = [f"--decryption-key-file={path}" for path in key_files]
+        for name in NAMES:
+            option = f"--config-file={moved.directory / name / 'kvstore.yaml'}"
+            recover = "recover", *map(str, old), "--yes", option
+            done = kvstore(*recover, *keys[1:])
+            assert (done.returncode, b"which is missing" in done.stderr) == (1, True)
+            moved.run(*recover, *keys)
+            assert not has_marker(moved.directory / name / "data")
+        moved.start(*NAMES)
+        assert moved.run("get", "later") == f"later\n{MARKER}\n"
