@@ -25,7 +25,7 @@ def has_marker(directory: Path) -> bool:
 def rotate_under_load(site: Site) -> None:
     def write_and_read() -> None:
         db.put(MARKER, MARKER)
-        assert db.get(MARKER) == MARKER
+        assert getattr(db.get(MARKER), "text", None) == MARKER
 
     with connect(config=site.admin) as db, repeating(write_and_read):
         for name in NAMES:
