@@ -128,3 +128,19 @@ def test_browsers_may_send_a_message_to_both_http_apis(shared_cluster: Cluster) 
             Request(shared_cluster.urls[0] + path, None, headers, method="OPTIONS")
         ) as sent:
             assert "x-kvstore-message" in sent.headers["Access-Control-Allow-Headers"]
+
+
+def test_only_an_emergency_passes_a_required_rollout_over_grpc(cluster: Cluster) -> None:
+    with cluster.client() as client:
+        client.policy_set(t.Policy(b"billing/", require_rollout=True))
+        with grpc.insecure_channel(cluster.urls[0].removeprefix("http://")) as channel:
+            put = channel.unary_unary("/etcdserverpb.KV/Put")
+            request = bytes(encode(t.PutRequest(b"billing/rps", b"1")))
+            message = ("x-kvstore-message", "outage")
+            with pytest.raises(grpc.RpcError, match="a rollout is required"):
+                put(request, metadata=[message])
+            put(request, metadata=[message, ("x-kvstore-emergency", "true")])
+        with attributed("again", emergency=True):
+            client.put("billing/rps", "2")
+        versions = client.history("billing/rps").versions
+    assert [each.message for each in versions] == ["[emergency] outage", "[emergency] again"]
