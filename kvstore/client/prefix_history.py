@@ -68,7 +68,7 @@ async def read_prefix_history(
         page = await transport.invoke(calls.PREFIX_HISTORY, request)
         for change in page.changes:
             assert change.written is not None, "a change has a new version"
-            previous = change.previous and key_version_of(change.key, change.previous)
+            previous = key_version_of(change.key, change.previous) if change.previous else None
             written = key_version_of(change.key, change.written)
             changes.append(PrefixChange(change.key, written, previous))
         if not page.next_key or 0 < limit <= len(changes):

@@ -1,9 +1,9 @@
 """The state of a prefix at a compacted revision, and whether retained history covers all of it.
 
-A key that still has a version shows by itself whether its value at the revision is known. A key
+The remaining versions of a key show whether its value at the revision is known. A key
 that was deleted and not retained leaves no trace, so that case is judged for each policy. Dropping
 a policy's history drops all of it, and expiry drops the oldest first. A retained change at revision
-W therefore proves that no key has vanished since revision W - 1. For an earlier revision, the store
+W therefore proves that no key was lost since revision W - 1. For an earlier revision, the store
 does not know whether the policy already kept history, and warns.
 """
 
@@ -125,7 +125,7 @@ def retaining_policies(store: Store, prefix: bytes) -> dict[bytes, Policy]:
 def _check_keys(
     store: Store, prefix: bytes, revision: int, budget: Budget
 ) -> Sliced[dict[bytes, int]]:
-    """Check each key, and return the revision since which no key has vanished, by policy."""
+    """Check each key, and return the revision since which no key was lost, by policy."""
     lost: list[bytes] = []
     proven: dict[bytes, int] = {}
     for keys in keys_under(store, prefix):

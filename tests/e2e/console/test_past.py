@@ -173,7 +173,9 @@ def test_retained_history_is_listed_and_restored_after_compaction(
         then = db.txn(then=[op.put(f"past/{k}", v) for k, v in before.items()], message=MARKUP)
         time = db.revisions().current.time
         assert time is not None
-        wait_for("time passes", lambda: db.put("tick", "") and db.revisions().current.time != time)
+        wait_for(
+            "time passes", lambda: db.put("tick", "") and db.revisions().current.time != time, 30
+        )
         for number in range(60):
             db.put("past/changed", str(number))
         db.txn(then=[op.delete("past/deleted"), op.put("past/added", "x")])

@@ -154,4 +154,6 @@ def test_incomplete_arguments_are_a_usage_error(run, arguments):
 def test_number_is_a_revision_and_days_count_back_from_now():
     assert PointType().convert("7", None, None) == 7
     earliest = datetime.now(UTC) - timedelta(days=7)
-    assert earliest <= PointType().convert("7d", None, None) <= datetime.now(UTC) - timedelta(7)
+    week_ago = PointType().convert("7d", None, None)
+    assert isinstance(week_ago, datetime)
+    assert earliest <= week_ago <= datetime.now(UTC) - timedelta(7)

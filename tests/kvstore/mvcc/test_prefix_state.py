@@ -1,4 +1,4 @@
-"""The past of a prefix against a model: it is exact, or the caller is told that it may not be."""
+"""The past of a prefix against a model: it is exact, or there is an error or a warning."""
 
 from hypothesis import given
 from hypothesis import strategies as st
@@ -29,7 +29,8 @@ def done(work, *arguments):
 
 def play(steps):
     """Return a store, and the values under ``a/`` at each revision, which takes one second."""
-    store, states = Store(), {1: {}}
+    store = Store()
+    states: dict[int, dict[bytes, bytes]] = {1: {}}
     for step in steps:
         if isinstance(step, Policy):
             done(store.change_policy, step.prefix, step, store.time)
@@ -86,11 +87,11 @@ def test_partial_state_is_never_silent(before, policy, after):
 def test_pages_of_changes_hold_the_history_of_every_key_once(steps, count):
     store, _ = play(steps)
     listed, start = [], (store.revision, b"")
-    while start:
+    while start[0]:
         page = done(PrefixChanges(store, b"a/", *start, count + 1).read)
         positions = [(each.record.mod_revision, each.record.key) for each in page]
         listed += positions[:count]
-        start = positions[count] if positions[count:] else None
+        start = positions[count] if positions[count:] else (0, b"")
     records = [each.record for key in KEYS[:3] for each in versions_of(store, key, 0, 100)]
     records += [each for key in KEYS[:3] for each in store.history(key, store.oldest_revision)]
     expected = {(each.mod_revision, each.key) for each in records}
