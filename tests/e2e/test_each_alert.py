@@ -20,7 +20,9 @@ from typing import Final
 
 import pytest
 
+import kvstore.types as t
 from kvstore.errors import KvError
+from kvstore.types import calls
 from tests.e2e.cluster import Cluster, free_ports
 from tests.e2e.commands import Foreground
 from tests.e2e.conftest import ClusterMaker
@@ -230,6 +232,19 @@ def test_alerts_on_stale_replica(
     prometheus = new_prometheus(cluster)
     cluster.members[0].kill()
     prometheus.wait_firing({"KvstoreReplicaStale", "etcdInsufficientMembers"}, SECONDS)
+
+
+def test_alerts_on_paused_rollout_and_rejecting_instance(
+    new_cluster: ClusterMaker, new_prometheus: PrometheusFactory
+) -> None:
+    cluster = new_cluster(size=1)
+    prometheus = new_prometheus(cluster)
+    report = t.ConfigReportRequest(t.Reporter([b"shop/"], "a", "1"), 1, error="bad", ttl=300)
+    rollout = t.Rollout(b"shop/", "0123abcd", [t.RolloutChange(b"shop/rps")], ["1"], 0, 1000)
+    with cluster.client() as client:
+        client.call(calls.CONFIG_REPORT, report)
+        client.call(calls.ROLLOUT_START, t.RolloutStartRequest(rollout))
+    prometheus.wait_firing({"KvstoreRolloutPaused", "KvstoreInstancesRejecting"}, SECONDS)
 
 
 def test_alerts_on_member_crash(cluster: Cluster, new_prometheus: PrometheusFactory) -> None:

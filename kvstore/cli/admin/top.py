@@ -28,8 +28,8 @@ from kvstore.errors import Code
 if TYPE_CHECKING:
     from rich.console import Console, RenderableType
 
-ASK_SECONDS: Final = 3.0
-"""A member waits up to one second for its peers."""
+ASK_SECONDS: Final = 6.0
+"""A member waits up to four seconds for its peers."""
 INTERVAL_SECONDS_MIN: Final = 0.2
 USAGE_WAIT_SECONDS: Final = 0.2
 """How long a redraw waits for usage reports. A later one appears at the next refresh."""
