@@ -14,7 +14,7 @@ from kvstore.types import DrainStatusRequest, calls
 
 POLL_SECONDS: Final = 0.1
 DNS_MARGIN_SECONDS: Final = 2.0
-"""Added to the TTL: caches count whole seconds, and HAProxy queries once a second."""
+"""Added to the TTL: caches count whole seconds, and HAProxy queries every second."""
 DNS_CACHES: Final = "DNS caches"
 UNKNOWN_GATEWAYS: Final = "unknown gateways"
 """Stands for all gateways if their status cannot be read."""
@@ -28,7 +28,7 @@ async def wait_drained(
     No gateway may have requests to it, and the DNS records that name it must have expired.
 
     Returns:
-        What has not finished at ``until``: gateways, ``DNS_CACHES`` or ``UNKNOWN_GATEWAYS``.
+        The gateways that are pending at ``until``, and ``DNS_CACHES`` or ``UNKNOWN_GATEWAYS``.
     """
     reader = _StatusReader(transport, instance)
     ttl, cached_until, is_published = 0, -math.inf, True

@@ -19,7 +19,7 @@ from hypothesis import strategies as st
 
 from kvstore.gateway.discovery import dns_names
 from kvstore.gateway.discovery.catalog import KnownServices
-from kvstore.gateway.discovery.dns_records import host_and_port, packed
+from kvstore.gateway.discovery.dns_records import ServiceRecords, host_and_port, packed
 from kvstore.gateway.discovery.dns_zone import QUERY_BYTES_MAX, ServiceZone
 from kvstore.gateway.discovery.health import HealthResults
 from kvstore.gateway.discovery.instances import read_instance
@@ -186,7 +186,7 @@ def test_names_select_by_tag_version_and_zone(name: str, expected: list[int]):
 
 def test_selections_are_bounded(monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(dns_names, "SELECTIONS_MAX", 2)
-    created = Mock(wraps=dns_names.ServiceRecords)
+    created = Mock(wraps=ServiceRecords)
     monkeypatch.setattr(dns_names, "ServiceRecords", created)
     zone = Zone(db=addresses(1))
     for tag, count in zip("abcada", (1, 2, 3, 3, 4, 5), strict=True):
