@@ -255,3 +255,15 @@ def test_other_users_only_read_policies(open_page: OpenPage, node: Cluster, root
     expect(page.get_by_role("region", name="Schema")).to_contain_text("12345678901234567891")
     expect(page.get_by_text("Only users with the root role")).to_be_visible()
     expect(button(page, "Edit")).to_have_count(0)
+
+
+def test_form_keeps_the_rollout_rules(open_page: OpenPage, node: Cluster, root: Client) -> None:
+    root.policy_update("a/", require_approval=True, check_formats=True)
+    page = open_as(open_page, node, "root", "policies/a/?do=edit")
+    expect(page.get_by_label("Require a rollout for every change")).to_be_checked()
+    page.get_by_label("Mask the values as secrets").check()
+    button(page, "Save").click()
+    expect(page.get_by_text("Policy saved")).to_be_visible()
+    (saved,) = root.policy_list().policies
+    assert saved.secret
+    assert (saved.require_rollout, saved.require_approval, saved.check_formats) == (True,) * 3
