@@ -108,7 +108,7 @@ class Driver:
                 self._say(f"{label}: starting again with the replacement")
 
     async def _run_step(self, label: str) -> bool:
-        """Confirm and bake the current step. Return False if a canary was replaced meanwhile."""
+        """Confirm and bake the current step. Return False if a canary was replaced."""
         try:
             await self._confirm()
             if self._rollout.bake_ms or self._check is not None:

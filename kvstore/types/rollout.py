@@ -82,7 +82,7 @@ class RolloutAuthor(StoredRecord):
 
     Attributes:
         principal: The user, token or subject, as commands name it.
-        person: The user or subject who answers for it, and so cannot approve.
+        person: The user or subject who is responsible for it, and so cannot approve.
         mappings: For a JWT, the hashes of the issuer's mappings that it matched.
     """
 

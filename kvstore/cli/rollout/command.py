@@ -52,7 +52,7 @@ _check_option: Final = click.option(
     help="A shell command that must succeed while each step bakes, and at its end.",
 )
 _detach_option: Final = click.option(
-    "--detach", is_flag=True, help="Let the leader drive the rollout, and return at once."
+    "--detach", is_flag=True, help="Let the leader drive the rollout, and return immediately."
 )
 _prefix_argument: Final = click.argument("prefix", default="", type=str)
 

@@ -145,7 +145,7 @@ def _require_format(machine: StateMachine) -> None:
 
 
 def _person(machine: StateMachine, identity: Identity) -> str:
-    """Return who answers for a caller that starts or approves a rollout."""
+    """Return who is responsible for a caller that starts or approves a rollout."""
     if not machine.auth.enabled:
         raise KvError(
             Code.FAILED_PRECONDITION, "approvals need authentication; run 'kvstore auth enable'"
