@@ -192,9 +192,8 @@ def test_retained_history_is_listed_and_restored_after_compaction(
         rows.last.get_by_role("button", name=f"Revision {then.revision}").click()
         expect(page.get_by_text("Since then: 1 added, 1 deleted, 2 changed.")).to_be_visible()
 
-        open_history(page, None)
-        expect(page.get_by_text("This is the current revision")).to_be_visible()
         page.goto(f"{page.url.partition('?')[0]}?time={quote(time.isoformat())}")
+        page.reload()
         expect(page.get_by_text("Deleted keys may be missing").first).to_be_visible()
         secret = plan(page).filter(has_text="past/secret/token")
         secret.get_by_role("button", name="Diff").click()

@@ -1,6 +1,7 @@
 """Commands account for a rollout in progress, and for instances that disappear."""
 
 import json
+import threading
 
 import pytest
 
@@ -8,13 +9,13 @@ import kvstore.types as t
 from kvstore.cli.keys import kv
 from kvstore.client import Client, KvError, op
 from kvstore.client.lowlevel import run as finish
+from kvstore.client.recipes.config_feed import BaseConfigFeed
 from kvstore.doctor.rollout_checks import check_rollouts
 from kvstore.gitops.apply_watch import ApplyLoop
 from kvstore.gitops.sources import SourcePoller
 from kvstore.rollout import wait
 from kvstore.rollout.api import RolloutApi
 from kvstore.types import calls
-from tests.kvstore.cli.test_rollout_command import instance as instance
 
 pytest_plugins = ["kvstore.testing.fixtures"]
 
@@ -35,6 +36,26 @@ def paused(db):
     change = t.RolloutChange(b"shop/rps", revision, value=b"2")
     rollout = t.Rollout(b"shop/", "0123abcd", [change], ["1"], 0, 1000)
     return finish(RolloutApi(db.transport).start(rollout)).rollout
+
+
+@pytest.fixture
+def instance(db):
+    """Run an instance that accepts every change."""
+    db.put("shop/rps", "1")
+    feed = BaseConfigFeed(db.transport, ["shop/"], instance="a")
+
+    def follow():
+        while view := finish(feed.next()):
+            finish(feed.applied(view))
+
+    finish(feed.open())
+    thread = threading.Thread(target=follow)
+    thread.start()
+    while not any(each.revision for each in finish(RolloutApi(db.transport).status(b"")).instances):
+        finish(db.transport.pause(0.005))
+    yield
+    finish(feed.close())
+    thread.join()
 
 
 @pytest.fixture
@@ -141,8 +162,8 @@ def test_doctor_and_diff_report_rejecting_instances(run, db, source):
 
 
 @pytest.mark.parametrize("arguments", ["--prefix=shop/ --to=2 --bake=0", "LAST --rollout --bake=0"])
-def test_revert_is_rolled_out(run, db, instance, arguments):
-    instance("a")
+@pytest.mark.usefixtures("instance")
+def test_revert_is_rolled_out(run, db, arguments):
     last = db.txn(then=[op.put("shop/rps", "2"), op.put("shop/new", "2")]).revision
     code, output, _ = run("revert", *arguments.replace("LAST", str(last)).split(), "-m", "back")
     assert (code, b"the rollout of 'shop/' was committed" in output) == (0, True)
