@@ -97,7 +97,8 @@ class CanaryMonitor:
             names = some_of([report.name for report in rejections])
             raise RollBack(f"{names} rejected the change", rejections[0])
         exited = {process for report in status.exits for process in report.processes}
-        standing, missing = Standing([], [], []), []
+        standing = Standing([], [], [])
+        missing: list[t.Canary] = []
         for canary in rollout.canaries:
             report = reports.get(canary.id)
             if report is None:
@@ -160,8 +161,8 @@ class CanaryMonitor:
                 self._stopping.add(report.id)
 
     def _has_lost_process(self, report: t.InstanceReport, exited: set[str]) -> bool:
-        """Return whether a process has vanished without removing its report."""
-        vanished = set(self._processes.get(report.id, ())) - {*report.processes} - exited
+        """Return whether a process has disappeared without removing its report."""
+        lost = set(self._processes.get(report.id, ())) - {*report.processes} - exited
         if report.recycling:
             self._recycling.add(report.id)
             if report.id in self._processes or report.rollout:
@@ -170,7 +171,7 @@ class CanaryMonitor:
             self._recycling.discard(report.id)
             self._processes[report.id] = report.processes
         # A main process may kill its workers when it shuts down.
-        return bool(vanished) and report.id not in self._stopping
+        return bool(lost) and report.id not in self._stopping
 
 
 def _has(report: t.InstanceReport, rollout: t.Rollout) -> bool:

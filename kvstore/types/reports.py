@@ -195,7 +195,7 @@ class InstanceReport(StoredRecord):
         address: The IP address that the report came from.
         workers: The IDs of its processes, or nothing if it has only its main process.
         recycling: Whether all its workers have just exited, and no new one has reported yet.
-        crashed: For a process that has exited, whether ``error`` says how it crashed.
+        crashed: For a process that has exited, whether ``error`` describes how it crashed.
     """
 
     id: str = ""

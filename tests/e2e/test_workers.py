@@ -1,126 +1,65 @@
-"""Rollouts to real programs whose workers are recycled all the time."""
+"""Tests that worker processes exit with their parent, and not before."""
 
 from __future__ import annotations
 
-import contextlib
+import os
+import signal
+import subprocess
 import sys
-import threading
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
-from kvstore import connect
-from kvstore.client.lowlevel import run
-from kvstore.rollout.api import RolloutApi
-from tests.e2e.cluster import HOST, free_ports
-from tests.e2e.commands import kvstore
-from tests.e2e.conftest import ClusterMaker
-from tests.e2e.processes import Program, read_url, wait_for
+from tests.e2e.processes import wait_for
 
-pytestmark = pytest.mark.long
+pytestmark = pytest.mark.e2e
 
-PREFIX = "config/shop/"
-WAIT_SECONDS = 120.0
-
-APP = """
-import dataclasses, multiprocessing, os, signal, sys, time
-import kvstore
-
-@dataclasses.dataclass
-class Shop:
-    limit: int
-
-def load():
-    return kvstore.connect({endpoints!r}).settings(Shop, {prefix!r}, instance="shop")
-
-def work():
-    limit = settings.value.limit
-    if limit == 13:
-        sys.exit(1)
-    return str(limit)
-
-def application(environ, start_response):
-    body = work().encode()
-    start_response("200 OK", [])
-    return [body]
-
-settings = load()
-
-if __name__ == "__main__":
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit())
+PROGRAM = """
+import os, signal
+from kvstore.cli.gateway.supervisor import Supervisor
+def work(number):
+    signal.signal(signal.SIGTERM, lambda *_: os._exit(0))
+    os.write(1, b"%d\\n" % os.getpid())
     while True:
-        context = multiprocessing.get_context("fork")
-        worker = context.Process(target=lambda: (time.sleep(0.4), work()))
-        worker.start()
-        worker.join()
+        signal.pause()
+raise SystemExit(Supervisor(2, work, lambda: None).run())
 """
-GUNICORN = ["-m", "gunicorn", "--no-control-socket", "--workers=2", "--max-requests=5"]
-PROGRAMS = {
-    "gunicorn": [*GUNICORN, "--chdir={directory}", "--bind={address}", "app"],
-    "preload": [*GUNICORN, "--chdir={directory}", "--bind={address}", "--preload", "app"],
-    "multiprocessing": ["{directory}/app.py"],
-}
+SECONDS = 20.0
 
 
-@contextlib.contextmanager
-def repeated(action: Callable[[], object]) -> Iterator[None]:
-    done = threading.Event()
+@pytest.fixture
+def program(tmp_path: Path) -> Iterator[subprocess.Popen[bytes]]:
+    with (tmp_path / "pids").open("wb") as output:
+        process = subprocess.Popen([sys.executable, "-c", PROGRAM], stdout=output)
+    yield process
+    process.kill()
+    process.wait()
 
-    def repeat() -> None:
-        while not done.wait(0.1):
-            with contextlib.suppress(OSError):
-                action()
 
-    thread = threading.Thread(target=repeat)
-    thread.start()
+def pids(directory: Path, count: int) -> list[int]:
+    """Wait for ``count`` workers and return their process IDs in start order."""
+    path = directory / "pids"
+    wait_for(f"{count} workers", lambda: path.read_bytes().count(b"\n") == count, SECONDS)
+    return [int(line) for line in path.read_text().split()]
+
+
+def is_alive(pid: int) -> bool:
+    """Return whether a process exists and is not a zombie."""
     try:
-        yield
-    finally:
-        done.set()
-        thread.join()
+        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] != "Z"
+    except OSError:
+        return False
 
 
-def check_program(arguments: Sequence[str], endpoints: str, directory: Path) -> None:
-    address = f"{HOST}:{free_ports(1)[0]}"
-    (directory / "app.py").write_text(APP.format(endpoints=endpoints, prefix=PREFIX))
-    command = [each.format(directory=directory, address=address) for each in arguments]
-    program = Program("app", [sys.executable, *command], directory / "app.log")
-
-    def roll_out(limit: str, bake: str, *options: str) -> str:
-        source = directory / "shop.yaml"
-        source.write_text(f"prefix: {PREFIX}\nkeys:\n  limit: '{limit}'\n")
-        result = kvstore(
-            "rollout", str(source), f"--bake={bake}", *options, "--endpoints", endpoints
-        )
-        return (result.stdout + result.stderr).decode()
-
-    with connect(endpoints) as db, repeated(lambda: read_url(f"http://{address}/", 5)):
-
-        def wait_stable() -> None:
-            def poll() -> bool:
-                instances = run(RolloutApi(db.transport).status(PREFIX.encode())).instances
-                states = [(each.name, each.revision > 0, each.rollout) for each in instances]
-                return states == [("shop", True, "")]
-
-            wait_for("one instance has the stable values", poll, WAIT_SECONDS)
-
-        db.put(f"{PREFIX}limit", "1")
-        program.start()
-        try:
-            wait_stable()
-            check = f'--check=test "$KVSTORE_CANARIES $KVSTORE_CANARY_ADDRESSES" = "shop {HOST}"'
-            assert "was committed" in roll_out("2", "3s", check), program.log()
-            for limit, reason in (("many", "shop rejected the change"), ("13", "shop crashed")):
-                wait_stable()
-                assert reason in roll_out(limit, "1m"), program.log()
-            wait_stable()
-        finally:
-            program.stop()
-
-
-@pytest.mark.parametrize("name", PROGRAMS)
-def test_recycling_is_harmless_and_failures_roll_back(
-    new_cluster: ClusterMaker, tmp_path: Path, name: str
+@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGKILL])
+def test_workers_exit_with_parent(
+    program: subprocess.Popen[bytes], tmp_path: Path, number: signal.Signals
 ) -> None:
-    check_program(PROGRAMS[name], ",".join(new_cluster(size=1).urls), tmp_path)
+    first = pids(tmp_path, 2)
+    if number == signal.SIGTERM:
+        os.kill(first[0], signal.SIGKILL)
+        first = pids(tmp_path, 3)[1:]
+    program.send_signal(number)
+    assert program.wait(SECONDS) == (0 if number == signal.SIGTERM else -signal.SIGKILL)
+    wait_for("all workers have ended", lambda: not any(map(is_alive, first)), SECONDS)

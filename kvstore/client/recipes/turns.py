@@ -72,12 +72,12 @@ class Turns:
             now = self._clock()
             if not self._turn:
                 self._requested_at = self._heard_at = now
-            patience = OUTAGE_SECONDS + (self._round or self._fallback_round) * self._hold_seconds
-            if now - self._heard_at < patience:
+            timeout = OUTAGE_SECONDS + (self._round or self._fallback_round) * self._hold_seconds
+            if now - self._heard_at < timeout:
                 self._set(t.TURN_FAILING if failing else t.TURN_WANTED)
                 return False
             self._set(t.TURN_DOWN)
-        log.warning("restarting without a turn: no member has responded for %ds", patience)
+        log.warning("restarting without a turn: no member has responded for %ds", timeout)
         return True
 
     def take(self) -> None:
@@ -119,7 +119,7 @@ class Turns:
             if self._must_release:
                 return 0
             if response.turn != t.TURN_WAITING:
-                # An older member ignores the request, and so never says to wait.
+                # An older member ignores the request, and so never makes it wait.
                 self._turn = t.TURN_DOWN
                 return math.inf
             waited = self._heard_at - self._requested_at

@@ -100,7 +100,7 @@ class Reports:
         record: t.KeyValue | None,
         previous: t.InstanceReport | None,
     ) -> None:
-        """Replace a report with a record of the exit, which tells it from an expired lease."""
+        """Replace a report with a record of the exit, which an expired lease does not leave."""
         if record is None and not request.error:
             return
         await self._fill(report, request, previous)

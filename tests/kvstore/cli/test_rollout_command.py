@@ -100,7 +100,8 @@ def test_interrupted_rollout_pauses_and_never_stores_its_check(
     assert db.get("shop/rps").value == b"sesame"
 
     run("rollout", source(3), "--check", "true")
-    assert run("rollout", "abort")[1].startswith(b"the rollout of 'shop/' was aborted")
+    _, output, errors = run("rollout", "abort", "--now")
+    assert (output.startswith(b"the rollout of 'shop/' was aborted"), errors) == (True, "")
     assert db.get("shop/rps").value == b"sesame"
 
 

@@ -160,7 +160,7 @@ async def canaries_of(fleet: Fleet, count: int, but: Sequence[str] = ()) -> list
             await asyncio.sleep(0.5)
             return names
         await asyncio.sleep(0.1)
-    raise AssertionError(rollout)
+    raise AssertionError(f"the rollout never had {count} canaries")
 
 
 @scenario(size=1)

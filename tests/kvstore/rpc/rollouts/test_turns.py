@@ -43,7 +43,7 @@ async def send(
     **fields: Any,
 ) -> t.ConfigReportResponse:
     reporter = t.Reporter(list(prefixes), name, "s")
-    fields = {"revision": 1, "ttl": 60, "reload": "restart", "turn": turn} | fields
+    fields.update({"revision": 1, "ttl": 60, "reload": "restart", "turn": turn} | fields)
     return await host.call("config_report", t.ConfigReportRequest(reporter, **fields), caller)
 
 
@@ -66,6 +66,7 @@ async def ask_together(cluster: Cluster) -> list[t.ConfigReportResponse]:
     for number in range(9):
         await send(cluster[0], str(number))
     await report(cluster[0], reload="live")
+    responses: list[t.ConfigReportResponse] = []
     for _ in range(4):
         asked = [send(cluster[number % 3], str(number), "wanted") for number in range(9)]
         responses = await asyncio.gather(*asked)
@@ -90,7 +91,7 @@ async def test_planted_grant_without_its_condition_is_noticed(cluster: Cluster) 
 
 
 @scenario(size=1)
-async def test_failing_instances_go_first_and_crashed_ones_at_once(cluster: Cluster) -> None:
+async def test_failing_instances_go_first_and_crashed_ones_immediately(cluster: Cluster) -> None:
     host = await upgraded(cluster)
     await add_user(host, "ann", (READ, b"shop/", b"shop0"))
     await enable(host)

@@ -1,0 +1,126 @@
+"""Rollouts to real programs whose workers are recycled all the time."""
+
+from __future__ import annotations
+
+import contextlib
+import sys
+import threading
+from collections.abc import Callable, Iterator, Sequence
+from pathlib import Path
+
+import pytest
+
+from kvstore import connect
+from kvstore.client.lowlevel import run
+from kvstore.rollout.api import RolloutApi
+from tests.e2e.cluster import HOST, free_ports
+from tests.e2e.commands import kvstore
+from tests.e2e.conftest import ClusterMaker
+from tests.e2e.processes import Program, read_url, wait_for
+
+pytestmark = pytest.mark.long
+
+PREFIX = "config/shop/"
+WAIT_SECONDS = 120.0
+
+APP = """
+import dataclasses, multiprocessing, os, signal, sys, time
+import kvstore
+
+@dataclasses.dataclass
+class Shop:
+    limit: int
+
+def load():
+    return kvstore.connect({endpoints!r}).settings(Shop, {prefix!r}, instance="shop")
+
+def work():
+    limit = settings.value.limit
+    if limit == 13:
+        sys.exit(1)
+    return str(limit)
+
+def application(environ, start_response):
+    body = work().encode()
+    start_response("200 OK", [])
+    return [body]
+
+settings = load()
+
+if __name__ == "__main__":
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit())
+    while True:
+        context = multiprocessing.get_context("fork")
+        worker = context.Process(target=lambda: (time.sleep(0.4), work()))
+        worker.start()
+        worker.join()
+"""
+GUNICORN = ["-m", "gunicorn", "--no-control-socket", "--workers=2", "--max-requests=5"]
+PROGRAMS = {
+    "gunicorn": [*GUNICORN, "--chdir={directory}", "--bind={address}", "app"],
+    "preload": [*GUNICORN, "--chdir={directory}", "--bind={address}", "--preload", "app"],
+    "multiprocessing": ["{directory}/app.py"],
+}
+
+
+@contextlib.contextmanager
+def repeated(action: Callable[[], object]) -> Iterator[None]:
+    done = threading.Event()
+
+    def repeat() -> None:
+        while not done.wait(0.1):
+            with contextlib.suppress(OSError):
+                action()
+
+    thread = threading.Thread(target=repeat)
+    thread.start()
+    try:
+        yield
+    finally:
+        done.set()
+        thread.join()
+
+
+def check_program(arguments: Sequence[str], endpoints: str, directory: Path) -> None:
+    address = f"{HOST}:{free_ports(1)[0]}"
+    (directory / "app.py").write_text(APP.format(endpoints=endpoints, prefix=PREFIX))
+    command = [each.format(directory=directory, address=address) for each in arguments]
+    program = Program("app", [sys.executable, *command], directory / "app.log")
+
+    def roll_out(limit: str, bake: str, *options: str) -> str:
+        source = directory / "shop.yaml"
+        source.write_text(f"prefix: {PREFIX}\nkeys:\n  limit: '{limit}'\n")
+        result = kvstore(
+            "rollout", str(source), f"--bake={bake}", *options, "--endpoints", endpoints
+        )
+        return (result.stdout + result.stderr).decode()
+
+    with connect(endpoints) as db, repeated(lambda: read_url(f"http://{address}/", 5)):
+
+        def wait_stable() -> None:
+            def poll() -> bool:
+                instances = run(RolloutApi(db.transport).status(PREFIX.encode())).instances
+                states = [(each.name, each.revision > 0, each.rollout) for each in instances]
+                return states == [("shop", True, "")]
+
+            wait_for("one instance has the stable values", poll, WAIT_SECONDS)
+
+        db.put(f"{PREFIX}limit", "1")
+        program.start()
+        try:
+            wait_stable()
+            check = f'--check=test "$KVSTORE_CANARIES $KVSTORE_CANARY_ADDRESSES" = "shop {HOST}"'
+            assert "was committed" in roll_out("2", "3s", check), program.log()
+            for limit, reason in (("many", "shop rejected the change"), ("13", "shop crashed")):
+                wait_stable()
+                assert reason in roll_out(limit, "1m"), program.log()
+            wait_stable()
+        finally:
+            program.stop()
+
+
+@pytest.mark.parametrize("name", PROGRAMS)
+def test_recycling_is_harmless_and_failures_roll_back(
+    new_cluster: ClusterMaker, tmp_path: Path, name: str
+) -> None:
+    check_program(PROGRAMS[name], ",".join(new_cluster(size=1).urls), tmp_path)
