@@ -69,7 +69,7 @@ class ServiceAccounts:
         return tuple(sorted({role for mapping in matched for role in mapping.roles}))
 
     def person_of(self, principal: str) -> str:
-        """Return the user or subject who is responsible for a principal: for a token, its creator."""
+        """Return the user or subject behind a principal: for a token, its creator."""
         name, *details = principal.split(SEPARATOR)
         if details != [""]:
             return name

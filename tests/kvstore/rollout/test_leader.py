@@ -25,7 +25,8 @@ RULE = t.PolicySetRequest(t.Policy(b"shop/", require_rollout=True))
 
 
 async def detach(host: Host, value: bytes, **fields: Any) -> t.Rollout:
-    fields = {"id": f"{host.machine.store.revision:08x}", "bake_ms": 1000} | fields
+    fields.setdefault("id", f"{host.machine.store.revision:08x}")
+    fields.setdefault("bake_ms", 1000)
     return await start(host, planned(host, {b"shop/rps": value}, by_leader=True, **fields))
 
 
@@ -110,7 +111,7 @@ async def test_rest_starts_resumes_and_aborts(cluster: Cluster) -> None:
         async def send(method: str, query: str = "", **body: Any) -> Any:
             return await rest(method, f"/v1/rollouts/shop/{query}", json.dumps(body).encode())
 
-        changes = [
+        changes: list[dict[str, Any]] = [
             {"key": "shop/rps", "value": "2"},
             {"key": "shop/b", "value": {"base64": "/w=="}},
         ]

@@ -49,7 +49,7 @@ class Rollouts(NodeChecker):
         if before.id == rollout.id and (
             rollout.step < before.step or len(rollout.canaries) < len(before.canaries)
         ):
-            return f"went back from step {before.step} to {rollout.step}"
+            return f"lost progress in going from step {before.step} to {rollout.step}"
         if rollout.step and not rollout.canaries:
             return "has a step without canaries"
         if rollout.approved_by and not self._was_reviewed(rollout):

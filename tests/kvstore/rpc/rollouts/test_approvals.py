@@ -107,7 +107,7 @@ async def test_commit_needs_the_authors_permission_but_not_a_valid_login(cluster
     admin = await create(host, root, "admin", role="root")
     ada, other = t.RoleMapping("ada", [], ["alice"]), t.RoleMapping("eve", [], ["alice"])
 
-    async def outcome(rollout: t.Rollout) -> tuple[State, str]:
+    async def outcome(rollout: t.Rollout) -> tuple[t.RolloutState, str]:
         await approve(host, rollout, await log_in(host, "bob"))
         done = await ended(host, admin)
         return done.state, done.reason.rpartition(": ")[2]
