@@ -13,6 +13,7 @@
 //
 // `route` is {screen, key, query}; see lib/router.js. Pass `signal` to every call: it aborts when the user leaves.
 
+import { bytesOf } from "./lib/bytes.js";
 import { fill, h } from "./lib/dom.js";
 import { untilReplaced } from "./lib/heartbeat.js";
 import { call, cluster, fetchJson, login, sleep } from "./lib/http.js";
@@ -23,6 +24,7 @@ import { confirm } from "./parts/dialog.js";
 import { showReplaced, staleWarning } from "./parts/stale_warning.js";
 import { logIn } from "./parts/login.js";
 import { attempt, errorBox, notices, notify } from "./parts/notice.js";
+import { rolloutNotice } from "./parts/rollout_notice.js";
 import { shortcuts, showHelp } from "./parts/shortcuts.js";
 import { SCREENS } from "./screens.js";
 
@@ -120,7 +122,7 @@ async function open() {
   title(definition?.title ?? SCREENS[definition?.within]?.title ?? "kvstore");
   showNavigation(route.screen);
   const content = h("div.screen", { data: { screen: route.screen } });
-  fill(view, content);
+  fill(view, noticeFor(definition?.reads, mine.end.signal), content);
   heading.focus({ preventScroll: true });
   scrollTo(0, 0);
   shortcuts.screen.clear();
@@ -150,6 +152,12 @@ async function open() {
       },
     });
   });
+}
+
+function noticeFor(reads, signal) {
+  if (!reads) return null;
+  const prefixOf = () => (reads.endsWith("/") ? bytesOf(reads) : currentRoute().key);
+  return rolloutNotice(prefixOf, { signal, isKey: reads === "key" });
 }
 
 let probe = null;

@@ -55,7 +55,7 @@ def test_rollout_is_followed_to_its_rollback(
         assert "hunter2" not in page.content()
         card.get_by_role("button", name="Reveal").click()
         expect(card.locator(".line.added")).to_contain_text("hunter2")
-        canary = page.get_by_role("row", name="canary").get_by_role("cell").first.inner_text()
+        canary = page.get_by_role("row", name="canary").inner_text().split()[0]
         report(url, canary)
         expect(card).to_contain_text("1 of 1 canary confirmed")
         assert faults(page) == []

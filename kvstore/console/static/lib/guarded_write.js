@@ -13,15 +13,15 @@ const UNKNOWN = [0, 502, 503, 504];
 /**
  * Apply the operations atomically if no key has changed. An unknown outcome is retried, which the conditions make safe.
  * @param {Array<{key, revision}>} conditions one per operation; see `change`
- * @param {object} options `signal`; `message`; `onWait` is called before each retry
+ * @param {object} options `signal`; `message`; `emergency`; `onWait` is called before each retry
  * @returns {Promise<{revision: number, conflicts: Array<Uint8Array>}>} `conflicts` lists keys that were modified
  *     concurrently; if there are any, nothing was written
  */
-export async function write(conditions, operations, { signal, message, onWait } = {}) {
+export async function write(conditions, operations, { signal, message, emergency, onWait } = {}) {
   const until = Date.now() + RETRY_TIMEOUT_MS;
   for (;;) {
     try {
-      const { succeeded, revision } = await change(conditions, operations, { signal, message });
+      const { succeeded, revision } = await change(conditions, operations, { signal, message, emergency });
       if (succeeded) return { revision, conflicts: [] };
       const now = await getMany(conditions.map(({ key }) => ({ key, revision: 0 })), { signal });
       // A retry fails its conditions if the first attempt succeeded.

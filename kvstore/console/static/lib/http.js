@@ -55,6 +55,7 @@ export const login = { renew: null };
 /**
  * Send a request and return the response.
  * @param {object} options `json` or `body`, `headers`, `signal`; `message`: why a write is made;
+ *     `emergency`: bypass the rollout rules, as root;
  *     `reads`: this POST is safe to retry; `isLogin`: do not prompt for a login on 401; `waits`: marks a long poll, and
  *     is the non-blocking path to retry with; `timeoutMs`: how long each attempt waits for the response headers
  */
@@ -133,7 +134,7 @@ function clearUnreachable() {
 }
 
 /** Return the response; a network error yields status 0. */
-async function send(method, path, { json, body, headers, message, signal, timeoutMs }, repeats) {
+async function send(method, path, { json, body, headers, message, emergency, signal, timeoutMs }, repeats) {
   const connection = new AbortController();
   const timer = timeoutMs && setTimeout(() => connection.abort(), timeoutMs);
   if (repeats) restartable.add(connection);
@@ -145,6 +146,7 @@ async function send(method, path, { json, body, headers, message, signal, timeou
         "X-Kvstore-Console": "1",
         ...(json && { "Content-Type": "application/json" }),
         ...(message && { "X-Kvstore-Message": encodeURIComponent(message) }),
+        ...(emergency && { "X-Kvstore-Emergency": "true" }),
         ...headers,
       },
       body: json ? JSON.stringify(json) : body,

@@ -48,11 +48,11 @@ export const isRunning = () => running > 0 && "Completed changes are kept, and t
 /**
  * Apply a plan one transaction at a time, stopping at the first conflict.
  * @param {object} options `signal` prevents further transactions; `progress` receives the number of completed entries;
- *     `whole` forces a single transaction; `message` is recorded with each
+ *     `whole` forces a single transaction; `message` and `emergency` apply to each
  * @returns {Promise<{done, revision, conflicts, canceled, error, withoutLease}>} `conflicts` lists keys that were
  *     modified concurrently; `withoutLease` lists keys whose lease has expired
  */
-export async function executePlan(entries, { signal, progress, whole, message }) {
+export async function executePlan(entries, { signal, progress, whole, message, emergency }) {
   const result = { done: 0, revision: null, conflicts: [], canceled: false, error: null, withoutLease: [] };
   const leases = new Map();
   running += 1;
@@ -62,7 +62,7 @@ export async function executePlan(entries, { signal, progress, whole, message })
       // With its values loaded, the batch may exceed the size limit.
       for (const part of whole ? [ready] : transactions(ready)) {
         signal.throwIfAborted();
-        Object.assign(result, await write(...transactionOf(part), { message }));
+        Object.assign(result, await write(...transactionOf(part), { message, emergency }));
         if (result.conflicts.length) return result;
         result.done += part.length;
         progress(result.done);
@@ -88,7 +88,7 @@ export async function validatePlan(entries, policies, signal) {
   const fits = () => bytes <= session.current.limits.request_bytes;
   const checked = entries.filter(({ key, after }) => after && policies.checksValue(key));
   for (const planned of transactions(checked)) {
-    const ready = await loaded(planned, { leases: new Map(), signal, result: { withoutLease: [] } });
+    const ready = await withValues(planned, signal);
     for (const part of transactions(ready)) {
       const puts = part.map(({ key, after }) => ({ key, value: after.value }));
       const report = await validate(puts, { signal });
@@ -99,6 +99,9 @@ export async function validatePlan(entries, policies, signal) {
   }
   return { violations: [], more: false, writes: fits() ? writes : null };
 }
+
+/** Return a batch with the values that it copies. */
+export const withValues = (entries, signal) => loaded(entries, { leases: new Map(), signal, result: { withoutLease: [] } });
 
 /** Load the values of a batch, and drop leases that have expired. */
 async function loaded(entries, { leases, signal, result }) {

@@ -66,7 +66,7 @@ export async function getMany(requested, { signal, keysOnly = false } = {}) {
  * @param {Array<object>} operations `{put, value, lease}` or `{delete, prefix}`, with byte values
  * @returns {Promise<{succeeded: boolean, revision: number, results: Array}>}
  */
-export function change(conditions, operations, { signal, message } = {}) {
+export function change(conditions, operations, { signal, message, emergency } = {}) {
   const json = {
     if: conditions.map(({ key, revision }) => ({ key: toJsonBytes(key), revision })),
     then: operations.map((operation) => {
@@ -75,8 +75,8 @@ export function change(conditions, operations, { signal, message } = {}) {
       return created;
     }),
   };
-  return fetchJson("POST", "/v1/txn", { json, signal, message });
+  return fetchJson("POST", "/v1/txn", { json, signal, message, emergency });
 }
 
 /** JSON escapes can make a string six times longer, whereas base64 has a fixed overhead. */
-const encoded = (bytes) => (bytes.length > PLAIN_BYTES_MAX ? { base64: toBase64(bytes) } : toJsonBytes(bytes));
+export const encoded = (bytes) => (bytes.length > PLAIN_BYTES_MAX ? { base64: toBase64(bytes) } : toJsonBytes(bytes));

@@ -4,12 +4,12 @@ import { printable } from "../lib/bytes.js";
 import { fill, h } from "../lib/dom.js";
 import { plural } from "../lib/format.js";
 import { kindOf, validatePlan } from "../lib/plan.js";
-import { confirmAction, keyChanges, prefixDeletion } from "./consequences.js";
 import { messageField } from "./message_field.js";
 import { attempt } from "./notice.js";
 import { fitsOneTransaction, runPlan, splitWarning } from "./plan_run.js";
 import { planView } from "./plan_view.js";
 import { spanningWarning, violationList } from "./violations.js";
+import { confirmWrite } from "./write_dialog.js";
 
 const UNCONFIRMED_DELETIONS_MAX = 10;
 const ATOMIC = "The changes are applied atomically. If any of these keys has changed since the preview, nothing is written.";
@@ -38,7 +38,7 @@ function labelOf(verb, entries) {
  * @param {Array<object>} entries at least one; see lib/plan.js
  * @param {object} options `verb` labels the button; `prefix` must be typed to confirm many deletions; `about`
  *     summarizes the selected entries; `refresh` rebuilds the plan; `runAll`, if given, deletes the whole prefix in one
- *     request and receives the element to report into and the message; `policies` covers all keys of the plan; for
+ *     request and receives the element to report into and the result of `confirmWrite`; `policies` covers all keys of the plan; for
  *     `detail`, see `planView`
  * @returns {Array<Element>}
  */
@@ -74,13 +74,14 @@ export function planForm(entries, { signal, verb, prefix, about, refresh, runAll
     const message = messageField(isAll(chosen) ? policies.requiresMessageUnder(prefix) : chosen.some(needsMessage));
     const spanning = report.writes ? spanningWarning(report.writes, policies, signal) : h("p.quiet", {}, "The change is too large to check the rules that span keys.");
     const [label, deletions] = [labelOf(verb, chosen), deletionsIn(chosen)];
-    const content = [about(chosen), spanning, typedConfirmation(prefix, deletions), message.element, h("p", {}, whole ? ATOMIC : IN_PARTS)];
-    const action = isAll(chosen) ? prefixDeletion(prefix) : keyChanges(chosen);
-    if (!(await confirmAction(action, `${label}?`, content, label, { danger: deletions > 0 }))) return;
+    const content = [about(chosen), spanning, typedConfirmation(prefix, deletions), h("p", {}, whole ? ATOMIC : IN_PARTS)];
+    const range = isAll(chosen) ? prefix : undefined;
+    const direct = await confirmWrite(chosen, { title: `${label}?`, content, label, danger: deletions > 0, message, policies, signal, range });
+    if (!direct) return;
     button.disabled = true;
     fill(warning);
     // The button stays disabled: the plan is outdated whether or not it completes.
-    await (isAll(chosen) ? runAll(outcome, message.value()) : runPlan(outcome, chosen, { signal, whole, message: message.value(), refresh }));
+    await (isAll(chosen) ? runAll(outcome, direct) : runPlan(outcome, chosen, { signal, whole, ...direct, refresh }));
   }
 
   showChoice();

@@ -38,9 +38,9 @@ export function splitWarning(entries) {
 /**
  * Run a plan and show its progress in `container`.
  * @param {Array<object>} entries see lib/plan.js
- * @param {object} options `signal`; `whole` forces a single transaction; `message`; `refresh` rebuilds the plan
+ * @param {object} options `signal`; `whole` forces a single transaction; `message`; `emergency`; `refresh` rebuilds the plan
  */
-export async function runPlan(container, entries, { signal, whole, message, refresh }) {
+export async function runPlan(container, entries, { signal, whole, message, emergency, refresh }) {
   const cancel = new AbortController();
   const progress = h("progress", { max: entries.length, value: 0, "aria-label": "Keys processed" });
   const status = h("span", {}, `0 of ${plural(entries.length, "key")}`);
@@ -50,6 +50,7 @@ export async function runPlan(container, entries, { signal, whole, message, refr
     signal: AbortSignal.any([signal, cancel.signal]),
     whole,
     message,
+    emergency,
     progress: (done) => {
       progress.value = done;
       fill(status, `${count(done)} of ${plural(entries.length, "key")}`);

@@ -4,6 +4,7 @@ import { bytesField, bytesOf, pathOf, printable } from "../lib/bytes.js";
 import { fill, h, reconcile, setText } from "../lib/dom.js";
 import { count, plural } from "../lib/format.js";
 import { fetchJson } from "../lib/http.js";
+import { isInProgress, rolloutsPath } from "../lib/rollouts.js";
 import { link } from "../lib/router.js";
 import { command, curl } from "../lib/snippets.js";
 import { copyAs } from "../parts/copy_as.js";
@@ -11,7 +12,7 @@ import { poll } from "../parts/poll.js";
 import { prefixForm } from "../parts/prefix.js";
 import { updateRelativeTimes } from "../parts/relative_time.js";
 import { emptyState, table } from "../parts/table.js";
-import { RolloutCard, endedRow, isInProgress, progressOf } from "./instances_rollout.js";
+import { RolloutCard, endedRow, progressOf } from "./instances_rollout.js";
 
 export const styles = ["parts/rows.css", "parts/table.css", "screens/instances.css"];
 
@@ -19,11 +20,12 @@ const POLL_MS = 1500;
 const SHOWN = 200;
 const ENDED_SHOWN = 20;
 const TONES = { rejected: "bad", starting: "warning", applied: "good" };
+const TURNS = { waiting: "waiting for its turn", down: "restarting", overdue: "turn overdue" };
 
 export async function open({ view, route, signal, title, shortcut }) {
   title(route.key.length ? `Instances that read ${printable(route.key)}` : "Instances");
-  const path = `/v1/rollouts/${pathOf(route.key)}`;
-  const cards = rolloutCards(signal);
+  const path = rolloutsPath(route.key);
+  const cards = rolloutCards({ signal, done: () => poller.refresh().catch(() => {}) });
   const instances = instanceList();
   const ended = table("Finished rollouts", ["Prefix", "Result", "Author and message", "Time"]);
   const endedSection = h("section", { hidden: true }, h("h2", {}, "Finished rollouts"), ended.element);
@@ -46,7 +48,7 @@ export async function open({ view, route, signal, title, shortcut }) {
 }
 
 /** Keep one card per rollout, so that opened diffs stay open. */
-function rolloutCards(signal) {
+function rolloutCards(options) {
   const element = h("div");
   let cards = new Map();
   const show = (rollouts, instances) => {
@@ -54,7 +56,7 @@ function rolloutCards(signal) {
     cards = new Map();
     for (const rollout of rollouts) {
       const id = `${rollout.id} ${pathOf(bytesField(rollout, "prefix"))}`;
-      const card = previous.get(id) ?? new RolloutCard(rollout, signal);
+      const card = previous.get(id) ?? new RolloutCard(rollout, options);
       card.update(rollout, instances);
       cards.set(id, card);
     }
@@ -64,9 +66,10 @@ function rolloutCards(signal) {
 }
 
 function instanceList() {
-  const rows = table("Instances", ["Instance", "Prefixes", "Status", "Runs revision", "Rollout"]);
+  const rows = table("Instances", ["Instance", "Prefixes", "Status", "Runs revision", "Workers", "Pacing", "Rollout"]);
   const filter = h("input", { type: "search", name: "filter", placeholder: "Filter by name", on: { input: () => draw() } });
   const summary = h("p.quiet");
+  const pacing = h("p.quiet.pacing");
   const further = h("div.quiet");
   const empty = emptyState(
     h("p", {}, "No instance reports. Python services report through db.settings(…, instance=NAME), and any other program through:"),
@@ -84,30 +87,48 @@ function instanceList() {
   function show(instances, rollouts) {
     const canaries = new Map(rollouts.flatMap((rollout) => rollout.canaries.map(({ id }) => [id, rollout])));
     all = instances.map((instance) => ({ ...instance, canary: canaries.has(instance.id) ? progressOf(instance, canaries.get(instance.id)) : null }));
-    // Rejections and canaries come first, so that they are visible among thousands.
-    const rank = ({ state, canary }) => (state === "rejected" ? 0 : canary ? 1 : 2);
+    // Rejections, canaries and restarts come first, so that they are visible among thousands.
+    const rank = ({ state, canary, turn }) => (state === "rejected" ? 0 : canary ? 1 : turn ? 2 : 3);
     all.sort((first, second) => rank(first) - rank(second));
     const states = Object.keys(TONES).map((state) => [all.filter((instance) => instance.state === state).length, state]);
     const parts = states.filter(([number]) => number).map(([number, state]) => `${count(number)} ${state}`);
     setText(summary, all.length ? `${plural(all.length, "instance")}: ${parts.join(", ")}` : "");
     empty.hidden = all.length > 0;
+    setText(pacing, pacingSummary(all));
     draw();
   }
 
-  return { element: h("div", {}, rows.element, further, empty), filter, summary, show };
+  return { element: h("div", {}, rows.element, further, pacing, empty), filter, summary, show };
+}
+
+/** Count the instances that take turns now, and those that never do. */
+function pacingSummary(instances) {
+  const having = (...turns) => instances.filter(({ turn }) => turns.includes(turn)).length;
+  const [down, waiting, unpaced] = [having("down", "overdue"), having("waiting"), instances.filter(({ reload }) => !reload).length];
+  const turns = down || waiting ? `Turns: ${count(down)} restarting, ${count(waiting)} waiting. ` : "";
+  const note = `${plural(unpaced, "instance is", "instances are")} not paced. Clients that do not ask for turns, such as version 0.2.0, may all restart together.`;
+  return turns + (unpaced ? note : "");
+}
+
+function pacingOf({ reload, turn }) {
+  if (!reload) return h("span.warning", {}, "not paced");
+  if (turn) return h(turn === "overdue" ? "span.bad" : "strong", {}, TURNS[turn] ?? turn);
+  return h("span.quiet", {}, reload === "live" ? "reloads live" : "takes turns");
 }
 
 function instanceRow(instance) {
-  const { id, name, user, prefixes, state, revision, applied_revision: applied, error, canary } = instance;
+  const { id, name, user, prefixes, state, revision, applied_revision: applied, error, canary, address, processes } = instance;
   const status = state === "rejected" ? `rejected revision ${count(revision)}` : state;
   return {
     id,
     signature: JSON.stringify(instance),
     cells: () => [
-      [printable(name), user ? h("span.quiet", {}, ` as ${printable(user)}`) : null],
+      [printable(name), user ? h("span.quiet", {}, ` as ${printable(user)}`) : null, address ? h("div.quiet", {}, printable(address)) : null],
       prefixes.map((prefix) => h("div", {}, h("a.mono", { href: link("keys", bytesOf(prefix)) }, printable(prefix) || "all keys"))),
       [h(`span.lamp.${TONES[state]}`, {}, h("span", {}, status)), error ? h("pre.reason", {}, error) : null],
       applied ? count(applied) : h("span.quiet", {}, "none yet"),
+      processes ? count(processes) : h("span.warning", {}, "all exited"),
+      pacingOf(instance),
       canary ? h("span.tag", {}, `canary, ${canary}`) : null,
     ],
   };

@@ -1,27 +1,21 @@
 // Rollouts on the Instances screen: steps, canaries and candidate values.
 
-import { bytesField, equal, pathOf, printable } from "../lib/bytes.js";
+import { bytesField, pathOf, printable } from "../lib/bytes.js";
 import { fill, h } from "../lib/dom.js";
 import { count, duration, plural } from "../lib/format.js";
-import { ApiError, fetchJson } from "../lib/http.js";
-import { Policies } from "../lib/policies.js";
 import { link } from "../lib/router.js";
-import { command } from "../lib/snippets.js";
-import { get } from "../lib/store.js";
 import { author } from "../parts/author.js";
-import { changeSummaries } from "../parts/change_summary.js";
-import { lazyDetails } from "../parts/disclosure.js";
 import { pagedList } from "../parts/paged_list.js";
 import { prefixName } from "../parts/policy_summary.js";
 import { relativeTime } from "../parts/relative_time.js";
-import { revealable } from "../parts/secret.js";
-import { valueDiff } from "../parts/value_diff.js";
+import { changeDetails } from "../parts/rollout_change.js";
+import { actions, hasNoSteps } from "./instances_actions.js";
 
 const RESULTS = { committed: ["good", "committed"], rolled_back: ["bad", "rolled back"], aborted: ["warning", "aborted"] };
-/** The revision at which a read returns the current value. */
-const CURRENT = 0;
-
-export const isInProgress = ({ state }) => state === "running" || state === "paused";
+const HOLDS = {
+  awaiting_approval: ["Awaiting approval", "No instance sees this change until another user with write permission approves it."],
+  paused: ["Paused", "The command that drove or checked this rollout has stopped. The canaries keep the candidates until you resume or abort it."],
+};
 
 /** Return a canary's state in the current step: "confirmed", "rejected" or "waiting". */
 export function progressOf(instance, rollout) {
@@ -30,67 +24,64 @@ export function progressOf(instance, rollout) {
 }
 
 export class RolloutCard {
-  constructor(rollout, signal) {
-    this.prefix = bytesField(rollout, "prefix");
-    this.signal = signal;
-    this.policies = new Policies(this.prefix, signal);
-    this.summarize = changeSummaries(this.policies, signal);
+  /** @param {object} options `signal`; `done` is called after the user has acted on the rollout */
+  constructor(rollout, options) {
+    this.options = options;
+    this.byline = h("p");
     this.progress = h("div", { role: "status" });
+    this.actions = h("div.actions");
     this.changes = pagedList((change) => this.#changeRow(change), "Candidate values");
-    const heading = `Rollout to ${prefixName(this.prefix)}`;
-    this.element = h("section.card.rollout", { "aria-label": heading }, h("h2", {}, heading), h("p", {}, author(rollout)), this.progress, this.changes.element);
+    const heading = `Rollout to ${prefixName(bytesField(rollout, "prefix"))}`;
+    this.element = h("section.card.rollout", { "aria-label": heading }, h("h2", {}, heading), this.byline, this.progress, this.changes.element, this.actions);
   }
 
   update(rollout, instances) {
-    const masks = JSON.stringify(rollout.changes.map(({ masked }) => masked));
-    if (masks !== this.masks) this.changes.show(rollout.changes);
-    this.masks = masks;
+    this.rollout = rollout;
+    const content = JSON.stringify([rollout.digest, rollout.changes.map(({ masked }) => masked)]);
+    if (content !== this.content) this.changes.show(rollout.changes);
+    this.content = content;
+    const controls = JSON.stringify([content, rollout.state, rollout.has_check, rollout.user, rollout.approved_by]);
+    if (controls !== this.controls) {
+      fill(this.byline, author(rollout), approval(rollout));
+      fill(this.actions, actions(rollout, this.options));
+    }
+    this.controls = controls;
     const live = new Map(instances.map((instance) => [instance.id, instance]));
     const states = rollout.canaries.map(({ id }) => (live.has(id) ? progressOf(live.get(id), rollout) : "not reporting"));
     const signature = JSON.stringify([rollout.state, rollout.revision, states]);
-    if (signature !== this.signature) fill(this.progress, steps(rollout), canaryCounts(rollout, states), rollout.state === "paused" ? this.#paused() : null);
+    if (signature !== this.signature) fill(this.progress, steps(rollout), canaryCounts(rollout, states), hold(rollout));
     this.signature = signature;
-  }
-
-  #paused() {
-    const commands = ["resume", "abort"].map((action) => command(`rollout ${action}`, [], this.prefix)).join("\n");
-    const text = "No command is driving this rollout. The canaries keep the candidates until you resume or abort it:";
-    return h("div.problem.warning", {}, h("strong", {}, "Paused"), h("p", {}, text), h("pre", {}, commands));
   }
 
   #changeRow(change) {
     const key = bytesField(change, "key");
-    const value = bytesField(change, "value");
-    const summary = this.summarize({ key, before: CURRENT, after: value, describe: async () => ({}) });
-    const difference = async (after) => valueDiff((await get(key, { signal: this.signal }))?.value ?? null, after);
-    const body = async () => {
-      await this.policies.refresh();
-      if (!change.masked && !this.policies.isSecret(key)) return difference(value);
-      return revealable(async () => difference(change.masked ? await this.#reveal(key) : value));
-    };
     const name = h("a.mono.name", { href: link("key", key) }, printable(key));
-    return h("li", {}, h("span", {}, name, change.deleted ? h("span.bad", {}, " will be deleted") : null), lazyDetails(summary, body));
-  }
-
-  async #reveal(key) {
-    const { rollouts } = await fetchJson("GET", `/v1/rollouts/${pathOf(this.prefix)}?reveal`, { signal: this.signal });
-    const change = rollouts.filter(isInProgress).flatMap(({ changes }) => changes).find((each) => equal(bytesField(each, "key"), key));
-    if (!change) throw new ApiError(404, { title: "The rollout has ended" });
-    return bytesField(change, "value");
+    return h("li", {}, h("span", {}, name, change.deleted ? h("span.bad", {}, " will be deleted") : null), changeDetails(this.rollout, change, this.options.signal));
   }
 }
 
-function steps({ steps: sizes, step }) {
+const approval = ({ approved_by: user }) => (user ? h("span.quiet", {}, ` (approved by ${printable(user)})`) : null);
+
+function hold({ state }) {
+  const [title, text] = HOLDS[state] ?? [];
+  return title && h("div.problem.warning", {}, h("strong", {}, title), h("p", {}, text));
+}
+
+function steps(rollout) {
+  const { step } = rollout;
+  const sizes = hasNoSteps(rollout) ? [] : rollout.steps;
   const item = (text, number) =>
     h(`li${number < step ? ".finished" : ""}`, { "aria-current": number === step ? "step" : null }, number < step ? "✓ " : "", text.endsWith("%") ? text : plural(Number(text), "instance"));
   return h("ol.steps", { "aria-label": "Steps" }, sizes.map((text, index) => item(text, index + 1)), h("li", {}, "commit"));
 }
 
-function canaryCounts({ step, steps: sizes, bake_ms: bake, has_check: hasCheck, time }, states) {
+function canaryCounts(rollout, states) {
+  const { state: current, step, steps: sizes, bake_ms: bake, has_check: hasCheck, time } = rollout;
+  if (hasNoSteps(rollout)) return h("p", {}, "The change will be committed without canaries.");
   const others = ["waiting", "rejected", "not reporting"].map((state) => [states.filter((each) => each === state).length, state]);
   const confirmed = states.filter((state) => state === "confirmed").length;
   const rest = others.filter(([number]) => number).map(([number, state]) => `, ${count(number)} ${state}`);
-  const progress = step ? `Step ${step} of ${sizes.length}: ${count(confirmed)} of ${plural(states.length, "canary", "canaries")} confirmed${rest.join("")}. ` : "Starting. ";
+  const progress = step ? `Step ${step} of ${sizes.length}: ${count(confirmed)} of ${plural(states.length, "canary", "canaries")} confirmed${rest.join("")}. ` : current === "running" ? "Starting. " : "";
   return h("p", {}, progress, h("span.quiet", {}, `Each step bakes for ${duration(bake / 1000)}${hasCheck ? " and runs a check" : ""}. Updated `, relativeTime(time), "."));
 }
 
@@ -108,7 +99,7 @@ export function endedRow(rollout) {
         h(`span.lamp.${tone}`, {}, h("span", {}, rollout.state === "committed" ? `${result} as revision ${count(revision)}` : result)),
         reason ? h("pre.reason", {}, reason, isQuoted ? "" : `: ${rejection.error}`) : null,
       ],
-      author(rollout),
+      [author(rollout), approval(rollout)],
       relativeTime(rollout.time),
     ],
   };

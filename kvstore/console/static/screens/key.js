@@ -15,7 +15,6 @@ import { refreshOnChange } from "../lib/long_poll.js";
 import { copyAs } from "../parts/copy_as.js";
 import { breadcrumbs } from "../parts/breadcrumbs.js";
 import { denied, readOnly } from "../parts/denied.js";
-import { confirmAction, keyChanges } from "../parts/consequences.js";
 import { messageField } from "../parts/message_field.js";
 import { attempt, errorBox, notify } from "../parts/notice.js";
 import { updateCountdowns } from "../parts/countdown.js";
@@ -25,6 +24,7 @@ import { mask, revealable } from "../parts/secret.js";
 import { download, showValue } from "../parts/value.js";
 import { valueDiff } from "../parts/value_diff.js";
 import { spanningWarning } from "../parts/violations.js";
+import { confirmWrite } from "../parts/write_dialog.js";
 import { Editor } from "./key_editor.js";
 import { keyMetadata, snippets } from "./key_metadata.js";
 import { KeyHistory } from "./key_history.js";
@@ -227,29 +227,29 @@ class KeyScreen {
     const { keepVersions, keepSeconds } = this.policies.match(this.key) ?? {};
     const until = keepVersions || keepSeconds ? "for as long as the policy retains it" : "until the next compaction";
     const text = h("p", {}, `You can restore the value from its history ${until}.`);
-    const message = await this.#confirm(`Delete ${printable(this.key)}?`, text, "Delete", null);
-    if (message !== null) await this.#write(null, item, message, "Deleted");
+    const direct = await this.#confirm(`Delete ${printable(this.key)}?`, text, "Delete", null);
+    if (direct) await this.#write(null, item, direct, "Deleted");
   }
 
   async #restore(value) {
     const { item } = this;
-    const message = await this.#confirm("Restore this value?", this.#diff(item?.value ?? null, value), "Restore", value);
-    if (message !== null) await this.#write(value, item, message, "Restored");
+    const direct = await this.#confirm("Restore this value?", this.#diff(item?.value ?? null, value), "Restore", value);
+    if (direct) await this.#write(value, item, direct, "Restored");
   }
 
-  /** Confirm writing a value, or deleting the key if it is null. Return the message; null if canceled. */
-  async #confirm(title, content, action, value) {
-    const { key, policies, signal } = this;
+  /** Confirm writing a value, or deleting the key if it is null. See `confirmWrite` for the result. */
+  #confirm(title, text, label, value) {
+    const { key, item, policies, signal } = this;
     const message = messageField(policies.requiresMessage(key));
-    const parts = [content, spanningWarning([{ key, value }], policies, signal), message.element];
-    const changes = keyChanges([{ key, after: value && { value } }]);
-    return (await confirmAction(changes, title, parts, action, { danger: !value })) ? message.value() : null;
+    const content = [text, spanningWarning([{ key, value }], policies, signal)];
+    const entry = { key, before: item && { revision: item.modRevision }, after: value && { value } };
+    return confirmWrite([entry], { title, content, label, danger: !value, message, policies, signal });
   }
 
   /** Write only if the key still matches what the user saw. */
-  async #write(value, previous, message, done) {
+  async #write(value, previous, direct, done) {
     try {
-      const { isDone, item } = await replace(this.key, value, previous, { signal: this.signal, message });
+      const { isDone, item } = await replace(this.key, value, previous, { signal: this.signal, ...direct });
       await this.policies.refresh();
       if (isDone) {
         fill(this.banner);

@@ -5,7 +5,6 @@ import { fill, h } from "../lib/dom.js";
 import { count, plural } from "../lib/format.js";
 import { formatJson } from "../lib/json.js";
 import { replace } from "../lib/guarded_write.js";
-import { confirmAction, confirmIfWarned, keyChanges } from "../parts/consequences.js";
 import { confirm } from "../parts/dialog.js";
 import { restoreLineEndings, toLf } from "../parts/line_endings.js";
 import { messageField } from "../parts/message_field.js";
@@ -15,6 +14,7 @@ import { TextField } from "../parts/text_field.js";
 import { describeValue, formatOf, fromHex, hexText, showValue } from "../parts/value.js";
 import { valueDiff } from "../parts/value_diff.js";
 import { spanningWarning } from "../parts/violations.js";
+import { confirmWrite } from "../parts/write_dialog.js";
 import { conflictView } from "./key_conflict.js";
 import { Validation } from "./key_validation.js";
 
@@ -145,7 +145,7 @@ export class Editor {
     fill(this.save, this.item ? "Save" : "Create");
     this.layOut.hidden = !isJson || Boolean(this.merging);
     fill(this.note);
-    if (!this.item && !this.messageSlot.contains(this.message.element)) fill(this.messageSlot, this.message.element);
+    if (!this.item && !this.message.element.isConnected) fill(this.messageSlot, this.message.element);
     this.messageSlot.hidden = Boolean(this.item);
     // The empty field of a new key is not a mistake yet.
     this.validation.show(this.item || value?.length ? value : null);
@@ -211,30 +211,30 @@ export class Editor {
       this.done(this.newest);
     } else if ((this.newest?.modRevision ?? 0) !== (this.item?.modRevision ?? 0)) {
       this.#compare();
-    } else if ((await this.validation.check(value)) && (await this.#confirmSave(value))) {
-      await this.#store(value);
+    } else if (await this.validation.check(value)) {
+      const direct = await this.#confirmSave(value);
+      if (direct) await this.#store(value, direct);
+      else this.#updateStatus();
     }
   }
 
-  /** Show the diff, and ask for a message and confirmation. */
+  /** Show the diff, and ask for a message and confirmation. See `confirmWrite` for the result. */
   #confirmSave(value) {
-    const { key, item, policies, signal } = this;
-    const [changes, title] = [keyChanges([{ key, after: { value } }]), `Save ${printable(key)}?`];
-    if (!item) return this.message.input.reportValidity() && confirmIfWarned(changes, title, "Save");
+    const { key, item, message, policies, signal } = this;
+    const entries = [{ key, before: item && { revision: item.modRevision }, after: { value } }];
+    const options = { title: `Save ${printable(key)}?`, label: "Save", message, policies, signal, onRollout: () => this.done(this.newest) };
+    if (!item) return message.input.reportValidity() && confirmWrite(entries, { ...options, content: valueDiff(null, value), onlyIfNeeded: true });
     const lease = item.lease === "0" ? null : h("p.quiet", {}, "The key stays attached to its lease and expires with it.");
-    const content = [valueDiff(item.value, value), lease, spanningWarning([{ key, value }], policies, signal), this.message.element];
-    const confirmed = confirmAction(changes, title, content, "Save", { danger: false });
-    this.message.input.focus();
-    return confirmed;
+    return confirmWrite(entries, { ...options, content: [valueDiff(item.value, value), lease, spanningWarning([{ key, value }], policies, signal)] });
   }
 
-  async #store(value) {
+  async #store(value, direct) {
     if (this.isStoring) return;
     this.isStoring = true;
     this.#updateStatus();
     const onWait = () => fill(this.banner, h("p.warning", {}, "No response yet; the cluster may be electing a leader. Your edits are kept, and the save is being retried."));
     try {
-      const { isDone, item } = await replace(this.key, value, this.item, { signal: this.signal, message: this.message.value(), onWait });
+      const { isDone, item } = await replace(this.key, value, this.item, { signal: this.signal, ...direct, onWait });
       // A concurrent write may have followed a new policy.
       await this.policies.refresh();
       fill(this.banner);

@@ -8,11 +8,11 @@ import { KEYS_MAX, countPrefix, listPrefix } from "../../lib/listing.js";
 import { readPolicies } from "../../lib/policies.js";
 import { command, curl, program, python } from "../../lib/snippets.js";
 import { kvPath } from "../../lib/store.js";
-import { confirmAction, prefixDeletion } from "../consequences.js";
 import { copyAs } from "../copy_as.js";
 import { messageField } from "../message_field.js";
 import { attempt, errorBox } from "../notice.js";
 import { planForm, typedConfirmation } from "../plan_form.js";
+import { confirmWrite } from "../write_dialog.js";
 
 const SAMPLE = 100;
 
@@ -23,7 +23,7 @@ export async function deleteKeys({ view, prefix, signal }) {
     return;
   }
   const refresh = () => attempt(view, () => deleteKeys({ view, prefix, signal }));
-  const runAll = (container, message) => deleteAll(container, { prefix, revision, message, signal, refresh });
+  const runAll = (container, direct) => deleteAll(container, { prefix, revision, ...direct, signal, refresh });
   const policies = await readPolicies(prefix, signal);
   const show = number > KEYS_MAX ? showSample : showAll;
   fill(view, copyAs(snippets(prefix, revision)), await show(prefix, { number, revision, policies, signal, refresh, runAll }));
@@ -42,10 +42,12 @@ async function showSample(prefix, { number, revision, policies, signal, runAll }
   const first = await fetchJson("GET", kvPath(prefix, { prefix: true, keys_only: true, limit: SAMPLE, revision }), { signal });
   const remove = async () => {
     const message = messageField(policies.requiresMessageUnder(prefix));
-    const content = [deletionSummary(prefix, number), typedConfirmation(prefix, number), message.element];
-    if (!(await confirmAction(prefixDeletion(prefix), "Delete these keys?", content, `Delete ${plural(number, "key")}`))) return;
+    const content = [deletionSummary(prefix, number), typedConfirmation(prefix, number)];
+    const label = `Delete ${plural(number, "key")}`;
+    const direct = await confirmWrite([], { title: "Delete these keys?", content, label, danger: true, message, policies, signal, range: prefix });
+    if (!direct) return;
     button.disabled = true;
-    await runAll(outcome, message.value());
+    await runAll(outcome, direct);
   };
   const button = h("button.danger", { type: "button", on: { click: remove } }, `Delete all ${count(number)} keys…`);
   return [
@@ -61,10 +63,10 @@ function deletionSummary(prefix, number) {
 }
 
 /** Delete the whole range atomically, unless a key in it was written since the preview. */
-async function deleteAll(container, { prefix, revision, message, signal, refresh }) {
+async function deleteAll(container, { prefix, revision, message, emergency, signal, refresh }) {
   fill(container, h("div.buttons", {}, h("progress", { "aria-label": "Deleting" }), "Deleting"));
   try {
-    const response = await call("DELETE", kvPath(prefix, { prefix: true }), { headers: { "If-Match": `"${revision}"` }, message, signal });
+    const response = await call("DELETE", kvPath(prefix, { prefix: true }), { headers: { "If-Match": `"${revision}"` }, message, emergency, signal });
     const { deleted, revision: done } = await response.json();
     const title = h("strong", {}, `Deleted ${plural(deleted, "key")} at revision ${done}`);
     fill(container, h("div.problem.done", {}, title, h("p", {}, "You can restore them from the History screen until the next compaction.")));

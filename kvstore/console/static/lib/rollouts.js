@@ -1,0 +1,80 @@
+// Rollouts: reading them, starting one that the leader drives, and acting on one.
+
+import { bytesField, bytesOf, equal, hex, pathOf, printable } from "./bytes.js";
+import { ApiError, attemptOnce, fetchJson } from "./http.js";
+import { pathTo } from "./level.js";
+import { withValues } from "./plan.js";
+import { separator } from "./session.js";
+import { encoded } from "./store.js";
+
+const PEEK_MS = 8000;
+const STATES = { awaiting_approval: "awaiting approval", running: "running", paused: "paused" };
+
+export const rolloutsPath = (prefix) => `/v1/rollouts/${pathOf(prefix)}`;
+
+export const isInProgress = ({ state }) => Object.hasOwn(STATES, state);
+
+/** Return the state of a rollout in progress, in words. */
+export const stateOf = ({ state }) => STATES[state];
+
+/** Read the instances and the rollouts in progress under a prefix, without retries, for a page that works without them. */
+export async function peekRollouts(prefix) {
+  const { instances, rollouts } = await attemptOnce("GET", rolloutsPath(prefix), { timeoutMs: PEEK_MS });
+  return { instances, rollouts: rollouts.filter(isInProgress) };
+}
+
+/** Return a change's stable value and its candidate. Either is null if the key does not exist. */
+export function valuesOf(change) {
+  const existed = "old_value" in change || "old_value_base64" in change;
+  return [existed ? bytesField(change, "old_value") : null, change.deleted ? null : bytesField(change, "value")];
+}
+
+/** Read a masked change again with its values. They come from the same rollout, never from a later one. */
+export async function revealChange(rollout, change, signal) {
+  const { rollouts } = await fetchJson("GET", `${rolloutsPath(bytesField(rollout, "prefix"))}?reveal`, { signal });
+  const same = rollouts.find((each) => isInProgress(each) && each.id === rollout.id && (!each.digest || each.digest === rollout.digest));
+  const revealed = same?.changes.find((each) => equal(bytesField(each, "key"), bytesField(change, "key")));
+  if (!revealed) throw new ApiError(404, { title: "The rollout has ended" });
+  return revealed;
+}
+
+/** Return the keys that a plan writes or deletes. */
+export const keysOf = (entries) => entries.flatMap(({ key, removes }) => (removes ? [key, removes.key] : [key]));
+
+/** Return the longest prefix that all keys share. */
+export function commonPrefix(keys) {
+  return keys.reduce((prefix, key) => {
+    const length = prefix.findIndex((byte, index) => byte !== key[index]);
+    return length < 0 ? prefix : prefix.subarray(0, length);
+  });
+}
+
+/** Return the prefixes that a rollout of the keys can have: their folder, then a narrower one that needs less permission. */
+export function prefixesFor(keys) {
+  const common = commonPrefix(keys);
+  const folder = pathTo(common, bytesOf(separator())).at(-1);
+  return folder?.length ? [folder, common] : [common];
+}
+
+export const newRolloutId = () => Array.from(crypto.getRandomValues(new Uint8Array(8)), (byte) => hex(byte, 2)).join("");
+
+/**
+ * Start a rollout of a plan, unless one of its keys has changed since the plan was made.
+ * @param {Array<object>} entries see lib/plan.js
+ * @param {object} settings `id`, which makes the call safe to repeat; `steps`; `bake_ms`; `timeout_ms`
+ */
+export async function startRollout(prefix, entries, settings, { message, signal }) {
+  const ready = await withValues(entries, signal);
+  const leased = ready.find(({ before, after }) => !before && after?.lease);
+  if (leased) throw new ApiError(400, { title: `${printable(leased.key)} needs a lease, which a rollout cannot attach`, detail: "Deselect the key, or write it directly." });
+  const changes = ready.flatMap(({ key, before, after, removes }) => [
+    { key: encoded(key), revision: before?.revision ?? 0, ...(after ? { value: encoded(after.value) } : { deleted: true }) },
+    ...(removes ? [{ key: encoded(removes.key), revision: removes.revision, deleted: true }] : []),
+  ]);
+  return fetchJson("POST", rolloutsPath(prefix), { json: { ...settings, changes }, message, signal });
+}
+
+/** Approve, abort or resume a rollout, and return its new state. */
+export function actOn(rollout, fields, signal) {
+  return fetchJson("PATCH", rolloutsPath(bytesField(rollout, "prefix")), { json: { id: rollout.id, ...fields }, signal });
+}

@@ -1,0 +1,317 @@
+"""Tests for starting, reviewing and ending rollouts in the console."""
+
+from __future__ import annotations
+
+import base64
+import json
+import re
+import secrets
+import urllib.request
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+from playwright.sync_api import Locator, Page, expect
+
+from kvstore import types as t
+from kvstore.client import Client
+from kvstore.types import calls
+from tests.e2e.cluster import Cluster
+from tests.e2e.conftest import ClusterMaker, add_users
+from tests.e2e.console.conftest import OpenPage, choose_file, go
+from tests.e2e.console.test_accessibility import faults
+from tests.e2e.console.test_login import log_in
+from tests.e2e.processes import wait_for
+
+pytestmark = [pytest.mark.e2e, pytest.mark.long]
+
+MARKUP = "<img src=x onerror=alert(1)>"
+
+
+@pytest.fixture(scope="module")
+def node(new_cluster_of_module: ClusterMaker) -> Cluster:
+    """Start a node where ann and bob can write under shop/, and rob can only read there."""
+    cluster = new_cluster_of_module(size=1, flags=["--bcrypt-cost=4"])
+    writes, reads = t.PermissionType.READWRITE, t.PermissionType.READ
+    with cluster.client() as client:
+        users = ("ann", writes, b"shop/"), ("bob", writes, b"shop/"), ("rob", reads, b"shop/")
+        add_users(client, *users)
+    return cluster
+
+
+class Shop:
+    """A prefix of one test, with the keys rps and old."""
+
+    def __init__(self, url: str, root: Client, open_page: OpenPage) -> None:
+        self.url, self.root, self._open_page = url, root, open_page
+        self.prefix = f"shop/{secrets.token_hex(2)}/"
+        root.put(f"{self.prefix}rps", "100")
+        self.revision = root.put(f"{self.prefix}old", "x").header.revision
+
+    def open(self, user: str, screen: str, rest: str = "") -> Page:
+        page = self._open_page(self.url, f"#/{screen}/{self.prefix}{rest}")
+        log_in(page, user)
+        return page
+
+    def send(self, user: str, method: str, path: str, body: object = None) -> Any:
+        credentials = base64.b64encode(f"{user}:{user}-secret".encode()).decode()
+        data = None if body is None else json.dumps(body).encode()
+        headers = {"Authorization": f"Basic {credentials}"}
+        request = urllib.request.Request(self.url + path, data, headers, method=method)
+        with urllib.request.urlopen(request, timeout=30) as response:
+            return json.load(response)
+
+    def require(self, *, approval: bool = False) -> None:
+        policy = t.Policy(self.prefix.encode(), require_rollout=True, require_approval=approval)
+        self.root.policy_set(policy)
+
+    def report(self, name: str, **fields: object) -> None:
+        """Read an instance's values as rob, and report them."""
+        query = f"prefix={self.prefix}&session=1"
+        view = self.send("rob", "GET", f"/v1/config?{query}&instance={name}")
+        body = {"revision": view["revision"], "rollout": view["rollout"], **fields}
+        self.send("rob", "PUT", f"/v1/instances/{name}?{query}&ttl=5m", body)
+
+    def start(self, value: str, *steps: str) -> str:
+        """Start a rollout of rps as ann, and return its ID."""
+        changes = [{"key": f"{self.prefix}rps", "value": value}]
+        body = {"changes": changes, "steps": steps, "timeout_ms": 300_000}
+        return str(self.send("ann", "POST", f"/v1/rollouts/{self.prefix}", body)["id"])
+
+    def rollout(self) -> Any:
+        """Return the rollout in progress, or else the last one."""
+        return self.send("root", "GET", f"/v1/rollouts/{self.prefix}?reveal")["rollouts"][0]
+
+    def values(self) -> dict[str, str]:
+        items = self.send("root", "GET", f"/v1/kv/{self.prefix}?prefix")["kvs"]
+        return {item["key"].removeprefix(self.prefix): item["value"] for item in items}
+
+
+@pytest.fixture
+def shop(node: Cluster, open_page: OpenPage) -> Iterator[Shop]:
+    with Client(node.urls, user="root", password="root-secret") as root:
+        yield Shop(node.urls[0], root, open_page)
+
+
+def button(where: Page | Locator, name: str) -> Locator:
+    return where.get_by_role("button", name=name, exact=True)
+
+
+def save(page: Page, value: str) -> Locator:
+    """Edit the key on the page, and return the confirmation dialog."""
+    button(page, "Edit").click()
+    page.locator("textarea").fill(value)
+    button(page, "Save").click()
+    return page.get_by_role("dialog")
+
+
+def test_edit_is_rolled_out_and_committed(shop: Shop) -> None:
+    shop.report("one")
+    page = shop.open("ann", "key", "rps")
+    dialog = save(page, "200")
+    dialog.get_by_label("Start a rollout").check()
+    dialog.get_by_label("Steps").fill("most")
+    dialog.get_by_label("Bake").fill("0")
+    dialog.get_by_label("Message").fill("raise the limit")
+    button(dialog, "Start rollout").click()
+    expect(dialog.get_by_role("alert")).to_contain_text("steps must be counts")
+    assert faults(page) == []
+    dialog.get_by_label("Steps").fill("1, 100%")
+    button(dialog, "Start rollout").click()
+    expect(page.get_by_role("region", name="Rollout to")).to_contain_text("0 of 1 canary confirmed")
+    assert shop.values()["rps"] == "100"
+
+    def is_committed() -> bool:
+        shop.report("one")
+        return shop.values()["rps"] == "200"
+
+    wait_for("the rollout is committed", is_committed, 60.0)
+    finished = page.get_by_role("table", name="Finished rollouts")
+    expect(finished).to_contain_text(re.compile("committed.*ann: raise the limit"))
+
+
+def test_import_needs_the_approval_of_another_writer(shop: Shop) -> None:
+    shop.root.policy_set(t.Policy(f"{shop.prefix}token".encode(), secret=True))
+    shop.require(approval=True)
+    ann = shop.open("ann", "bulk", "?do=import")
+    choose_file(ann, "shop.json", json.dumps({"rps": MARKUP, "token": "hunter2"}))
+    ann.get_by_label("Delete other keys").check()
+    button(ann, "Import 2 keys and delete 1 key…").click()
+    dialog = ann.get_by_role("dialog")
+    expect(dialog).to_contain_text("requires a rollout that another user approves")
+    expect(dialog.get_by_role("radio")).to_have_count(0)
+    dialog.get_by_label("Steps").fill("none")
+    dialog.get_by_label("Message").fill(MARKUP)
+    button(dialog, "Request approval").click()
+    expect(ann.get_by_text("You started this rollout")).to_be_visible()
+    expect(button(ann, "Review…")).to_have_count(0)
+
+    rob = shop.open("rob", "instances")
+    expect(rob.get_by_text("you need write permission")).to_be_visible()
+    expect(rob.get_by_role("region", name="Rollout to").get_by_role("button")).to_have_count(0)
+
+    bob = shop.open("bob", "instances")
+    button(bob, "Review…").click()
+    review = bob.get_by_role("dialog")
+    expect(review).to_contain_text("exactly these 3 changes")
+    expect(review.locator(".line.added")).to_contain_text([MARKUP])
+    expect(review.locator(".line.removed")).to_have_count(2)
+    assert "hunter2" not in ann.content() + rob.content() + bob.content()
+    assert bob.locator("main img, dialog img").count() == 0
+    assert faults(bob) == []
+    bob.keyboard.press("Enter")  # A stray key press approves nothing.
+    button(review, "Reveal").click()
+    expect(review).to_contain_text("hunter2")
+    assert shop.values() == {"rps": "100", "old": "x"}
+    button(review, "Approve").click()
+    expect(ann.get_by_role("table", name="Finished rollouts")).to_contain_text("approved by bob")
+    assert shop.values() == {"rps": MARKUP, "token": "hunter2"}
+
+
+def test_approval_does_not_cover_a_replaced_rollout(shop: Shop) -> None:
+    shop.require(approval=True)
+    first = shop.start("200", "none")
+    page = shop.open("bob", "instances")
+    button(page, "Review…").click()
+    shop.send("ann", "PATCH", f"/v1/rollouts/{shop.prefix}", {"id": first, "action": "abort"})
+    shop.start("999", "none")
+    expect(page.locator(".rollout .change-summary")).to_contain_text("999")
+    review = page.get_by_role("dialog")
+    expect(review.locator(".line.added")).to_contain_text("200")
+    button(review, "Approve").click()
+    expect(review.get_by_role("alert")).to_contain_text("ended before its approval")
+    assert shop.rollout()["state"] == "awaiting_approval"
+
+
+@pytest.mark.parametrize(
+    ("screen", "rest", "opener", "expected"),
+    [
+        ("key", "old", "Delete", {"old": None}),
+        ("bulk", "?do=delete", "Delete 2 keys…", {"old": None, "rps": None}),
+        ("bulk", "old?do=rename&to={prefix}new", "Rename 1 key…", {"new": "x", "old": None}),
+        ("past", "?revision={revision}", "Restore 1 key…", {"rps": "100"}),
+    ],
+)
+def test_other_changes_become_rollouts_under_the_rule(
+    shop: Shop, screen: str, rest: str, opener: str, expected: dict[str, str | None]
+) -> None:
+    shop.root.put(f"{shop.prefix}rps", "150")
+    shop.require(approval=True)
+    page = shop.open("ann", screen, rest.format(prefix=shop.prefix, revision=shop.revision))
+    button(page, opener).click()
+    page.get_by_label("Steps").fill("none")
+    button(page, "Request approval").click()
+    expect(page.get_by_role("region", name="Rollout to")).to_contain_text("Awaiting approval")
+    changes = shop.rollout()["changes"]
+    assert {c["key"].removeprefix(shop.prefix): c.get("value") for c in changes} == expected
+    assert shop.values() == {"rps": "150", "old": "x"}
+
+
+def test_new_key_is_kept_when_its_rollout_cannot_start(shop: Shop) -> None:
+    shop.require()
+    page = shop.open("ann", "key", "fresh?new=1")
+    page.locator("textarea").fill("typed")
+    button(page, "Create").click()
+    button(page, "Start rollout").click()
+    expect(page.get_by_role("dialog")).to_contain_text("no instance reports")
+    page.keyboard.press("Escape")
+    expect(page.locator("form.editor").get_by_label("Message")).to_be_visible()
+    shop.report("one")
+    button(page, "Create").click()
+    button(page, "Start rollout").click()
+    expect(page.locator(".rollout .change-summary")).to_contain_text("typed")
+
+
+def test_root_bypasses_the_rule_with_a_message(shop: Shop) -> None:
+    shop.require(approval=True)
+    page = shop.open("root", "key", "rps")
+    dialog = save(page, "5")
+    dialog.get_by_label("Emergency: write").check()
+    button(dialog, "Save in an emergency").click()
+    expect(dialog.locator("input[name=message]:invalid")).to_be_visible()
+    dialog.get_by_label("Message").fill("outage")
+    button(dialog, "Save in an emergency").click()
+    expect(page.locator(".versions .author").first).to_have_text("root: [emergency] outage")
+    for place, label in ("old?do=rename&to=shop/moved", "Rename"), ("?do=delete", "Delete"):
+        go(page, f"bulk/{shop.prefix}{place}")
+        button(page, f"{label} 1 key…").click()
+        dialog.get_by_label("Emergency: write").check()
+        dialog.get_by_label("Message").fill("outage")
+        button(dialog, f"{label} 1 key in an emergency").click()
+        expect(page.locator(".problem.done")).to_be_visible()
+    assert shop.values() == {}
+
+
+def test_screens_and_saves_account_for_canaries(shop: Shop) -> None:
+    shop.report("one")
+    shop.start("200", "1", "100%")
+    page = shop.open("bob", "keys")
+    effect = f"1 canary (one) runs another value for {shop.prefix}rps"
+    for screen in ("search", "changes", "past", "bulk", "policies", "keys"):
+        go(page, f"{screen}/{shop.prefix}")
+        screen_notice = page.locator(f".rollout-notice:has(+ [data-screen={screen}])")
+        expect(screen_notice).to_contain_text(effect)
+    go(page, f"key/{shop.prefix}rps")
+    expect(page.locator(".rollout-notice .change-summary")).to_have_text("100 → 200")
+    dialog = save(page, "300")
+    expect(dialog).to_contain_text(f"{effect}. A direct write aborts the rollout.")
+    dialog.get_by_label("Start a rollout").check()
+    expect(button(dialog, "Start rollout")).to_be_disabled()
+    dialog.get_by_label("Write directly").check()
+    button(dialog, "Save").click()
+    expect(page.locator(".value .content")).to_have_text("300")
+    expect(page.locator(".rollout-notice")).to_have_text("")
+    assert shop.rollout()["state"] == "aborted"
+
+
+def test_paused_rollout_is_resumed_and_aborted_immediately(shop: Shop) -> None:
+    shop.report("one")
+    change = t.RolloutChange(f"{shop.prefix}rps".encode(), shop.revision - 1, value=b"200")
+    rollout = t.Rollout(shop.prefix.encode(), "0" * 8, [change], ["100%"], 0, 300_000, True)
+    shop.root.call(calls.ROLLOUT_START, t.RolloutStartRequest(rollout))
+    page = shop.open("bob", "instances")
+    card = page.get_by_role("region", name="Rollout to")
+    expect(card).to_contain_text("Paused")
+    button(page, "Resume…").click()
+    page.get_by_label("Continue without the check").check()
+    button(page, "Resume").click()
+    expect(card).to_contain_text("0 of 1 canary confirmed")
+    button(page, "Abort…").click()
+    page.get_by_label("Reason").fill(MARKUP)
+    page.get_by_label("Immediately").check()
+    with page.expect_request(lambda request: request.method == "PATCH") as sent:
+        button(page, "Abort").click()
+    assert json.loads(sent.value.post_data or "")["now"] is True
+    expect(page.get_by_role("table", name="Finished rollouts")).to_contain_text(f"aborted{MARKUP}")
+    assert shop.values()["rps"] == "100"
+
+
+def test_instances_show_workers_turns_and_rejections(shop: Shop) -> None:
+    shop.report("legacy", error="too small")
+    shop.report("first", reload="restart", turn="down", hold_seconds=300)
+    shop.report("second", reload="restart", turn="wanted", hold_seconds=300)
+    for worker in "abc":
+        prefixes = [shop.prefix.encode()]
+        reporter = t.Reporter(
+            prefixes, f"pool-{worker}", worker, main_name="pool", main_session="1"
+        )
+        report = t.ConfigReportRequest(reporter, revision=shop.revision, ttl=300, reload="live")
+        shop.root.call(calls.CONFIG_REPORT, report)
+    page = shop.open("rob", "keys")
+    expect(page.locator(".rollout-notice")).to_contain_text("1 instance rejected the latest values")
+    page.get_by_role("link", name="Show the reasons").click()
+    rows = {"legacy": "too small.*not paced", "first": "restarting", "second": "waiting for its"}
+    for name, text in (rows | {"pool": "3reloads live"}).items():
+        expect(page.get_by_role("row", name=name)).to_contain_text(re.compile(text))
+    expect(page.get_by_text("1 restarting, 1 waiting. 1 instance is not paced")).to_be_visible()
+
+
+def test_read_only_console_offers_no_action(new_cluster: ClusterMaker, open_page: OpenPage) -> None:
+    cluster = new_cluster(size=1, flags=["--ui-read-only"])
+    change = t.RolloutChange(b"shop/rps", value=b"200")
+    rollout = t.Rollout(b"shop/", "0" * 8, [change], ["100%"], 0, 300_000)
+    with cluster.client() as client:
+        client.call(calls.ROLLOUT_START, t.RolloutStartRequest(rollout))
+    card = open_page(cluster.urls[0], "#/instances/").get_by_role("region", name="Rollout to")
+    expect(card).to_contain_text("This console is read-only")
+    expect(card.get_by_role("button")).to_have_count(0)
