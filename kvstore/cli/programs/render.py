@@ -114,10 +114,10 @@ def render(
     once = once or dest == "-"
     name = instance_name(instance, no_report=no_report or once)
     # The program can run on the existing file until the cluster is back.
-    has_file = dest != "-" and destination.path.is_file() and destination.path.stat().st_size > 0
+    may_retry = not once and destination.path.is_file() and destination.path.stat().st_size > 0
     wait_seconds = 0 if once else START_SECONDS
     with (
-        open_feed(client, prefixes + services, name, wait_seconds, is_optional=has_file) as feed,
+        open_feed(client, prefixes + services, name, wait_seconds, is_optional=may_retry) as feed,
         # Signals are handled only in waits, so they cannot separate a replacement from its reload.
         ChildProcess(owns_descendants=False) as process,
     ):
@@ -125,7 +125,7 @@ def render(
         if (view := feed.poll()) is None:
             log(f"warning: the cluster is unavailable; keeping {dest}, which may be outdated")
         else:
-            renderer.start(view, may_retry=has_file and not once)
+            renderer.start(view, may_retry=may_retry)
         if not once:
             renderer.follow(splay)
 

@@ -12,6 +12,7 @@ from typing import Any, Self
 import msgspec
 
 from kvstore.client.models import Change, Item, Resynced, quote_key
+from kvstore.client.recipes.config_view import is_access_denied
 from kvstore.client.transport.base import Failover, Rest
 from kvstore.client.transport.sync import detect_fork
 from kvstore.client.transport.sync_bridge import AsyncScope, BlockingScope, run, run_callback
@@ -104,7 +105,7 @@ class BaseMirror(Mapping[str, Item]):
         try:
             await self._follower.load(self._on_update)
         except KvError as error:
-            if not self._load_file():
+            if is_access_denied(error) or not self._load_file():
                 raise
             self._status.report(error)
         self._stop = self._transport.start(self._follow)

@@ -62,24 +62,17 @@ def test_render_writes_the_file_or_fails_without_touching_it(keys, run, tmp_path
     assert dest.read_text() == "größe; $(x) w:1\n"
 
 
-@pytest.mark.parametrize(
-    ("kind", "content", "code"),
-    [
-        (ErrorKind.NO_LEADER, "old", 0),
-        (ErrorKind.NO_LEADER, "", 1),
-        (ErrorKind.USER_EMPTY, "old", 1),
-    ],
-)
-def test_render_once_keeps_its_file_only_during_an_outage(
-    keys, run, tmp_path, monkeypatch, kind, content, code
+@pytest.mark.parametrize("kind", [ErrorKind.NO_LEADER, ErrorKind.USER_EMPTY])
+@pytest.mark.parametrize("content", ["old", ""])
+def test_render_once_fails_and_keeps_its_file_if_it_cannot_read(
+    keys, run, tmp_path, monkeypatch, kind, content
 ):
     async def fail(*_, **__):
         raise kind.error()
 
     monkeypatch.setattr(keys.transport, "invoke", fail)
-    monkeypatch.setattr(config_feed, "START_SLACK_SECONDS", 60)
     (tmp_path / "t.j2").write_text("new")
     (tmp_path / "out").write_text(content)
     result, _, error = run("render", "t.j2", "out", "--once", "--prefix=a/")
-    assert (result, "keeping out" in error) == (code, code == 0)
+    assert (result, "keeping out" in error) == (1, False)
     assert (tmp_path / "out").read_text() == content

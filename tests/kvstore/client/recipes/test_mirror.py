@@ -9,7 +9,7 @@ import threading
 import msgspec
 import pytest
 
-from kvstore.client import Change, Item, UnreachableError, connect
+from kvstore.client import Change, Item, KvError, UnreachableError, connect
 from kvstore.client.recipes.mirror import MirrorFile
 from kvstore.client.transport.json_codec import encode
 from kvstore.types import KeyValue, RangeResponse, ResponseHeader
@@ -167,11 +167,28 @@ def test_mirror_keeps_following_in_a_forked_child(script, http_response, stream)
         assert mirror["a"].text == "2"
 
 
-async def test_starting_from_the_file_logs_the_cause(db, script, http_response, tmp_path, caplog):
+@pytest.mark.parametrize(
+    ("body", "status"),
+    [
+        ('{"code":7,"message":"etcdserver: permission denied"}', 403),
+        ('{"code":3,"message":"etcdserver: user name is empty"}', 400),
+    ],
+)
+async def test_file_is_not_used_when_access_is_denied(
+    db, script, http_response, tmp_path, body, status
+):
     file = tmp_path / "settings"
     file.write_bytes(msgspec.json.encode(MirrorFile(b"a", b"b", 7, [OLD])))
-    script.on(A, http_response('{"code":7,"message":"etcdserver: permission denied"}', 403))
+    script.on(A, http_response(body, status))
+    with pytest.raises(KvError, match="etcdserver"):
+        await db.mirror("a", file=file).__aenter__()
+
+
+async def test_starting_from_the_file_logs_the_cause(db, tmp_path, caplog):
+    file = tmp_path / "settings"
+    file.write_bytes(msgspec.json.encode(MirrorFile(b"a", b"b", 7, [OLD])))
     async with db.mirror("a", file=file):
         first = caplog.records[0]
     assert (first.name, first.levelname) == ("kvstore.client", "WARNING")
-    assert first.message.endswith("stopped following the cluster: etcdserver: permission denied")
+    assert "stopped following the cluster: " in first.message
+    assert "refused" in first.message
