@@ -173,5 +173,11 @@ async def start_revert(
         return None
     name, rollout_id = as_bytes("prefix", prefix), secrets.token_hex(8)
     rollout = t.reverting_rollout(name, keys, rollout_id, list(steps), round(bake * 1000))
+    # During an upgrade, an old member would store it for a driver that never comes.
+    preview = await transport.invoke(
+        calls.ROLLOUT_START, t.RolloutStartRequest(rollout, dry_run=True)
+    )
+    if preview.rollout is None:
+        raise t.leader_unsupported()
     await transport.invoke(calls.ROLLOUT_START, t.RolloutStartRequest(rollout))
     return rollout_id

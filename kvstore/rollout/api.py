@@ -101,11 +101,27 @@ class RolloutApi:
         It is sent as a write, so that it carries the message, and is not retried automatically.
         """
         request = t.RolloutStartRequest(rollout, dry_run)
-        return await self._call(calls.ROLLOUT_START, request)
+        try:
+            response = await self._call(calls.ROLLOUT_START, request)
+        except KvError as error:
+            if rollout.steps == [t.NO_STEPS] and error.message.startswith("steps must be "):
+                raise t.leader_unsupported() from error
+            raise
+        # An old member ignores ``by_leader``, and returns no rollout for a dry run.
+        if rollout.by_leader and not (response.rollout and response.rollout.by_leader):
+            raise t.leader_unsupported()
+        return response
 
     async def update(self, request: t.RolloutUpdateRequest) -> t.Rollout:
         """Act on a rollout, and return it."""
-        response = await self._call(calls.ROLLOUT_UPDATE, request)
+        try:
+            response = await self._call(calls.ROLLOUT_UPDATE, request)
+        except KvError as error:
+            # An old member reads an unknown action as DRIVE, which needs a driver.
+            is_new = request.action in (t.RolloutAction.APPROVE, t.RolloutAction.RESUME)
+            if is_new and error.message.startswith("driver must be "):
+                raise t.leader_unsupported() from error
+            raise
         assert response.rollout is not None, "response has no rollout"
         return response.rollout
 

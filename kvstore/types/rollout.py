@@ -4,6 +4,7 @@ import enum
 import re
 from typing import Final
 
+from kvstore.errors import Code, KvError
 from kvstore.types.base import Int64, Record, ResponseEnum, ResponseHeader, Uint64, masked
 from kvstore.types.policy import SYSTEM_PREFIX
 from kvstore.types.reports import InstanceReport, StoredRecord
@@ -36,6 +37,15 @@ def steps_problem(steps: list[str]) -> str:
         if sizes != sorted(set(sizes)):
             return "steps must increase, because each includes the instances of those before it"
     return "100% must be the last step" if "100%" in steps[:-1] else ""
+
+
+def leader_unsupported() -> KvError:
+    """Return the error for a member whose version cannot let the leader drive a rollout."""
+    return KvError(
+        Code.UNIMPLEMENTED,
+        "this member is too old for approvals and for rollouts that the leader drives (--detach, "
+        "--steps none); upgrade all members, and run 'kvstore upgrade finalize'",
+    )
 
 
 class RolloutState(ResponseEnum):

@@ -168,11 +168,6 @@ def roll_out(client: Client, plan: Plan, options: Mapping[str, Any], commit: str
     preview = store(dry_run=True)
     if preview is not None:
         record.by_leader = preview.by_leader
-    elif record.by_leader:
-        raise click.ClickException(
-            "this member is too old for --detach and --steps none; upgrade all members, and run "
-            "'kvstore upgrade finalize'"
-        )
     instances = run(api.status(plan.prefix, [each.key for each in plan.changes])).instances
     affected = sum(instance.affected for instance in instances)
     if not affected and record.steps != [t.NO_STEPS]:
