@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os.path
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING
 
 from kvstore.client import Client
@@ -28,6 +28,9 @@ class Policies:
     def __init__(self, policies: Iterable[Policy] = ()) -> None:
         self._by_prefix = {policy.prefix: policy for policy in policies}
         self._lengths = sorted(set(map(len, self._by_prefix)), reverse=True)
+
+    def __iter__(self) -> Iterator[Policy]:
+        return iter(self._by_prefix.values())
 
     @classmethod
     def read(cls, transport: Transport, prefix: bytes) -> Policies:

@@ -2,7 +2,7 @@
 
 from collections.abc import Hashable, Mapping, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias, TypeVar
 
 from kvstore.errors import ErrorKind, KvError
 from kvstore.policy.scope import ParsedLayer, PrefixValues
@@ -13,6 +13,7 @@ from kvstore.types import Policy, Violation
 if TYPE_CHECKING:
     from kvstore.policy.validator import FormatCheck, PolicyValidator
 
+T = TypeVar("T")
 Formats: TypeAlias = Mapping[str, "FormatCheck"]
 
 VIOLATIONS_MAX: Final = 100
@@ -139,7 +140,7 @@ class Checker:
                 )
                 for each in layers
             ]
-            return self._validator(policy, limit).check_layers(parsed_layers, limit)
+            return self.validator(policy, limit).check_layers(parsed_layers, limit)
 
         whole: list[Step[list[Violation]]] = [check]
         try:
@@ -147,15 +148,24 @@ class Checker:
         except TimeLimitExceeded:
             return [_too_slow(policy.prefix, PREFIX_SECONDS)]
 
+    async def run(self, client: Hashable, step: Step[T], seconds: float) -> T:
+        """Run other work that needs validators.
+
+        Raises:
+            TimeLimitExceeded: It took more CPU time than ``seconds``.
+        """
+        return (await self._workers.advance(client, [step], seconds))[0]
+
     # The remaining methods run on the worker threads.
 
     def _check_value(self, value: Value, limit: TimeLimit) -> list[Violation]:
-        return self._validator(value.policy, limit).check_value(value.key, value.data, limit)
+        return self.validator(value.policy, limit).check_value(value.key, value.data, limit)
 
     def _read(self, value: Value, limit: TimeLimit) -> Any:
-        return self._validator(value.policy, limit).read_value(value.key, value.data, limit)
+        return self.validator(value.policy, limit).read_value(value.key, value.data, limit)
 
-    def _validator(self, policy: Policy, limit: TimeLimit) -> "PolicyValidator":
+    def validator(self, policy: Policy, limit: TimeLimit) -> "PolicyValidator":
+        """Return a policy's validator, compiling it on first use."""
         return self._validators.get(policy) or self._compile(policy, limit)
 
     def _compile(

@@ -105,6 +105,21 @@ class PolicyValidator:
             violations.append(self._violation(key, path[depth:], error))
         return violations
 
+    def shape_at(self, prefix: bytes) -> Shape:
+        """Return the shape of the keys under the policy's prefix, or under a longer one."""
+        return reduce(Shape.child, self._path(self._level(prefix)), self._shape)
+
+    def check_document(
+        self, prefix: bytes, document: Any, nested: Sequence[bytes], limit: TimeLimit
+    ) -> list[Violation]:
+        """Like ``check_prefix``, for the merged value of the keys under a prefix."""
+        key = self._level(prefix)
+        violations = self.check_prefix({key: document}, nested, limit)
+        return [each for each in violations if each.key == key]
+
+    def _level(self, prefix: bytes) -> bytes:
+        return prefix if prefix == self.policy.prefix else prefix.removesuffix(b"/")
+
     def _path(self, key: bytes) -> list[str]:
         rest = key[len(self.policy.prefix) :]
         if not self.policy.prefix.endswith(b"/"):

@@ -24,6 +24,7 @@ from kvstore.rpc.lock_waiters import LockWaiters
 from kvstore.rpc.maintenance import MaintenanceHandlers
 from kvstore.rpc.policies import PolicyHandlers
 from kvstore.rpc.rollouts.access import SystemAccess
+from kvstore.rpc.rollouts.documents import Documents
 from kvstore.rpc.rollouts.handlers import RolloutHandlers
 from kvstore.rpc.search import SearchHandlers
 from kvstore.rpc.service_accounts import CredentialHandlers
@@ -43,6 +44,7 @@ class ServiceHandlers(NamedTuple):
     history: HistoryHandlers
     policies: PolicyHandlers
     rollouts: RolloutHandlers
+    documents: Documents
     watch: WatchHandlers
     lease: LeaseHandlers
     cluster: ClusterHandlers
@@ -101,6 +103,7 @@ def create_handlers(node: Node, formats: Formats) -> ServiceHandlers:
         HistoryHandlers(backend),
         policies,
         rollouts,
+        Documents(access, checker, tasks),
         watch,
         lease,
         ClusterHandlers(backend, node.membership_changes, node.cluster_health),

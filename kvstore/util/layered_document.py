@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from decimal import Decimal
 from typing import Any, Final
 
@@ -12,30 +12,39 @@ from kvstore.util.values import DEPTH_MAX, ParseError, parse_document, parse_sca
 _CONTAINERS: Final = frozenset({"object", "array"})
 
 
-def merge_layers(layers: Iterable[tuple[bytes, Mapping[bytes, bytes]]], shape: Shape) -> Any:
+def merge_layers(
+    layers: Iterable[tuple[bytes, Mapping[bytes, bytes]]],
+    shape: Shape,
+    tick: Callable[[], None] = lambda: None,
+) -> Any:
     """Parse each layer into an object, and merge later objects into earlier ones.
 
     Args:
         layers: Each layer's prefix, and its values by relative key.
         shape: Decides the type of each value, and which dots in a key nest.
+        tick: Called for each step of the work. It may raise to stop the merge.
 
     Raises:
         ValueError: A value cannot be parsed. The message names its key.
     """
     document: Any = {}
     for prefix, layer in layers:
-        document = _merged(document, _layer_document(prefix, layer, shape))
+        document = _merged(document, _layer_document(prefix, layer, shape, tick), tick)
     return document
 
 
-def _layer_document(prefix: bytes, layer: Mapping[bytes, bytes], shape: Shape) -> Any:
-    tree = _Tree(shape)
-    entries = [
-        (shape.path_of(key.decode(errors="replace").split("/") if key else []), key, data)
-        for key, data in layer.items()
-        if not is_folder_marker(key, data)
-    ]
+def _layer_document(
+    prefix: bytes, layer: Mapping[bytes, bytes], shape: Shape, tick: Callable[[], None]
+) -> Any:
+    tree = _Tree(shape, tick)
+    entries = []
+    for key, data in layer.items():
+        tick()
+        if not is_folder_marker(key, data):
+            names = key.decode(errors="replace").split("/") if key else []
+            entries.append((shape.path_of(names), key, data))
     for path, key, data in sorted(entries):
+        tick()
         try:
             tree.add(path, data)
         except ValueError as error:
@@ -51,8 +60,9 @@ class _Tree:
         holder: Holds the object under the empty name, so that a key can replace it.
     """
 
-    def __init__(self, shape: Shape) -> None:
+    def __init__(self, shape: Shape, tick: Callable[[], None]) -> None:
         self._shape = shape
+        self._tick = tick
         self.holder: dict[str, Any] = {"": {}}
         self._own: dict[int, dict[str, Any]] = {}
 
@@ -70,10 +80,10 @@ class _Tree:
                 child = parent[name] = dict(child) if isinstance(child, dict) else {}
                 self._own[id(child)] = child
             parent, name, shape = child, following, shape.child(following)
-        parent[name] = _parse(data, shape.types)
+        parent[name] = _parse(data, shape.types, self._tick)
 
 
-def _parse(data: bytes, types: frozenset[str] | None) -> Any:
+def _parse(data: bytes, types: frozenset[str] | None, tick: Callable[[], None]) -> Any:
     """Read a value as a document, a scalar or a string: the first that the types allow."""
     try:
         text = data.decode()
@@ -83,10 +93,10 @@ def _parse(data: bytes, types: frozenset[str] | None) -> Any:
             return None
         raise ValueError("the value is not UTF-8 text") from None
     if types is not None and types & _CONTAINERS and types <= _CONTAINERS | {"null"}:
-        return parse_document(text)
+        return parse_document(text, tick)
     if types is None or types & _CONTAINERS:
         try:
-            if isinstance(document := parse_document(text), dict | list):
+            if isinstance(document := parse_document(text, tick), dict | list):
                 return document
         except ParseError:
             if types is not None and "string" not in types and text.lstrip()[:1] in ("{", "["):
@@ -102,7 +112,8 @@ def _parse(data: bytes, types: frozenset[str] | None) -> Any:
     return None if not plain and "null" in types else plain
 
 
-def _merged(base: Any, override: Any) -> Any:
+def _merged(base: Any, override: Any, tick: Callable[[], None]) -> Any:
+    tick()
     if not isinstance(base, dict) or not isinstance(override, dict):
         return override
-    return base | {name: _merged(base.get(name), value) for name, value in override.items()}
+    return base | {name: _merged(base.get(name), value, tick) for name, value in override.items()}

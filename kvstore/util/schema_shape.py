@@ -29,6 +29,11 @@ def is_folder_marker(key: bytes, value: bytes) -> bool:
     return not value and key[-1:] in (b"", b"/")
 
 
+def completed_prefix(prefix: bytes) -> bytes:
+    """Complete a prefix that ends with a name, so that ``shop`` does not match ``shopping/``."""
+    return prefix + b"/" if prefix[-1:].isalnum() or not prefix[-1:].isascii() else prefix
+
+
 class Shape:
     """The alternative subschemas for one position in a model, with unions flattened.
 
@@ -58,6 +63,24 @@ class Shape:
             if not nested:
                 named.append(_types(schema))
         self.types = frozenset[str]().union(*named) if named and all(named) else None
+
+    @property
+    def is_described(self) -> bool:
+        """Whether any subschema applies to the position."""
+        return bool(self._schemas)
+
+    @property
+    def is_free_form(self) -> bool:
+        """Whether the position lists no properties, like ``Any`` or a ``dict``."""
+        return not any("properties" in schema for schema in self._schemas)
+
+    def conditional(self) -> Shape:
+        """Return the shape of the subschemas that apply only under a condition."""
+        branches = []
+        for schema in self._schemas:
+            branches += [schema.get("then"), schema.get("else")]
+            branches += schema.get("dependentSchemas", {}).values()
+        return Shape(branches, self._definitions)
 
     def child(self, name: str) -> Shape:
         """Return the shape of a property."""

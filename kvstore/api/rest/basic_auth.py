@@ -74,14 +74,17 @@ class TokenCache:
     async def _authenticate(self, credentials: str, caller: CallContext) -> str | None:
         """Log in and return the token, or None if authentication is disabled."""
         try:
-            name, _, password = (
-                b64decode(credentials[len(_SCHEME) :], validate=True).decode().partition(":")
-            )
+            # Some versions of Spring encode a URL's credentials with the URL-safe alphabet.
+            encoded = credentials[len(_SCHEME) :].replace("-", "+").replace("_", "/")
+            name, _, password = b64decode(encoded, validate=True).decode().partition(":")
         except ValueError:
             message = (
                 "malformed Basic credentials; expected base64 of name:password, as from curl -u"
             )
             raise HttpStatusError(401, Code.UNAUTHENTICATED, message) from None
+        if password and not name:
+            # This is the only way to send a token for clients that accept nothing but a URL.
+            return password
         anonymous = msgspec.structs.replace(caller, token=None)
         request = AuthenticateRequest(name, password)
         try:

@@ -27,7 +27,7 @@ T = TypeVar("T")
 class _Entry:
     """A source and its encoding: one ``body``, or ``slices`` that the fastest reader extends."""
 
-    __slots__ = ("body", "pending", "size_bytes", "slices", "source")
+    __slots__ = ("body", "pending", "result", "size_bytes", "slices", "source")
 
     def __init__(self, source: list[Any], pending: Iterator[bytes]) -> None:
         self.source = source
@@ -35,6 +35,8 @@ class _Entry:
         """The slices that are not yet encoded, or None if encoding failed."""
         self.body: bytes | None = None
         self.slices: list[bytes] = []
+        self.result: Any = None
+        """An encoding that was made elsewhere."""
         self.size_bytes = 0
 
 
@@ -47,12 +49,16 @@ class BodyCache(Generic[T]):
 
     Args:
         measure: Returns the number of records in a list, and the size of their keys and values.
+        bytes_max: The limit on the memory in use.
 
     Attributes:
         size_bytes: The memory in use.
     """
 
-    def __init__(self, measure: Callable[[list[T]], tuple[int, int]]) -> None:
+    def __init__(
+        self, measure: Callable[[list[T]], tuple[int, int]], bytes_max: int = BYTES_MAX
+    ) -> None:
+        self._bytes_max = bytes_max
         self._measure = measure
         self._entries: OrderedDict[Hashable, _Entry] = OrderedDict()
         self.size_bytes = 0
@@ -99,6 +105,21 @@ class BodyCache(Generic[T]):
             return json_as_of(revision, _after(opening, self._shared_slices(key, entry)))
         return HttpResponse(opening + entry.body, None, 200, JSON_HEAD + as_of(revision))
 
+    def get(self, name: Hashable, source: list[T]) -> Any:
+        """Return what ``put`` stored for an equal list, or None."""
+        entry = self._entries.get(name)
+        if entry is None or entry.source != source:
+            return None
+        self._entries.move_to_end(name)
+        return entry.result
+
+    def put(self, name: Hashable, source: list[T], result: object, size_bytes: int) -> None:
+        """Store an encoding that is too slow to make on the event loop."""
+        self._remove(name)
+        entry = self._entries[name] = _Entry(source, iter(()))
+        entry.result = result
+        self._grow(entry, size_bytes)
+
     def _shared_slices(self, key: Hashable, entry: _Entry) -> Iterator[bytes]:
         position = 0
         while position < len(entry.slices) or self._encode_slice(key, entry):
@@ -127,7 +148,7 @@ class BodyCache(Generic[T]):
     def _grow(self, entry: _Entry, size_bytes: int) -> None:
         entry.size_bytes += size_bytes
         self.size_bytes += size_bytes
-        while self.size_bytes > BYTES_MAX or len(self._entries) > ENTRIES_MAX:
+        while self.size_bytes > self._bytes_max or len(self._entries) > ENTRIES_MAX:
             self._remove(next(iter(self._entries)))
 
     def _remove(self, key: Hashable) -> None:

@@ -25,11 +25,12 @@ _HEADERS: Final[dict[str, tuple[type, str]]] = {
     "X-Kvstore-Message": (str, "Why the write is made: up to 1,024 bytes, percent-encoded UTF-8."),
     "X-Kvstore-Commit": (str, "The Git commit that the write comes from."),
     "X-Kvstore-Emergency": (str, "`true` lets root bypass the rollout rules. It needs a message."),
-    "ETag": (str, "The revision of the key's last change, in quotes."),
+    "ETag": (str, "The revision of the key's last change, or a document's hash, in quotes."),
     "X-Kvstore-Revision": (int, "The store's revision as of the response."),
     "X-Kvstore-Create-Revision": (int, "The revision that created the key."),
     "X-Kvstore-Version": (int, "The number of writes since the key was created."),
     "X-Kvstore-Lease": (str, "The decimal ID of the key's lease."),
+    "X-Kvstore-Rollout": (str, "The rollouts whose candidates a document includes, if any."),
     "X-Kvstore-Lost-Rules": (str, "The rules that keys lost."),
 }
 _FAILURES: Final = (
@@ -82,12 +83,14 @@ class RestDescription:
             for name, (_, _, syntax, text) in route.query.parameters.items()
         ]
         parameters += [{"name": it, "in": "header", **self._header(it)} for it in route.headers]
+        declared = {it.status for it in route.returns}
+        responses = (*route.returns, *(it for it in _FAILURES if it.status not in declared))
         operation: Json = {
             "operationId": route.handler.__name__,
             "tags": [TAG],
             "summary": _summary(route.handler),
             "parameters": parameters,
-            "responses": {str(it.status): self._response(it) for it in route.returns + _FAILURES},
+            "responses": {str(it.status): self._response(it) for it in responses},
             "security": [{}, {"token": []}, {"password": []}],
         }
         if route.body:

@@ -58,24 +58,39 @@ def parse_tags(text: str | None, header: str) -> Tags | None:
         return Tags(anything=True, strong=frozenset(), weak=frozenset())
     strong: set[int] = set()
     weak: set[int] = set()
-    count = at = 0
+    for is_weak, opaque in _listed_tags(text, header):
+        # A tag that is not a revision did not come from us. It is valid but never matches.
+        if _REVISION.fullmatch(opaque) and int(opaque) <= INT64_MAX:
+            weak.add(int(opaque))
+            if not is_weak:
+                strong.add(int(opaque))
+    return Tags(anything=False, strong=frozenset(strong), weak=frozenset(weak))
+
+
+def opaque_tags(text: str | None, header: str) -> list[str] | None:
+    """Return a header's tags for a weak comparison, or None for ``*``, which matches any.
+
+    Raises:
+        KvError: The value is neither ``*`` nor a list of entity tags.
+    """
+    if text is None:
+        return []
+    return None if text.strip() == "*" else [opaque for _, opaque in _listed_tags(text, header)]
+
+
+def _listed_tags(text: str, header: str) -> list[tuple[bool, str]]:
+    """Return whether each tag is weak, and its text."""
+    tags, at = [], 0
     while at < len(text):
         match = _TAG.match(text, at)
         if match is None:
             raise bad_request(f'{header} must be * or a list of entity tags such as "42"')
         at = match.end()
-        opaque = match[2]
-        if opaque is None:
-            continue
-        count += 1
-        # A tag that is not a revision did not come from us. It is valid but never matches.
-        if _REVISION.fullmatch(opaque) and int(opaque) <= INT64_MAX:
-            weak.add(int(opaque))
-            if match[1] is None:
-                strong.add(int(opaque))
-    if not count or count > TAGS_MAX:
+        if match[2] is not None:
+            tags.append((match[1] is not None, match[2]))
+    if not 0 < len(tags) <= TAGS_MAX:
         raise bad_request(f"{header} must name between 1 and {TAGS_MAX} entity tags, or be *")
-    return Tags(anything=False, strong=frozenset(strong), weak=frozenset(weak))
+    return tags
 
 
 def conditions_of(request: RestRequest) -> tuple[Tags | None, Tags | None]:

@@ -12,7 +12,8 @@ from kvstore import types as t
 from kvstore.api.await_reply import response_to
 from kvstore.api.response import HttpResponse
 from kvstore.api.rest.body_cache import RECORDS_MAX, BodyCache
-from kvstore.api.rest.errors import JSON_HEAD, RestViolation
+from kvstore.api.rest.documents import FORMAT, INVALID_STATUS, RestDocuments, document_reporter
+from kvstore.api.rest.errors import JSON_HEAD, RestError, RestViolation
 from kvstore.api.rest.fields import INT64_MAX, Base64, Maybe, Timestamp, text_field
 from kvstore.api.rest.query import Flag, Number, Query, Syntax, Wait, duration
 from kvstore.api.rest.request import RestRequest, bad_request, decode_key
@@ -20,7 +21,7 @@ from kvstore.api.rest.rollout_actions import NewRollout, RolloutCommand, parse_a
 from kvstore.api.rest.route import (
     ATTRIBUTION,
     REVISION,
-    TIMED_OUT,
+    TAGGED,
     Handlers,
     Response,
     Returns,
@@ -36,12 +37,13 @@ from kvstore.api.rest.serialize import (
     opening,
     revision_of,
 )
-from kvstore.api.rest.watch import RestWatches, unchanged
+from kvstore.api.rest.watch import EVENTS, RestWatches, unchanged
 from kvstore.rpc.context import CallContext
 from kvstore.rpc.service import Service
 from kvstore.types import calls
 
 _PUT_REPORT, _DELETE_REPORT = calls.CONFIG_REPORT.rest
+_DOCUMENT_HEADERS: Final = (*TAGGED, "X-Kvstore-Rollout")
 
 
 def _text(value: bytes, _: str = "") -> str:
@@ -71,6 +73,8 @@ class _ConfigQuery(_ReporterQuery, frozen=True):
     revision: Annotated[Number, "the revision of the previous response"] = 0
     digest: Annotated[_Text, "the previous response's digest; equal values are not sent again"] = ""
     wait: Wait = 0
+    format: Annotated[str, FORMAT, "merge the layers into one typed document in this format"] = ""
+    watch: Annotated[Flag, "with 'format', send each document as a server-sent event"] = False
 
 
 class _ReportQuery(_ReporterQuery, frozen=True):
@@ -203,12 +207,29 @@ class RestRollouts(Handlers):
     def __init__(self, service: Service, watches: RestWatches) -> None:
         super().__init__(service, watches)
         self._views = BodyCache(_measure_layers)
+        self._documents = RestDocuments(service)
 
-    @route(calls.CONFIG_VIEW, Returns(ConfigView, REVISION), TIMED_OUT)
+    @route(
+        calls.CONFIG_VIEW,
+        Returns(
+            ConfigView | dict[str, Any],
+            _DOCUMENT_HEADERS,
+            description="An instance's layers at one revision, or with 'format', their document.",
+            media=("application/yaml", "text/plain", EVENTS),
+        ),
+        Returns(None, _DOCUMENT_HEADERS, 304, "The tag matches, or nothing changed in time."),
+        Returns(RestError, _DOCUMENT_HEADERS, INVALID_STATUS, "The values form no valid document."),
+        headers=("If-None-Match",),
+        streams=lambda _, query: query.watch,
+    )
     async def get_config(
-        self, _: RestRequest, query: _ConfigQuery, caller: CallContext
+        self, request: RestRequest, query: _ConfigQuery, caller: CallContext
     ) -> Response:
         """Read an instance's values at one revision, or wait for newer ones."""
+        if query.format:
+            return await self._get_document(request, query, caller)
+        if query.watch:
+            raise bad_request("parameter 'watch' requires 'format'")
         reporter = t.Reporter(list(query.prefix), query.instance, query.session)
         read = t.ConfigViewRequest(
             reporter, query.revision, query.digest, math.ceil(query.wait * 1000)
@@ -222,6 +243,19 @@ class RestRollouts(Handlers):
             return HttpResponse(start + b"]}\n", None, 200, JSON_HEAD + as_of(view.revision))
         name = (view.rollout.encode(), *query.prefix)
         return self._views.response(name, view.revision, start, view.layers, _encode_layers)
+
+    async def _get_document(
+        self, request: RestRequest, query: _ConfigQuery, caller: CallContext
+    ) -> Response:
+        query.reject(("digest",), "format")
+        reporter = document_reporter(list(query.prefix), query.instance, query.session)
+        if query.watch:
+            query.reject(("wait", "revision"), "watch")
+            if request.method == "GET":
+                return self._documents.watch(reporter, query.format, caller)
+        read = t.ConfigViewRequest(reporter, query.revision, "", math.ceil(query.wait * 1000))
+        tags = request.header("If-None-Match")
+        return await self._documents.get(read, query.format, tags, caller)
 
     @route(_PUT_REPORT, Returns(Reported), body=Report)
     async def put_report(

@@ -4,15 +4,14 @@ from __future__ import annotations
 
 from kvstore.client.recipes.config_feed import ConfigView
 from kvstore.client.transport.json_codec import Data, as_bytes
-from kvstore.util.schema_shape import is_folder_marker
+from kvstore.util.schema_shape import completed_prefix, is_folder_marker
 
 __all__ = ["describe_violations", "is_folder_marker", "layer_prefix"]
 
 
 def layer_prefix(prefix: Data) -> bytes:
     """Complete a prefix that ends with a name, so that ``shop`` does not match ``shopping/``."""
-    name = as_bytes("prefix", prefix)
-    return name + b"/" if name[-1:].isalnum() or not name[-1:].isascii() else name
+    return completed_prefix(as_bytes("prefix", prefix))
 
 
 def describe_violations(view: ConfigView) -> str:
