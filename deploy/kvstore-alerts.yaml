@@ -325,7 +325,9 @@ groups:
 - name: kvstore-certificates
   rules:
   - alert: KvstoreCertificateExpires
-    expr: kvstore_certificate_seconds_left < 14 * 86400
+    expr: >-
+      kvstore_certificate_seconds_left < 14 * 86400
+      or kvstore_certificate_seconds_left{flag=~".*trusted-ca-file"} < 28 * 86400
     for: 10m
     labels: {severity: warning}
     annotations:

@@ -38,6 +38,9 @@ class TlsConfig(msgspec.Struct, frozen=True, kw_only=True):
     client_cert_auth: Annotated[
         bool, Setting("Authenticate tokenless gRPC calls by the certificate's Common Name.")
     ] = False
+    client_cert_optional: Annotated[
+        bool, Setting("With --trusted-ca-file, also accept clients that present no certificate.")
+    ] = False
     client_crl_file: Annotated[str, _file("PEM revocation list for client certificates.")] = ""
     client_cert_allowed_hostname: Annotated[
         str,
@@ -123,6 +126,7 @@ class TlsConfig(msgspec.Struct, frozen=True, kw_only=True):
             cert_file=self.cert_file,
             key_file=self.key_file,
             trusted_ca_file=self.trusted_ca_file,
+            is_certificate_optional=self.client_cert_optional,
             crl_file=self.client_crl_file,
             allowed_hosts=_parts(self.client_cert_allowed_hostname),
             self_signed=self.auto_tls and not self.cert_file,
@@ -189,6 +193,11 @@ def check_tls(config: TlsConfig, client_urls: tuple[str, ...], peer_urls: tuple[
         )
     _check_port(config.client_tls, client_urls, "--listen-client-urls", config.client_cert_auth)
     _check_port(config.peer_tls, peer_urls, "--listen-peer-urls", config.peer_client_cert_auth)
+    if config.client_cert_optional and config.client_cert_allowed_hostname:
+        raise ConfigError(
+            "--client-cert-optional: --client-cert-allowed-hostname needs a certificate from every "
+            "client; remove one of them"
+        )
     if bool(config.peer_client_cert_file) != bool(config.peer_client_key_file):
         raise ConfigError("--peer-client-cert-file and --peer-client-key-file must be set together")
 
@@ -213,6 +222,7 @@ def _check_port(
         )
     restrictions = {
         settings.flag("crl-file"): settings.crl_file,
+        "--client-cert-optional": settings.is_certificate_optional,
         "--peer-cert-allowed-cn": settings.allowed_names,
         f"--{settings.port}-cert-allowed-hostname": settings.allowed_hosts,
     }

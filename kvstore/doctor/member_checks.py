@@ -23,6 +23,8 @@ QUOTA_WARNING: Final = 0.80
 QUOTA_CRITICAL: Final = 0.95
 CLOCK_SECONDS: Final = 1.0
 CERTIFICATE_WARNING_SECONDS: Final = 14 * DAY
+CA_WARNING_SECONDS: Final = 28 * DAY
+"""Replacing a CA takes longer, because every client needs the new one."""
 CERTIFICATE_CRITICAL_SECONDS: Final = 3 * DAY
 LEARNER_SECONDS: Final = 30 * MINUTE
 
@@ -317,15 +319,19 @@ def check_certificate_expiry(
         member: The member that serves it.
         flag: The flag that names its file.
     """
-    if seconds >= CERTIFICATE_WARNING_SECONDS:
+    is_ca = flag.endswith("trusted-ca-file")
+    if seconds >= (CA_WARNING_SECONDS if is_ca else CERTIFICATE_WARNING_SECONDS):
         return
+    advice = f"Replace the file named by {flag}, and its key. No restart is needed."
+    if is_ca:
+        advice = f"Replace the CA in {flag} and its certificates: see 'kvstore init rotate-ca'."
     expiry = f"expires in {format_duration(seconds)}" if seconds > 0 else "has expired"
     yield Problem(
         id="certificate-ends",
         severity="critical" if seconds < CERTIFICATE_CRITICAL_SECONDS else "warning",
         member=member,
-        title=f"The certificate {which} {expiry}",
-        advice=f"Replace the file named by {flag}, and its key. No restart is needed.",
+        title=f"The {'CA' if is_ca else 'certificate'} {which} {expiry}",
+        advice=advice,
         command="openssl x509 -noout -subject -enddate -in FILE",
         runbook="docs/runbooks/certificates.md#kvstorecertificateexpires",
     )

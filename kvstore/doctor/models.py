@@ -15,11 +15,13 @@ class Certificate(msgspec.Struct, frozen=True, kw_only=True):
         port: ``client`` or ``peer``.
         flag: The flag that names the file.
         seconds_left: Time until expiry; negative if it has expired.
+        authorities: The name of its issuer or, for a CA file, of the CAs in it.
     """
 
     port: str = ""
     flag: str = ""
     seconds_left: float = 0.0
+    authorities: tuple[str, ...] = ()
 
 
 class Series(msgspec.Struct, frozen=True, kw_only=True):

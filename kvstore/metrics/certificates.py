@@ -14,7 +14,12 @@ def of_ports(ports: Ports) -> tuple[Certificate, ...]:
     now = wall_clock()
     return tuple(
         [
-            Certificate(port=name, flag=flag, seconds_left=round(end - now))
+            Certificate(
+                port=name,
+                flag=flag,
+                seconds_left=round(end - now),
+                authorities=port.authorities.get(flag, ()),
+            )
             for name, port in ports._asdict().items()
             for flag, end in port.certificate_expiries().items()
         ]
@@ -33,6 +38,6 @@ METRICS: Final[tuple[Metric[Ports], ...]] = (
         "and the `flag` that names its file. Reports the earliest expiry in a chain and the latest "
         "in a CA bundle. Replaced files are reloaded. Absent without TLS",
         _seconds_left,
-        alert="under 14 days: replace the file; no restart is needed",
+        alert="under 14 days, or 28 for a CA: replace the file; no restart is needed",
     ),
 )

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import contextlib
 import re
+import shutil
 import ssl
+import subprocess
 import threading
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -111,6 +113,49 @@ def renew_under_load(site: Site) -> None:
             assert site.certificates().isdisjoint(before)
 
 
+def rotate_ca_under_load(site: Site) -> None:
+    """Remove n4, and check what its certificate opens before and after the rotation."""
+    directory = site.directory
+    removed = ssl.create_default_context(cafile=directory / "ca.pem")
+    removed.load_cert_chain(directory / "n4/peer.pem")
+    [row] = [line.split(", ") for line in site.run("member", "list").splitlines() if "n1" in line]
+    [member_id] = re.findall(r"(\w+), started, n4", site.run("member", "list"))
+    done = kvstore("member", "remove", member_id, environ={"KVSTORE_CONFIG": str(site.admin)})
+    assert (done.returncode, b"stays valid" in done.stderr) == (0, True)
+
+    def cluster_view() -> bytes:
+        removed.load_verify_locations(directory / "ca.pem")
+        connection = HTTPSConnection(row[3].removeprefix("https://"), context=removed)
+        with contextlib.closing(connection):
+            connection.request("GET", "/kvstore/cluster")
+            return connection.getresponse().read()
+
+    def write() -> None:
+        port = site.ports[NAMES[len(revisions) % 3]]
+        with connect(f"127.0.0.1:{port}", config=directory / "clients/load/client.yaml") as db:
+            revisions.append(db.put("load", "x"))
+
+    def as_certificate_user() -> int:
+        pem, ca = directory / "clients/api/client.pem", directory / "clients/api/ca.pem"
+        command = ["etcdctl", f"--cacert={ca}", f"--cert={pem}", f"--key={pem}", "put", "b", "1"]
+        options = f"--endpoints=https://127.0.0.1:{site.ports['n1']}", "--dial-timeout=20s"
+        return subprocess.run([*command, *options], check=False, capture_output=True).returncode
+
+    assert b'"root_hash":"withheld"' in cluster_view()
+    site.run("init", "client", str(directory), "api", "--cert", "--role=root")
+    revisions: list[int] = []
+    with repeating(write):
+        for step in ("trust", "issue", "finish"):
+            site.run("init", "rotate-ca", str(directory), step)
+            revisions.clear()
+            wait_for("writes to every member", lambda: len(revisions) >= 6, READY_SECONDS)
+            assert not shutil.which("etcdctl") or as_certificate_user() == 0
+    with pytest.raises((ssl.SSLError, ConnectionError)):
+        cluster_view()
+    shutil.rmtree(directory / "n4")
+    del site.members["n4"]
+
+
 def serve_gateway(site: Site) -> None:
     port, metrics = free_ports(2)
     options = f"--listen=127.0.0.1:{port}", f"--listen-metrics=127.0.0.1:{metrics}"
@@ -169,13 +214,14 @@ def test_first_member_rejects_anonymous_clients_and_can_be_diagnosed(tmp_path: P
 
 def test_secure_cluster_from_creation_to_new_addresses(tmp_path: Path) -> None:
     with contextlib.ExitStack() as stack:
-        site = Site(tmp_path / "prod", stack)
+        site = Site(tmp_path / "prod", stack, "--client-certs")
         site.start(*NAMES)
         assert "no problems found" in site.run("doctor", "--cluster")
         site.run("put", "a", "1")
         renew_under_load(site)
         serve_gateway(site)
         add_member(site)
+        rotate_ca_under_load(site)
         reset_password(site)
         history = site.run("history", "a")
         for member in site.members.values():

@@ -124,7 +124,7 @@ class Member:
     def members_json(self) -> bytes:
         return b'[{"id":1}]'
 
-    def cluster_json(self) -> bytes:
+    def cluster_json(self, certificate: object = None) -> bytes:
         return b'{"cluster_id":193}'
 
     def version_json(self) -> bytes:

@@ -16,6 +16,7 @@ from typing import Final
 import click
 
 from kvstore.client import Client
+from kvstore.clientutil.consequences.cluster import CERTIFICATE_STAYS_VALID
 from kvstore.errors import ErrorKind, KvError, UnknownOutcomeError
 from kvstore.types import Member
 
@@ -242,6 +243,8 @@ class Replacement:
             self._report(f"if interrupted, resume with: {self._resume_command(self._peer_urls)}")
         self._client.member_remove(old.ID)
         self._removed.add(old.ID)
+        if any(url.startswith("https:") for url in old.peerURLs):
+            self._report(f"warning: {CERTIFICATE_STAYS_VALID}")
 
     def _check_not_alive(self, old: Member) -> None:
         if self._is_alive(old):

@@ -75,6 +75,15 @@ def parse_members(addresses: Sequence[str]) -> list[MemberAddress]:
     return members
 
 
+def parse_names(values: Sequence[str]) -> list[str]:
+    """Parse the comma-separated values of ``--tls-san``, or raise ``ConfigError``."""
+    names = [name.strip() for value in values for name in value.split(",")]
+    return [
+        f"*.{_normalize_host(name[2:])}" if name.startswith("*.") else _normalize_host(name)
+        for name in names
+    ]
+
+
 def _parse(text: str) -> MemberAddress:
     name, _, address = text.partition("=")
     match = _ADDRESS.fullmatch(f"[{address}]" if is_ip_address(address) else address)

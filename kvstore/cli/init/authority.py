@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from ipaddress import ip_address
 from pathlib import Path
@@ -19,93 +20,152 @@ from kvstore.errors import ConfigError
 
 CA_FILE: Final = "ca.pem"
 CA_KEY_FILE: Final = "ca-key.pem"
+NEXT_CA_FILE: Final = "ca-next.pem"
+"""The certificate and key of the new CA, during the first step of a rotation."""
 CA_DAYS: Final = 3650
 PEER_NAME: Final = "kvstore-peer"
 """The only Common Name that the peer port accepts."""
 SERVER_NAME: Final = "kvstore-server"
 
+_CA_NAME: Final = "kvstore CA"
 _CLOCK_SKEW: Final = timedelta(hours=1)
 
 
 class Authority:
-    """A CA certificate and its private key."""
+    """A CA certificate, its private key, and the CA file that lists it.
 
-    def __init__(self, certificate: x509.Certificate, key: ec.EllipticCurvePrivateKey) -> None:
-        self._certificate = certificate
+    Attributes:
+        name: The CA's subject.
+        certificate_pem: The CA file, which has two CAs during a rotation.
+    """
+
+    def __init__(
+        self, trusted: Sequence[x509.Certificate], key: ec.EllipticCurvePrivateKey
+    ) -> None:
+        own = [each for each in trusted if each.public_key() == key.public_key()]
+        if not own:
+            raise ValueError(f"{CA_KEY_FILE} is not the key of {CA_FILE}")
+        self._certificate = own[0]
+        self._trusted = list(dict.fromkeys(trusted))
         self._key = key
-        self.certificate_pem = certificate.public_bytes(serialization.Encoding.PEM)
+        self.name = own[0].subject.rfc4514_string()
+        self.certificate_pem = _pem(self._trusted)
         self.key_pem = _key_pem(key)
 
     @classmethod
     def create(cls) -> Authority:
         """Generate a new CA."""
         key = ec.generate_private_key(ec.SECP256R1())
-        name = _subject(f"kvstore CA {x509.random_serial_number() % 2**32:08x}")
+        name = _subject(f"{_CA_NAME} {x509.random_serial_number() % 2**32:08x}")
         builder = _builder(name, key, datetime.now(UTC) + timedelta(CA_DAYS), is_ca=True)
-        return cls(builder.issuer_name(name).sign(key, hashes.SHA256()), key)
+        return cls([builder.issuer_name(name).sign(key, hashes.SHA256())], key)
 
     @classmethod
-    def load(cls, directory: Path) -> Authority:
+    def load(cls, directory: Path, *, allow_expired: bool = False) -> Authority:
         """Read the CA in a cluster's directory.
 
         Raises:
             ConfigError: The files are missing or invalid, or the CA has expired.
         """
+        authority = cls._read([], directory / CA_FILE, directory / CA_KEY_FILE)
+        if not allow_expired and authority.expiry(1) <= datetime.now(UTC):
+            raise ConfigError(f"{directory / CA_FILE} has expired; run 'kvstore init rotate-ca'")
+        return authority
+
+    @classmethod
+    def _read(cls, trusted: Sequence[x509.Certificate], path: Path, key_path: Path) -> Authority:
         try:
-            certificate = x509.load_pem_x509_certificate((directory / CA_FILE).read_bytes())
-            key = serialization.load_pem_private_key((directory / CA_KEY_FILE).read_bytes(), None)
+            certificates = x509.load_pem_x509_certificates(path.read_bytes())
+            key = serialization.load_pem_private_key(key_path.read_bytes(), None)
+            if isinstance(key, ec.EllipticCurvePrivateKey):
+                return cls([*trusted, *certificates], key)
         except (OSError, ValueError, TypeError) as error:
             raise ConfigError(
-                f"cannot load the CA in {directory}: {error}; "
+                f"cannot load the CA in {path.parent}: {error}; "
                 "pass the directory that 'kvstore init' created"
             ) from error
-        if (
-            not isinstance(key, ec.EllipticCurvePrivateKey)
-            or key.public_key() != certificate.public_key()
-        ):
-            raise ConfigError(f"{directory / CA_KEY_FILE} is not the EC key of {CA_FILE}")
-        if certificate.not_valid_after_utc <= datetime.now(UTC):
-            raise ConfigError(f"{directory / CA_FILE} has expired; create a new CA")
-        return cls(certificate, key)
+        raise ConfigError(f"{key_path} is not the EC key of {CA_FILE}")
+
+    def succeeded_by(self, path: Path) -> Authority:
+        """Return the CA whose certificate and key are in a file. It also trusts this one."""
+        return self._read(self._trusted, path, path)
+
+    def without_predecessors(self) -> bytes:
+        """Return the CA file without other generated CAs. Those that were added by hand stay."""
+        return _pem(
+            each
+            for each in self._trusted
+            if each == self._certificate or f"CN={_CA_NAME} " not in each.subject.rfc4514_string()
+        )
+
+    @property
+    def has_predecessor(self) -> bool:
+        """Whether the CA file lists another generated CA."""
+        return self.without_predecessors() != self.certificate_pem
 
     def expiry(self, days: int) -> datetime:
         """Return when a certificate issued now expires, which is no later than the CA does."""
         return min(datetime.now(UTC) + timedelta(days), self._certificate.not_valid_after_utc)
 
     def issue(self, common_name: str, hosts: Sequence[str], days: int) -> bytes:
-        """Return a new certificate and key as one PEM file, so that one rename replaces both."""
+        """Return a new certificate and key as one PEM file, so that one rename replaces both.
+
+        A certificate without hosts is for a client.
+        """
         key = ec.generate_private_key(ec.SECP256R1())
-        uses = [ExtendedKeyUsageOID.SERVER_AUTH]
-        if common_name == PEER_NAME:
+        uses = [ExtendedKeyUsageOID.SERVER_AUTH] if hosts else []
+        if common_name == PEER_NAME or not hosts:
             uses.append(ExtendedKeyUsageOID.CLIENT_AUTH)
         names = [
             x509.IPAddress(ip_address(host)) if is_ip_address(host) else x509.DNSName(host)
             for host in dict.fromkeys(hosts)
         ]
         issuer = x509.AuthorityKeyIdentifier.from_issuer_public_key(self._key.public_key())
-        certificate = (
+        builder = (
             _builder(_subject(common_name), key, self.expiry(days), is_ca=False)
             .issuer_name(self._certificate.subject)
             .add_extension(issuer, critical=False)
-            .add_extension(x509.SubjectAlternativeName(names), critical=False)
             .add_extension(x509.ExtendedKeyUsage(uses), critical=False)
-            .sign(self._key, hashes.SHA256())
         )
-        return certificate.public_bytes(serialization.Encoding.PEM) + _key_pem(key)
+        if names:
+            builder = builder.add_extension(x509.SubjectAlternativeName(names), critical=False)
+        return _pem([builder.sign(self._key, hashes.SHA256())]) + _key_pem(key)
+
+    def has_issued(self, path: Path) -> bool:
+        """Return whether a file has a certificate from a CA in the CA file, even an expired one."""
+        for authority in self._trusted:
+            with suppress(ValueError, TypeError, InvalidSignature):
+                certificate = x509.load_pem_x509_certificate(path.read_bytes())
+                certificate.verify_directly_issued_by(authority)
+                return True
+        return False
 
     def hosts_of(self, path: Path) -> list[str]:
-        """Return the hosts in a certificate that this CA issued, even if it has expired.
+        """Return the hosts in a member's certificate, or raise ``ConfigError``."""
+        extensions = self._issued(path, "member").extensions
+        return [
+            str(name.value)
+            for each in extensions
+            if isinstance(each.value, x509.SubjectAlternativeName)
+            for name in each.value
+        ]
 
-        Raises:
-            ConfigError: The file is not such a certificate.
-        """
-        try:
-            certificate = x509.load_pem_x509_certificate(path.read_bytes())
-            certificate.verify_directly_issued_by(self._certificate)
-            names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName)
-        except (ValueError, TypeError, InvalidSignature, x509.ExtensionNotFound) as error:
-            raise ConfigError(f"{path} is not a member certificate from this CA") from error
-        return [str(name.value) for name in names.value]
+    def name_of(self, path: Path) -> str:
+        """Return the Common Name of a client's certificate, or raise ``ConfigError``."""
+        [name] = self._issued(path, "client").subject.get_attributes_for_oid(NameOID.COMMON_NAME)
+        return str(name.value)
+
+    def _issued(self, path: Path, holder: str) -> x509.Certificate:
+        if not self.has_issued(path):
+            raise ConfigError(
+                f"{path} is not a {holder} certificate from this CA; if the {holder} was removed, "
+                "delete its folder"
+            )
+        return x509.load_pem_x509_certificate(path.read_bytes())
+
+
+def _pem(certificates: Iterable[x509.Certificate]) -> bytes:
+    return b"".join(each.public_bytes(serialization.Encoding.PEM) for each in certificates)
 
 
 def _subject(common_name: str) -> x509.Name:

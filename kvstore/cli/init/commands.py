@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import secrets
 import shlex
+from collections.abc import Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -12,12 +14,13 @@ import click
 from kvstore.auth.passwords import SALT_BYTES, check_password_length, hash_password
 from kvstore.auth.store import ROOT
 from kvstore.cli.common import global_options, passwords, pflag
-from kvstore.cli.init import files
-from kvstore.cli.init.addresses import SYNTAX, check_name, parse_members
+from kvstore.cli.init import files, rotation
+from kvstore.cli.init.addresses import SYNTAX, check_name, parse_members, parse_names
 from kvstore.cli.init.authority import (
     CA_DAYS,
     CA_FILE,
     CA_KEY_FILE,
+    NEXT_CA_FILE,
     PEER_NAME,
     SERVER_NAME,
     Authority,
@@ -25,6 +28,7 @@ from kvstore.cli.init.authority import (
 from kvstore.client import Client
 from kvstore.client import config as client_config
 from kvstore.config.urls import have_common_url
+from kvstore.doctor.models import MemberHealth
 from kvstore.errors import ConfigError, UnknownOutcomeError
 from kvstore.util.durations import seconds_with_days
 
@@ -37,10 +41,20 @@ _days_option = click.option(
     type=click.IntRange(1, CA_DAYS),
     default=365,
     show_default=True,
-    help="Validity of the member certificates.",
+    help="Validity of the certificates.",
 )
 _encrypt_option = click.option(
     "--encrypt", is_flag=True, help="Give each member its own key to encrypt its data directory."
+)
+_names_option = click.option(
+    "--tls-san",
+    "names",
+    metavar="NAME",
+    multiple=True,
+    help="Add a host name or IP address, such as a load balancer's, to the server certificates.",
+)
+_client_certs_option = click.option(
+    "--client-certs", is_flag=True, help="Also accept certificates from 'init client --cert'."
 )
 _KEY_ADVICE: Final = (
     f"Keep a copy of each {files.KEY_FILE}, and move it or the data directory to another volume."
@@ -85,9 +99,16 @@ def init() -> None:
     type=_PATH,
     help="Move a cluster to new addresses: reuse its CA and admin credentials.",
 )
+@_names_option
 @_encrypt_option
+@_client_certs_option
 def cluster(
-    directory: Path, addresses: tuple[str, ...], days: int, source: Path | None, *, encrypt: bool
+    directory: Path,
+    addresses: tuple[str, ...],
+    days: int,
+    source: Path | None,
+    names: tuple[str, ...],
+    **switches: bool,
 ) -> None:
     """Write a CA, a folder for each member, and an admin configuration.
 
@@ -95,6 +116,7 @@ def cluster(
     overwrites a file. CLIENT_PORT defaults to 2379, and PEER_PORT to CLIENT_PORT + 1.
     """
     members = parse_members(addresses)
+    options = _member_options(source, days, names, **switches)
     settings = {
         "initial-cluster": ",".join(f"{each.name}={each.url(each.peer_port)}" for each in members),
         "initial-cluster-token": f"kvstore-{secrets.token_hex(8)}",
@@ -105,11 +127,12 @@ def cluster(
         settings["initial-root-password-hash"] = _hash(password)
     else:
         authority, admin = Authority.load(source), _admin_settings(source)
-        names = (*client_config.IDENTITIES, "password")
-        credentials = {name: admin[name] for name in names if name in admin}
+        if authority.has_predecessor:
+            raise ConfigError(f"{source} is rotating its CA; complete 'kvstore init rotate-ca'")
+        kept = (*client_config.IDENTITIES, "password")
+        credentials = {name: admin[name] for name in kept if name in admin}
         # Without the recovered data, a member must fail instead of creating an empty cluster.
         settings["initial-cluster-state"] = "existing"
-        encrypt = encrypt or files.is_encrypted(source)
     endpoints = [member.url(member.client_port) for member in members]
     contents = {
         directory / CA_FILE: authority.certificate_pem,
@@ -118,17 +141,17 @@ def cluster(
     }
     for member in members:
         folder = _new_member_folder(directory, member.name)
-        contents |= files.member_files(folder, member, authority, days, settings, encrypt=encrypt)
+        contents |= files.member_files(folder, member, authority, options, settings)
     with files.creating(contents):
         pass
     print(f"Created {directory}. Keep {CA_KEY_FILE} and {files.ADMIN_FILE} private.")
-    if encrypt:
+    if options.encrypt:
         print(_KEY_ADVICE)
     if source is not None:
         print("Stop the old members, and fill each folder from their data directories:")
         for member in members:
             option = _config_option(directory / member.name)
-            if files.is_encrypted(source):
+            if files.has_setting(source, "encryption-key-file"):
                 option += " --decryption-key-file OLD_KEY_FILE…"
             print(f"  kvstore recover OLD_DATA_DIR… --bump-revision 0 {option}")
     print("Copy each member's folder to its machine, and start it there:")
@@ -145,16 +168,26 @@ def cluster(
 @click.argument("address", metavar=SYNTAX)
 @click.option("--replica", is_flag=True, help="Add it as a read replica, which never votes.")
 @_days_option
+@_names_option
 @_encrypt_option
-def member(directory: Path, address: str, days: int, *, replica: bool, encrypt: bool) -> None:
+@_client_certs_option
+def member(
+    directory: Path,
+    address: str,
+    days: int,
+    names: tuple[str, ...],
+    *,
+    replica: bool,
+    **switches: bool,
+) -> None:
     """Write a new member's folder, and add it to the running cluster as a learner.
 
     If the cluster is already waiting for a member at this address, only the folder is written.
-    The member is encrypted if another folder in DIR is.
+    It also gets the --tls-san, --encrypt and --client-certs of the other folders in DIR.
     """
     [new] = parse_members([address])
     authority, folder = Authority.load(directory), _new_member_folder(directory, new.name)
-    url = new.url(new.peer_port)
+    url, options = new.url(new.peer_port), _member_options(directory, days, names, **switches)
     with _admin_client(directory) as admin:
         rows = admin.member_list(linearizable=True).members
         added = next((row for row in rows if have_common_url([url], row.peerURLs)), None)
@@ -179,14 +212,12 @@ def member(directory: Path, address: str, days: int, *, replica: bool, encrypt: 
             "initial-cluster": ",".join([*others, f"{new.name}={url}"]),
             "initial-cluster-state": "existing",
         }
-        encrypt = encrypt or files.is_encrypted(directory)
-        contents = files.member_files(folder, new, authority, days, settings, encrypt=encrypt)
-        with files.creating(contents):
+        with files.creating(files.member_files(folder, new, authority, options, settings)):
             added = added or admin.member_add([url], learner=not replica, replica=replica).member
     assert added is not None, "the response names the new member"
     print(f"Added member {added.ID:x}. Copy {folder} to its machine, and start it there:")
     print(f"  kvstore serve {_config_option(folder)}")
-    if encrypt:
+    if options.encrypt:
         print(_KEY_ADVICE)
     if added.isLearner and not added.isReplica:
         print(f"Then let it vote:\n  {_admin_command(directory, f'member promote {added.ID:x}')}")
@@ -201,20 +232,38 @@ def member(directory: Path, address: str, days: int, *, replica: bool, encrypt: 
     "roles",
     metavar="ROLE",
     multiple=True,
-    help="Create the token NAME with this role in the running cluster. Repeat for more.",
+    help="Give the client this role in the running cluster. Repeat for more.",
 )
 @click.option("--expires", metavar="DURATION", help="Lifetime of the token, such as 90d.")
-def client(directory: Path, name: str, roles: tuple[str, ...], expires: str | None) -> None:
+@click.option(
+    "--cert", is_flag=True, help="Write a certificate for the user NAME instead of a token."
+)
+@_days_option
+def client(
+    directory: Path,
+    name: str,
+    roles: tuple[str, ...],
+    expires: str | None,
+    days: int,
+    *,
+    cert: bool,
+) -> None:
     """Write a client configuration to DIR/clients/NAME.
 
-    Without --role, this works offline and the configuration has no credentials.
+    With --role, this creates the token NAME. Without it, this works offline and the configuration
+    has no credentials. --cert is for gRPC clients that cannot send a token, such as kube-apiserver.
     """
     check_name(name)
+    if cert:
+        if expires is not None:
+            raise click.UsageError("--expires: applies to tokens; use --days for a certificate")
+        _certificate_client(directory, name, roles, days)
+        return
     ttl = 0 if expires is None else seconds_with_days(expires) or -1
     if ttl < 0 or (ttl and not roles):
         raise click.UsageError("--expires: requires --role and a positive duration, such as 90d")
     endpoints = _admin_settings(directory)["endpoints"].split(",")
-    path = directory / files.CLIENTS / name / "client.yaml"
+    path = directory / files.CLIENTS / name / files.CLIENT_CONFIG_FILE
     contents = {
         path: files.client_file(endpoints, {}),
         path.with_name(CA_FILE): (directory / CA_FILE).read_bytes(),
@@ -233,31 +282,106 @@ def client(directory: Path, name: str, roles: tuple[str, ...], expires: str | No
     print(f"  KVSTORE_CONFIG={shlex.quote(str(path))}")
 
 
+def _certificate_client(directory: Path, name: str, roles: tuple[str, ...], days: int) -> None:
+    if name in (PEER_NAME, SERVER_NAME):
+        raise ConfigError(f"the name {name} is reserved for members; choose another")
+    authority, path = (
+        Authority.load(directory),
+        directory / files.CLIENTS / name / files.CLIENT_FILE,
+    )
+    contents = {
+        path: authority.issue(name, (), days),
+        path.with_name(CA_FILE): authority.certificate_pem,
+    }
+    with files.creating(contents):
+        if roles:
+            with _admin_client(directory) as admin:
+                for role in set(roles) - {ROOT}:
+                    admin.role_get(role)
+                if name not in admin.user_list().users:
+                    admin.user_add(name, no_password=True)
+                for role in roles:
+                    admin.user_grant_role(name, role)
+    print(f"Copy {path.parent} to the client's machine. Over gRPC, it acts as the user {name}:")
+    print(f"  --etcd-cafile={CA_FILE} --etcd-certfile={path.name} --etcd-keyfile={path.name}")
+    if not files.has_setting(directory, "client-cert-auth"):
+        print(f"Add these lines to each member's {files.MEMBER_FILE}, and restart one at a time:")
+        for setting, value in files.CLIENT_CERT_SETTINGS.items():
+            print(f"  {setting}: {str(value).lower()}")
+
+
 @init.command()
 @_directory_argument
-@click.argument("folders", metavar="[MEMBER_FOLDER…]", nargs=-1, type=_PATH)
+@click.argument("folders", metavar="[FOLDER…]", nargs=-1, type=_PATH)
 @_days_option
-def renew(directory: Path, folders: tuple[Path, ...], days: int) -> None:
-    """Replace the members' certificates and keys.
+@_names_option
+def renew(directory: Path, folders: tuple[Path, ...], days: int, names: tuple[str, ...]) -> None:
+    """Replace the certificates and keys of members and clients.
 
-    By default, this renews all member folders in DIR. Running members use the new files for their
-    next connection.
+    By default, this renews all folders in DIR. Running members use the new files for their next
+    connection.
     """
-    authority = Authority.load(directory)
-    folders = folders or tuple(
-        sorted(path.parent for path in directory.glob(f"*/{files.PEER_FILE}"))
-    )
-    if not folders:
+    authority, members = Authority.load(directory), rotation.member_folders(directory)
+    if not folders and not members:
         raise ConfigError(f"{directory} contains no member folder; pass the folders after DIR")
-    renewed = {
-        folder / file: authority.issue(common_name, authority.hosts_of(folder / file), days)
-        for folder in folders
-        for file, common_name in ((files.SERVER_FILE, SERVER_NAME), (files.PEER_FILE, PEER_NAME))
-    }
-    for path, data in renewed.items():
-        files.replace(path, data)
+    chosen = folders or (*members, *rotation.client_folders(directory))
+    for path in rotation.reissue(authority, chosen, days, parse_names(names)):
         print(f"Renewed {path} until {authority.expiry(days):%Y-%m-%d}")
-    print("If a member runs from a copy of its folder, copy its two files there.")
+    print("If a member or client runs from a copy of its folder, copy its files there.")
+
+
+@init.command("rotate-ca")
+@_directory_argument
+@click.argument("step", type=click.Choice(rotation.STEPS), default=rotation.STEPS[0])
+@_days_option
+@click.option("--force", is_flag=True, help="Do not check the running members first.")
+def rotate_ca(directory: Path, step: str, days: int, *, force: bool) -> None:
+    """Replace the CA without downtime, in three steps.
+
+    'trust' adds a new CA to every ca.pem, 'issue' replaces all certificates, and 'finish' removes
+    the old CA. Copy the changed files after each step. The next one checks that members have them.
+    """
+    members = None if force or step == "trust" else _members(directory)
+    steps = rotation.Rotation(directory, members)
+    paths = {"trust": steps.trust, "issue": partial(steps.issue, days), "finish": steps.finish}[
+        step
+    ]()
+    for path in paths:
+        print(f"Wrote {path}")
+    for folder in steps.skipped:
+        print(f"Skipped {folder}: the cluster has no member of that name. Delete it.")
+    print("Copy these files to the members and clients. Members need no restart.")
+    command = shlex.join(["kvstore", "init", "rotate-ca", str(directory)])
+    advice = {
+        "trust": f"Restart every client with the new {CA_FILE}, and then run:\n  {command} issue",
+        "issue": f"Once every client uses its new certificate, run:\n  {command} finish",
+        "finish": "Each member then rejects new connections with certificates from the old CA.",
+    }
+    print(advice[step])
+
+
+def _members(directory: Path) -> Sequence[MemberHealth]:
+    from kvstore.doctor.diagnose import diagnose  # Imported lazily for startup time.
+
+    with _admin_client(directory) as admin:
+        diagnosis = diagnose(admin, cluster=False)
+    if not diagnosis.members:
+        raise ConfigError(
+            f"cannot check the members: {diagnosis.endpoints[0].error}; fix that, or pass --force"
+        )
+    return diagnosis.members
+
+
+def _member_options(
+    source: Path | None, days: int, names: Sequence[str], *, encrypt: bool, client_certs: bool
+) -> files.MemberOptions:
+    """Combine the options with those that the existing members in ``source`` have."""
+    hosts = parse_names(names)
+    if source is not None:
+        hosts += rotation.additional_names(source, Authority.load(source))
+        encrypt = encrypt or files.has_setting(source, "encryption-key-file")
+        client_certs = client_certs or files.has_setting(source, "client-cert-optional")
+    return files.MemberOptions(days, hosts, encrypt=encrypt, client_certs=client_certs)
 
 
 @init.command("reset-password")
@@ -285,7 +409,7 @@ def _hash(password: str) -> str:
 
 
 def _new_member_folder(directory: Path, name: str) -> Path:
-    if name.casefold() in (files.CLIENTS, files.ADMIN_FILE, CA_FILE, CA_KEY_FILE):
+    if name.casefold() in (files.CLIENTS, files.ADMIN_FILE, CA_FILE, CA_KEY_FILE, NEXT_CA_FILE):
         raise ConfigError(f"the member name {name} is reserved; choose another")
     if (directory / name).exists():
         raise ConfigError(f"{directory / name} already exists; nothing was changed")

@@ -7,9 +7,9 @@ import contextlib
 import os
 import secrets
 import tempfile
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 import yaml
 
@@ -26,17 +26,37 @@ SERVER_FILE: Final = "server.pem"
 PEER_FILE: Final = "peer.pem"
 KEY_FILE: Final = "encryption.key"
 CLIENTS: Final = "clients"
+CLIENT_FILE: Final = "client.pem"
+CLIENT_CONFIG_FILE: Final = "client.yaml"
 RETENTION: Final = "24h"
+LOOPBACK_NAMES: Final = ("localhost", "127.0.0.1", "::1")
+"""They let clients connect through a tunnel or a published container port."""
+CLIENT_CERT_SETTINGS: Final = {
+    "trusted-ca-file": CA_FILE,
+    "client-cert-auth": True,
+    "client-cert-optional": True,
+}
+
+
+class MemberOptions(NamedTuple):
+    """What the options of ``init`` choose for a member's folder.
+
+    Attributes:
+        names: Additional names for the server certificate.
+    """
+
+    days: int
+    names: Sequence[str]
+    encrypt: bool
+    client_certs: bool
 
 
 def member_files(
     folder: Path,
     member: MemberAddress,
     authority: Authority,
-    days: int,
+    options: MemberOptions,
     cluster: Mapping[str, str],
-    *,
-    encrypt: bool = False,
 ) -> dict[Path, bytes]:
     """Return the contents of a member's folder. ``cluster`` has the ``initial-…`` settings."""
     settings = {
@@ -59,23 +79,24 @@ def member_files(
         },
     }
     key: dict[Path, bytes] = {}
-    if encrypt:
+    if options.client_certs:
+        settings |= CLIENT_CERT_SETTINGS
+    if options.encrypt:
         settings["encryption-key-file"] = KEY_FILE
         key[folder / KEY_FILE] = base64.b64encode(secrets.token_bytes(KEY_BYTES)) + b"\n"
-    # The loopback names let clients connect through a tunnel or a published container port.
-    server_hosts = [member.host, "localhost", "127.0.0.1", "::1"]
+    server_hosts = [member.host, *LOOPBACK_NAMES, *options.names]
     return key | {
         folder / MEMBER_FILE: _yaml(f"kvstore serve --config-file {MEMBER_FILE}", settings),
         folder / CA_FILE: authority.certificate_pem,
-        folder / SERVER_FILE: authority.issue(SERVER_NAME, server_hosts, days),
-        folder / PEER_FILE: authority.issue(PEER_NAME, [member.host], days),
+        folder / SERVER_FILE: authority.issue(SERVER_NAME, server_hosts, options.days),
+        folder / PEER_FILE: authority.issue(PEER_NAME, [member.host], options.days),
     }
 
 
-def is_encrypted(directory: Path) -> bool:
-    """Return whether a member folder in this directory is configured with a key file."""
+def has_setting(directory: Path, name: str) -> bool:
+    """Return whether a member folder in this directory has a top-level setting."""
     members = directory.glob(f"*/{MEMBER_FILE}")
-    return any(b"\nencryption-key-file:" in path.read_bytes() for path in members)
+    return any(f"\n{name}:".encode() in path.read_bytes() for path in members)
 
 
 def client_file(endpoints: Iterable[str], credentials: Mapping[str, str]) -> bytes:

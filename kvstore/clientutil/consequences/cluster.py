@@ -3,10 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from typing import Final
 
 from kvstore import types as t
 from kvstore.clientutil.consequences.reader import Reader, checked
 from kvstore.clientutil.quoting import counted
+
+CERTIFICATE_STAYS_VALID: Final = (
+    "the member's peer certificate stays valid, and lets its holder read and change all data, "
+    "until you replace the CA ('kvstore init rotate-ca') or revoke it; do that unless its key is "
+    "destroyed or still yours"
+)
 
 
 def cluster_warnings(
@@ -27,6 +34,13 @@ def _removal(reader: Reader, member_id: int) -> Iterator[str]:
         tolerated = (remaining - 1) // 2
         failures = f"only {counted(tolerated, 'failure')}" if tolerated else "no failure"
         yield f"with {remaining} voting members, the cluster tolerates {failures}; add another"
+    if any(
+        url.startswith("https:")
+        for each in members
+        if member_id == each.ID
+        for url in each.peerURLs
+    ):
+        yield CERTIFICATE_STAYS_VALID
 
 
 def _disarming(reader: Reader, alarm: t.AlarmRequest) -> Iterator[str]:

@@ -1,16 +1,23 @@
-"""Expiry times of a port's certificates."""
+"""Expiry times and issuers of a port's certificates."""
 
 from __future__ import annotations
 
-import datetime
 import logging
 import warnings
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
+from typing import TYPE_CHECKING, Final
 
 from kvstore.http.tls.settings import TlsSettings
 
+if TYPE_CHECKING:
+    from cryptography import x509
+
 log = logging.getLogger("kvstore.http.tls")
+
+AUTHORITIES_MAX: Final = 8
+"""A system CA bundle has hundreds."""
 
 
 def expiries_by_flag(settings: TlsSettings) -> dict[str, float]:
@@ -26,6 +33,19 @@ def expiries_by_file(settings: TlsSettings, usable: TlsSettings) -> dict[str, fl
     ends = {path: end for _, path, end in _expiries(usable)}
     pairs = zip(_files(settings), _files(usable), strict=True)
     return {path: ends[source] for (_, path), (_, source) in pairs if source in ends}
+
+
+def authorities_by_flag(settings: TlsSettings) -> dict[str, tuple[str, ...]]:
+    """Return the names of the CAs in a CA file, and of the issuer of each other flag's file."""
+    authorities = {}
+    for name, path in _files(settings):
+        with suppress(OSError, ValueError, TypeError), warnings.catch_warnings(action="ignore"):
+            certificates = _certificates(path)
+            names = [each.subject for each in certificates[-AUTHORITIES_MAX:]]
+            if name != "trusted-ca-file":
+                names = [certificates[0].issuer]
+            authorities[settings.flag(name)] = tuple(each.rfc4514_string() for each in names)
+    return authorities
 
 
 def _files(settings: TlsSettings) -> list[tuple[str, str]]:
@@ -49,19 +69,19 @@ def _expiries(settings: TlsSettings) -> Iterator[tuple[str, str, float]]:
     for name, path in _files(settings):
         choose = max if name == "trusted-ca-file" else min
         try:
-            yield settings.flag(name), path, choose(_ends(path)).timestamp()
+            ends = [each.not_valid_after_utc for each in _certificates(path)]
+            yield settings.flag(name), path, choose(ends).timestamp()
         except (OSError, ValueError, TypeError) as error:
             # OpenSSL accepted the file, but cryptography rejects the names that some older CAs
             # write.
             log.debug("cannot inspect %s: %s", path, error)
 
 
-def _ends(path: str) -> list[datetime.datetime]:
+def _certificates(path: str) -> list[x509.Certificate]:
     # The import takes tens of milliseconds, which only members with TLS should pay.
     from cryptography import x509
 
     with warnings.catch_warnings():
         # The library warns about empty or overlong names.
         warnings.simplefilter("ignore")
-        certificates = x509.load_pem_x509_certificates(Path(path).read_bytes())
-        return [each.not_valid_after_utc for each in certificates]
+        return x509.load_pem_x509_certificates(Path(path).read_bytes())

@@ -17,7 +17,7 @@ from kvstore.http.tls.contexts import (
     dial_context,
     server_context,
 )
-from kvstore.http.tls.expiry import expiries_by_file, expiries_by_flag
+from kvstore.http.tls.expiry import authorities_by_flag, expiries_by_file, expiries_by_flag
 from kvstore.http.tls.last_valid import LastValidFiles
 from kvstore.http.tls.self_check import check_handshake
 from kvstore.http.tls.server import IncomingTls
@@ -49,6 +49,8 @@ class Port:
         self._files = LastValidFiles(settings)
         self._ends: dict[str, float] = {}
         self._ends_by_file: dict[str, float] = {}
+        self.authorities: dict[str, tuple[str, ...]] = {}
+        """The CAs in, or the issuer of, each flag's file, as of ``certificate_expiries``."""
         if any(is_https(url) for url in urls):
             self._listen = Watched(self._build, settings.files)
 
@@ -56,6 +58,7 @@ class Port:
         with self._files.usable() as usable:
             context = server_context(usable, allows_unused=self._listen is not None)
             self._ends = expiries_by_flag(usable)
+            self.authorities = authorities_by_flag(usable)
             self._ends_by_file = expiries_by_file(self._settings, usable)
         _log_certificates(self._settings)
         return context

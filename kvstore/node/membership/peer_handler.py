@@ -1,8 +1,8 @@
 """Admits peer connections and serves the peer port's HTTP endpoints."""
 
 import json
-from collections.abc import Iterator, Sequence
-from typing import Protocol
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any, Protocol
 
 from kvstore.commands import Kind, PublishMember, decode, decode_body
 from kvstore.node.identity import BootstrapInfo
@@ -186,14 +186,14 @@ class PeerHandler:
             rows.append(row)
         return json.dumps(rows).encode()
 
-    def cluster_json(self) -> bytes:
+    def cluster_json(self, certificate: Mapping[str, Any] | None = None) -> bytes:
         """Return the body of GET /kvstore/cluster."""
         identity = self._view.identity
         published = [each.member_id for each in self._unapplied()]
         view = join.view_of(
             identity.cluster_id, identity.members, self._view.roster, published, identity.root_hash
         )
-        return join.encode_view(view)
+        return join.encode_view(join.view_for(view, certificate))
 
     def version_json(self) -> bytes:
         """Return the body of GET /version."""

@@ -7,7 +7,8 @@ cluster's initial members.
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from typing import Any
 
 import msgspec
 
@@ -15,8 +16,10 @@ from kvstore.apply.members import MemberList
 from kvstore.config.server import ServerConfig
 from kvstore.config.urls import have_common_url
 from kvstore.errors import ConfigError
+from kvstore.http.addresses import host_and_port, socket_path
+from kvstore.http.tls.hostnames import is_for_host
 from kvstore.node.formatting import AS_ROOT
-from kvstore.node.identity import MemberIdentity, founding_identity
+from kvstore.node.identity import LOCKED_ROOT, MemberIdentity, founding_identity
 from kvstore.types import Member, Uint64
 
 log = logging.getLogger("kvstore.server")
@@ -26,6 +29,8 @@ QUERY_SECONDS_MAX = 2.0
 JOIN_SECONDS_MAX = 10.0
 """How long a joining member retries, because its peers may not have applied its addition yet."""
 RETRY_SECONDS = 0.5
+WITHHELD = "withheld"
+"""Replaces the root hash in a view for a caller that is not about to join."""
 
 REPLACE = (
     "if --data-dir names the wrong directory, or its volume is not mounted, correct that. "
@@ -46,7 +51,7 @@ class ClusterView(msgspec.Struct, frozen=True):
         started: The IDs of the members that have published their attributes.
         removed: The IDs of the removed members.
         successors: Pairs of a learner's ID and the ID of the lost voter that it replaces.
-        root_hash: See ``MemberIdentity``.
+        root_hash: See ``MemberIdentity`` and ``view_for``.
     """
 
     cluster_id: Uint64
@@ -86,6 +91,21 @@ def view_of(
         successors=tuple([(int(new), int(old)) for new, old in sorted(roster.successors.items())]),
         root_hash=root_hash,
     )
+
+
+def view_for(view: ClusterView, certificate: Mapping[str, Any] | None) -> ClusterView:
+    """Withhold the root password's hash, unless the caller may be a member that has yet to start.
+
+    Such a member needs it to build the cluster's initial state. A certificate with names must cover
+    its peer URL, so a removed member's certificate does not qualify.
+    """
+    urls = [url for each in view.members if each.ID not in view.started for url in each.peerURLs]
+    if certificate and certificate.get("subjectAltName"):
+        hosts = ["localhost" if socket_path(url) else host_and_port(url)[0] for url in urls]
+        urls = [host for host in hosts if is_for_host(certificate, host)]
+    if urls or view.root_hash in ("", LOCKED_ROOT):
+        return view
+    return msgspec.structs.replace(view, root_hash=WITHHELD)
 
 
 def encode_view(view: ClusterView) -> bytes:
@@ -139,8 +159,14 @@ def find_own(config: ServerConfig, views: list[ClusterView]) -> MemberIdentity:
     member = own[0]
     if any(member.ID in view.started for view in views):
         raise _lost_member_error(config, member.ID, member.name)
+    root_hash = next((view.root_hash for view in views if view.root_hash != WITHHELD), None)
+    if root_hash is None:
+        raise NotListedError(
+            "the members share the cluster's initial state only with a new member whose peer "
+            f"certificate covers its peer URL; issue one for {','.join(member.peerURLs)}"
+        )
     others = tuple([other for other in newest.members if other.ID != member.ID])
-    return MemberIdentity(newest.cluster_id, member.ID, newest.founders, others, newest.root_hash)
+    return MemberIdentity(newest.cluster_id, member.ID, newest.founders, others, root_hash)
 
 
 def _lost_member_error(config: ServerConfig, member_id: int, name: str) -> LostMemberError:

@@ -6,8 +6,10 @@ URLs can have that member replaced.
 """
 
 import json
+from collections.abc import Mapping
+from typing import Any
 
-from kvstore.node.startup.join import ClusterView, encode_view
+from kvstore.node.startup.join import ClusterView, encode_view, view_for
 from kvstore.node.transport.interfaces import Introduction, Network, SnapshotOffer, SnapshotSink
 from kvstore.version import VERSION
 
@@ -78,9 +80,9 @@ class ReplacementListener:
         """Return an abridged body for GET /members."""
         return json.dumps([{"id": one.ID, "name": one.name} for one in self.view.members]).encode()
 
-    def cluster_json(self) -> bytes:
+    def cluster_json(self, certificate: Mapping[str, Any] | None = None) -> bytes:
         """Return the body of GET /kvstore/cluster."""
-        return encode_view(self.view)
+        return encode_view(view_for(self.view, certificate))
 
     def version_json(self) -> bytes:
         """Return the body of GET /version."""

@@ -426,7 +426,8 @@ class HttpNetwork:
             cluster = f"X-Etcd-Cluster-ID: {self._cluster_id:x}"
             handshake.respond("200 OK", self._receiver.members_json(), (cluster,))
         elif handshake.path == "/kvstore/cluster":
-            handshake.respond("200 OK", self._receiver.cluster_json())
+            certificate = handshake.transport.get_extra_info("peercert")
+            handshake.respond("200 OK", self._receiver.cluster_json(certificate))
         elif handshake.path == "/version":
             sender = f"Kvstore-From: {self._member_id:x}"
             handshake.respond("200 OK", self._receiver.version_json(), (sender,))

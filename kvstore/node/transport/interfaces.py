@@ -3,8 +3,8 @@
 ``http.py`` is the production implementation, and the simulator has another.
 """
 
-from collections.abc import Awaitable, Callable
-from typing import Final, Protocol
+from collections.abc import Awaitable, Callable, Mapping
+from typing import Any, Final, Protocol
 
 import msgspec
 
@@ -106,8 +106,12 @@ class NetworkReceiver(Protocol):
     def members_json(self) -> bytes:
         """Return the body of GET /members."""
 
-    def cluster_json(self) -> bytes:
-        """Return the body of GET /kvstore/cluster, which joining members read."""
+    def cluster_json(self, certificate: Mapping[str, Any] | None = None) -> bytes:
+        """Return the body of GET /kvstore/cluster, which joining members read.
+
+        Args:
+            certificate: The caller's verified TLS certificate, if it has one.
+        """
 
     def version_json(self) -> bytes:
         """Return the body of GET /version."""

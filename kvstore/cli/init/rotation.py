@@ -1,0 +1,149 @@
+"""``kvstore init renew`` and ``rotate-ca``, which replace certificates in the generated folders.
+
+Each step of a rotation writes the CA's own files last, so an interrupted step can be repeated.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from pathlib import Path
+from typing import Final
+
+from kvstore.cli.init import files
+from kvstore.cli.init.authority import (
+    CA_FILE,
+    CA_KEY_FILE,
+    NEXT_CA_FILE,
+    PEER_NAME,
+    SERVER_NAME,
+    Authority,
+)
+from kvstore.doctor.formatting import listed
+from kvstore.doctor.models import MemberHealth
+from kvstore.errors import ConfigError
+
+STEPS: Final = ("trust", "issue", "finish")
+
+
+def member_folders(directory: Path) -> list[Path]:
+    """Return the member folders in a cluster's directory."""
+    return sorted(path.parent for path in directory.glob(f"*/{files.PEER_FILE}"))
+
+
+def client_folders(directory: Path) -> list[Path]:
+    """Return the client folders in a cluster's directory."""
+    return sorted(path.parent for path in directory.glob(f"{files.CLIENTS}/*/{CA_FILE}"))
+
+
+def additional_names(directory: Path, authority: Authority) -> list[str]:
+    """Return the names that ``--tls-san`` added to the members' server certificates."""
+    names: list[str] = []
+    for folder in member_folders(directory):
+        # A folder that a rotation skipped belongs to a removed member.
+        if authority.has_issued(folder / files.PEER_FILE):
+            own = (*authority.hosts_of(folder / files.PEER_FILE), *files.LOOPBACK_NAMES)
+            hosts = authority.hosts_of(folder / files.SERVER_FILE)
+            names += [name for name in hosts if name not in own]
+    return names
+
+
+def reissue(
+    authority: Authority, folders: Iterable[Path], days: int, names: Sequence[str] = ()
+) -> list[Path]:
+    """Replace the certificates in member and client folders, and return their paths."""
+    issued = {}
+    for folder in folders:
+        if (path := folder / files.CLIENT_FILE).exists():
+            issued[path] = authority.issue(authority.name_of(path), (), days)
+        elif not (folder / files.CLIENT_CONFIG_FILE).exists():
+            server, peer = folder / files.SERVER_FILE, folder / files.PEER_FILE
+            hosts = [*authority.hosts_of(server), *names]
+            issued[server] = authority.issue(SERVER_NAME, hosts, days)
+            issued[peer] = authority.issue(PEER_NAME, authority.hosts_of(peer), days)
+    for path, data in issued.items():
+        files.replace(path, data)
+    return list(issued)
+
+
+class Rotation:
+    """The replacement of a cluster's CA.
+
+    Args:
+        members: The running members' reports, or None to skip the checks that use them.
+    """
+
+    def __init__(self, directory: Path, members: Sequence[MemberHealth] | None) -> None:
+        self._directory = directory
+        self._members = members
+        self._authority = Authority.load(directory, allow_expired=True)
+        self._next_file = directory / NEXT_CA_FILE
+        names = {member.name for member in members or ()}
+        folders = member_folders(directory)
+        # A member that has not started yet has no name.
+        is_known = members is not None and "" not in names
+        self.skipped = [each for each in folders if is_known and each.name not in names]
+        """The folders of removed members, which must not get new certificates."""
+        self._folders = [each for each in folders if each not in self.skipped]
+        self._folders += client_folders(directory)
+
+    def trust(self) -> list[Path]:
+        """Create the new CA, and add it to every CA file."""
+        if not self._next_file.exists():
+            if self._authority.has_predecessor:
+                raise ConfigError("the last rotation is incomplete; run its step 'finish' first")
+            new = Authority.create()
+            with files.creating({self._next_file: new.certificate_pem + new.key_pem}):
+                pass
+        return self._write_bundle(self._next().certificate_pem)
+
+    def issue(self, days: int) -> list[Path]:
+        """Replace every certificate with one from the new CA, which then also signs later ones."""
+        is_started = self._next_file.exists()
+        if not is_started and not self._authority.has_predecessor:
+            raise ConfigError("there is no new CA; run the step 'trust' first")
+        new = self._next() if is_started else self._authority
+        if new.certificate_pem != self._authority.certificate_pem:
+            raise ConfigError("the step 'trust' was interrupted; run it again")
+        self._check(new, is_ca_file=True, problem=f"has the old {CA_FILE}; copy the new one there")
+        paths = reissue(new, self._folders, days)
+        files.replace(self._directory / CA_KEY_FILE, new.key_pem)
+        self._next_file.unlink(missing_ok=True)
+        return paths
+
+    def finish(self) -> list[Path]:
+        """Remove the old CA from every CA file."""
+        if self._next_file.exists():
+            raise ConfigError("the certificates are from the old CA; run the step 'issue' first")
+        problem = "has a certificate from the old CA; copy the new ones there"
+        self._check(self._authority, is_ca_file=False, problem=problem)
+        return self._write_bundle(self._authority.without_predecessors())
+
+    def _next(self) -> Authority:
+        return self._authority.succeeded_by(self._next_file)
+
+    def _write_bundle(self, bundle: bytes) -> list[Path]:
+        paths = [folder / CA_FILE for folder in (*self._folders, self._directory)]
+        for path in paths:
+            files.replace(path, bundle)
+        return paths
+
+    def _check(self, new: Authority, *, is_ca_file: bool, problem: str) -> None:
+        """Reject a step that would cut off a member that has not completed the previous one."""
+        unknown, behind = [], []
+        for member in self._members or ():
+            certificates = [
+                each
+                for each in member.certificates
+                if each.flag.endswith("trusted-ca-file") == is_ca_file
+            ]
+            if not any(each.authorities for each in certificates):
+                unknown.append(member.display_name)
+            elif not all(new.name in each.authorities for each in certificates):
+                behind.append(member.display_name)
+        if behind:
+            raise ConfigError(f"{listed(behind)} still {problem}. Nothing was changed")
+        if unknown:
+            raise ConfigError(
+                f"cannot check the certificates of {listed(unknown)}; start or upgrade it, or pass "
+                "--force. Nothing was changed"
+            )
