@@ -152,6 +152,7 @@ def rotate_ca_under_load(site: Site) -> None:
             assert not shutil.which("etcdctl") or as_certificate_user() == 0
     with pytest.raises((ssl.SSLError, ConnectionError)):
         cluster_view()
+    site.context.load_verify_locations(directory / "ca.pem")
     shutil.rmtree(directory / "n4")
     del site.members["n4"]
 
