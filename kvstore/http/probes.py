@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import asyncio
 import errno
-from collections.abc import Awaitable
-from typing import Final
+from collections.abc import Awaitable, Sequence
+from typing import Final, NamedTuple
 
 from kvstore.http.client import ClientConnection, Pool
 from kvstore.http.errors import describe_connect_error
@@ -18,10 +18,25 @@ from kvstore.http.head_parser import ResponseHead
 
 _OUT_OF_FILES: Final = (errno.EMFILE, errno.ENFILE)
 _HEALTHY_STATUSES: Final = range(200, 400)
-_NO_MESSAGE: Final = bytes(5)
-"""An empty ``grpc.health.v1.HealthCheckRequest``, which checks the whole server."""
 _SERVING: Final = b"\0\0\0\0\2\x08\1"
 """A ``HealthCheckResponse`` with the status SERVING."""
+
+
+class ProbeRequest(NamedTuple):
+    """The method, additional headers and body of a probe. The caller validates them."""
+
+    method: str = "GET"
+    headers: Sequence[tuple[str, str]] = ()
+    body: bytes = b""
+
+
+_GET: Final = ProbeRequest()
+_GRPC_HEADERS: Final = (("Content-Type", "application/grpc"), ("TE", "trailers"))
+
+
+def status_fault(status: int) -> str:
+    """Return the reason that a probe gives for a failing HTTP status."""
+    return f"health check returned {status}"
 
 
 async def probe_tcp(host: str, port: int, seconds: float) -> str:
@@ -29,14 +44,31 @@ async def probe_tcp(host: str, port: int, seconds: float) -> str:
     return await _within(seconds, _connect(host, port))
 
 
-async def probe_http(pool: Pool | Http2Pool, path: str, host: str, seconds: float) -> str:
-    """Check that a GET with this ``Host`` returns a status from 200 to 399 within ``seconds``."""
-    return await _within(seconds, _request(pool, path, host, seconds, is_grpc=False))
+async def probe_http(
+    pool: Pool | Http2Pool, path: str, host: str, seconds: float, request: ProbeRequest = _GET
+) -> str:
+    """Check that a request with this ``Host`` gets a status from 200 to 399 within ``seconds``."""
+    return await _within(seconds, _request(pool, path, host, seconds, request, is_grpc=False))
 
 
-async def probe_grpc(pool: Http2Pool, method: str, host: str, seconds: float) -> str:
-    """Check that a method such as ``/grpc.health.v1.Health/Check`` returns SERVING in time."""
-    return await _within(seconds, _request(pool, method, host, seconds, is_grpc=True))
+async def probe_grpc(
+    pool: Http2Pool, method: str, host: str, seconds: float, service: str = ""
+) -> str:
+    """Check that a method such as ``/grpc.health.v1.Health/Check`` returns SERVING in time.
+
+    Without a service name, this checks the whole server.
+    """
+    request = ProbeRequest("POST", _GRPC_HEADERS, _health_check_request(service.encode()))
+    return await _within(seconds, _request(pool, method, host, seconds, request, is_grpc=True))
+
+
+def _health_check_request(service: bytes) -> bytes:
+    """Encode and frame a ``grpc.health.v1.HealthCheckRequest``."""
+    length, varint = len(service), b""
+    while length >> 7:
+        length, varint = length >> 7, varint + bytes([length & 0x7F | 0x80])
+    message = service and b"\x0a%b%c%b" % (varint, length, service)
+    return b"\0" + len(message).to_bytes(4) + message
 
 
 async def _within(seconds: float, probe: Awaitable[str]) -> str:
@@ -56,24 +88,27 @@ async def _connect(host: str, port: int) -> str:
 
 
 async def _request(
-    pool: Pool | Http2Pool, path: str, host: str, seconds: float, *, is_grpc: bool
+    pool: Pool | Http2Pool,
+    path: str,
+    host: str,
+    seconds: float,
+    request: ProbeRequest,
+    *,
+    is_grpc: bool,
 ) -> str:
-    method = b"POST" if is_grpc else b"GET"
-    lines = b"%b %b HTTP/1.1\r\nHost: %b\r\nUser-Agent: kvstore-gateway\r\n" % (
-        method,
-        path.encode(),
-        host.encode(),
-    )
-    if is_grpc:
-        lines += b"Content-Type: application/grpc\r\nTE: trailers\r\n"
+    headers = [("Host", host), *request.headers]
+    if not any(name.lower() == "user-agent" for name, _ in headers):
+        headers.insert(1, ("User-Agent", "kvstore-gateway"))
+    fields = "".join(f"{name}: {value}\r\n" for name, value in headers)
+    lines = f"{request.method} {path} HTTP/1.1\r\n{fields}".encode()
     connection = pool.take(asyncio.get_running_loop().time(), is_repeatable=True)
     if connection is not None:
-        exchange = _Exchange(connection, method, lines, is_grpc=is_grpc)
+        exchange = _Exchange(connection, request, lines, is_grpc=is_grpc)
         fault = await exchange.fault
         if not exchange.is_lost:
             return fault
         # The pooled connection may have been closed for being idle, so try a new one.
-    return await _Exchange(await pool.connect(seconds), method, lines, is_grpc=is_grpc).fault
+    return await _Exchange(await pool.connect(seconds), request, lines, is_grpc=is_grpc).fault
 
 
 class _Exchange:
@@ -87,7 +122,7 @@ class _Exchange:
     def __init__(
         self,
         connection: ClientConnection | ClientStream,
-        method: bytes,
+        request: ProbeRequest,
         lines: bytes,
         *,
         is_grpc: bool,
@@ -99,7 +134,7 @@ class _Exchange:
         self._is_grpc = is_grpc
         self._status = 0
         self._body = b""
-        body = _NO_MESSAGE if is_grpc else b""
+        method, body = request.method.encode(), request.body
         connection.send(self, method, lines, len(body), body, is_whole=True)
 
     def _on_done(self, fault: asyncio.Future[str]) -> None:
@@ -120,9 +155,7 @@ class _Exchange:
         if self._is_grpc and len(self._body) <= len(_SERVING):
             self._body += data
         if is_last:
-            fault = (
-                "" if self._status in _HEALTHY_STATUSES else f"health check returned {self._status}"
-            )
+            fault = "" if self._status in _HEALTHY_STATUSES else status_fault(self._status)
             if self._is_grpc and self._body != _SERVING:
                 fault = "health check did not return SERVING"
             self._end(fault)
