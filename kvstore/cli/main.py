@@ -60,6 +60,7 @@ SECTIONS: Final = {
     "Services": {
         "service": "kvstore.cli.services.service:service",
         "gateway": "kvstore.cli.gateway.commands:gateway",
+        "agent": "kvstore.cli.services.agent:agent",
     },
     "Access control": {
         "auth": "kvstore.cli.auth.auth:auth",

@@ -11,6 +11,7 @@ A coroutine that takes a ``Failover`` transport works with both clients: await i
 
 from kvstore.client.factory import async_store_factory
 from kvstore.client.kv import KeyOperations
+from kvstore.client.rpc.lease import keep_alive
 from kvstore.client.transport.attribution import is_emergency
 from kvstore.client.transport.base import Failover
 from kvstore.client.transport.error_text import describe_error
@@ -33,5 +34,6 @@ __all__ = [
     "error_from_response",
     "is_emergency",
     "is_stale_token",
+    "keep_alive",
     "run",
 ]

@@ -11,6 +11,7 @@ SERVER_COMMANDS: Final = frozenset(
         "serve",
         "cluster",
         "gateway run",
+        "agent",
         "snapshot restore",
         "recover",
         "import",

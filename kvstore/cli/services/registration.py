@@ -58,7 +58,7 @@ def without_wildcard(
         families.reverse()
     elif host.startswith("0"):
         families.pop()
-    local = _local_host(transport, families)
+    local = local_host(transport, families)
     if local is None:
         raise KvError(
             Code.UNAVAILABLE,
@@ -71,7 +71,7 @@ def without_wildcard(
     return replaced, health and health.replace(f"//{host}:", f"//{local}:", 1)
 
 
-def _local_host(transport: Failover[Any], families: Sequence[socket.AddressFamily]) -> str | None:
+def local_host(transport: Failover[Any], families: Sequence[socket.AddressFamily]) -> str | None:
     """Return the source address of the route to a member, with IPv6 in brackets."""
     for family in families:
         for endpoint in transport.ordered_endpoints():

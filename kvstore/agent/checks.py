@@ -1,0 +1,159 @@
+"""Running health checks."""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import logging
+import string
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+from urllib.parse import quote, unquote
+
+from kvstore.agent.definitions import CheckDefinition, CheckStatus
+from kvstore.agent.instances import CheckState
+from kvstore.http.client import Pool
+from kvstore.http.h2.client import Http2Pool
+from kvstore.http.h2.limits import Http2Limits, StreamCounters
+from kvstore.http.h2.protocol import Connections
+from kvstore.http.head_parser import HeadCache
+from kvstore.http.probes import ProbeRequest, probe_grpc, probe_http, probe_tcp, status_fault
+from kvstore.http.server_state import READING_SECONDS
+from kvstore.http.tls.client import OutgoingTls
+from kvstore.http.tls.settings import TlsSettings
+from kvstore.util.time_slicing import ClockBudget
+
+log: Final = logging.getLogger("kvstore.agent")
+
+INTERVAL_SECONDS_MIN: Final = 1.0
+TIMEOUT_SECONDS: Final = 10.0
+OUTPUT_CHARACTERS_MAX: Final = 4096
+_GRPC_METHOD: Final = "/grpc.health.v1.Health/Check"
+
+
+class Prober:
+    """Runs HTTP, TCP and gRPC checks, each on a new connection as in Consul."""
+
+    def __init__(self) -> None:
+        loop = asyncio.get_running_loop()
+        budget = ClockBudget(loop.time, READING_SECONDS)
+        self._http2 = Connections(Http2Limits(), StreamCounters(), loop, budget)
+        self._verified = OutgoingTls(TlsSettings(port="instance"))
+        self._unverified = OutgoingTls(TlsSettings(port="instance", self_signed=True))
+
+    async def probe(self, check: CheckDefinition) -> str:
+        """Run a check once, and return the reason for a failure, or an empty string."""
+        url, seconds = check.target(), check.seconds("Timeout") or TIMEOUT_SECONDS
+        host, port = url.hostname or "", url.port or (443 if url.scheme == "https" else 80)
+        if check.TCP:
+            return await probe_tcp(host, port, seconds)
+        tls = None
+        if url.scheme == "https" or (check.GRPC and check.GRPCUseTLS):
+            contexts = self._unverified if check.TLSSkipVerify else self._verified
+            tls = partial(contexts.options, check.TLSServerName or host)
+        authority = url.netloc.rpartition("@")[2]
+        if check.GRPC:
+            streams = Http2Pool(host, port, self._http2, tls)
+            try:
+                return await probe_grpc(streams, _GRPC_METHOD, authority, seconds, url.path[1:])
+            finally:
+                streams.close()
+        headers = [(name, value) for name, values in check.Header.items() for value in values]
+        authority = next((value for name, value in headers if name.lower() == "host"), authority)
+        headers = [(name, value) for name, value in headers if name.lower() != "host"]
+        if url.username is not None:
+            login = base64.b64encode(
+                unquote(f"{url.username}:{url.password or ''}").encode()
+            ).decode()
+            headers.append(("Authorization", f"Basic {login}"))
+        request = ProbeRequest(check.Method, headers, check.Body.encode())
+        path = quote((url.path or "/") + (url.query and f"?{url.query}"), safe=string.punctuation)
+        pool = Pool(host, port, HeadCache(), tls)
+        try:
+            return await probe_http(pool, path, authority, seconds, request)
+        finally:
+            pool.close()
+
+
+class Check:
+    """A running check. ``on_change`` is called when its status changes.
+
+    Attributes:
+        state: The current status, with the output at its last change. Publishing every new output
+            would write to the store on each heartbeat.
+        output: The latest output.
+        has_result: Whether the status is newer than the saved or initial one.
+    """
+
+    def __init__(
+        self,
+        definition: CheckDefinition,
+        status: CheckStatus,
+        output: str,
+        prober: Prober,
+        on_change: Callable[[], None],
+    ) -> None:
+        self.definition = definition
+        self.output = output
+        self.has_result = False
+        self._prober = prober
+        self._on_change = on_change
+        self._loop = asyncio.get_running_loop()
+        self._timer: asyncio.TimerHandle | asyncio.Task[None] | None = None
+        self._enter(status)
+
+    def _enter(self, status: CheckStatus) -> None:
+        check = self.definition
+        self._since = self._loop.time()
+        self.state = CheckState(
+            check.CheckID, check.Name, status, check.kind, self.output, check.Notes
+        )
+
+    @property
+    def is_abandoned(self) -> bool:
+        """Whether the check has been critical for long enough to deregister its service."""
+        limit = self.definition.seconds("DeregisterCriticalServiceAfter")
+        return self.state.status == "critical" and 0 < limit <= self._loop.time() - self._since
+
+    def start(self) -> None:
+        """Start probing, or restart the TTL."""
+        self.stop()
+        if self.definition.kind == "ttl":
+            ttl = self.definition.seconds("TTL")
+            self._timer = self._loop.call_later(ttl, self.update, "critical", "TTL expired")
+        elif self.definition.kind != "maintenance":
+            self._timer = asyncio.create_task(self._run())
+
+    def stop(self) -> None:
+        """Stop the check."""
+        if self._timer is not None:
+            self._timer.cancel()
+
+    def update(self, status: CheckStatus, output: str) -> None:
+        """Record a result."""
+        self.output, self.has_result = output[:OUTPUT_CHARACTERS_MAX], True
+        if status != self.state.status:
+            log.info("check %r is %s: %s", self.state.id, status, self.output or "no output")
+            self._enter(status)
+            self._on_change()
+
+    async def _run(self) -> None:
+        check = self.definition
+        successes = failures = 0
+        while True:
+            try:
+                fault = await self._prober.probe(check)
+            except OSError as error:
+                log.warning("cannot run check %r: %s", check.CheckID, error)
+            else:
+                is_warning = fault == status_fault(429)
+                is_failure = bool(fault) and not is_warning
+                successes, failures = (0, failures + 1) if is_failure else (successes + 1, 0)
+                if successes >= max(check.SuccessBeforePassing, 1):
+                    self.update("warning" if is_warning else "passing", fault)
+                elif failures >= max(check.FailuresBeforeCritical, 1):
+                    self.update("critical", fault)
+                elif 0 < check.FailuresBeforeWarning <= failures and self.state.status == "passing":
+                    self.update("warning", fault)
+            await asyncio.sleep(max(check.seconds("Interval"), INTERVAL_SECONDS_MIN))

@@ -1,0 +1,188 @@
+"""The agent's access to the cluster, always with a caller's token."""
+
+from __future__ import annotations
+
+import asyncio
+import ssl
+from collections.abc import Sequence
+from typing import Final, NamedTuple
+
+import aiohttp
+
+from kvstore.agent.errors import AgentError, is_denied
+from kvstore.client import AsyncStore, aconnect, prefix_end
+from kvstore.errors import Code, ErrorKind, KvError
+from kvstore.types import (
+    KeyValue,
+    MemberListRequest,
+    RangeRequest,
+    StatusRequest,
+    calls,
+)
+from kvstore.types.browsing import ChildrenRequest
+
+ANONYMOUS: Final = "anonymous"
+"""Sent for callers without a token. Without any token, a member would authenticate the agent's
+client certificate instead.
+"""
+CLIENTS_MAX: Final = 256
+"""The number of tokens whose connections are kept open."""
+PAGE_KEYS: Final = 1_000
+QUORUM_SECONDS: Final = 2.0
+"""How long a request that can proceed without a quorum waits for one."""
+
+
+class Range(NamedTuple):
+    """A range of keys, or a single key if ``end`` is empty."""
+
+    start: bytes
+    end: bytes = b""
+
+
+def under(prefix: bytes) -> Range:
+    """Return the range of the keys with a prefix."""
+    return Range(prefix or b"\0", prefix_end(prefix))
+
+
+class Snapshot(NamedTuple):
+    """The keys of a range at one revision.
+
+    Attributes:
+        is_filtered: Whether keys that the caller may not read were left out.
+    """
+
+    items: list[KeyValue]
+    revision: int
+    cluster_id: int
+    is_filtered: bool = False
+
+
+class Cluster:
+    """One client per token. The agent has no credentials of its own."""
+
+    def __init__(self, urls: Sequence[str], tls: ssl.SSLContext | None, timeout: float) -> None:
+        self._urls = urls
+        self._tls = tls
+        self._timeout = timeout
+        self._stores: dict[str, AsyncStore] = {}
+        self._closing: set[asyncio.Task[None]] = set()
+
+    def store(self, token: str) -> AsyncStore:
+        """Return the client for a token.
+
+        Raises:
+            AgentError: The token is malformed.
+        """
+        store = self._stores.pop(token, None)
+        if store is None:
+            try:
+                store = aconnect(
+                    self._urls, token=token, tls=self._tls, timeout=self._timeout, config=""
+                )
+            except ValueError as error:
+                raise AgentError(f"Permission denied: {error}", 403) from None
+        self._stores[token] = store
+        if len(self._stores) > CLIENTS_MAX:
+            # A closed client still completes its requests and watches.
+            task = asyncio.create_task(self._stores.pop(next(iter(self._stores))).close())
+            self._closing.add(task)
+            task.add_done_callback(self._closing.discard)
+        return store
+
+    async def close(self) -> None:
+        """Close all idle connections."""
+        await asyncio.gather(*self._closing, *(store.close() for store in self._stores.values()))
+
+    async def read(
+        self,
+        token: str,
+        keys: Range,
+        *,
+        keys_only: bool = False,
+        serializable: bool = False,
+        revision: int = 0,
+        seconds: float | None = None,
+    ) -> Snapshot:
+        """Read a range in pages."""
+        transport = self.store(token).transport
+        request = RangeRequest(
+            *keys, PAGE_KEYS, revision, keys_only=keys_only, serializable=serializable
+        )
+        items: list[KeyValue] = []
+        while True:
+            try:
+                page = await transport.invoke(calls.RANGE, request, seconds=seconds)
+            except KvError as error:
+                if error != ErrorKind.RESPONSE_TOO_LARGE.error() or request.limit == 1:
+                    raise
+                request.limit //= 10
+                continue
+            assert page.header is not None, "response has no header"
+            items += page.kvs
+            request.revision = request.revision or page.header.revision
+            if not page.more:
+                return Snapshot(items, request.revision, page.header.cluster_id)
+            request.key = items[-1].key + b"\0"
+
+    async def read_permitted(self, token: str, prefix: bytes) -> Snapshot:
+        """Read the children of a prefix that the caller may read.
+
+        Raises:
+            KvError: The token is invalid, or the cluster is unavailable.
+        """
+        if token == ANONYMOUS:
+            return Snapshot([], 1, 0, is_filtered=True)
+        transport = self.store(token).transport
+        request = ChildrenRequest(prefix)
+        items: list[KeyValue] = []
+        try:
+            while True:
+                page = await transport.invoke(calls.CHILDREN, request)
+                assert page.header is not None, "response has no header"
+                request.revision, request.from_name = page.revision, page.next_name
+                for child in page.children:
+                    keys = under(child.name) if child.keys else Range(child.name)
+                    try:
+                        items += (await self.read(token, keys, revision=page.revision)).items
+                    except KvError as error:
+                        if error.code != Code.PERMISSION_DENIED:
+                            raise
+                if not page.next_name:
+                    return Snapshot(items, page.revision, page.header.cluster_id, is_filtered=True)
+        except KvError as error:
+            if error.code != Code.PERMISSION_DENIED:
+                raise
+        return Snapshot([], 1, 0, is_filtered=True)
+
+    async def members(self, token: str) -> tuple[str, list[str]]:
+        """Return the addresses of the leader, which is empty if there is none, and the voters.
+
+        Clients ask without a token, which may not list members. They get the agent's endpoints,
+        with the first healthy one in place of the leader.
+        """
+        transport = self.store(token).transport
+        try:
+            leader = (await transport.invoke(calls.STATUS, StatusRequest())).leader
+            members = (await transport.invoke(calls.MEMBER_LIST, MemberListRequest())).members
+        except KvError as error:
+            if token != ANONYMOUS or not is_denied(error):
+                raise
+            urls = [endpoint.url for endpoint in transport.ordered_endpoints()]
+            return _address(await self._first_healthy(urls)), sorted(map(_address, urls))
+        voters = {each.ID: _address(each.peerURLs[0]) for each in members if not each.isLearner}
+        return voters.get(leader, ""), sorted(voters.values())
+
+    async def _first_healthy(self, urls: Sequence[str]) -> str:
+        async with aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(QUORUM_SECONDS)) as session:
+            for url in urls:
+                try:
+                    async with session.get(f"{url}/health", ssl=self._tls or True) as response:
+                        if response.ok:
+                            return url
+                except (aiohttp.ClientError, TimeoutError):
+                    continue
+        return ""
+
+
+def _address(url: str) -> str:
+    return url.rpartition("//")[2]

@@ -1,0 +1,114 @@
+"""The files that carry an agent's state across a restart. See docs/internals/formats.md."""
+
+from __future__ import annotations
+
+import logging
+import os
+from pathlib import Path
+from typing import Final, Literal
+
+import msgspec
+
+from kvstore.agent.definitions import CheckDefinition, CheckStatus, ServiceDefinition
+from kvstore.agent.indexes import Results, digest
+from kvstore.errors import ConfigError
+from wal.durability import sync_directory, sync_file
+from wal.errors import LockedError
+from wal.lock import OsLock
+
+log: Final = logging.getLogger("kvstore.agent")
+
+
+class SavedCheck(msgspec.Struct):
+    """A check and its last published result."""
+
+    definition: CheckDefinition
+    status: CheckStatus
+    output: str = ""
+
+
+class SavedService(msgspec.Struct):
+    """A registration, with the token that maintains it."""
+
+    format: Literal[1]
+    service: ServiceDefinition
+    checks: list[SavedCheck]
+    token: str
+    lease: int
+
+
+class DataDirectory:
+    """A locked directory that only its owner can read, because it contains tokens.
+
+    Raises:
+        ConfigError: The directory is unusable or in use.
+    """
+
+    def __init__(self, path: Path) -> None:
+        self._services = path / "services"
+        self._indexes = path / "indexes.json"
+        try:
+            path.mkdir(0o700, parents=True, exist_ok=True)
+            self._services.mkdir(0o700, exist_ok=True)
+            self._services.chmod(0o700)
+            self._lock = OsLock(str(path))
+        except LockedError:
+            raise ConfigError(f"another agent is using {path}; set another --data-dir") from None
+        except OSError as error:
+            raise ConfigError(f"cannot use --data-dir {path}: {error.strerror}") from None
+
+    def close(self) -> None:
+        """Unlock the directory."""
+        self._lock.release()
+
+    def services(self) -> list[SavedService]:
+        """Return the saved registrations. Unreadable files are reported and skipped."""
+        services = []
+        for path in sorted(self._services.glob("*.json")):
+            try:
+                services.append(msgspec.json.decode(path.read_bytes(), type=SavedService))
+            except (OSError, ValueError, msgspec.DecodeError) as error:
+                log.warning("cannot restore %s: %s; register its service again", path, error)
+        return services
+
+    def save(self, saved: SavedService) -> None:
+        """Save a registration durably."""
+        _replace(self._path(saved.service.ID), msgspec.json.encode(saved))
+
+    def remove(self, service_id: str) -> None:
+        """Remove a registration durably."""
+        self._path(service_id).unlink(missing_ok=True)
+        sync_directory(self._services)
+
+    def _path(self, service_id: str) -> Path:
+        return self._services / f"{digest(service_id.encode()).hex()}.json"
+
+    def take_indexes(self) -> Results:
+        """Return and delete the indexes of the last run, which would be outdated after a crash."""
+        try:
+            content = self._indexes.read_bytes()
+            self._indexes.unlink()
+            sync_directory(self._indexes.parent)
+            return msgspec.json.decode(content, type=Results)
+        except FileNotFoundError:
+            return {}
+        except (OSError, ValueError, msgspec.DecodeError) as error:
+            log.warning("ignoring %s: %s", self._indexes, error)
+            return {}
+
+    def save_indexes(self, results: Results) -> None:
+        """Save the indexes at shutdown, so that a restart does not make clients reload."""
+        try:
+            _replace(self._indexes, msgspec.json.encode(results))
+        except OSError as error:
+            log.warning("cannot write %s: %s", self._indexes, error.strerror)
+
+
+def _replace(path: Path, content: bytes) -> None:
+    temporary = path.with_suffix(".tmp")
+    with open(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "wb") as file:
+        file.write(content)
+        file.flush()
+        sync_file(file.fileno())
+    temporary.replace(path)
+    sync_directory(path.parent)

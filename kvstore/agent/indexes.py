@@ -1,0 +1,51 @@
+"""The ``X-Consul-Index`` of each query result.
+
+A deleted key leaves no revision behind, so an index cannot be derived from the remaining keys. It
+is instead the revision at which the agent first read the result. A forgotten result gets the
+current revision, which costs its clients one extra response but never lowers their index.
+"""
+
+from __future__ import annotations
+
+from hashlib import blake2b
+from typing import Final, TypeAlias
+
+RESULTS_MAX: Final = 100_000
+
+Results: TypeAlias = dict[bytes, tuple[bytes, int]]
+"""The digest and the index of the latest result, by the digest of its query."""
+
+
+def digest(data: bytes) -> bytes:
+    """Return a short, collision-resistant digest."""
+    return blake2b(data, digest_size=16).digest()
+
+
+class Indexes:
+    """The most recently read results."""
+
+    def __init__(self, results: Results) -> None:
+        self.results = results
+
+    def latest(self, query: bytes) -> int:
+        """Return the index of a query's latest result, or 0 if it is unknown."""
+        return self.results.get(query, (b"", 0))[1]
+
+    def assign(self, query: bytes, result: bytes, revision: int, earlier: int) -> int:
+        """Return the index of a result.
+
+        Args:
+            query: The digest of the query.
+            result: The digest of the result.
+            revision: The index to use if the result is new.
+            earlier: The query's latest index before the read began.
+        """
+        known, index = self.results.pop(query, (b"", 0))
+        # Reads can finish out of order. Only a restored cluster falls behind an earlier read.
+        is_overtaken = earlier <= revision < index and known != result
+        if not is_overtaken and (known != result or revision < earlier):
+            known, index = result, revision
+        self.results[query] = known, index
+        if len(self.results) > RESULTS_MAX:
+            del self.results[next(iter(self.results))]
+        return min(index, revision) if is_overtaken else index

@@ -1,0 +1,205 @@
+"""The mapping between Consul's service instances and the keys under ``services/``.
+
+An agent writes an ordinary registration, which is draining while a check is critical. The fields
+that only Consul has are JSON in ``metadata.consul``.
+"""
+
+from __future__ import annotations
+
+import uuid
+from collections.abc import Sequence
+from typing import Any, Final
+from urllib.parse import quote
+
+import msgspec
+
+from kvstore.agent.definitions import CheckStatus, ServiceDefinition, ServiceWeights
+from kvstore.agent.errors import AgentError
+from kvstore.types import KeyValue
+from kvstore.types.health_check import HEALTH_CHECK, OPTIONS
+from kvstore.types.service_instance import PROTOCOLS, ServiceInstance, parse_instance
+
+SERVICES: Final = b"services/"
+_EXTENSION: Final = "consul"
+_RESERVED: Final = frozenset(
+    {"address", "port", "weight", "tags", "draining", "protocol", "health", HEALTH_CHECK, *OPTIONS}
+) | {_EXTENSION}
+"""Metadata names that gateways would interpret, and that are therefore kept in the extension."""
+
+
+class Node(msgspec.Struct, frozen=True):
+    """A machine or pod with an agent."""
+
+    name: str
+    address: str
+
+    def document(self, datacenter: str) -> dict[str, Any]:
+        """Return the node as the catalog lists it."""
+        return {
+            "ID": str(uuid.uuid5(uuid.NAMESPACE_DNS, self.name)),
+            "Node": self.name,
+            "Address": self.address,
+            "Datacenter": datacenter,
+            "TaggedAddresses": {"lan": self.address, "wan": self.address},
+            "Meta": {},
+        }
+
+
+class CheckState(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The published state of a check."""
+
+    id: str
+    name: str
+    status: CheckStatus
+    kind: str = ""
+    output: str = ""
+    notes: str = ""
+
+
+NODE_CHECK: Final = CheckState("serfHealth", "Serf Health Status", "passing")
+"""Consul's check of every node. Here, the instances of a dead node expire instead."""
+_DRAINING: Final = CheckState("draining", "The instance is draining or has weight 0", "critical")
+
+
+class Instance(msgspec.Struct):
+    """A service instance as Consul describes it."""
+
+    node: Node
+    service: ServiceDefinition
+    checks: Sequence[CheckState]
+    create_index: int = 0
+    modify_index: int = 0
+
+    @property
+    def status(self) -> CheckStatus:
+        """The worst status of the checks."""
+        statuses = {check.status for check in self.checks}
+        if "critical" in statuses:
+            return "critical"
+        return "warning" if "warning" in statuses else "passing"
+
+    @property
+    def indexes(self) -> dict[str, int]:
+        """The revisions of the instance's key, as fields of a document."""
+        return {"CreateIndex": self.create_index, "ModifyIndex": self.modify_index}
+
+    def service_document(self) -> dict[str, Any]:
+        """Return the service as the agent and health endpoints list it."""
+        service = self.service
+        document = {
+            "ID": service.ID,
+            "Service": service.Name,
+            "Tags": service.Tags,
+            "Address": service.Address,
+            "Meta": service.Meta,
+            "Port": service.Port,
+            "Weights": service.Weights,
+            "EnableTagOverride": service.EnableTagOverride,
+        }
+        if service.TaggedAddresses:
+            document["TaggedAddresses"] = service.TaggedAddresses
+        return document
+
+    def check_document(self, check: CheckState) -> dict[str, Any]:
+        """Return one of the instance's checks, or ``NODE_CHECK``."""
+        service = ServiceDefinition() if check is NODE_CHECK else self.service
+        return {
+            "Node": self.node.name,
+            "CheckID": check.id,
+            "Name": check.name,
+            "Status": check.status,
+            "Notes": check.notes,
+            "Output": check.output,
+            "ServiceID": service.ID,
+            "ServiceName": service.Name,
+            "ServiceTags": service.Tags,
+            "Type": check.kind,
+            "Definition": {},
+        }
+
+
+class _Extension(msgspec.Struct):
+    node: Node
+    service: ServiceDefinition
+    """Without the fields that the registration itself has."""
+    checks: Sequence[CheckState]
+
+
+def key_of(node: Node, service: ServiceDefinition) -> bytes:
+    """Return an instance's key. It includes the node, because IDs repeat across nodes."""
+    return SERVICES + f"{service.Name}/{node.name}:{quote(service.ID, safe=':@')}".encode()
+
+
+def encode_instance(instance: Instance) -> bytes:
+    """Return the value of an instance's key.
+
+    Raises:
+        AgentError: Gateways would ignore the instance.
+    """
+    service, status = instance.service, instance.status
+    host = (service.Address or instance.node.address).strip("[]")
+    if "/" in host:
+        raise AgentError(f"Invalid service address: expected a host without a scheme, not {host!r}")
+    address = f"[{host}]:{service.Port}" if ":" in host else f"{host}:{service.Port}"
+    reserved = {name: value for name, value in service.Meta.items() if name.lower() in _RESERVED}
+    rest = msgspec.structs.replace(service, Name="", Tags=[], Port=0, Meta=reserved)
+    extension = msgspec.json.encode(_Extension(instance.node, rest, instance.checks)).decode()
+    metadata = {name: value for name, value in service.Meta.items() if name not in reserved}
+    protocol = service.Meta.get("protocol")
+    fields = {
+        # Spring and Steeltoe mark an HTTPS service with this entry.
+        "address": f"https://{address}" if service.Meta.get("secure") == "true" else address,
+        "weight": service.Weights.Warning if status == "warning" else service.Weights.Passing,
+        "zone": service.Meta.get("zone") or None,
+        "version": service.Meta.get("version") or None,
+        "tags": service.Tags or None,
+        "protocol": protocol if protocol in PROTOCOLS else None,
+        "draining": status == "critical" or None,
+        "metadata": metadata | {_EXTENSION: extension},
+    }
+    value = msgspec.json.encode({name: each for name, each in fields.items() if each is not None})
+    try:
+        parse_instance(service.Name, service.ID, value.decode())
+    except ValueError as error:
+        raise AgentError(f"Invalid service address: {error}") from None
+    return value
+
+
+def decode_instance(item: KeyValue) -> Instance | None:
+    """Parse a key under ``services/``, or return None if gateways ignore it too."""
+    try:
+        name, _, instance = item.key.removeprefix(SERVICES).decode().partition("/")
+        record = parse_instance(name, instance, item.value.decode("utf-8-sig"))
+    except (ValueError, RecursionError):
+        return None
+    if not name or not instance:
+        return None
+    host, _, port = record.address.rpartition(":")
+    metadata = dict(record.metadata)
+    try:
+        extension = msgspec.json.decode(metadata.pop(_EXTENSION, ""), type=_Extension)
+    except (ValueError, msgspec.DecodeError, RecursionError):
+        extension = _without_agent(record, host.strip("[]"))
+    service = extension.service
+    service.Name, service.Tags, service.Port = name, list(record.tags), int(port)
+    service.Meta = metadata | service.Meta
+    result = Instance(
+        extension.node, service, extension.checks, item.create_revision, item.mod_revision
+    )
+    if (record.draining and result.status != "critical") or (
+        not record.weight and result.status == "passing"
+    ):
+        result.checks = [*result.checks, _DRAINING]
+    return result
+
+
+def _without_agent(record: ServiceInstance, host: str) -> _Extension:
+    """Describe an instance that registered itself. Its host is its node."""
+    meta = {"zone": record.zone, "version": record.version, "secure": record.tls_name and "true"}
+    service = ServiceDefinition(
+        ID=record.name,
+        Address=host,
+        Meta={name: value for name, value in meta.items() if value},
+        Weights=ServiceWeights(Passing=record.weight or 1),
+    )
+    return _Extension(Node(host, host), service, [])

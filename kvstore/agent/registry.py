@@ -1,0 +1,323 @@
+"""The services registered with this agent, and the leases that keep their keys alive."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import hmac
+import logging
+import secrets
+from collections.abc import Iterable
+from typing import Final
+from weakref import WeakValueDictionary
+
+from kvstore.agent.checks import Check, Prober
+from kvstore.agent.cluster import QUORUM_SECONDS, Cluster, Range
+from kvstore.agent.data_directory import DataDirectory, SavedCheck, SavedService
+from kvstore.agent.definitions import CHECKS_MAX, CheckDefinition, CheckUpdate, ServiceDefinition
+from kvstore.agent.errors import AgentError
+from kvstore.agent.instances import Instance, Node, encode_instance, key_of
+from kvstore.client import is_transient, op
+from kvstore.client.lowlevel import keep_alive
+from kvstore.errors import ErrorKind, KvError
+from kvstore.types import (
+    LeaseGrantRequest,
+    LeaseRevokeRequest,
+    PutRequest,
+    calls,
+)
+
+log: Final = logging.getLogger("kvstore.agent")
+
+SERVICES_MAX: Final = 1_000
+LEASE_SECONDS: Final = 20
+RENEWAL_SECONDS: Final = 3.0
+RETRY_SECONDS: Final = 1.0
+
+
+class LocalService:
+    """A registered service.
+
+    Attributes:
+        token: The registrant's token, which every write and renewal uses.
+        changed: Set when a check's status has changed.
+        saved: The content of the service's file.
+        published: The value that was last written or confirmed, or empty if that is uncertain.
+        is_restored: Whether the service was read from its file and is not yet published.
+    """
+
+    def __init__(self, node: Node, definition: ServiceDefinition, token: str, lease: int) -> None:
+        self.node = node
+        self.definition = definition
+        self.key = key_of(node, definition)
+        self.token = token
+        self.lease = lease
+        self.checks: dict[str, Check] = {}
+        self.changed = asyncio.Event()
+        self.saved: SavedService | None = None
+        self.published = b""
+        self.is_restored = False
+        self.task: asyncio.Task[None] | None = None
+
+    def instance(self) -> Instance:
+        """Return the current state."""
+        return Instance(self.node, self.definition, [each.state for each in self.checks.values()])
+
+    def record(self) -> SavedService:
+        """Return the state to save."""
+        checks = [
+            SavedCheck(each.definition, each.state.status, each.state.output)
+            for each in self.checks.values()
+        ]
+        return SavedService(1, self.definition, checks, self.token, self.lease)
+
+
+class Registry:
+    """Registers services, and keeps their keys in line with their checks."""
+
+    def __init__(self, cluster: Cluster, node: Node, directory: DataDirectory) -> None:
+        self._cluster = cluster
+        self._node = node
+        self._directory = directory
+        self._prober = Prober()
+        self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
+        self.services: dict[str, LocalService] = {}
+        for saved in directory.services():
+            service = LocalService(node, saved.service, saved.token, saved.lease)
+            service.saved, service.is_restored = saved, True
+            for each in saved.checks:
+                service.checks[each.definition.CheckID] = self._check(saved.service.ID, each)
+            self._start(service, service.checks.values())
+
+    async def close(self) -> None:
+        """Stop renewing. The keys remain until their leases expire, which covers a restart."""
+        tasks = [service.task for service in self.services.values() if service.task]
+        for service in self.services.values():
+            self._stop(service)
+        await asyncio.gather(*tasks, return_exceptions=True)
+
+    def service(self, service_id: str) -> LocalService:
+        """Return a service, or raise ``AgentError``."""
+        if service_id not in self.services:
+            raise AgentError(f"Unknown service ID {service_id!r} on this agent", 404)
+        return self.services[service_id]
+
+    def owner(self, check_id: str) -> LocalService:
+        """Return the service that has a check, or raise ``AgentError``."""
+        for service in self.services.values():
+            if check_id in service.checks:
+                return service
+        # Spring registers again if the message says that the check has no associated TTL.
+        raise AgentError(f'Unknown check ID "{check_id}": it does not have associated TTL', 404)
+
+    async def _authorize(self, token: str, service: LocalService) -> None:
+        """Require write permission on a service's key. Its registrant needs no quorum for that."""
+        is_registrant = hmac.compare_digest(token.encode(errors="replace"), service.token.encode())
+        try:
+            async with asyncio.timeout(QUORUM_SECONDS if is_registrant else None):
+                # Both branches are authorized, although no key is ever at this revision.
+                await self._cluster.store(token).txn(
+                    when=[op.at_revision(service.key, -1)], then=[op.delete(service.key)]
+                )
+        except TimeoutError:
+            pass
+        except KvError as error:
+            if not (is_registrant and is_transient(error)):
+                raise
+
+    async def register(
+        self,
+        token: str,
+        definition: ServiceDefinition,
+        checks: list[CheckDefinition],
+        *,
+        replace_checks: bool,
+    ) -> None:
+        """Register a service, or replace the one with its ID."""
+        async with self._lock(definition.ID):
+            old = self.services.get(definition.ID)
+            if old is None and len(self.services) >= SERVICES_MAX:
+                raise AgentError(f"the agent already has {SERVICES_MAX} services", 429)
+            new = LocalService(self._node, definition, token, secrets.randbits(62) + 1)
+            if old is not None:
+                await self._authorize(token, old)
+                new.lease = old.lease if old.key == new.key else new.lease
+                new.checks = {
+                    name: check
+                    for name, check in old.checks.items()
+                    if not replace_checks or check.state.kind == "maintenance"
+                }
+            await self._install(old, new, checks)
+            if old is not None and old.lease != new.lease:
+                await self._revoke(token, old)
+
+    async def change_checks(
+        self, token: str, service_id: str, add: list[CheckDefinition], remove: str = ""
+    ) -> None:
+        """Add, replace or remove checks of a service."""
+        async with self._lock(service_id):
+            old = self.service(service_id)
+            await self._authorize(token, old)
+            new = LocalService(self._node, old.definition, old.token, old.lease)
+            new.checks = {name: check for name, check in old.checks.items() if name != remove}
+            await self._install(old, new, add)
+
+    async def deregister(self, token: str, service_id: str) -> None:
+        """Remove a service and its checks."""
+        async with self._lock(service_id):
+            service = self.service(service_id)
+            await self._authorize(token, service)
+            await self._remove(token, service)
+
+    async def update_check(self, token: str, check_id: str, update: CheckUpdate) -> None:
+        """Set the status of a TTL check, and restart its TTL."""
+        service = self.owner(check_id)
+        await self._authorize(token, service)
+        # The service may have been registered again in the meantime.
+        key, service = service.key, self.owner(check_id)
+        check = service.checks[check_id]
+        if check.state.kind != "ttl" or service.key != key:
+            raise AgentError(f'CheckID "{check_id}" does not have associated TTL')
+        is_change = update.Status != check.state.status
+        check.start()
+        check.update(update.Status, update.Output)
+        if is_change:
+            # Let the caller's next query see the change. ``_maintain`` retries after a failure.
+            with contextlib.suppress(TimeoutError, KvError):
+                async with asyncio.timeout(QUORUM_SECONDS), self._lock(service.definition.ID):
+                    await self._publish(self.service(service.definition.ID))
+
+    def _lock(self, service_id: str) -> asyncio.Lock:
+        return self._locks.setdefault(service_id, asyncio.Lock())
+
+    def _check(self, service_id: str, saved: SavedCheck) -> Check:
+        def on_change() -> None:
+            self.services[service_id].changed.set()
+
+        return Check(saved.definition, saved.status, saved.output, self._prober, on_change)
+
+    async def _install(
+        self, old: LocalService | None, new: LocalService, added: list[CheckDefinition]
+    ) -> None:
+        """Publish and save a service, and only then let it take the place of the old one."""
+        service_id = new.definition.ID
+        others = {name for s in self.services.values() if s is not old for name in s.checks}
+        for definition in added:
+            name = definition.CheckID
+            if name in others:
+                raise AgentError(f"Invalid check: another service has the CheckID {name!r}")
+            saved = SavedCheck(definition, definition.Status)
+            if old is not None and name in old.checks:
+                state = old.checks[name].state
+                saved = SavedCheck(definition, state.status, state.output)
+            new.checks[name] = self._check(service_id, saved)
+        if sum(check.state.kind != "maintenance" for check in new.checks.values()) > CHECKS_MAX:
+            raise AgentError(f"a service can have at most {CHECKS_MAX} checks")
+        encode_instance(new.instance())
+        try:
+            await self._publish(new)
+            await self._save(new)
+        except (KvError, OSError):
+            if old is not None:
+                old.published = b""
+                old.changed.set()
+            if old is None or old.lease != new.lease:
+                with contextlib.suppress(KvError):
+                    await self._revoke(new.token, new)
+            raise
+        if old is not None:
+            self._stop(old, keep=new.checks.values())
+        self._start(new, [new.checks[definition.CheckID] for definition in added])
+
+    def _start(self, service: LocalService, checks: Iterable[Check]) -> None:
+        self.services[service.definition.ID] = service
+        service.task = asyncio.create_task(self._maintain(service))
+        for check in checks:
+            check.start()
+
+    def _stop(self, service: LocalService, keep: Iterable[Check] = ()) -> None:
+        for check in set(service.checks.values()).difference(keep):
+            check.stop()
+        if service.task is not None and service.task is not asyncio.current_task():
+            service.task.cancel()
+
+    async def _remove(self, token: str, service: LocalService) -> None:
+        await asyncio.to_thread(self._directory.remove, service.definition.ID)
+        self._stop(service)
+        del self.services[service.definition.ID]
+        await self._revoke(token, service)
+
+    async def _revoke(self, token: str, service: LocalService) -> None:
+        """Delete a service's key. During an outage, its lease expires instead."""
+        transport, request = self._cluster.store(token).transport, LeaseRevokeRequest(service.lease)
+        try:
+            await transport.invoke(
+                calls.LEASE_REVOKE, request, idempotent=True, seconds=RENEWAL_SECONDS
+            )
+        except KvError as error:
+            if error != ErrorKind.LEASE_NOT_FOUND.error() and not is_transient(error):
+                raise
+
+    async def _maintain(self, service: LocalService) -> None:
+        """Renew the lease and publish changes until the service is replaced or removed."""
+        service_id, problem = service.definition.ID, ""
+        while self.services.get(service_id) is service:
+            service.changed.clear()
+            try:
+                async with self._lock(service_id):
+                    if any(check.is_abandoned for check in service.checks.values()):
+                        log.warning("deregistering %r, which stayed critical", service_id)
+                        await self._remove(service.token, service)
+                        return
+                    await self._publish(service, RENEWAL_SECONDS)
+                    await self._save(service)
+                if problem:
+                    log.info("service %r is up to date again", service_id)
+                problem = ""
+            except (KvError, OSError, AgentError) as error:
+                if problem != str(error):
+                    log.warning("cannot maintain service %r: %s", service_id, error)
+                problem = str(error)
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(RETRY_SECONDS if problem else RENEWAL_SECONDS):
+                    await service.changed.wait()
+
+    async def _save(self, service: LocalService) -> None:
+        record = service.record()
+        if record != service.saved:
+            await asyncio.to_thread(self._directory.save, record)
+            service.saved = record
+
+    async def _publish(self, service: LocalService, seconds: float | None = None) -> None:
+        """Renew or recreate the lease, and write the key if it is missing or outdated."""
+        transport = self._cluster.store(service.token).transport
+        try:
+            await keep_alive(transport, service.lease, seconds)
+        except KvError as error:
+            if error != ErrorKind.LEASE_NOT_FOUND.error():
+                raise
+            if service.is_restored:
+                self._distrust(service)
+            grant = LeaseGrantRequest(LEASE_SECONDS, service.lease)
+            try:
+                await transport.invoke(calls.LEASE_GRANT, grant, idempotent=True, seconds=seconds)
+            except KvError as error:
+                if error != ErrorKind.LEASE_EXIST.error():
+                    raise
+        items = (await self._cluster.read(service.token, Range(service.key), seconds=seconds)).items
+        value = encode_instance(service.instance())
+        is_own = bool(items) and items[0].lease == service.lease
+        # An operator's edit, such as a drain, stays until the service changes.
+        if not is_own or value not in (service.published, items[0].value):
+            if items and not is_own and service.published:
+                log.warning("%r was overwritten; give each agent its own --node", service.key)
+            service.published = b""
+            put = PutRequest(service.key, value, service.lease)
+            await transport.invoke(calls.PUT, put, idempotent=True, seconds=seconds)
+        service.published, service.is_restored = value, False
+
+    def _distrust(self, service: LocalService) -> None:
+        """Discard restored results that outlived the lease, as after a reboot."""
+        for check in service.checks.values():
+            if not check.has_result and check.state.kind != "maintenance":
+                check.update("critical", "no result since the agent restarted")

@@ -1,0 +1,186 @@
+"""The agent's HTTP server: request guards, routing, startup and shutdown."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import ipaddress
+import logging
+from collections.abc import AsyncIterator, Collection, Sequence
+from pathlib import Path
+from typing import Final
+from urllib.parse import urlsplit
+
+import msgspec
+from aiohttp import web
+from aiohttp.http import HttpProcessingError
+
+from kvstore.agent.catalog import CatalogEndpoints
+from kvstore.agent.cluster import Cluster
+from kvstore.agent.data_directory import DataDirectory
+from kvstore.agent.errors import AgentError, from_store, unsupported
+from kvstore.agent.indexes import Indexes
+from kvstore.agent.instances import Node
+from kvstore.agent.keys import KeyEndpoints
+from kvstore.agent.local import LocalEndpoints
+from kvstore.agent.queries import Queries
+from kvstore.agent.registry import Registry
+from kvstore.agent.request import Call, Route
+from kvstore.errors import ConfigError, KvError
+from kvstore.http.origins import foreign_origin
+
+log: Final = logging.getLogger("kvstore.agent")
+
+BODY_BYTES_MAX: Final = 16 * 1024 * 1024
+HEADER_BYTES_MAX: Final = 32 * 1024
+BACKLOG: Final = 4096
+SHUTDOWN_SECONDS: Final = 3.0
+
+_FEATURES: Final = {
+    "/v1/session": ("sessions and locks", "use 'kvstore lock' or an etcd client"),
+    "/v1/txn": ("transactions", "use cas, or the cluster's own /v3/kv/txn"),
+    "/v1/acl": ("ACL management", "use 'kvstore role' and 'kvstore token'"),
+    **dict.fromkeys(
+        ("/v1/connect", "/v1/agent/connect", "/v1/catalog/connect/", "/v1/health/connect/"),
+        ("Connect", ""),
+    ),
+    **dict.fromkeys(
+        ("/v1/catalog/register", "/v1/catalog/deregister"),
+        ("catalog writes", "use /v1/agent/service/register"),
+    ),
+}
+_RESPONSE_HEADERS: Final = {
+    # A raw value must not run as a page that can call the agent.
+    "X-Content-Type-Options": "nosniff",
+    "Content-Security-Policy": "sandbox",
+}
+
+
+class AgentSettings(msgspec.Struct, frozen=True, kw_only=True):
+    """The options of ``kvstore agent``."""
+
+    host: str
+    port: int
+    node: Node
+    datacenter: str
+    data_dir: Path
+    allowed_hosts: Collection[str] = ()
+
+
+class _Router:
+    """Checks each request, passes it to its route, and turns errors into responses."""
+
+    def __init__(self, settings: AgentSettings, routes: Sequence[Route]) -> None:
+        self._routes = routes
+        self._datacenter = settings.datacenter
+        names = ("localhost", settings.host, settings.node.name, *settings.allowed_hosts)
+        self._hosts = {name.lower().removesuffix(".") for name in names}
+
+    async def handle(self, request: web.Request) -> web.Response:
+        """Respond to a request."""
+        if request.method == "GET":
+            return await self._respond(request)
+        # A disconnect cancels the handler, but must not leave a change half done.
+        return await asyncio.shield(self._respond(request))
+
+    async def _respond(self, request: web.Request) -> web.Response:
+        try:
+            self._check_origin(request)
+            route = self._route(request)
+            call = Call(request, route)
+            if call.text("dc") not in ("", self._datacenter):
+                raise unsupported("other datacenters", f"this agent is in {self._datacenter!r}")
+            response = await route.handler(call)
+            if call.has("pretty") and response.content_type == "application/json":
+                assert isinstance(response.body, bytes), "JSON responses have a body"
+                response.body = msgspec.json.format(response.body, indent=4) + b"\n"
+        except (AgentError, KvError) as error:
+            failure = from_store(error) if isinstance(error, KvError) else error
+            response = web.Response(status=failure.status, text=str(failure))
+        except web.HTTPRequestEntityTooLarge:
+            response = web.Response(status=413, text=f"the body exceeds {BODY_BYTES_MAX} bytes")
+        except ConnectionError:
+            response = web.Response(status=400, text="the request body is incomplete")
+        except OSError as error:
+            log.warning("cannot write to the data directory: %s", error)
+            response = web.Response(status=500, text=f"cannot save the change: {error.strerror}")
+        response.headers.update(_RESPONSE_HEADERS)
+        return response
+
+    def _check_origin(self, request: web.Request) -> None:
+        """Reject requests from web pages, including those that rebind their name to this host."""
+        header = request.headers.get("Host", "localhost")
+        try:
+            host = (urlsplit(f"//{header}").hostname or "").removesuffix(".")
+            if host not in self._hosts:
+                ipaddress.ip_address(host)
+        except ValueError:
+            message = f"the Host {header!r} is not allowed; start the agent with --allow-host"
+            raise AgentError(message, 403) from None
+        if foreign_origin(request.headers) is not None:
+            raise AgentError("cross-site browser requests are not allowed", 403)
+
+    def _route(self, request: web.Request) -> Route:
+        path = request.rel_url.raw_path
+        methods = []
+        for route in self._routes:
+            if path == route.path or (route.path[-1] == "/" and path.startswith(route.path)):
+                if route.method == request.method:
+                    return route
+                methods.append(route.method)
+        if methods:
+            raise AgentError(f"method {request.method} is not allowed; use {methods[0]}", 405)
+        features = (each for prefix, each in _FEATURES.items() if path.startswith(prefix))
+        # Not 404, which clients take to mean that a key or a session does not exist.
+        raise unsupported(*next(features, (f"the endpoint {path}", "")), status=501)
+
+
+def _omits_request(record: logging.LogRecord) -> bool:
+    """Drop aiohttp's reports of malformed requests, which quote the request and its token."""
+    return not (record.exc_info and isinstance(record.exc_info[1], HttpProcessingError))
+
+
+@contextlib.asynccontextmanager
+async def running_agent(settings: AgentSettings, cluster: Cluster) -> AsyncIterator[int]:
+    """Run an agent for the duration of the block, and yield its port.
+
+    Raises:
+        ConfigError: The address or the data directory is unusable.
+    """
+    async with contextlib.AsyncExitStack() as stack:
+        stack.push_async_callback(cluster.close)
+        directory = stack.enter_context(contextlib.closing(DataDirectory(settings.data_dir)))
+        indexes = Indexes(directory.take_indexes())
+        stack.callback(directory.save_indexes, indexes.results)
+        registry = Registry(cluster, settings.node, directory)
+        stack.push_async_callback(registry.close)
+        queries = Queries(cluster, indexes)
+        routes = [
+            *KeyEndpoints(cluster, queries).routes,
+            *CatalogEndpoints(queries, settings.datacenter).routes,
+            *LocalEndpoints(cluster, registry, settings.node, settings.datacenter).routes,
+        ]
+        application = web.Application(client_max_size=BODY_BYTES_MAX)
+        application.router.add_route("*", r"/{path:[\s\S]*}", _Router(settings, routes).handle)
+        application.on_shutdown.append(lambda _: queries.close())
+        log.addFilter(_omits_request)
+        runner = web.AppRunner(
+            application,
+            logger=log,
+            # URLs can contain tokens.
+            access_log=None,
+            handler_cancellation=True,
+            shutdown_timeout=SHUTDOWN_SECONDS,
+            max_line_size=HEADER_BYTES_MAX,
+            max_field_size=HEADER_BYTES_MAX,
+        )
+        await runner.setup()
+        stack.push_async_callback(runner.cleanup)
+        try:
+            await web.TCPSite(runner, settings.host, settings.port, backlog=BACKLOG).start()
+        except OSError as error:
+            raise ConfigError(
+                f"cannot listen on {settings.host}:{settings.port}: {error.strerror}; "
+                "set another --listen"
+            ) from None
+        yield runner.addresses[0][1]

@@ -1,0 +1,160 @@
+"""The ``agent`` command."""
+
+from __future__ import annotations
+
+import asyncio
+import ipaddress
+import logging
+import os
+import re
+import signal
+import socket
+import sys
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+import click
+
+from kvstore.cli.common import logs
+from kvstore.cli.common.global_options import ClientCommand, connect, current_options
+from kvstore.cli.services.registration import local_host
+from kvstore.runtime import sd_notify
+from kvstore.types.service_instance import parse_instance
+
+if TYPE_CHECKING:
+    from kvstore.agent.cluster import Cluster
+    from kvstore.agent.server import AgentSettings
+
+log: Final = logging.getLogger("kvstore.agent")
+
+
+@click.command(cls=ClientCommand, forms=("simple",))
+@click.option(
+    "--listen",
+    default="127.0.0.1:8500",
+    show_default=True,
+    metavar="HOST:PORT",
+    envvar="KVSTORE_AGENT_LISTEN",
+    help="The address of the HTTP API.",
+)
+@click.option(
+    "--data-dir",
+    type=click.Path(file_okay=False, path_type=Path),
+    envvar="KVSTORE_AGENT_DATA_DIR",
+    help="Where registrations and their tokens are saved.  "
+    "[default: ~/.local/state/kvstore/agent-PORT]",
+)
+@click.option(
+    "--node",
+    metavar="NAME",
+    envvar="KVSTORE_AGENT_NODE",
+    help="A name that no other agent has.  [default: the host name]",
+)
+@click.option(
+    "--advertise",
+    metavar="HOST",
+    envvar="KVSTORE_AGENT_ADVERTISE",
+    help="The address of services that register without one.  "
+    "[default: the local address that reaches the cluster]",
+)
+@click.option(
+    "--datacenter",
+    default="dc1",
+    show_default=True,
+    metavar="NAME",
+    envvar="KVSTORE_AGENT_DATACENTER",
+    help="The datacenter name that clients expect.",
+)
+@click.option(
+    "--allow-host",
+    multiple=True,
+    metavar="NAME",
+    envvar="KVSTORE_AGENT_ALLOW_HOST",
+    help="Accept this Host header, besides IP addresses, localhost and the node name. Repeatable.",
+)
+def agent(
+    *,
+    listen: str,
+    data_dir: Path | None,
+    node: str | None,
+    advertise: str | None,
+    datacenter: str,
+    allow_host: tuple[str, ...],
+) -> None:
+    """Serve Consul's HTTP API for keys, services and health checks.
+
+    Run one on each host, or as a sidecar. Each request uses its own Consul token as a kvstore
+    token; the agent takes only the endpoints and TLS settings from the global options.
+    """
+    # Imported lazily, so that help and completion do not load aiohttp.
+    from kvstore.agent.cluster import Cluster
+    from kvstore.agent.instances import Node
+    from kvstore.agent.server import AgentSettings
+    from kvstore.cli.serve.serve import loop_factory
+
+    address = re.fullmatch(r"(\[[^]]+\]|[^:]+):([0-9]{1,5})", listen)
+    if address is None or int(address[2]) >= 2**16:
+        raise click.UsageError(
+            f"--listen must be HOST:PORT, such as 127.0.0.1:8500, not {listen!r}"
+        )
+    node = node or socket.gethostname()
+    if not re.fullmatch(r"[\w.-]{1,253}", node, re.ASCII):
+        raise click.UsageError(f"--node must be letters, digits, '.', '_' and '-', not {node!r}")
+    options = current_options()
+    with connect(options._replace(user=None, token=None, token_file=None)) as client:
+        endpoints = client.transport.endpoints
+        advertise = advertise or local_host(client.transport, (socket.AF_INET, socket.AF_INET6))
+    tls = next((each.context for each in endpoints if each.context), None)
+    state = Path(os.environ.get("XDG_STATE_HOME") or Path.home() / ".local" / "state")
+    settings = AgentSettings(
+        host=address[1].strip("[]"),
+        port=int(address[2]),
+        node=Node(node, _checked_advertise(advertise)),
+        datacenter=datacenter,
+        data_dir=data_dir or state / "kvstore" / f"agent-{address[2]}",
+        allowed_hosts=allow_host,
+    )
+    logs.set_up("info", "text", sys.stderr)
+    if options.user or options.token or options.token_file:
+        log.warning("the configured credentials are not used; each request needs its own token")
+    if not _is_loopback(settings.host):
+        log.warning("%s is not a loopback address, and tokens reach it unencrypted", settings.host)
+    cluster = Cluster([each.url for each in endpoints], tls, options.command_timeout)
+    with asyncio.Runner(loop_factory=loop_factory()) as runner:
+        runner.run(_run(settings, cluster))
+
+
+def _checked_advertise(address: str | None) -> str:
+    if not address:
+        raise click.UsageError(
+            "there is no route to the cluster; check --endpoints, or set --advertise"
+        )
+    host = address.strip("[]")
+    try:
+        parse_instance("", "", f"[{host}]:1" if ":" in host else f"{host}:1")
+    except ValueError:
+        message = f"--advertise must be this machine's IP address or host name, not {address!r}"
+        raise click.UsageError(message) from None
+    return host
+
+
+def _is_loopback(host: str) -> bool:
+    try:
+        return ipaddress.ip_address(host).is_loopback
+    except ValueError:
+        return host == "localhost"
+
+
+async def _run(settings: AgentSettings, cluster: Cluster) -> None:
+    from kvstore.agent.server import running_agent
+    from kvstore.runtime.fd_limits import raise_fd_limit
+
+    raise_fd_limit()
+    stop = asyncio.Event()
+    for number in (signal.SIGINT, signal.SIGTERM):
+        asyncio.get_running_loop().add_signal_handler(number, stop.set)
+    async with running_agent(settings, cluster) as port:
+        log.info("agent %s is listening on %s:%d", settings.node.name, settings.host, port)
+        sd_notify.notify(sd_notify.READY)
+        await stop.wait()
+        sd_notify.notify(sd_notify.STOPPING)
