@@ -1,4 +1,4 @@
-"""``kvstore render``: generate a file from a template, and keep it up to date."""
+"""``kvstore render``: generate a file from a template or in a format, and keep it up to date."""
 
 from __future__ import annotations
 
@@ -28,12 +28,20 @@ from kvstore.client import Client
 from kvstore.client.recipes.config_feed import ConfigView
 from kvstore.client.recipes.registry import SERVICES
 from kvstore.types import INSTANCE_PREFIXES_MAX
+from kvstore.util.document_formats import FORMATS
 
 
 @click.command(cls=ClientCommand, forms=("simple",))
-@click.argument("source", metavar="TEMPLATE", type=click.Path(path_type=Path))
-@click.argument("dest", type=click.Path(readable=False, allow_dash=True))
+@click.argument(
+    "paths", metavar="[TEMPLATE] DEST", nargs=-1, type=click.Path(readable=False, allow_dash=True)
+)
 @feed_options
+@click.option(
+    "--format",
+    "format_name",
+    type=click.Choice(list(FORMATS)),
+    help="Write the merged, typed document in this format, without a template.",
+)
 @click.option("--once", is_flag=True, help="Render once and exit, without reporting.")
 @click.option(
     "--check",
@@ -70,8 +78,8 @@ from kvstore.types import INSTANCE_PREFIXES_MAX
 def render(
     client: Client,
     *,
-    source: Path,
-    dest: str,
+    paths: tuple[str, ...],
+    format_name: str | None,
     prefixes: list[bytes],
     instance: str | None,
     no_report: bool,
@@ -80,7 +88,7 @@ def render(
     allow_empty: bool,
     **commands: Any,
 ) -> None:
-    """Generate a file from a Jinja template, and update it when keys or services change.
+    """Generate a file from a Jinja template or in a format, and keep it up to date.
 
     The template calls key("db/host"), keys("db/") and service("web"). A missing key or a failed
     command rejects the change: the file keeps the previous keys, and still follows the services. A
@@ -89,11 +97,17 @@ def render(
     Example: kvstore render app.conf.j2 app.conf --prefix config/shop/ --reload 'app reload'
     """
     # Imported lazily for `kvstore --help`.
+    from kvstore.cli.programs.document import DocumentWriter
     from kvstore.cli.programs.template import Template, with_checksum
 
-    template, destination = Template(source), Destination(Path(dest), **commands)
+    if len(paths) != (1 if format_name else 2):
+        raise click.UsageError("expected TEMPLATE and DEST, or --format and only DEST")
+    source, dest = None if format_name else Path(paths[0]), paths[-1]
+    template = None if source is None else Template(source)
+    document = DocumentWriter(client, prefixes, format_name or "")
+    destination = Destination(Path(dest), **commands)
     _check_destination(source, dest, destination)
-    services = template.service_prefixes
+    services = [] if template is None else template.service_prefixes
     if services and len(prefixes) + len(services) > INSTANCE_PREFIXES_MAX:
         services = [SERVICES.encode()]
 
@@ -102,9 +116,11 @@ def render(
         return {start + key: value for start, layer in layers for key, value in layer.items()}
 
     def write(view: ConfigView, instances: Mapping[bytes, bytes]) -> bool:
-        output = template.render(merged_keys(view, len(prefixes)), instances)
-        if not output.strip() and not allow_empty:
-            raise Rejected(f"{source}: the output is empty; check --prefix, or pass --allow-empty")
+        keys = merged_keys(view, len(prefixes))
+        output = document.render(view) if template is None else template.render(keys, instances)
+        if not (keys if template is None else output.strip()) and not allow_empty:
+            subject = source or dest
+            raise Rejected(f"{subject}: the output is empty; check --prefix, or pass --allow-empty")
         content, checksum = with_checksum(output)
         if dest == "-":
             sys.stdout.buffer.write(content)
@@ -130,11 +146,11 @@ def render(
             renderer.follow(splay)
 
 
-def _check_destination(source: Path, dest: str, destination: Destination) -> None:
+def _check_destination(source: Path | None, dest: str, destination: Destination) -> None:
     if dest == "-":
         if destination.check or destination.reload or destination.verify:
             raise click.UsageError("--check, --reload and --verify require a file as DEST")
         return
     with contextlib.suppress(OSError):
-        if destination.path.samefile(source):
+        if source is not None and destination.path.samefile(source):
             raise click.UsageError("DEST is the template itself; name another file")

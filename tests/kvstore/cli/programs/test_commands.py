@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import pytest
 
+from kvstore.client import Client
 from kvstore.client.recipes import config_feed
 from kvstore.errors import ErrorKind
 from kvstore.testing.fixtures import kvstore_server  # noqa: F401  # a fixture
+from kvstore.types import Policy
 
 
 @pytest.fixture
@@ -76,3 +78,19 @@ def test_render_once_fails_and_keeps_its_file_if_it_cannot_read(
     result, _, error = run("render", "t.j2", "out", "--once", "--prefix=a/")
     assert (result, "keeping out" in error) == (1, False)
     assert (tmp_path / "out").read_text() == content
+
+
+def test_render_writes_a_typed_document_without_a_template(keys, run, tmp_path):
+    schema = '{"properties": {"port": {"type": "integer"}}}'
+    Client.of(keys.transport).policy_set(Policy(b"b/", schema=schema))
+    arguments = ("render", "--once", "--prefix=a", "--prefix=b/")
+    expected = 'db:\n  host: "größe; $(x)"\nport: 80\n'
+    assert run(*arguments, "--format=yaml", "out")[0] == 0
+    assert (tmp_path / "out").read_text() == expected
+    assert run(*arguments, "--format=env", "-")[1].endswith(b"PORT='80'\n")
+    assert run(*arguments, "out")[0] == run(*arguments, "--format=env", "t.j2", "out")[0] == 2
+    assert "output is empty" in run("render", "--format=json", "-", "--prefix=typo/")[2]
+
+    keys.put("a/port", "eighty")
+    code, _, error = run(*arguments, "--format=yaml", "out")
+    assert (code, "/port" in error, (tmp_path / "out").read_text()) == (1, True, expected)
