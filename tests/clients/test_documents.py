@@ -1,0 +1,165 @@
+"""The merged document in other languages: their parsers, and the Go and TypeScript examples."""
+
+import json
+import shutil
+import subprocess
+import urllib.request
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from kvstore import connect
+from kvstore.util.document_formats import encode_document
+from tests.clients.test_typescript import MODULES, OPTIONS, node
+from tests.e2e.cluster import HOST, Cluster, free_ports
+from tests.e2e.commands import kvstore
+from tests.e2e.processes import Program, read_url, wait_for
+from tests.kvstore.policy.test_document import TRICKY, documents, texts
+
+pytestmark = [pytest.mark.e2e, pytest.mark.long]
+
+EXAMPLES = Path(__file__).parents[2] / "examples"
+SECONDS = 120.0
+NEEDS_NODE = pytest.mark.skipif(
+    shutil.which("node") is None or not MODULES.exists(),
+    reason="needs Node.js, and `npm ci` in tests/clients/typescript",
+)
+NEEDS_GO = pytest.mark.skipif(shutil.which("go") is None, reason="go is not installed")
+READ_YAML = """
+const text = require("fs").readFileSync(0, "utf8");
+console.log(JSON.stringify(require("js-yaml").load(text)));
+"""
+READ_PROPERTIES = """
+class Read {
+    static String hex(Object text) throws Exception {
+        return java.util.HexFormat.of().formatHex(text.toString().getBytes("UTF-8"));
+    }
+    public static void main(String[] arguments) throws Exception {
+        var properties = new java.util.Properties();
+        properties.load(System.in);
+        for (var each : properties.entrySet())
+            System.out.println(hex(each.getKey()) + "=" + hex(each.getValue()));
+    }
+}
+"""
+
+
+def output_of(command: list[Any], directory: Path, stdin: bytes = b"") -> bytes:
+    done = subprocess.run(command, cwd=directory, input=stdin, capture_output=True, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout
+
+
+def samples(strategy: st.SearchStrategy[Any]) -> list[Any]:
+    """Collect examples, so that a slow interpreter starts only once."""
+    collected: list[Any] = []
+
+    @settings(max_examples=100)
+    @given(strategy)
+    def collect(example: Any) -> None:
+        collected.append(example)
+
+    collect()
+    return collected
+
+
+@NEEDS_NODE
+def test_yaml_1_2_parser_reads_the_same_document() -> None:
+    document = {"samples": samples(documents)} | {text: text for text in TRICKY}
+    parsed = output_of(["node", "-e", READ_YAML], MODULES.parent, encode_document(document, "yaml"))
+    # JavaScript has only floating-point numbers.
+    assert json.loads(parsed, parse_int=float) == json.loads(json.dumps(document), parse_int=float)
+
+
+@pytest.mark.skipif(shutil.which("javac") is None, reason="a JDK is not installed")
+def test_java_reads_the_same_properties(tmp_path: Path) -> None:
+    document = dict(samples(st.tuples(texts, texts))) | {text: text for text in TRICKY}
+    (tmp_path / "Read.java").write_text(READ_PROPERTIES)
+    lines = output_of(["java", "Read.java"], tmp_path, encode_document(document, "properties"))
+    pairs = (map(bytes.fromhex, line.split("=")) for line in lines.decode().splitlines())
+    assert {name.decode(): value.decode() for name, value in pairs} == document
+
+
+@pytest.fixture(scope="module")
+def url(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+    cluster = Cluster(tmp_path_factory.mktemp("documents"), size=1)
+    try:
+        cluster.start()
+        yield cluster.urls[0]
+    finally:
+        cluster.close()
+
+
+def test_head_and_large_events_over_a_socket(url: str) -> None:
+    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+    target = f"{url}/v1/config?prefix=large/&format=env"
+    with connect(url) as db, opener.open(f"{target}&watch", timeout=SECONDS) as stream:
+        events = (json.loads(line[5:]) for line in stream if line.startswith(b"data:"))
+        assert next(events)["document"] == ""
+        for value in ("small", "x" * 1_000_000):
+            db.put("large/a", value)
+            assert next(events)["document"] == read_url(target).decode() == f"A='{value}'\n"
+            head = urllib.request.Request(target, method="HEAD")
+            with opener.open(head, timeout=SECONDS) as response:
+                assert (response.status, response.read()) == (200, b"")
+
+
+def build(language: str, directory: Path) -> list[str]:
+    """Compile an example, and return its command."""
+    if language == "go":
+        output_of(["go", "build", "-o", "service", EXAMPLES / "go/main.go"], directory)
+        return [str(directory / "service")]
+    types = ("--typeRoots", MODULES / "@types", "--types", "node", "--skipLibCheck")
+    source = EXAMPLES / "typescript/service.ts"
+    node(directory, MODULES / ".bin/tsc", *OPTIONS, *types, "--outDir", ".", source)
+    return ["node", str(directory / "service.js")]
+
+
+@pytest.mark.parametrize(
+    "language", [pytest.param("go", marks=NEEDS_GO), pytest.param("typescript", marks=NEEDS_NODE)]
+)
+def test_example_follows_confirms_and_registers(language: str, url: str, tmp_path: Path) -> None:
+    dead, port = free_ports(2)
+    variables = ["env", f"KVSTORE_ENDPOINTS=http://{HOST}:{dead},{url}", "KVSTORE_TOKEN="]
+    command = [*variables, *build(language, tmp_path), language, f"{HOST}:{port}"]
+    program = Program(language, command, tmp_path / "log")
+    (source := tmp_path / "source").mkdir()
+
+    def roll_out(greeting: str) -> subprocess.CompletedProcess[bytes]:
+        (source / "greeting").write_text(greeting)
+        options = ("--prefix=config/shop/", "--steps=1", "--bake=100ms", "--timeout=2m")
+        return kvstore("--endpoints", url, "rollout", str(source), *options)
+
+    with connect(url) as db:
+
+        def errors() -> list[str]:
+            status = json.loads(read_url(f"{url}/v1/rollouts/config/"))
+            return [each["error"] for each in status["instances"]]
+
+        db.put("config/shop/greeting", "hello")
+        try:
+            program.start()
+            wait_for("the report", lambda: errors() == [""], SECONDS)
+            wait_for("the registration", lambda: db.items("services/shop/"), SECONDS)
+            assert read_url(f"http://{HOST}:{port}") == b"hello"
+
+            assert (accepted := roll_out("grüezi ${x}")).returncode == 0, accepted
+            rejected = roll_out("")
+            assert rejected.returncode == 1
+            assert b"greeting must not be empty" in rejected.stdout + rejected.stderr
+            wait_for("the rollback", lambda: errors() == [""], SECONDS)
+
+            db.put("config/base/broken.json", '{"a": ')
+            wait_for("the rejection", lambda: "invalid JSON" in "".join(errors()), SECONDS)
+            db.delete("config/base/broken.json")
+            wait_for("the recovery", lambda: errors() == [""], SECONDS)
+            assert read_url(f"http://{HOST}:{port}").decode() == "grüezi ${x}"
+
+            assert program.stop() == 0
+            assert (errors(), list(db.items("services/shop/"))) == ([], [])
+        finally:
+            program.discard()
