@@ -41,6 +41,7 @@ nav:
           - docs/guides/policies.md
           - docs/guides/settings.md
           - docs/guides/programs.md
+          - docs/guides/languages.md
           - docs/guides/rollouts.md
           - docs/guides/fleets.md
       - Python client: docs/guides/python-client.md
