@@ -24,7 +24,6 @@ import { confirm } from "./parts/dialog.js";
 import { showReplaced, staleWarning } from "./parts/stale_warning.js";
 import { logIn } from "./parts/login.js";
 import { attempt, errorBox, notices, notify } from "./parts/notice.js";
-import { rolloutNotice } from "./parts/rollout_notice.js";
 import { shortcuts, showHelp } from "./parts/shortcuts.js";
 import { SCREENS } from "./screens.js";
 
@@ -122,7 +121,7 @@ async function open() {
   title(definition?.title ?? SCREENS[definition?.within]?.title ?? "kvstore");
   showNavigation(route.screen);
   const content = h("div.screen", { data: { screen: route.screen } });
-  fill(view, noticeFor(definition?.reads, mine.end.signal), content);
+  fill(view, content);
   heading.focus({ preventScroll: true });
   scrollTo(0, 0);
   shortcuts.screen.clear();
@@ -133,6 +132,7 @@ async function open() {
   await attempt(content, async () => {
     const screen = await load(route.screen);
     if (opened !== mine) return;
+    if (definition.reads) showRollouts(content, definition.reads, mine.end.signal);
     await screen.open({
       view: content,
       route,
@@ -154,10 +154,16 @@ async function open() {
   });
 }
 
-function noticeFor(reads, signal) {
-  if (!reads) return null;
+/** Put the notice about rollouts above a screen. It loads on demand, to keep the first page small. */
+async function showRollouts(content, reads, signal) {
+  const element = h("div");
+  content.before(element);
   const prefixOf = () => (reads.endsWith("/") ? bytesOf(reads) : currentRoute().key);
-  return rolloutNotice(prefixOf, { signal, isKey: reads === "key" });
+  await attempt(element, async () => {
+    const { rolloutNotice } = await import("./parts/rollout_notice.js");
+    signal.throwIfAborted();
+    element.replaceWith(rolloutNotice(prefixOf, { signal, isKey: reads === "key" }));
+  });
 }
 
 let probe = null;

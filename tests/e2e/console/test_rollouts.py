@@ -46,7 +46,9 @@ class Shop:
         self.url, self.root, self._open_page = url, root, open_page
         self.prefix = f"shop/{secrets.token_hex(2)}/"
         root.put(f"{self.prefix}rps", "100")
-        self.revision = root.put(f"{self.prefix}old", "x").header.revision
+        header = root.put(f"{self.prefix}old", "x").header
+        assert header is not None
+        self.revision = header.revision
 
     def open(self, user: str, screen: str, rest: str = "") -> Page:
         page = self._open_page(self.url, f"#/{screen}/{self.prefix}{rest}")
