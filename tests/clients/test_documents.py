@@ -18,7 +18,7 @@ from tests.clients.test_typescript import MODULES, OPTIONS, node
 from tests.e2e.cluster import HOST, Cluster, free_ports
 from tests.e2e.commands import kvstore
 from tests.e2e.processes import Program, read_url, wait_for
-from tests.kvstore.policy.test_document import TRICKY, documents, texts
+from tests.kvstore.policy.test_document import TRICKY, documents, strings
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
@@ -77,7 +77,7 @@ def test_yaml_1_2_parser_reads_the_same_document() -> None:
 
 @pytest.mark.skipif(shutil.which("javac") is None, reason="a JDK is not installed")
 def test_java_reads_the_same_properties(tmp_path: Path) -> None:
-    document = dict(samples(st.tuples(texts, texts))) | {text: text for text in TRICKY}
+    document = dict(samples(st.tuples(strings, strings))) | {text: text for text in TRICKY}
     (tmp_path / "Read.java").write_text(READ_PROPERTIES)
     lines = output_of(["java", "Read.java"], tmp_path, encode_document(document, "properties"))
     pairs = (map(bytes.fromhex, line.split("=")) for line in lines.decode().splitlines())

@@ -48,25 +48,27 @@ TRICKY = (
     *("it's", '"', "\\", "\\\\", "\\n", "\\u0041", "a: b", "[1]", "{}", "<<", "=", "2026-01-01"),
 )
 characters = st.characters(codec="utf-8", exclude_characters="\0")
-texts = st.lists(st.sampled_from(TRICKY) | st.text(characters, max_size=4), max_size=3).map("".join)
+strings = st.lists(st.sampled_from(TRICKY) | st.text(characters, max_size=4), max_size=3).map(
+    "".join
+)
 numbers = st.floats(allow_nan=False, allow_infinity=False)
 VALUES = {
-    "db/host": texts,
+    "db/host": strings,
     "db/port": st.integers().map(str) | st.just("010\n"),
-    "note": texts,
+    "note": strings,
     "ratio": numbers.map(repr),
     "debug": st.sampled_from(["true", "False"]),
     "retries": st.sampled_from(["", "null", "3"]),
-    "regions": st.lists(texts, max_size=3).map(json.dumps),
-    "labels/no": texts,
+    "regions": st.lists(strings, max_size=3).map(json.dumps),
+    "labels/no": strings,
 }
 OVERRIDES = VALUES | {
-    "db": texts.map(lambda host: json.dumps({"host": host})),
-    "labels.team": texts,
+    "db": strings.map(lambda host: json.dumps({"host": host})),
+    "labels.team": strings,
 }
 documents = st.recursive(
-    st.none() | st.booleans() | st.integers() | numbers | texts,
-    lambda inner: st.lists(inner, max_size=3) | st.dictionaries(texts, inner, max_size=3),
+    st.none() | st.booleans() | st.integers() | numbers | strings,
+    lambda inner: st.lists(inner, max_size=3) | st.dictionaries(strings, inner, max_size=3),
     max_leaves=8,
 )
 
@@ -131,7 +133,7 @@ def test_each_format_equals_what_settings_see(base: dict[str, str], shop: dict[s
             assert by_dotenv[name] == value
 
 
-@given(st.dictionaries(texts, documents, max_size=4))
+@given(st.dictionaries(strings, documents, max_size=4))
 @example({"k" * 2000: {"é" * 600: [1e22, 1e-7, "\0"]}, "e1": [[], [{}], {"y": None}]})
 def test_any_document_survives_json_and_yaml(document: dict[str, Any]) -> None:
     text = encode_document(document, "yaml").decode()
@@ -140,7 +142,7 @@ def test_any_document_survives_json_and_yaml(document: dict[str, Any]) -> None:
     assert parse_document(text) == document
 
 
-@given(st.dictionaries(texts, texts, max_size=4))
+@given(st.dictionaries(strings, strings, max_size=4))
 def test_any_name_survives_properties(document: dict[str, str]) -> None:
     assert javaproperties.loads(encode_document(document, "properties")) == document
 

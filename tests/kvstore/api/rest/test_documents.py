@@ -8,6 +8,7 @@ from unittest import mock
 
 from kvstore import types as t
 from kvstore.api.json.encode import SLICE_BYTES
+from kvstore.policy.document import build_document
 from kvstore.rpc.context import CallContext
 from kvstore.rpc.rollouts import documents
 from tests.kvstore.api.rest_client import RestClient
@@ -141,7 +142,7 @@ def test_document_is_built_once_and_each_caller_is_authorized() -> None:
         await add_user(host, "bob", (READ, b"base/", b"base0"))
         await enable(host)
         client = RestClient(host, ann := await log_in(host, "ann"))
-        with mock.patch.object(documents, "build_document", wraps=documents.build_document) as spy:
+        with mock.patch.object(documents, "build_document", wraps=build_document) as spy:
             responses = await asyncio.gather(*(client("GET", SHOP) for _ in range(20)))
             in_url = urlsafe_b64encode(f":{ann.token}".encode()).decode()
             client.caller = CallContext(f"Basic {in_url}")
