@@ -74,6 +74,7 @@ nav:
       - Read replicas: docs/operations/replicas.md
       - Noisy clients: docs/operations/fairness.md
       - Users and permissions: docs/operations/users.md
+      - Issuers and single sign-on: docs/operations/issuers.md
       - Encryption at rest: docs/operations/encryption.md
       - Backups: docs/operations/backups.md
       - Upgrades: docs/operations/upgrades.md
@@ -89,6 +90,7 @@ nav:
           - docs/runbooks/damage.md
           - docs/runbooks/backups.md
           - docs/runbooks/certificates.md
+          - docs/runbooks/issuers.md
           - docs/runbooks/rollouts.md
           - docs/runbooks/gateway.md
   - Reference:

@@ -186,6 +186,17 @@ tests:
     - {labels: '{alertname="etcdInsufficientMembers", job="etcd-lost"}', value: 1}
     - {labels: '{alertname="KvstoreReplicaStale", job="etcd-lost"}', value: 1}
 
+- name: An unreachable issuer alerts, unless the outage is brief
+  interval: 1m
+  input_series:
+  - {series: 'kvstore_issuers_failing{job="etcd", instance="a"}', values: 1x20}
+  - {series: 'kvstore_issuers_failing{job="etcd", instance="b"}', values: 0x17 1x3}
+  promql_expr_test:
+  - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+    eval_time: 20m
+    exp_samples:
+    - {labels: '{alertname="KvstoreIssuerKeysUnavailable", instance="a"}', value: 1}
+
 - name: Paused rollouts and rejecting instances alert once per cluster, unless they are brief
   interval: 1m
   input_series:

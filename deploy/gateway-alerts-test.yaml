@@ -90,3 +90,14 @@ tests:
     eval_time: 20m
     exp_samples:
     - {labels: '{alertname="KvstoreGatewayCertificateExpires", file="old.pem"}', value: 1}
+
+- name: An unreachable issuer
+  interval: 1m
+  input_series:
+  - {series: 'kvstore_gateway_issuers_failing{instance="a"}', values: 1x20}
+  - {series: 'kvstore_gateway_issuers_failing{instance="b"}', values: 0x17 1x3}
+  promql_expr_test:
+  - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+    eval_time: 20m
+    exp_samples:
+    - {labels: '{alertname="KvstoreGatewayIssuerKeysUnavailable", instance="a"}', value: 1}

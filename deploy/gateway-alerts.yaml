@@ -148,3 +148,14 @@ groups:
         Renew it; no restart is needed. If the file was already replaced, the gateway's log shows
         why it still uses the previous one.
       runbook_url: docs/runbooks/gateway.md#kvstoregatewaycertificateexpires
+
+  - alert: KvstoreGatewayIssuerKeysUnavailable
+    expr: kvstore_gateway_issuers_failing > 0
+    for: 5m
+    labels: {severity: warning}
+    annotations:
+      summary: The gateway {{ $labels.instance }} cannot load the keys of an issuer.
+      description: >-
+        After a restart or a key rotation, it rejects that issuer's tokens. Its log names the
+        issuer and the error.
+      runbook_url: docs/runbooks/gateway.md#kvstoregatewayissuerkeysunavailable

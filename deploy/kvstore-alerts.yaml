@@ -347,6 +347,19 @@ groups:
         {{ $value | humanizeDuration }}. After that, new connections to its port will fail.
       runbook_url: docs/runbooks/certificates.md#kvstorecertificateexpires
 
+- name: kvstore-issuers
+  rules:
+  - alert: KvstoreIssuerKeysUnavailable
+    expr: kvstore_issuers_failing > 0
+    for: 5m
+    labels: {severity: warning}
+    annotations:
+      summary: Member {{ $labels.instance }} cannot load the keys of a trusted issuer.
+      description: >-
+        After a restart or a key rotation, it rejects that issuer's JWTs and sign-ins.
+        `kvstore doctor` names the issuer and the error.
+      runbook_url: docs/runbooks/issuers.md#kvstoreissuerkeysunavailable
+
 - name: kvstore-rollouts
   rules:
   - alert: KvstoreRolloutPaused

@@ -14,6 +14,7 @@ from kvstore.console.static_files import GUARDS
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.http.origins import is_own_origin
 from kvstore.rpc.context import CallContext
+from kvstore.rpc.credentials.issuers import issuer_of
 from kvstore.rpc.service import Service
 from kvstore.types import AuthenticateRequest, AuthenticateResponse, Permission, PermissionType
 from kvstore.version import KVSTORE_VERSION
@@ -26,7 +27,7 @@ COOKIE_BYTES_MAX: Final = 4000
 
 _HOST: Final = istr("Host")
 _ORIGIN: Final = istr("Origin")
-_HEAD: Final = b"Content-Type: application/json\r\nCache-Control: no-store\r\n" + GUARDS
+HEAD: Final = b"Content-Type: application/json\r\nCache-Control: no-store\r\n" + GUARDS
 _LOGIN_HINTS: Final = {
     ErrorKind.AUTH_FAILED.error(): "Enter the name and password of a kvstore user.",
     ErrorKind.NO_PASSWORD_USER.error(): "This user has no password, so they cannot log in here.",
@@ -107,11 +108,13 @@ class ConsoleSession:
     def __init__(self, service: Service, settings: ConsoleSettings) -> None:
         self._service = service
         self._settings = settings
+        self._issuer_sessions = service.handlers.backend.authorizer.issuers.sessions
 
     def read(self, caller: CallContext) -> HttpResponse:
         """Describe the session and extend it. The page calls this on user activity."""
         self._service.use_session(caller)
-        return HttpResponse(self._describe(caller), None, 200, _HEAD)
+        self._issuer_sessions.use(caller.token or "")
+        return HttpResponse(self._describe(caller), None, 200, HEAD)
 
     async def log_in(self, body: bytes, browser: Browser, caller: CallContext) -> HttpResponse:
         """Verify the credentials and set the session cookie.
@@ -141,15 +144,22 @@ class ConsoleSession:
         if response.token == request.password:
             # A service's login token is its credential, which must not be kept in a cookie.
             raise bad_request("the console needs a user and a password, not a token")
-        cookie = browser.cookie(response.token)
-        if len(cookie) > COOKIE_BYTES_MAX:
+        if len(browser.cookie(response.token)) > COOKIE_BYTES_MAX:
             raise bad_request("this user's token is too large for a cookie")
         self._service.begin_session(response.token)
+        return self.replace(response.token, browser)
+
+    def replace(self, token: str, browser: Browser, head: bytes = b"") -> HttpResponse:
+        """Give a browser a new session, and describe it. ``head`` has further header lines."""
+        # End the previous session now; it cannot be logged out once its cookie is replaced.
+        self._end(browser)
+        description = self._describe(CallContext(token))
+        return HttpResponse(description, None, 200, HEAD + browser.cookie(token) + head)
+
+    def _end(self, browser: Browser) -> None:
         if browser.claim.token:
-            # End the previous session now; it cannot be logged out once its cookie is replaced.
+            self._issuer_sessions.end(browser.claim.token)
             self._service.end_session(CallContext(browser.claim.token))
-        description = self._describe(CallContext(response.token))
-        return HttpResponse(description, None, 200, _HEAD + cookie)
 
     def log_out(self, browser: Browser) -> HttpResponse:
         """End the session and clear the cookie.
@@ -160,9 +170,8 @@ class ConsoleSession:
         browser.require_same_origin()
         if browser.claim.rejection:
             raise HttpStatusError(403, Code.PERMISSION_DENIED, browser.claim.rejection)
-        if browser.claim.token:
-            self._service.end_session(CallContext(browser.claim.token))
-        return HttpResponse(b"", None, 204, _HEAD + browser.cookie(""))
+        self._end(browser)
+        return HttpResponse(b"", None, 204, HEAD + browser.cookie(""))
 
     def require_user(self, browser: Browser, caller: CallContext) -> None:
         """Require a same-origin request and, if authentication is enabled, a valid login.
@@ -187,9 +196,13 @@ class ConsoleSession:
             if not is_root and auth.role(role) is not None
             for permission in auth.permissions(role)
         ]
+        issuers = auth.services.issuers
         fields: dict[str, Any] = {
             "authentication": auth.enabled,
             "user": None if user is None else user.name,
+            "issuer": issuer_of(name),
+            "sign_in_issuers": sorted(key for key, each in issuers.items() if each.sign_in),
+            "roles": roles,
             "is_root": is_root,
             "permissions": [msgspec.Raw(_permission(each)) for each in permissions],
             "read_only": settings.is_read_only,

@@ -337,6 +337,25 @@ def check_certificate_expiry(
     )
 
 
+def _issuers(_: ClusterHealth, member: MemberHealth) -> Iterator[Problem]:
+    for each in member.issuer_failures:
+        effect = (
+            "It uses its last keys until it restarts, and misses new and withdrawn ones."
+            if each.has_keys
+            else "It rejects that issuer's JWTs and sign-ins."
+        )
+        yield Problem(
+            id="issuer-keys",
+            severity="warning",
+            member=member.display_name,
+            title=f"{member.display_name} cannot load the keys of issuer {each.issuer}: "
+            f"{each.error}",
+            advice=f"{effect} Check the issuer's URL and CA, and the member's route to it.",
+            command="kvstore issuer list",
+            runbook="docs/runbooks/issuers.md#kvstoreissuerkeysunavailable",
+        )
+
+
 def _learner(_: ClusterHealth, member: MemberHealth) -> Iterator[Problem]:
     seconds = member.learner_seconds or 0.0
     if member.role == "learner" and seconds > LEARNER_SECONDS:
@@ -365,5 +384,6 @@ _CHECKS: Final[tuple[Check, ...]] = (
     _corruption,
     _clock,
     _certificates,
+    _issuers,
     _learner,
 )

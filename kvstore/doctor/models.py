@@ -50,6 +50,14 @@ class ConnectionFailure(msgspec.Struct, frozen=True, kw_only=True):
     error: str = ""
 
 
+class IssuerFailure(msgspec.Struct, frozen=True, kw_only=True):
+    """Why a member cannot load a trusted issuer's keys, and whether it still has earlier ones."""
+
+    issuer: str = ""
+    error: str = ""
+    has_keys: bool = False
+
+
 class SettingValue(msgspec.Struct, frozen=True, kw_only=True):
     """A setting that should be equal on all members."""
 
@@ -96,6 +104,7 @@ class MemberHealth(msgspec.Struct, frozen=True, kw_only=True):
         not_linked: The IDs of the members that it has no connection to.
         connection_errors: Why those connections fail.
         rejected_connection: Why it rejected an unknown peer in the last minute, or empty.
+        issuer_failures: The trusted issuers whose keys it cannot load.
         peer_url_error: Why peers cannot reach it at its registered URL, or empty.
         disk_full_error: Set while its disk is full. Without a NOSPACE alarm, it is not replicating.
         compaction_age_seconds: Time since it last applied a compaction; None if it has not since it
@@ -147,6 +156,7 @@ class MemberHealth(msgspec.Struct, frozen=True, kw_only=True):
     not_linked: tuple[str, ...] = ()
     connection_errors: tuple[ConnectionFailure, ...] = ()
     rejected_connection: str = ""
+    issuer_failures: tuple[IssuerFailure, ...] = ()
     peer_url_error: str = ""
     disk_full_error: str = ""
     memory_capacity_bytes: int | None = None

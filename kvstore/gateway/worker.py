@@ -302,6 +302,7 @@ class Worker:
         expiries = self._tls.expiries() if self._tls else {}
         counts.certificates = {path: round(end - wall_clock()) for path, end in expiries.items()}
         counts.invalid_documents = self._documents.count_invalid()
+        counts.issuers_failing = list(self._registry.keys.failures)
         counts.open_streams = dict.fromkeys(STREAM_KINDS, 0) | dispatcher.open_streams()
         counts.connections_open = self._connection_limit.open
         counts.connections_rejected = self._connection_limit.rejected

@@ -48,6 +48,11 @@ class UnusableKeySetError(ValueError):
     """A well-formed JWKS that provides no keys. It still withdraws the previous keys."""
 
 
+def canonical(algorithm: str) -> str:
+    """Return an algorithm's name in ``ALGORITHMS``. RFC 9864 replaces EdDSA with Ed25519."""
+    return "EdDSA" if algorithm == "Ed25519" else algorithm
+
+
 def read_key_set(data: bytes) -> KeySet:
     """Parse the keys of a published JWKS.
 
@@ -146,7 +151,7 @@ def read_key(value: object) -> Key:
     algorithms, public = _checked(public)
     only = value.get("alg")
     if only is not None:
-        algorithms = tuple(name for name in algorithms if name == only)
+        algorithms = tuple(name for name in algorithms if name == canonical(str(only)))
         if not algorithms:
             raise ValueError(f"this {kind} key cannot be used with algorithm {only!r}")
     return Key(str(value.get("kid", "")), algorithms, public)

@@ -1,37 +1,51 @@
-"""The HTTP request for an issuer's keys. ``jwks_cache.py`` decides when to make it."""
+"""HTTP requests to an issuer, for its keys (``jwks_cache.py``) or a sign-in (``oidc.py``)."""
 
 import ipaddress
 import ssl
+from collections.abc import Mapping
 from contextlib import suppress
 from urllib.parse import urlsplit
 from urllib.request import getproxies_environment
 
 import aiohttp
+import msgspec
 
 from kvstore.issuers.jwks import KEY_SET_BYTES_MAX
 
 
-async def fetch_keys(url: str, context: ssl.SSLContext | None = None) -> bytes:
-    """Fetch an issuer's JWKS or discovery document, through the environment's proxy if it has one.
+async def fetch_keys(
+    url: str,
+    context: ssl.SSLContext | None = None,
+    *,
+    form: Mapping[str, str] | None = None,
+    headers: Mapping[str, str] | None = None,
+) -> bytes:
+    """Fetch a document from an issuer, through the environment's proxy if it has one.
 
-    Redirects are not followed, because the operator trusted only this URL.
+    With ``form``, the request is a POST. Redirects are not followed, because the operator trusted
+    only this URL.
 
     Raises:
         OSError: The request failed, the status is not 200, or the response is too large.
     """
+    accepted = (
+        "application/jwk-set+json, application/json" if headers is None else "application/json"
+    )
     try:
         async with (
             aiohttp.ClientSession() as session,
-            session.get(
+            session.request(
+                "GET" if form is None else "POST",
                 url,
+                data=form,
                 allow_redirects=False,
-                headers={"Accept": "application/jwk-set+json, application/json"},
+                headers={"Accept": accepted, **(headers or {})},
                 # Not ``trust_env``, which would also send credentials from ~/.netrc.
                 proxy=proxy_for(url),
                 ssl=context or True,
             ) as response,
         ):
-            if response.status != 200:
+            if response.status != 200 and form is None:
                 raise OSError(
                     f"unexpected status {response.status} {response.reason}; expected 200"
                 )
@@ -40,6 +54,8 @@ async def fetch_keys(url: str, context: ssl.SSLContext | None = None) -> bytes:
                 data += part
                 if len(data) > KEY_SET_BYTES_MAX:
                     raise OSError(f"the response exceeds {KEY_SET_BYTES_MAX} bytes")
+            if response.status != 200:
+                raise OSError(f"status {response.status} {_oauth_error(data)}".rstrip())
             return bytes(data)
     except aiohttp.ClientResponseError as error:
         # The error's own text includes a URL, which may hold the proxy's password.
@@ -50,6 +66,20 @@ async def fetch_keys(url: str, context: ssl.SSLContext | None = None) -> bytes:
         raise OSError(f"{error}; for a private CA, set the issuer's 'ca'") from error
     except aiohttp.ClientError as error:
         raise OSError(str(error) or type(error).__name__) from error
+
+
+class _OAuthError(msgspec.Struct):
+    error: str
+    error_description: str | None = None
+
+
+def _oauth_error(body: bytearray) -> str:
+    """Describe an error response (RFC 6749 §5.2), or return an empty string."""
+    try:
+        response = msgspec.json.decode(body, type=_OAuthError)
+    except (ValueError, RecursionError):
+        return ""
+    return f"{response.error}: {response.error_description or ''}"[:300].rstrip(": ")
 
 
 def proxy_for(url: str) -> str | None:

@@ -13,7 +13,7 @@ from typing import Any, Final
 import msgspec
 
 from kvstore.issuers.issuer import Issuer
-from kvstore.issuers.jwks import KeySet, candidates
+from kvstore.issuers.jwks import KeySet, candidates, canonical
 from kvstore.util import jws
 
 KEYS_TRIED_MAX: Final = 4
@@ -23,6 +23,8 @@ NAME_CHARACTERS_MAX: Final = 256
 GROUPS_MAX: Final = 200
 
 _SECONDS_MAX: Final = 1 << 53
+_EVENT_TYPES: Final = ("logout+jwt", "secevent+jwt")
+_LOGOUT_EVENT: Final = "http://schemas.openid.net/event/backchannel-logout"
 _CONTACT_CLAIM: Final = re.compile(r"(?:^|[./:])(email|phone_number)$")
 """The claims that users can set themselves, also when they are nested or have a namespace."""
 
@@ -79,17 +81,38 @@ def verify_token(
     issuer = issuers.get(claimed) if isinstance(claimed, str) else None
     if issuer is None:
         raise InvalidTokenError(f"The issuer {_quote(claimed)} is not trusted.")
+    if _is_event(header, claims):
+        raise InvalidTokenError("A logout or security event token is not a credential.")
     expires_at = _check_claims(issuer, claims, now)
     _check_signature(issuer, header, token, keys.get(issuer.name, ()))
-    subject = claim_at(claims, issuer.name_claim)
+    subject = subject_of(claims, issuer.name_claim)
+    return Token(issuer, subject, _groups(issuer, claims), expires_at, claims)
+
+
+def subject_of(claims: Mapping[str, Any], name: str) -> str:
+    """Return the subject in a claim.
+
+    Raises:
+        InvalidTokenError: It is missing, too long, or an unverified address.
+    """
+    subject = claim_at(claims, name)
     if not isinstance(subject, str) or not 0 < len(subject) <= NAME_CHARACTERS_MAX:
-        raise InvalidTokenError(f"The token has no valid subject in claim {issuer.name_claim!r}.")
-    if is_unverified(claims, issuer.name_claim):
+        raise InvalidTokenError(f"The token has no valid subject in claim {name!r}.")
+    if is_unverified(claims, name):
         raise InvalidTokenError(
-            f"The issuer has not verified the token's {issuer.name_claim!r}. Verify it there, and "
+            f"The issuer has not verified the token's {name!r}. Verify it there, and "
             "request a new token."
         )
-    return Token(issuer, subject, _groups(issuer, claims), expires_at, claims)
+    return subject
+
+
+def _is_event(header: Mapping[str, Any], claims: Mapping[str, Any]) -> bool:
+    """Return whether a JWT reports a logout or another security event (RFC 8417).
+
+    It has the signature, audience and subject of an ID token, but is not a credential.
+    """
+    kind, events = str(header.get("typ")).lower().removeprefix("application/"), claims.get("events")
+    return kind in _EVENT_TYPES or (isinstance(events, dict) and _LOGOUT_EVENT in events)
 
 
 def _check_claims(issuer: Issuer, claims: Mapping[str, Any], now: float) -> float:
@@ -117,12 +140,12 @@ def _check_signature(
     issuer: Issuer, header: Mapping[str, Any], token: bytes, fetched: KeySet
 ) -> None:
     algorithm, key_id = header.get("alg"), header.get("kid", "")
-    if not isinstance(algorithm, str) or algorithm not in issuer.algorithms:
+    if not isinstance(algorithm, str) or canonical(algorithm) not in issuer.algorithms:
         raise InvalidTokenError(
             f"Unsupported signing algorithm {_quote(algorithm)}; expected "
             f"{' or '.join(sorted(issuer.algorithms))}."
         )
-    keys = candidates(issuer.keys or fetched, key_id, algorithm)
+    keys = candidates(issuer.keys or fetched, key_id, canonical(algorithm))
     refreshable = issuer if issuer.keys_url else None
     if not keys:
         raise InvalidTokenError("The issuer does not publish the token's signing key.", refreshable)

@@ -12,6 +12,7 @@ from kvstore.metrics import (
     alarms,
     consensus,
     disk,
+    issuers,
     peers,
     process,
     rollouts,
@@ -77,6 +78,7 @@ def of_node(node: Node) -> Metrics:
         watches.METRICS,
         lambda: watches.Parts(node.view.machine, node.hub, node.leases, node.auth_worker),
     )
+    metrics.add(issuers.METRICS, lambda: node.health_sampler.issuer_failures())
     metrics.add(peers.METRICS, lambda: peers.Parts(node.view, node.driver, node.peers))
     metrics.add(snapshots.METRICS, lambda: snapshots.Parts(node.view, node.snapshots, node.exports))
     census = rollouts.Census(lambda: node.view.machine.store)

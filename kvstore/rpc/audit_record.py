@@ -202,6 +202,7 @@ def _issuer_fields(issuer: t.TrustedIssuer) -> dict[str, Any]:
         "keys_url": issuer.keys_url.rpartition("@")[2],
         "keys_sha256": issuer.keys and hashlib.sha256(issuer.keys.encode()).hexdigest(),
         "subject_claim": issuer.subject_claim,
+        "client_id": issuer.sign_in and issuer.sign_in.client_id,
         "mappings": mappings,
     }
     return {name: value for name, value in fields.items() if value}

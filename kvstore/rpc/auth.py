@@ -110,7 +110,9 @@ class AuthHandlers:
             reply(ErrorKind.AUTH_NOT_ENABLED.error())
             return
         user = auth.user(request.name)
-        is_issuer = user is None and request.name in auth.services.issuers
+        is_issuer = request.name in auth.services.issuers and (
+            user is None or self._backend.authorizer.issuers.sessions.identify(request.password, 0)
+        )
         if is_issuer or is_token(request.password):
             self._backend.authorizer.when_verifiable(
                 request.password, lambda: reply(self._service_login(request))

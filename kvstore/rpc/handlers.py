@@ -9,6 +9,7 @@ from kvstore.rpc.auth import AuthHandlers
 from kvstore.rpc.authorization import Authorizer
 from kvstore.rpc.backend import Backend
 from kvstore.rpc.cluster import ClusterHandlers
+from kvstore.rpc.credentials.issuer_sessions import IssuerSessions
 from kvstore.rpc.credentials.issuers import IssuerVerifier
 from kvstore.rpc.credentials.last_use import LastUse
 from kvstore.rpc.credentials.tokens import ServiceTokens
@@ -120,7 +121,9 @@ def create_handlers(node: Node, formats: Formats) -> ServiceHandlers:
 
 
 def _create_authorizer(node: Node) -> Authorizer:
-    issuers = IssuerVerifier(node.view, node.credential_time)
+    sessions = IssuerSessions(node.view, node.peers, node.credential_time, node.secret_rng)
+    issuers = IssuerVerifier(node.view, node.credential_time, sessions)
+    node.health_sampler.issuer_failures = issuers.failures
     node.before_stop.append(issuers.stop)
     return Authorizer(
         node.view,

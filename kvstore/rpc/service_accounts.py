@@ -6,7 +6,7 @@ from typing import Any, Final
 
 from kvstore import types as t
 from kvstore.auth.identity import Identity
-from kvstore.auth.service_accounts import check_issuer, check_token
+from kvstore.auth.service_accounts import check_token
 from kvstore.commands import (
     FORMAT_WITH_CREDENTIALS,
     FORMAT_WITH_LEADER_ROLLOUTS,
@@ -15,10 +15,10 @@ from kvstore.commands import (
     ServiceToken,
 )
 from kvstore.errors import ErrorKind, KvError
-from kvstore.issuers.trusted import settings_of
 from kvstore.rpc.auth import AuthHandlers
 from kvstore.rpc.backend import Backend
 from kvstore.rpc.context import CallContext, Reply
+from kvstore.rpc.credentials.issuer_changes import issuer_to_store, without_secret
 from kvstore.rpc.credentials.tokens import is_token
 
 TTL_SECONDS_MAX: Final = 100 * 365 * 86_400
@@ -115,18 +115,18 @@ class CredentialHandlers:
 
         def admitted(_: Identity) -> None:
             try:
-                issuer = check_issuer(request.issuer)
-                settings_of(issuer)
+                issuer = issuer_to_store(
+                    request.issuer, self._backend.machine.auth.services.issuers
+                )
             except KvError as error:
                 reply(error)
-            except ValueError as error:
-                reply(ErrorKind.INVALID_CREDENTIAL.detailed(str(error)))
             else:
-                self._auth.change_users(Kind.ISSUER_SET, request, caller, partial(stored, issuer))
+                change = t.IssuerSetRequest(issuer)
+                self._auth.change_users(Kind.ISSUER_SET, change, caller, partial(stored, issuer))
 
         def stored(issuer: t.TrustedIssuer, result: Any) -> None:
             def fetched() -> None:
-                result.warning = verifier.keys_problem(issuer)
+                result.warning = verifier.warning_about(issuer)
                 reply(result)
 
             if isinstance(result, KvError):
@@ -134,7 +134,9 @@ class CredentialHandlers:
             else:
                 verifier.wait_for_keys(issuer.name, fetched)
 
-        self._backend.admit(request, caller, reply, admitted)
+        self._backend.read(
+            caller, reply, partial(self._backend.admit, request, caller, reply, admitted)
+        )
 
     def issuer_list(
         self, request: t.IssuerListRequest, caller: CallContext, reply: Reply[t.IssuerListResponse]
@@ -143,7 +145,9 @@ class CredentialHandlers:
 
         def response() -> t.IssuerListResponse:
             issuers = self._backend.machine.auth.services.issuers
-            return t.IssuerListResponse(None, [issuers[name] for name in sorted(issuers)])
+            return t.IssuerListResponse(
+                None, [without_secret(issuers[name]) for name in sorted(issuers)]
+            )
 
         self._auth.read(request, caller, reply, response)
 

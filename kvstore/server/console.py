@@ -11,6 +11,8 @@ from kvstore.console.consequences import Consequences
 from kvstore.console.convert import Converter
 from kvstore.console.csrf import CsrfPolicy
 from kvstore.console.session import Browser, ConsoleSession, ConsoleSettings
+from kvstore.console.sign_in import PATH as SIGN_IN_PATH
+from kvstore.console.sign_in import ConsoleSignIn
 from kvstore.console.static_files import GUARDS, Files
 from kvstore.errors import Code
 from kvstore.http.peer import peer_of
@@ -40,6 +42,7 @@ class Console:
         self._converter = Converter()
         self._consequences = Consequences(service)
         self._session = ConsoleSession(service, settings)
+        self._sign_in = ConsoleSignIn(service, self._session)
         self._browsers = browsers
         self._callers = callers
         self._responses = responses
@@ -55,6 +58,8 @@ class Console:
         return [
             web.get(UI, self._redirect),
             web.route("*", UI + "/session", self._handle_session),
+            web.get(SIGN_IN_PATH + "{issuer:.+}", self._return_from_provider),
+            web.post(SIGN_IN_PATH + "{issuer:.+}", self._handle_sign_in),
             web.post(UI + "/convert/{action:parse|render}", self._convert),
             web.post(UI + "/consequences/{action:.*}", self._describe),
             web.get(UI + "/{path:.*}", self._file),
@@ -89,6 +94,16 @@ class Console:
             head = b"Allow: GET, HEAD, POST, DELETE\r\n"
             message = "method not allowed; use GET, POST or DELETE"
             raise HttpStatusError(405, Code.UNIMPLEMENTED, message, head)
+        return self._responses.whole(request, response)
+
+    async def _return_from_provider(self, request: web.Request) -> web.StreamResponse:
+        response = self._sign_in.forward(request.match_info["issuer"], request.query)
+        return self._responses.whole(request, response)
+
+    async def _handle_sign_in(self, request: web.Request) -> web.StreamResponse:
+        name, body = request.match_info["issuer"], await self._body_of(request)
+        caller = self._callers.nameless(request)
+        response = await self._sign_in.post(name, body, self._browser(request), caller)
         return self._responses.whole(request, response)
 
     async def _convert(self, request: web.Request) -> web.StreamResponse:

@@ -1,8 +1,10 @@
 """Messages for the credentials of services: tokens, and trusted issuers of JWTs."""
 
+from typing import Annotated, Final
+
 import msgspec
 
-from kvstore.types.base import FrozenRecord, Int64, Record, ResponseHeader, Uint64, masked
+from kvstore.types.base import FrozenRecord, Int64, Record, ResponseHeader, Uint64, masked, since
 
 
 class TokenInfo(Record):
@@ -83,6 +85,26 @@ class RoleMapping(FrozenRecord, frozen=True):
     roles: list[str] = msgspec.field(default_factory=list)
 
 
+HIDDEN_SECRET: Final = "********"  # noqa: S105 - a placeholder
+"""Replaces a client secret in responses. In a request, it keeps the stored secret."""
+
+
+class SignIn(FrozenRecord, frozen=True):
+    """The console's registration as a client of an OpenID Connect provider.
+
+    Attributes:
+        client_secret: Empty for a public client. Responses have ``********`` in its place.
+        scopes: The scopes to request besides ``openid``; empty for ``email`` and ``profile``.
+    """
+
+    client_id: str = ""
+    client_secret: str = ""
+    scopes: list[str] = msgspec.field(default_factory=list)
+
+    def __repr__(self) -> str:
+        return masked(self, "client_secret")
+
+
 class TrustedIssuer(FrozenRecord, frozen=True):
     """A source of JWTs that the store accepts.
 
@@ -97,6 +119,8 @@ class TrustedIssuer(FrozenRecord, frozen=True):
         mappings: A JWT gets the roles of all that it matches.
         revision: The auth revision of the last change. If it is set in a request, the issuer is
             replaced only if it is still at that revision.
+        sign_in: Lets people sign in to the console. In a request, None keeps the stored settings,
+            and empty ones remove them.
     """
 
     name: str = ""
@@ -108,6 +132,7 @@ class TrustedIssuer(FrozenRecord, frozen=True):
     subject_claim: str = ""
     mappings: list[RoleMapping] = msgspec.field(default_factory=list)
     revision: Uint64 = 0
+    sign_in: Annotated[SignIn | None, since(5)] = None
 
 
 class IssuerSetRequest(Record):
@@ -117,7 +142,7 @@ class IssuerSetRequest(Record):
 
 
 class IssuerSetResponse(Record):
-    """Confirms the change. ``warning`` is set if this member could not fetch the issuer's keys."""
+    """Confirms the change. ``warning`` reports unavailable keys, and mappings that are too wide."""
 
     header: ResponseHeader | None = None
     warning: str = ""

@@ -80,4 +80,8 @@ def _jws() -> PyJWS:
     # PyJWT is imported lazily: it takes about 100 ms, and many gateways never see a token.
     from jwt import PyJWS
 
-    return PyJWS()
+    decoder = PyJWS()
+    if "Ed25519" not in decoder.get_algorithms():
+        # The name from RFC 9864.
+        decoder.register_algorithm("Ed25519", decoder.get_algorithm_by_name("EdDSA"))
+    return decoder

@@ -234,6 +234,18 @@ def test_alerts_on_stale_replica(
     prometheus.wait_firing({"KvstoreReplicaStale", "etcdInsufficientMembers"}, SECONDS)
 
 
+def test_alerts_on_unreachable_issuer(
+    new_cluster: ClusterMaker, new_prometheus: PrometheusFactory
+) -> None:
+    cluster = new_cluster(size=1)
+    prometheus = new_prometheus(cluster)
+    with cluster.client() as client, socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        url = f"http://127.0.0.1:{closed.getsockname()[1]}"
+        client.issuer_set(t.TrustedIssuer("ci", url, ["kvstore"]))
+        prometheus.wait_firing({"KvstoreIssuerKeysUnavailable"}, SECONDS)
+
+
 def test_alerts_on_paused_rollout_and_rejecting_instance(
     new_cluster: ClusterMaker, new_prometheus: PrometheusFactory
 ) -> None:

@@ -55,6 +55,12 @@ class _Mapping(msgspec.Struct, forbid_unknown_fields=True):
     claims: dict[str, str] = {}
 
 
+class _SignIn(msgspec.Struct, forbid_unknown_fields=True):
+    client_id: str = ""
+    client_secret: str = ""
+    scopes: list[str] = []
+
+
 class Issuer(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     """A trusted issuer. A PUT ignores `name`, so that a response can be edited and sent back."""
 
@@ -67,6 +73,7 @@ class Issuer(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     subject_claim: str = ""
     mappings: list[_Mapping] = []
     revision: Count = 0
+    sign_in: Maybe[_SignIn] = UNSET
 
 
 class Issuers(msgspec.Struct):
@@ -133,6 +140,8 @@ class RestCredentials(Handlers):
             for each in body.mappings
         ]
         fields = msgspec.structs.asdict(body) | {"name": _name(request), "mappings": mappings}
+        client = body.sign_in
+        fields["sign_in"] = None if client is UNSET else t.SignIn(*msgspec.structs.astuple(client))
         change = t.IssuerSetRequest(t.TrustedIssuer(**fields))
         response = await response_to(self._service.issuer_set, change, caller)
         return json_response(IssuerStored(response.warning or UNSET))
@@ -162,4 +171,5 @@ def _issuer(issuer: t.TrustedIssuer) -> Issuer:
         _Mapping(each.roles, each.subject, {claim.name: claim.pattern for claim in each.claims})
         for each in issuer.mappings
     ]
-    return Issuer(**msgspec.structs.asdict(issuer) | {"mappings": mappings})
+    client = _SignIn(*msgspec.structs.astuple(issuer.sign_in)) if issuer.sign_in else UNSET
+    return Issuer(**msgspec.structs.asdict(issuer) | {"mappings": mappings, "sign_in": client})

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from typing import BinaryIO, Final
+from typing import BinaryIO, Final, TypeVar
+from urllib.parse import quote
 
 import click
 from msgspec.structs import replace
@@ -19,11 +20,15 @@ from kvstore.types import (
     IssuerListResponse,
     IssuerSetRequest,
     RoleMapping,
+    SignIn,
     TrustedIssuer,
 )
 from kvstore.util.text_encoding import decode_text
 
 _FORMS: Final = ("simple", "json")
+_UNSETTABLE: Final = ("keys", "keys-ca", "subject-claim", "client-id", "client-secret", "scope")
+
+R = TypeVar("R", TrustedIssuer, SignIn)
 
 _subject = click.option(
     "--subject", metavar="PATTERN", default="", help="The JWT's subject. * matches any text."
@@ -44,46 +49,115 @@ def issuer() -> None:
 
 @issuer.command("set", forms=_FORMS)
 @click.argument("name")
-@click.option("--issuer", "iss", metavar="URL", required=True, help="The JWTs' 'iss' claim.")
+@click.option("--issuer", "iss", metavar="URL", help="The JWTs' 'iss' claim.")
 @click.option(
     "--audience",
     "audiences",
     multiple=True,
-    required=True,
-    help="The JWTs' 'aud' claim. Repeat to accept others.",
+    help="The JWTs' 'aud' claim. Repeat to accept others.  [default: the client ID]",
 )
-@click.option(
-    "--keys-url", metavar="URL", default="", help="The JWKS.  [default: OpenID Connect discovery]"
-)
+@click.option("--keys-url", metavar="URL", help="The JWKS.  [default: OpenID Connect discovery]")
 @click.option(
     "--keys-file", type=click.File("rb"), help="Store these public keys (JWKS or PEM) instead."
 )
-@click.option("--keys-ca", type=click.File("rb"), help="The CA to trust when fetching keys (PEM).")
+@click.option("--keys-ca", type=click.File("rb"), help="The CA to trust for the issuer (PEM).")
+@click.option("--subject-claim", metavar="NAME", help="Names the caller.  [default: sub]")
+@click.option("--client-id", metavar="ID", help="Let people sign in to the console as this client.")
 @click.option(
-    "--subject-claim", metavar="NAME", default="", help="Names the caller.  [default: sub]"
+    "--client-secret-file",
+    type=click.File("rb"),
+    help="The secret of a confidential client; - for standard input.",
+)
+@click.option(
+    "--scope",
+    "scopes",
+    multiple=True,
+    help="A scope to request at sign-in. Repeat for more.  [default: email, profile]",
+)
+@click.option(
+    "--unset",
+    type=click.Choice(_UNSETTABLE),
+    multiple=True,
+    help="Return a setting to its default. Repeat for more.",
 )
 @client_command
 def set_(
     client: Client,
     name: str,
-    iss: str,
+    iss: str | None,
     audiences: tuple[str, ...],
     *,
-    keys_url: str,
+    keys_url: str | None,
     keys_file: BinaryIO | None,
     keys_ca: BinaryIO | None,
-    subject_claim: str,
+    subject_claim: str | None,
+    client_id: str | None,
+    client_secret_file: BinaryIO | None,
+    scopes: tuple[str, ...],
+    unset: tuple[str, ...],
 ) -> None:
-    """Trust an issuer, or replace its settings and keep its mappings.
+    """Trust an issuer, or change the given settings and keep the others.
 
     Its JWTs have no access until 'kvstore issuer map' gives them roles.
     """
-    keys, ca = _read(keys_file), _read(keys_ca)
-    new = TrustedIssuer(name, iss, list(audiences), keys_url, keys, ca, subject_claim)
-    for old in client.issuer_list().issuers:
-        if old.name == name:
-            new = replace(new, mappings=old.mappings, revision=old.revision)
+    old = next((each for each in client.issuer_list().issuers if each.name == name), None)
+    if old is None and not (iss and (audiences or client_id)):
+        raise click.UsageError("a new issuer needs --issuer, and --audience or --client-id")
+    new = _without(old or TrustedIssuer(name, audiences=[client_id or ""]), unset)
+    keys = _read(keys_file)
+    if keys_url is not None or keys is not None:
+        new = replace(new, keys_url=keys_url or "", keys=keys or "")
+    new = _with(
+        new,
+        issuer=iss,
+        audiences=list(audiences) or None,
+        ca=_read(keys_ca),
+        subject_claim=subject_claim,
+    )
+    secret = _read(client_secret_file)
+    if client_id is not None or secret or scopes:
+        sign_in = _with(
+            new.sign_in or SignIn(),
+            client_id=client_id,
+            client_secret=secret and secret.strip(),
+            scopes=" ".join(scopes).split() or None,
+        )
+        new = replace(new, sign_in=sign_in)
+    if old and old.issuer != new.issuer and (old.keys or old.keys_url):
+        _require_new_keys(old, new, is_given=keys_url is not None or keys is not None)
     _store(client, new, f"Issuer {name} set")
+
+
+def _with(record: R, **options: object) -> R:
+    """Return a record with the options that were given."""
+    return replace(record, **{name: value for name, value in options.items() if value is not None})
+
+
+def _without(stored: TrustedIssuer, unset: tuple[str, ...]) -> TrustedIssuer:
+    def reset(name: str) -> str | None:
+        return "" if name in unset else None
+
+    sign_in = stored.sign_in
+    if sign_in is not None:
+        scopes: list[str] | None = [] if "scope" in unset else None
+        sign_in = _with(sign_in, client_secret=reset("client-secret"), scopes=scopes)
+    return _with(
+        stored,
+        keys_url=reset("keys"),
+        keys=reset("keys"),
+        ca=reset("keys-ca"),
+        subject_claim=reset("subject-claim"),
+        sign_in=SignIn() if "client-id" in unset else sign_in,
+    )
+
+
+def _require_new_keys(old: TrustedIssuer, new: TrustedIssuer, *, is_given: bool) -> None:
+    """Keep the previous signer from signing for a new 'iss' by oversight."""
+    if not is_given and (new.keys or new.keys_url):
+        raise click.UsageError(
+            f"the stored keys belong to {cell(old.issuer)}; also give --keys-file or --keys-url, "
+            "or '--unset keys' for discovery"
+        )
 
 
 @issuer.command("map", forms=_FORMS)
@@ -142,6 +216,13 @@ def get(client: Client, name: str) -> None:
         print(f"Issuer: {cell(stored.issuer)}\nAudiences: {cell(stored.audiences)}")
         print(f"Keys: {cell(_key_source(stored))}")
         print(f"Subject claim: {cell(stored.subject_claim or 'sub')}")
+        if stored.ca:
+            print("CA: stored")
+        if (sign_in := stored.sign_in) is not None:
+            kind = "confidential" if sign_in.client_secret else "public"
+            print(f"Sign-in client: {cell(sign_in.client_id)} ({kind})")
+            print(f"Scopes: {cell(sign_in.scopes or ['email', 'profile'])}")
+            print(f"Redirect URI: CONSOLE_ORIGIN/ui/signin/{quote(name, safe='')}")
         rows = (
             (each.subject, [f"{claim.name}={claim.pattern}" for claim in each.claims], each.roles)
             for each in stored.mappings
@@ -189,6 +270,12 @@ def _store(client: Client, new: TrustedIssuer, message: str) -> None:
     response = client.issuer_set(new)
     if response.warning:
         click.echo(f"Warning: {cell(response.warning)}", err=True)
+    wants_sign_in = new.sign_in is not None and new.sign_in.client_id
+    if wants_sign_in and _find(client.issuer_list(), new.name).sign_in is None:
+        raise click.ClickException(
+            "the issuer was stored without its sign-in settings; upgrade all members to 0.3.0, "
+            "and run this again"
+        )
     show_lines(response, message)
 
 
@@ -212,9 +299,9 @@ def _key_source(stored: TrustedIssuer) -> str:
     return "stored" if stored.keys else stored.keys_url or "discovered"
 
 
-def _read(file: BinaryIO | None) -> str:
+def _read(file: BinaryIO | None) -> str | None:
     if file is None:
-        return ""
+        return None
     try:
         text = decode_text(file.read(), file.name)
     except ConfigError as error:

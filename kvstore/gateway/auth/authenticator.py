@@ -129,7 +129,7 @@ class Authenticator:
             if first is not issuer:
                 self.conflicts.append(
                     f"issuers {first.name} and {issuer.name} both define {issuer.issuer}; only "
-                    f"{first.name} is used"
+                    f"{first.name} is used; give each signer its own 'iss'"
                 )
         self._hashes = [hashed for _, hashed in self._password_hashes.values()]
         has_credentials = self._has_keys or self._password_hashes or self._issuers

@@ -24,6 +24,7 @@ from kvstore.issuers.jwks import (
     ALGORITHMS,
     KeySet,
     UnusableKeySetError,
+    canonical,
     is_private,
     read_key,
     read_keys,
@@ -58,7 +59,7 @@ def _issuer(name: str, document: Section) -> Issuer:
         document.reject(
             "audience", "required; set it to the 'aud' claim of tokens for this gateway"
         )
-    algorithms = document.strings("algorithms") or DEFAULT_ALGORITHMS
+    algorithms = tuple(map(canonical, document.strings("algorithms"))) or DEFAULT_ALGORITHMS
     for algorithm in algorithms:
         if algorithm not in ALGORITHMS:
             document.reject(

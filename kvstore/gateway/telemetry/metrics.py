@@ -108,6 +108,7 @@ class Counts(msgspec.Struct):
         revision_age_seconds: The time since the store last confirmed that revision as its latest.
         is_store_connected: Whether the worker is receiving changes.
         certificates: The seconds until each certificate in effect expires, by file.
+        issuers_failing: The names of the issuers whose keys the last fetch could not load.
     """
 
     requests: dict[SeriesKey, RequestSeries] = {}
@@ -127,6 +128,7 @@ class Counts(msgspec.Struct):
     spans_dropped: int = 0
     log_lines_dropped: int = 0
     certificates: dict[str, int] = {}
+    issuers_failing: list[str] = []
 
     def add(self, outcome: RequestOutcome) -> None:
         """Count a completed request."""
@@ -196,6 +198,7 @@ def total(workers: Iterable[Counts]) -> Counts:
             result.invalid_documents[pair] = max(count, result.invalid_documents.get(pair, 0))
         for path, left in counts.certificates.items():
             result.certificates[path] = min(left, result.certificates.get(path, left))
+        result.issuers_failing = sorted({*result.issuers_failing, *counts.issuers_failing})
         result.retry_budget_exhausted += counts.retry_budget_exhausted
         result.spans_dropped += counts.spans_dropped
         result.log_lines_dropped += counts.log_lines_dropped
@@ -294,6 +297,12 @@ def _other_families(counts: Counts) -> Iterator[Family]:
             (labels(kind=kind, in_effect=in_effect), count)
             for (kind, in_effect), count in sorted(counts.invalid_documents.items())
         ],
+    )
+    yield Family(
+        "kvstore_gateway_issuers_failing",
+        "gauge",
+        "Issuers whose keys a worker could not load at its last attempt.",
+        [("", len(counts.issuers_failing))],
     )
     yield Family(
         "kvstore_gateway_certificate_seconds_left",

@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 
 from kvstore.apply.snapshot_format import FORMAT
 from kvstore.config.server import ServerConfig, field_of
-from kvstore.doctor.models import Certificate, MemberHealth, Series, SettingValue
+from kvstore.doctor.models import Certificate, IssuerFailure, MemberHealth, Series, SettingValue
 from kvstore.doctor.setup_warnings import RETENTION_FLAG
 from kvstore.node.backup.snapshot_export import SnapshotExports
 from kvstore.node.replication.driver import Driver
@@ -74,6 +74,7 @@ class MemberHealthSampler:
     Attributes:
         clients: Returns client statistics; None if no clients are served.
         certificates: Returns the listeners' certificates.
+        issuer_failures: Returns the trusted issuers whose keys cannot be loaded.
         lags: On the leader, each follower's replication lag in entries at each sample.
     """
 
@@ -109,6 +110,7 @@ class MemberHealthSampler:
         self._clock = clock
         self.clients: Callable[[], ClientStats] | None = None
         self.certificates: Callable[[], tuple[Certificate, ...]] = tuple
+        self.issuer_failures: Callable[[], tuple[IssuerFailure, ...]] = tuple
         self.lags: dict[int, deque[int]] = {}
         self._started = view.now()
         self._samples: deque[Sample] = deque(maxlen=SAMPLES_MAX)
@@ -200,6 +202,7 @@ class MemberHealthSampler:
             syncs=sum(syncs),
             disk_waits_seconds=0.0 if started is None else max(0.0, self._clock() - started),
             certificates=self.certificates(),
+            issuer_failures=self.issuer_failures(),
             backup_age_seconds=_age(self._backup_at, now),
             compaction_age_seconds=_age(self._compaction_at, now),
             up_seconds=round(now - self._started, 1),

@@ -22,6 +22,7 @@ from kvstore.doctor.models import (
     ClusterHealth,
     ConnectionFailure,
     EndpointStatus,
+    IssuerFailure,
     MemberHealth,
     Problem,
     SettingValue,
@@ -192,6 +193,10 @@ CASES: dict[str, tuple[ClusterHealth, list[tuple[str, str, str]]]] = {
     "a certificate that has ended": (
         a_cluster(a_member(2, certificates=(Certificate(port="peer", flag="-", seconds_left=-5),))),
         [("certificate-ends", "critical", "n2")],
+    ),
+    "an unreachable issuer": (
+        a_cluster(a_member(2, issuer_failures=(IssuerFailure(issuer="ci", error="timeout"),))),
+        [("issuer-keys", "warning", "n2")],
     ),
     "an upgrade": (
         a_cluster(a_member(2, version="0.2.0", up_seconds=60.0)),

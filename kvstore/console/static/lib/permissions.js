@@ -2,7 +2,7 @@
 
 import { bytesOf, compare, concat, equal, fromBase64, printable } from "./bytes.js";
 import { fetchJson } from "./http.js";
-import { endOf, isOpen } from "./session.js";
+import { endOf, isOpen, session } from "./session.js";
 
 export const ROOT = "root";
 
@@ -12,7 +12,11 @@ const KINDS = { READ: ["read"], WRITE: ["write"], READWRITE: ["read", "write"] }
 /** Call the auth API. */
 export const auth = (path, json = {}, options = {}) => fetchJson("POST", `/v3/auth/${path}`, { json, ...options });
 
-export const readUser = async (name, signal) => (await auth("user/get", { name }, { signal, reads: true })).roles ?? [];
+/** Return a user's roles. A person who signed in through an issuer has no user, but their session has roles. */
+export async function readUser(name, signal) {
+  const { issuer, user, roles } = session.current;
+  return issuer && name === user ? roles : ((await auth("user/get", { name }, { signal, reads: true })).roles ?? []);
+}
 
 /** Return a role's permissions as {kinds, key, end}. An empty `end` means a single key. */
 export async function readRole(role, signal) {

@@ -32,10 +32,14 @@ function escaped(character) {
   return code.length > 4 ? `\\U${code.padStart(8, "0")}` : `\\u${code.padStart(4, "0")}`;
 }
 
+/** The current user, unless they signed in through an issuer. Outside the console, such a person sets KVSTORE_TOKEN. */
+const passwordUser = () => (session.current.issuer ? null : session.current.user);
+
 /** Build a curl command for this node. */
 export function curl(method, path, { body, headers = {} } = {}) {
-  const { user } = session.current;
+  const user = passwordUser();
   const argv = ["curl", ...(user ? ["-u", shell(user)] : [])];
+  if (session.current.issuer) argv.push("-H", '"Authorization: Bearer $KVSTORE_TOKEN"');
   if (method !== "GET") argv.push("-X", method);
   for (const [name, value] of Object.entries(headers)) argv.push("-H", shell(`${name}: ${value}`));
   argv.push(shell(location.origin + path));
@@ -49,7 +53,7 @@ export function curl(method, path, { body, headers = {} } = {}) {
  * @param {Array<string>} options already quoted; they come first because a key may start with a dash
  * @param {...(string|Uint8Array)} values
  */
-export const command = (name, options, ...values) => commandAs(session.current.user, name, options, ...values);
+export const command = (name, options, ...values) => commandAs(passwordUser(), name, options, ...values);
 
 /** Build a kvstore command for the given user. */
 export function commandAs(user, name, options, ...values) {
@@ -61,7 +65,7 @@ export function commandAs(user, name, options, ...values) {
 /** Wrap lines that use the store `db` in a Python program. */
 export function program(...lines) {
   const body = lines.map((line) => `    ${line}\n`).join("");
-  const { user } = session.current;
+  const user = passwordUser();
   const login = user ? `, user=${python(user)}, password=getpass()` : "";
   const first = user ? "from getpass import getpass\n\n" : "";
   return `${first}from kvstore import connect\n\nwith connect(${python(location.origin)}${login}) as db:\n${body}`;

@@ -5,24 +5,30 @@ import { fetchJson, sleep } from "../lib/http.js";
 import { session } from "../lib/session.js";
 import { staleWarning } from "./stale_warning.js";
 import { attempt } from "./notice.js";
+import { onSignInElsewhere, resumeSignIn, signInButtons } from "./sign_in.js";
 
 const POLL_MS = 2000;
 
 /** Prompt for credentials until the login succeeds. */
-export function logIn() {
-  const previous = session.current.user;
+export async function logIn() {
+  const failure = h("div");
+  const isRenewal = Boolean(session.current.user);
+  if (!isRenewal && (await attempt(failure, resumeSignIn))) return undefined;
+  const previous = session.current.issuer ? null : session.current.user;
   const name = h("input", { name: "name", value: previous ?? "", autocomplete: "username", required: true, autofocus: !previous });
   const password = h("input", { name: "password", type: "password", autocomplete: "current-password", autofocus: Boolean(previous) });
   const blocker = h("div");
-  const failure = h("div");
   const button = h("button.primary", {}, "Log in");
+  const providers = signInButtons(failure, isRenewal);
+  const prompt = `${providers.length ? "Sign in with your company account, or enter" : "Enter"} your kvstore user name and password.`;
   const form = h(
     "form",
     {},
     h("h2", { id: "login" }, "Log in"),
-    h("p.quiet", {}, previous ? "Your session has expired. Log in again to continue." : "Enter your kvstore user name and password."),
+    h("p.quiet", {}, isRenewal ? "Your session has expired. Log in again to continue." : prompt),
     staleWarning(),
     blocker,
+    providers,
     h("label", {}, "Name", name),
     h("label", {}, "Password", password),
     failure,
@@ -36,6 +42,12 @@ export function logIn() {
   dialog.showModal();
   explain(blocker, button);
   return new Promise((resolve) => {
+    const done = () => {
+      stopListening();
+      dialog.remove();
+      resolve();
+    };
+    const stopListening = onSignInElsewhere(done);
     form.addEventListener("submit", async (event) => {
       event.preventDefault();
       button.disabled = true;
@@ -49,8 +61,7 @@ export function logIn() {
         return;
       }
       session.current = current;
-      dialog.remove();
-      resolve();
+      done();
     });
   });
 }

@@ -225,3 +225,23 @@ def test_nested_address_follows_its_own_flag_and_the_standard_one() -> None:
         token(profile=profile, email_verified=False),
     ):
         assert "has not verified" in reason(text, claims={"name": "profile.email"})
+
+
+@pytest.mark.parametrize("in_key", [None, "EdDSA", "Ed25519"])
+@pytest.mark.parametrize("allowed", ["EdDSA", "Ed25519"])
+@pytest.mark.parametrize("in_token", ["EdDSA", "Ed25519"])
+def test_ed25519_has_two_names(in_key: str | None, allowed: str, in_token: str) -> None:
+    trusted = issuer(keys=[public_jwk("EdDSA", alg=in_key)], algorithms=[allowed])
+    text = token("EdDSA", header={"alg": in_token})
+    assert verify_token(text, {trusted.issuer: trusted}, {}, NOW).subject == "ada"
+
+
+def test_logout_tokens_are_rejected() -> None:
+    trusted = issuer()
+    for text in (
+        token(header={"typ": "logout+jwt"}),
+        token(header={"typ": "application/SecEvent+JWT"}),
+        token(events={"http://schemas.openid.net/event/backchannel-logout": {}}),
+    ):
+        with pytest.raises(InvalidTokenError, match="not a credential"):
+            verify_token(text, {trusted.issuer: trusted}, {}, NOW)

@@ -11,11 +11,13 @@ from hypothesis import given
 from hypothesis import strategies as st
 from jwt.algorithms import ECAlgorithm
 
+from kvstore import metrics
 from kvstore import types as t
 from kvstore.errors import ErrorKind, KvError
 from kvstore.issuers import jwks_fetch
 from kvstore.issuers.jwks_cache import COOLDOWN_SECONDS
-from kvstore.issuers.trusted import matches_pattern
+from kvstore.issuers.public_issuers import shared_mapping_warning
+from kvstore.issuers.trusted import matches, matches_pattern
 from kvstore.rpc.context import ANONYMOUS_CALLER, CallContext
 from tests.kvstore.api.rest_client import RestClient
 from tests.kvstore.gateway.auth.support import private_key, public_jwk
@@ -79,9 +81,8 @@ async def test_jwt_is_checked_by_every_member_and_ends_with_its_mapping(cluster:
     assert await error_of(host, "token_list", t.TokenListRequest(), ada) == DENIED
 
     await trust(host, root, t.RoleMapping("bob", [], ["app"]))
-    await cluster.wait_equal()
-    assert_ended(streams, DENIED)
     await assert_rejected(cluster, ada, DENIED)
+    assert_ended(streams, DENIED)
     bob = jwt(host, sub="bob")
     streams = await open_watches(cluster, bob)
     await host.call("issuer_delete", t.IssuerDeleteRequest("ci"), root)
@@ -136,7 +137,10 @@ async def test_unsafe_issuers_are_rejected(cluster: Cluster) -> None:
     await trust(host, root)
     for issuer, problem in (
         (t.TrustedIssuer("other", "iss", [], keys=key_set(0)), "an audience is required"),
-        (t.TrustedIssuer("other", ISS, ["shop"], keys=key_set(0)), "the same 'iss'"),
+        (
+            t.TrustedIssuer("other", ISS, ["shop"], keys=key_set(0)),
+            "give each signer its own 'iss'",
+        ),
     ):
         assert (
             problem
@@ -168,11 +172,19 @@ async def test_requests_wait_for_rotated_keys_and_withdrawn_keys_end_streams(
         assert "connection reset" in (await trust(host, root, keys="")).warning
         error = await error_of(host, "put", t.PutRequest(b"app/k"), jwt(host))
         assert (error, error.retryable) == (ErrorKind.ISSUER_KEYS_UNAVAILABLE.error(), True)
+        assert b"\nkvstore_issuers_failing 1" in metrics.of_node(host.node).render()
+        (failure,) = host.node.health_sampler.now().issuer_failures
+        assert (failure.issuer, failure.error, failure.has_keys) == (
+            "ci",
+            "connection reset",
+            False,
+        )
 
         published[:] = [0]
         await asyncio.sleep(COOLDOWN_SECONDS + 1)
         old = jwt(host)
         streams = await open_watches(cluster, old)
+        assert b"\nkvstore_issuers_failing 0" in metrics.of_node(host.node).render()
         published[:] = [1]
         assert await error_of(host, "put", t.PutRequest(b"app/k"), jwt(host, number=1)) == INVALID
         await asyncio.sleep(COOLDOWN_SECONDS + 1)
@@ -202,3 +214,49 @@ async def test_unverified_address_gets_no_roles(cluster: Cluster) -> None:
     await trust(host, root, by_address, t.RoleMapping("eve", [], ["app"]))
     await host.call("put", put, unverified)
     assert await error_of(host, "put", t.PutRequest(b"other"), unverified) == DENIED
+
+
+@pytest.mark.parametrize(
+    ("name", "pattern", "expected"),
+    [
+        ("scope", "kv:read", True),
+        ("scp", "kv:read", True),
+        ("scope", "openid kv:read", True),
+        ("scope", "kv", False),
+        ("team", "kv:read", False),
+    ],
+)
+def test_only_scopes_are_split_at_spaces(name: str, pattern: str, expected: bool) -> None:
+    mapping = t.RoleMapping("", [t.ClaimMatch(name, pattern)])
+    assert matches(mapping, "ada", {name: "openid kv:read"}) is expected
+
+
+GITHUB = "https://token.actions.githubusercontent.com"
+
+
+@pytest.mark.parametrize(
+    ("iss", "conditions", "is_shared"),
+    [
+        (GITHUB, "ref=refs/heads/main", True),
+        (GITHUB, "sub=repo:*:ref:refs/heads/main", True),
+        (GITHUB, "sub=repo:acme*", True),
+        (GITHUB, "sub=repo:*/shop:* environment=prod", True),
+        (GITHUB, "repository_id=45*", True),
+        (GITHUB, "job_workflow_ref=acme/ci/deploy.yml@main", True),
+        (GITHUB, "sub=repo:acme/shop:*", False),
+        (GITHUB, "sub=repo:acme@123/shop@456:*", False),
+        (GITHUB, "repository_id=456 ref=refs/heads/main", False),
+        ("https://gitlab.com", "ref=main ref_protected=true", True),
+        ("https://gitlab.com", "sub=project_path:acme/*", False),
+        ("https://accounts.google.com", "email=*@gmail.com", True),
+        ("https://accounts.google.com", "email=*@example.org", False),
+        (ISS, "ref=refs/heads/main", True),
+        (ISS, "sub=repo:*:ref:refs/heads/main", True),
+        (ISS, "groups=ops", False),
+        (ISS, "sub=*@example.org", False),
+    ],
+)
+def test_mappings_without_an_owner_are_reported(iss: str, conditions: str, is_shared: bool) -> None:
+    claims = dict(each.split("=") for each in conditions.split())
+    mapping = t.RoleMapping(claims.pop("sub", ""), [t.ClaimMatch(*pair) for pair in claims.items()])
+    assert bool(shared_mapping_warning(t.TrustedIssuer("ci", iss, mappings=[mapping]))) is is_shared

@@ -1,0 +1,107 @@
+"""Single sign-on in a real browser, through ``oidc-provider`` on loopback."""
+
+from __future__ import annotations
+
+import shutil
+import socket
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from playwright.sync_api import Page, expect
+
+from tests.clients.test_typescript import MODULES, SOURCE
+from tests.e2e.cluster import Cluster, free_ports
+from tests.e2e.commands import kvstore
+from tests.e2e.console.conftest import OpenPage, go
+from tests.e2e.processes import wait_for
+
+pytestmark = [pytest.mark.e2e, pytest.mark.long]
+
+SECRET = "s3cret +:%/"
+POST = """async ([url, json]) => {
+    const response = await fetch(url, { method: "POST", body: JSON.stringify(json) });
+    return [response.status, await response.json()];
+}"""
+
+
+@pytest.fixture(scope="module")
+def provider(auth_cluster: Cluster) -> Iterator[str]:
+    """Start the provider. As ``localhost``, it is another site than the members."""
+    if shutil.which("node") is None or not (MODULES / "oidc-provider").exists():
+        pytest.skip("needs Node.js, and `npm ci` in tests/clients/typescript")
+    (port,) = free_ports(1)
+    uris = [f"{url}/ui/signin/corp" for url in auth_cluster.urls]
+
+    def is_listening() -> bool:
+        with socket.socket() as probe:
+            return probe.connect_ex(("127.0.0.1", port)) == 0
+
+    with subprocess.Popen(["node", "provider.js", str(port), *uris], cwd=SOURCE) as process:
+        try:
+            wait_for("the provider listens", lambda: is_listening() or None, 60.0)
+            yield f"http://localhost:{port}"
+        finally:
+            process.kill()
+
+
+def run(cluster: Cluster, command: str) -> str:
+    environ = {"KVSTORE_ENDPOINTS": ",".join(cluster.urls), "KVSTORE_USER": "root:root-secret"}
+    done = kvstore(*command.split(), environ=environ)
+    assert done.returncode == 0, done
+    return done.stdout.decode()
+
+
+def sign_in(page: Page, name: str) -> None:
+    page.get_by_role("button", name="Sign in with corp").click()
+    page.locator("input[name=login]").fill(name)
+    page.locator("input[name=password]").fill("any")
+    page.get_by_role("button", name="Sign-in").click()
+    page.get_by_role("button", name="Continue").click()
+
+
+def test_person_signs_in_and_history_names_them(
+    auth_cluster: Cluster, provider: str, open_page: OpenPage, tmp_path: Path
+) -> None:
+    cluster, person = auth_cluster, "corp:ada@example.org"
+    run(cluster, "put a/motd hello")
+    settings = "--subject-claim email --scope email --scope groups"
+    run(cluster, f"issuer set corp --issuer {provider} --client-id public {settings}")
+    run(cluster, "issuer map corp --claim groups=ops --role ann")
+
+    stranger = open_page(cluster.urls[1])
+    sign_in(stranger, "eve")
+    expect(stranger.get_by_role("alert")).to_contain_text("No mapping of issuer corp matches eve@")
+    assert stranger.evaluate(POST, ["/v3/kv/range", {"key": "YS9tb3Rk"}])[0] != 200
+
+    page = open_page(cluster.urls[0], "#/key/a/motd")
+    sign_in(page, "ada")
+    expect(page.get_by_role("button", name=f"Log out {person}")).to_be_visible()
+    assert page.url == f"{cluster.urls[0]}/ui/#/key/a/motd"
+    page.get_by_role("button", name="Edit", exact=True).click()
+    page.get_by_role("textbox", name="Value").fill("welcome")
+
+    # Changing the issuer ends the session. The edit survives, because another tab signs in.
+    secret = tmp_path / "secret"
+    secret.write_text(f"{SECRET}\r\n", encoding="utf-8-sig")
+    run(cluster, f"issuer set corp --client-id confidential --client-secret-file {secret}")
+    with page.context.expect_page() as opened:
+        page.get_by_role("button", name="Sign in with corp").click()
+    opened.value.get_by_role("button", name="Continue").click()
+    expect(page.get_by_role("dialog", name="Log in")).to_be_hidden()
+    expect(page.get_by_role("textbox", name="Value")).to_have_value("welcome")
+    page.get_by_role("button", name="Save").click()
+    page.get_by_role("dialog").get_by_label("Message").fill("greet")
+    page.get_by_role("dialog").get_by_role("button", name="Save").click()
+    page.get_by_text("Saved as revision").wait_for()
+    assert person in run(cluster, "history a/motd")
+    assert "s3cret" not in run(cluster, "issuer get corp -w json")
+
+    page = opened.value
+    go(page, "key/other")
+    expect(page.get_by_text("role grant-permission ann read other")).to_be_visible()
+    go(page, "users/")
+    expect(page.get_by_role("heading", name="Role ann")).to_be_visible()
+    page.get_by_role("button", name=f"Log out {person}").click()
+    expect(page.get_by_role("dialog", name="Log in").get_by_label("Password")).to_be_visible()
