@@ -30,7 +30,7 @@ from kvstore.metrics import audit as audit_metrics
 from kvstore.metrics import certificates
 from kvstore.metrics import of_node as metrics_of
 from kvstore.metrics import traces as trace_metrics
-from kvstore.node import root_reset
+from kvstore.node import initial_password, root_reset
 from kvstore.node.auto_replace import NodeOpener
 from kvstore.node.identity import MemberIdentity
 from kvstore.node.node import Environment, Node
@@ -249,10 +249,12 @@ async def _run(
             await node.replay()
             if node.view.is_encrypted and tls.peer is None and len(node.view.roster.members) > 1:
                 log.warning("entries and snapshots travel unencrypted: use https peer URLs")
-            if config.initial_root_password_hash and not node.view.machine.auth.enabled:
+            has_password = config.initial_root_password_hash or config.initial_root_password_file
+            if has_password and not node.view.machine.auth.enabled:
                 log.warning(
-                    "authentication is disabled: --initial-root-password-hash applies only to a "
-                    "new cluster; run 'kvstore auth enable'"
+                    "authentication is disabled: --initial-root-password-%s applies only to a "
+                    "new cluster; run 'kvstore auth enable'",
+                    "hash" if config.initial_root_password_hash else "file",
                 )
         except RemovedError:
             return EXIT_REMOVED
@@ -359,6 +361,7 @@ async def _serve(
     server = _client_server(node, tls, files, records)
     stopping = asyncio.ensure_future(stop.wait())
     resetting = asyncio.ensure_future(root_reset.apply_request(node))
+    initializing = asyncio.ensure_future(initial_password.set_initial_password(node))
     try:
         await server.start(
             config.listen_client_urls, config.listen_metrics_urls, config.listen_client_http_urls
@@ -390,6 +393,7 @@ async def _serve(
     finally:
         stopping.cancel()
         resetting.cancel()
+        initializing.cancel()
         # Transfer leadership first, so that other members' clients do not wait for an election.
         await node.transfer.hand_over()
         # Otherwise, shutdown would block on clients that are waiting for a lock.

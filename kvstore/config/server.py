@@ -109,6 +109,13 @@ class ServerConfig(TlsConfig, frozen=True, kw_only=True):
             shown_default="none",
         ),
     ] = ""
+    initial_root_password_file: Annotated[
+        str,
+        Setting(
+            "File with root's first password; creates the cluster with authentication enabled.",
+            shown_default="none",
+        ),
+    ] = ""
     heartbeat_interval_ms: Annotated[
         int, Setting("Interval between leader heartbeats, in milliseconds.", minimum=1)
     ] = 100
@@ -463,6 +470,10 @@ def _validate(config: ServerConfig) -> None:
         raise ConfigError(
             "--initial-root-password-hash: must be a bcrypt hash such as $2b$10$…, not a "
             "password; in a shell, put it in single quotes"
+        )
+    if root_hash and config.initial_root_password_file:
+        raise ConfigError(
+            "--initial-root-password-file: conflicts with --initial-root-password-hash; remove one"
         )
     parse_auth_token(config.auth_token)
     check_console(config.ui_label, config.ui_color)

@@ -24,6 +24,11 @@ LOCKED_ROOT = "*"
 makes a member reject clients until it has received a snapshot.
 """
 
+PENDING_ROOT = "$2b$04$" + "." * 53
+"""The ``root_hash`` of a cluster created with ``--initial-root-password-file``. It matches no
+password, and the first member that is ready replaces it.
+"""
+
 
 class MemberIdentity(msgspec.Struct, frozen=True):
     """The IDs of a member and its cluster, and the initial members sorted by ID.
@@ -169,6 +174,7 @@ def founding_identity(config: ServerConfig) -> MemberIdentity:
         )
     config.check_initial_cluster()
     # Members with different hashes would start from different states, so their IDs must differ.
-    root_hash = config.initial_root_password_hash
+    is_pending = bool(config.initial_root_password_file)
+    root_hash = PENDING_ROOT if is_pending else config.initial_root_password_hash
     identity = derive(config.name, config.initial_cluster, config.initial_cluster_token + root_hash)
     return msgspec.structs.replace(identity, root_hash=root_hash)

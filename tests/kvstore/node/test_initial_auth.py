@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import msgspec
 import pytest
 
@@ -10,6 +12,7 @@ from kvstore.auth.passwords import hash_password
 from kvstore.config.server import ServerConfig
 from kvstore.errors import ConfigError, ErrorKind
 from kvstore.node.identity import founding_identity
+from kvstore.node.initial_password import read_password
 from kvstore.node.root_reset import reset_root_password
 from kvstore.rpc.context import ANONYMOUS_CALLER
 from tests.kvstore.node.test_revocations import READ_HERE, outcome
@@ -62,3 +65,22 @@ def test_members_with_different_hashes_cannot_form_a_cluster() -> None:
 def test_password_instead_of_a_hash_is_rejected() -> None:
     with pytest.raises(ConfigError, match="must be a bcrypt hash"):
         ServerConfig(initial_root_password_hash="secret")
+
+
+def test_password_file_conflicts_with_a_hash() -> None:
+    with pytest.raises(ConfigError, match="remove one"):
+        ServerConfig(initial_root_password_hash=HASH, initial_root_password_file="password")
+
+
+@pytest.mark.parametrize("text", ["{}", "{}\n", "\ufeff{}\r\n", "{}\nmore"])
+def test_password_is_the_first_line_of_the_file(tmp_path: Path, text: str) -> None:
+    password = " é" * 24
+    (path := tmp_path / "password").write_bytes(text.format(password).encode())
+    assert read_password(str(path)) == password
+
+
+@pytest.mark.parametrize("data", [b"", b"\n", b"a" * 73, "é".encode() * 37, "a".encode("utf-16")])
+def test_unusable_password_file_is_rejected(tmp_path: Path, data: bytes) -> None:
+    (path := tmp_path / "password").write_bytes(data)
+    with pytest.raises(ValueError, match=r"1 to 72 bytes|utf-8"):
+        read_password(str(path))
