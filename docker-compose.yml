@@ -11,8 +11,8 @@
 # Grafana: http://127.0.0.1:3000, Prometheus: http://127.0.0.1:9090, Alertmanager: http://127.0.0.1:9093.
 #
 # A cluster from `kvstore init`, with TLS and authentication: `docker compose --profile tls up --build`, then
-#   docker compose exec secure1 kvstore doctor
-#   docker compose cp secure1:/certificates/cluster/ca.pem . && curl --cacert ca.pem https://127.0.0.1:12379/health
+#   docker compose run --rm admin doctor
+#   docker compose cp secure1:/etc/kvstore/ca.pem . && curl --cacert ca.pem https://127.0.0.1:12379/health
 
 x-node: &node
   build: .
@@ -57,7 +57,10 @@ x-secure-environment: &secure-environment
   ETCD_LISTEN_CLIENT_URLS: ""
   ETCD_LISTEN_PEER_URLS: ""
   ETCD_LISTEN_METRICS_URLS: http://127.0.0.1:2381 # only for the health check
-  KVSTORE_CONFIG: /certificates/cluster/admin.yaml # for `docker compose exec`
+  KVSTORE_CONFIG_FILE: /etc/kvstore/kvstore.yaml
+
+# A member sees only its own folder, so it has neither the CA's key nor root's password.
+x-folder: &folder {type: volume, source: certificates, target: /etc/kvstore, read_only: true}
 
 x-gateway: &gateway
   <<: *node
@@ -198,29 +201,33 @@ services:
   secure1:
     <<: *secure
     hostname: secure1
-    environment:
-      <<: *secure-environment
-      KVSTORE_CONFIG_FILE: /certificates/cluster/secure1/kvstore.yaml
+    environment: *secure-environment
     ports: ["127.0.0.1:12379:2379"]
-    volumes: ["secure1:/var/lib/kvstore", "certificates:/certificates:ro"]
+    volumes: ["secure1:/var/lib/kvstore", {<<: *folder, volume: {subpath: cluster/secure1, nocopy: true}}]
 
   secure2:
     <<: *secure
     hostname: secure2
-    environment:
-      <<: *secure-environment
-      KVSTORE_CONFIG_FILE: /certificates/cluster/secure2/kvstore.yaml
+    environment: *secure-environment
     ports: ["127.0.0.1:12380:2379"]
-    volumes: ["secure2:/var/lib/kvstore", "certificates:/certificates:ro"]
+    volumes: ["secure2:/var/lib/kvstore", {<<: *folder, volume: {subpath: cluster/secure2, nocopy: true}}]
 
   secure3:
     <<: *secure
     hostname: secure3
-    environment:
-      <<: *secure-environment
-      KVSTORE_CONFIG_FILE: /certificates/cluster/secure3/kvstore.yaml
+    environment: *secure-environment
     ports: ["127.0.0.1:12381:2379"]
-    volumes: ["secure3:/var/lib/kvstore", "certificates:/certificates:ro"]
+    volumes: ["secure3:/var/lib/kvstore", {<<: *folder, volume: {subpath: cluster/secure3, nocopy: true}}]
+
+  # The command line, as root of the secure cluster: `docker compose run --rm admin member list`.
+  admin:
+    <<: *node
+    profiles: [admin]
+    restart: "no"
+    healthcheck: {disable: true}
+    command: [doctor]
+    environment: {KVSTORE_CONFIG: /certificates/cluster/admin.yaml}
+    volumes: ["certificates:/certificates:ro"]
 
 configs:
   prometheus:

@@ -13,6 +13,13 @@ alerting:
 
 scrape_configs:
 - job_name: etcd # alerts and dashboards, including etcd's own, select jobs whose name contains "etcd"
+  # For a cluster with TLS, such as one from `kvstore init`:
+  # scheme: https
+  # tls_config:
+  #   ca_file: /etc/prometheus/kvstore-ca.pem # the cluster's ca.pem
+  #   # Only with --client-cert-auth:
+  #   cert_file: /etc/prometheus/kvstore-client.pem
+  #   key_file: /etc/prometheus/kvstore-client-key.pem
   static_configs:
   - targets: ["127.0.0.1:2379", "127.0.0.1:22379", "127.0.0.1:32379"]
 - job_name: kvstore-backup # `kvstore backup --every … --listen-metrics-urls http://HOST:9379`

@@ -15,7 +15,7 @@ import yaml
 
 from kvstore.cli.gateway.commands import gateway
 from kvstore.config.sources import load
-from tests.e2e.pods import container_env, container_from_compose
+from tests.e2e.pods import container_env, container_from_compose, mounts_of
 from tests.kvstore.test_config import read_nothing
 from tests.support import chart
 
@@ -80,7 +80,7 @@ def test_each_node_has_its_own_data_volume(compose: dict[str, Any]) -> None:
     assert data_directory is not None
     volumes = []
     for service in compose["services"].values():
-        named = [mount for mount in service.get("volumes", ()) if not mount.startswith(".")]
+        named = [mount for mount in mounts_of(service) if not mount.startswith(".")]
         writable = [mount.partition(":") for mount in named if not mount.endswith(":ro")]
         volumes += [name for name, _, _ in writable]
         if service["image"].startswith("kvstore:"):
@@ -118,7 +118,7 @@ def test_gateways_and_services_find_the_nodes_and_each_other(compose: dict[str, 
 
 
 def test_bind_mount_sources_exist(compose: dict[str, Any]) -> None:
-    mounts = [mount for it in compose["services"].values() for mount in it.get("volumes", ())]
+    mounts = [mount for it in compose["services"].values() for mount in mounts_of(it)]
     for mount in mounts:
         if mount.startswith("."):
             assert (ROOT / mount.partition(":")[0]).exists(), mount

@@ -12,6 +12,7 @@ import yaml
 
 from kvstore.version import KVSTORE_VERSION
 from tests.support import chart
+from tests.support.chart_upgrades import ROOT
 
 KUBERNETES_VERSIONS = ("1.27", "1.31", "1.35")
 """The oldest version that the chart supports, and later ones."""
@@ -63,6 +64,12 @@ def test_helm_lint_passes() -> None:
         ("auth.client.enableAuthentication=true", "auth.client.secureTransport"),
         ("auth.peer.useAutoTLS=true", "auth.peer.secureTransport"),
         ("auth.rbac.rootPassword=secret", "auth.rbac.create"),
+        (f"gateway.enabled=true,{ROOT}", "gateway.existingSecret"),
+        (
+            "gateway.enabled=true,auth.client.secureTransport=true,auth.client.existingSecret=a,"
+            "auth.client.enableAuthentication=true",
+            "gateway.certificateSecret",
+        ),
     ],
 )
 def test_invalid_values_are_rejected_by_name(setting: str, words: str) -> None:
@@ -99,6 +106,25 @@ def test_prometheus_rules_can_omit_the_etcd_alerts() -> None:
     some = chart.render("kvstore", *enabled, "--set", "metrics.prometheusRule.etcdAlerts=false")
     assert rules[1] in chart.resources_of(some)
     assert rules[0] not in chart.resources_of(some)
+
+
+@needs_helm
+def test_gateway_is_monitored_and_leaves_the_members_unchanged() -> None:
+    text = chart.render("kvstore-gateway", "--set", "metrics.prometheusRule.enabled=true")
+    assert _stateful_set(text) == _stateful_set(_manifest("kvstore-secure"))
+    resources = {(it["kind"], it["metadata"]["name"]): it for it in chart.resources_of(text)}
+    (group,) = yaml.safe_load((chart.DEPLOY / "gateway-alerts.yaml").read_text())["groups"]
+    assert group in resources["PrometheusRule", "kvstore"]["spec"]["groups"]
+    labels = resources["ServiceMonitor", "kvstore-gateway"]["spec"]["selector"]["matchLabels"]
+    assert labels.items() <= resources["Service", "kvstore-gateway"]["metadata"]["labels"].items()
+    pod = resources["Deployment", "kvstore-gateway"]["spec"]["template"]
+    selecting = [
+        name
+        for (kind, name), it in resources.items()
+        if kind == "Service" and it["spec"]["selector"].items() <= pod["metadata"]["labels"].items()
+    ]
+    assert selecting == ["kvstore-gateway"]
+    assert "kvstore-root" not in _scalars(pod)
 
 
 def test_schema_matches_the_default_values() -> None:
@@ -200,7 +226,8 @@ def test_every_string_value_is_quoted(tmp_path: Path, text: str, existing: bool)
                 section["existingSecret"] = ""
         scalars = _scalars(_render(tmp_path, values))
         # A PromQL selector escapes the name, and a Job's name has a hash of the values.
-        return [it for it in scalars if not any(s in str(it) for s in ("cronjob=", "-join-"))]
+        skipped = ("cronjob=", "-join-", "-gateway-user-")
+        return [it for it in scalars if not any(part in str(it) for part in skipped)]
 
     plain = render("PLAIN")
     assert render(text) == [

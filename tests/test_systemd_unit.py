@@ -8,12 +8,14 @@ import shutil
 import signal
 import socket
 import subprocess
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
 
+from tests.e2e.cluster import free_ports
 from tests.e2e.commands import KVSTORE, START_SECONDS, STOP_SECONDS
-from tests.e2e.processes import environment
+from tests.e2e.processes import environment, read_url, wait_for
 from tests.e2e.test_etcd_config_files import isolate_network
 
 UNITS = sorted((Path(__file__).resolve().parent.parent / "deploy/systemd").glob("*.service"))
@@ -51,6 +53,13 @@ def test_units_pass_systemd_analyze(unit: Path, tmp_path: Path) -> None:
     assert float(found[1]) <= EXPOSURE_MAX
 
 
+@needs_systemd
+def test_service_recipe_passes_systemd_analyze(tmp_path: Path) -> None:
+    text = (UNIT.parents[1] / "services/web@.service").read_text()
+    (tmp_path / "web@.service").write_text(text.replace("/opt/kvstore/bin/kvstore", "/bin/true"))
+    assert _analyze("verify", "--man=no", tmp_path / "web@8080.service") == ""
+
+
 def test_unit_does_not_hide_the_source_of_process_metrics() -> None:
     # prometheus_client exports no process_* metric at all if it cannot read /proc/stat.
     settings = dict(re.findall(r"^(\w+)=(.*)$", UNIT.read_text(), re.MULTILINE))
@@ -69,15 +78,23 @@ def _calls_of(groups: list[str]) -> set[str]:
     return calls
 
 
-def _allowed_calls() -> set[str]:
+def _allowed_calls(unit: Path) -> set[str]:
     """Return the system calls that the unit's ``SystemCallFilter=`` lines allow."""
     calls: set[str] = set()
-    for words in re.findall(r"^SystemCallFilter=(.*)$", UNIT.read_text(), re.MULTILINE):
+    for words in re.findall(r"^SystemCallFilter=(.*)$", unit.read_text(), re.MULTILINE):
         if words.startswith("~"):
             calls -= _calls_of(words.removeprefix("~").split())
         else:
             calls |= _calls_of(words.split())
     return calls
+
+
+def _tracer(unit: Path, output: Path) -> list[str]:
+    """Return a command prefix that records the system calls that a unit forbids."""
+    names = ",".join(f"?{name}" for name in sorted(_allowed_calls(unit)))
+    # With -D, the program is a child of this process instead of strace.
+    options = ["-D", "-f", "--seccomp-bpf", "-qq", "-e", "signal=none", "-e", f"trace=!{names}"]
+    return ["strace", *options, "-o", str(output)]
 
 
 def _deny_executable_memory() -> None:
@@ -91,16 +108,13 @@ def _deny_executable_memory() -> None:
 def test_node_runs_under_the_unit_restrictions(tmp_path: Path) -> None:
     before, ports = isolate_network()
     seen, log_file = tmp_path / "forbidden", tmp_path / "log"
-    names = ",".join(f"?{name}" for name in sorted(_allowed_calls()))
-    # With -D, the node is a child of this process instead of strace.
-    traced = ["strace", "-D", "-f", "--seccomp-bpf", "-qq", "-e", "signal=none", "-o", str(seen)]
     command = [*KVSTORE, "serve", f"--data-dir={tmp_path / 'data'}"]
     manager = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
     with manager, log_file.open("wb") as log:
         manager.bind(str(tmp_path / "notify"))
         manager.settimeout(START_SECONDS)
         node = subprocess.Popen(
-            [*before, *traced, "-e", f"trace=!{names}", *command],
+            [*before, *_tracer(UNIT, seen), *command],
             stdout=log,
             stderr=log,
             env=environment() | ports | {"NOTIFY_SOCKET": str(tmp_path / "notify")},
@@ -111,4 +125,33 @@ def test_node_runs_under_the_unit_restrictions(tmp_path: Path) -> None:
         finally:
             node.send_signal(signal.SIGTERM)
             assert node.wait(STOP_SECONDS) == 0, log_file.read_text()
+    assert seen.read_text() == ""
+
+
+@needs_systemd
+@pytest.mark.long
+@pytest.mark.skipif(shutil.which("strace") is None, reason="needs strace")
+def test_gateway_runs_under_the_unit_restrictions(tmp_path: Path) -> None:
+    seen = tmp_path / "forbidden"
+    flags = ("listen", "listen-dns", "endpoints", "listen-metrics")
+    ports = free_ports(len(flags))
+    options = [f"--{flag}=127.0.0.1:{port}" for flag, port in zip(flags, ports, strict=True)]
+    options += ["--workers=2", "--shutdown-delay=0s", f"--data-dir={tmp_path / 'data'}"]
+
+    def is_live() -> bool:
+        with suppress(OSError):
+            read_url(f"http://127.0.0.1:{ports[-1]}/livez")
+            return True
+        return False
+
+    gateway = subprocess.Popen(
+        [*_tracer(UNIT.with_name("kvstore-gateway.service"), seen), *KVSTORE, "gateway", *options],
+        env=environment(),
+        preexec_fn=_deny_executable_memory,
+    )
+    try:
+        wait_for("the gateway responds", is_live, START_SECONDS)
+    finally:
+        gateway.send_signal(signal.SIGTERM)
+        assert gateway.wait(STOP_SECONDS) == 0
     assert seen.read_text() == ""

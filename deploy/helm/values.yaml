@@ -31,6 +31,29 @@ readReplicas:
   affinity: {}
   topologySpreadConstraints: []
 
+# The API gateway, behind the Service RELEASE-gateway. See README.md.
+gateway:
+  enabled: false
+  replicaCount: 2
+  # Worker processes in each pod. Each can use one core.
+  workers: 2
+  # A Secret whose key `password` is the password of the gateway's user. Required with auth.rbac.create.
+  existingSecret: ""
+  # A Secret with the gateway's own tls.crt and tls.key. Required with auth.client.enableAuthentication.
+  certificateSecret: ""
+  # Serve the registered services over DNS in this zone, such as kv.internal.
+  dnsZone: ""
+  # More options of `kvstore gateway`, such as --trusted-proxies=10.0.0.0/8.
+  extraArgs: []
+  extraVolumes: []
+  extraVolumeMounts: []
+  resources:
+    requests:
+      cpu: 250m
+      memory: 256Mi
+  nodeSelector: {}
+  tolerations: []
+
 # Confirms that the manual steps of a rejected upgrade are done. The error prints the value, which is valid once.
 confirmUpgrade: ""
 
@@ -43,7 +66,7 @@ logLevel: info
 
 auth:
   rbac:
-    # Creates the user root and enables authentication, after an installation or an upgrade.
+    # Creates the user root and enables authentication. A new cluster never serves anonymous clients.
     create: false
     rootPassword: ""
     existingSecret: ""
@@ -94,6 +117,11 @@ persistence:
   size: 8Gi
   annotations: {}
   labels: {}
+
+# Encrypt the members' logs and snapshots. See README.md before changing or removing the Secret.
+encryption:
+  # A Secret whose key `encryption.key` is the key file.
+  existingSecret: ""
 
 # All data is kept in memory: allow 1.25 times the quota (2 GiB by default) plus 384 MiB. A lower limit lowers the quota.
 # See docs/operations/space.md.
@@ -191,6 +219,8 @@ disasterRecovery:
   destination: ""
   # A Secret whose keys become environment variables, such as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
   credentialsSecret: ""
+  # Encrypt the backups to these public keys (age1… or SSH).
+  encryptTo: []
   cronjob:
     schedule: "0 * * * *"
     historyLimit: 1

@@ -1,4 +1,4 @@
-# Rendered by `make manifests` from deploy/helm, eba26439eec91127
+# Rendered by `make manifests` from deploy/helm, 2e184498dd41bdd1
 ---
 # Source: kvstore/templates/networkpolicy.yaml
 # Without TLS, any process that can reach the peer port can impersonate a member.
@@ -257,6 +257,9 @@ spec:
               value: new
             - name: KVSTORE_INITIAL_CLUSTER_TOKEN
               value: "kvstore-k8s"
+            # A new cluster rejects anonymous clients from its first request. An existing one ignores this.
+            - name: KVSTORE_INITIAL_ROOT_PASSWORD_FILE
+              value: /etc/kvstore/root/password
             - name: KVSTORE_REPLACE_DAMAGED_MEMBER
               value: "true"
             - name: KVSTORE_LOG_LEVEL
@@ -326,6 +329,9 @@ spec:
             - name: peer-certificate
               mountPath: /etc/kvstore/peer
               readOnly: true
+            - name: root-password
+              mountPath: /etc/kvstore/root
+              readOnly: true
       volumes:
         - name: client-certificate
           secret:
@@ -334,6 +340,12 @@ spec:
         - name: peer-certificate
           secret:
             secretName: "kvstore-tls"
+            defaultMode: 0440
+        - name: root-password
+          secret:
+            secretName: "kvstore-root"
+            items:
+              - {key: "root-password", path: password}
             defaultMode: 0440
   volumeClaimTemplates:
     - metadata:
@@ -491,7 +503,7 @@ spec:
           replacement: "etcd-kvstore"
 ---
 # Source: kvstore/templates/users.yaml
-# Creates root and enables authentication, or verifies root's password if it is already enabled.
+# Verifies root's password. If the cluster was created without authentication, it enables that first.
 apiVersion: batch/v1
 kind: Job
 metadata:

@@ -104,23 +104,25 @@ def enter_root() -> None:
 
 
 def container_env(
-    container: Mapping[str, Any], pod: str, secrets: Mapping[str, str]
+    container: Mapping[str, Any], pod: str, secrets: Mapping[str, str], address: str = ""
 ) -> dict[str, str]:
-    """Return a container's environment, resolving the pod name and secret references."""
+    """Return a container's environment, resolving references to pod fields and secrets."""
+    fields = {"metadata.name": pod, "status.podIP": address}
     variables: dict[str, str] = {}
     for row in container.get("env", ()):
         source = row.get("valueFrom", {})
         if "fieldRef" in source:
-            assert source["fieldRef"]["fieldPath"] == "metadata.name"
-            variables[row["name"]] = pod
+            variables[row["name"]] = fields[source["fieldRef"]["fieldPath"]]
         elif "secretKeyRef" in source:
             variables[row["name"]] = secrets[source["secretKeyRef"]["name"]]
         else:
-            # $(NAME) refers to an earlier variable.
-            variables[row["name"]] = re.sub(
-                r"\$\((\w+)\)", lambda name: variables[name[1]], row["value"]
-            )
+            variables[row["name"]] = _expand(row["value"], variables)
     return variables
+
+
+def _expand(text: str, variables: Mapping[str, str]) -> str:
+    """Replace each ``$(NAME)`` that refers to a variable, as the kubelet does."""
+    return re.sub(r"\$\((\w+)\)", lambda name: variables.get(name[1], name[0]), text)
 
 
 def value_of(text: object) -> str:
@@ -128,12 +130,22 @@ def value_of(text: object) -> str:
     return re.sub(r"\$\{\w+:-(\w*)\}", r"\1", str(text)).replace("$$", "$")
 
 
+def mounts_of(service: Mapping[str, Any]) -> list[str]:
+    """Return a Compose service's volumes as ``SOURCE[/SUBPATH]:TARGET[:ro]``."""
+    return [
+        mount
+        if isinstance(mount, str)
+        else "{source}/{volume[subpath]}:{target}".format(**mount) + ":ro" * mount["read_only"]
+        for mount in service.get("volumes", ())
+    ]
+
+
 def container_from_compose(service: Mapping[str, Any]) -> dict[str, Any]:
     """Convert a Compose service to a Kubernetes container spec."""
-    mounts = [mount.split(":")[:2] for mount in service["volumes"]]
+    mounts = [mount.split(":")[:2] for mount in mounts_of(service)]
     configs = service.get("configs", ())
     mounts += [[f"configs/{config['source']}", config["target"]] for config in configs]
-    image = service["image"].rpartition(":")[0]
+    image = service.get("image", "kvstore:").rpartition(":")[0]
     return {
         "command": [value_of(word) for word in service.get("entrypoint", ENTRYPOINTS[image])],
         "args": [value_of(word) for word in service.get("command", ["serve"])],
@@ -179,7 +191,7 @@ class Pod:
         network: The network shared by all pods.
         container: The Kubernetes container spec.
         volumes: Directories and files by volume name.
-        secrets: Passwords by secret name.
+        secrets: The only value of each secret, by name.
         host: The DNS name while the pod exists. Defaults to the pod name.
     """
 
@@ -208,10 +220,18 @@ class Pod:
             sandbox.set_link(self._link, up=False)
         self._link, self.address = self._network.join()
 
+    def sidecar(self, container: Mapping[str, Any]) -> Pod:
+        """Start another container in this running pod's network."""
+        other = Pod(self.name, self._network, container, self._volumes)
+        other._link, other.address = self._link, self.address
+        other.environ = container_env(container, self.name, {}, self.address)
+        other._process = subprocess.Popen(**other._inside(launcher=RESTART_LOOP))
+        return other
+
     def _inside(self, command: Sequence[str] = (), launcher: str = 'exec "$@"') -> dict[str, Any]:
         """Build the arguments that run a command (default: the container's) inside the pod."""
         script = ["set -e"]
-        for mount in self._container["volumeMounts"]:
+        for mount in self._container.get("volumeMounts", ()):
             target, source = mount["mountPath"], self._volumes.get(mount["name"])
             if target == "/tmp":  # the program itself may be installed there
                 continue
@@ -222,7 +242,8 @@ class Pod:
                 script.append(f"mkdir -p {Path(target).parent}; cp {source} {target}")
         script += [f"cd {self._container.get('workingDir', '/')}", launcher]
         inside = ["unshare", "--mount", "sh", "-c", "\n".join(script), "-"]
-        own = [*self._container["command"], *self._container.get("args", ())]
+        words = [*self._container["command"], *self._container.get("args", ())]
+        own = [_expand(word, self.environ) for word in words]
         path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
         return {
             "args": ["ip", "netns", "exec", self._link, *inside, *(command or own)],
@@ -247,9 +268,11 @@ class Pod:
         self._network.name(self._host, self.address)
         self._process = subprocess.Popen(**self._inside(launcher=RESTART_LOOP))
 
-    def delete(self) -> None:
+    def delete(self, *, pre_stop: bool = False) -> None:
         """Terminate the pod like the kubelet does, keeping its volumes."""
         assert self._process is not None, f"{self.name} was never started"
+        if hook := self._container.get("lifecycle", {}).get("preStop") if pre_stop else None:
+            self.execute(*hook["exec"]["command"])
         self._process.terminate()
         self._process.wait(STOP_SECONDS)
         self._network.name(self._host, "")
@@ -277,7 +300,7 @@ class Namespace:
     """
 
     def __init__(self, resources: list[dict[str, Any]], directory: Path) -> None:
-        self.secrets = {"kvstore-root": "top secret"}
+        self.secrets = {"kvstore-root": "top secret", "kvstore-gateway": "it's $ecret"}
         self._directory = directory
         self._network = Network()
         self.apply(resources)
@@ -301,12 +324,28 @@ class Namespace:
     def _pod(self, name: str, spec: Mapping[str, Any], claims: Sequence[str], host: str) -> Pod:
         volumes = {claim: self._directory / f"{claim}-{name}" for claim in claims}
         for volume in spec.get("volumes", ()):
-            secret = volume.get("secret", {}).get("secretName")
-            volumes[volume["name"]] = self._directory / (secret or f"{volume['name']}-{name}")
+            volumes[volume["name"]] = self._volume(volume, name)
         for path in volumes.values():
             path.mkdir(exist_ok=True)
-        (container,) = spec["containers"]
-        return Pod(name, self._network, container, volumes, self.secrets, host)
+        return Pod(name, self._network, spec["containers"][0], volumes, self.secrets, host)
+
+    def _volume(self, volume: Mapping[str, Any], pod: str) -> Path:
+        """Return a volume's directory, with the files that it selects from secrets."""
+        sources = volume.get("projected", {"sources": [volume]})["sources"]
+        path = self._directory / f"{volume['name']}-{pod}"
+        for secret in (each["secret"] for each in sources if "secret" in each):
+            name: str = secret.get("secretName") or secret["name"]
+            if "items" not in secret:
+                return self._directory / name
+            path.mkdir(exist_ok=True)
+            for item in secret["items"]:
+                text = self.secrets.get(name) or (self._directory / name / item["key"]).read_text()
+                (path / item["path"]).write_text(text)
+        return path
+
+    def replica(self, deployment: Mapping[str, Any], name: str) -> Pod:
+        """Return the first container of a Deployment's pod."""
+        return self._pod(name, deployment["spec"]["template"]["spec"], (), "")
 
     def member(self, ordinal: int) -> Pod:
         """Return a StatefulSet pod, with its DNS name from the headless Service."""
@@ -364,11 +403,14 @@ class Compose:
 
     def __init__(self, directory: Path) -> None:
         compose = yaml.safe_load((chart.DEPLOY.parent / "docker-compose.yml").read_text("utf-8"))
-        self.services = compose["services"]
+        recipe = yaml.safe_load((chart.DEPLOY / "services/compose.yaml").read_text("utf-8"))
+        self.services = compose["services"] | recipe["services"]
         self._network = Network()
         self._volumes = {name: directory / name for name in compose["volumes"]}
         for volume in self._volumes.values():
             volume.mkdir()
+        for mount in (each for it in self.services.values() for each in mounts_of(it)):
+            self._volumes[mount.partition(":")[0]] = directory / mount.partition(":")[0]
         self._volumes["./deploy"] = chart.DEPLOY
         for name, config in compose["configs"].items():
             file = self._volumes[f"configs/{name}"] = directory / f"{name}.config"

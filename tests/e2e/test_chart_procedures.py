@@ -133,4 +133,16 @@ def test_upgrades_enable_client_tls_and_authentication(tmp_path: Path) -> None:
     change = 'echo new | kvstore user passwd root --password-stdin --user="$0"'
     deployment.pods[0].execute("sh", "-c", change, "root:it's $old")
     job.execute()
+
+    # With an empty disk, a founder now derives other IDs than those of its cluster.
+    old_id = job.execute("sh", "-c", "kvstore member list | grep kvstore-1").partition(",")[0]
+    deployment.pods[1].delete()
+    deployment.delete_volume("kvstore-1")
+    deployment.restart(1)
+    wait_for(
+        "the founder is replaced",
+        lambda: old_id not in job.execute("kvstore", "member", "list"),
+        SECONDS,
+    )
+    assert deployment.pods[1].execute("kvstore", "get", "a", "--user=root:new") == "a\nbefore\n"
     end(deployment.pods)

@@ -22,8 +22,17 @@ def bootstrap_cluster(directory: Path, variant: str = "kvstore") -> Namespace:
     """Start all pods of a manifest concurrently to bootstrap a cluster."""
     space = Namespace(chart.resources_of(chart.manifest_of(variant).read_text()), directory)
     space.start()
+    if "KVSTORE_INITIAL_ROOT_PASSWORD_FILE" in space.members[0].environ:
+        log_in_as_root(space)
     space.members[0].execute("kvstore", "put", "a", "before")
     return space
+
+
+def log_in_as_root(space: Namespace) -> None:
+    """Make the commands in the members' pods run as root."""
+    for pod in space.members:
+        pod.environ["KVSTORE_USER"] = f"root:{space.secrets['kvstore-root']}"
+        wait_for("root can log in", partial(succeeds, pod, "kvstore", "user", "list"), SECONDS)
 
 
 def members_of(pod: Pod) -> dict[str, dict[str, Any]]:
@@ -123,11 +132,11 @@ def test_pod_lifecycle_with_tls_and_authentication(tmp_path: Path) -> None:
     space = bootstrap_cluster(tmp_path, "kvstore-secure")
     lose_a_disk(space, tmp_path)
     scale(space)
-    # This job enables authentication and is idempotent.
-    job = space.job("Job", "users")
-    job.execute()
-    job.execute()
-    assert "true" in job.execute("kvstore", "auth", "status")
+    # No hook has run yet.
+    for pod in space.members:
+        with pytest.raises(AssertionError, match="user name is empty"):
+            pod.execute("env", "-u", "KVSTORE_USER", "kvstore", "get", "a")
+    space.job("Job", "users").execute()
     take_backup(space, tmp_path)
     end(space.members)
 
@@ -145,9 +154,12 @@ def test_compose_tls_profile_creates_certificates_and_serves(tmp_path: Path) -> 
         kind, *check = compose.services[node.name]["healthcheck"]["test"]
         assert kind == "CMD"
         wait_for(f"{node.name} is healthy", partial(succeeds, node, *check), SECONDS)
-    nodes[0].execute("kvstore", "put", "a", "1")
-    assert nodes[2].execute("kvstore", "get", "a", "--endpoints=localhost:2379") == "a\n1\n"
-    assert "true" in nodes[1].execute("kvstore", "auth", "status")
+        assert not {"ca-key.pem", "admin.yaml"} & set(node.execute("ls", "/etc/kvstore").split())
+        assert len(compose.services[node.name]["volumes"]) == 2
+    admin = compose.pod("admin")
+    admin.execute("kvstore", "put", "a", "1")
+    assert admin.execute("kvstore", "get", "a", "--endpoints=secure3:2379") == "a\n1\n"
+    assert "true" in admin.execute("kvstore", "auth", "status")
     end(nodes)
 
 

@@ -19,6 +19,7 @@ PREVIOUS_COMMIT: Final = "db2950f2"
 """The last chart without upgrade checks: its releases lack the annotations that the checks use."""
 COLLECTIONS: Final = {
     "StatefulSet": "/apis/apps/v1/namespaces/{}/statefulsets",
+    "Deployment": "/apis/apps/v1/namespaces/{}/deployments",
     "Job": "/apis/batch/v1/namespaces/{}/jobs",
     "CronJob": "/apis/batch/v1/namespaces/{}/cronjobs",
     "Secret": "/api/v1/namespaces/{}/secrets",
@@ -91,8 +92,12 @@ def release(api: ApiServer, source: Path) -> LiveRelease:
     ("source", "name"),
     [
         *(("current", name) for name in UPGRADES),
-        # The previous chart cannot install read replicas.
-        *(("previous", name) for name, it in UPGRADES.items() if "readReplicas" not in it.before),
+        # The previous chart has neither read replicas nor encryption.
+        *(
+            ("previous", name)
+            for name, it in UPGRADES.items()
+            if not it.before.startswith(("readReplicas", "encryption"))
+        ),
     ],
     indirect=["source"],
 )
@@ -128,6 +133,24 @@ def test_upgrade_enables_authentication(api: ApiServer, release: LiveRelease) ->
     job = chart.only(chart.resources_of(release.helm("get", "hooks", chart.RELEASE)), "Job")
     assert "post-upgrade" in job["metadata"]["annotations"]["helm.sh/hook"]
     api.call("POST", release.path("Job"), job)
+
+
+def test_upgrade_with_reused_values_adds_the_gateway(release: LiveRelease) -> None:
+    release.install(ROOT)
+    gateway = "gateway.enabled=true,gateway.existingSecret=a,gateway.dnsZone=kv.internal"
+    release.upgrade(gateway, "--reuse-values")
+    assert chart.only(release.objects(), "Deployment")["spec"]["replicas"] == 2
+    # The job's pod template changes, which Kubernetes does not allow in place.
+    tls = "auth.client.secureTransport=true,auth.client.existingSecret=tls"
+    release.upgrade(f"gateway.existingSecret=b,{tls}", "--reuse-values")
+    job = chart.only(release.objects(), "Job")
+    assert job["metadata"]["name"].startswith("kvstore-gateway-user-")
+
+
+def test_service_recipe_is_accepted(api: ApiServer) -> None:
+    (recipe,) = chart.resources_of((chart.DEPLOY / "services/kubernetes.yaml").read_text())
+    path = LiveRelease(api, chart.CHART).path("Deployment")
+    assert api.call("POST", f"{path}?fieldValidation=Strict", recipe)["spec"]["replicas"] == 3
 
 
 def test_manual_steps_for_larger_volumes_work(api: ApiServer, release: LiveRelease) -> None:

@@ -68,6 +68,11 @@ UPGRADES: Final = {
     "password": Upgrade(ROOT, f"{ROOT}er", "--user=root user passwd root", True),
     "missing-secret": Upgrade(ROOT, f"{ROOT},auth.rbac.existingSecret=a", "does not exist", True),
     "disable-auth": Upgrade(ROOT, DEFAULTS, "auth disable", True),
+    "encrypt": Upgrade(DEFAULTS, "encryption.existingSecret=a"),
+    "encryption-keys": Upgrade(
+        "encryption.existingSecret=a", "encryption.existingSecret=b", "every key of a", True
+    ),
+    "encryption-off": Upgrade("encryption.existingSecret=a", DEFAULTS, "Add `none`", True),
     "larger": Upgrade(DEFAULTS, "persistence.size=16Gi", "patch pvc data-kvstore-N"),
     "smaller": Upgrade(DEFAULTS, "persistence.size=4Gi", "delete pvc data-kvstore-N"),
     "class": Upgrade(DEFAULTS, "persistence.storageClass=fast", "--cascade=orphan"),

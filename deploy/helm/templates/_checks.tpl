@@ -129,6 +129,19 @@ auth.rbac.existingSecret names the Secret that this chart created, which Helm wo
 {{- end -}}
 {{- end -}}
 
+{{- define "kvstore.check.encryption" -}}
+{{- if and .live.keySecret (ne .live.keySecret .next.keySecret) }}
+encryption.existingSecret would change, and a member cannot start without the keys of its files.
+  {{- if .next.keySecret }}
+  Make sure that the Secret {{ .next.keySecret }} has every key of {{ .live.keySecret }}.
+  {{- else }}
+  1. Add `none` as the first line of encryption.key in the Secret {{ .live.keySecret }}.
+  2. Restart the members: {{ .kubectl }} rollout restart statefulset -l app.kubernetes.io/instance={{ .root.Release.Name }}
+  3. Wait until no member has old files: {{ .cli }} doctor
+  {{- end }}
+{{ end -}}
+{{- end -}}
+
 {{- define "kvstore.check.volumes" -}}
 {{- $orphan := printf "%s delete statefulset %s --cascade=orphan" .kubectl .name -}}
 {{- if ne (empty .live.claim) (empty .next.claim) }}

@@ -140,6 +140,11 @@ uses it to decide whether to bootstrap the cluster or join it. */}}
 {{- end }}
 {{- end -}}
 
+{{/* The DNS name of the client Service. */}}
+{{- define "kvstore.serviceHost" -}}
+{{ include "kvstore.fullname" . }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+{{- end -}}
+
 {{/* Root credentials for jobs, if authentication is enabled. */}}
 {{- define "kvstore.rootEnv" -}}
 {{- if .Values.auth.rbac.create }}
@@ -221,8 +226,7 @@ image: {{ include "kvstore.image" . | quote }}
 imagePullPolicy: {{ .Values.image.pullPolicy }}
 {{- include "kvstore.containerSecurity" . }}
 env:
-  {{- $host := printf "%s.%s.svc.%s" (include "kvstore.fullname" .) .Release.Namespace .Values.clusterDomain }}
-  {{- include "kvstore.clientEnv" (dict "root" . "host" $host "port" .Values.service.ports.client) | nindent 2 }}
+  {{- include "kvstore.clientEnv" (dict "root" . "host" (include "kvstore.serviceHost" .) "port" .Values.service.ports.client) | nindent 2 }}
   {{- with include "kvstore.rootEnv" . | trim }}
   {{- . | nindent 2 }}
   {{- end }}
@@ -283,4 +287,16 @@ matchExpressions:
 {{- else }}
   app.kubernetes.io/component: member
 {{- end }}
+{{- end -}}
+
+{{- define "kvstore.gatewaySelector" -}}
+{{ include "kvstore.selector" . }}
+app.kubernetes.io/component: gateway
+{{- end -}}
+
+{{/* The gateway's password, as the `valueFrom` of a variable. */}}
+{{- define "kvstore.gatewayPassword" -}}
+secretKeyRef:
+  name: {{ required "with auth.rbac.create, the gateway needs a password: set gateway.existingSecret to a Secret with the key `password`" .Values.gateway.existingSecret | quote }}
+  key: password
 {{- end -}}

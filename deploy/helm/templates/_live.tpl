@@ -9,7 +9,9 @@ template where possible, because earlier versions of the chart wrote no annotati
   {{- end -}}
 {{- end -}}
 {{- $peerSecret := "" -}}
+{{- $keySecret := "" -}}
 {{- range $pod.volumes -}}
+  {{- if eq .name "encryption-key" }}{{ $keySecret = dig "secret" "secretName" "" . }}{{ end -}}
   {{- if eq .name "peer-certificate" }}{{ $peerSecret = dig "secret" "secretName" "" . }}{{ end -}}
 {{- end -}}
 {{- $annotations := default (dict) .metadata.annotations -}}
@@ -23,6 +25,7 @@ template where possible, because earlier versions of the chart wrote no annotati
   "peerUrl" (get $env "KVSTORE_INITIAL_ADVERTISE_PEER_URLS")
   "peerTrust" (list $peerSecret (pick $env "KVSTORE_PEER_AUTO_TLS" "KVSTORE_PEER_TRUSTED_CA_FILE" "KVSTORE_PEER_CERT_ALLOWED_CN"))
   "rootSecret" (get $annotations "kvstore/root-password-secret")
+  "keySecret" $keySecret
   "annotated" (hasKey $annotations "kvstore/members")
   "claim" (default (list (dict)) .spec.volumeClaimTemplates | first)
   | toJson -}}

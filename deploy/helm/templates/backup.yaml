@@ -46,7 +46,7 @@ spec:
           containers:
             - name: backup
               {{- include "kvstore.jobContainer" $ | nindent 14 }}
-              command: [kvstore, backup, {{ printf "--to=%s" (default "/backups" .destination) | quote }}, --keep={{ .cronjob.snapshotHistoryLimit | int64 }}]
+              command: [kvstore, backup, {{ printf "--to=%s" (default "/backups" .destination) | quote }}, --keep={{ .cronjob.snapshotHistoryLimit | int64 }}{{ range .encryptTo }}, {{ printf "--encrypt-to=%s" . | quote }}{{ end }}]
               {{- with .cronjob.resources }}
               resources:
                 {{- toYaml . | nindent 16 }}

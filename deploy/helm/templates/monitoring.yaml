@@ -28,6 +28,37 @@ spec:
         # Alerts and dashboards, including etcd's own, select jobs whose name contains "etcd".
         - targetLabel: job
           replacement: {{ printf "etcd-%s" $full | quote }}
+{{- if ($.Values.gateway).enabled }}
+---
+apiVersion: monitoring.coreos.com/v1
+kind: ServiceMonitor
+metadata:
+  name: {{ printf "%s-gateway" $full | quote }}
+  namespace: {{ default $.Release.Namespace .namespace | quote }}
+  labels:
+    {{- include "kvstore.labels" $ | nindent 4 }}
+    {{- with .labels }}
+    {{- include "kvstore.stringMap" . | nindent 4 }}
+    {{- end }}
+spec:
+  selector:
+    matchLabels:
+      {{- include "kvstore.gatewaySelector" $ | nindent 6 }}
+  namespaceSelector:
+    matchNames: [{{ $.Release.Namespace | quote }}]
+  endpoints:
+    - port: metrics
+      interval: {{ .interval | quote }}
+      {{- with .scrapeTimeout }}
+      scrapeTimeout: {{ . | quote }}
+      {{- end }}
+      # Otherwise the target's `service` label would replace the name of the proxied service.
+      honorLabels: true
+      relabelings:
+        # The gateway's alerts select this job.
+        - targetLabel: job
+          replacement: kvstore-gateway
+{{- end }}
 {{- end }}
 {{- end }}
 {{- with .Values.metrics.prometheusRule }}
@@ -60,6 +91,9 @@ metadata:
     {{- end }}
 spec:
   {{- $.Files.Get "files/alerts.yaml" | nindent 2 }}
+  {{- if ($.Values.gateway).enabled }}
+  {{- ($.Files.Get "files/gateway-alerts.yaml" | fromYaml).groups | toYaml | nindent 2 }}
+  {{- end }}
   {{- if $.Values.disasterRecovery.enabled }}
   # The job exits before Prometheus can scrape it, so use its last success time from kube-state-metrics.
   - name: kvstore-backup-job

@@ -7,6 +7,8 @@
 {{- $domain := include (ternary "kvstore.readDomain" "kvstore.domain" $isRead) . }}
 {{- $clientSecret := include "kvstore.certificate" (dict "root" . "side" "client") }}
 {{- $peerSecret := include "kvstore.certificate" (dict "root" . "side" "peer") }}
+{{- $needsPassword := and $v.auth.rbac.create (not $isRead) }}
+{{- $keySecret := ($v.encryption).existingSecret }}
 {{- $state := ternary "existing" (include "kvstore.clusterState" .) $isRead }}
 {{- $needsContacts := and (eq $state "existing") (eq (int $v.initialReplicaCount) 1) }}
 {{- if and .Release.IsInstall (eq $state "new") $v.replicaCount (lt (int $v.replicaCount) (int $v.initialReplicaCount)) }}
@@ -144,6 +146,15 @@ spec:
             {{- end }}
             - name: KVSTORE_INITIAL_CLUSTER_TOKEN
               value: {{ $v.initialClusterToken | quote }}
+            {{- if $needsPassword }}
+            # A new cluster rejects anonymous clients from its first request. An existing one ignores this.
+            - name: KVSTORE_INITIAL_ROOT_PASSWORD_FILE
+              value: /etc/kvstore/root/password
+            {{- end }}
+            {{- if $keySecret }}
+            - name: KVSTORE_ENCRYPTION_KEY_FILE
+              value: /etc/kvstore/encryption/encryption.key
+            {{- end }}
             - name: KVSTORE_REPLACE_DAMAGED_MEMBER
               value: {{ $v.replaceDamagedMember | quote }}
             - name: KVSTORE_LOG_LEVEL
@@ -250,10 +261,20 @@ spec:
               mountPath: /etc/kvstore/peer
               readOnly: true
             {{- end }}
+            {{- if $needsPassword }}
+            - name: root-password
+              mountPath: /etc/kvstore/root
+              readOnly: true
+            {{- end }}
+            {{- if $keySecret }}
+            - name: encryption-key
+              mountPath: /etc/kvstore/encryption
+              readOnly: true
+            {{- end }}
             {{- with $v.extraVolumeMounts }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
-      {{- if or $clientSecret $peerSecret $v.extraVolumes (not $v.persistence.enabled) }}
+      {{- if or $clientSecret $peerSecret $needsPassword $keySecret $v.extraVolumes (not $v.persistence.enabled) }}
       volumes:
         {{- if not $v.persistence.enabled }}
         - name: data
@@ -269,6 +290,22 @@ spec:
         - name: peer-certificate
           secret:
             secretName: {{ $peerSecret | quote }}
+            defaultMode: 0440
+        {{- end }}
+        {{- if $needsPassword }}
+        - name: root-password
+          secret:
+            secretName: {{ include "kvstore.passwordSecret" . | quote }}
+            items:
+              - {key: {{ $v.auth.rbac.existingSecretPasswordKey | quote }}, path: password}
+            defaultMode: 0440
+        {{- end }}
+        {{- if $keySecret }}
+        - name: encryption-key
+          secret:
+            secretName: {{ $keySecret | quote }}
+            items:
+              - {key: encryption.key, path: encryption.key}
             defaultMode: 0440
         {{- end }}
         {{- with $v.extraVolumes }}

@@ -22,7 +22,7 @@
   {{- range list "founders" "volumes" "backupVolume" "readReplicaChanges" }}
     {{- $blocking = print $blocking (include (print "kvstore.check." .) $context) }}
   {{- end }}
-  {{- range list "scaleDown" "scaleUp" "readReplicaCount" "peers" "rootPassword" }}
+  {{- range list "scaleDown" "scaleUp" "readReplicaCount" "peers" "rootPassword" "encryption" }}
     {{- $manual = print $manual (include (print "kvstore.check." .) $context) }}
   {{- end }}
   {{- if and $manual $live.rootSecret }}

@@ -18,7 +18,7 @@ stringData:
 ---
 {{- end }}
 {{- if .Values.replicaCount }}
-# Creates root and enables authentication, or verifies root's password if it is already enabled.
+# Verifies root's password. If the cluster was created without authentication, it enables that first.
 apiVersion: batch/v1
 kind: Job
 metadata:

@@ -1,0 +1,899 @@
+# Rendered by `make manifests` from deploy/helm, 1e985049546a3581
+---
+# Source: kvstore/templates/networkpolicy.yaml
+# Without TLS, any process that can reach the peer port can impersonate a member.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: "kvstore"
+  namespace: "kvstore"
+  labels:
+    app.kubernetes.io/name: "kvstore"
+    app.kubernetes.io/instance: "kvstore"
+    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/managed-by: Helm
+spec:
+  podSelector:
+    matchLabels:
+      app.kubernetes.io/name: "kvstore"
+      app.kubernetes.io/instance: "kvstore"
+      app.kubernetes.io/component: member
+  policyTypes: [Ingress]
+  ingress:
+    - ports:
+        - port: peer
+      from:
+        - podSelector:
+            matchLabels:
+              app.kubernetes.io/name: "kvstore"
+              app.kubernetes.io/instance: "kvstore"
+              app.kubernetes.io/component: member
+    - ports:
+        - port: metrics
+    - ports:
+        - port: client
+
+---
+# Source: kvstore/templates/gateway.yaml
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: "kvstore-gateway"
+  namespace: "kvstore"
+  labels:
+    app.kubernetes.io/name: "kvstore"
+    app.kubernetes.io/instance: "kvstore"
+    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/managed-by: Helm
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: "kvstore"
+      app.kubernetes.io/instance: "kvstore"
+      app.kubernetes.io/component: gateway
+
+---
+# Source: kvstore/templates/pdb.yaml
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: "kvstore"
+  namespace: "kvstore"
+  labels:
+    app.kubernetes.io/name: "kvstore"
+    app.kubernetes.io/instance: "kvstore"
+    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/managed-by: Helm
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: "kvstore"
+      app.kubernetes.io/instance: "kvstore"
+      app.kubernetes.io/component: member
+
+---
+# Source: kvstore/templates/serviceaccount.yaml
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: "kvstore"
+  namespace: "kvstore"
+  labels:
+    app.kubernetes.io/name: "kvstore"
+    app.kubernetes.io/instance: "kvstore"
+    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/managed-by: Helm
+automountServiceAccountToken: false
+
+---
+# Source: kvstore/templates/backup.yaml
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata:
+  name: "kvstore-backups"
+  namespace: "kvstore"
+  labels:
+    app.kubernetes.io/name: "kvstore"
+    app.kubernetes.io/instance: "kvstore"
+    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/managed-by: Helm
+  annotations:
+    # Backups outlive the release.
+    helm.sh/resource-policy: keep
+spec:
+  accessModes: [ReadWriteOnce]
+  resources:
+    requests:
+      storage: "8Gi"
+---
+# Source: kvstore/templates/gateway.yaml
+# Always a ClusterIP, because the port `http` serves every registered service.
+apiVersion: v1
+kind: Service
+metadata:
+  name: "kvstore-gateway"
+  namespace: "kvstore"
+  labels:
+    app.kubernetes.io/name: "kvstore"
+    app.kubernetes.io/instance: "kvstore"
+    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/component: gateway
+spec:
+  ports:
+    - {name: http, port: 80, targetPort: http}
+    - {name: public, port: 8081, targetPort: public}
+    - {name: metrics, port: 9100, targetPort: metrics}
+  selector:
+    app.kubernetes.io/name: "kvstore"
+    app.kubernetes.io/instance: "kvstore"
+    app.kubernetes.io/component: gateway
+---
+# Source: kvstore/templates/services.yaml
+# Routes clients to any ready member.
+apiVersion: v1
+kind: Service
+metadata:
+  name: "kvstore"
+  namespace: "kvstore"
+  labels:
+    app.kubernetes.io/name: "kvstore"
+    app.kubernetes.io/instance: "kvstore"
+    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/managed-by: Helm
+spec:
+  type: ClusterIP
+  ports:
+    - name: client
+      port: 2379
+      targetPort: client
+  selector:
+    app.kubernetes.io/name: "kvstore"
+    app.kubernetes.io/instance: "kvstore"
+    app.kubernetes.io/component: member
+---
+# Source: kvstore/templates/services.yaml
+# Gives each pod a stable DNS name for peer traffic.
+apiVersion: v1
+kind: Service
+metadata:
+  name: "kvstore-headless"
+  namespace: "kvstore"
+  labels:
+    app.kubernetes.io/name: "kvstore"
+    app.kubernetes.io/instance: "kvstore"
+    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/component: members
+spec:
+  clusterIP: None
+  # Members must resolve each other to form a majority, and none is ready before that.
+  publishNotReadyAddresses: true
+  ports:
+    - name: client
+      port: 2379
+      targetPort: client
+    - name: peer
+      port: 2380
+      targetPort: peer
+    - name: metrics
+      port: 2381
+      targetPort: metrics
+  selector:
+    app.kubernetes.io/name: "kvstore"
+    app.kubernetes.io/instance: "kvstore"
+    app.kubernetes.io/component: member
+
+---
+# Source: kvstore/templates/gateway.yaml
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: "kvstore-gateway"
+  namespace: "kvstore"
+  labels:
+    app.kubernetes.io/name: "kvstore"
+    app.kubernetes.io/instance: "kvstore"
+    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/managed-by: Helm
+spec:
+  replicas: 2
+  strategy:
+    rollingUpdate:
+      maxUnavailable: 0
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: "kvstore"
+      app.kubernetes.io/instance: "kvstore"
+      app.kubernetes.io/component: gateway
+  template:
+    metadata:
+      labels:
+        app.kubernetes.io/name: "kvstore"
+        app.kubernetes.io/instance: "kvstore"
+        app.kubernetes.io/version: "0.2.0"
+        app.kubernetes.io/managed-by: Helm
+        app.kubernetes.io/component: gateway
+    spec:
+      serviceAccountName: "kvstore"
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      # The gateway keeps accepting connections for 5 seconds, and then gives requests 30 to finish.
+      terminationGracePeriodSeconds: 45
+      securityContext:
+        fsGroup: 10001
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile:
+          type: RuntimeDefault
+      topologySpreadConstraints:
+        - maxSkew: 1
+          topologyKey: kubernetes.io/hostname
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels:
+              app.kubernetes.io/name: "kvstore"
+              app.kubernetes.io/instance: "kvstore"
+              app.kubernetes.io/component: gateway
+        - maxSkew: 1
+          topologyKey: topology.kubernetes.io/zone
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels:
+              app.kubernetes.io/name: "kvstore"
+              app.kubernetes.io/instance: "kvstore"
+              app.kubernetes.io/component: gateway
+      containers:
+        - name: gateway
+          image: "kvstore:0.2.0"
+          imagePullPolicy: IfNotPresent
+          securityContext:
+            runAsNonRoot: true
+            runAsUser: 10001
+            runAsGroup: 10001
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities:
+              drop: [ALL]
+          command: [kvstore, gateway]
+          args:
+            - --listen=0.0.0.0:8080
+            - --listen-public=0.0.0.0:8081
+            - --listen-metrics=0.0.0.0:9100
+            - --data-dir=/var/lib/kvstore
+            - --workers=2
+          env:
+            - name: KVSTORE_ENDPOINTS
+              value: "https://kvstore.kvstore.svc.cluster.local:2379"
+            - name: KVSTORE_CACERT
+              value: "/etc/kvstore/client/ca.crt"
+            - name: KVSTORE_USER
+              value: "kvstore-gateway"
+            - name: KVSTORE_PASSWORD
+              valueFrom:
+                secretKeyRef:
+                  name: "kvstore-gateway"
+                  key: password
+          ports:
+            - {name: http, containerPort: 8080}
+            - {name: public, containerPort: 8081}
+            - {name: metrics, containerPort: 9100}
+          livenessProbe:
+            httpGet: {path: /livez, port: metrics}
+            periodSeconds: 10
+            timeoutSeconds: 5
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: {path: /readyz, port: metrics}
+            periodSeconds: 2
+            timeoutSeconds: 2
+          resources:
+            requests:
+              cpu: 250m
+              memory: 256Mi
+          volumeMounts:
+            - name: cache
+              mountPath: /var/lib/kvstore
+            - name: tmp
+              mountPath: /tmp
+            - name: client-certificate
+              mountPath: /etc/kvstore/client
+              readOnly: true
+      volumes:
+        - name: cache
+          emptyDir: {}
+        - name: tmp
+          emptyDir: {}
+        # Only the CA comes from the members' Secret, because its key could impersonate a member.
+        - name: client-certificate
+          projected:
+            defaultMode: 0440
+            sources:
+              - secret:
+                  name: "kvstore-tls"
+                  items:
+                    - {key: "ca.crt", path: "ca.crt"}
+---
+# Source: kvstore/templates/statefulset.yaml
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: "kvstore"
+  namespace: "kvstore"
+  labels:
+    app.kubernetes.io/name: "kvstore"
+    app.kubernetes.io/instance: "kvstore"
+    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/managed-by: Helm
+  # The next upgrade is checked against these.
+  annotations:
+    kvstore/members: "3"
+    kvstore/root-password-secret: "kvstore-root/root-password"
+spec:
+  replicas: 3
+  serviceName: "kvstore-headless"
+  # Members only become ready once they form a majority, so they must start in parallel.
+  podManagementPolicy: Parallel
+  updateStrategy:
+    type: RollingUpdate
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: "kvstore"
+      app.kubernetes.io/instance: "kvstore"
+      app.kubernetes.io/component: member
+  template:
+    metadata:
+      labels:
+        app.kubernetes.io/name: "kvstore"
+        app.kubernetes.io/instance: "kvstore"
+        app.kubernetes.io/version: "0.2.0"
+        app.kubernetes.io/managed-by: Helm
+        app.kubernetes.io/component: member
+    spec:
+      serviceAccountName: "kvstore"
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      terminationGracePeriodSeconds: 30
+      securityContext:
+        fsGroup: 10001
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile:
+          type: RuntimeDefault
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - podAffinityTerm:
+                labelSelector:
+                  matchLabels:
+                    app.kubernetes.io/component: member
+                    app.kubernetes.io/instance: kvstore
+                    app.kubernetes.io/name: kvstore
+                topologyKey: kubernetes.io/hostname
+              weight: 100
+      topologySpreadConstraints:
+        - maxSkew: 1
+          topologyKey: topology.kubernetes.io/zone
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels:
+              app.kubernetes.io/name: "kvstore"
+              app.kubernetes.io/instance: "kvstore"
+              app.kubernetes.io/component: member
+      containers:
+        - name: kvstore
+          image: "kvstore:0.2.0"
+          imagePullPolicy: IfNotPresent
+          securityContext:
+            runAsNonRoot: true
+            runAsUser: 10001
+            runAsGroup: 10001
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities:
+              drop: [ALL]
+          command: [sh, -c]
+          args:
+            - |
+              # A founder that finds no data founds the cluster with the others. All other pods join it.
+              case ",$KVSTORE_INITIAL_CLUSTER," in
+              *",$KVSTORE_NAME="*) ;;
+              *)
+                export KVSTORE_INITIAL_CLUSTER_STATE=existing
+                export KVSTORE_INITIAL_CLUSTER="$KVSTORE_INITIAL_CLUSTER,$KVSTORE_NAME=$KVSTORE_INITIAL_ADVERTISE_PEER_URLS"
+                ;;
+              esac
+              exec kvstore serve
+          env:
+            - name: KVSTORE_NAME
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.name
+            - name: KVSTORE_DATA_DIR
+              value: /var/lib/kvstore
+            - name: KVSTORE_LISTEN_CLIENT_URLS
+              value: https://0.0.0.0:2379
+            - name: KVSTORE_ADVERTISE_CLIENT_URLS
+              value: "https://$(KVSTORE_NAME).kvstore-headless.kvstore.svc.cluster.local:2379"
+            - name: KVSTORE_LISTEN_PEER_URLS
+              value: https://0.0.0.0:2380
+            - name: KVSTORE_INITIAL_ADVERTISE_PEER_URLS
+              value: "https://$(KVSTORE_NAME).kvstore-headless.kvstore.svc.cluster.local:2380"
+            # For probes and Prometheus. This port has no TLS and exposes no keys or values.
+            - name: KVSTORE_LISTEN_METRICS_URLS
+              value: http://0.0.0.0:2381
+            - name: KVSTORE_INITIAL_CLUSTER
+              value: "kvstore-0=https://kvstore-0.kvstore-headless.kvstore.svc.cluster.local:2380,kvstore-1=https://kvstore-1.kvstore-headless.kvstore.svc.cluster.local:2380,kvstore-2=https://kvstore-2.kvstore-headless.kvstore.svc.cluster.local:2380"
+            - name: KVSTORE_INITIAL_CLUSTER_STATE
+              value: new
+            - name: KVSTORE_INITIAL_CLUSTER_TOKEN
+              value: "kvstore-k8s"
+            # A new cluster rejects anonymous clients from its first request. An existing one ignores this.
+            - name: KVSTORE_INITIAL_ROOT_PASSWORD_FILE
+              value: /etc/kvstore/root/password
+            - name: KVSTORE_REPLACE_DAMAGED_MEMBER
+              value: "true"
+            - name: KVSTORE_LOG_LEVEL
+              value: "info"
+            - name: KVSTORE_CERT_FILE
+              value: "/etc/kvstore/client/tls.crt"
+            - name: KVSTORE_KEY_FILE
+              value: "/etc/kvstore/client/tls.key"
+            - name: KVSTORE_PEER_CERT_FILE
+              value: "/etc/kvstore/peer/tls.crt"
+            - name: KVSTORE_PEER_KEY_FILE
+              value: "/etc/kvstore/peer/tls.key"
+            - name: KVSTORE_PEER_TRUSTED_CA_FILE
+              value: "/etc/kvstore/peer/ca.crt"
+            # The issuer may also sign certificates for other workloads.
+            - name: KVSTORE_PEER_CERT_ALLOWED_CN
+              value: "kvstore"
+            - name: KVSTORE_PEER_CLIENT_CERT_AUTH
+              value: "true"
+            - name: KVSTORE_ENDPOINTS
+              value: "https://$(KVSTORE_NAME).kvstore-headless.kvstore.svc.cluster.local:2379"
+            - name: KVSTORE_CACERT
+              value: "/etc/kvstore/client/ca.crt"
+          lifecycle:
+            preStop:
+              # Give Services time to stop routing to the pod. It remains a cluster member.
+              exec:
+                command: [sleep, "3"]
+          ports:
+            - name: client
+              containerPort: 2379
+            - name: peer
+              containerPort: 2380
+            - name: metrics
+              containerPort: 2381
+          livenessProbe:
+            httpGet:
+              path: /livez
+              port: metrics
+            failureThreshold: 6
+            periodSeconds: 10
+            timeoutSeconds: 5
+          readinessProbe:
+            httpGet:
+              path: /readyz
+              port: metrics
+            failureThreshold: 2
+            periodSeconds: 5
+            timeoutSeconds: 3
+          startupProbe:
+            httpGet:
+              path: /livez
+              port: metrics
+            failureThreshold: 360
+            periodSeconds: 5
+            timeoutSeconds: 3
+          resources:
+            requests:
+              cpu: 500m
+              memory: 3Gi
+          volumeMounts:
+            - name: data
+              mountPath: /var/lib/kvstore
+            - name: client-certificate
+              mountPath: /etc/kvstore/client
+              readOnly: true
+            - name: peer-certificate
+              mountPath: /etc/kvstore/peer
+              readOnly: true
+            - name: root-password
+              mountPath: /etc/kvstore/root
+              readOnly: true
+      volumes:
+        - name: client-certificate
+          secret:
+            secretName: "kvstore-tls"
+            defaultMode: 0440
+        - name: peer-certificate
+          secret:
+            secretName: "kvstore-tls"
+            defaultMode: 0440
+        - name: root-password
+          secret:
+            secretName: "kvstore-root"
+            items:
+              - {key: "root-password", path: password}
+            defaultMode: 0440
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes:
+          - ReadWriteOnce
+        resources:
+          requests:
+            storage: "8Gi"
+
+---
+# Source: kvstore/templates/gateway-user.yaml
+# Creates the gateway's user and role. It is not a hook: with --wait, and in Argo CD, hooks run only
+# once all pods are ready, and a gateway is not ready until it can read the store.
+apiVersion: batch/v1
+kind: Job
+metadata:
+  # A Job's pod template is immutable, so each version has its own name.
+  name: "kvstore-gateway-user-4a36e9cf"
+  namespace: "kvstore"
+  labels:
+    app.kubernetes.io/name: "kvstore"
+    app.kubernetes.io/instance: "kvstore"
+    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/component: gateway-user
+spec:
+  backoffLimit: 10
+  template:
+    metadata:
+      labels:
+        app.kubernetes.io/name: "kvstore"
+        app.kubernetes.io/instance: "kvstore"
+        app.kubernetes.io/version: "0.2.0"
+        app.kubernetes.io/managed-by: Helm
+        app.kubernetes.io/component: gateway-user
+    spec:
+      restartPolicy: OnFailure
+      serviceAccountName: "kvstore"
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      securityContext:
+        fsGroup: 10001
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile:
+          type: RuntimeDefault
+      containers:
+        - name: gateway-user
+          image: "kvstore:0.2.0"
+          imagePullPolicy: IfNotPresent
+          securityContext:
+            runAsNonRoot: true
+            runAsUser: 10001
+            runAsGroup: 10001
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities:
+              drop: [ALL]
+          env:
+            - name: KVSTORE_ENDPOINTS
+              value: "https://kvstore.kvstore.svc.cluster.local:2379"
+            - name: KVSTORE_CACERT
+              value: "/etc/kvstore/client/ca.crt"
+            - name: KVSTORE_USER
+              value: root
+            - name: KVSTORE_PASSWORD
+              valueFrom:
+                secretKeyRef:
+                  name: "kvstore-root"
+                  key: "root-password"
+            - name: NAME
+              value: "kvstore-gateway"
+            - name: PASSWORD
+              valueFrom:
+                secretKeyRef:
+                  name: "kvstore-gateway"
+                  key: password
+          command: [sh, -ec]
+          args:
+            - |
+              roles=$(kvstore role list)
+              echo "$roles" | grep -qxF "$NAME" || kvstore role add "$NAME"
+              kvstore role grant-permission "$NAME" read --prefix services/
+              kvstore role grant-permission "$NAME" read --prefix gateway/
+              kvstore role grant-permission "$NAME" write --prefix gateway/members/
+              users=$(kvstore user list)
+              if echo "$users" | grep -qxF "$NAME"; then verb=passwd; else verb=add; fi
+              printf %s "$PASSWORD" | kvstore user $verb "$NAME" --password-stdin
+              kvstore user grant-role "$NAME" "$NAME"
+              if ! KVSTORE_USER=$NAME KVSTORE_PASSWORD=$PASSWORD kvstore get services/; then
+                echo "Cannot log in as $NAME. If the password was rejected, remove any line break from the Secret." >&2
+                exit 1
+              fi
+          resources:
+            requests:
+              cpu: 100m
+              memory: 128Mi
+          volumeMounts:
+            - name: tmp
+              mountPath: /tmp
+            - name: client-certificate
+              mountPath: /etc/kvstore/client
+              readOnly: true
+      volumes:
+        - name: tmp
+          emptyDir: {}
+        - name: client-certificate
+          secret:
+            secretName: "kvstore-tls"
+            defaultMode: 0440
+
+---
+# Source: kvstore/templates/backup.yaml
+apiVersion: batch/v1
+kind: CronJob
+metadata:
+  name: "kvstore-backup"
+  namespace: "kvstore"
+  labels:
+    app.kubernetes.io/name: "kvstore"
+    app.kubernetes.io/instance: "kvstore"
+    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/managed-by: Helm
+spec:
+  schedule: "0 * * * *"
+  concurrencyPolicy: Forbid
+  successfulJobsHistoryLimit: 1
+  jobTemplate:
+    spec:
+      backoffLimit: 3
+      template:
+        metadata:
+          labels:
+            app.kubernetes.io/name: "kvstore"
+            app.kubernetes.io/instance: "kvstore"
+            app.kubernetes.io/version: "0.2.0"
+            app.kubernetes.io/managed-by: Helm
+            app.kubernetes.io/component: backup
+        spec:
+          restartPolicy: OnFailure
+          serviceAccountName: "kvstore"
+          automountServiceAccountToken: false
+          enableServiceLinks: false
+          securityContext:
+            fsGroup: 10001
+            fsGroupChangePolicy: OnRootMismatch
+            seccompProfile:
+              type: RuntimeDefault
+          containers:
+            - name: backup
+              image: "kvstore:0.2.0"
+              imagePullPolicy: IfNotPresent
+              securityContext:
+                runAsNonRoot: true
+                runAsUser: 10001
+                runAsGroup: 10001
+                allowPrivilegeEscalation: false
+                readOnlyRootFilesystem: true
+                capabilities:
+                  drop: [ALL]
+              env:
+                - name: KVSTORE_ENDPOINTS
+                  value: "https://kvstore.kvstore.svc.cluster.local:2379"
+                - name: KVSTORE_CACERT
+                  value: "/etc/kvstore/client/ca.crt"
+                - name: KVSTORE_USER
+                  value: root
+                - name: KVSTORE_PASSWORD
+                  valueFrom:
+                    secretKeyRef:
+                      name: "kvstore-root"
+                      key: "root-password"
+              command: [kvstore, backup, "--to=/backups", --keep=24]
+              resources:
+                requests:
+                  cpu: 100m
+                  memory: 256Mi
+              volumeMounts:
+                - name: backups
+                  mountPath: /backups
+                - name: tmp
+                  mountPath: /tmp
+                - name: client-certificate
+                  mountPath: /etc/kvstore/client
+                  readOnly: true
+          volumes:
+            - name: backups
+              persistentVolumeClaim:
+                claimName: "kvstore-backups"
+            - name: tmp
+              emptyDir: {}
+            - name: client-certificate
+              secret:
+                secretName: "kvstore-tls"
+                defaultMode: 0440
+
+---
+# Source: kvstore/templates/certificate.yaml
+# Members dial each other, so the certificate must allow both server and client authentication.
+apiVersion: cert-manager.io/v1
+kind: Certificate
+metadata:
+  name: "kvstore"
+  namespace: "kvstore"
+  labels:
+    app.kubernetes.io/name: "kvstore"
+    app.kubernetes.io/instance: "kvstore"
+    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/managed-by: Helm
+spec:
+  secretName: "kvstore-tls"
+  duration: "2160h"
+  renewBefore: "720h"
+  commonName: "kvstore"
+  usages: [server auth, client auth]
+  dnsNames:
+    - "*.kvstore-headless.kvstore.svc.cluster.local"
+    - "kvstore"
+    - "kvstore.kvstore"
+    - "kvstore.kvstore.svc"
+    - "kvstore.kvstore.svc.cluster.local"
+    - localhost
+  ipAddresses: ["127.0.0.1"]
+  issuerRef:
+    name: "kvstore-ca"
+    kind: Issuer
+    group: "cert-manager.io"
+
+---
+# Source: kvstore/templates/monitoring.yaml
+apiVersion: monitoring.coreos.com/v1
+kind: ServiceMonitor
+metadata:
+  name: "kvstore"
+  namespace: "kvstore"
+  labels:
+    app.kubernetes.io/name: "kvstore"
+    app.kubernetes.io/instance: "kvstore"
+    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/managed-by: Helm
+spec:
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: "kvstore"
+      app.kubernetes.io/instance: "kvstore"
+      app.kubernetes.io/component: members
+  namespaceSelector:
+    matchNames: ["kvstore"]
+  endpoints:
+    - port: metrics
+      interval: "15s"
+      relabelings:
+        # Alerts and dashboards, including etcd's own, select jobs whose name contains "etcd".
+        - targetLabel: job
+          replacement: "etcd-kvstore"
+---
+# Source: kvstore/templates/monitoring.yaml
+apiVersion: monitoring.coreos.com/v1
+kind: ServiceMonitor
+metadata:
+  name: "kvstore-gateway"
+  namespace: "kvstore"
+  labels:
+    app.kubernetes.io/name: "kvstore"
+    app.kubernetes.io/instance: "kvstore"
+    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/managed-by: Helm
+spec:
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: "kvstore"
+      app.kubernetes.io/instance: "kvstore"
+      app.kubernetes.io/component: gateway
+  namespaceSelector:
+    matchNames: ["kvstore"]
+  endpoints:
+    - port: metrics
+      interval: "15s"
+      # Otherwise the target's `service` label would replace the name of the proxied service.
+      honorLabels: true
+      relabelings:
+        # The gateway's alerts select this job.
+        - targetLabel: job
+          replacement: kvstore-gateway
+---
+# Source: kvstore/templates/users.yaml
+# Verifies root's password. If the cluster was created without authentication, it enables that first.
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: "kvstore-users"
+  namespace: "kvstore"
+  labels:
+    app.kubernetes.io/name: "kvstore"
+    app.kubernetes.io/instance: "kvstore"
+    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/managed-by: Helm
+  annotations:
+    helm.sh/hook: post-install,post-upgrade
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+spec:
+  backoffLimit: 10
+  template:
+    metadata:
+      labels:
+        app.kubernetes.io/name: "kvstore"
+        app.kubernetes.io/instance: "kvstore"
+        app.kubernetes.io/version: "0.2.0"
+        app.kubernetes.io/managed-by: Helm
+        app.kubernetes.io/component: users
+    spec:
+      restartPolicy: OnFailure
+      serviceAccountName: "kvstore"
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      securityContext:
+        fsGroup: 10001
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile:
+          type: RuntimeDefault
+      containers:
+        - name: users
+          image: "kvstore:0.2.0"
+          imagePullPolicy: IfNotPresent
+          securityContext:
+            runAsNonRoot: true
+            runAsUser: 10001
+            runAsGroup: 10001
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities:
+              drop: [ALL]
+          env:
+            - name: KVSTORE_ENDPOINTS
+              value: "https://kvstore.kvstore.svc.cluster.local:2379"
+            - name: KVSTORE_CACERT
+              value: "/etc/kvstore/client/ca.crt"
+            - name: KVSTORE_USER
+              value: root
+            - name: KVSTORE_PASSWORD
+              valueFrom:
+                secretKeyRef:
+                  name: "kvstore-root"
+                  key: "root-password"
+          command: [sh, -ec]
+          args:
+            - |
+              status=$(kvstore auth status)
+              if ! echo "$status" | grep -q 'Status: true'; then
+                # An existing root may have another password.
+                if kvstore user list | grep -qx root; then verb=passwd; else verb=add; fi
+                printf %s "$KVSTORE_PASSWORD" | kvstore user $verb root --password-stdin
+                kvstore role list | grep -qx root || kvstore role add root
+                kvstore user grant-role root root
+                kvstore auth enable
+              fi
+              if ! kvstore user get root; then
+                echo "Cannot log in as root. If the password was rejected, remove any line break from the Secret," >&2
+                echo "or set root's password to the Secret's: kvstore user passwd root --user=root" >&2
+                exit 1
+              fi
+          resources:
+            requests:
+              cpu: 100m
+              memory: 128Mi
+          volumeMounts:
+            - name: tmp
+              mountPath: /tmp
+            - name: client-certificate
+              mountPath: /etc/kvstore/client
+              readOnly: true
+      volumes:
+        - name: tmp
+          emptyDir: {}
+        - name: client-certificate
+          secret:
+            secretName: "kvstore-tls"
+            defaultMode: 0440
+

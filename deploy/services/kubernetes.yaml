@@ -1,0 +1,50 @@
+# Runs the service `web` from an unmodified image, and registers each pod from a second container.
+# It needs the store of deploy/kubernetes/kvstore-gateway.yaml, and a Secret `web-kvstore` with the
+# keys `token` and `ca.crt`. See docs/operations/deployment.md.
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: web
+spec:
+  replicas: 3
+  # Give a new pod time to register and pass its first check before an old one leaves.
+  minReadySeconds: 10
+  strategy:
+    rollingUpdate:
+      maxUnavailable: 0
+  selector:
+    matchLabels: {app: web}
+  template:
+    metadata:
+      labels: {app: web}
+    spec:
+      terminationGracePeriodSeconds: 45
+      containers:
+        - name: web
+          image: nginx:1.28
+          ports:
+            - {name: http, containerPort: 80}
+          readinessProbe:
+            httpGet: {path: /, port: http}
+          lifecycle:
+            preStop:
+              # Keep serving during the drain, which takes at most 8 seconds.
+              exec:
+                command: [sleep, "10"]
+        # Not an init container with `restartPolicy: Always`, which would get SIGTERM after `web`.
+        - name: register
+          image: kvstore:0.2.0
+          command: [kvstore, service, register]
+          args: [--name=web, --address=$(POD_IP):80, --health=/, --when-ready]
+          env:
+            - name: POD_IP
+              valueFrom:
+                fieldRef: {fieldPath: status.podIP}
+            - {name: KVSTORE_ENDPOINTS, value: "https://kvstore.kvstore.svc.cluster.local:2379"}
+            - {name: KVSTORE_CACERT, value: /etc/kvstore/ca.crt}
+            - {name: KVSTORE_TOKEN_FILE, value: /etc/kvstore/token}
+          volumeMounts:
+            - {name: kvstore, mountPath: /etc/kvstore, readOnly: true}
+      volumes:
+        - name: kvstore
+          secret: {secretName: web-kvstore}

@@ -1,0 +1,121 @@
+"""The Compose and Kubernetes recipes behind the shipped gateways, with nginx as the program."""
+
+from __future__ import annotations
+
+import secrets
+import shutil
+import subprocess
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from pathlib import Path
+
+import pytest
+
+from tests.e2e.pods import Compose, Namespace, Pod, in_namespaces
+from tests.e2e.processes import wait_for
+from tests.e2e.test_containers import SECONDS, end, log_in_as_root, succeeds
+from tests.e2e.test_init import repeating
+from tests.e2e.test_rolling_deploy import GATEWAY_PORT, Load, nginx
+from tests.support import chart
+
+pytestmark = [
+    pytest.mark.long,
+    pytest.mark.skipif(shutil.which("nginx") is None, reason="needs nginx"),
+]
+
+
+@in_namespaces
+def test_compose_replaces_an_instance_without_failing_a_request(tmp_path: Path) -> None:
+    compose = Compose(tmp_path)
+    # There is no collector for traces.
+    compose.services["gateway1"]["environment"].pop("OTEL_EXPORTER_OTLP_ENDPOINT")
+    *nodes, gateway = map(compose.pod, ("node1", "node2", "node3", "gateway1"))
+    for pod in nodes:
+        pod.start()
+    wait_for("the store is ready", partial(succeeds, nodes[0], "kvstore", "get", "a"), 2 * SECONDS)
+    gateway.start()
+    load = Load(GATEWAY_PORT, gateway.address)
+
+    def start(name: str) -> Pod:
+        compose.services["web"]["command"] = nginx(tmp_path, 8000, name)
+        pod = compose.pod("web")
+        pod.start()
+        wait_for(f"{name} gets requests", partial(load.reaches, name), SECONDS)
+        return pod
+
+    old = start("old")
+    with repeating(load.send):
+        new = start("new")
+        old.delete()
+    assert nodes[0].execute("kvstore", "get", "--prefix", "--keys-only", "services/").split() == [
+        f"services/web/{new.address}:8000"
+    ]
+    end([new, gateway, *nodes])
+
+
+def check_gateway_privileges(gateway: Pod) -> None:
+    assert gateway.execute("ls", "/etc/kvstore/client") == "ca.crt\n"
+    for command in ("get config/a", "put gateway/routes/a b", "put services/web/a b"):
+        with pytest.raises(AssertionError, match="permission denied"):
+            gateway.execute("kvstore", *command.split())
+
+
+def check_nothing_is_stored_in_plain_text(space: Namespace, directory: Path, key: Path) -> None:
+    space.members[0].execute("kvstore", "put", "config/a", "marker-of-plain-text")
+    space.job("CronJob", "backup").execute()
+    (backup,) = directory.glob("backups-backup/*.backup.age")
+    files = [path for path in directory.glob("data-kvstore-*/**/*") if path.is_file()]
+    assert files
+    for path in (backup, *files):
+        assert b"marker-of-plain-text" not in path.read_bytes(), path
+    assert b"marker-of-plain-text" in subprocess.check_output(["age", "-d", "-i", key, backup])
+
+
+@pytest.mark.skipif(not (chart.HELM and shutil.which("age")), reason="needs helm and age")
+@in_namespaces
+def test_encrypted_release_replaces_a_pod_without_failing_a_request(tmp_path: Path) -> None:
+    subprocess.run(["age-keygen", "-o", key := tmp_path / "backup.key"], check=True)
+    recipient = subprocess.check_output(["age-keygen", "-y", key], text=True).strip()
+    (tmp_path / "keys").mkdir()
+    (tmp_path / "keys/encryption.key").write_text(secrets.token_hex(32))
+    values = f"encryption.existingSecret=keys,disasterRecovery.encryptTo={{{recipient}}}"
+    resources = chart.resources_of(chart.render("kvstore-gateway", "--set", values))
+    space = Namespace(resources, tmp_path)
+    space.start()
+    log_in_as_root(space)
+    (job,) = (it for it in resources if "-gateway-user-" in it["metadata"]["name"])
+    space.job("Job", job["metadata"]["name"].removeprefix("kvstore-")).execute()
+    gateway = space.replica(chart.only(resources, "Deployment"), "gateway")
+    gateway.start()
+    gateway.wait_ready()
+    check_gateway_privileges(gateway)
+
+    run = partial(space.members[0].execute, "kvstore")
+    run("role", "add", "web")
+    run("role", "grant-permission", "web", "readwrite", "--prefix", "services/web/")
+    (secret := tmp_path / "web-kvstore").mkdir()
+    (secret / "token").write_text(run("token", "create", "web", "--role", "web"))
+    shutil.copy(tmp_path / "kvstore-tls/ca.crt", secret)
+    (recipe,) = chart.resources_of((chart.DEPLOY / "services/kubernetes.yaml").read_text())
+    containers = recipe["spec"]["template"]["spec"]["containers"]
+    load = Load(GATEWAY_PORT, gateway.address)
+
+    def start(name: str) -> tuple[Pod, Pod]:
+        containers[0] = containers[0] | {"command": nginx(tmp_path, 80, name)}
+        pod = space.replica(recipe, name)
+        pod.start()
+        sidecar = pod.sidecar(containers[1])
+        wait_for(f"{name} gets requests", partial(load.reaches, name), SECONDS)
+        return pod, sidecar
+
+    old = start("old")
+    with repeating(load.send), ThreadPoolExecutor() as pool:
+        new = start("new")
+        # The kubelet stops a pod's containers concurrently.
+        deletions = [pool.submit(each.delete, pre_stop=True) for each in old]
+        check_nothing_is_stored_in_plain_text(space, tmp_path, key)
+        for deletion in deletions:
+            deletion.result()
+    listed = run("get", "--prefix", "--keys-only", "services/")
+    assert listed.split() == [f"services/web/{new[0].address}:80"]
+    end([*reversed(new), gateway, *space.members])
