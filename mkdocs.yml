@@ -32,6 +32,7 @@ nav:
   - Quickstart: docs/quickstart.md
   - Concepts:
       - Guarantees: docs/concepts/guarantees.md
+      - Security model: docs/concepts/security.md
       - Locks: docs/concepts/locks.md
       - Differences: docs/concepts/differences.md
       - Glossary: docs/concepts/glossary.md
@@ -122,6 +123,7 @@ nav:
           - docs/internals/decisions/0012-own-client-transport.md
           - docs/internals/decisions/0013-fair-scheduling-limits-work-in-flight.md
           - docs/internals/decisions/0014-rest-bodies-are-reused-for-equal-lists.md
+          - docs/internals/decisions/0015-encryption-is-below-the-checksums.md
       - Formats: docs/internals/formats.md
       - Invariants: docs/internals/invariants.md
       - Testing: docs/internals/testing.md
@@ -130,3 +132,4 @@ nav:
       - Benchmarks: bench/RESULTS.md
       - Contributing: CONTRIBUTING.md
   - Changelog: CHANGELOG.md
+  - Security policy: SECURITY.md
