@@ -247,7 +247,8 @@ async def _run(
                 node.driver.raft.term,
             )
             await node.replay()
-            if node.view.is_encrypted and tls.peer is None and len(node.view.roster.members) > 1:
+            urls = [url for each in node.view.roster.listed() for url in each.peerURLs]
+            if node.view.is_encrypted and len(urls) > 1 and any(url[:5] == "http:" for url in urls):
                 log.warning("entries and snapshots travel unencrypted: use https peer URLs")
             has_password = config.initial_root_password_hash or config.initial_root_password_file
             if has_password and not node.view.machine.auth.enabled:

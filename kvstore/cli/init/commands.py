@@ -5,7 +5,6 @@ from __future__ import annotations
 import secrets
 import shlex
 from collections.abc import Sequence
-from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -343,9 +342,10 @@ def rotate_ca(directory: Path, step: str, days: int, *, force: bool) -> None:
     """
     members = None if force or step == "trust" else _members(directory)
     steps = rotation.Rotation(directory, members)
-    paths = {"trust": steps.trust, "issue": partial(steps.issue, days), "finish": steps.finish}[
-        step
-    ]()
+    if step == "issue":
+        paths = steps.issue(days)
+    else:
+        paths = steps.trust() if step == "trust" else steps.finish()
     for path in paths:
         print(f"Wrote {path}")
     for folder in steps.skipped:
