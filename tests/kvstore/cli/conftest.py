@@ -8,7 +8,7 @@ from typing import Any, ClassVar
 import msgspec
 import pytest
 
-from kvstore.cli.common import consequences, global_options
+from kvstore.cli.common import global_options
 from kvstore.cli.main import main
 from kvstore.client import Client
 from kvstore.client.base import ClientMethods
@@ -67,7 +67,7 @@ def fake(monkeypatch):
 
     monkeypatch.setattr(global_options, "Client", Fake)
     # Canned responses have no state from which to compute warnings.
-    monkeypatch.setattr(consequences, "warnings_for", lambda *_: [])
+    monkeypatch.setattr("kvstore.clientutil.consequences._warnings", lambda *_: ())
     for name in CLIENT_VARIABLES:
         monkeypatch.delenv(name, raising=False)
     return Fake
