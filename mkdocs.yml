@@ -92,6 +92,7 @@ nav:
           - docs/runbooks/backups.md
           - docs/runbooks/certificates.md
           - docs/runbooks/issuers.md
+          - docs/runbooks/tokens.md
           - docs/runbooks/rollouts.md
           - docs/runbooks/gateway.md
   - Reference:

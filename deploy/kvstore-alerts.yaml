@@ -360,6 +360,19 @@ groups:
         `kvstore doctor` names the issuer and the error.
       runbook_url: docs/runbooks/issuers.md#kvstoreissuerkeysunavailable
 
+- name: kvstore-tokens
+  rules:
+  - alert: KvstoreTokenExpires
+    expr: min without (instance, pod) (kvstore_token_seconds_left) < 14 * 86400
+    for: 10m
+    labels: {severity: warning}
+    annotations:
+      summary: A service token that is in use in {{ $labels.job }} expires soon.
+      description: >-
+        A token expires in {{ $value | humanizeDuration }}, and its clients are rejected after that.
+        Run kvstore doctor to see which one.
+      runbook_url: docs/runbooks/tokens.md#kvstoretokenexpires
+
 - name: kvstore-rollouts
   rules:
   - alert: KvstoreRolloutPaused

@@ -60,6 +60,8 @@ FORMAT_WITH_CREDENTIALS: Final = 4
 """The state format that service tokens and trusted issuers need."""
 FORMAT_WITH_LEADER_ROLLOUTS: Final = 5
 """The state format from which the leader drives rollouts, and tokens record their creators."""
+FORMAT_WITH_ROTATION: Final = 5
+"""The state format that ``TokenRotation`` needs."""
 FORMAT_WITH_REWINDS: Final = 5
 """The state format that ``RewindTime`` needs."""
 
@@ -121,6 +123,7 @@ class Kind(enum.IntEnum):
     TOKEN_REVOKE = 45
     ISSUER_SET = 46
     ISSUER_DELETE = 47
+    TOKEN_ROTATE = 48
 
 
 class LeaseExpire(t.Record):
@@ -226,12 +229,20 @@ class AuthToken(t.Record):
         return masked(self, "token")
 
 
+class RetiredSecret(t.Record):
+    """A secret that a rotation replaced. It works until ``expires_at``, as its own ``creator``."""
+
+    digest: bytes
+    expires_at: t.Int64
+    creator: str
+
+
 class ServiceToken(t.Record):
     """Adds a service token, and is also its stored form.
 
     ``digest`` is the SHA-256 hash of the secret. Times are Unix seconds, and ``expires_at`` is 0 if
     the token never expires. ``creator`` is the user or subject who created it, directly or through
-    other tokens, and is empty if unknown.
+    other tokens, and is empty if unknown. A rotation replaces all but the name and the roles.
     """
 
     name: str
@@ -240,6 +251,22 @@ class ServiceToken(t.Record):
     created_at: t.Int64
     expires_at: t.Int64
     creator: Annotated[str, t.since(5)] = ""
+    retired: Annotated[list[RetiredSecret], t.since(5)] = msgspec.field(default_factory=list)
+
+
+class TokenRotation(t.Record):
+    """Gives a service token a new secret. The fields are those of ``ServiceToken``.
+
+    With an ``expires_at`` of 0, the new secret has the lifetime of the current one. All earlier
+    secrets end at ``overlap_ends_at`` at the latest.
+    """
+
+    name: str
+    digest: bytes
+    created_at: t.Int64
+    expires_at: t.Int64
+    creator: str
+    overlap_ends_at: t.Int64
 
 
 Body: TypeAlias = (
@@ -272,6 +299,7 @@ Body: TypeAlias = (
     | t.AuthRoleGrantPermissionRequest
     | t.AuthRoleRevokePermissionRequest
     | ServiceToken
+    | TokenRotation
     | t.TokenRevokeRequest
     | t.IssuerSetRequest
     | t.IssuerDeleteRequest
@@ -307,6 +335,7 @@ BODIES: Final[dict[Kind, type[Body]]] = {
     Kind.ROLE_GRANT_PERMISSION: t.AuthRoleGrantPermissionRequest,
     Kind.ROLE_REVOKE_PERMISSION: t.AuthRoleRevokePermissionRequest,
     Kind.TOKEN_ADD: ServiceToken,
+    Kind.TOKEN_ROTATE: TokenRotation,
     Kind.TOKEN_REVOKE: t.TokenRevokeRequest,
     Kind.ISSUER_SET: t.IssuerSetRequest,
     Kind.ISSUER_DELETE: t.IssuerDeleteRequest,

@@ -28,6 +28,7 @@ from kvstore.errors import ConfigError, KvstoreError, RemovedError
 from kvstore.http.tls.node_tls import Port
 from kvstore.metrics import audit as audit_metrics
 from kvstore.metrics import certificates
+from kvstore.metrics import logins as login_metrics
 from kvstore.metrics import of_node as metrics_of
 from kvstore.metrics import traces as trace_metrics
 from kvstore.node import initial_password, root_reset
@@ -155,9 +156,10 @@ class CallRecorder:
         """Add the configured interceptors to a service."""
         chain: list[Interceptor] = []
         if self.audit_log is not None:
-            reads = node.config.audit_log_reads
+            reads, writes = node.config.audit_log_reads, node.config.audit_log_writes
             add, now = self.audit_log.add, self.audit_log.now
-            chain.append(AuditInterceptor(service.user_of, add, now, reads=reads))
+            chain.append(AuditInterceptor(service.user_of, add, now, reads=reads, writes=writes))
+            service.handlers.rollouts.control.on_leader_commit = self.audit_log.rollout_commit
         if self.tracing is not None and self.spans is not None:
             traces = Traces(
                 node.view,
@@ -346,6 +348,7 @@ def _client_server(node: Node, tls: Ports, files: FdShares, records: CallRecorde
     metrics.add(certificates.METRICS, lambda: tls)
     metrics.add(client_metrics.METRICS, server.counted)
     metrics.add(audit_metrics.METRICS, lambda: records.audit_log)
+    metrics.add(login_metrics.METRICS, lambda: service.handlers.backend.authorizer)
     metrics.add(trace_metrics.METRICS, lambda: records.spans)
     return server
 
@@ -361,7 +364,8 @@ async def _serve(
     config = node.config
     server = _client_server(node, tls, files, records)
     stopping = asyncio.ensure_future(stop.wait())
-    resetting = asyncio.ensure_future(root_reset.apply_request(node))
+    on_reset = None if records.audit_log is None else records.audit_log.root_password_reset
+    resetting = asyncio.ensure_future(root_reset.apply_request(node, on_reset))
     initializing = asyncio.ensure_future(initial_password.set_initial_password(node))
     try:
         await server.start(

@@ -21,6 +21,7 @@ from kvstore.commands import (
     PublishMember,
     RewindTime,
     ServiceToken,
+    TokenRotation,
 )
 from kvstore.errors import ErrorKind, KvError
 from kvstore.mvcc.keyrange import Area, prefix_area, prefix_end
@@ -44,6 +45,7 @@ from kvstore.types import (
     LeaseRevokeRequest,
     LeaseTimeToLiveRequest,
     LockRequest,
+    PermissionType,
     PolicyListRequest,
     PolicyValidateRequest,
     PrefixHistoryRequest,
@@ -69,6 +71,7 @@ from kvstore.util.time_slicing import Budget, CountedBudget, Sliced, finish
 
 __all__ = [
     "ANONYMOUS",
+    "BACKUP_KEY",
     "SYSTEM",
     "Identity",
     "LeaseKeys",
@@ -90,6 +93,9 @@ class LeaseKeys(Protocol):
     def holders(self) -> Collection[LeaseId]:
         """Return a read-only, unordered view of the leases that have keys."""
 
+
+BACKUP_KEY: Final = b"__kvstore/backup"
+"""A read permission on exactly this key allows backups. No such key is stored."""
 
 _STEP: Final = 16
 """Leases checked between budget checks."""
@@ -474,6 +480,28 @@ def _only_root(auth: AuthStore, identity: Identity, _: Record, __: LeaseKeys) ->
     _root(auth, identity)
 
 
+def _backup(auth: AuthStore, identity: Identity, _: Record, __: LeaseKeys) -> None:
+    """Require a grant that names backups, since they also hold the password hashes.
+
+    A range that merely covers the key does not count, and neither does the name of a role.
+    """
+    user = auth.account(identity.user)
+    if user is None or ROOT in user.roles:
+        _root(auth, identity)
+        return
+    access = _access(auth, identity)
+    is_granted = any(
+        (each.key, each.range_end) == (BACKUP_KEY, b"")
+        and each.permType in (PermissionType.READ, PermissionType.READWRITE)
+        for role in user.roles
+        for each in auth.permissions(role)
+    )
+    if not (is_granted and access is not None and access.read.covers(b"\0", OPEN_END)):
+        denied = ErrorKind.PERMISSION_DENIED.error()
+        denied.hint = f"This needs {rows.Access.BACKUP.value}."
+        raise denied
+
+
 def _only_members(_: AuthStore, __: Identity, ___: Record, ____: LeaseKeys) -> None:
     """Deny all users. The system identity never reaches a rule."""
     _require(False)
@@ -510,6 +538,7 @@ _IMPLEMENTATIONS: Final[dict[rows.Access, _Rule]] = {
     rows.Access.ANY_USER: _any_user,
     rows.Access.ROOT: _only_root,
     rows.Access.ROOT_TO_CHANGE: _root_to_change,
+    rows.Access.BACKUP: _backup,
     rows.Access.OWN_USER: _user_get,
     rows.Access.OWN_ROLE: _role_get,
     rows.Access.FILTERED: _policy_list,
@@ -537,7 +566,7 @@ _RULES: Final[dict[type[Record], _Rule]] = {
     **{row.request: _IMPLEMENTATIONS[row.access] for row in CALLS},
     WatchCreateRequest: _watch,
     AuthToken: _anyone,
-    **dict.fromkeys((MembershipChange, Downgrade, ServiceToken), _only_root),
+    **dict.fromkeys((MembershipChange, Downgrade, ServiceToken, TokenRotation), _only_root),
     **dict.fromkeys((LeaseExpire, LeaseCheckpoint, PublishMember), _only_members),
     **dict.fromkeys((ClusterVersion, RewindTime), _only_members),
 }

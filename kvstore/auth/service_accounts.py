@@ -4,6 +4,7 @@ A member verifies a credential before it proposes a command, and puts a *princip
 the user name::
 
     NAME NUL                                            a token
+    NAME NUL position                                   one of a token's retired secrets
     ISSUER ":" SUBJECT NUL issuer_revision NUL matches  a JWT
 
 ``matches`` is a hexadecimal bit set of the issuer's mappings that the JWT matched. Apply looks up
@@ -19,11 +20,13 @@ import msgspec
 from msgspec.structs import replace
 
 from kvstore.auth.identity import SEPARATOR
-from kvstore.commands import ServiceToken
+from kvstore.commands import RetiredSecret, ServiceToken, TokenRotation
 from kvstore.errors import ErrorKind
 from kvstore.types import RoleMapping, TrustedIssuer
 
 TOKENS_MAX: Final = 10_000
+RETIRED_MAX: Final = 8
+"""The limit on a token's earlier secrets that still work."""
 ISSUERS_MAX: Final = 100
 MAPPINGS_MAX: Final = 1000
 ROLES_MAX: Final = 64
@@ -42,7 +45,7 @@ class ServiceAccounts:
 
     Attributes:
         tokens: The tokens by name.
-        by_digest: The same tokens by the hash of their secret.
+        by_digest: The same tokens by the hash of each of their secrets.
         issuers: The issuers by name. Every change creates a new dictionary.
     """
 
@@ -56,7 +59,7 @@ class ServiceAccounts:
     def roles_of(self, principal: str) -> tuple[str, ...] | None:
         """Return a principal's sorted roles, or None if it is unknown or its issuer has changed."""
         name, *details = principal.split(SEPARATOR)
-        if details == [""]:
+        if len(details) == 1:
             token = self.tokens.get(name)
             return None if token is None else tuple(token.roles)
         issuer = self.issuers.get(name.partition(":")[0])
@@ -69,12 +72,15 @@ class ServiceAccounts:
         return tuple(sorted({role for mapping in matched for role in mapping.roles}))
 
     def person_of(self, principal: str) -> str:
-        """Return the user or subject behind a principal: for a token, its creator."""
+        """Return the user or subject behind a principal: for a token, its secret's creator."""
         name, *details = principal.split(SEPARATOR)
-        if details != [""]:
+        if len(details) != 1:
             return name
         token = self.tokens.get(name)
-        return "" if token is None else token.creator
+        if token is None:
+            return ""
+        creators = {str(position): each.creator for position, each in enumerate(token.retired)}
+        return creators.get(details[0], "") if details[0] else token.creator
 
     def add_token(self, token: ServiceToken) -> None:
         """Add a token that passed ``check_token``.
@@ -85,13 +91,54 @@ class ServiceAccounts:
         if token.name in self.tokens or token.digest in self.by_digest:
             raise ErrorKind.NAME_TAKEN.error()
         _require(len(self.tokens) < TOKENS_MAX, f"there are {TOKENS_MAX} tokens; revoke one first")
+        self._store(token)
+
+    def rotate_token(self, rotation: TokenRotation) -> ServiceToken:
+        """Give a token a new secret, and return the changed token.
+
+        Raises:
+            KvError: The token does not exist, or has too many secrets.
+        """
+        token = self.tokens.get(rotation.name)
+        if token is None:
+            raise ErrorKind.TOKEN_NOT_FOUND.error()
+        now, latest = rotation.created_at, rotation.overlap_ends_at
+        # Older secrets stay too: after a lost response, the one in use is no longer the newest.
+        current = RetiredSecret(token.digest, token.expires_at or latest, token.creator)
+        retired = [
+            replace(each, expires_at=end)
+            for each in (*token.retired, current)
+            if (end := min(each.expires_at, latest)) > now
+        ]
+        _require(
+            len(retired) <= RETIRED_MAX,
+            f"{RETIRED_MAX} earlier secrets of this token still work; wait until one ends, or "
+            "end them all with an overlap of 0",
+        )
+        with_same_lifetime = token.expires_at and now + max(token.expires_at - token.created_at, 1)
+        expires_at = rotation.expires_at or with_same_lifetime
+        rotated = ServiceToken(
+            token.name, rotation.digest, token.roles, now, expires_at, rotation.creator, retired
+        )
+        self._forget_secrets(token)
+        self._store(rotated)
+        return rotated
+
+    def _store(self, token: ServiceToken) -> None:
         self.tokens[token.name] = self.by_digest[token.digest] = token
+        for secret in token.retired:
+            self.by_digest[secret.digest] = token
+
+    def _forget_secrets(self, token: ServiceToken) -> None:
+        del self.by_digest[token.digest]
+        for secret in token.retired:
+            del self.by_digest[secret.digest]
 
     def revoke_token(self, name: str) -> None:
         """Delete a token, or raise TOKEN_NOT_FOUND."""
         if name not in self.tokens:
             raise ErrorKind.TOKEN_NOT_FOUND.error()
-        del self.by_digest[self.tokens.pop(name).digest]
+        self._forget_secrets(self.tokens.pop(name))
 
     def set_issuer(self, issuer: TrustedIssuer, revision: int) -> None:
         """Store an issuer that passed ``check_issuer``, as changed at an auth revision.
@@ -128,8 +175,7 @@ class ServiceAccounts:
             return [other for other in roles if other != role]
 
         for token in [token for token in self.tokens.values() if role in token.roles]:
-            changed = replace(token, roles=without(token.roles))
-            self.tokens[token.name] = self.by_digest[token.digest] = changed
+            self._store(replace(token, roles=without(token.roles)))
         for issuer in self.issuers.values():
             if any(role in mapping.roles for mapping in issuer.mappings):
                 mappings = (replace(each, roles=without(each.roles)) for each in issuer.mappings)
@@ -137,9 +183,9 @@ class ServiceAccounts:
                 self.restore_issuer(replace(issuer, mappings=remaining, revision=revision))
 
 
-def token_principal(name: str) -> str:
-    """Return the principal of a token."""
-    return name + SEPARATOR
+def token_principal(name: str, position: int | None = None) -> str:
+    """Return the principal of a token, or of the retired secret at a position."""
+    return name + SEPARATOR + ("" if position is None else str(position))
 
 
 def subject_principal(issuer: TrustedIssuer, subject: str, matches: Iterable[int]) -> str:

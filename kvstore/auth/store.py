@@ -13,7 +13,7 @@ import msgspec
 from kvstore.auth.identity import SEPARATOR, name_of
 from kvstore.auth.ranges import Coverage
 from kvstore.auth.service_accounts import ServiceAccounts, check_issuer, check_token
-from kvstore.commands import ServiceToken
+from kvstore.commands import ServiceToken, TokenRotation
 from kvstore.errors import ErrorKind, KvError, StateError
 from kvstore.types import (
     OPEN_END,
@@ -49,6 +49,7 @@ from kvstore.types import (
     TokenCreateResponse,
     TokenRevokeRequest,
     TokenRevokeResponse,
+    TokenRotateResponse,
 )
 
 ROOT: Final = "root"
@@ -72,6 +73,7 @@ AuthBody: TypeAlias = (
     | AuthRoleGrantPermissionRequest
     | AuthRoleRevokePermissionRequest
     | ServiceToken
+    | TokenRotation
     | TokenRevokeRequest
     | IssuerSetRequest
     | IssuerDeleteRequest
@@ -133,7 +135,7 @@ class AuthStore:
         enabled: Whether authentication is enabled.
         revision: Starts at 1 and increments whenever a user, role or permission changes or
             authentication is disabled. Decisions made at a lower revision may be outdated.
-            Revoking a token or changing an issuer also increments it; adding a token does not.
+            Revoking or rotating a token, or changing an issuer, also does; adding a token does not.
         services: The service tokens and trusted issuers.
     """
 
@@ -262,8 +264,17 @@ class AuthStore:
                 return self._grant_permission(body)
             case AuthRoleRevokePermissionRequest():
                 return self._revoke_permission(body)
+            case TokenRotation():
+                return self._rotate_token(body)
             case _:
                 return self._change_services(body)
+
+    def _rotate_token(self, body: TokenRotation) -> TokenRotateResponse:
+        token = self.services.rotate_token(body)
+        # Open streams and pending commands must identify their secret again.
+        self._bump_revision()
+        overlap_ends_at = max((each.expires_at for each in token.retired), default=0)
+        return TokenRotateResponse(None, "", token.expires_at, overlap_ends_at)
 
     def _change_services(
         self, body: ServiceToken | TokenRevokeRequest | IssuerSetRequest | IssuerDeleteRequest

@@ -18,6 +18,7 @@ ROOT: Final = "root"
 """The name of the root user and role."""
 
 DENIED: Final = ErrorKind.PERMISSION_DENIED.error()
+_UNREACHED_REVISION: Final = (1 << 63) - 1
 _TOO_MANY: Final = ErrorKind.TOO_MANY_OPS.error()
 
 
@@ -70,6 +71,20 @@ def check_root(client: Client) -> None:
         if error == DENIED:
             error.hint = "only a user with the root role may do this"
         raise
+
+
+def check_backup(client: Client) -> None:
+    """Check that the user may take backups.
+
+    Raises:
+        KvError: The user may not.
+    """
+    try:
+        # This needs the same permission, and fails before it hashes anything.
+        client.hash_kv(_UNREACHED_REVISION)
+    except KvError as error:
+        if error != ErrorKind.FUTURE_REVISION.error():
+            raise
 
 
 def describe_range(key: bytes, end: bytes) -> str:

@@ -335,6 +335,9 @@ class ServerConfig(TlsConfig, frozen=True, kw_only=True):
         ),
     ] = ""
     audit_log_reads: Annotated[bool, Setting("Also record reads in --audit-log.")] = False
+    audit_log_writes: Annotated[
+        bool, Setting("Record writes of keys and leases in --audit-log, besides administration.")
+    ] = True
 
     def __post_init__(self) -> None:
         _check_urls(self)

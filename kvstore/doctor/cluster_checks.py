@@ -13,6 +13,7 @@ from kvstore.doctor.connection_problems import is_rejected
 from kvstore.doctor.formatting import DAY, HOUR, format_duration, listed
 from kvstore.doctor.member_checks import check_member
 from kvstore.doctor.models import ClientView, ClusterHealth, MemberHealth, Problem
+from kvstore.doctor.token_checks import check_tokens
 
 SEVERITIES: Final = ("critical", "warning", "info")
 """Most severe first."""
@@ -36,6 +37,7 @@ CHECKED: Final = (
     "versions",
     "certificates",
     "backups",
+    "service tokens",
 )
 """The areas that the checks cover, for display."""
 
@@ -65,6 +67,7 @@ def _of_cluster(cluster: ClusterHealth) -> Iterator[Problem]:
     yield from _future_times(cluster)
     yield from _backups(cluster)
     yield from _elections(cluster)
+    yield from check_tokens(cluster)
     yield from _voters(cluster)
 
 

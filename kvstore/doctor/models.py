@@ -24,6 +24,19 @@ class Certificate(msgspec.Struct, frozen=True, kw_only=True):
     authorities: tuple[str, ...] = ()
 
 
+class TokenExpiry(msgspec.Struct, frozen=True, kw_only=True):
+    """The expiry of a service token that is in use.
+
+    Attributes:
+        seconds_left: Time until expiry; negative if it has expired.
+        is_retired: Whether this is an old secret, which ends with the overlap of a rotation.
+    """
+
+    name: str = ""
+    seconds_left: float = 0.0
+    is_retired: bool = False
+
+
 class Series(msgspec.Struct, frozen=True, kw_only=True):
     """Samples from the last few minutes, oldest first.
 
@@ -91,6 +104,10 @@ class MemberHealth(msgspec.Struct, frozen=True, kw_only=True):
         certificates: The certificates that it serves.
         backup_age_seconds: Time since a client last downloaded a complete backup from it; None if
             none has since it started.
+        tokens: The first few tokens in use that expire, soonest first.
+        plaintext_urls: The client and peer URLs beyond loopback on which it listens without TLS.
+        open_client_urls: Its client URLs beyond loopback that require no credentials.
+        open_peer_urls: Its peer URLs beyond loopback that require no certificate.
         clock_seconds: How far its clock is ahead of the reporting member's.
         up_seconds: Its uptime.
         learner_seconds: How long it has been known as a learner.
@@ -145,6 +162,10 @@ class MemberHealth(msgspec.Struct, frozen=True, kw_only=True):
     backup_age_seconds: float | None = None
     clock_seconds: float | None = None
     up_seconds: float | None = None
+    tokens: tuple[TokenExpiry, ...] = ()
+    plaintext_urls: tuple[str, ...] = ()
+    open_client_urls: tuple[str, ...] = ()
+    open_peer_urls: tuple[str, ...] = ()
     learner_seconds: float | None = None
     leader_changes: int = 0
     rebuilding: bool = False

@@ -5,6 +5,7 @@ from typing import Final
 
 from kvstore.doctor.cluster_checks import BACKUP_CRITICAL_SECONDS, unknown_backups
 from kvstore.doctor.encryption import encryption_warnings
+from kvstore.doctor.exposure import exposure_warnings
 from kvstore.doctor.formatting import DAY, listed
 from kvstore.doctor.models import ClusterHealth, MemberHealth, Problem
 
@@ -20,6 +21,7 @@ def setup_warnings(cluster: ClusterHealth) -> tuple[Problem, ...]:
     if not members:
         return ()
     return (
+        *exposure_warnings(members),
         *_no_backup(cluster, members),
         *_no_compaction(members),
         *_different_settings(members),

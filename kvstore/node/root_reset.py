@@ -6,6 +6,7 @@ replicates the change and deletes the file.
 
 import asyncio
 import logging
+from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -26,13 +27,18 @@ def request_path(data_dir: str) -> Path:
     return Path(data_dir, "member", "reset-root-password")
 
 
-async def apply_request(node: "Node") -> None:
-    """Apply a pending request once the node is ready, and log the result."""
+async def apply_request(node: "Node", on_reset: Callable[[], None] | None = None) -> None:
+    """Apply a pending request once the node is ready, and log the result.
+
+    ``on_reset`` is called once the password has changed.
+    """
     path = request_path(node.config.data_dir)
     try:
         hashed = path.read_text("ascii", "replace").strip()
         await node.ready.wait()
         problem = await reset_root_password(node, hashed)
+        if not problem and on_reset is not None:
+            on_reset()
         path.unlink()
     except FileNotFoundError:
         return

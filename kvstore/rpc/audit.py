@@ -9,6 +9,7 @@ import msgspec
 from msgspec.structs import replace
 
 from kvstore import types as t
+from kvstore.auth.store import ROOT
 from kvstore.errors import Code, KvError
 from kvstore.mvcc.txn import is_read_only
 from kvstore.rpc.audit_record import AuditLine, line
@@ -16,10 +17,20 @@ from kvstore.rpc.context import CallContext, Reply
 from kvstore.rpc.interceptor import GetHandler, Handler
 from kvstore.rpc.watch import ServiceWatch
 from kvstore.runtime.json_log import BATCH_SECONDS, JsonLog, timestamp
-from kvstore.types.rows import Row, Shape
+from kvstore.types import calls
+from kvstore.types.rows import Access, Row, Shape
 
 CLOSE_SECONDS: Final = 2.0
 """How long shutdown waits for the last lines to be written."""
+
+ANONYMOUS_LINES_MAX: Final = 60
+"""The rejected anonymous calls that are logged per minute if writes are not.
+
+Otherwise anyone could fill the disk, or make journald's rate limit drop other lines.
+"""
+
+_ADMINISTRATIVE: Final = (Access.ROOT, Access.ROOT_TO_CHANGE, Access.BACKUP, Access.ROLLOUT)
+_KEY_WRITES: Final = (calls.PUT, calls.DELETE_RANGE, calls.TXN)
 
 
 class Lost(msgspec.Struct, frozen=True):
@@ -56,6 +67,25 @@ class AuditLog(JsonLog[AuditLine]):
         """Return the current time in the log's format."""
         return timestamp(int(self._wall_clock() * 1000))
 
+    def root_password_reset(self) -> None:
+        """Record a reset through the data directory, which has no user or address."""
+        request = t.AuthUserChangePasswordRequest(ROOT)
+        self.add(line(self.now(), "", "", "Auth/ResetRootPassword", request, None))
+
+    def rollout_commit(self, rollout: t.Rollout, result: t.TxnResponse | KvError) -> None:
+        """Record the leader's commit of a rollout in its author's name."""
+        request = t.RolloutUpdateRequest(rollout.prefix)
+        record = line(self.now(), rollout.user, "", "Rollouts/Commit", request, result)
+        facts = {
+            "id": rollout.id,
+            "approved_by": rollout.approved_by,
+            "emergency": rollout.emergency,
+        }
+        arguments = {name: value for name, value in facts.items() if value}
+        self.add(
+            replace(record, arguments=arguments, message=rollout.message, commit=rollout.commit)
+        )
+
     def _lines(self, batch: list[AuditLine]) -> Sequence[msgspec.Struct]:
         lost = self._seen - self._reported
         return [Lost(self.now(), lost), *batch] if lost else batch
@@ -76,9 +106,8 @@ class AuditInterceptor:
         add: Queues a line without waiting for it to be written.
         now: Returns the current time, formatted for a line.
         reads: Whether to log read-only RPCs too.
+        writes: Whether to log writes of keys and leases. Emergency writes are always logged.
     """
-
-    needs_details = True
 
     def __init__(
         self,
@@ -87,14 +116,19 @@ class AuditInterceptor:
         now: Callable[[], str],
         *,
         reads: bool,
+        writes: bool = True,
     ) -> None:
         self._user_of = user_of
         self._add = add
         self._now = now
         self._reads = reads
+        self._writes = writes
+        self._minute = ""
+        self._anonymous = self._skipped = 0
+        self.needs_details = reads or writes
 
     def wrap(self, row: Row, handler: Handler) -> Handler:
-        """Return a handler that logs its calls, unless the RPC is a read that is not audited."""
+        """Return a handler that logs its calls, unless such calls are not audited."""
         if row.is_read and not self._reads:
             return handler
         call = row.rpc.rpartition(".")[2]
@@ -108,7 +142,14 @@ class AuditInterceptor:
                 return handler(request, caller, reply)
             return handler(request, caller, self._logging_reply(call, request, caller, reply))
 
-        return audited
+        def if_emergency(request: t.Record, caller: CallContext, reply: Reply[Any]) -> Any:
+            if caller.emergency or (self._reads and only_reads(request)):
+                return audited(request, caller, reply)
+            return handler(request, caller, reply)
+
+        if self._writes or row.is_read or _is_administrative(row):
+            return audited
+        return if_emergency if row in _KEY_WRITES else handler
 
     def wrap_get(self, get: GetHandler) -> GetHandler:
         """Return a handler that logs a single-key read as a Range, if reads are audited."""
@@ -143,6 +184,15 @@ class AuditInterceptor:
         record = line(self._now(), user, caller.address, call, request, response)
         if caller.message or caller.commit:
             record = replace(record, message=caller.message, commit=caller.commit)
+        if not self._writes and not user and record.outcome == "refused":
+            if (minute := record.time[: len("2026-01-31T12:00")]) != self._minute:
+                self._minute, self._anonymous = minute, 0
+            self._anonymous += 1
+            if self._anonymous > ANONYMOUS_LINES_MAX:
+                self._skipped += 1
+                return
+        if self._skipped:
+            record, self._skipped = replace(record, skipped=self._skipped), 0
         self._add(record)
 
     async def _stream(
@@ -193,6 +243,10 @@ class _AuditedWatch:
         if response.canceled:
             reply = KvError(Code.UNKNOWN, response.cancel_reason)
         self._audit.record("Watch/Watch", request, self._caller, reply)
+
+
+def _is_administrative(row: Row) -> bool:
+    return row.access in _ADMINISTRATIVE or row in (calls.AUTHENTICATE, calls.CHANGE_OWN_PASSWORD)
 
 
 def only_reads(request: t.Record) -> bool:

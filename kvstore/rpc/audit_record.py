@@ -26,6 +26,7 @@ _LOGGED_FIELDS: Final = frozenset(
         "check_formats",
         "force",
         "format",
+        "id",
         "isLearner",
         "keep_seconds",
         "keep_versions",
@@ -33,6 +34,7 @@ _LOGGED_FIELDS: Final = frozenset(
         "level",
         "memberID",
         "name",
+        "overlap",
         "peerURLs",
         "permType",
         "physical",
@@ -89,6 +91,7 @@ class AuditLine(msgspec.Struct, frozen=True, gc=False, omit_defaults=True):
         arguments: Other request fields.
         message: The reason that the caller gave.
         commit: The Git commit that the caller named.
+        skipped: The number of rejected anonymous calls that were omitted before this one.
     """
 
     time: str
@@ -105,6 +108,7 @@ class AuditLine(msgspec.Struct, frozen=True, gc=False, omit_defaults=True):
     arguments: dict[str, Any] = {}
     message: str = ""
     commit: str = ""
+    skipped: int = 0
 
 
 def line(
@@ -220,6 +224,9 @@ def _logged_fields(record: msgspec.Struct) -> dict[str, Any]:
         elif isinstance(value, str) and is_token(value):
             # A token in the place of a name, as in `curl -u TOKEN:`, is still a valid secret.
             arguments[field] = "(a token)"
+        elif isinstance(value, str) and len(value) > KEY_BYTES_MAX:
+            # Even an anonymous caller can send a name, and must not fill the log with it.
+            arguments[field] = f"{value[:KEY_BYTES_MAX]}… ({len(value)} characters)"
         elif value:
             arguments[field] = f"{value:x}" if field in _IDS else value
     return arguments

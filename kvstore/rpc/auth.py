@@ -5,12 +5,12 @@ from typing import TYPE_CHECKING, Any
 
 from kvstore import types as t
 from kvstore.auth.authorize import SYSTEM, Identity
-from kvstore.auth.identity import SEPARATOR
+from kvstore.auth.identity import SEPARATOR, delegated
+from kvstore.auth.passwords import check_password_length
 from kvstore.auth.simple_tokens import SimpleTokens
 from kvstore.commands import AuthToken, Body, Kind
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.node.auth_worker import AuthWorker
-from kvstore.node.login_queue import Login
 from kvstore.rpc.backend import Backend
 from kvstore.rpc.context import CallContext, Reply
 from kvstore.rpc.credentials.tokens import is_token
@@ -32,6 +32,7 @@ REVOKING_KINDS = frozenset(
         Kind.ROLE_GRANT_PERMISSION,
         Kind.ROLE_REVOKE_PERMISSION,
         Kind.TOKEN_REVOKE,
+        Kind.TOKEN_ROTATE,
         Kind.ISSUER_SET,
         Kind.ISSUER_DELETE,
     }
@@ -110,16 +111,24 @@ class AuthHandlers:
             reply(ErrorKind.AUTH_NOT_ENABLED.error())
             return
         user = auth.user(request.name)
+        authorizer = self._backend.authorizer
+
+        def respond(result: t.AuthenticateResponse | KvError) -> None:
+            if isinstance(result, KvError) and not result.retryable:
+                authorizer.failed_logins.reject(request.name, caller.address, lambda: reply(result))
+            else:
+                reply(result)
+
         is_issuer = request.name in auth.services.issuers and (
-            user is None or self._backend.authorizer.issuers.sessions.identify(request.password, 0)
+            user is None or authorizer.issuers.sessions.identify(request.password, 0)
         )
         if is_issuer or is_token(request.password):
-            self._backend.authorizer.when_verifiable(
-                request.password, lambda: reply(self._service_login(request))
+            authorizer.when_verifiable(
+                request.password, lambda: respond(self._service_login(request))
             )
             return
         if user is not None and user.no_password:
-            reply(ErrorKind.NO_PASSWORD_USER.error())
+            respond(ErrorKind.NO_PASSWORD_USER.error())
             return
         revision = auth.revision
 
@@ -131,11 +140,7 @@ class AuthHandlers:
             else:
                 self._issue_token(Identity(request.name, revision), caller, reply, retry)
 
-        hashed = None if user is None else user.hashed_password
-        # Not the caller's deadline: a short one would cycle guesses through the queue for free.
-        deadline = self._backend.loop.time() + self._backend.view.timeout_seconds
-        login = Login(caller.address, request.name, request.password, hashed, deadline, checked)
-        self._worker.check(login)
+        authorizer.check_password(request.name, request.password, caller, checked)
 
     def _service_login(self, request: t.AuthenticateRequest) -> t.AuthenticateResponse | KvError:
         """Log in with a service token or a JWT as the password.
@@ -239,6 +244,81 @@ class AuthHandlers:
             caller,
             reply,
         )
+
+    def change_own_password(
+        self,
+        request: t.OwnPasswordRequest,
+        caller: CallContext,
+        reply: Reply[t.OwnPasswordResponse],
+    ) -> None:
+        """Change the caller's password, given the current one."""
+
+        def admitted(identity: Identity) -> None:
+            auth = self._backend.machine.auth
+            try:
+                _check_own_password(auth.enabled, identity, request)
+            except KvError as error:
+                reply(error)
+                return
+            name, user = identity.user, auth.user(identity.user)
+            assert user is not None, "the caller was authorized, and is not a service"
+
+            def checked(is_valid: bool | KvError) -> None:
+                if isinstance(is_valid, KvError):
+                    reply(is_valid)
+                elif is_valid:
+                    self._worker.hash(request.new_password, hashed)
+                else:
+                    failed = ErrorKind.AUTH_FAILED.error()
+                    failed.hint = "The current password is wrong."
+                    reply(failed)
+
+            def hashed(result: str | KvError) -> None:
+                if isinstance(result, KvError):
+                    reply(result)
+                else:
+                    self._replace_hash(name, user.hashed_password, result, caller, reply)
+
+            self._backend.authorizer.check_password(name, request.current_password, caller, checked)
+
+        self._backend.read(
+            caller, reply, lambda: self._backend.admit(request, caller, reply, admitted)
+        )
+
+    def _replace_hash(
+        self, name: str, verified: str, new: str, caller: CallContext, reply: Reply[Any]
+    ) -> None:
+        """Replace a user's password hash, unless it is no longer the verified one."""
+        backend, deadline = self._backend, self._backend.deadline(caller)
+
+        def attempt() -> None:
+            auth = backend.machine.auth
+            user = auth.user(name)
+            if user is None or user.hashed_password != verified:
+                message = "kvstore: the password was changed in the meantime; log in again"
+                reply(KvError(Code.ABORTED, message))
+                return
+            # The command applies only at this revision, so it cannot undo an administrator's reset.
+            backend.propose(
+                Kind.USER_CHANGE_PASSWORD,
+                t.AuthUserChangePasswordRequest(name, "", new),
+                caller,
+                applied,
+                identity=delegated(Identity(name, auth.revision)),
+                admissions_left=0,
+                deadline=deadline,
+            )
+
+        def applied(result: Any) -> None:
+            if not isinstance(result, KvError):
+                response = t.OwnPasswordResponse(result.header)
+                backend.authorizer.revocations.broadcast(lambda: reply(response))
+            elif result == REVISION_MOVED and backend.loop.time() < deadline:
+                attempt()
+            else:
+                reply(result)
+
+        attempt()
 
     def user_get(
         self,
@@ -385,3 +465,15 @@ class AuthHandlers:
             reply(response)
 
         self._backend.read(caller, reply, current)
+
+
+def _check_own_password(is_enabled: bool, caller: Identity, request: t.OwnPasswordRequest) -> None:
+    if not is_enabled:
+        raise ErrorKind.AUTH_NOT_ENABLED.error()
+    if caller.is_service:
+        denied = ErrorKind.PERMISSION_DENIED.error()
+        denied.hint = "A token or a single sign-on has no password here. Log in as a user."
+        raise denied
+    if not request.new_password or is_token(request.new_password):
+        raise ErrorKind.INVALID_CREDENTIAL.detailed("the new password cannot be empty or a token")
+    check_password_length(request.new_password)

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 from kvstore.auth.authorize import ANONYMOUS, SYSTEM, Identity, authorize
 from kvstore.auth.identity import SEPARATOR
 from kvstore.auth.simple_tokens import SimpleTokens
+from kvstore.doctor.models import TokenExpiry
 from kvstore.errors import ErrorKind, KvError
 from kvstore.node.auth_worker import AuthWorker
 from kvstore.node.login_queue import Login
@@ -14,6 +15,7 @@ from kvstore.node.replication.reads import Reads
 from kvstore.node.revocations import Revocations
 from kvstore.node.status import NodeStatus
 from kvstore.rpc.context import CallContext, Reply, nothing
+from kvstore.rpc.credentials.failed_logins import FailedLogins
 from kvstore.rpc.credentials.issuers import IssuerVerifier, KeysUnavailableError
 from kvstore.rpc.credentials.tokens import PREFIX, ServiceTokens, invalid, is_token
 from kvstore.rpc.sessions import Sessions
@@ -98,6 +100,7 @@ class Authorizer:
         self.service_tokens = service_tokens
         self.issuers = issuers
         self.wall_clock = wall_clock
+        self.failed_logins = FailedLogins(view.loop)
         self.sessions = Sessions(view.now, token_seconds)
 
     @property
@@ -294,12 +297,28 @@ class Authorizer:
                 return
             then(identity)
 
-        user = self._view.machine.auth.user(login.name)
+        self.check_password(login.name, login.password, caller, checked)
+
+    def check_password(
+        self, name: str, password: str, caller: CallContext, reply: Reply[bool]
+    ) -> None:
+        """Reply with whether a password is correct. A wrong one is logged, counted and slowed."""
+
+        def checked(is_valid: bool | KvError) -> None:
+            if is_valid is False:
+                self.failed_logins.reject(name, caller.address, lambda: reply(is_valid))
+            else:
+                reply(is_valid)
+
+        user = self._view.machine.auth.user(name)
         hashed = None if user is None else user.hashed_password
+        # Not the caller's deadline: a short one would cycle guesses through the queue for free.
         deadline = self._view.now() + self._view.timeout_seconds
-        self._worker.check(
-            Login(caller.address, login.name, login.password, hashed, deadline, checked)
-        )
+        self._worker.check(Login(caller.address, name, password, hashed, deadline, checked))
+
+    def token_expiries(self) -> list[TokenExpiry]:
+        """Return the service tokens that are in use and have an expiry, soonest first."""
+        return self.service_tokens.expiries(self._view.machine.auth.services)
 
     def stale_error(self, identity: Identity) -> KvError | None:
         """Return an error if auth changed during a long read, so its result must be withheld."""

@@ -64,6 +64,7 @@ def create_handlers(node: Node, formats: Formats) -> ServiceHandlers:
     """Create the handlers of a running node."""
     config = node.config
     authorizer = _create_authorizer(node)
+    node.health_sampler.tokens = authorizer.token_expiries
     backend = Backend(
         config,
         node.view,

@@ -109,6 +109,7 @@ class Service:
         self.user_list = wrap("user_list", auth.user_list)
         self.user_delete = wrap("user_delete", auth.user_delete)
         self.user_change_password = wrap("user_change_password", auth.user_change_password)
+        self.change_own_password = wrap("change_own_password", auth.change_own_password)
         self.user_grant_role = wrap("user_grant_role", auth.user_grant_role)
         self.user_revoke_role = wrap("user_revoke_role", auth.user_revoke_role)
         self.role_add = wrap("role_add", auth.role_add)
@@ -120,6 +121,7 @@ class Service:
 
         self.token_create = wrap("token_create", handlers.credentials.token_create)
         self.token_list = wrap("token_list", handlers.credentials.token_list)
+        self.token_rotate = wrap("token_rotate", handlers.credentials.token_rotate)
         self.token_revoke = wrap("token_revoke", handlers.credentials.token_revoke)
         self.issuer_set = wrap("issuer_set", handlers.credentials.issuer_set)
         self.issuer_list = wrap("issuer_list", handlers.credentials.issuer_list)

@@ -13,6 +13,7 @@ from kvstore.commands import (
     Body,
     Kind,
     ServiceToken,
+    TokenRotation,
 )
 from kvstore.errors import ErrorKind, KvError
 from kvstore.rpc.auth import AuthHandlers
@@ -57,20 +58,53 @@ class CredentialHandlers:
             except KvError as error:
                 reply(error)
                 return
-            self._auth.change_users(Kind.TOKEN_ADD, token, caller, partial(created, secret))
-
-        def created(secret: str, result: Any) -> None:
-            if not isinstance(result, KvError):
-                result.token = secret
-            reply(result)
+            self._auth.change_users(Kind.TOKEN_ADD, token, caller, _with_secret(secret, reply))
 
         self._backend.admit(request, caller, reply, admitted)
+
+    def token_rotate(
+        self,
+        request: t.TokenRotateRequest,
+        caller: CallContext,
+        reply: Reply[t.TokenRotateResponse],
+    ) -> None:
+        """Give a service token a new secret, and return it once."""
+
+        def admitted(identity: Identity) -> None:
+            services = self._backend.machine.auth.services
+            try:
+                _check_rotation(request)
+                if request.name not in services.tokens:
+                    # Proposing it would raise the state format for nothing.
+                    raise ErrorKind.TOKEN_NOT_FOUND.error()
+            except KvError as error:
+                reply(error)
+                return
+            secret, digest = self._authorizer.service_tokens.new_secret()
+            now = self._authorizer.wall_clock()
+            rotation = TokenRotation(
+                request.name,
+                digest,
+                int(now),
+                request.ttl and math.ceil(now) + request.ttl,
+                # Whoever sees the new secret is responsible for it in approvals.
+                services.person_of(identity.user),
+                request.overlap and math.ceil(now) + request.overlap,
+            )
+            self._auth.change_users(
+                Kind.TOKEN_ROTATE, rotation, caller, _with_secret(secret, reply)
+            )
+
+        self._backend.read(
+            caller, reply, lambda: self._backend.admit(request, caller, reply, admitted)
+        )
 
     def token_list(
         self, request: t.TokenListRequest, caller: CallContext, reply: Reply[t.TokenListResponse]
     ) -> None:
         """List the service tokens, with their approximate last use."""
-        last_use = self._authorizer.service_tokens.last_use
+        secrets = self._authorizer.service_tokens
+        last_use = secrets.last_use
 
         def response() -> t.TokenListResponse:
             tokens = [
@@ -79,7 +113,9 @@ class CredentialHandlers:
                     token.roles,
                     token.created_at,
                     token.expires_at,
-                    int(last_use.times.get(token.digest, 0)),
+                    int(max(last_use.times.get(token.digest, 0), secrets.old_last_use(token))),
+                    max((each.expires_at for each in token.retired), default=0),
+                    int(secrets.old_last_use(token)),
                 )
                 for name, token in sorted(self._backend.machine.auth.services.tokens.items())
             ]
@@ -178,6 +214,25 @@ class CredentialHandlers:
             caught_up()
         else:
             self._backend.read(caller, reply, caught_up)
+
+
+def _with_secret(secret: str, reply: Reply[Any]) -> Reply[Any]:
+    """Return a reply that adds the secret to a successful response."""
+
+    def applied(result: Any) -> None:
+        if not isinstance(result, KvError):
+            result.token = secret
+        reply(result)
+
+    return applied
+
+
+def _check_rotation(request: t.TokenRotateRequest) -> None:
+    if is_token(request.name):
+        raise _secret_as_name()
+    _check_ttl(request.ttl)
+    if not 0 <= request.overlap <= TTL_SECONDS_MAX:
+        raise ErrorKind.INVALID_CREDENTIAL.detailed("the overlap must be between 0 and 100 years")
 
 
 def _secret_as_name() -> KvError:

@@ -125,6 +125,22 @@ class AuthUserChangePasswordRequest(Record):
         return masked(self, "password", "hashedPassword")
 
 
+class OwnPasswordRequest(Record):
+    """Change the caller's own password, which ends the caller's logins."""
+
+    current_password: str = ""
+    new_password: str = ""
+
+    def __repr__(self) -> str:
+        return masked(self, "current_password", "new_password")
+
+
+class OwnPasswordResponse(Record):
+    """Confirms that the password was changed."""
+
+    header: ResponseHeader | None = None
+
+
 class AuthUserGrantRoleRequest(Record):
     """Grant a role to a user. The field is ``user`` here, but ``name`` when revoking."""
 

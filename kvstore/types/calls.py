@@ -277,7 +277,7 @@ HASH: Final = Rpc(
 HASH_KV: Final = Rpc(
     "hash_kv", t.HashKVRequest, t.HashKVResponse, Shape.UNARY,
     rpc="/etcdserverpb.Maintenance/HashKV", path="/maintenance/hashkv", rest=(),
-    access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.READ,
+    access=Access.BACKUP, lane=Lane.EXEMPT, effect=Effect.READ,
     learners=Learners.NO, retry=Retry.SAFE,
 )
 MOVE_LEADER: Final = Rpc(
@@ -295,7 +295,7 @@ DOWNGRADE: Final = Rpc(
 SNAPSHOT: Final = Rpc(
     "snapshot", t.SnapshotRequest, t.SnapshotResponse, Shape.SERVER_STREAM,
     rpc="/etcdserverpb.Maintenance/Snapshot", path="/maintenance/snapshot", rest=(),
-    access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.SENSITIVE_READ,
+    access=Access.BACKUP, lane=Lane.EXEMPT, effect=Effect.SENSITIVE_READ,
     learners=Learners.YES, retry=Retry.SAFE,
 )
 
@@ -444,6 +444,16 @@ ROLE_REVOKE_PERMISSION: Final = Rpc(
     learners=Learners.NO, retry=Retry.UNSAFE,
 )
 
+# --- kvstorepb.Account ----------------------------------------------------------------------------
+
+CHANGE_OWN_PASSWORD: Final = Rpc(
+    "change_own_password", t.OwnPasswordRequest, t.OwnPasswordResponse, Shape.UNARY,
+    rpc="/kvstorepb.Account/ChangePassword", path="/auth/password",
+    rest=(Rest("POST", "/v1/password"),),
+    access=Access.ANY_USER, lane=Lane.EXEMPT, effect=Effect.WRITE,
+    learners=Learners.NO, retry=Retry.UNSAFE,
+)
+
 # --- kvstorepb.Tokens -----------------------------------------------------------------------------
 
 TOKEN_CREATE: Final = Rpc(
@@ -459,6 +469,13 @@ TOKEN_LIST: Final = Rpc(
     rest=(Rest("GET", "/v1/tokens"),),
     access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.READ,
     learners=Learners.NO, retry=Retry.SAFE,
+)
+TOKEN_ROTATE: Final = Rpc(
+    "token_rotate", t.TokenRotateRequest, t.TokenRotateResponse, Shape.UNARY,
+    rpc="/kvstorepb.Tokens/Rotate", path="/auth/token/rotate",
+    rest=(Rest("PATCH", "/v1/tokens/{name}"),),
+    access=Access.ROOT, lane=Lane.EXEMPT, effect=Effect.WRITE,
+    learners=Learners.NO, retry=Retry.UNSAFE,
 )
 TOKEN_REVOKE: Final = Rpc(
     "token_revoke", t.TokenRevokeRequest, t.TokenRevokeResponse, Shape.UNARY,

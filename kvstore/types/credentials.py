@@ -6,6 +6,9 @@ import msgspec
 
 from kvstore.types.base import FrozenRecord, Int64, Record, ResponseHeader, Uint64, masked, since
 
+TOKEN_OVERLAP_SECONDS = 86_400
+"""The default overlap of a rotation, in the CLI, the Python client and the REST API."""
+
 
 class TokenInfo(Record):
     """A service token without its secret. Times are Unix seconds.
@@ -13,6 +16,8 @@ class TokenInfo(Record):
     Attributes:
         expires_at: 0 if the token never expires.
         last_used_at: The latest use that a reachable member remembers, or 0.
+        overlap_ends_at: When the last secret that a rotation replaced stops working, or 0.
+        old_last_used_at: The latest use of such a secret, or 0.
     """
 
     name: str = ""
@@ -20,6 +25,8 @@ class TokenInfo(Record):
     created_at: Int64 = 0
     expires_at: Int64 = 0
     last_used_at: Int64 = 0
+    overlap_ends_at: Int64 = 0
+    old_last_used_at: Int64 = 0
 
 
 class TokenCreateRequest(Record):
@@ -36,6 +43,31 @@ class TokenCreateResponse(Record):
     header: ResponseHeader | None = None
     token: str = ""
     expires_at: Int64 = 0
+
+    def __repr__(self) -> str:
+        return masked(self, "token")
+
+
+class TokenRotateRequest(Record):
+    """Give a service token a new secret.
+
+    Attributes:
+        overlap: For how many seconds at most the earlier secrets keep working.
+        ttl: The new secret's lifetime in seconds, or 0 for that of the current one.
+    """
+
+    name: str = ""
+    overlap: Int64 = 0
+    ttl: Int64 = 0
+
+
+class TokenRotateResponse(Record):
+    """The new secret, which cannot be read again, and when the earlier ones end (0 if at once)."""
+
+    header: ResponseHeader | None = None
+    token: str = ""
+    expires_at: Int64 = 0
+    overlap_ends_at: Int64 = 0
 
     def __repr__(self) -> str:
         return masked(self, "token")

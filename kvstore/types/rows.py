@@ -39,6 +39,7 @@ class Access(enum.Enum):
     ANY_USER = "any authenticated user"
     ROOT = "the root role"
     ROOT_TO_CHANGE = "any user to read, and the root role to change"
+    BACKUP = "the root role, or read permission on all keys and on exactly __kvstore/backup"
     OWN_USER = "the named user, or the root role"
     OWN_ROLE = "a holder of the named role, or the root role"
     FILTERED = "any user; the response holds only what they may see"

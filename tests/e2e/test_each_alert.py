@@ -21,6 +21,7 @@ from typing import Final
 import pytest
 
 import kvstore.types as t
+from kvstore.client import Client
 from kvstore.errors import KvError
 from kvstore.types import calls
 from tests.e2e.cluster import Cluster, free_ports
@@ -358,6 +359,20 @@ def test_alerts_on_full_audit_log_disk(
     prometheus = new_prometheus(cluster)
     with cluster.client() as client:
         prometheus.wait_firing({"KvstoreAuditLinesLost"}, SECONDS, lambda: client.put(b"a", b"1"))
+
+
+def test_alerts_on_expiring_token(
+    new_cluster: ClusterMaker, new_prometheus: PrometheusFactory
+) -> None:
+    cluster = new_cluster(size=1, flags=["--bcrypt-cost=4"])
+    with cluster.client() as client:
+        token = client.token_create("web", ["root"], 86_400).token
+        client.user_add("root", "top")
+        client.user_grant_role("root", "root")
+        client.auth_enable()
+    prometheus = new_prometheus(cluster)
+    with Client(cluster.urls, 10, token=token) as web:
+        prometheus.wait_firing({"KvstoreTokenExpires"}, SECONDS, lambda: web.put(b"a", b"1"))
 
 
 def test_alerts_on_shrinking_and_failing_backups(

@@ -192,6 +192,10 @@ def reset_password(site: Site) -> None:
         db.get("a")
     site.admin.write_text(re.sub("password: .*", "password: new", site.admin.read_text()))
     assert site.run("get", "a") == "a\n1\n"
+    site.members["n2"].wait_output('"call":"Auth/ResetRootPassword"')
+    logs = "".join(member.log() for member in site.members.values())
+    assert '"call":"Auth/Authenticate"' in logs
+    assert '"call":"KV/Put"' not in logs
 
 
 def test_first_member_rejects_anonymous_clients_and_can_be_diagnosed(tmp_path: Path) -> None:

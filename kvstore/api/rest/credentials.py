@@ -1,4 +1,4 @@
-"""The ``/v1/tokens`` and ``/v1/issuers`` endpoints."""
+"""The ``/v1/password``, ``/v1/tokens`` and ``/v1/issuers`` endpoints."""
 
 import msgspec
 from msgspec import UNSET
@@ -35,12 +35,34 @@ class CreatedToken(msgspec.Struct):
     expires: Timestamp | None
 
 
+class Rotation(msgspec.Struct, forbid_unknown_fields=True):
+    """A rotation. Earlier secrets work for `overlap` seconds. A `ttl` of 0 keeps the lifetime."""
+
+    overlap: Count = t.TOKEN_OVERLAP_SECONDS
+    ttl: Count = 0
+
+
+class RotatedToken(CreatedToken):
+    """A token with the only copy of its new secret, and when the earlier ones stop working."""
+
+    overlap_ends: Timestamp | None
+
+
+class PasswordChange(msgspec.Struct, forbid_unknown_fields=True):
+    """The caller's current and new password."""
+
+    current_password: str
+    new_password: str
+
+
 class _Token(msgspec.Struct):
     name: str
     roles: list[str]
     created: Timestamp | None
     expires: Timestamp | None
     last_used: Timestamp | None
+    overlap_ends: Timestamp | None
+    old_last_used: Timestamp | None
 
 
 class Tokens(msgspec.Struct):
@@ -104,8 +126,29 @@ class RestCredentials(Handlers):
         create = t.TokenCreateRequest(body.name, body.roles, body.ttl)
         response = await response_to(self._service.token_create, create, caller)
         created = CreatedToken(body.name, response.token, format_time(response.expires_at * 1000))
-        head = JSON_HEAD + b"Cache-Control: no-store\r\n"
-        return HttpResponse(msgspec.json.encode(created) + b"\n", None, 201, head)
+        return _uncached(created, 201)
+
+    @route(calls.TOKEN_ROTATE, Returns(RotatedToken), body=Rotation)
+    async def rotate_token(self, request: RestRequest, _: Query, caller: CallContext) -> Response:
+        """Give a service token a new secret."""
+        body = decode_body(request.body, Rotation)
+        rotate = t.TokenRotateRequest(_name(request), body.overlap, body.ttl)
+        response = await response_to(self._service.token_rotate, rotate, caller)
+        expires = format_time(response.expires_at * 1000)
+        overlap_ends = format_time(response.overlap_ends_at * 1000)
+        return _uncached(RotatedToken(rotate.name, response.token, expires, overlap_ends), 200)
+
+    @route(
+        calls.CHANGE_OWN_PASSWORD,
+        Returns(status=204, description="The password was changed."),
+        body=PasswordChange,
+    )
+    async def set_password(self, request: RestRequest, _: Query, caller: CallContext) -> Response:
+        """Change the caller's own password."""
+        body = decode_body(request.body, PasswordChange)
+        change = t.OwnPasswordRequest(body.current_password, body.new_password)
+        await response_to(self._service.change_own_password, change, caller)
+        return HttpResponse(b"", None, 204, CORS)
 
     @route(calls.TOKEN_REVOKE, Returns(status=204, description="The token was revoked."))
     async def revoke_token(self, request: RestRequest, _: Query, caller: CallContext) -> Response:
@@ -154,6 +197,11 @@ class RestCredentials(Handlers):
         return HttpResponse(b"", None, 204, CORS)
 
 
+def _uncached(token: CreatedToken, status: int) -> HttpResponse:
+    head = JSON_HEAD + b"Cache-Control: no-store\r\n"
+    return HttpResponse(msgspec.json.encode(token) + b"\n", None, status, head)
+
+
 def _name(request: RestRequest) -> str:
     try:
         return decode_key(request.path).decode()
@@ -162,7 +210,13 @@ def _name(request: RestRequest) -> str:
 
 
 def _token(token: t.TokenInfo) -> _Token:
-    times = (token.created_at, token.expires_at, token.last_used_at)
+    times = (
+        token.created_at,
+        token.expires_at,
+        token.last_used_at,
+        token.overlap_ends_at,
+        token.old_last_used_at,
+    )
     return _Token(token.name, token.roles, *(format_time(seconds * 1000) for seconds in times))
 
 

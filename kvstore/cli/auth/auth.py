@@ -12,7 +12,7 @@ from kvstore.cli.common.global_options import ClientGroup, client_command, curre
 from kvstore.cli.common.output import show_lines
 from kvstore.cli.common.passwords import new_password
 from kvstore.client import Client
-from kvstore.clientutil.permissions import check_root
+from kvstore.clientutil.permissions import ROOT, check_root
 
 
 @click.group(cls=ClientGroup)
@@ -153,14 +153,37 @@ def user_list(client: Client) -> None:
 
 
 @user.command("passwd")
-@click.argument("name")
+@click.argument("name", required=False)
 @_from_stdin
 @_interactive
 @client_command
-def user_passwd(client: Client, name: str, *, password_stdin: bool, interactive: bool) -> None:
-    """Change a user's password."""
+def user_passwd(
+    client: Client, name: str | None, *, password_stdin: bool, interactive: bool
+) -> None:
+    """Change a user's password, or without NAME your own.
+
+    To change your own, log in with --user and your current password. Changing another user's
+    requires the root role.
+    """
+    login = client.transport.login
+    own, current = ("", "") if login is None else (login.name, login.password)
+    if name is None and not own:
+        raise click.UsageError(
+            "name a user, or log in with --user to change your own password; a token has none"
+        )
+    name = own if name is None else name
     secret = new_password(name, from_stdin=password_stdin or not interactive)
-    show_lines(client.user_change_password(name, secret), "Password updated")
+    response: t.AuthUserChangePasswordResponse | t.OwnPasswordResponse
+    # Root uses etcd's call, which older members have too.
+    if own and name == own and not _is_root(client, own):
+        response = client.change_own_password(current, secret)
+    else:
+        response = client.user_change_password(name, secret)
+    show_lines(response, "Password updated")
+
+
+def _is_root(client: Client, name: str) -> bool:
+    return not client.auth_status().enabled or ROOT in client.user_get(name).roles
 
 
 @user.command("grant-role")

@@ -13,11 +13,11 @@ from kvstore.cli.common.global_options import ClientGroup, client_command
 from kvstore.cli.common.output import show, show_lines, write_table
 from kvstore.client import Client
 from kvstore.errors import UnknownOutcomeError
-from kvstore.types import TokenInfo, TokenRevokeRequest
+from kvstore.types import TOKEN_OVERLAP_SECONDS, TokenInfo, TokenRevokeRequest
 from kvstore.util.durations import seconds_with_days
 
 _FORMS: Final = ("simple", "json")
-_HEADERS: Final = ("name", "roles", "created", "expires", "last used")
+_HEADERS: Final = ("name", "roles", "created", "expires", "last used", "old secret")
 
 
 @click.group(cls=ClientGroup)
@@ -39,18 +39,43 @@ def create(client: Client, name: str, roles: tuple[str, ...], expires: str | Non
 
     Use it as KVSTORE_TOKEN, as a Bearer token, or as the password of user NAME in an etcd client.
     """
-    ttl = 0 if expires is None else seconds_with_days(expires) or -1
-    if ttl < 0:
-        message = f"{expires!r} is not a positive duration, such as 90d or 12h"
-        raise click.BadParameter(message, param_hint="--expires")
     try:
-        response = client.token_create(name, roles, ttl)
+        response = client.token_create(name, roles, _ttl(expires))
     except UnknownOutcomeError as error:
         error.hint = "if 'kvstore token list' shows the token, revoke it and create it again"
         raise
     show_lines(response, response.token)
-    expiry = f"expires at {_time(response.expires_at)}" if ttl else "never expires"
-    click.echo(f"Store this token now: it cannot be shown again. It {expiry}.", err=True)
+    _advise(response.expires_at)
+
+
+@token.command(forms=_FORMS)
+@click.argument("name")
+@click.option(
+    "--overlap",
+    metavar="DURATION",
+    default=f"{TOKEN_OVERLAP_SECONDS // 3600}h",
+    show_default=True,
+    help="How long the old secret keeps working. 0 ends it at once.",
+)
+@click.option(
+    "--expires", metavar="DURATION", help="The new secret's lifetime.  [default: the old one's]"
+)
+@client_command
+def rotate(client: Client, name: str, overlap: str, expires: str | None) -> None:
+    """Give a token a new secret, and print it once. Its name and roles stay."""
+    seconds = seconds_with_days(overlap)
+    if seconds is None or seconds < 0:
+        message = f"{overlap!r} is not a duration, such as 7d, 1h or 0"
+        raise click.BadParameter(message, param_hint="--overlap")
+    try:
+        response = client.token_rotate(name, seconds, _ttl(expires))
+    except UnknownOutcomeError as error:
+        error.hint = "the overlap may have begun; rotate the token again to get a secret"
+        raise
+    show_lines(response, response.token)
+    _advise(response.expires_at)
+    end = _time(response.overlap_ends_at)
+    click.echo(f"The old secret {f'works until {end}' if end else 'no longer works'}.", err=True)
 
 
 @token.command("list", forms=_FORMS)
@@ -75,12 +100,31 @@ def revoke(client: Client, name: str, *, dry_run: bool) -> None:
     show_lines(client.token_revoke(name), f"Token {name} revoked")
 
 
+def _ttl(expires: str | None) -> int:
+    ttl = 0 if expires is None else seconds_with_days(expires) or -1
+    if ttl < 0:
+        message = f"{expires!r} is not a positive duration, such as 90d or 12h"
+        raise click.BadParameter(message, param_hint="--expires")
+    return ttl
+
+
+def _advise(expires_at: int) -> None:
+    expiry = f"expires at {_time(expires_at)}" if expires_at else "never expires"
+    click.echo(f"Store this token now: it cannot be shown again. It {expiry}.", err=True)
+
+
 def _row(info: TokenInfo) -> list[str]:
     expires = _time(info.expires_at) or "never"
-    if 0 < info.expires_at <= datetime.now(UTC).timestamp():
+    now = datetime.now(UTC).timestamp()
+    if 0 < info.expires_at <= now:
         expires += " (expired)"
     last_used = _time(info.last_used_at) or "not seen"
-    return [info.name, ", ".join(info.roles), _time(info.created_at), expires, last_used]
+    old = ""
+    if info.overlap_ends_at > now:
+        old_use = _time(info.old_last_used_at)
+        old = f"until {_time(info.overlap_ends_at)}, "
+        old += f"last used {old_use}" if old_use else "not seen"
+    return [info.name, ", ".join(info.roles), _time(info.created_at), expires, last_used, old]
 
 
 def _time(seconds: int) -> str:

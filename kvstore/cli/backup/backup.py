@@ -23,7 +23,7 @@ from kvstore.cli.common.output import counted
 from kvstore.cli.keys.lock import terminable
 from kvstore.client import Client
 from kvstore.clientutil.hints import describe_error
-from kvstore.clientutil.permissions import check_root
+from kvstore.clientutil.permissions import check_backup
 from kvstore.errors import ConfigError, KvstoreError
 from kvstore.node.backup.create import BackupSource, name_prefix, newest, outdated, take
 from kvstore.node.backup.destinations import BackupDestination, open_destination
@@ -131,7 +131,7 @@ def _parse_recipients(keys: Sequence[str]) -> list[Any]:
 
 def _preview(client: Client, place: BackupDestination, keep: int) -> None:
     """Print which old backups the next backup would remove."""
-    check_root(client)
+    check_backup(client)
     header = _header(client)
     name = name_prefix(header.cluster_id, datetime.now(UTC))
     expired = outdated(place, name, header.cluster_id, keep)

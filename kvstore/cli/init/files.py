@@ -69,6 +69,9 @@ def member_files(
         "initial-advertise-peer-urls": member.url(member.peer_port),
         **cluster,
         "auto-compaction-retention": RETENTION,
+        # Standard output, because journald and container runtimes limit its size.
+        "audit-log": "-",
+        "audit-log-writes": False,
         "client-transport-security": {"cert-file": SERVER_FILE, "key-file": SERVER_FILE},
         "peer-transport-security": {
             "cert-file": PEER_FILE,

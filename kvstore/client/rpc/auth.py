@@ -64,6 +64,13 @@ class AuthMethods(ClientMethods):
         request = t.AuthUserChangePasswordRequest(name, password)
         return self.call(calls.USER_CHANGE_PASSWORD, request)
 
+    def change_own_password(self, current: str, new: str) -> t.OwnPasswordResponse:
+        """Change the logged-in user's password. This client continues with the new one."""
+        response = self.call(calls.CHANGE_OWN_PASSWORD, t.OwnPasswordRequest(current, new))
+        if self.transport.login is not None:
+            self.transport.login.use_password(new)
+        return response
+
     def user_grant_role(self, name: str, role: str) -> t.AuthUserGrantRoleResponse:
         """Grant a role to a user."""
         request = t.AuthUserGrantRoleRequest(name, role)
@@ -121,6 +128,15 @@ class AuthMethods(ClientMethods):
     def token_list(self) -> t.TokenListResponse:
         """List the service tokens, with their approximate last use."""
         return self.call(calls.TOKEN_LIST, t.TokenListRequest())
+
+    def token_rotate(
+        self, name: str, overlap: int = t.TOKEN_OVERLAP_SECONDS, ttl: int = 0
+    ) -> t.TokenRotateResponse:
+        """Give a service token a new secret. Earlier ones work for ``overlap`` more seconds.
+
+        Without a ``ttl``, the new secret has the lifetime of the current one.
+        """
+        return self.call(calls.TOKEN_ROTATE, t.TokenRotateRequest(name, overlap, ttl))
 
     def token_revoke(self, name: str) -> t.TokenRevokeResponse:
         """Delete a service token, which ends its logins and streams."""

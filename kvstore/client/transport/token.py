@@ -56,6 +56,11 @@ class Login:
         is_requested = self.name and NO_LOGIN_HINT in error.hint
         return encode_password_header(self.name, self.password) if is_requested else ""
 
+    def use_password(self, password: str) -> None:
+        """Log in with another password from now on."""
+        self.password = password
+        self.request = encode(AuthenticateRequest(self.name, password))
+
     def forget(self) -> None:
         """Discard any login in progress, whose thread does not survive a fork."""
         self._lock = threading.Lock()

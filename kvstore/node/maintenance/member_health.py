@@ -7,9 +7,18 @@ from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
 from kvstore.apply.snapshot_format import FORMAT
+from kvstore.config.exposure import exposure_of
 from kvstore.config.server import ServerConfig, field_of
-from kvstore.doctor.models import Certificate, IssuerFailure, MemberHealth, Series, SettingValue
+from kvstore.doctor.models import (
+    Certificate,
+    IssuerFailure,
+    MemberHealth,
+    Series,
+    SettingValue,
+    TokenExpiry,
+)
 from kvstore.doctor.setup_warnings import RETENTION_FLAG
+from kvstore.doctor.token_checks import TOKENS_REPORTED_MAX
 from kvstore.node.backup.snapshot_export import SnapshotExports
 from kvstore.node.replication.driver import Driver
 from kvstore.node.status import NodeStatus
@@ -75,6 +84,7 @@ class MemberHealthSampler:
         clients: Returns client statistics; None if no clients are served.
         certificates: Returns the listeners' certificates.
         issuer_failures: Returns the trusted issuers whose keys cannot be loaded.
+        tokens: Returns the service tokens in use that expire, soonest first.
         lags: On the leader, each follower's replication lag in entries at each sample.
     """
 
@@ -97,6 +107,7 @@ class MemberHealthSampler:
         self._quota_bytes = config.quota_bytes
         self._settings = _shared_settings(config)
         self._directory = layout(config.data_dir).member
+        self._exposure = exposure_of(config)
         self._view = view
         self._driver = driver
         self._wal = wal
@@ -111,6 +122,7 @@ class MemberHealthSampler:
         self.clients: Callable[[], ClientStats] | None = None
         self.certificates: Callable[[], tuple[Certificate, ...]] = tuple
         self.issuer_failures: Callable[[], tuple[IssuerFailure, ...]] = tuple
+        self.tokens: Callable[[], Sequence[TokenExpiry]] = tuple
         self.lags: dict[int, deque[int]] = {}
         self._started = view.now()
         self._samples: deque[Sample] = deque(maxlen=SAMPLES_MAX)
@@ -206,6 +218,10 @@ class MemberHealthSampler:
             backup_age_seconds=_age(self._backup_at, now),
             compaction_age_seconds=_age(self._compaction_at, now),
             up_seconds=round(now - self._started, 1),
+            tokens=tuple(self.tokens()[:TOKENS_REPORTED_MAX]),
+            plaintext_urls=self._exposure.plaintext,
+            open_client_urls=() if machine.auth.enabled else self._exposure.clients,
+            open_peer_urls=self._exposure.peers,
             leader_changes=sum(now - at < ELECTION_SECONDS for at in self._elections),
             rebuilding=self._rebuild.active,
             stale=view.is_replica and view.is_stale,

@@ -11,11 +11,11 @@ from kvstore import types as t
 from kvstore.auth.authorize import authorize
 from kvstore.auth.identity import SYSTEM, Identity, delegated
 from kvstore.commands import Kind
-from kvstore.errors import Code, ErrorKind, KvError
+from kvstore.errors import Code, ErrorKind, KvError, UnknownOutcomeError
 from kvstore.mvcc.validation import check_txn, request_cost
 from kvstore.policy.checker import ViolationError
 from kvstore.rpc.authorization import STALE, AuthorContext
-from kvstore.rpc.context import CallContext, CommitContext
+from kvstore.rpc.context import CallContext, CommitContext, Reply
 from kvstore.rpc.kv import KvHandlers
 from kvstore.rpc.policies import PolicyHandlers
 from kvstore.rpc.request_size import ENVELOPE_BYTES, too_large, txn_bytes
@@ -60,6 +60,8 @@ class RolloutControl:
         self._access = access
         self._kv = kv
         self._policies = policies
+        self.on_leader_commit: Callable[[t.Rollout, t.TxnResponse | KvError], None] | None = None
+        """Receives each commit by the leader that was or may have been applied, for auditing."""
 
     async def status(
         self, request: t.RolloutStatusRequest, caller: CallContext
@@ -346,7 +348,9 @@ class RolloutControl:
             attributed = CallContext(message=rollout.message, commit=rollout.commit)
             is_approved = bool(rollout.approved_by) or rollout.emergency
             caller = CommitContext.of(attributed, is_approved=is_approved)
-        return await self._write(transactions.commit(stored, changes, guards), caller, identity)
+        audit = self.on_leader_commit if rollout.by_leader else None
+        txn = transactions.commit(stored, changes, guards)
+        return await self._write(txn, caller, identity, partial(audit, rollout) if audit else None)
 
     async def _end(
         self, stored: StoredRollout, result: t.Rollout, guards: list[t.Compare], identity: Identity
@@ -369,10 +373,25 @@ class RolloutControl:
             )
         return bool(response.succeeded)
 
-    async def _write(self, txn: t.TxnRequest, caller: CallContext, identity: Identity) -> bool:
-        write = partial(self._kv.write, Kind.TXN, txn, request_cost(txn), caller)
+    async def _write(
+        self,
+        txn: t.TxnRequest,
+        caller: CallContext,
+        identity: Identity,
+        audit: Reply[t.TxnResponse] | None = None,
+    ) -> bool:
+        def write(reply: Reply[t.TxnResponse]) -> None:
+            # A callback, because the commit or a lost leadership cancels the waiting task.
+            def done(result: t.TxnResponse | KvError) -> None:
+                is_applied = not isinstance(result, KvError) and result.succeeded
+                if audit is not None and (is_applied or isinstance(result, UnknownOutcomeError)):
+                    audit(result)
+                reply(result)
+
+            self._kv.write(Kind.TXN, txn, request_cost(txn), caller, done, delegated(identity))
+
         try:
-            response = await self._access.outcome(lambda reply: write(reply, delegated(identity)))
+            response = await self._access.outcome(write)
         except KvError as error:
             if self._is_outdated(identity, error):
                 return False

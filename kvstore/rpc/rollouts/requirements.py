@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from kvstore import types as t
 from kvstore.apply import StateMachine
-from kvstore.auth.identity import Identity
+from kvstore.auth.identity import Identity, name_of
 from kvstore.commands import FORMAT_WITH_LEADER_ROLLOUTS
 from kvstore.errors import Code, KvError
 from kvstore.mvcc.policies import PolicyTable
@@ -84,6 +84,12 @@ def approved(
             Code.PERMISSION_DENIED,
             f"{rollout.author.person} started this rollout, so a different user must approve it; "
             "a token counts as the user who created it",
+        )
+    if identity.name == name_of(rollout.author.principal):
+        # After a rotation, a token has another creator.
+        raise KvError(
+            Code.PERMISSION_DENIED,
+            f"{identity.name} started this rollout, so a different user must approve it",
         )
     if digest != stored.digest():
         raise KvError(

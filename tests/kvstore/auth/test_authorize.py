@@ -30,6 +30,7 @@ from kvstore.commands import (
     PublishMember,
     RewindTime,
     ServiceToken,
+    TokenRotation,
 )
 from kvstore.errors import ErrorKind, KvError
 from kvstore.lease.lessor import Lessor
@@ -85,6 +86,7 @@ from kvstore.types import (
     MemberRemoveRequest,
     MemberUpdateRequest,
     MoveLeaderRequest,
+    OwnPasswordRequest,
     PolicyChangeRequest,
     PolicyDeleteRequest,
     PolicyListRequest,
@@ -110,6 +112,7 @@ from kvstore.types import (
     TokenCreateRequest,
     TokenListRequest,
     TokenRevokeRequest,
+    TokenRotateRequest,
     TopRequest,
     TxnRequest,
     UnlockRequest,
@@ -236,6 +239,9 @@ MATRIX: list[tuple[Record, str]] = [
     (CompactionRequest(1), ROOT),
     (ServiceToken("web", b"", [], 0, 0), ROOT),
     (TokenRevokeRequest(), ROOT),
+    (TokenRotateRequest(), ROOT),
+    (OwnPasswordRequest(), USERS),
+    (TokenRotation("web", b"", 0, 0, "", 0), ROOT),
     (IssuerSetRequest(), ROOT),
     (IssuerDeleteRequest(), ROOT),
     (PolicySetRequest(), ROOT),

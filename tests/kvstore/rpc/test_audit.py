@@ -13,7 +13,7 @@ import pytest
 
 from kvstore import types as t
 from kvstore.errors import KvError
-from kvstore.rpc.audit import AuditInterceptor, AuditLog
+from kvstore.rpc.audit import ANONYMOUS_LINES_MAX, AuditInterceptor, AuditLog
 from kvstore.rpc.audit_record import KEY_BYTES_MAX, OPERATIONS_MAX, AuditLine, line, text_of
 from kvstore.rpc.context import ANONYMOUS_CALLER, CallContext
 from kvstore.rpc.service import Service
@@ -29,12 +29,12 @@ Row = dict[str, Any]
 
 
 @contextmanager
-def logged(host: Host, *, reads: bool = False) -> Iterator[list[Row]]:
+def logged(host: Host, *, reads: bool = False, writes: bool = True) -> Iterator[list[Row]]:
     """Collect the audit lines of the calls made within the block."""
     lines: list[AuditLine] = []
     rows: list[Row] = []
     plain = host.service
-    audit = AuditInterceptor(plain.user_of, lines.append, lambda: NOW, reads=reads)
+    audit = AuditInterceptor(plain.user_of, lines.append, lambda: NOW, reads=reads, writes=writes)
     host._service = Service(plain.handlers, [audit])
     try:
         yield rows
@@ -242,3 +242,23 @@ def test_lines_lost_to_a_full_disk_are_counted_and_reported(tmp_path, monkeypatc
         "The audit log is dropping lines: [Errno 28] No space left on device",
         "The audit log is writable again",
     ]
+
+
+@scenario(size=1)
+async def test_without_writes_only_administration_is_logged(cluster: Cluster) -> None:
+    host = cluster[0]
+    root = await enable(host)
+    with logged(host, writes=False) as rows:
+        await host.put(b"ordinary", b"v", caller=root)
+        await host.call("lease_grant", t.LeaseGrantRequest(60), root)
+        await host.put(b"urgent", b"v", caller=msgspec.structs.replace(root, emergency=True))
+        for _ in range(ANONYMOUS_LINES_MAX + 5):
+            await error_of(host, "role_add", t.AuthRoleAddRequest("x" * 5000), CallContext())
+        await host.call("role_add", t.AuthRoleAddRequest("web"), root)
+        await log_in(host, "root")
+    first, *rejected, added, login = rows
+    assert (first["call"], first["key"]) == ("KV/Put", "urgent")
+    assert len(rejected) == ANONYMOUS_LINES_MAX
+    assert rejected[0]["arguments"]["name"] == "x" * 1024 + "… (5000 characters)"
+    assert (added["call"], added["user"], added["skipped"]) == ("Auth/RoleAdd", "root", 5)
+    assert (login["call"], login.get("skipped")) == ("Auth/Authenticate", None)

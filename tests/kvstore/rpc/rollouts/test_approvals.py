@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import json
+from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import Any
 
 import pytest
@@ -11,6 +13,7 @@ from msgspec.structs import replace
 
 from kvstore import types as t
 from kvstore.errors import KvError
+from kvstore.rpc.audit import AuditLog
 from kvstore.rpc.context import CallContext
 from tests.kvstore.api.rest_client import RestClient
 from tests.kvstore.rpc.credentials.support import create, jwt, trust
@@ -99,6 +102,50 @@ async def test_token_counts_as_its_creator(cluster: Cluster) -> None:
         await approve(host, rollout, unknown)
     await approve(host, rollout, await log_in(host, "bob"))
     assert (await ended(host, root)).state is State.COMMITTED
+
+
+@scenario(size=1)
+async def test_rotation_lets_nobody_approve_their_own_rollout(cluster: Cluster) -> None:
+    host, root = await set_up(cluster)
+    for name in ("alice", "bob"):
+        await host.call("user_grant_role", t.AuthUserGrantRoleRequest(name, "root"), root)
+    alice, bob = [await log_in(host, name) for name in ("alice", "bob")]
+    old = await create(host, alice, "ci", role="alice")
+    rotated = await host.call("token_rotate", t.TokenRotateRequest("ci", 3600), bob)
+    new = CallContext(rotated.token)
+    for author, approver in ((alice, old), (bob, new), (old, alice), (new, bob), (old, new)):
+        rollout = await propose(host, author)
+        with pytest.raises(KvError, match="a different user must approve"):
+            await approve(host, rollout, approver)
+        await update(host, Action.ABORT, root, id=rollout.id)
+    await approve(host, await propose(host, old), bob)
+    assert (await ended(host, root)).state is State.COMMITTED
+
+
+@scenario(1, 2)
+async def test_leaders_commit_is_audited_with_its_approver(cluster: Cluster) -> None:
+    host, root = await set_up(cluster)
+    with TemporaryDirectory() as directory:
+        path = Path(directory, "audit.log")
+        log = AuditLog(str(path), lambda: 1.0, batch_seconds=0)
+        for each in cluster.up:
+            each.service.handlers.rollouts.control.on_leader_commit = log.rollout_commit
+        rollout = await propose(host, replace(await log_in(host, "alice"), message="why"))
+        await approve(host, rollout, await log_in(host, "bob"))
+        done = await ended(host, root)
+        log.close(60)
+        text = path.read_text()  # noqa: ASYNC240 - the loop runs on virtual time
+        assert json.loads(text) == {
+            "time": "1970-01-01T00:00:01.000Z",
+            "user": "alice",
+            "address": "",
+            "call": "Rollouts/Commit",
+            "outcome": "done",
+            "revision": done.revision,
+            "key": "shop/",
+            "arguments": {"id": rollout.id, "approved_by": "bob"},
+            "message": "why",
+        }
 
 
 @scenario(size=1)
