@@ -35,6 +35,7 @@ _METHODS: Final = (
     "role_delete",
     "role_grant_permission",
     "role_revoke_permission",
+    "token_revoke",
     "user_delete",
     "user_revoke_role",
 )

@@ -17,4 +17,5 @@ export const SCREENS = {
   services: { title: "Services", shortcut: "v", reads: "services/" },
   gateway: { title: "Gateway", shortcut: "w", reads: "gateway/" },
   users: { title: "Users", shortcut: "u" },
+  tokens: { title: "Tokens", shortcut: "t" },
 };

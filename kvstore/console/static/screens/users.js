@@ -32,6 +32,7 @@ async function openOwn({ view, route, signal, title }) {
   const list = roles.map(({ name, permissions }) => [h("h3", {}, "Role ", printable(name)), permissionList(permissions)]);
   fill(
     view,
+    edit.ownPasswordCard(),
     h("section.card", {}, permissionChecker({ users: [user], query: route.query, signal })),
     names.length ? list : emptyState(h("p", {}, "You have no roles, so you cannot access any keys. A user with the root role can grant you one.")),
     h("p.quiet", {}, "Only users with the root role can view and manage other users."),
@@ -99,6 +100,7 @@ async function openAll({ view, route, signal, title, shortcut }) {
   fill(
     view,
     edit.authCard(state),
+    edit.ownPasswordCard(),
     may,
     failure,
     h("div.toolbar", {}, h("label", {}, "Find ", filter), h("div.end", {}, copyAs(snippets()))),

@@ -44,6 +44,31 @@ export async function changePassword(name) {
   return false;
 }
 
+/** Offer the logged-in user a change of their own password, if they have one. */
+export function ownPasswordCard() {
+  const { authentication, user, read_only: readOnly } = session.current;
+  if (!authentication || readOnly || session.current.issuer) return null;
+  const failure = h("div");
+  return h(
+    "section.card.switch",
+    { "aria-label": "Your account" },
+    h("span", {}, "You are logged in as ", h("strong", {}, printable(user)), "."),
+    h("button.small", { type: "button", on: { click: () => attempt(failure, () => changeOwnPassword(user)) } }, "Change your password…"),
+    failure,
+  );
+}
+
+async function changeOwnPassword(name) {
+  const current = h("input", { type: "password", name: "current", required: true, autofocus: true, autocomplete: "current-password" });
+  const password = passwordField("New password", true);
+  const text = h("p.quiet", {}, "This ends your other sessions. Clients that log in as you will need the new password.");
+  if (!(await confirm("Change your password", [h("label", {}, "Current password", current), password.element, text], "Change"))) return;
+  await call("POST", "/v1/password", { json: { current_password: current.value, new_password: password.value() } });
+  // The change ended this session too.
+  await call("POST", "/ui/session", { json: { name, password: password.value() }, isLogin: true });
+  notify("Password changed");
+}
+
 export async function deleteUser(name) {
   if (!(await confirmed("user/delete", { name }, `Delete the user ${printable(name)}?`, "Delete"))) return false;
   notify(`User ${name} deleted`);
