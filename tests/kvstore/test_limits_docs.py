@@ -7,6 +7,7 @@ from kvstore.api.grpc import decode, stream_calls
 from kvstore.api.json import encode, streams
 from kvstore.api.limits import ApiLimits
 from kvstore.api.rest.query import WAIT_SECONDS_MAX
+from kvstore.auth.service_accounts import RETIRED_MAX
 from kvstore.config.server import QUOTA_DEFAULT_BYTES, ServerConfig, settings
 from kvstore.http import head_parser
 from kvstore.http.h2 import frames, send_queue
@@ -16,6 +17,7 @@ from kvstore.http.tls.transport import HANDSHAKE_SECONDS_MAX
 from kvstore.node import lease_manager, login_queue, node
 from kvstore.node.backup.snapshot_export import EXPORTS_MAX
 from kvstore.rpc import lock_waiters, maintenance
+from kvstore.rpc.credentials import failed_logins
 from kvstore.rpc.fairness.fair_queue import JOBS_MAX
 from kvstore.runtime.throttled_log import INTERVAL_SECONDS
 from kvstore.server import inflight, routes
@@ -66,6 +68,9 @@ DEFAULTS: dict[str, int | str] = {
     "Calls in a [fair scheduling](../operations/fairness.md) queue": JOBS_MAX,
     "Pending linearizable reads": node.READS_MAX,
     "Pending lease renewals and lookups": lease_manager.PENDING_MAX,
+    "Addresses and names with recent failed logins": failed_logins.TRACKED_MAX,
+    "Delayed rejections of logins": failed_logins.DELAYED_MAX,
+    "Earlier secrets of a rotated token": RETIRED_MAX,
     "Waiting logins": login_queue.LOGINS_MAX,
     "Concurrent backups": EXPORTS_MAX,
     "TLS handshake": seconds(HANDSHAKE_SECONDS_MAX),
