@@ -101,6 +101,7 @@ nav:
       - Configuration: docs/reference/configuration.md
       - Limits: docs/reference/limits.md
       - REST API: docs/reference/rest.md
+      - Consul agent: docs/reference/agent.md
       - etcd API: docs/reference/api.md
       - Conformance: docs/reference/conformance.md
       - Python API: docs/reference/python-api.md

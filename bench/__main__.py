@@ -25,6 +25,7 @@ HERE: Final = Path(__file__).parent
 PAGE: Final = HERE / "RESULTS.md"
 PARTS: Final = {
     "rest": "REST requests beside etcd and Consul, and 10,000 clients that wait for a change",
+    "agent": "5,000 blocking queries that wait for a change at one Consul agent",
     "secure": "throughput and a light client's p99 over gRPC with TLS and authentication",
     "throughput": "requests per second over HTTP/JSON and gRPC, at 1 to 256 connections",
     "relayed": "puts per second with 2 ms between the nodes",

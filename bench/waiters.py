@@ -28,8 +28,8 @@ class Waiters:
         self._received: dict[socket.socket, bytes] = {}
         self._selector = selectors.DefaultSelector()
 
-    def connect(self, url: str, target: str, count: int) -> None:
-        """Open ``count`` connections and send a GET request on each."""
+    def connect(self, url: str, target: str, count: int, ping: str = "/v1/revisions") -> None:
+        """Open ``count`` connections and send a GET on each, waiting for ``ping`` in between."""
         address = urlsplit(url)
         for number in range(1, count + 1):
             connection = socket.create_connection((address.hostname, address.port), SECONDS_MAX)
@@ -40,7 +40,7 @@ class Waiters:
                 f"traceparent: 00-{number:032x}-{number:016x}-00\r\n\r\n".encode()
             )
             if number % CONNECT_BATCH == 0:
-                HttpApi(url).send(Request("GET", "/v1/revisions"))
+                HttpApi(url).send(Request("GET", ping))
 
     def add(self, connection: socket.socket) -> None:
         """Take ownership of a connection."""

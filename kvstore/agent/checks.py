@@ -28,6 +28,8 @@ log: Final = logging.getLogger("kvstore.agent")
 
 INTERVAL_SECONDS_MIN: Final = 1.0
 TIMEOUT_SECONDS: Final = 10.0
+DEREGISTER_SECONDS_MIN: Final = 60.0
+"""As in Consul. Checks begin critical, so a shorter time would remove a service as it starts."""
 OUTPUT_CHARACTERS_MAX: Final = 4096
 _GRPC_METHOD: Final = "/grpc.health.v1.Health/Check"
 
@@ -114,7 +116,8 @@ class Check:
     def is_abandoned(self) -> bool:
         """Whether the check has been critical for long enough to deregister its service."""
         limit = self.definition.seconds("DeregisterCriticalServiceAfter")
-        return self.state.status == "critical" and 0 < limit <= self._loop.time() - self._since
+        seconds = self._loop.time() - self._since if self.state.status == "critical" else 0
+        return limit > 0 and seconds >= max(limit, DEREGISTER_SECONDS_MIN)
 
     def start(self) -> None:
         """Start probing, or restart the TTL."""

@@ -2,14 +2,19 @@
 
 from __future__ import annotations
 
+import asyncio
 import http.client
 import json
 import sys
-from collections.abc import Mapping, Sequence
-from contextlib import closing
+from collections.abc import Iterator, Mapping, Sequence
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from kvstore.agent.cluster import Cluster
+from kvstore.agent.instances import Node
+from kvstore.agent.server import AgentSettings, running_agent
 from tests.e2e.cluster import free_ports
 from tests.e2e.processes import Program
 
@@ -90,3 +95,36 @@ class Agent(Program):
         """Start the agent, and wait until it listens."""
         super().start()
         self.wait_output("is listening on", SECONDS)
+
+
+@contextmanager
+def agent_thread(directory: Path, urls: Sequence[str], node: str = "host1") -> Iterator[ConsulApi]:
+    """Run an agent in this process, where a test can lower its limits."""
+    settings = AgentSettings(
+        host="127.0.0.1",
+        port=0,
+        node=Node(node, "127.0.0.1"),
+        datacenter="dc1",
+        data_dir=directory / node,
+        allowed_hosts=["consul.internal"],
+    )
+    port: Future[int] = Future()
+    stop: Future[None] = Future()
+
+    async def run() -> None:
+        try:
+            async with running_agent(settings, Cluster(urls, None, SECONDS)) as number:
+                port.set_result(number)
+                await asyncio.wrap_future(stop)
+        except Exception as error:
+            if port.done():
+                raise
+            port.set_exception(error)
+
+    with ThreadPoolExecutor(1) as pool:
+        done = pool.submit(asyncio.run, run())
+        try:
+            yield ConsulApi(port.result(SECONDS))
+        finally:
+            stop.set_result(None)
+            done.result(SECONDS)

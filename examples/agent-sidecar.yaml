@@ -1,0 +1,61 @@
+# A service with the Consul agent as a sidecar (Kubernetes 1.29 or newer).
+# Replace the images and the endpoints, and create the ConfigMap kvstore-ca (ca.pem) and the
+# Secret shop-token (token). See docs/reference/agent.md.
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: shop
+spec:
+  replicas: 2
+  selector:
+    matchLabels: {app: shop}
+  template:
+    metadata:
+      labels: {app: shop}
+    spec:
+      initContainers:
+        # A native sidecar starts before the service and stops after it, so the service can
+        # always register and deregister. The node name is the pod's name.
+        - name: agent
+          image: kvstore
+          restartPolicy: Always
+          args:
+            - agent
+            - --endpoints=https://kvstore:2379
+            - --cacert=/etc/kvstore/ca.pem
+            - --data-dir=/var/lib/kvstore-agent/data
+            - --advertise=$(POD_IP)
+          env:
+            - name: POD_IP
+              valueFrom:
+                fieldRef: {fieldPath: status.podIP}
+          # The kubelet cannot reach the pod's loopback address, so the probe runs inside.
+          startupProbe:
+            exec:
+              command: [python, -c, "import socket; socket.create_connection(('127.0.0.1', 8500))"]
+            periodSeconds: 1
+            timeoutSeconds: 5
+            failureThreshold: 60
+          securityContext:
+            runAsNonRoot: true
+            runAsUser: 10001
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: agent-data, mountPath: /var/lib/kvstore-agent}
+            - {name: kvstore-ca, mountPath: /etc/kvstore, readOnly: true}
+      containers:
+        - name: shop
+          image: shop
+          env:
+            # Consul's clients use localhost:8500 by default. For Spring, name this CONSUL_TOKEN.
+            - name: CONSUL_HTTP_TOKEN
+              valueFrom:
+                secretKeyRef: {name: shop-token, key: token}
+      volumes:
+        # Keeps the registrations across a restart of the agent's container.
+        - name: agent-data
+          emptyDir: {}
+        - name: kvstore-ca
+          configMap: {name: kvstore-ca}

@@ -1,0 +1,474 @@
+"""The agent's indexes, permissions, checks and limits, against a real member."""
+
+from __future__ import annotations
+
+import json
+import logging
+import socket
+import threading
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+from typing import Any
+
+import grpc
+import pytest
+
+import kvstore
+from kvstore.agent import checks, cluster, queries, registry, server, watches
+from kvstore.agent.definitions import CHECKS_MAX, DEFINITION_BYTES_MAX
+from kvstore.client import Client, prefix_end
+from kvstore.errors import ConfigError
+from kvstore.types import PermissionType, Policy
+from tests.e2e.agent import SECONDS, ConsulApi, agent_thread, finish
+from tests.e2e.cluster import Cluster, free_ports
+from tests.e2e.conftest import ClusterMaker, add_users
+from tests.e2e.processes import wait_for
+from tests.support.certificates import Authority
+
+
+@pytest.fixture(scope="module")
+def store(new_cluster_of_module: ClusterMaker) -> Cluster:
+    return new_cluster_of_module(size=1)
+
+
+@pytest.fixture(scope="module")
+def secured(new_cluster_of_module: ClusterMaker) -> Cluster:
+    started = new_cluster_of_module(size=1, flags=["--bcrypt-cost=4"])
+    with started.client() as client:
+        add_users(client)
+    return started
+
+
+@pytest.fixture(autouse=True)
+def short_intervals(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(checks, "INTERVAL_SECONDS_MIN", 0.02)
+    monkeypatch.setattr(watches, "RETRY_SECONDS", 0.02)
+
+
+@pytest.fixture
+def db(store: Cluster) -> Iterator[kvstore.Store]:
+    with kvstore.connect(store.urls, timeout=SECONDS) as db:
+        db.delete_prefix("services/")
+        yield db
+
+
+@pytest.fixture
+def api(store: Cluster, db: kvstore.Store, tmp_path: Path) -> Iterator[ConsulApi]:
+    with agent_thread(tmp_path, store.urls) as api:
+        yield api
+
+
+@pytest.fixture
+def root(secured: Cluster) -> Iterator[Client]:
+    with Client(secured.urls, SECONDS, user="root", password="root-secret") as client:
+        yield client
+
+
+@pytest.fixture
+def anonymous(secured: Cluster, tmp_path: Path) -> Iterator[ConsulApi]:
+    with agent_thread(tmp_path, secured.urls) as api:
+        yield api
+
+
+def token_for(root: Client, name: str, *, write: str = "", read: str = "") -> str:
+    root.role_add(name)
+    for kind, prefix in ((PermissionType.READWRITE, write), (PermissionType.READ, read)):
+        if prefix:
+            root.role_grant_permission(name, kind, prefix, prefix_end(prefix.encode()))
+    return root.token_create(name, [name]).secret
+
+
+def wait_watchers(store: Cluster, count: int) -> None:
+    def watchers() -> float:
+        return store.members[0].metrics()["etcd_debugging_mvcc_watcher_total"]
+
+    wait_for(f"{count} watchers", lambda: watchers() == count, SECONDS)
+
+
+def wait_status(api: ConsulApi, name: str, status: str) -> dict[str, Any]:
+    def poll() -> dict[str, Any] | None:
+        (check,) = api.get(f"health/checks/{name}").json()
+        return check if check["Status"] == status else None
+
+    return wait_for(f"{name} is {status}", poll, SECONDS)
+
+
+# --- Keys and indexes ---
+
+
+@pytest.mark.parametrize("query", ["?recurse", "?keys", "old", "old?raw"])
+def test_index_follows_deletes_but_not_other_keys(api: ConsulApi, db: kvstore.Store, query: str):
+    db.put("app/old", "1")
+    db.put("app/new", "2")
+    index = api.get(f"kv/app/{query}").consul_index
+    blocking = f"kv/app/{query}{'&' if '?' in query else '?'}index={index}"
+    db.put("unrelated", "x")
+    assert api.get(f"{blocking}&wait=20ms").consul_index == index
+    waiting = api.start("GET", blocking)
+    db.delete("app/old")
+    deleted = finish(waiting)
+    assert deleted.consul_index > index
+    assert b"app/old" not in deleted.body
+    db.put("unrelated", "y")
+    assert api.get(f"kv/app/{query}").consul_index == deleted.consul_index
+
+
+def test_index_survives_compaction_and_restart(store: Cluster, db: kvstore.Store, tmp_path: Path):
+    path = "kv/kept/?recurse"
+    db.put("kept/a", "1")
+    db.put("kept/b", "2")
+    with agent_thread(tmp_path, store.urls) as api, store.client() as client:
+        db.delete("kept/b")
+        index = api.get(path).consul_index
+        client.compact(db.put("unrelated", "x"))
+        assert api.get(path).consul_index == index
+    with agent_thread(tmp_path, store.urls) as api:
+        assert api.get(path).consul_index == index
+    db.delete("kept/a")
+    with agent_thread(tmp_path, store.urls) as api:
+        missed = api.get(f"{path}&index={index}")
+    assert (missed.status, missed.consul_index > index) == (404, True)
+
+
+def test_blocking_queries_share_one_watch(api: ConsulApi, db: kvstore.Store, store: Cluster):
+    wait_watchers(store, 0)
+    index = api.get("kv/many/?recurse").consul_index
+    waiting = [
+        api.start("GET", f"kv/many/?recurse&index={index}&token=t{n % 3}") for n in range(50)
+    ]
+    api.get("kv/many/?recurse")
+    wait_watchers(store, 1)
+    db.put("many/a", "1")
+    assert {finish(each).json()[0]["Value"] for each in waiting} == {"MQ=="}
+    wait_watchers(store, 1)
+
+
+def test_catalog_index_ignores_changes_that_it_does_not_show(api: ConsulApi):
+    api.register(Name="web", Port=80, Check={"TTL": "1h", "Status": "passing"})
+    catalog, health = (api.get(p).consul_index for p in ("catalog/services", "health/service/web"))
+    api.put("agent/check/pass/service:web?note=again")
+    api.register(Name="web", Port=80, Check={"TTL": "1h"})
+    assert api.get("health/service/web").consul_index == health
+    api.put("agent/check/fail/service:web")
+    assert api.get("health/service/web").consul_index > health
+    assert api.get("catalog/services").consul_index == catalog
+
+
+def test_policies_apply_to_writes(api: ConsulApi, store: Cluster):
+    with store.client() as client:
+        client.policy_set(Policy(prefix=b"ruled/", require_message=True))
+    rejected = api.put("kv/ruled/a", b"1")
+    assert (rejected.status, b"message is required" in rejected.body) == (400, True)
+    assert api.put("kv/ruled/a", b"1", {"X-Kvstore-Message": "why"}).json() is True
+
+
+def test_long_list_is_read_in_pages(api: ConsulApi, db: kvstore.Store, monkeypatch):
+    monkeypatch.setattr(cluster, "PAGE_KEYS", 2)
+    keys = [f"paged/{number}" for number in range(5)]
+    db.txn(then=[kvstore.op.put(key, "") for key in keys])
+    assert api.get("kv/paged/?keys").json() == keys
+
+
+# --- Rejections and limits ---
+
+
+def test_unsupported_features_are_named(api: ConsulApi):
+    register, web = "agent/service/register", {"Name": "web", "Port": 80}
+    for method, path, body, status, name in [
+        ("PUT", "session/create", b"", 501, "sessions"),
+        ("PUT", "txn", [], 501, "transactions"),
+        ("GET", "acl/tokens", b"", 501, "ACL management"),
+        ("GET", "health/connect/web", b"", 501, "Connect"),
+        ("GET", "event/list", b"", 501, "/v1/event/list"),
+        ("PUT", "kv/rejected?acquire=1", b"", 400, "locks"),
+        ("PUT", "kv/rejected?flags=1", b"", 400, "flags"),
+        ("DELETE", "kv/?recurse", b"", 400, "every key"),
+        ("GET", "kv/rejected?dc=other", b"", 400, "datacenters"),
+        ("GET", "health/service/web?filter=x", b"", 400, "'filter'"),
+        ("PUT", register, web | {"Check": {"args": ["true"], "Interval": "1s"}}, 400, "script"),
+        ("PUT", register, web | {"Checks": [{"Script": "true"}]}, 400, "script"),
+        ("PUT", register, web | {"Connect": {"SidecarService": {}}}, 400, "Connect"),
+        ("PUT", register, web | {"Check": {"UDP": "localhost:1"}}, 400, "'UDP'"),
+        ("PUT", register, {"Name": "web"}, 400, "Port"),
+        ("PUT", "agent/check/register", {"Name": "disk", "TTL": "1m"}, 400, "node checks"),
+    ]:
+        reply = finish(api.start(method, path, body))
+        assert reply.status == status, path
+        assert reply.body.startswith(b"unsupported"), path
+        assert name in reply.body.decode(), path
+    assert api.get("kv/rejected").status == 404
+    assert api.get("catalog/services?filter=").json() == {}
+
+
+def test_browsers_and_unknown_hosts_are_rejected(api: ConsulApi):
+    for headers in (
+        {"Host": "rebound.example:8500"},
+        {"Host": "[::1"},
+        {"Origin": "https://other.example"},
+        {"Sec-Fetch-Site": "cross-site"},
+    ):
+        assert api.get("agent/self", headers).status == 403
+        assert api.put("kv/guarded", b"1", headers).status == 403
+    for host in ("localhost:8500", "[::1]:8500", "host1", "Consul.Internal.:80"):
+        assert api.get("kv/guarded", {"Host": host}).status == 404
+
+
+def test_limits(store: Cluster, db: kvstore.Store, tmp_path: Path, monkeypatch):
+    monkeypatch.setattr(registry, "SERVICES_MAX", 1)
+    monkeypatch.setattr(queries, "BLOCKED_MAX", 1)
+    monkeypatch.setattr(cluster, "CLIENTS_MAX", 1)
+    monkeypatch.setattr(server, "BODY_BYTES_MAX", 2 * DEFINITION_BYTES_MAX)
+    path, web, check = "agent/service/register", {"Name": "web", "Port": 80}, {"TTL": "1h"}
+    wait_watchers(store, 0)
+    with agent_thread(tmp_path, store.urls) as api:
+        assert api.put("kv/big", bytes(2 * DEFINITION_BYTES_MAX + 1)).status == 413
+        assert api.put(path, web | {"Tags": ["x" * DEFINITION_BYTES_MAX]}).status == 413
+        assert api.put(path, web | {"Checks": [check] * (CHECKS_MAX + 1)}).status == 400
+        api.register(**web, Checks=[check] * CHECKS_MAX)
+        assert api.put(path, web | {"ID": "second"}).status == 429
+        blocking = f"kv/limit?index={api.get('kv/limit').consul_index}"
+        waiting = api.start("GET", f"{blocking}&token=first")
+        wait_watchers(store, 1)
+        # This token also displaces the client of the waiting query.
+        assert api.get(f"{blocking}&token=second").status == 429
+        db.put("limit", "1")
+        assert finish(waiting).status == 200
+        with pytest.raises(ConfigError, match="another agent"), agent_thread(tmp_path, store.urls):
+            pass
+
+
+# --- Permissions ---
+
+
+def test_request_has_only_its_callers_permissions(anonymous: ConsulApi, root: Client, caplog):
+    caplog.set_level(logging.DEBUG)
+    token = token_for(root, "own", write="own/")
+    owner = ConsulApi(anonymous.port, token)
+    assert owner.put("kv/own/a", b"1").json() is True
+    assert anonymous.get(f"kv/own/a?raw&token={token}").body == b"1"
+    assert anonymous.get("kv/own/a?raw", {"Authorization": f"Bearer {token}"}).body == b"1"
+    for caller in (anonymous, ConsulApi(anonymous.port, "wrong"), ConsulApi(anonymous.port, "a b")):
+        assert {caller.get(f"kv/own/a{query}").status for query in ("", "?keys", "?stale")} == {403}
+        assert caller.put("kv/own/a", b"2").status == 403
+    assert (owner.get("kv/?recurse").status, owner.put("kv/other").status) == (403, 403)
+    with socket.create_connection(("127.0.0.1", anonymous.port), SECONDS) as malformed:
+        malformed.sendall(f"GET /v1/kv/a?token={token} HTTP/9\r\n\r\n".encode())
+        assert b" 400 " in malformed.recv(100)
+    assert token not in caplog.text
+
+
+@pytest.mark.parametrize("revoked", ["token", "permission"])
+def test_revocation_ends_only_that_callers_blocking_query(
+    anonymous: ConsulApi, root: Client, secured: Cluster, revoked: str
+):
+    first, second = (
+        ConsulApi(anonymous.port, token_for(root, f"{revoked}{n}", read=revoked)) for n in (1, 2)
+    )
+    path = f"kv/{revoked}?raw&index={first.get(f'kv/{revoked}').consul_index}"
+    wait_watchers(secured, 0)
+    losing = first.start("GET", path)
+    wait_watchers(secured, 1)
+    keeping = second.start("GET", path)
+    second.get(f"kv/{revoked}")
+    if revoked == "token":
+        root.token_revoke("token1")
+    else:
+        root.role_revoke_permission("permission1", revoked, prefix_end(revoked.encode()))
+    root.put(revoked, "secret")
+    assert finish(losing).status == 403
+    assert finish(keeping).body == b"secret"
+
+
+def test_services_need_permissions_on_their_keys(anonymous: ConsulApi, root: Client, monkeypatch):
+    monkeypatch.setattr(registry, "RENEWAL_SECONDS", 0.5)
+    shop = ConsulApi(anonymous.port, token_for(root, "shop", write="services/shop/"))
+    mail = ConsulApi(anonymous.port, token_for(root, "mail", write="services/mail/"))
+    reader = ConsulApi(anonymous.port, token_for(root, "reader", read="services/"))
+    shop.register(Name="shop", Port=80, Check={"TTL": "1h", "Status": "passing"})
+    mail.register(Name="mail", Port=25)
+    for caller in (anonymous, mail, reader):
+        for path, body in [
+            ("service/register", {"Name": "shop", "Port": 81}),
+            ("service/register", {"Name": "shop", "ID": "other", "Port": 81}),
+            ("service/register", {"Name": "mail", "ID": "shop", "Port": 81}),
+            ("service/deregister/shop", b""),
+            ("service/maintenance/shop?enable=true", b""),
+            ("check/register", {"Name": "x", "ServiceID": "shop", "TTL": "1h"}),
+            ("check/fail/service:shop", b""),
+            ("check/deregister/service:shop", b""),
+        ]:
+            assert caller.put(f"agent/{path}", body).status == 403, path
+    assert len(reader.get("health/service/shop?passing").json()) == 1
+    assert {mail.get(p).status for p in ("health/service/shop", "agent/service/shop")} == {403}
+    for path in ("catalog/services", "agent/services"):
+        listed = [sorted(caller.get(path).json()) for caller in (anonymous, mail, reader)]
+        assert listed == [[], ["mail"], ["mail", "shop"]]
+        assert mail.get(path).headers["X-Consul-Results-Filtered-By-ACLs"] == "true"
+        assert ConsulApi(anonymous.port, "wrong").get(path).status == 403
+    assert mail.get("agent/checks").json() == {}
+    # Spring's health indicator sends no token.
+    assert anonymous.get("status/leader").json().startswith("127.0.0.1:")
+
+
+@pytest.mark.long
+def test_registration_expires_when_its_token_is_revoked(
+    anonymous: ConsulApi, root: Client, monkeypatch, caplog
+):
+    monkeypatch.setattr(registry, "LEASE_SECONDS", 2)
+    monkeypatch.setattr(registry, "RENEWAL_SECONDS", 0.5)
+    owner = ConsulApi(anonymous.port, token_for(root, "brief", write="services/brief/"))
+    owner.register(Name="brief", Port=80)
+    root.token_revoke("brief")
+    wait_for("expiry", lambda: not root.get("services/brief/host1:brief").kvs, SECONDS)
+    wait_for("a warning", lambda: "cannot maintain service 'brief'" in caplog.text, SECONDS)
+
+
+# --- Services and checks ---
+
+
+def test_python_and_consul_clients_discover_each_other(
+    api: ConsulApi, db: kvstore.Store, store: Cluster, tmp_path: Path
+):
+    db.put("services/web/broken", "no address")
+    with agent_thread(tmp_path, store.urls, "host2") as other:
+        for each in (api, other):
+            each.register(ID="web/1", Name="web", Port=80, Meta={"version": "2", "weight": "x"})
+    with db.register("web", "127.0.0.3:81", tags=["python"], zone="a"):
+        (entry,) = api.get("health/service/web?passing&tag=python").json()
+        assert len(api.get("catalog/service/web").json()) == 3
+    service = entry["Service"]
+    assert (service["Address"], service["Port"], service["Meta"]) == (
+        "127.0.0.3",
+        81,
+        {"zone": "a"},
+    )
+    assert [(each.name, each.address, each.version) for each in db.instances("web")[1:]] == [
+        ("host1:web%2F1", "127.0.0.1:80", "2"),
+        ("host2:web%2F1", "127.0.0.1:80", "2"),
+    ]
+
+
+def test_deleted_key_is_restored_and_renamed_service_moves(api: ConsulApi, db: kvstore.Store):
+    api.register(ID="one", Name="before", Port=80)
+    api.register(ID="one", Name="after", Port=80, Check={"TTL": "1h"})
+    assert api.get("catalog/services").json() == {"after": []}
+    db.delete("services/after/host1:one")
+    api.put("agent/check/pass/service:one")
+    wait_for("the key is back", lambda: db.instances("after"), SECONDS)
+
+
+def test_ttl_expiry_drains_and_then_deregisters(api: ConsulApi, db: kvstore.Store, monkeypatch):
+    monkeypatch.setattr(registry, "RENEWAL_SECONDS", 0.5)
+    check = {"TTL": "50ms", "Status": "passing", "DeregisterCriticalServiceAfter": "1ms"}
+    api.register(Name="job", Port=80, Check=check)
+    assert wait_status(api, "job", "critical")["Output"] == "TTL expired"
+    assert db.instances("job")[0].draining
+    monkeypatch.setattr(checks, "DEREGISTER_SECONDS_MIN", 0)
+    wait_for("deregistration", lambda: not db.instances("job"), SECONDS)
+    assert api.get("agent/services").json() == {}
+
+
+class Backend(ThreadingHTTPServer):
+    """An HTTP server that responds with ``status``, and records the last request."""
+
+    def __init__(self) -> None:
+        super().__init__(("127.0.0.1", 0), _Handler)
+        self.status = 200
+        self.request: tuple[str | bytes | None, ...] = ()
+
+    def handle_error(self, *_: object) -> None:
+        """Ignore probes that are canceled."""
+
+
+class _Handler(BaseHTTPRequestHandler):
+    server: Backend
+
+    def do_POST(self) -> None:
+        body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
+        self.server.request = (self.path, self.headers["Host"], self.headers["X-Key"], body)
+        self.send_response(self.server.status)
+        self.send_header("Content-Length", "0")
+        self.end_headers()
+
+    def log_message(self, *_: object) -> None:
+        """Log nothing."""
+
+
+@pytest.fixture
+def backend() -> Iterator[Backend]:
+    with Backend() as backend:
+        threading.Thread(target=backend.serve_forever, args=(0.01,), daemon=True).start()
+        yield backend
+        backend.shutdown()
+
+
+def test_http_check_decides_who_gets_traffic(api: ConsulApi, db: kvstore.Store, backend: Backend):
+    check = {
+        "HTTP": f"http://127.0.0.1:{backend.server_port}/up?q=a b",
+        "Method": "POST",
+        "Header": {"Host": ["web.internal"], "X-Key": ["hidden"]},
+        "Body": "ping",
+        "Interval": 1,
+    }
+    api.register(Name="web", Port=80, Weights={"Passing": 5, "Warning": 2}, Check=check)
+    for code, status, weight in [(200, "passing", 5), (429, "warning", 2), (503, "critical", 5)]:
+        backend.status = code
+        wait_status(api, "web", status)
+        (instance,) = db.instances("web")
+        assert (instance.draining, instance.weight) == (status == "critical", weight)
+        assert len(api.get("health/service/web?passing").json()) == (status == "passing")
+    assert backend.request == ("/up?q=a%20b", "web.internal", "hidden", b"ping")
+    assert "hidden" not in json.dumps(instance.metadata)
+
+
+def test_tcp_check(api: ConsulApi):
+    (port,) = free_ports(1)
+    with socket.create_server(("127.0.0.1", port)):
+        api.register(Name="db", Port=port, Check={"TCP": f"127.0.0.1:{port}", "Interval": "20ms"})
+        wait_status(api, "db", "passing")
+    wait_status(api, "db", "critical")
+
+
+def test_grpc_check_names_its_service_and_verifies_tls(api: ConsulApi, authority: Authority):
+    def check(request: bytes, _: object) -> bytes:
+        return b"\x08\x01" if request == b"\x0a\x04shop" else b"\x08\x02"
+
+    methods = {"Check": grpc.unary_unary_rpc_method_handler(check)}
+    cert, key = (Path(each).read_bytes() for each in authority.pair("grpc"))
+    with ThreadPoolExecutor(2) as pool:
+        peer = grpc.server(
+            pool, [grpc.method_handlers_generic_handler("grpc.health.v1.Health", methods)]
+        )
+        plain = peer.add_insecure_port("127.0.0.1:0")
+        secure = peer.add_secure_port("127.0.0.1:0", grpc.ssl_server_credentials([(key, cert)]))
+        tls = {"GRPC": f"127.0.0.1:{secure}/shop", "GRPCUseTLS": True}
+        peer.start()
+        try:
+            for name, fields, before, after in [
+                ("serving", {"GRPC": f"127.0.0.1:{plain}/shop"}, "critical", "passing"),
+                ("other", {"GRPC": f"127.0.0.1:{plain}"}, "passing", "critical"),
+                ("untrusted", tls, "passing", "critical"),
+                ("unverified", tls | {"TLSSkipVerify": True}, "critical", "passing"),
+            ]:
+                api.register(Name=name, Port=1, Check=fields | {"Interval": "1s", "Status": before})
+                wait_status(api, name, after)
+        finally:
+            peer.stop(None).wait()
+
+
+def test_restart_after_expiry_does_not_trust_old_results(
+    store: Cluster, db: kvstore.Store, tmp_path: Path, caplog
+):
+    with agent_thread(tmp_path, store.urls) as api:
+        api.register(Name="job", Port=80, Check={"TTL": "1h", "Status": "passing"})
+        api.register(Name="gone", Port=80)
+        api.put("agent/service/deregister/gone")
+    (tmp_path / "host1" / "services" / "corrupt.json").write_text("{")
+    with store.client() as client:
+        client.lease_revoke(client.get("services/job/host1:job").kvs[0].lease)
+    with agent_thread(tmp_path, store.urls) as api:
+        assert wait_for("the key is back", lambda: db.instances("job"), SECONDS)[0].draining
+        assert list(api.get("agent/services").json()) == ["job"]
+    assert "cannot restore" in caplog.text

@@ -1,0 +1,104 @@
+"""An agent process across restarts, leader failures and outages, with a real gateway."""
+
+from __future__ import annotations
+
+import stat
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.e2e.agent import SECONDS, Agent, finish
+from tests.e2e.cluster import Cluster, free_ports
+from tests.e2e.commands import KVSTORE
+from tests.e2e.processes import Program, wait_for
+from tests.e2e.test_gateway_failover import get
+
+pytestmark = pytest.mark.long
+
+PASSING = {"TTL": "1h", "Status": "passing"}
+
+
+@pytest.fixture
+def agent(cluster: Cluster, tmp_path: Path) -> Iterator[Agent]:
+    # The leader comes first, so that the agent's connections go to it.
+    agent = Agent(
+        tmp_path, [cluster.leader().client_url, *(m.client_url for m in cluster.followers())]
+    )
+    try:
+        agent.start()
+        yield agent
+        assert "Traceback" not in agent.log(1000)
+    finally:
+        agent.discard()
+        sys.stdout.write(agent.log())
+
+
+def test_registrations_survive_restarts_and_expire_without_the_agent(
+    agent: Agent, cluster: Cluster
+):
+    api, key = agent.api, "services/web/host1:web"
+    api.register(Name="web", Port=80, Check=PASSING)
+    api.register(Name="idle", Port=81)
+    api.put("agent/service/maintenance/idle?enable=true")
+    before = api.get("health/service/web?passing")
+    waiting = api.start("GET", f"health/service/web?passing&index={before.consul_index}")
+    api.get("kv/anything")
+    assert agent.stop() == 0
+    assert finish(waiting).body == before.body
+    modes = {stat.S_IMODE(p.stat().st_mode) for p in (agent.data_dir, *agent.data_dir.rglob("*"))}
+    assert modes == {0o600, 0o700}
+    agent.start()
+    agent.kill()
+    agent.start()
+    after = api.get("health/service/web?passing")
+    assert after.body == before.body
+    assert after.consul_index >= before.consul_index
+    assert api.get("agent/checks").json()["_service_maintenance:idle"]["Status"] == "critical"
+    assert api.put("agent/check/fail/service:web").status == 200
+    assert api.get("health/service/web?passing").json() == []
+    agent.kill()
+    with cluster.client() as client:
+        wait_for("the lease expires", lambda: not client.get(key).kvs, SECONDS)
+
+
+def test_leader_kill_and_loss_of_quorum(agent: Agent, cluster: Cluster):
+    api = agent.api
+    api.register(Name="web", Port=80, Check=PASSING)
+    api.put("kv/a", b"1")
+    waiting = api.start("GET", f"kv/a?raw&index={api.get('kv/a').consul_index}")
+    old_leader = api.get("status/leader").json()
+    cluster.leader().kill()
+    wait_for("a write succeeds", lambda: api.put("kv/a", b"2").status == 200, SECONDS)
+    assert finish(waiting).body == b"2"
+    assert api.get("status/leader").json() not in ("", old_leader)
+    assert len(api.get("health/service/web?passing").json()) == 1
+
+    cluster.leader().kill()
+    stale = api.get("kv/a?raw&stale")
+    assert (stale.body, stale.headers["X-Consul-KnownLeader"]) == (b"2", "false")
+    assert api.put("agent/check/warn/service:web").status == 200
+    cluster.start()
+    wait_for(
+        "the status is published", lambda: b"web" in api.get("health/state/warning").body, SECONDS
+    )
+
+
+def test_gateway_routes_only_to_a_passing_instance(agent: Agent, cluster: Cluster, tmp_path: Path):
+    (port,) = free_ports(1)
+    command = [*KVSTORE, "gateway", "--workers=1", f"--listen=127.0.0.1:{port}"]
+    gateway = Program("gateway", [*command, f"--endpoints={cluster.urls[0]}"], tmp_path / "g.log")
+    # The agent itself serves as the backend.
+    agent.api.register(Name="web", Port=agent.port, Check=PASSING)
+
+    def is_routed() -> bool:
+        return get(port, "/web/v1/catalog/datacenters") == '["dc1"]'
+
+    try:
+        gateway.start()
+        wait_for("the instance gets traffic", is_routed, SECONDS)
+        agent.api.put("agent/check/fail/service:web")
+        wait_for("the instance gets no traffic", lambda: not is_routed(), SECONDS)
+    finally:
+        gateway.discard()
