@@ -22,9 +22,7 @@ from kvstore.types import (
 from kvstore.types.browsing import ChildrenRequest
 
 ANONYMOUS: Final = "anonymous"
-"""Sent for callers without a token. Without any token, a member would authenticate the agent's
-client certificate instead.
-"""
+"""Sent for callers without a token, so that they never get credentials from the environment."""
 CLIENTS_MAX: Final = 256
 """The number of tokens whose connections are kept open."""
 PAGE_KEYS: Final = 1_000

@@ -35,6 +35,7 @@ class SavedService(msgspec.Struct):
     checks: list[SavedCheck]
     token: str
     lease: int
+    node: str = ""
 
 
 class DataDirectory:

@@ -35,6 +35,11 @@ RENEWAL_SECONDS: Final = 3.0
 RETRY_SECONDS: Final = 1.0
 
 
+def _new_lease_id() -> int:
+    """Choose a lease ID in advance, so that granting it again needs no new file."""
+    return secrets.randbits(62) + 1
+
+
 class LocalService:
     """A registered service.
 
@@ -69,7 +74,7 @@ class LocalService:
             SavedCheck(each.definition, each.state.status, each.state.output)
             for each in self.checks.values()
         ]
-        return SavedService(1, self.definition, checks, self.token, self.lease)
+        return SavedService(1, self.definition, checks, self.token, self.lease, self.node.name)
 
 
 class Registry:
@@ -83,7 +88,9 @@ class Registry:
         self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
         self.services: dict[str, LocalService] = {}
         for saved in directory.services():
-            service = LocalService(node, saved.service, saved.token, saved.lease)
+            # The key of a former node name must expire with its lease.
+            lease = saved.lease if saved.node == node.name else _new_lease_id()
+            service = LocalService(node, saved.service, saved.token, lease)
             service.saved, service.is_restored = saved, True
             for each in saved.checks:
                 service.checks[each.definition.CheckID] = self._check(saved.service.ID, each)
@@ -107,18 +114,20 @@ class Registry:
         for service in self.services.values():
             if check_id in service.checks:
                 return service
-        # Spring registers again if the message says that the check has no associated TTL.
-        raise AgentError(f'Unknown check ID "{check_id}": it does not have associated TTL', 404)
+        raise AgentError(f"Unknown check ID {check_id!r} on this agent", 404)
 
     async def _authorize(self, token: str, service: LocalService) -> None:
         """Require write permission on a service's key. Its registrant needs no quorum for that."""
         is_registrant = hmac.compare_digest(token.encode(errors="replace"), service.token.encode())
         try:
             async with asyncio.timeout(QUORUM_SECONDS if is_registrant else None):
-                # Both branches are authorized, although no key is ever at this revision.
-                await self._cluster.store(token).txn(
-                    when=[op.at_revision(service.key, -1)], then=[op.delete(service.key)]
-                )
+                store = self._cluster.store(token)
+                # A renewal checks the token without a log entry, which suits heartbeats. It is not
+                # enough for other callers, because anyone may renew a lease that has no keys.
+                if not (is_registrant and await self._renew(service)):
+                    # Both branches are authorized, although no key is ever at this revision.
+                    never = op.at_revision(service.key, -1)
+                    await store.txn(when=[never], then=[op.delete(service.key)])
         except TimeoutError:
             pass
         except KvError as error:
@@ -138,7 +147,7 @@ class Registry:
             old = self.services.get(definition.ID)
             if old is None and len(self.services) >= SERVICES_MAX:
                 raise AgentError(f"the agent already has {SERVICES_MAX} services", 429)
-            new = LocalService(self._node, definition, token, secrets.randbits(62) + 1)
+            new = LocalService(self._node, definition, token, _new_lease_id())
             if old is not None:
                 await self._authorize(token, old)
                 new.lease = old.lease if old.key == new.key else new.lease
@@ -288,14 +297,20 @@ class Registry:
             await asyncio.to_thread(self._directory.save, record)
             service.saved = record
 
-    async def _publish(self, service: LocalService, seconds: float | None = None) -> None:
-        """Renew or recreate the lease, and write the key if it is missing or outdated."""
-        transport = self._cluster.store(service.token).transport
+    async def _renew(self, service: LocalService, seconds: float | None = None) -> bool:
+        """Renew the lease, and return whether it exists."""
         try:
-            await keep_alive(transport, service.lease, seconds)
+            await keep_alive(self._cluster.store(service.token).transport, service.lease, seconds)
         except KvError as error:
             if error != ErrorKind.LEASE_NOT_FOUND.error():
                 raise
+            return False
+        return True
+
+    async def _publish(self, service: LocalService, seconds: float | None = None) -> None:
+        """Renew or recreate the lease, and write the key if it is missing or outdated."""
+        transport = self._cluster.store(service.token).transport
+        if not await self._renew(service, seconds):
             if service.is_restored:
                 self._distrust(service)
             grant = LeaseGrantRequest(LEASE_SECONDS, service.lease)

@@ -121,6 +121,8 @@ class _Router:
             raise AgentError("cross-site browser requests are not allowed", 403)
 
     def _route(self, request: web.Request) -> Route:
+        if not request.raw_path.isprintable():
+            raise AgentError("the URL has bytes that must be percent-encoded")
         path = request.rel_url.raw_path
         methods = []
         for route in self._routes:

@@ -77,12 +77,15 @@ def token_for(root: Client, name: str, *, write: str = "", read: str = "") -> st
     for kind, prefix in ((PermissionType.READWRITE, write), (PermissionType.READ, read)):
         if prefix:
             root.role_grant_permission(name, kind, prefix, prefix_end(prefix.encode()))
-    return root.token_create(name, [name]).secret
+    return root.token_create(name, [name]).token
 
 
 def wait_watchers(store: Cluster, count: int) -> None:
     def watchers() -> float:
-        return store.members[0].metrics()["etcd_debugging_mvcc_watcher_total"]
+        # The watchers of a closed stream are removed later.
+        metrics = store.members[0].metrics()
+        streams = metrics["etcd_debugging_mvcc_watch_stream_total"]
+        return streams and metrics["etcd_debugging_mvcc_watcher_total"]
 
     wait_for(f"{count} watchers", lambda: watchers() == count, SECONDS)
 
@@ -215,6 +218,12 @@ def test_browsers_and_unknown_hosts_are_rejected(api: ConsulApi):
         assert api.get("kv/guarded", {"Host": host}).status == 404
 
 
+def test_url_that_is_not_text_is_rejected(api: ConsulApi):
+    with socket.create_connection(("127.0.0.1", api.port), SECONDS) as connection:
+        connection.sendall(b"GET /v1/kv/\xff HTTP/1.1\r\nHost: localhost\r\n\r\n")
+        assert b" 400 " in connection.recv(100)
+
+
 def test_limits(store: Cluster, db: kvstore.Store, tmp_path: Path, monkeypatch):
     monkeypatch.setattr(registry, "SERVICES_MAX", 1)
     monkeypatch.setattr(queries, "BLOCKED_MAX", 1)
@@ -323,6 +332,11 @@ def test_registration_expires_when_its_token_is_revoked(
     root.token_revoke("brief")
     wait_for("expiry", lambda: not root.get("services/brief/host1:brief").kvs, SECONDS)
     wait_for("a warning", lambda: "cannot maintain service 'brief'" in caplog.text, SECONDS)
+
+
+def test_caller_never_gets_the_agents_own_credentials(anonymous: ConsulApi, monkeypatch):
+    monkeypatch.setenv("KVSTORE_USER", "root:root-secret")
+    assert (anonymous.get("kv/a").status, anonymous.put("kv/a").status) == (403, 403)
 
 
 # --- Services and checks ---
@@ -472,3 +486,16 @@ def test_restart_after_expiry_does_not_trust_old_results(
         assert wait_for("the key is back", lambda: db.instances("job"), SECONDS)[0].draining
         assert list(api.get("agent/services").json()) == ["job"]
     assert "cannot restore" in caplog.text
+
+
+def test_renamed_node_does_not_renew_its_former_key(
+    store: Cluster, db: kvstore.Store, tmp_path: Path
+):
+    with agent_thread(tmp_path, store.urls) as api:
+        api.register(Name="job", Port=80)
+    (tmp_path / "host1").rename(tmp_path / "host2")
+    former = db.get("services/job/host1:job")
+    with agent_thread(tmp_path, store.urls, "host2"):
+        current = wait_for("the new key", lambda: db.get("services/job/host2:job"), SECONDS)
+    assert former is not None
+    assert former.lease != current.lease

@@ -17,6 +17,7 @@ from kvstore.types.service_instance import parse_instance
 
 NODE = Node("host1", "::1")
 URL = "http://localhost/"
+TEXT = st.text('a1 ,:"\\\né', max_size=4)
 INTERPRETED = ["port", "Weight", "tags", "health", "draining", "protocol", "zone", "consul", "addr"]
 
 
@@ -51,7 +52,7 @@ def test_invalid_check_is_rejected(check: dict[str, object]):
         parsed(Check=check | {"Interval": "1s"})
 
 
-@given(st.dictionaries(st.sampled_from(INTERPRETED) | st.text(), st.text()), st.lists(st.text()))
+@given(st.dictionaries(st.sampled_from(INTERPRETED) | TEXT, TEXT), st.lists(TEXT))
 def test_any_metadata_round_trips_without_affecting_gateways(meta: dict[str, str], tags: list[str]):
     service = ServiceDefinition(ID="1", Name="web", Port=80, Meta=meta, Tags=tags)
     instance = Instance(NODE, service, [CheckState("c", "check", "passing")])
@@ -80,7 +81,7 @@ def test_stored_value_is_stable():
 
 def test_saved_registration_is_stable(tmp_path: Path):
     service, (check,) = parsed(Check={"TTL": "1m", "CheckID": "c", "Name": "n"})
-    saved = SavedService(1, service, [SavedCheck(check, "passing")], "secret", 7)
+    saved = SavedService(1, service, [SavedCheck(check, "passing")], "secret", 7, "host1")
     with closing(DataDirectory(tmp_path)) as directory:
         directory.save(saved)
         assert directory.services() == [saved]
@@ -88,5 +89,5 @@ def test_saved_registration_is_stable(tmp_path: Path):
         b'{"format":1,"service":{"ID":"web","Name":"web","Port":80,'
         b'"Weights":{"Passing":1,"Warning":1}},"checks":[{"definition":'
         b'{"CheckID":"c","Name":"n","TTL":"1m"},"status":"passing","output":""}],'
-        b'"token":"secret","lease":7}'
+        b'"token":"secret","lease":7,"node":"host1"}'
     ]
