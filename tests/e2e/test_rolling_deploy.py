@@ -44,7 +44,7 @@ frontend web
 
 
 def nginx(directory: Path, port: int, name: str) -> list[str]:
-    """Return the command of a server that responds with its name, and exits at once on SIGTERM."""
+    """Return the command of a server that responds with its name, and exits on SIGTERM."""
     temporary = ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")
     (config := directory / f"nginx-{name}.conf").write_text(
         f"daemon off; master_process off; user root; pid {config}.pid; events {{}}"
