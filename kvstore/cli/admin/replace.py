@@ -280,7 +280,8 @@ class Replacement:
         if new.isReplica:
             self._report(f"member {new.ID:x} ({new.name}) has started as a replica")
             return True
-        if self._new_member_id != new.ID and not self._is_alive(new):
+        # A learner that started during this run may be too far behind to check credentials.
+        if new.ID not in (self._added_id, self._new_member_id) and not self._is_alive(new):
             # Once promoted, it would count toward the quorum even though it is down.
             raise click.ClickException(
                 f"learner {new.ID:x} ({new.name}) is not responding at {','.join(new.clientURLs)}"

@@ -120,6 +120,13 @@ def test_unresponsive_learner_is_not_promoted():
     assert cluster.calls == []
 
 
+def test_learner_that_starts_immediately_need_not_serve_clients_yet(monkeypatch):
+    cluster = FakeCluster(VOTERS, {1, 2})
+    monkeypatch.setattr(cluster, "clone", lambda urls: FakeMember(32, is_running=False))
+    replace(cluster, "m3", "http://m3:2380")
+    assert cluster.calls == ["add http://m3:2380", "promote 20"]
+
+
 def test_lost_learner_is_replaced_by_id():
     cluster = FakeCluster([*VOTERS, LEARNER], {1, 2})
     replace(cluster, "10")
