@@ -44,7 +44,7 @@ class CatalogEndpoints:
         """Describe the selected instances of a service, or of all services."""
         if "/" in service:
             raise AgentError(f"the service name {service!r} must not contain a slash")
-        tags, passing = sorted({tag.lower() for tag in call.texts("tag")}), call.flag("passing")
+        tags, passing = sorted({tag.lower() for tag in call.repeated("tag")}), call.flag("passing")
 
         def render(items: list[KeyValue]) -> bytes:
             selected = [

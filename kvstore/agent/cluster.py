@@ -46,7 +46,7 @@ class Snapshot(NamedTuple):
     """The keys of a range at one revision.
 
     Attributes:
-        is_filtered: Whether keys that the caller may not read were left out.
+        is_filtered: Whether keys that the caller may not read were omitted.
     """
 
     items: list[KeyValue]

@@ -138,6 +138,9 @@ class CheckUpdate(Definition):
     Output: str = ""
 
 
+_NESTED: Final[dict[str, type[Definition]]] = {"Check": CheckDefinition, "Weights": ServiceWeights}
+
+
 def parse_body(body: bytes, kind: type[D]) -> D:
     """Parse a request body.
 
@@ -157,7 +160,7 @@ def _normalized(value: Any, kind: type[Definition]) -> Any:
     if not isinstance(value, dict):
         return value
     names = {name.lower(): name for name in kind.__struct_fields__}
-    fields = {}
+    fields: dict[str, Any] = {}
     for given, entry in value.items():
         folded = given.replace("_", "").lower()
         name = names.get(folded)
@@ -170,7 +173,7 @@ def _normalized(value: Any, kind: type[Definition]) -> Any:
         elif name == "TaggedAddresses" and isinstance(entry, dict):
             fields[name] = {tag: _normalized(each, TaggedAddress) for tag, each in entry.items()}
         elif entry or (name == "Warning" and entry == 0):
-            nested = {"Check": CheckDefinition, "Weights": ServiceWeights}.get(name)
+            nested = _NESTED.get(name)
             fields[name] = _normalized(entry, nested) if nested else entry
     return fields
 

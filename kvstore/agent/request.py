@@ -78,7 +78,7 @@ class Call:
         """Return a parameter, or an empty string."""
         return self._query.get(name, "")
 
-    def texts(self, name: str) -> tuple[str, ...]:
+    def repeated(self, name: str) -> tuple[str, ...]:
         """Return the non-empty values of a repeatable parameter."""
         return tuple(filter(None, self._query.getall(name, ())))
 

@@ -434,7 +434,7 @@ def test_http_check_decides_who_gets_traffic(api: ConsulApi, db: kvstore.Store, 
         assert (instance.draining, instance.weight) == (status == "critical", weight)
         assert len(api.get("health/service/web?passing").json()) == (status == "passing")
     assert backend.request == ("/up?q=a%20b", "web.internal", "hidden", b"ping")
-    assert "hidden" not in json.dumps(instance.metadata)
+    assert "hidden" not in json.dumps(db.instances("web")[0].metadata)
 
 
 def test_tcp_check(api: ConsulApi):
@@ -457,12 +457,13 @@ def test_grpc_check_names_its_service_and_verifies_tls(api: ConsulApi, authority
         )
         plain = peer.add_insecure_port("127.0.0.1:0")
         secure = peer.add_secure_port("127.0.0.1:0", grpc.ssl_server_credentials([(key, cert)]))
-        tls = {"GRPC": f"127.0.0.1:{secure}/shop", "GRPCUseTLS": True}
+        tls: dict[str, Any] = {"GRPC": f"127.0.0.1:{secure}/shop", "GRPCUseTLS": True}
+        named: dict[str, Any] = {"GRPC": f"127.0.0.1:{plain}/shop"}
         peer.start()
         try:
             for name, fields, before, after in [
-                ("serving", {"GRPC": f"127.0.0.1:{plain}/shop"}, "critical", "passing"),
-                ("other", {"GRPC": f"127.0.0.1:{plain}"}, "passing", "critical"),
+                ("serving", named, "critical", "passing"),
+                ("other", named | {"GRPC": f"127.0.0.1:{plain}"}, "passing", "critical"),
                 ("untrusted", tls, "passing", "critical"),
                 ("unverified", tls | {"TLSSkipVerify": True}, "critical", "passing"),
             ]:
