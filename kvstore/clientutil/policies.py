@@ -76,8 +76,8 @@ class Policies:
             if self.match(key).require_message:
                 raise ErrorKind.MESSAGE_REQUIRED.detailed(f"{escape_bytes(key)} has a policy")
 
-    def check_direct(self, keys: Iterable[bytes]) -> None:
+    def check_direct(self, keys: Iterable[bytes], advice: str = "") -> None:
         """Raise the error that the server would return for writing keys without a rollout."""
         for key in () if is_emergency() else keys:
             if (policy := self.rollout_policy(key)) is not None:
-                raise rollout_required(policy)
+                raise rollout_required(policy, advice)

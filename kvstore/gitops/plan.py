@@ -80,9 +80,9 @@ class Plan(NamedTuple):
         """Raise a ``KvError`` if the message is empty and a policy requires one."""
         self.policies.check_message((change.key for change in self.changes), message)
 
-    def check_direct(self) -> None:
+    def check_direct(self, advice: str = "") -> None:
         """Raise a ``KvError`` if a policy requires a rollout for one of the changes."""
-        self.policies.check_direct(change.key for change in self.changes)
+        self.policies.check_direct((change.key for change in self.changes), advice)
 
     def counts(self) -> str:
         """Summarize the changes: ``2 added, 1 changed``."""

@@ -108,13 +108,19 @@ def strictest_rollout_policy(policies: Iterable[Policy]) -> Policy | None:
     return max(requiring, key=lambda each: each.require_approval, default=None)
 
 
-def rollout_required(policy: Policy) -> KvError:
-    """Return the error for a direct change under a policy that requires a rollout."""
+def rollout_required(policy: Policy, advice: str = "") -> KvError:
+    """Return the error for a direct change under a policy that requires a rollout.
+
+    Args:
+        policy: The policy with the rule.
+        advice: How to make the change as a rollout, if not with ``kvstore rollout``.
+    """
     prefix = _quoted(policy.prefix)
     command = f"kvstore rollout PATH --prefix {shlex.quote(prefix[1:-1])}"
+    advice = advice or f"run `{command}`"
     approval = " and have another user approve it" * policy.require_approval
     return ErrorKind.ROLLOUT_REQUIRED.detailed(
-        f"keys under {prefix} cannot be changed directly; run `{command}`{approval}, "
+        f"keys under {prefix} cannot be changed directly; {advice}{approval}, "
         "or as root pass --emergency and a message"
     )
 

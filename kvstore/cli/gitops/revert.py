@@ -25,6 +25,7 @@ from kvstore.gitops.prefix_revert import plan_prefix_revert
 from kvstore.gitops.revert import plan_revert, write_revert
 
 _ROLLOUT_OPTIONS: Final = ("rollout", "steps", "bake", "timeout", "check", "detach")
+_ROLLOUT_ADVICE: Final = "add --rollout to this command"
 
 
 @click.command(cls=ClientCommand, forms=("simple", "json"))
@@ -71,7 +72,7 @@ def revert(client: Client, revision: int | None, **options: Any) -> int:
         return _roll_out(
             client, plan._replace(prefix=shared[: shared.rfind(b"/") + 1] or shared), options
         )
-    plan.check_direct()
+    plan.check_direct(_ROLLOUT_ADVICE)
     plan.check_message(options["message"])
     warn_about(client.transport, KeyChanges.of((each.key, each.value) for each in plan.changes))
     written = None if options["dry_run"] else write_revert(client, inverse)
@@ -88,6 +89,7 @@ def _revert_prefix(client: Client, options: dict[str, Any]) -> int:
     plan.check_rollouts()
     if options["rollout"] and plan.changes:
         return _roll_out(client, plan, options)
+    plan.check_direct(_ROLLOUT_ADVICE)
     written = confirm_and_write(store, plan, options | {"yes": True}) if plan.changes else None
     _show_result(plan, written, options)
     return 0

@@ -23,13 +23,16 @@ def test_commands_are_rejected_unless_they_declare_an_emergency(db, run, tmp_pat
     for command in (
         ["revert", str(revision)],
         ["put", "shop/a", "3"],
+        ["revert", "--prefix", "shop/", "--to", str(revision - 1)],
         ["history", "shop/a", "--restore", str(revision)],
         ["apply", str(tmp_path / "source"), "--prefix", "shop/", "--yes"],
         ["del", "shop/b"],
     ):
         before = list(db.items("shop/"))
         code, _, errors = run(*command)
-        assert (code, "kvstore rollout PATH --prefix shop/" in errors) == (1, True), command
+        is_revert = command[0] == "revert"
+        advice = "add --rollout" if is_revert else "kvstore rollout PATH --prefix shop/"
+        assert (code, advice in errors) == (1, True), command
         assert run(*command, "--emergency")[0] == 2
         assert list(db.items("shop/")) == before
         assert run(*command, "--emergency", "-m", "outage")[0] == 0
