@@ -416,7 +416,11 @@ class RolloutControl:
         request = t.RolloutStatusRequest(rollout.prefix, [each.key for each in rollout.changes])
         status = await StatusReader(self._access, SYSTEM).status(request)
         if not any(instance.affected for instance in status.instances):
-            advice = ", or use steps 'none' if they do not report" if rollout.needs_approval else ""
+            policies, advice = self._access.backend.machine.policies, ""
+            if rollout.needs_approval:
+                advice = ", or use steps 'none' if they do not report"
+            elif any(policies.rollout_policy(each.key) for each in rollout.changes):
+                advice = ", or as root apply the keys with --emergency if they cannot start"
             raise KvError(
                 Code.FAILED_PRECONDITION,
                 f"no instance reports that it reads the changed keys under "

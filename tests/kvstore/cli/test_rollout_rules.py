@@ -51,6 +51,19 @@ def test_commands_are_rejected_unless_they_declare_an_emergency(db, run, tmp_pat
     db.put("shop/a", "5")
 
 
+def test_rollout_of_the_first_keys_advises_an_emergency(db, run, tmp_path) -> None:
+    (tmp_path / "source").mkdir()
+    (tmp_path / "source/a").write_text("1")
+    source = str(tmp_path / "source"), "--prefix", "shop/"
+    code, _, errors = run("rollout", *source, "--detach")
+    assert (code, "no instance reports" in errors, "--emergency" in errors) == (1, True, False)
+    run("policy", "set", "shop/", "--require-rollout")
+    code, _, errors = run("rollout", *source)
+    assert (code, "apply the keys with --emergency" in errors) == (1, True)
+    assert run("apply", *source, "--yes", "--emergency", "-m", "first values")[0] == 0
+    assert [each.message for each in db.history("shop/a")] == ["[emergency] first values"]
+
+
 def test_member_that_ignores_a_rule_is_not_sent_the_change(db, monkeypatch) -> None:
     client, call = PolicyMethods(db.transport), PolicyMethods.call
 
