@@ -1,7 +1,7 @@
 """A fleet of real programs that read their release from the store, and the traffic to it.
 
 Every instance responds with its release, and appends each release that it is given to the file
-``seen``. It fails on a release that starts with ``bad``, and loads none while ``../hold`` exists.
+``seen``. It fails on one that starts with ``bad``, and waits while ``../hold-RELEASE`` exists.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ class Shop:
 
     def __post_init__(self):
         append("seen", self.release)
-        while os.path.exists("../hold"):
+        while os.path.exists(f"../hold-{self.release}"):
             time.sleep(0.05)
 
 db = kvstore.connect(os.environ["KVSTORE_ENDPOINTS"])
@@ -61,7 +61,7 @@ release = os.environ["RELEASE"]
 with open("seen", "a") as file:
     print(release, file=file)
 time.sleep(1)
-while os.path.exists("../hold"):
+while os.path.exists(f"../hold-{release}"):
     time.sleep(0.05)
 if release.startswith("bad"):
     sys.exit(1)
@@ -92,6 +92,13 @@ server {
     add_header Release {{ key("release") }};
   }
 }
+"""
+
+NGINX_CHECK: Final = r"""
+release=$(sed -n 's/.*add_header Release \(.*\);/\1/p' "$1")
+echo "$release" >> seen
+while test -e "../hold-$release"; do sleep 0.05; done
+nginx -e stderr -t -c "$1"
 """
 
 
@@ -223,12 +230,12 @@ class Nginx(Instance):
         self.first_render = once.returncode
         self._spawn("nginx", "nginx", "-e", "stderr", "-c", str(file))
         wait_for(f"{self.name} has started", (self.directory / "nginx.pid").exists, WAIT_SECONDS)
-        hold = "while test -e ../hold; do sleep 0.05; done"
+        (self.directory / "check").write_text(NGINX_CHECK)
         checksum = f'"$(curl -s --noproxy "*" {self.address}/checksum)"'
         self._spawn(
             "render",
             *(*KVSTORE, *render, f"--instance={self.name}", f"--exec-timeout={WAIT_SECONDS}s"),
-            f"--check=grep add_header {{}} >> seen; {hold}; nginx -e stderr -t -c {{}}",
+            "--check=sh check {}",
             f"--reload=nginx -e stderr -c {file} -s reload",
             f'--verify=until test {checksum} = "$KVSTORE_CHECKSUM"; do sleep 0.05; done',
         )

@@ -98,10 +98,10 @@ def wait(what: str, condition: Callable[[], object]) -> None:
     wait_for(what, condition, WAIT_SECONDS)
 
 
-def expect(commands: list[Foreground], code: int, *texts: str) -> None:
+def expect(commands: list[Foreground], code: int, *fragments: str) -> None:
     for command in commands:
         assert command.process.wait(2 * WAIT_SECONDS) == code, command.output()
-        assert all(text in command.output() for text in texts), command.output()
+        assert all(each in command.output() for each in fragments), command.output()
 
 
 @pytest.fixture
@@ -110,7 +110,7 @@ def fleet(cluster: Cluster, tmp_path: Path) -> Iterator[Fleet]:
         fleet = Fleet(db, ",".join(cluster.urls), tmp_path, stack)
         everyone = fleet.instances
         yield fleet
-        (tmp_path / "hold").unlink(missing_ok=True)
+        (tmp_path / "hold-detached").unlink(missing_ok=True)
         for program in (program for instance in everyone for program in instance.programs):
             sys.stdout.write(f"--- log of {program.name}\n{program.log()}\n")
 
@@ -163,11 +163,11 @@ def scale_down(fleet: Fleet) -> None:
 
 def leader_kill(fleet: Fleet, cluster: Cluster) -> None:
     """Kill the leader while it waits for the canaries of the rollouts that it drives."""
-    (fleet.root / "hold").touch()
+    (fleet.root / "hold-detached").touch()
     expect(fleet.roll_out("detached", "--detach", "--bake=1s"), 0, "the leader drives")
     wait("the canaries are loading the change", lambda: fleet.reached("detached") == [1, 1, 1])
     cluster.leader().kill()
-    (fleet.root / "hold").unlink()
+    (fleet.root / "hold-detached").unlink()
 
     def results() -> list[tuple[str, str]]:
         rollouts = fleet.status().rollouts
