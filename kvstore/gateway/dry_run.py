@@ -22,9 +22,9 @@ from kvstore.gateway.config.document_types import validation_error
 from kvstore.gateway.config.invalid_routes import scan_route
 from kvstore.gateway.config.last_known_good import last_valid_value
 from kvstore.gateway.config.route_parser import ROUTES, changed_routes, read_route
-from kvstore.gateway.discovery.instances import SERVICES, ServiceInstance, read_instance
+from kvstore.gateway.discovery.instances import SERVICES, read_instance
 from kvstore.gateway.errors import GatewayError
-from kvstore.gateway.explain import Explanation, explain
+from kvstore.gateway.explain import STARTING, Explanation, explain
 from kvstore.gateway.routing.matchers import shown
 from kvstore.gateway.routing.policy import Decision
 from kvstore.gateway.routing.table import RoutingTable
@@ -113,16 +113,16 @@ def build_table(stored: Stored) -> RoutingTable:
     return table
 
 
-def ejected_addresses(stored: Stored, running: Sequence[Gateway]) -> dict[str, str]:
-    """Return the addresses of ejected instances, each with the number of ejecting workers."""
-    counts = Counter(key for gateway in running for key in gateway.aside)
-    ejected = {}
-    for name, count in counts.items():
-        key = name.encode("utf-8", "surrogateescape")
-        entry = read_instance(key, stored.get(key, b""))
-        if isinstance(entry, ServiceInstance):
-            ejected[entry.address] = f"it failed in {count} of {len(running)} gateway processes"
-    return ejected
+def unhealthy_instances(running: Sequence[Gateway]) -> dict[bytes, str]:
+    """Return why the running gateways avoid each ejected or starting instance, by key."""
+    starting = Counter(key for gateway in running for key in gateway.starting)
+    reasons = {key: STARTING for key, count in starting.items() if count == len(running)}
+    faults = {key: fault for gateway in running for key, fault in gateway.faults.items()}
+    for key, count in Counter(key for gateway in running for key in gateway.aside).items():
+        reasons[key] = f"it is ejected: it failed in {count} of {len(running)} gateway processes"
+        if key in faults:
+            reasons[key] += f" ({faults[key]})"
+    return {key.encode("utf-8", "surrogateescape"): reason for key, reason in reasons.items()}
 
 
 def fallback_notes(stored: Stored, running: Sequence[Gateway]) -> list[str]:
@@ -188,7 +188,7 @@ def explain_dry_run(
     head: RequestHead,
     named: Consumer | None,
     identify: Callable[[bool], AuthResult],
-    ejected: Mapping[str, str],
+    unhealthy: Mapping[bytes, str],
     *,
     is_public: bool = False,
 ) -> tuple[Consumer | None, Explanation]:
@@ -198,9 +198,11 @@ def explain_dry_run(
     if consumer is None and isinstance(decision, Decision):
         consumer = identify(decision.policy.rules is None)
     if isinstance(consumer, GatewayError):
-        explanation = explain(table, head, ejected=ejected, is_public=is_public)
+        explanation = explain(table, head, unhealthy=unhealthy, is_public=is_public)
         return None, msgspec.structs.replace(explanation, refusal=consumer, sent=None)
-    return consumer, explain(table, head, consumer=consumer, ejected=ejected, is_public=is_public)
+    return consumer, explain(
+        table, head, consumer=consumer, unhealthy=unhealthy, is_public=is_public
+    )
 
 
 def describe_routes(stored: Stored) -> list[dict[str, Any]]:

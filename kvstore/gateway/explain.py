@@ -6,7 +6,7 @@ that it can give a reason for each. Tests verify that the two agree.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping
 from typing import Final
 
 import msgspec
@@ -15,7 +15,7 @@ from kvstore.client.recipes.registry import TCP
 from kvstore.gateway.auth.authenticator import access_error
 from kvstore.gateway.auth.consumer import Consumer
 from kvstore.gateway.auth.headers import ReservedHeaders
-from kvstore.gateway.discovery.instances import InvalidInstance, ServiceInstance
+from kvstore.gateway.discovery.instances import InvalidInstance, ServiceInstance, sticky_distance
 from kvstore.gateway.errors import GatewayError
 from kvstore.gateway.path_normalization import PathError, parts_of, split_target
 from kvstore.gateway.proxy.request_headers import forwarded_request_headers
@@ -30,6 +30,9 @@ from kvstore.http.request_head import RequestHead
 
 LINES_MAX: Final = 20
 """The maximum number of routes or instances in the text output."""
+
+STARTING: Final = "it awaits its first health check"
+"""The reason for an instance that gets requests only if no other is healthy."""
 
 _PRECEDENCE: Final = (
     "its host is more specific",
@@ -132,10 +135,10 @@ def explain(
     draw: float = 0.0,
     *,
     consumer: Consumer | None = None,
-    ejected: Mapping[str, str] | None = None,
+    unhealthy: Mapping[bytes, str] | None = None,
     is_public: bool = False,
 ) -> Explanation:
-    """Explain how a request would be handled."""
+    """Explain how a request would be handled, given why each ``unhealthy`` key is avoided."""
     decision = table.decide(head, draw, is_public=is_public)
     routes = _routes(table, head, decision, is_public=is_public)
     if isinstance(decision, GatewayError) and decision.route in table.invalid:
@@ -148,10 +151,10 @@ def explain(
     if isinstance(decision, GatewayError):
         rejection = decision
         services = dict.fromkeys(share.service for share in shares) or _called(table, head)
-        instances = [reason for name in services for reason in _instances(table, name, (), {})]
+        instances = [reason for name in services for reason in _instances(table, name, None, {})]
     else:
         service = decision.service
-        instances = list(_instances(table, service, decision.instances, ejected or {}))
+        instances = list(_instances(table, service, decision, unhealthy or {}))
         name, groups = (consumer.name, consumer.groups) if consumer else (None, ())
         if rules and not rules.allow(name, groups):
             rejection = access_error(consumer)
@@ -266,13 +269,28 @@ def _called(table: RoutingTable, head: RequestHead) -> list[str]:
 
 
 def _instances(
-    table: RoutingTable,
-    service: str,
-    chosen: Sequence[ServiceInstance],
-    ejected: Mapping[str, str],
+    table: RoutingTable, service: str, decision: Decision | None, unhealthy: Mapping[bytes, str]
 ) -> Iterator[Reason]:
     known = table.services.by_name.get(service)
-    for key, entry in known.entries.items() if known else ():
+    entries = dict(known.entries.items()) if known else {}
+    chosen = decision.instances if decision else ()
+    names = {instance.name for instance in chosen}
+    faults = {
+        key: unhealthy.get(key, "")
+        for key, entry in entries.items()
+        if isinstance(entry, ServiceInstance) and entry.name in names
+    }
+    if all(faults.values()):
+        faults = {key: "" if fault == STARTING else fault for key, fault in faults.items()}
+    pinned = None
+    if decision and (affinity := decision.affinity) is not None:
+        eligible = [
+            entry
+            for key, entry in entries.items()
+            if isinstance(entry, ServiceInstance) and faults.get(key) == ""
+        ]
+        pinned = min(eligible, key=lambda each: sticky_distance(each, affinity), default=None)
+    for key, entry in entries.items():
         if isinstance(entry, InvalidInstance):
             yield Reason(key.decode("utf-8", "replace"), entry.reason)
             continue
@@ -283,10 +301,12 @@ def _instances(
             why_not = "its weight is 0"
         elif entry.protocol == TCP:
             why_not = "its protocol is tcp, which the gateway does not proxy"
-        elif chosen and entry not in chosen:
+        elif chosen and entry.name not in names:
             why_not = f"its version is {entry.version or 'unknown'}, not {chosen[0].version}"
-        elif entry.address in ejected:
-            why_not = f"it is ejected: {ejected[entry.address]}"
+        elif faults.get(key):
+            why_not = faults[key]
+        elif pinned and entry is not pinned:
+            why_not = f"the route is sticky, and pins this client to {pinned.name}"
         yield Reason(entry.name, why_not, entry.address)
 
 
@@ -311,6 +331,8 @@ def as_text(explanation: Explanation) -> str:
     else:
         source = f"route {explanation.route}" if explanation.route else "service name"
         lines.append(f"forwarded to service {explanation.service} by {source}")
+        if all(reason.why_not for reason in explanation.instances):
+            lines.append("all instances have failed, so gateways try them anyway")
     if explanation.callers:
         lines.append(f"allowed: {' or '.join(explanation.callers)}")
     if len(explanation.shares) > 1:

@@ -27,10 +27,10 @@ from kvstore.gateway.dry_run import (
     build_request_head,
     build_table,
     document_errors,
-    ejected_addresses,
     explain_dry_run,
     fallback_notes,
     named_consumer,
+    unhealthy_instances,
 )
 from kvstore.gateway.explain import as_text
 from kvstore.http.request_head import RequestHead
@@ -82,13 +82,12 @@ def explain(
     for problem in (*problems, *fallback_notes(stored, running)):
         print(problem, file=sys.stderr)
     named = None if name is None else named_consumer(stored, name)
-    ejected = ejected_addresses(stored, running)
 
     def identify(is_open: bool) -> AuthResult:
         return asyncio.run(_authenticate(stored, head, is_open=is_open))
 
     consumer, explanation = explain_dry_run(
-        build_table(stored), head, named, identify, ejected, is_public=public
+        build_table(stored), head, named, identify, unhealthy_instances(running), is_public=public
     )
     if current_options().write_out == "json":
         output = {"consumer": consumer and consumer.name, **msgspec.to_builtins(explanation)}

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import math
+from hashlib import blake2b
 from typing import Final, TypeAlias, TypeGuard
 
 import msgspec
@@ -21,6 +23,7 @@ __all__ = [
     "is_available",
     "names_of",
     "read_instance",
+    "sticky_distance",
 ]
 
 SERVICES: Final = b"services/"
@@ -55,6 +58,13 @@ def is_available(entry: ServiceInstance | InvalidInstance | None) -> TypeGuard[S
 def accepts_requests(entry: ServiceInstance | InvalidInstance | None) -> TypeGuard[ServiceInstance]:
     """Return whether the proxy may send new requests to an entry."""
     return is_available(entry) and entry.protocol != TCP
+
+
+def sticky_distance(instance: ServiceInstance, affinity: int) -> float:
+    """Return an instance's rank for a sticky client; the lowest wins."""
+    digest = blake2b(b"%d/%b" % (affinity, instance.name.encode()), digest_size=6).digest()
+    # The minimum of exponential variables is won in proportion to their rates.
+    return -math.log((int.from_bytes(digest) + 1) / (1 << 48)) / (instance.weight or 1)
 
 
 def names_of(key: bytes) -> tuple[str, str]:

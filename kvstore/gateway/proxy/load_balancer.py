@@ -17,7 +17,6 @@ from bisect import bisect_right
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 from functools import partial
-from hashlib import blake2b
 from itertools import accumulate
 from typing import Final
 
@@ -29,6 +28,7 @@ from kvstore.gateway.discovery.instances import (
     ServiceInstance,
     accepts_requests,
     is_available,
+    sticky_distance,
 )
 from kvstore.http.client import Pool, TlsOptions
 from kvstore.http.h2.client import Http2Pool
@@ -115,12 +115,6 @@ class InstanceState:
             pool.close()
             http2.close()
 
-    def distance(self, affinity: int) -> float:
-        """Return the instance's rank for a sticky client; the lowest wins."""
-        digest = blake2b(b"%d/%b" % (affinity, self.instance.name.encode()), digest_size=6).digest()
-        # The minimum of exponential variables is won in proportion to their rates.
-        return -math.log((int.from_bytes(digest) + 1) / (1 << 48)) / (self.instance.weight or 1)
-
     def follow_health(self, health: HealthResults) -> None:
         """Apply the current health check results."""
         self.health = health.of(self.instance)
@@ -200,12 +194,14 @@ class InstanceGroup:
         """Choose the instance for a sticky client, or return None if all have been tried."""
         first = self._preferred.get(affinity)
         if first is None and self._states:
-            first = min(self._states, key=lambda state: state.distance(affinity))
+            first = min(self._states, key=lambda state: sticky_distance(state.instance, affinity))
             self._preferred[affinity] = first
         if first and first.ejected_until <= now and not first.is_starting and first not in tried:
             return first
         untried = self._candidates(now, tried)
-        return min(untried, key=lambda state: state.distance(affinity), default=None)
+        return min(
+            untried, key=lambda state: sticky_distance(state.instance, affinity), default=None
+        )
 
     def _candidates(self, now: float, tried: Collection[InstanceState]) -> list[InstanceState]:
         """Return the untried instances that may get a request."""

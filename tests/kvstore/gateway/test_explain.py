@@ -163,7 +163,9 @@ def _explained(**kwargs) -> Explanation:
     table = table.with_routes({route.name: route for route in routes})
     fields = ((b"host", b"shop.example.com"), (b"x-canary", b"yes"))
     head = RequestHead(b"GET", b"/api/x?y", fields)
-    return explain(table, head, ejected={"a:4": "5 errors in a row"}, **kwargs)
+    return explain(
+        table, head, unhealthy={b"services/shop/4": "it is ejected: 5 errors in a row"}, **kwargs
+    )
 
 
 def test_text_output_gives_the_decision_and_reasons() -> None:

@@ -47,6 +47,55 @@ def test_ejected_instance_is_not_eligible(gateway, db):
     assert "3 (10.0.0.9:80): no, it is ejected: it failed in 1 of 1 gateway processes" in text
 
 
+def instances_for(gateway, *arguments):
+    explanation = json.loads(gateway("GET", *arguments, "-w=json")[1])
+    return {each["name"]: each["why_not"] for each in explanation["instances"]}
+
+
+def test_failed_instances_are_tried_if_no_other_is_left(gateway, db):
+    status = {"aside": ["services/web/1"], "faults": {"services/web/1": "health check timed out"}}
+    db.put("gateway/members/g/1", json.dumps(status))
+    arguments = "GET", "http://x/shop/a", "--consumer=ada"
+    out = gateway(*arguments)[1]
+    assert b"\nall instances have failed, so gateways try them anyway\n" in out
+    assert b"1 of 1 gateway processes (health check timed out)" in out
+    db.put("services/web/3", "10.0.0.9:80")
+    assert b"anyway" not in gateway(*arguments)[1]
+
+
+def test_ejection_does_not_affect_another_service_at_the_same_address(gateway, db):
+    db.put("services/api/1", "10.0.0.7:80")
+    db.put("gateway/members/g/1", '{"aside": ["services/web/1"]}')
+    assert instances_for(gateway, "http://api/") == {"1": ""}
+
+
+def test_starting_instance_is_eligible_only_if_no_other_is_healthy(gateway, db):
+    db.put("services/api/1", '{"address": "10.0.0.7:81", "health": "/up"}')
+    db.put("gateway/members/g/1", '{"starting": ["services/api/1"]}')
+    assert instances_for(gateway, "http://api/") == {"1": ""}
+    db.put("services/api/2", "10.0.0.8:81")
+    expected = {"1": "it awaits its first health check", "2": ""}
+    assert instances_for(gateway, "http://api/") == expected
+
+
+def test_sticky_route_names_the_instance_of_the_client(gateway, db):
+    names = [f"127.0.0.1:2614{number}" for number in (1, 2, 3)]
+    for name, weight in zip(names, (1, 3, 1), strict=True):
+        db.put(f"services/chat/{name}", json.dumps({"address": name, "weight": weight}))
+    db.put("gateway/routes/chat", "host: chat.test\nservice: chat\nsticky: header:x-user\n")
+
+    def eligible(*headers):
+        reasons = instances_for(gateway, "http://chat.test/", *headers)
+        return [name for name, why_not in reasons.items() if not why_not]
+
+    assert eligible() == names
+    # The instances that the proxy chooses for these clients.
+    for user, index in (("a", 2), ("b", 0), ("c", 1)):
+        assert eligible("-H", f"x-user: {user}") == [names[index]]
+    db.put("gateway/members/g/1", json.dumps({"aside": [f"services/chat/{names[2]}"]}))
+    assert eligible("-H", "x-user: a") in ([names[0]], [names[1]])
+
+
 def test_revision_explains_a_past_configuration(gateway, db):
     before = db.get("gateway/routes/shop").revision
     db.delete("gateway/routes/shop")
