@@ -161,7 +161,7 @@ class Supervisor:
         """Give new variables to the command, and return whether it is running with them.
 
         Raises:
-            Rejected: The command did not start, or failed soon after the change.
+            Rejected: The command did not start, failed soon after the change, or is unregistered.
         """
         options = self._options
         uptime_seconds = options.min_uptime_seconds
@@ -177,7 +177,11 @@ class Supervisor:
             self._child.survives(uptime_seconds)
             self._forget_readiness()
             uptime_seconds = 0.0
-        return self._comes_up(uptime_seconds, "of the change")
+        is_up = self._comes_up(uptime_seconds, "of the change")
+        # Otherwise a rollout would succeed while it takes every instance out of service.
+        if is_up and self._registrar is not None and (reason := self._registrar.rejection):
+            raise Rejected(f"cannot register the instance: {reason}")
+        return is_up
 
     def _recover(self) -> None:
         """Restart the command with the last good values. If they fail too, nothing else is left."""

@@ -12,7 +12,7 @@ import click
 
 from kvstore.cli.services.registration import parse_address, report_busy, without_wildcard
 from kvstore.client import Client, Registration, Store
-from kvstore.clientutil.retry import print_status
+from kvstore.clientutil.retry import may_repeat, print_status
 from kvstore.errors import Code, KvError
 
 DEREGISTER_SECONDS: Final = 3.0
@@ -76,6 +76,12 @@ class Registrar:
         """Why the last attempt to register failed, if the instance is not registered yet."""
         return None if self._period is None else self._period.error
 
+    @property
+    def rejection(self) -> str:
+        """Why the store rejects the registration, or empty if it has not or is only unavailable."""
+        error = self.error
+        return "" if error is None or may_repeat(error) else self._describe(error)
+
     def tcp_url(self, option: str) -> str:
         """Return the URL that accepts connections once the program listens.
 
@@ -133,9 +139,14 @@ class Registrar:
 
     def _failed(self, period: _Period, error: KvError) -> None:
         if period.error is None or period.error.code != error.code:
-            self._log(f"cannot register the instance yet: {error.message}")
+            self._log(f"cannot register the instance yet: {self._describe(error)}")
         period.error = error
         period.ended.wait(RETRY_SECONDS)
+
+    def _describe(self, error: KvError) -> str:
+        if error.code != Code.PERMISSION_DENIED:
+            return error.message
+        return f"{error.message}; grant readwrite on the prefix services/{self._service}/"
 
     def _leave(self, registration: Registration, seconds: float) -> None:
         if seconds and not registration.lost:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import signal
+import time
 from collections.abc import Iterator
 from types import SimpleNamespace
 from typing import Any
@@ -17,7 +18,7 @@ from kvstore.cli.services import registrar, service
 from kvstore.cli.services.output import ChangePrinter
 from kvstore.client import Item, Registration, UnreachableError
 from kvstore.clientutil import retry
-from kvstore.errors import Code
+from kvstore.errors import Code, KvError
 
 pytest_plugins = ["kvstore.testing.fixtures"]
 
@@ -84,6 +85,29 @@ def test_register_waits_for_a_starting_store_and_then_times_out(run, ran, monkey
     monkeypatch.setattr(service, "START_SECONDS", 0)
     code, _, err = run(*REGISTER, "--address=a:1", "serve")
     assert (code, err.splitlines()[-1], len(ran)) == (4, "error: gone", 2)
+
+
+@pytest.mark.parametrize(
+    ("error", "rejection"),
+    [
+        (UnreachableError(Code.UNAVAILABLE, "gone"), ""),
+        (
+            KvError(Code.PERMISSION_DENIED, "denied"),
+            "denied; grant readwrite on the prefix services/web/",
+        ),
+    ],
+)
+def test_only_a_permanent_error_is_a_rejection(db, monkeypatch, error, rejection):
+    monkeypatch.setattr(Registration, "__enter__", Mock(side_effect=error))
+    lines: list[str] = []
+    options: dict[str, Any] = {"instance": None, "ttl": 10, "drain_timeout": 0, "health": ""}
+    holder = registrar.Registrar(db, "web", address="a:1", log=lines.append, **options)
+    holder.register()
+    while holder.error is None:
+        time.sleep(0.01)
+    assert holder.rejection == rejection
+    holder.deregister()
+    assert lines == [f"cannot register the instance yet: {rejection or 'gone'}"]
 
 
 def test_value_is_the_bare_address_without_options(run, ran, db):

@@ -51,6 +51,7 @@ class Scene:
     """
 
     problem, failure, error, is_paced, is_registered = "status 503", "", None, True, False
+    rejection = ""
 
     def __init__(self, env_file):
         self.env_file = env_file
@@ -153,6 +154,14 @@ def scene(monkeypatch, tmp_path):
     monkeypatch.setattr(signals, "POLL_SECONDS", 0)
     monkeypatch.setattr(child_process, "start", scene.start)
     return scene
+
+
+def test_change_is_rejected_if_the_store_rejects_the_new_registration(scene):
+    scene.run("a", lambda: setattr(scene, "rejection", "denied"), "b", is_service=True)
+    assert scene.events[2:] == [
+        *(TERM, "start b", "rejected: cannot register the instance: denied"),
+        *(TERM, "start a", TERM),
+    ]
 
 
 def test_changes_while_waiting_for_a_turn_cause_one_restart(scene):
