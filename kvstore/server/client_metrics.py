@@ -247,13 +247,13 @@ CONNECTIONS: Final[tuple[Metric[Clients], ...]] = (
     Metric(
         "kvstore_http_requests_total",
         "counter",
-        "HTTP/1 requests",
+        "HTTP requests other than gRPC, including REST",
         lambda stats: stats.counts.requests,
     ),
     Metric(
         "kvstore_http_responses_total",
         "counter",
-        "HTTP/1 responses, by status",
+        "HTTP responses other than gRPC, by status",
         lambda stats: [
             (labels(code=code), count) for code, count in sorted(stats.counts.responses.items())
         ],
