@@ -189,6 +189,20 @@ def test_read_replicas_join_as_replicas_and_leave_the_voters_unchanged(tmp_path:
     assert policy["podSelector"]["matchExpressions"][0]["values"] == ["member", "read-replica"]
 
 
+def test_backup_job_with_a_token_gets_no_root_password(tmp_path: Path) -> None:
+    values = {
+        "auth": {"rbac": {"create": True, "existingSecret": "root"}},
+        "disasterRecovery": {"enabled": True, "tokenSecret": "backup"},
+    }
+    [job] = [each for each in _render(tmp_path, values) if each["kind"] == "CronJob"]
+    [container] = job["spec"]["jobTemplate"]["spec"]["template"]["spec"]["containers"]
+    variables = {each["name"]: each.get("valueFrom") for each in container["env"]}
+    assert variables == {
+        "KVSTORE_ENDPOINTS": None,
+        "KVSTORE_TOKEN": {"secretKeyRef": {"name": "backup", "key": "token"}},
+    }
+
+
 def _scalars(node: Any) -> list[Any]:
     """Return every key and leaf of a document."""
     if isinstance(node, dict):

@@ -219,6 +219,8 @@ disasterRecovery:
   destination: ""
   # A Secret whose keys become environment variables, such as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
   credentialsSecret: ""
+  # A Secret whose key `token` is a service token for backups. Without one, the job logs in as root.
+  tokenSecret: ""
   # Encrypt the backups to these public keys (age1… or SSH).
   encryptTo: []
   cronjob:

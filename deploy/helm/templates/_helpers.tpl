@@ -227,8 +227,16 @@ imagePullPolicy: {{ .Values.image.pullPolicy }}
 {{- include "kvstore.containerSecurity" . }}
 env:
   {{- include "kvstore.clientEnv" (dict "root" . "host" (include "kvstore.serviceHost" .) "port" .Values.service.ports.client) | nindent 2 }}
+  {{- if .tokenSecret }}
+  - name: KVSTORE_TOKEN
+    valueFrom:
+      secretKeyRef:
+        name: {{ .tokenSecret | quote }}
+        key: token
+  {{- else }}
   {{- with include "kvstore.rootEnv" . | trim }}
   {{- . | nindent 2 }}
+  {{- end }}
   {{- end }}
 {{- end -}}
 

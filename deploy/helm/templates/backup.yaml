@@ -45,7 +45,7 @@ spec:
           {{- include "kvstore.jobPod" $ | nindent 10 }}
           containers:
             - name: backup
-              {{- include "kvstore.jobContainer" $ | nindent 14 }}
+              {{- include "kvstore.jobContainer" (dict "Values" $.Values "Release" $.Release "Chart" $.Chart "tokenSecret" .tokenSecret) | nindent 14 }}
               command: [kvstore, backup, {{ printf "--to=%s" (default "/backups" .destination) | quote }}, --keep={{ .cronjob.snapshotHistoryLimit | int64 }}{{ range .encryptTo }}, {{ printf "--encrypt-to=%s" . | quote }}{{ end }}]
               {{- with .cronjob.resources }}
               resources:
