@@ -189,6 +189,7 @@ def test_read_replicas_join_as_replicas_and_leave_the_voters_unchanged(tmp_path:
     assert policy["podSelector"]["matchExpressions"][0]["values"] == ["member", "read-replica"]
 
 
+@needs_helm
 def test_backup_job_with_a_token_gets_no_root_password(tmp_path: Path) -> None:
     values = {
         "auth": {"rbac": {"create": True, "existingSecret": "root"}},

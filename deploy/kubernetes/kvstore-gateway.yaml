@@ -1,4 +1,4 @@
-# Rendered by `make manifests` from deploy/helm, 1e985049546a3581
+# Rendered by `make manifests` from deploy/helm, 1e7b07a6dfa8fd36
 ---
 # Source: kvstore/templates/networkpolicy.yaml
 # Without TLS, any process that can reach the peer port can impersonate a member.

@@ -1,4 +1,4 @@
-# Rendered by `make manifests` from deploy/helm, 2e184498dd41bdd1
+# Rendered by `make manifests` from deploy/helm, 6bb34a0cde56d8ca
 ---
 # Source: kvstore/templates/networkpolicy.yaml
 # Without TLS, any process that can reach the peer port can impersonate a member.

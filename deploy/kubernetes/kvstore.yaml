@@ -1,4 +1,4 @@
-# Rendered by `make manifests` from deploy/helm, 0414575886337577
+# Rendered by `make manifests` from deploy/helm, e1b7502753bf375e
 ---
 # Source: kvstore/templates/networkpolicy.yaml
 # Without TLS, any process that can reach the peer port can impersonate a member.

@@ -90,7 +90,7 @@ def test_backup_is_checked_and_restored_by_url_with_read_permission_only(run, bu
 
 @pytest.mark.parametrize("flags", [[], ["--dry-run"]])
 def test_missing_bucket_is_an_error(run, fake, bucket: Bucket, flags: list[str]):
-    fake.responses["user_list"] = None
+    fake.responses["hash_kv"] = None
     code, _, err = run("backup", "--to=s3://bakcups/kvstore", *flags)
     assert (code, bucket.urls()) == (1, [])
     assert "bucket 'bakcups' does not exist" in err

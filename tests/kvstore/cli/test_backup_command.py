@@ -10,7 +10,7 @@ import pytest
 from kvstore.cli.backup import backup
 from kvstore.client import UnreachableError
 from kvstore.errors import Code, ErrorKind
-from kvstore.types import AuthUserListResponse, RangeResponse, ResponseHeader
+from kvstore.types import RangeResponse, ResponseHeader
 from tests.kvstore.node.test_backup import SENT
 
 HEADER_RESPONSE = RangeResponse(ResponseHeader(0xAB, 1, 3, 1))
@@ -70,13 +70,13 @@ def test_dry_run_lists_the_backups_to_remove(run, cluster, tmp_path: Path):
     ]
     for name in names:
         (tmp_path / name).write_bytes(b"")
-    cluster.responses["user_list"] = AuthUserListResponse()
+    cluster.responses["hash_kv"] = ErrorKind.FUTURE_REVISION.error()
     command = ("backup", f"--to={tmp_path}", "--dry-run")
     message = "would take a backup, and remove 2 older ones"
     assert run(*command, "--keep=2") == (0, "\n".join([message, *names[:2], ""]).encode(), "")
     assert run(*command) == (0, b"would take a backup, and remove 0 older ones\n", "")
     assert sorted(path.name for path in tmp_path.iterdir()) == names
-    cluster.responses["user_list"] = ErrorKind.PERMISSION_DENIED.error()
+    cluster.responses["hash_kv"] = ErrorKind.PERMISSION_DENIED.error()
     assert run(*command)[0] == 1
 
 
