@@ -26,6 +26,13 @@ JITTER: Final = 1 / 16
 BLOCKED_MAX: Final = 20_000
 POLL_SECONDS: Final = 2.0
 """The interval between reads for a caller who may not watch the whole range."""
+SPRING_WAIT_SECONDS: Final = 55.0
+SPRING_EMPTY_SECONDS: Final = 1.0
+"""The wait for an empty prefix, if the request has Spring Cloud Consul's default ``wait``.
+
+Spring watches its four prefixes in turn, and most are empty. In Consul, those respond after any
+write to the store. Waiting for each of them would delay a refresh by up to 165 seconds.
+"""
 
 
 class Query(NamedTuple):
@@ -81,8 +88,11 @@ class Queries:
         # The age of a member's data is unknown, so only a current result meets a limit on it.
         stale = call.flag("stale") and not call.seconds("max_stale")
         now = asyncio.get_running_loop().time
-        deadline = now() + seconds * (1 + self._random.random() * JITTER)
+        started = now()
         result = await self._read(call.token, query, stale=stale)
+        if result.body is None and call.flag("recurse") and seconds == SPRING_WAIT_SECONDS:
+            seconds = SPRING_EMPTY_SECONDS
+        deadline = started + seconds * (1 + self._random.random() * JITTER)
         first = result.consul_index
         # A result that changes is sent even to a client whose index is from a former cluster.
         while first == result.consul_index <= index and now() < deadline and not self._is_closing:

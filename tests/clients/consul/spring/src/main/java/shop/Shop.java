@@ -1,0 +1,37 @@
+package shop;
+
+import java.util.List;
+import org.springframework.boot.SpringApplication;
+import org.springframework.boot.autoconfigure.SpringBootApplication;
+import org.springframework.cloud.client.discovery.DiscoveryClient;
+import org.springframework.core.env.Environment;
+import org.springframework.web.bind.annotation.GetMapping;
+import org.springframework.web.bind.annotation.PathVariable;
+import org.springframework.web.bind.annotation.RestController;
+
+/** A service that reports the configuration and instances that Spring Cloud Consul gives it. */
+@SpringBootApplication
+@RestController
+public class Shop {
+  private final Environment environment;
+  private final DiscoveryClient discovery;
+
+  Shop(Environment environment, DiscoveryClient discovery) {
+    this.environment = environment;
+    this.discovery = discovery;
+  }
+
+  public static void main(String[] arguments) {
+    SpringApplication.run(Shop.class, arguments);
+  }
+
+  @GetMapping("/property/{name}")
+  String property(@PathVariable String name) {
+    return environment.getProperty(name, "unset");
+  }
+
+  @GetMapping("/instances/{service}")
+  List<String> instances(@PathVariable String service) {
+    return discovery.getInstances(service).stream().map(each -> each.getUri().toString()).toList();
+  }
+}
