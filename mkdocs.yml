@@ -61,6 +61,7 @@ nav:
       - etcd clients: docs/guides/etcd-clients.md
       - Kubernetes on kvstore: docs/guides/kubernetes.md
       - Migration: docs/guides/migrating.md
+      - Migrating from Consul: docs/guides/consul.md
   - Operations:
       - Installation: docs/operations/installation.md
       - Deployment: docs/operations/deployment.md

@@ -17,7 +17,7 @@ spec:
       automountServiceAccountToken: false
       containers:
         - name: rollout
-          image: kvstore:0.2.0
+          image: kvstore:0.3.0
           command: [kvstore, rollout, --prune, --keys-only, /keys/config.yaml]
           env:
             - name: KVSTORE_ENDPOINTS

@@ -92,12 +92,12 @@ _OPTIONS: Final = (
     ),
     click.option(
         "--health-interval",
-        metavar="DURATION",
+        type=DurationType(),
         help=f"Time between health checks.  [default: {INTERVAL_SECONDS:g}s]",
     ),
     click.option(
         "--health-timeout",
-        metavar="DURATION",
+        type=DurationType(),
         help=f"Timeout of a health check.  [default: {TIMEOUT_SECONDS:g}s]",
     ),
     click.option(

@@ -130,7 +130,7 @@ def test_value_is_the_bare_address_without_options(run, ran, db):
         (["--address=a:1", "--zone=\udcff"], "must be UTF-8"),
         (["--address=a:1", "--weight=-1"], "--weight"),
         (["--address=a:1", "--health-port=1"], "health_port requires health"),
-        (["--address=a:1", "--health=/", "--health-timeout=soon"], "must be a duration"),
+        (["--address=a:1", "--health=/", "--health-timeout=soon"], "is not a duration"),
         ([], "--address"),
     ],
 )

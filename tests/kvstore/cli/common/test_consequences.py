@@ -405,7 +405,12 @@ def test_clearing_corrupt_warns(warned, db):
 def test_ordinary_keys_need_at_most_a_list_of_policies():
     assert warnings_for(failing(AssertionError()), KeyChanges([Put(b"app/a", b"x")])) == []
     sent = []
-    reader = Reader(lambda _, request: sent.append(request) or t.PolicyListResponse())
+
+    def send(_, request):
+        sent.append(request)
+        return t.PolicyListResponse()
+
+    reader = Reader(send)
     assert warnings_for(reader, KeyChanges([], [Delete(b"app/b"), Delete(b"c/", b"c0")])) == []
     assert sent == [t.PolicyListRequest(serializable=True)]
 

@@ -2,6 +2,7 @@
 
 import asyncio
 import logging
+from typing import Any
 
 import pytest
 
@@ -85,7 +86,7 @@ async def test_every_kind_of_failure_is_slowed_but_a_correct_password_is_not(
         return asyncio.ensure_future(error_of(host, "authenticate", request, CallContext()))
 
     assert await asyncio.gather(*[attempt("root", f"guess{n}") for n in range(7)]) == [FAILED] * 7
-    pending = [
+    pending: list[asyncio.Future[Any]] = [
         attempt("root", "wrong"),
         attempt("absent", "wrong"),
         attempt("cert", "wrong"),
