@@ -10,7 +10,6 @@ import json
 import shutil
 import subprocess
 import sys
-import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing, suppress
 from http.client import HTTPConnection, HTTPException
@@ -189,11 +188,11 @@ class System:
 
         def matches() -> bool:
             seen[0] = read()
-            # Frequent requests would slow down the clients that they wait for.
-            return seen[0] == expected or bool(time.sleep(0.2))
+            return seen[0] == expected
 
         try:
-            wait_for(f"{name} reports {expected!r}", matches, SECONDS)
+            # Frequent requests would slow down the clients that they wait for.
+            wait_for(f"{name} reports {expected!r}", matches, SECONDS, interval=0.2)
         except AssertionError as error:
             error.add_note(f"last result: {seen[0]!r}")
             for each in (name, "agent"):

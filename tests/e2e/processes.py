@@ -31,7 +31,9 @@ POLL_SECONDS: Final = 0.02
 LOG_TAIL_LINES: Final = 40
 
 
-def wait_for(what: str, poll: Callable[[], T | None], seconds: float) -> T:
+def wait_for(
+    what: str, poll: Callable[[], T | None], seconds: float, *, interval: float = POLL_SECONDS
+) -> T:
     """Poll until the callback returns a result, and return it. Use this instead of sleeping.
 
     Raises:
@@ -43,7 +45,7 @@ def wait_for(what: str, poll: Callable[[], T | None], seconds: float) -> T:
         if result:
             return result
         assert time.monotonic() < deadline, f"timed out after {seconds} s waiting for: {what}"
-        time.sleep(POLL_SECONDS)
+        time.sleep(interval)
 
 
 def read_url(url: str, seconds: float = READY_SECONDS) -> bytes:

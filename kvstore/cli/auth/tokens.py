@@ -20,6 +20,13 @@ _FORMS: Final = ("simple", "json")
 _HEADERS: Final = ("name", "roles", "created", "expires", "last used", "old secret")
 
 
+def _overlap_seconds(text: str) -> int:
+    seconds = seconds_with_days(f"{text}s" if text.isdecimal() else text)
+    if seconds is None or seconds < 0:
+        raise click.BadParameter(f"{text!r} is not a duration, such as 7d, 1h or 0")
+    return seconds
+
+
 @click.group(cls=ClientGroup)
 def token() -> None:
     """Manage tokens for services."""
@@ -52,6 +59,7 @@ def create(client: Client, name: str, roles: tuple[str, ...], expires: str | Non
 @click.argument("name")
 @click.option(
     "--overlap",
+    type=_overlap_seconds,
     metavar="DURATION",
     default=f"{TOKEN_OVERLAP_SECONDS // 3600}h",
     show_default=True,
@@ -61,14 +69,10 @@ def create(client: Client, name: str, roles: tuple[str, ...], expires: str | Non
     "--expires", metavar="DURATION", help="The new secret's lifetime.  [default: the old one's]"
 )
 @client_command
-def rotate(client: Client, name: str, overlap: str, expires: str | None) -> None:
+def rotate(client: Client, name: str, overlap: int, expires: str | None) -> None:
     """Give a token a new secret, and print it once. Its name and roles stay."""
-    seconds = seconds_with_days(overlap)
-    if seconds is None or seconds < 0:
-        message = f"{overlap!r} is not a duration, such as 7d, 1h or 0"
-        raise click.BadParameter(message, param_hint="--overlap")
     try:
-        response = client.token_rotate(name, seconds, _ttl(expires))
+        response = client.token_rotate(name, overlap, _ttl(expires))
     except UnknownOutcomeError as error:
         error.hint = "the overlap may have begun; rotate the token again to get a secret"
         raise

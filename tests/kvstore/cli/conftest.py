@@ -15,12 +15,14 @@ from kvstore.client.base import ClientMethods
 from kvstore.client.transport import json_codec
 from kvstore.client.transport.sync import Endpoint
 from kvstore.config.sources import CLIENT_VARIABLES
+from kvstore.types import StatusResponse
 
 
 class FakeTransport:
     def __init__(self, endpoints):
         self.endpoints = [Endpoint(url) for url in endpoints]
         self.timeout_seconds = 5.0
+        self.login = None
 
 
 class FakeClient:
@@ -62,7 +64,7 @@ class FakeClient:
 @pytest.fixture
 def fake(monkeypatch):
     class Fake(FakeClient):
-        responses: ClassVar[dict[str, Any]] = {}
+        responses: ClassVar[dict[str, Any]] = {"status": StatusResponse()}
         calls: ClassVar[list[Any]] = []
 
     monkeypatch.setattr(global_options, "Client", Fake)

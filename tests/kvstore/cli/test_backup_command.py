@@ -10,7 +10,7 @@ import pytest
 from kvstore.cli.backup import backup
 from kvstore.client import UnreachableError
 from kvstore.errors import Code, ErrorKind
-from kvstore.types import RangeResponse, ResponseHeader
+from kvstore.types import RangeResponse, ResponseHeader, StatusResponse
 from tests.kvstore.node.test_backup import SENT
 
 HEADER_RESPONSE = RangeResponse(ResponseHeader(0xAB, 1, 3, 1))
@@ -62,6 +62,13 @@ def test_failures_are_counted_across_runs(
         assert code == exit_code
         assert message in err
         assert metrics(metrics_file) == before | {"kvstore_backup_failures_total": failures}
+
+
+def test_unencrypted_backup_of_an_encrypted_store_warns(run, cluster, tmp_path: Path):
+    assert "plain text" not in run("backup", f"--to={tmp_path / 'a'}")[2]
+    cluster.responses["status"] = StatusResponse(isEncrypted=True)
+    code, _, err = run("backup", f"--to={tmp_path / 'b'}")
+    assert (code, "this backup is plain text" in err) == (0, True)
 
 
 def test_dry_run_lists_the_backups_to_remove(run, cluster, tmp_path: Path):

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import signal
-import time
 from collections.abc import Iterator
 from types import SimpleNamespace
 from typing import Any
@@ -19,6 +18,7 @@ from kvstore.cli.services.output import ChangePrinter
 from kvstore.client import Item, Registration, UnreachableError
 from kvstore.clientutil import retry
 from kvstore.errors import Code, KvError
+from tests.e2e.processes import wait_for
 
 pytest_plugins = ["kvstore.testing.fixtures"]
 
@@ -103,8 +103,7 @@ def test_only_a_permanent_error_is_a_rejection(db, monkeypatch, error, rejection
     options: dict[str, Any] = {"instance": None, "ttl": 10, "drain_timeout": 0, "health": ""}
     holder = registrar.Registrar(db, "web", address="a:1", log=lines.append, **options)
     holder.register()
-    while holder.error is None:
-        time.sleep(0.01)
+    wait_for("the first attempt", lambda: holder.error is not None, 60.0)
     assert holder.rejection == rejection
     holder.deregister()
     assert lines == [f"cannot register the instance yet: {rejection or 'gone'}"]

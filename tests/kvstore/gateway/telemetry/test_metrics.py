@@ -48,6 +48,7 @@ def test_metrics_of_all_workers_are_summed():
         'instance_up{service="web",backend="web-1"} 0.0',
         'open_streams{kind="websocket"} 4.0',
         "connections_open 6.0",
+        "issuers_failing 0.0",
         "connections_rejected_total 8.0",
         "connections_refused_total 8.0",
         "http2_broken_connections_total 0.0",

@@ -231,11 +231,12 @@ async def test_recent_elections_are_counted(cluster: Cluster) -> None:
 async def test_members_report_their_settings_and_compactions(cluster: Cluster) -> None:
     leader = await cluster.wait_leader()
     warnings = [each.id for each in setup_warnings(await ask(leader))]
-    assert warnings == ["no-backup", "no-compaction"]
+    exposed = ["no-tls", "no-peer-authentication"]
+    assert warnings == [*exposed, "no-backup", "no-compaction"]
     await leader.put(b"k", b"v")
     await leader.call("compact", t.CompactionRequest(2))
     await asyncio.sleep(1.0)
-    assert [each.id for each in setup_warnings(await ask(leader))] == ["no-backup"]
+    assert [each.id for each in setup_warnings(await ask(leader))] == [*exposed, "no-backup"]
 
 
 @scenario(**QUOTAS)
