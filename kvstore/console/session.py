@@ -108,7 +108,7 @@ class ConsoleSession:
     def __init__(self, service: Service, settings: ConsoleSettings) -> None:
         self._service = service
         self._settings = settings
-        self._issuer_sessions = service.handlers.backend.authorizer.issuers.sessions
+        self._issuer_sessions = service.issuers.sessions
 
     def read(self, caller: CallContext) -> HttpResponse:
         """Describe the session and extend it. The page calls this on user activity."""

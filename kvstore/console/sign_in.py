@@ -66,11 +66,11 @@ class ConsoleSignIn:
     def __init__(self, service: Service, session: ConsoleSession) -> None:
         self._service = service
         self._session = session
-        self._verifier = service.handlers.backend.authorizer.issuers
+        self._verifier = service.issuers
         self._in_flight = 0
         self._endpoints: dict[tuple[str, int], Endpoints] = {}
         self._endpoints_expire_at = 0.0
-        self._warnings = ThrottledLog(log, service.handlers.backend.view.now)
+        self._warnings = ThrottledLog(log, service.now)
 
     def forward(self, name: str, query: Mapping[str, str]) -> HttpResponse:
         """Redirect a provider's response to the page, which can show errors and retry."""
@@ -129,7 +129,7 @@ class ConsoleSignIn:
         return Provider(trusted, trusted.sign_in, fetch)
 
     async def _discover(self, provider: Provider) -> Endpoints:
-        now = self._service.handlers.backend.view.now()
+        now = self._service.now()
         if now >= self._endpoints_expire_at:
             self._endpoints, self._endpoints_expire_at = {}, now + DISCOVERY_SECONDS
         key = (provider.trusted.name, provider.trusted.revision)

@@ -137,7 +137,8 @@ class Service:
         self.observe = wrap("observe", handlers.election.observe)
 
         # These are not RPCs, so interceptors do not see them.
-        self.header = backend.header
+        self.header, self.now = backend.header, backend.view.now
+        self.issuers = backend.authorizer.issuers
         self.lanes = handlers.scheduler.lanes
         self.sending = handlers.scheduler.sending
         self.health = handlers.health.health

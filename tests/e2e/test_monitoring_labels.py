@@ -10,8 +10,10 @@ from typing import Any, Final, NamedTuple, TypeAlias
 import pytest
 import yaml
 
+from kvstore.client import Client
 from kvstore.node.backup.metrics import BackupMetrics
-from tests.e2e.conftest import ClusterMaker
+from tests.e2e.conftest import ClusterMaker, add_users
+from tests.e2e.processes import wait_for
 from tests.e2e.prometheus import RULES
 from tests.support import chart
 from tests.support.certificates import Authority
@@ -62,11 +64,16 @@ def exported(
     """Collect the labels of each metric from real members, the backup service and Prometheus."""
     authority = Authority(tmp_path_factory.mktemp("certificates"))
     cert, key = authority.pair("member")
-    flags = [f"--cert-file={cert}", f"--key-file={key}"]
-    cluster = new_cluster_of_module(size=2, flags=flags, tls=authority.client("client"))
+    flags = [f"--cert-file={cert}", f"--key-file={key}", f"--trusted-ca-file={authority.file}"]
+    tls = authority.client("client")
+    cluster = new_cluster_of_module(size=2, flags=[*flags, "--bcrypt-cost=4"], tls=tls)
     leader = cluster.leader()
     with leader.client() as client:
+        token = client.token_create("web", ["root"], 86_400).token
+        add_users(client)
+    with Client([leader.client_url], 10, tls=tls, token=token) as client:
         client.put(b"a", b"1")
+    wait_for("a token in use", lambda: "kvstore_token_seconds_left" in str(leader.metrics()), 60)
     samples = [*leader.metrics(), "up", 'ALERTS{alertname="etcdNoLeader",alertstate="firing"}']
     samples += [sample.name for family in BackupMetrics().collect() for sample in family.samples]
     metrics: dict[str, Labels] = {}
@@ -92,7 +99,10 @@ def _problems(query: Query, exported: dict[str, Labels]) -> list[str]:
             if name not in labels:
                 problems.append(f"{metric} has no label {name}")
             elif operator.startswith("=") and metric != "ALERTS":
-                problems += [f"no {name}={it}" for it in set(pattern.split("|")) - labels[name]]
+                for each in sorted(set(pattern.split("|"))):
+                    regex = each if operator == "=~" else re.escape(each)
+                    if not any(re.fullmatch(regex, value) for value in labels[name]):
+                        problems.append(f"no {name}={each}")
     result = set(available)
     for keyword, listed in GROUPING.findall(query.expression):
         names = set(re.findall(r"\w+", listed))

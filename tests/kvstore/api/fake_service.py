@@ -124,6 +124,8 @@ class FakeService(Any):  # type: ignore[misc]  # it stands for the real service
         self.failing = {}
         """Failure reasons by check name."""
         self.machine = SimpleNamespace(auth=AuthStore())
+        self.now = lambda: 0.0
+        self.issuers = SimpleNamespace(sessions=SimpleNamespace(use=bool, end=bool))
 
     def header(self):
         return ResponseHeader(self.cluster_id, self.member_id, self.revision, 7)
