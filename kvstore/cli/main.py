@@ -39,7 +39,7 @@ SECTIONS: Final = {
         "search": "kvstore.cli.keys.search:search",
         "edit": "kvstore.cli.keys.edit:edit",
         "history": "kvstore.cli.keys.history:history",
-        "revert": "kvstore.cli.gitops.revert:revert",
+        "revert": "kvstore.cli.revert:revert",
     },
     "Keys as files": {
         "export": "kvstore.cli.gitops.export:export",

@@ -6,7 +6,7 @@ from typing import Final
 from kvstore.metrics.definition import Metric
 from kvstore.mvcc.keyrange import prefix_end
 from kvstore.mvcc.store import Store
-from kvstore.rpc.rollouts.records import REPORTS, ROLLOUTS, report_in, rollout_in
+from kvstore.rpc.rollout_records import REPORTS, ROLLOUTS, report_in, rollout_in
 from kvstore.types import KeyValue, RolloutState
 
 RECORDS_PER_SCRAPE: Final = 2000

@@ -16,8 +16,8 @@ from kvstore.mvcc.keyrange import prefix_end
 from kvstore.node.node import Node
 from kvstore.rollout.api import POLL_SECONDS
 from kvstore.rollout.driver import Driver
+from kvstore.rpc.rollout_records import ROLLOUTS, rollout_in, text_of
 from kvstore.rpc.rollouts.control import RolloutControl
-from kvstore.rpc.rollouts.records import ROLLOUTS, rollout_in, text_of
 from kvstore.rpc.service import Service
 
 log = logging.getLogger("kvstore.server")

@@ -25,7 +25,7 @@ from kvstore.policy.checker import (
 from kvstore.rpc.backend import Backend
 from kvstore.rpc.context import CallContext, Reply
 from kvstore.rpc.policy_proposer import PolicyProposer
-from kvstore.rpc.rollouts.records import overlaps
+from kvstore.rpc.rollout_records import overlaps
 from kvstore.rpc.spanning_rules import SpanningCheck, chunks, distinct, range_of, reported_layers
 from kvstore.rpc.waiter import Tasks
 

@@ -13,7 +13,7 @@ from kvstore.node.sliced_task import run_sliced
 from kvstore.policy.checker import Checker
 from kvstore.policy.scope import PrefixValues, is_lock_key
 from kvstore.rpc.backend import Backend
-from kvstore.rpc.rollouts.records import REPORTS, overlaps, report_in
+from kvstore.rpc.rollout_records import REPORTS, overlaps, report_in
 
 PREFIX_KEYS_MAX: Final = 50_000
 PREFIX_BYTES_MAX: Final = 32 * 1024 * 1024

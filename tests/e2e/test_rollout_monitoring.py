@@ -8,7 +8,7 @@ import kvstore.types as t
 from kvstore.doctor.diagnose import diagnose
 from kvstore.metrics.rollouts import RECORDS_PER_SCRAPE, Census
 from kvstore.mvcc.store import Store
-from kvstore.rpc.rollouts.records import REPORTS, encode
+from kvstore.rpc.rollout_records import REPORTS, encode
 from kvstore.types import calls
 from tests.e2e.conftest import ClusterMaker
 

@@ -13,7 +13,7 @@ from kvstore.apply.snapshot_format import FORMAT
 from kvstore.command_formats import NO_NEED, Need, nested_records, newer_fields, oldest_form
 from kvstore.errors import CommandError, UnsupportedStateError
 from kvstore.mvcc.revision_log import Attribution
-from kvstore.rpc.rollouts.records import report_in
+from kvstore.rpc.rollout_records import report_in
 from tests.kvstore.apply.support import Rig, captured, command
 
 RELEASED_FIELD_COUNTS = """

@@ -1,1 +1,1 @@
-"""The export, diff, apply and revert commands."""
+"""The export, diff and apply commands."""

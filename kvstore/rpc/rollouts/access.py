@@ -16,7 +16,7 @@ from kvstore.node.membership.cluster_version import Support, VersionNegotiator
 from kvstore.node.sliced_task import run_sliced
 from kvstore.rpc.backend import Backend
 from kvstore.rpc.context import ANONYMOUS_CALLER, CallContext, Reply
-from kvstore.rpc.rollouts.records import StoredRollout, overlaps, rollout_in
+from kvstore.rpc.rollout_records import StoredRollout, overlaps, rollout_in
 from kvstore.util.time_slicing import Budget, Sliced
 
 T = TypeVar("T")

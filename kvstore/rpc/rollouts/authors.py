@@ -6,7 +6,7 @@ from kvstore import types as t
 from kvstore.auth.identity import SEPARATOR, name_of
 from kvstore.auth.service_accounts import subject_principal
 from kvstore.auth.store import AuthStore
-from kvstore.rpc.rollouts.records import encode
+from kvstore.rpc.rollout_records import encode
 
 
 def author_of(auth: AuthStore, principal: str) -> t.RolloutAuthor:

@@ -19,10 +19,7 @@ from kvstore.rpc.context import CallContext, CommitContext, Reply
 from kvstore.rpc.kv import KvHandlers
 from kvstore.rpc.policies import PolicyHandlers
 from kvstore.rpc.request_size import ENVELOPE_BYTES, too_large, txn_bytes
-from kvstore.rpc.rollouts import requirements, transactions
-from kvstore.rpc.rollouts.access import SystemAccess
-from kvstore.rpc.rollouts.authors import principal_of
-from kvstore.rpc.rollouts.records import (
+from kvstore.rpc.rollout_records import (
     CHECKS,
     DRIVERS,
     RESULTS,
@@ -32,6 +29,9 @@ from kvstore.rpc.rollouts.records import (
     rollout_in,
     text_of,
 )
+from kvstore.rpc.rollouts import requirements, transactions
+from kvstore.rpc.rollouts.access import SystemAccess
+from kvstore.rpc.rollouts.authors import principal_of
 from kvstore.rpc.rollouts.status import StatusReader
 from kvstore.rpc.waiter import call_async
 from kvstore.rpc.write_guard import values_to_validate

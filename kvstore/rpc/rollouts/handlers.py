@@ -7,10 +7,10 @@ from kvstore.errors import KvError
 from kvstore.rpc.context import CallContext, Reply, nothing
 from kvstore.rpc.kv import KvHandlers
 from kvstore.rpc.policies import PolicyHandlers
+from kvstore.rpc.rollout_records import StoredRollout
 from kvstore.rpc.rollouts.access import SystemAccess
 from kvstore.rpc.rollouts.control import RolloutControl
 from kvstore.rpc.rollouts.poll import ViewPoll
-from kvstore.rpc.rollouts.records import StoredRollout
 from kvstore.rpc.rollouts.reports import Reports
 from kvstore.rpc.rollouts.snapshot import Changes
 from kvstore.rpc.rollouts.views import ConfigViews

@@ -10,8 +10,8 @@ from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.mvcc.keyrange import prefix_end
 from kvstore.node.formatting import history_advice
 from kvstore.rpc.context import CallContext
+from kvstore.rpc.rollout_records import encode, report_in, report_key, reports_of
 from kvstore.rpc.rollouts.access import SystemAccess
-from kvstore.rpc.rollouts.records import encode, report_in, report_key, reports_of
 from kvstore.rpc.rollouts.transactions import delete, unchanged
 from kvstore.rpc.rollouts.turns import TurnKeeper, put
 from kvstore.rpc.rollouts.views import ConfigViews, checked

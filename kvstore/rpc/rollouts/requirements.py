@@ -12,8 +12,8 @@ from kvstore.commands import FORMAT_WITH_LEADER_ROLLOUTS
 from kvstore.errors import Code, KvError
 from kvstore.mvcc.policies import PolicyTable
 from kvstore.rpc.context import CallContext
+from kvstore.rpc.rollout_records import StoredRollout, mod_revision, stray_key, text_of
 from kvstore.rpc.rollouts.authors import author_of
-from kvstore.rpc.rollouts.records import StoredRollout, mod_revision, stray_key, text_of
 
 STEPS_MAX: Final = 100
 TOKEN: Final = re.compile(r"[0-9a-f]{8,32}")

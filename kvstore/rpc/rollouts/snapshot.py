@@ -9,8 +9,8 @@ from kvstore.errors import ErrorKind
 from kvstore.mvcc.keyrange import prefix_end
 from kvstore.policy.checker import checks_values
 from kvstore.policy.scope import is_lock_key
+from kvstore.rpc.rollout_records import ROLLOUTS, StoredRollout, encode, overlaps, ranges_of
 from kvstore.rpc.rollouts.access import SystemAccess
-from kvstore.rpc.rollouts.records import ROLLOUTS, StoredRollout, encode, overlaps, ranges_of
 from kvstore.util.time_slicing import Budget, Sliced
 from kvstore.watch.hub import WatchHub
 

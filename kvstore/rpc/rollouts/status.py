@@ -10,8 +10,7 @@ from kvstore.auth.authorize import Identity, read_coverage
 from kvstore.auth.ranges import Coverage
 from kvstore.errors import Code, KvError
 from kvstore.mvcc.keyrange import prefix_area, prefix_end
-from kvstore.rpc.rollouts.access import SystemAccess
-from kvstore.rpc.rollouts.records import (
+from kvstore.rpc.rollout_records import (
     CHECKS,
     REPORTS,
     RESULTS,
@@ -19,6 +18,7 @@ from kvstore.rpc.rollouts.records import (
     StoredRollout,
     report_in,
 )
+from kvstore.rpc.rollouts.access import SystemAccess
 from kvstore.rpc.rollouts.workers import EXITS, merged
 from kvstore.util.time_slicing import Budget, Sliced
 

@@ -5,7 +5,7 @@ import msgspec
 from kvstore import types as t
 from kvstore.mvcc.keyrange import prefix_end
 from kvstore.mvcc.store import Store
-from kvstore.rpc.rollouts.records import (
+from kvstore.rpc.rollout_records import (
     CHECKS,
     DRIVERS,
     RESULTS,

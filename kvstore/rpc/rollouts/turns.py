@@ -19,8 +19,8 @@ from typing import Final, TypeAlias
 from kvstore import types as t
 from kvstore.commands import Kind
 from kvstore.mvcc.keyrange import prefix_end
+from kvstore.rpc.rollout_records import RESULTS, encode, mod_revision
 from kvstore.rpc.rollouts.access import SystemAccess
-from kvstore.rpc.rollouts.records import RESULTS, encode, mod_revision
 from kvstore.rpc.rollouts.transactions import delete, unchanged
 
 TURNS: Final = t.SYSTEM_PREFIX + b"turns/"

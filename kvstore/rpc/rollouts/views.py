@@ -7,8 +7,8 @@ from kvstore import types as t
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.node.sliced_task import deliver, deliver_all
 from kvstore.rpc.context import Reply
+from kvstore.rpc.rollout_records import StoredRollout
 from kvstore.rpc.rollouts.access import SystemAccess
-from kvstore.rpc.rollouts.records import StoredRollout
 from kvstore.rpc.rollouts.snapshot import ActiveRollout, FindViolations, Snapshot, Tripwire, Values
 from kvstore.rpc.waiter import Tasks
 from kvstore.rpc.watch import WatchHandlers

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from kvstore.cli.gitops import revert as command
+from kvstore.cli import revert as command
 from kvstore.client import op
 from kvstore.client.rpc.policies import PolicyMethods
 from kvstore.gitops.revert import write_revert

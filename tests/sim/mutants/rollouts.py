@@ -11,9 +11,9 @@ import kvstore.types as t
 from kvstore.auth.identity import Identity
 from kvstore.rollout.driver import Driver
 from kvstore.rollout.leader import LeaderRollouts
+from kvstore.rpc.rollout_records import StoredRollout
 from kvstore.rpc.rollouts import requirements
 from kvstore.rpc.rollouts.control import RolloutControl
-from kvstore.rpc.rollouts.records import StoredRollout
 from tests.sim.mutants.planting import Original, mutant
 
 

@@ -13,7 +13,7 @@ from kvstore import types as t
 from kvstore.errors import KvError
 from kvstore.node.replication.proposals import Proposals
 from kvstore.rpc.context import CallContext
-from kvstore.rpc.rollouts.records import DRIVERS, RESULTS, ROLLOUTS, encode
+from kvstore.rpc.rollout_records import DRIVERS, RESULTS, ROLLOUTS, encode
 from tests.kvstore.rpc.keyring import READ, READWRITE, add_user, enable, log_in
 from tests.kvstore.rpc.rollouts.support import (
     SHOP,

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from kvstore import types as t
 from kvstore.node.backup.quorum_recovery import examine
-from kvstore.rpc.rollouts.records import ROLLOUTS, encode
+from kvstore.rpc.rollout_records import ROLLOUTS, encode
 from tests.kvstore.node.backup.test_quorum_recovery import DATA, crash, recover
 from tests.kvstore.rpc.rollouts.support import (
     planned,

@@ -10,7 +10,8 @@ import pytest
 
 from kvstore import types as t
 from kvstore.errors import KvError
-from kvstore.rpc.rollouts import records, reports, views
+from kvstore.rpc import rollout_records as records
+from kvstore.rpc.rollouts import reports, views
 from kvstore.rpc.rollouts.status import HIDDEN
 from tests.kvstore.api.rest_client import RestClient
 from tests.kvstore.rpc.keyring import READ, add_user, enable, log_in
