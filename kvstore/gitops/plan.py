@@ -18,7 +18,7 @@ from kvstore.gitops.past import Listing, read_listing
 from kvstore.gitops.safeguards import SPARSE, beyond_prefix, joins_words, protected_keys
 from kvstore.gitops.sources import SourceKeys
 from kvstore.gitops.yaml_file import Document
-from kvstore.types import MASK, SYSTEM_PREFIX, Rollout
+from kvstore.types import MASK, SYSTEM_PREFIX, InstanceReport, Rollout
 
 
 class RolloutInProgressError(KvstoreError):
@@ -38,6 +38,7 @@ class Plan(NamedTuple):
         policies: The policies of the keys.
         rollouts: The rollouts in progress that change a key under the prefix.
         unmanaged: The keys of those rollouts for which the source neither has a value nor prunes.
+        rejecting: The instances that rejected the stored values.
     """
 
     prefix: bytes
@@ -49,6 +50,7 @@ class Plan(NamedTuple):
     policies: Policies = Policies()
     rollouts: Sequence[Rollout] = ()
     unmanaged: frozenset[bytes] = frozenset()
+    rejecting: Sequence[InstanceReport] = ()
 
     def accounting_for(self, activity: PrefixActivity) -> Plan:
         """Return the plan with the rollouts of its prefix, and warnings about them."""
@@ -56,7 +58,9 @@ class Plan(NamedTuple):
         others = tuple(each for each in activity.rollouts if each not in aborted)
         warnings = [*map(abort_warning, aborted), *activity._replace(rollouts=others).warnings()]
         notices = [*self.notices, *(f"warning: {each}" for each in warnings)]
-        return self._replace(rollouts=activity.rollouts, notices=notices)
+        return self._replace(
+            rollouts=activity.rollouts, rejecting=activity.rejecting, notices=notices
+        )
 
     def check_rollouts(self, *, any_key: bool = True) -> None:
         """Check that no rollout outlives the plan. Writing one of a rollout's keys aborts it.

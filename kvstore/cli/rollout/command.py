@@ -134,6 +134,11 @@ def start(client: Client, location: Path, **options: Any) -> int:
     show_notices(plan, location)
     if not plan.changes:
         plan.check_rollouts()
+        if plan.rejecting:
+            raise click.ClickException(
+                "these values are already stored, but not all instances run them; roll out values "
+                "that they accept"
+            )
         print("nothing to change")
         return 0
     check_not_emptying(plan)

@@ -161,6 +161,16 @@ def test_doctor_and_diff_report_rejecting_instances(run, db, source):
     assert [each.id for each in problems] == ["rollout-paused", "instances-rejecting"]
 
 
+def test_rollout_of_stored_values_fails_while_an_instance_rejects_them(run, db, source):
+    revision = db.put("shop/rps", "1")
+    report(db, "b", revision, error="the pool is too small")
+    code, output, errors = run("rollout", source(rps="1"))
+    assert (code, output) == (1, b"")
+    assert "1 instance rejected the stored values: b" in errors
+    report(db, "b", revision)
+    assert run("rollout", source(rps="1")) == (0, b"nothing to change\n", "")
+
+
 @pytest.mark.parametrize("arguments", ["--prefix=shop/ --to=2 --bake=0", "LAST --rollout --bake=0"])
 @pytest.mark.usefixtures("instance")
 def test_revert_is_rolled_out(run, db, arguments):
