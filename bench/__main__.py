@@ -29,6 +29,7 @@ PARTS: Final = {
     "secure": "throughput and a light client's p99 over gRPC with TLS and authentication",
     "throughput": "requests per second over HTTP/JSON and gRPC, at 1 to 256 connections",
     "relayed": "puts per second with 2 ms between the nodes",
+    "encryption": "puts per second with and without encryption at rest",
     "latency": "put latency at a fixed rate (open loop)",
     "watch": "event rate, delay and CPU cost with 1,000 watchers",
     "leases": "keep-alives per second with 10,000 leases",
