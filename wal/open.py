@@ -153,7 +153,7 @@ def _reopen(disk: Disk, directory: str, segment_bytes: int, scan: Found, keys: K
         for info in scan.spares
     ]
     segments = scan.segments
-    # A segment has only one key, so its first sector tells whether it is outdated.
+    # A segment has only one key, so its first sector shows whether it is outdated.
     has_same_key = peek_key_id(tail.file.read(SECTOR_BYTES, 0)) in (None, keys.current_id)
     if tail.fits(length) and has_same_key:
         write_and_sync(tail.file, *tail.frame(parts, length))

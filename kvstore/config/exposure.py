@@ -9,7 +9,7 @@ from kvstore.config.server import ServerConfig
 
 
 class Exposure(NamedTuple):
-    """Listen URLs beyond loopback. Metrics URLs serve no keys, so they are left out.
+    """Listen URLs beyond loopback. Metrics URLs serve no keys, so they are omitted.
 
     Attributes:
         plaintext: The client and peer URLs without TLS.

@@ -130,7 +130,7 @@ class Provider:
         return _decode("token", data, Grant)
 
     async def user_info(self, endpoints: Endpoints, grant: Grant, subject: Any) -> dict[str, Any]:
-        """Fetch the claims that a provider may leave out of the ID token (Core §5.4)."""
+        """Fetch the claims that a provider may omit from the ID token (Core §5.4)."""
         token = grant.access_token
         if not endpoints.userinfo_endpoint or not token:
             return {}

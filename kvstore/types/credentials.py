@@ -62,7 +62,7 @@ class TokenRotateRequest(Record):
 
 
 class TokenRotateResponse(Record):
-    """The new secret, which cannot be read again, and when the earlier ones end (0 if at once)."""
+    """The new secret, which cannot be read again, and when the earlier ones end (0 if now)."""
 
     header: ResponseHeader | None = None
     token: str = ""

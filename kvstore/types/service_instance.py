@@ -89,7 +89,7 @@ def parse_instance(service: str, name: str, text: str) -> ServiceInstance:
     """Parse the value of an instance's key.
 
     Raises:
-        ValueError: Gateways cannot use the instance. The message says how to fix it.
+        ValueError: Gateways cannot use the instance. The message names the fix.
     """
     text = text.strip()
     return _instance(service, name, _object(text) if text[:1] in ("{", '"') else {"address": text})

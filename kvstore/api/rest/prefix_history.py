@@ -140,7 +140,7 @@ class RestPrefixHistory(Handlers):
     async def revert(
         self, request: RestRequest, query: _RevertQuery, caller: CallContext
     ) -> Response:
-        """Restore the keys that a prefix had at a revision or time, at once or as a rollout."""
+        """Restore the keys that a prefix had at a revision or time, directly or as a rollout."""
         if not (query.revision or query.time):
             raise bad_request("parameter 'revision' or 'time' is missing")
         if "bake" in query.given and "steps" not in query.given:

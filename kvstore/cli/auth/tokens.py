@@ -63,7 +63,7 @@ def create(client: Client, name: str, roles: tuple[str, ...], expires: str | Non
     metavar="DURATION",
     default=f"{TOKEN_OVERLAP_SECONDS // 3600}h",
     show_default=True,
-    help="How long the old secret keeps working. 0 ends it at once.",
+    help="How long the old secret keeps working. 0 ends it immediately.",
 )
 @click.option(
     "--expires", metavar="DURATION", help="The new secret's lifetime.  [default: the old one's]"

@@ -39,7 +39,7 @@ CLIENT_CERT_SETTINGS: Final = {
 
 
 class MemberOptions(NamedTuple):
-    """What the options of ``init`` choose for a member's folder.
+    """The options of ``init`` that affect a member's folder.
 
     Attributes:
         names: Additional names for the server certificate.

@@ -262,7 +262,7 @@ def approve(client: Client, prefix: str, digest: str, **options: bool) -> None:
 
 @rollout.command(forms=("simple",))
 @_prefix_argument
-@click.option("--now", is_flag=True, help="Restart all canaries at once, instead of in turns.")
+@click.option("--now", is_flag=True, help="Restart all canaries together, instead of in turns.")
 @client_command
 def abort(client: Client, prefix: str, now: bool) -> None:
     """End a rollout, and return its instances to the stable values."""

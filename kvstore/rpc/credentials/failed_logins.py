@@ -22,7 +22,7 @@ FORGET_SECONDS: Final = 900.0
 TRACKED_MAX: Final = 10_000
 """The limit on remembered addresses and names. The one that failed longest ago is forgotten."""
 DELAYED_MAX: Final = 10_000
-"""The limit on rejections that are being delayed. Further ones are sent at once."""
+"""The limit on rejections that are being delayed. Further ones are sent immediately."""
 LINES_MAX: Final = 20
 LINES_SECONDS: Final = 60.0
 """At most ``LINES_MAX`` failures are logged in this time, and then the number of the others."""
