@@ -37,7 +37,10 @@ export async function run(baseUrl: string): Promise<unknown> {
   if (typeof web !== "object" || !("instances" in web)) throw new Error("no instances");
   const addresses: string[] = web.instances.map((instance) => instance.address);
 
-  const view = required(await api.GET("/v1/config", { params: { query: { prefix: ["app/"] } } }));
+  // With `format`, this route returns a document of any shape instead.
+  const view = required(
+    await api.GET("/v1/config", { params: { query: { prefix: ["app/"] } } }),
+  ) as Schemas["ConfigView"];
   const range = required(await api.POST("/v3/kv/range", { body: { key: btoa("app/a") } }));
 
   return {
