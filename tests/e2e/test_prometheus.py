@@ -29,6 +29,8 @@ VALUE: Final = bytes(50_000)
 DASHBOARDS: Final = ("cluster", "member")
 NAME: Final = re.compile(r"\b(?:kvstore|etcd|grpc_server|process)_\w+")
 BACKUP_METRICS: Final = "kvstore_backup_"
+TOKEN_METRIC: Final = "kvstore_token_seconds_left"
+"""Absent here, because the cluster has no token that expires."""
 SAMPLE_SECONDS: Final = 10.0
 SOON: Final = {"KvstoreCertificateExpires"}
 FULL: Final = {
@@ -106,7 +108,7 @@ def test_alerts_fire_on_full_quota_and_quorum_loss(
     queries = _queries()
     read = set(NAME.findall("\n".join([*queries, *(rule["expr"] for rule in rules)])))
     missing = {name for name in read - prometheus.names() if not name.startswith(BACKUP_METRICS)}
-    assert missing == set()
+    assert missing == {TOKEN_METRIC}
     for query in queries:
         if BACKUP_METRICS not in query:
             wait_for(query, partial(prometheus.query, query), SAMPLE_SECONDS)
