@@ -14,7 +14,7 @@ from kvstore.api.await_reply import Waiter, response_to
 from kvstore.api.json.encode import SLICE_BYTES
 from kvstore.api.response import HttpResponse
 from kvstore.api.rest.body_cache import BodyCache
-from kvstore.api.rest.errors import CORS, NO_SNIFF, error_fields, rest_error
+from kvstore.api.rest.errors import CORS, NO_SNIFF, RestError, error_fields, rest_error
 from kvstore.api.rest.preconditions import opaque_tags
 from kvstore.api.rest.query import Syntax
 from kvstore.api.rest.request import bad_request
@@ -107,7 +107,8 @@ class RestDocuments:
             head += b"X-Kvstore-Rollout: %b\r\n" % view.rollout.encode()
         if document.problem is not None:
             failure = rest_error(document.problem)
-            return replace(failure, status=INVALID_STATUS, head=failure.head + head)
+            body = msgspec.json.encode(_problem_fields(document.problem))
+            return replace(failure, body=body, status=INVALID_STATUS, head=failure.head + head)
         head += b'ETag: "%b"\r\n' % document.digest.encode() + CORS
         has_timed_out = read.wait_ms and view.revision == read.revision
         if is_known(document) or (has_timed_out and if_none_match is None):
@@ -136,7 +137,7 @@ class RestDocuments:
             if state == sent and not must_report:
                 yield b": nothing new\n\n"
             elif document.problem is not None:
-                error = {"error": error_fields(document.problem)}
+                error = {"error": _problem_fields(document.problem)}
                 yield event(b"invalid", msgspec.json.encode(position | error))
             elif state == sent:
                 yield event(b"unchanged", msgspec.json.encode(position))
@@ -192,3 +193,7 @@ class RestDocuments:
 
 def _slices(body: bytes) -> Iterator[bytes]:
     return (body[start : start + SLICE_BYTES] for start in range(0, len(body), SLICE_BYTES))
+
+
+def _problem_fields(problem: KvError) -> RestError:
+    return msgspec.structs.replace(error_fields(problem), title="The configuration is invalid")

@@ -67,6 +67,7 @@ def test_invalid_configuration_is_an_error_that_can_be_waited_on() -> None:
         await set_schema(client, PORT, secret=True)
         missing = await client("GET", LAYERS, If_None_Match="*")
         assert (missing.status, missing.json["violations"][0]["rule"]) == (409, "required")
+        assert missing.json["title"] == "The configuration is invalid"
         poll = asyncio.create_task(client("GET", f"{LAYERS}&wait=60s&revision={missing.revision}"))
         await asyncio.sleep(5)
         await put(host, base_port="hunter2")
