@@ -29,6 +29,11 @@ PROTOCOLS: Final = ("http", "h2c", "grpc", TCP)
 WEIGHT_MAX: Final = 1_000_000
 SELECTORS: Final = ("tag", "version", "zone")
 """The fields by which REST and DNS select instances."""
+MARK: Final = "drained"
+MANUAL: Final = "by hand"
+"""The metadata entry of an operator's drain, and its value. Re-registration preserves it."""
+AGENT_STATE: Final = "consul"
+"""The metadata entry in which ``kvstore agent`` keeps an instance's node and checks."""
 
 _PORT_MAX: Final = 65535
 _PROTOCOL_ALIASES: Final = {

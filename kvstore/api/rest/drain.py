@@ -13,8 +13,7 @@ from typing import Final
 
 import msgspec
 
-MARK: Final = "drained"
-MANUAL: Final = "by hand"
+from kvstore.types.service_instance import MANUAL, MARK
 
 _MARK_BYTES: Final = MARK.encode()
 _TRUE: Final = msgspec.Raw(b"true")

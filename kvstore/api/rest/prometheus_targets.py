@@ -3,9 +3,9 @@
 import re
 from typing import Final
 
-from kvstore.api.rest.drain import MARK
 from kvstore.gateway.discovery.instances import ServiceInstance, read_instance
 from kvstore.types import KeyValue
+from kvstore.types.service_instance import AGENT_STATE, MARK
 
 _NOT_IN_LABEL_NAMES: Final = re.compile(r"[^A-Za-z0-9_]")
 
@@ -31,8 +31,8 @@ def _labels(instance: ServiceInstance) -> dict[str, str]:
         "__meta_kvstore_tags": f",{','.join(instance.tags)}," if instance.tags else "",
     }
     for key, value in sorted(instance.metadata.items()):
-        if key == MARK or key.lower() == "draining":
-            # A label that changes with a drain would start new series.
+        if key in (MARK, AGENT_STATE) or key.lower() == "draining":
+            # A label that changes with a drain or a check would start new series.
             continue
         # The prefix keeps metadata from setting labels such as ``job`` or ``__address__``.
         name = _NOT_IN_LABEL_NAMES.sub("_", key)

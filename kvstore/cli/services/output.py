@@ -13,6 +13,7 @@ from kvstore.cli.common.global_options import current_options
 from kvstore.cli.common.output import cell, write_line, write_table
 from kvstore.client import Instance, Item
 from kvstore.client.recipes.registry import SERVICES
+from kvstore.types.service_instance import AGENT_STATE
 
 _NAMES: Final = ("service", "instance")
 
@@ -23,6 +24,7 @@ def write_list(items: Sequence[Item], revision: int) -> None:
     if current_options().write_out == "json":
         write_line(msgspec.json.encode({"revision": revision, "instances": rows}))
         return
+    rows = [_without_agent_state(row) for row in rows]
     details = (name for name in Instance.__struct_fields__ if name not in ("name", "address"))
     columns = [
         "instance",
@@ -70,10 +72,20 @@ class ChangePrinter:
         if current_options().write_out == "json":
             write_line(msgspec.json.encode({"event": event, "revision": revision, **fields}))
         else:
+            fields = _without_agent_state(fields)
             name = "/".join(cell(fields.pop(part)) for part in _NAMES)
             columns = [event, name, cell(fields.pop("address"))]
             print(*columns, *(f"{detail}={cell(value)}" for detail, value in fields.items()))
         sys.stdout.flush()
+
+
+def _without_agent_state(fields: dict[str, Any]) -> dict[str, Any]:
+    """Omit the agent's JSON record, which is too long for a line of text."""
+    metadata = dict(fields.get("metadata", {}))
+    if metadata.pop(AGENT_STATE, None) is None:
+        return fields
+    others = {name: value for name, value in fields.items() if name != "metadata"}
+    return others | {"metadata": metadata} if metadata else others
 
 
 def described(item: Item) -> dict[str, Any]:

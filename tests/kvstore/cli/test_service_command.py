@@ -14,7 +14,7 @@ import pytest
 from kvstore.api.rest.drain import merge_registration
 from kvstore.cli.common import child_process
 from kvstore.cli.services import registrar, service
-from kvstore.cli.services.output import ChangePrinter
+from kvstore.cli.services.output import ChangePrinter, write_list
 from kvstore.client import Item, Registration, UnreachableError
 from kvstore.clientutil import retry
 from kvstore.errors import Code, KvError
@@ -251,6 +251,18 @@ def test_watch_prints_existing_instances_and_changes_across_an_outage(run, db, m
     code, out, err = run("service", "watch", "web")
     assert (code, err) == (130, "waiting: timed out\n\n")
     assert out == b"up web/a a:1\nchanged web/a a:2\ndown web/a a:2\n"
+
+
+def test_text_output_omits_the_state_of_an_agent(monkeypatch, capsys):
+    monkeypatch.setattr(
+        "kvstore.cli.services.output.current_options", lambda: SimpleNamespace(write_out="simple")
+    )
+    value = b'{"address":"a:1","metadata":{"consul":"{}","team":"x"}}'
+    item = Item(b"services/web/a", value, 1, 1, 1)
+    ChangePrinter().replace([item], 1)
+    write_list([item], 1)
+    out = capsys.readouterr().out
+    assert (out.count("team=x"), out.count("consul")) == (2, 0)
 
 
 def test_resync_prints_only_the_differences(monkeypatch, capsys):

@@ -164,6 +164,8 @@ async def test_instances_are_listed_as_prometheus_targets(cluster: Cluster) -> N
     client = RestClient(cluster[0])
     assert (await client("GET", "/v1/services?format=prometheus")).json == []
     metadata = {"team-name": "x", "team_name": 'Z\u00fcrich "1"', "__address__": "a", "a.b": "c"}
+    # These change with an instance's state, so they must not become labels.
+    metadata |= {"drained": "by hand", "consul": '{"checks":[]}'}
     fields = {"zone": "b", "version": "2", "tags": ["x", "y"], "metadata": metadata}
     body = json.dumps({"address": "https://10.0.0.8", "draining": True, **fields})
     await client("PUT", f"{WEB}/1?ttl=6s", body.encode())
