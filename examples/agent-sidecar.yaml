@@ -49,7 +49,7 @@ spec:
         - name: shop
           image: shop
           env:
-            # Consul's clients use localhost:8500 by default. For Spring, name this CONSUL_TOKEN.
+            # Consul's clients use localhost:8500 by default. See docs/guides/languages.md.
             - name: CONSUL_HTTP_TOKEN
               valueFrom:
                 secretKeyRef: {name: shop-token, key: token}

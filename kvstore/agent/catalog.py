@@ -10,7 +10,7 @@ from aiohttp import web
 
 from kvstore.agent import queries
 from kvstore.agent.cluster import under
-from kvstore.agent.errors import AgentError
+from kvstore.agent.errors import AgentError, requiring
 from kvstore.agent.instances import NODE_CHECK, SERVICES, Instance, decode_instance
 from kvstore.agent.queries import Queries, Query
 from kvstore.agent.request import Call, Route, json_response
@@ -58,7 +58,8 @@ class CatalogEndpoints:
         keys = under(SERVICES + f"{service}/".encode() if service else SERVICES)
         identity = (call.request.rel_url.raw_path, passing, *tags)
         query = Query(identity, keys, render, is_listing=not service)
-        return await self._queries.respond(call, query)
+        with requiring("read", keys.start):
+            return await self._queries.respond(call, query)
 
     async def _datacenters(self, _: Call) -> web.Response:
         return json_response([self._datacenter])

@@ -122,7 +122,9 @@ class Cluster:
                 return Snapshot(items, request.revision, page.header.cluster_id)
             request.key = items[-1].key + b"\0"
 
-    async def read_permitted(self, token: str, prefix: bytes) -> Snapshot:
+    async def read_permitted(
+        self, token: str, prefix: bytes, *, serializable: bool, seconds: float | None
+    ) -> Snapshot:
         """Read the children of a prefix that the caller may read.
 
         Raises:
@@ -131,17 +133,24 @@ class Cluster:
         if token == ANONYMOUS:
             return Snapshot([], 1, 0, is_filtered=True)
         transport = self.store(token).transport
-        request = ChildrenRequest(prefix)
+        request = ChildrenRequest(prefix, serializable=serializable)
         items: list[KeyValue] = []
         try:
             while True:
-                page = await transport.invoke(calls.CHILDREN, request)
+                page = await transport.invoke(calls.CHILDREN, request, seconds=seconds)
                 assert page.header is not None, "response has no header"
                 request.revision, request.from_name = page.revision, page.next_name
                 for child in page.children:
                     keys = under(child.name) if child.keys else Range(child.name)
                     try:
-                        items += (await self.read(token, keys, revision=page.revision)).items
+                        snapshot = await self.read(
+                            token,
+                            keys,
+                            serializable=serializable,
+                            revision=page.revision,
+                            seconds=seconds,
+                        )
+                        items += snapshot.items
                     except KvError as error:
                         if error.code != Code.PERMISSION_DENIED:
                             raise

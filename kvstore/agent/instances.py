@@ -17,13 +17,19 @@ from kvstore.agent.definitions import CheckStatus, ServiceDefinition, ServiceWei
 from kvstore.agent.errors import AgentError
 from kvstore.types import KeyValue
 from kvstore.types.health_check import HEALTH_CHECK, OPTIONS
-from kvstore.types.service_instance import PROTOCOLS, ServiceInstance, parse_instance
+from kvstore.types.service_instance import (
+    AGENT_STATE,
+    MANUAL,
+    MARK,
+    PROTOCOLS,
+    ServiceInstance,
+    parse_instance,
+)
 
 SERVICES: Final = b"services/"
-_EXTENSION: Final = "consul"
 _RESERVED: Final = frozenset(
     {"address", "port", "weight", "tags", "draining", "protocol", "health", HEALTH_CHECK, *OPTIONS}
-) | {_EXTENSION}
+) | {AGENT_STATE, MARK}
 """Metadata names that gateways would interpret, and that are therefore kept in the extension."""
 
 
@@ -130,8 +136,12 @@ def key_of(node: Node, service: ServiceDefinition) -> bytes:
     return SERVICES + f"{service.Name}/{node.name}:{quote(service.ID, safe=':@')}".encode()
 
 
-def encode_instance(instance: Instance) -> bytes:
+def encode_instance(instance: Instance, *, is_drained: bool = False) -> bytes:
     """Return the value of an instance's key.
+
+    Args:
+        instance: The registration and the state of its checks.
+        is_drained: Whether to keep an operator's drain.
 
     Raises:
         AgentError: Gateways would ignore the instance.
@@ -154,8 +164,8 @@ def encode_instance(instance: Instance) -> bytes:
         "version": service.Meta.get("version") or None,
         "tags": service.Tags or None,
         "protocol": protocol if protocol in PROTOCOLS else None,
-        "draining": status == "critical" or None,
-        "metadata": metadata | {_EXTENSION: extension},
+        "draining": status == "critical" or is_drained or None,
+        "metadata": metadata | {AGENT_STATE: extension} | ({MARK: MANUAL} if is_drained else {}),
     }
     value = msgspec.json.encode({name: each for name, each in fields.items() if each is not None})
     try:
@@ -163,6 +173,28 @@ def encode_instance(instance: Instance) -> bytes:
     except ValueError as error:
         raise AgentError(f"Invalid service address: {error}") from None
     return value
+
+
+def updated_value(instance: Instance, stored: bytes, published: bytes) -> bytes:
+    """Return the value that an instance's existing key must have.
+
+    An operator's drain stays until it is undone, and any other edit until the instance changes.
+    No edit can give traffic to a critical instance.
+
+    Args:
+        instance: The current state.
+        stored: The key's value.
+        published: The result of ``encode_instance`` when the key was last written or confirmed.
+    """
+    try:
+        record = parse_instance(instance.service.Name, instance.service.ID, stored.decode())
+    except (ValueError, RecursionError):
+        return encode_instance(instance)
+    if encode_instance(instance) == published and (
+        record.draining or instance.status != "critical"
+    ):
+        return stored
+    return encode_instance(instance, is_drained=record.draining and MARK in record.metadata)
 
 
 def decode_instance(item: KeyValue) -> Instance | None:
@@ -175,9 +207,9 @@ def decode_instance(item: KeyValue) -> Instance | None:
     if not name or not instance:
         return None
     host, _, port = record.address.rpartition(":")
-    metadata = dict(record.metadata)
+    metadata = {name: value for name, value in record.metadata.items() if name != MARK}
     try:
-        extension = msgspec.json.decode(metadata.pop(_EXTENSION, ""), type=_Extension)
+        extension = msgspec.json.decode(metadata.pop(AGENT_STATE, ""), type=_Extension)
     except (ValueError, msgspec.DecodeError, RecursionError):
         extension = _without_agent(record, host.strip("[]"))
     service = extension.service

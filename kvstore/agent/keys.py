@@ -11,7 +11,7 @@ from aiohttp import web
 
 from kvstore.agent import queries
 from kvstore.agent.cluster import Cluster, Range, under
-from kvstore.agent.errors import AgentError, unsupported
+from kvstore.agent.errors import AgentError, requiring, unsupported
 from kvstore.agent.queries import Queries, Query
 from kvstore.agent.request import Call, Route, json_response
 from kvstore.client import ConflictError, attributed
@@ -49,7 +49,8 @@ class KeyEndpoints:
             query = Query(("raw", key), Range(_key(call)), _value, content_type="text/plain")
         else:
             query = Query(("key", key), Range(_key(call)), _entries)
-        return await self._queries.respond(call, query)
+        with requiring("read", key, is_prefix=bool(query.keys.end)):
+            return await self._queries.respond(call, query)
 
     async def _put(self, call: Call) -> web.Response:
         if call.has("acquire") or call.has("release"):
@@ -58,7 +59,7 @@ class KeyEndpoints:
             raise unsupported("flags other than 0", "store them in the value")
         key, value = _key(call), await call.request.read()
         try:
-            with attributed(_message(call)):
+            with attributed(_message(call)), requiring(_writing(call), key, is_prefix=False):
                 await self._cluster.store(call.token).put(key, value, if_revision=_cas(call))
         except ConflictError:
             return json_response(value=False)
@@ -66,9 +67,13 @@ class KeyEndpoints:
 
     async def _delete(self, call: Call) -> web.Response:
         store, cas = self._cluster.store(call.token), _cas(call)
+        recurse = call.flag("recurse")
         try:
-            with attributed(_message(call)):
-                if not call.flag("recurse"):
+            with (
+                attributed(_message(call)),
+                requiring(_writing(call), call.argument, is_prefix=recurse),
+            ):
+                if not recurse:
                     await store.delete(_key(call), if_revision=cas)
                 elif cas is not None:
                     raise AgentError("cas cannot be combined with recurse")
@@ -93,6 +98,10 @@ def _cas(call: Call) -> int | None:
     if revision is None and call.has("cas"):
         raise AgentError("cas must be the key's ModifyIndex, or 0 if the key must not exist")
     return revision and min(revision, _REVISION_MAX)
+
+
+def _writing(call: Call) -> str:
+    return "readwrite" if call.has("cas") else "write"
 
 
 def _message(call: Call) -> str:

@@ -17,7 +17,7 @@ from kvstore.agent.definitions import (
     parse_check,
     parse_service,
 )
-from kvstore.agent.errors import AgentError, is_denied
+from kvstore.agent.errors import AgentError, is_denied, requiring
 from kvstore.agent.instances import SERVICES, Node
 from kvstore.agent.registry import LocalService, Registry
 from kvstore.agent.request import Call, Route, json_response
@@ -107,7 +107,8 @@ class LocalEndpoints:
 
     async def _service(self, call: Call) -> web.Response:
         service = self._registry.service(call.name("service ID"))
-        await self._require_read(call.token, service.definition.Name)
+        with requiring("read", service.prefix):
+            await self._require_read(call.token, service.definition.Name)
         return json_response(service.instance().service_document())
 
     async def _checks(self, call: Call) -> web.Response:

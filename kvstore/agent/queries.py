@@ -139,15 +139,13 @@ class Queries:
         earlier = [self._indexes.latest(name) for name in names]
         has_quorum = True
         try:
-            snapshot = await self._snapshot(token, query, QUORUM_SECONDS if stale else None)
+            snapshot = await self._snapshot(token, query, seconds=QUORUM_SECONDS if stale else None)
         except KvError as error:
             if not (stale and is_transient(error)):
                 raise
             has_quorum = False
-            snapshot = await self._cluster.read(
-                token, query.keys, keys_only=query.keys_only, serializable=True
-            )
-            if snapshot.revision < earlier[0]:
+            snapshot = await self._snapshot(token, query, serializable=True)
+            if snapshot.revision < earlier[snapshot.is_filtered]:
                 raise
         items, revision, cluster_id, is_filtered = snapshot
         body = query.render(items)
@@ -158,15 +156,23 @@ class Queries:
         )
         return _Result(body, index, revision, cluster_id, is_filtered, has_quorum)
 
-    async def _snapshot(self, token: str, query: Query, seconds: float | None) -> Snapshot:
+    async def _snapshot(
+        self, token: str, query: Query, *, serializable: bool = False, seconds: float | None = None
+    ) -> Snapshot:
         try:
             return await self._cluster.read(
-                token, query.keys, keys_only=query.keys_only, seconds=seconds
+                token,
+                query.keys,
+                keys_only=query.keys_only,
+                serializable=serializable,
+                seconds=seconds,
             )
         except KvError as error:
             if not (query.is_listing and is_denied(error)):
                 raise
-        return await self._cluster.read_permitted(token, query.keys.start)
+        return await self._cluster.read_permitted(
+            token, query.keys.start, serializable=serializable, seconds=seconds
+        )
 
 
 def index_headers(index: int, *, has_quorum: bool = True) -> dict[str, str]:

@@ -15,8 +15,8 @@ from kvstore.agent.checks import Check, Prober
 from kvstore.agent.cluster import QUORUM_SECONDS, Cluster, Range
 from kvstore.agent.data_directory import DataDirectory, SavedCheck, SavedService
 from kvstore.agent.definitions import CHECKS_MAX, CheckDefinition, CheckUpdate, ServiceDefinition
-from kvstore.agent.errors import AgentError
-from kvstore.agent.instances import Instance, Node, encode_instance, key_of
+from kvstore.agent.errors import AgentError, requiring
+from kvstore.agent.instances import SERVICES, Instance, Node, encode_instance, key_of, updated_value
 from kvstore.client import is_transient, op
 from kvstore.client.lowlevel import keep_alive
 from kvstore.errors import ErrorKind, KvError
@@ -55,6 +55,7 @@ class LocalService:
         self.node = node
         self.definition = definition
         self.key = key_of(node, definition)
+        self.prefix = SERVICES + f"{definition.Name}/".encode()
         self.token = token
         self.lease = lease
         self.checks: dict[str, Check] = {}
@@ -86,6 +87,7 @@ class Registry:
         self._directory = directory
         self._prober = Prober()
         self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
+        self._revocations: set[asyncio.Task[None]] = set()
         self.services: dict[str, LocalService] = {}
         for saved in directory.services():
             # The key of a former node name must expire with its lease.
@@ -101,7 +103,9 @@ class Registry:
         tasks = [service.task for service in self.services.values() if service.task]
         for service in self.services.values():
             self._stop(service)
-        await asyncio.gather(*tasks, return_exceptions=True)
+        for task in self._revocations:
+            task.cancel()
+        await asyncio.gather(*tasks, *self._revocations, return_exceptions=True)
 
     def service(self, service_id: str) -> LocalService:
         """Return a service, or raise ``AgentError``."""
@@ -127,7 +131,8 @@ class Registry:
                 if not (is_registrant and await self._renew(service)):
                     # Both branches are authorized, although no key is ever at this revision.
                     never = op.at_revision(service.key, -1)
-                    await store.txn(when=[never], then=[op.delete(service.key)])
+                    with requiring("readwrite", service.prefix):
+                        await store.txn(when=[never], then=[op.delete(service.key)])
         except TimeoutError:
             pass
         except KvError as error:
@@ -156,7 +161,8 @@ class Registry:
                     for name, check in old.checks.items()
                     if not replace_checks or check.state.kind == "maintenance"
                 }
-            await self._install(old, new, checks)
+            with requiring("readwrite", new.prefix):
+                await self._install(old, new, checks)
             if old is not None and old.lease != new.lease:
                 await self._revoke(token, old)
 
@@ -232,7 +238,7 @@ class Registry:
                 old.changed.set()
             if old is None or old.lease != new.lease:
                 with contextlib.suppress(KvError):
-                    await self._revoke(new.token, new)
+                    await self._try_revoke(new.token, new.lease)
             raise
         if old is not None:
             self._stop(old, keep=new.checks.values())
@@ -257,15 +263,40 @@ class Registry:
         await self._revoke(token, service)
 
     async def _revoke(self, token: str, service: LocalService) -> None:
-        """Delete a service's key. During an outage, its lease expires instead."""
-        transport, request = self._cluster.store(token).transport, LeaseRevokeRequest(service.lease)
+        """Delete a service's key, in the background if the cluster is unavailable.
+
+        A new leader restarts every lease, so waiting for expiry would keep sending traffic to a
+        stopped instance.
+        """
+
+        async def retry() -> None:
+            with contextlib.suppress(KvError):
+                while True:
+                    await asyncio.sleep(RETRY_SECONDS)
+                    if await self._try_revoke(token, service.lease):
+                        return
+
+        if (
+            not await self._try_revoke(token, service.lease)
+            and len(self._revocations) < SERVICES_MAX
+        ):
+            task = asyncio.create_task(retry())
+            self._revocations.add(task)
+            task.add_done_callback(self._revocations.discard)
+
+    async def _try_revoke(self, token: str, lease: int) -> bool:
+        """Revoke a lease, and return False if the cluster is unavailable."""
+        transport, request = self._cluster.store(token).transport, LeaseRevokeRequest(lease)
         try:
             await transport.invoke(
                 calls.LEASE_REVOKE, request, idempotent=True, seconds=RENEWAL_SECONDS
             )
         except KvError as error:
-            if error != ErrorKind.LEASE_NOT_FOUND.error() and not is_transient(error):
+            if is_transient(error):
+                return False
+            if error != ErrorKind.LEASE_NOT_FOUND.error():
                 raise
+        return True
 
     async def _maintain(self, service: LocalService) -> None:
         """Renew the lease and publish changes until the service is replaced or removed."""
@@ -320,14 +351,16 @@ class Registry:
                 if error != ErrorKind.LEASE_EXIST.error():
                     raise
         items = (await self._cluster.read(service.token, Range(service.key), seconds=seconds)).items
-        value = encode_instance(service.instance())
+        instance = service.instance()
+        value = encode_instance(instance)
         is_own = bool(items) and items[0].lease == service.lease
-        # An operator's edit, such as a drain, stays until the service changes.
-        if not is_own or value not in (service.published, items[0].value):
+        required = updated_value(instance, items[0].value, service.published) if is_own else value
+        if not is_own or required != items[0].value:
             if items and not is_own and service.published:
-                log.warning("%r was overwritten; give each agent its own --node", service.key)
+                key = service.key.decode()
+                log.warning("%r was overwritten; give each agent its own --node", key)
             service.published = b""
-            put = PutRequest(service.key, value, service.lease)
+            put = PutRequest(service.key, required, service.lease)
             await transport.invoke(calls.PUT, put, idempotent=True, seconds=seconds)
         service.published, service.is_restored = value, False
 

@@ -16,7 +16,7 @@ from aiohttp import web
 from aiohttp.http import HttpProcessingError
 
 from kvstore.agent.catalog import CatalogEndpoints
-from kvstore.agent.cluster import Cluster
+from kvstore.agent.cluster import ANONYMOUS, Cluster
 from kvstore.agent.data_directory import DataDirectory
 from kvstore.agent.errors import AgentError, from_store, unsupported
 from kvstore.agent.indexes import Indexes
@@ -90,13 +90,15 @@ class _Router:
             call = Call(request, route)
             if call.text("dc") not in ("", self._datacenter):
                 raise unsupported("other datacenters", f"this agent is in {self._datacenter!r}")
-            response = await route.handler(call)
+            try:
+                response = await route.handler(call)
+            except KvError as error:
+                raise from_store(error, has_token=call.token != ANONYMOUS) from None
             if call.has("pretty") and response.content_type == "application/json":
                 assert isinstance(response.body, bytes), "JSON responses have a body"
                 response.body = msgspec.json.format(response.body, indent=4) + b"\n"
-        except (AgentError, KvError) as error:
-            failure = from_store(error) if isinstance(error, KvError) else error
-            response = web.Response(status=failure.status, text=str(failure))
+        except AgentError as error:
+            response = web.Response(status=error.status, text=str(error))
         except web.HTTPRequestEntityTooLarge:
             response = web.Response(status=413, text=f"the body exceeds {BODY_BYTES_MAX} bytes")
         except ConnectionError:
@@ -131,7 +133,8 @@ class _Router:
                     return route
                 methods.append(route.method)
         if methods:
-            raise AgentError(f"method {request.method} is not allowed; use {methods[0]}", 405)
+            allowed = " or ".join(dict.fromkeys(methods))
+            raise AgentError(f"method {request.method} is not allowed; use {allowed}", 405)
         features = (each for prefix, each in _FEATURES.items() if path.startswith(prefix))
         # Not 404, which clients take to mean that a key or a session does not exist.
         raise unsupported(*next(features, (f"the endpoint {path}", "")), status=501)

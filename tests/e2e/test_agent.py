@@ -6,7 +6,7 @@ import json
 import logging
 import socket
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
@@ -18,6 +18,7 @@ import pytest
 import kvstore
 from kvstore.agent import checks, cluster, queries, registry, server, watches
 from kvstore.agent.definitions import CHECKS_MAX, DEFINITION_BYTES_MAX
+from kvstore.api.rest.drain import clear_draining, mark_draining
 from kvstore.client import Client, prefix_end
 from kvstore.errors import ConfigError
 from kvstore.types import PermissionType, Policy
@@ -218,6 +219,12 @@ def test_browsers_and_unknown_hosts_are_rejected(api: ConsulApi):
         assert api.get("kv/guarded", {"Host": host}).status == 404
 
 
+def test_wrong_method_lists_the_allowed_ones(api: ConsulApi):
+    reply = finish(api.start("POST", "kv/a"))
+    assert reply.status == 405
+    assert reply.body.endswith(b"use GET or PUT or DELETE")
+
+
 def test_url_that_is_not_text_is_rejected(api: ConsulApi):
     with socket.create_connection(("127.0.0.1", api.port), SECONDS) as connection:
         connection.sendall(b"GET /v1/kv/\xff HTTP/1.1\r\nHost: localhost\r\n\r\n")
@@ -334,6 +341,24 @@ def test_registration_expires_when_its_token_is_revoked(
     wait_for("a warning", lambda: "cannot maintain service 'brief'" in caplog.text, SECONDS)
 
 
+def test_denial_names_the_missing_permission(anonymous: ConsulApi, root: Client):
+    caller = ConsulApi(anonymous.port, token_for(root, "narrow", read="narrow/"))
+    register, web = "agent/service/register", {"Name": "web", "Port": 80}
+    for method, path, body, permission in [
+        ("GET", "kv/a", b"", "read permission on the key 'a'"),
+        ("GET", "kv/narrow?recurse", b"", "read permission on the prefix 'narrow'"),
+        ("PUT", "kv/narrow/a", b"", "write permission on the key 'narrow/a'"),
+        ("PUT", "kv/a?cas=0", b"", "readwrite permission on the key 'a'"),
+        ("DELETE", "kv/narrow/?recurse", b"", "write permission on the prefix 'narrow/'"),
+        ("GET", "health/service/web", b"", "read permission on the prefix 'services/web/'"),
+        ("PUT", register, web, "readwrite permission on the prefix 'services/web/'"),
+    ]:
+        reply = finish(caller.start(method, path, body))
+        assert reply.status == 403
+        assert reply.body.decode() == f"Permission denied: the token needs {permission}"
+        assert b"has no token" in finish(anonymous.start(method, path, body)).body
+
+
 def test_caller_never_gets_the_agents_own_credentials(anonymous: ConsulApi, monkeypatch):
     monkeypatch.setenv("KVSTORE_USER", "root:root-secret")
     assert (anonymous.get("kv/a").status, anonymous.put("kv/a").status) == (403, 403)
@@ -371,6 +396,38 @@ def test_deleted_key_is_restored_and_renamed_service_moves(api: ConsulApi, db: k
     db.delete("services/after/host1:one")
     api.put("agent/check/pass/service:one")
     wait_for("the key is back", lambda: db.instances("after"), SECONDS)
+
+
+def edit_instance(store: Cluster, change: Callable[[bytes], bytes]) -> None:
+    with store.client() as client:
+        (item,) = client.get("services/web/host1:web").kvs
+        client.put(item.key, change(item.value), lease=item.lease)
+
+
+def test_manual_drain_lasts_until_it_is_undone(store: Cluster, db: kvstore.Store, tmp_path: Path):
+    web = {"Name": "web", "Port": 80, "Check": {"TTL": "1h"}}
+    with agent_thread(tmp_path, store.urls) as api:
+        api.register(**web)
+        edit_instance(store, mark_draining)
+        for verb in ("pass", "fail", "pass"):
+            api.put(f"agent/check/{verb}/service:web")
+            assert db.instances("web")[0].draining
+    with agent_thread(tmp_path, store.urls) as api:
+        api.register(**web, Tags=["new"])
+        assert db.instances("web")[0].draining
+        assert api.get("health/service/web?passing").json() == []
+        edit_instance(store, clear_draining)
+        api.put("agent/check/warn/service:web")
+        assert not db.instances("web")[0].draining
+
+
+def test_undoing_a_drain_does_not_revive_a_critical_instance(
+    api: ConsulApi, db: kvstore.Store, store: Cluster, monkeypatch
+):
+    monkeypatch.setattr(registry, "RENEWAL_SECONDS", 0.5)
+    api.register(Name="web", Port=80, Check={"TTL": "1h"})
+    edit_instance(store, clear_draining)
+    wait_for("the instance drains again", lambda: db.instances("web")[0].draining, SECONDS)
 
 
 def test_ttl_expiry_drains_and_then_deregisters(api: ConsulApi, db: kvstore.Store, monkeypatch):

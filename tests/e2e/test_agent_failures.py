@@ -9,10 +9,14 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.agent import SECONDS, Agent, finish
+from kvstore.agent import registry
+from kvstore.client import Client
+from tests.e2e.agent import SECONDS, Agent, ConsulApi, agent_thread, finish
 from tests.e2e.cluster import Cluster, free_ports
 from tests.e2e.commands import KVSTORE
+from tests.e2e.conftest import ClusterMaker, add_users
 from tests.e2e.processes import Program, wait_for
+from tests.e2e.test_agent import token_for
 from tests.e2e.test_gateway_failover import get
 
 pytestmark = pytest.mark.long
@@ -83,6 +87,28 @@ def test_leader_kill_and_loss_of_quorum(agent: Agent, cluster: Cluster):
     wait_for(
         "the status is published", lambda: b"web" in api.get("health/state/warning").body, SECONDS
     )
+
+
+def test_service_token_lists_and_deregisters_without_a_quorum(
+    new_cluster: ClusterMaker, tmp_path: Path, monkeypatch
+):
+    # Only a revocation can remove the key in time.
+    monkeypatch.setattr(registry, "LEASE_SECONDS", 3600)
+    cluster = new_cluster(size=2, flags=["--bcrypt-cost=4"])
+    with cluster.client() as client:
+        add_users(client)
+    with Client(cluster.urls, SECONDS, user="root", password="root-secret") as root:
+        token = token_for(root, "web", write="services/web/")
+    survivor, other = cluster.members
+    with agent_thread(tmp_path, [survivor.client_url]) as anonymous:
+        api = ConsulApi(anonymous.port, token)
+        api.register(Name="web", Port=80)
+        other.kill()
+        stale = api.get("catalog/services?stale")
+        assert (stale.json(), stale.headers["X-Consul-KnownLeader"]) == ({"web": []}, "false")
+        assert api.put("agent/service/deregister/web").status == 200
+        other.start()
+        wait_for("the key is deleted", lambda: api.get("catalog/services").body == b"{}", SECONDS)
 
 
 def test_gateway_routes_only_to_a_passing_instance(agent: Agent, cluster: Cluster, tmp_path: Path):
