@@ -13,6 +13,8 @@ QUOTA_FLAG: Final = "--quota-backend-bytes"
 RETENTION_FLAG: Final = "--auto-compaction-retention"
 COMPACTION_SECONDS: Final = DAY
 """A more recent compaction shows that a client, such as kube-apiserver, compacts the history."""
+_GENERATED_CA: Final = "CN=kvstore CA "
+"""The start of the name of each CA from ``kvstore init``. Other CAs may be bundled permanently."""
 
 
 def setup_warnings(cluster: ClusterHealth) -> tuple[Problem, ...]:
@@ -26,7 +28,29 @@ def setup_warnings(cluster: ClusterHealth) -> tuple[Problem, ...]:
         *_no_compaction(members),
         *_different_settings(members),
         *encryption_warnings(members),
+        *_unfinished_ca_rotation(members),
     )
+
+
+def _unfinished_ca_rotation(members: list[MemberHealth]) -> Iterator[Problem]:
+    names = [
+        member.display_name
+        for member in members
+        if any(
+            sum(name.startswith(_GENERATED_CA) for name in each.authorities) > 1
+            for each in member.certificates
+        )
+    ]
+    if names:
+        yield Problem(
+            id="ca-rotation-unfinished",
+            severity="warning",
+            title=f"A CA rotation is not finished on {listed(names)}",
+            advice="Certificates from the old CA stay valid, including those of removed members. "
+            "Run the remaining steps, 'issue' and 'finish', and copy the files after each.",
+            command="kvstore init rotate-ca --help",
+            runbook="docs/operations/deployment.md#replace-the-ca",
+        )
 
 
 def _no_backup(cluster: ClusterHealth, members: list[MemberHealth]) -> Iterator[Problem]:

@@ -299,10 +299,18 @@ def _certificate_client(directory: Path, name: str, roles: tuple[str, ...], days
                     admin.role_get(role)
                 if name not in admin.user_list().users:
                     admin.user_add(name, no_password=True)
+                elif others := sorted(set(admin.user_get(name).roles) - set(roles)):
+                    raise ConfigError(
+                        f"the user {name} already exists, so the certificate would also have the "
+                        f"roles: {', '.join(others)}. Choose another name, or list them with --role"
+                    )
                 for role in roles:
                     admin.user_grant_role(name, role)
     print(f"Copy {path.parent} to the client's machine. Over gRPC, it acts as the user {name}:")
     print(f"  --etcd-cafile={CA_FILE} --etcd-certfile={path.name} --etcd-keyfile={path.name}")
+    print(
+        f"The certificate expires on {authority.expiry(days):%Y-%m-%d}; see 'kvstore init renew'."
+    )
     if not files.has_setting(directory, "client-cert-auth"):
         print(f"Add these lines to each member's {files.MEMBER_FILE}, and restart one at a time:")
         for setting, value in files.CLIENT_CERT_SETTINGS.items():

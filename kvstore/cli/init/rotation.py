@@ -104,7 +104,7 @@ class Rotation:
         new = self._next() if is_started else self._authority
         if new.certificate_pem != self._authority.certificate_pem:
             raise ConfigError("the step 'trust' was interrupted; run it again")
-        self._check(new, is_ca_file=True, problem=f"has the old {CA_FILE}; copy the new one there")
+        self._check(new, is_ca_file=True, problem=f"the old {CA_FILE}; copy the new one there")
         paths = reissue(new, self._folders, days)
         files.replace(self._directory / CA_KEY_FILE, new.key_pem)
         self._next_file.unlink(missing_ok=True)
@@ -114,7 +114,7 @@ class Rotation:
         """Remove the old CA from every CA file."""
         if self._next_file.exists():
             raise ConfigError("the certificates are from the old CA; run the step 'issue' first")
-        problem = "has a certificate from the old CA; copy the new ones there"
+        problem = "a certificate from the old CA; copy the new ones there"
         self._check(self._authority, is_ca_file=False, problem=problem)
         return self._write_bundle(self._authority.without_predecessors())
 
@@ -141,7 +141,8 @@ class Rotation:
             elif not all(new.name in each.authorities for each in certificates):
                 behind.append(member.display_name)
         if behind:
-            raise ConfigError(f"{listed(behind)} still {problem}. Nothing was changed")
+            verb = "has" if len(behind) == 1 else "have"
+            raise ConfigError(f"{listed(behind)} still {verb} {problem}. Nothing was changed")
         if unknown:
             raise ConfigError(
                 f"cannot check the certificates of {listed(unknown)}; start or upgrade it, or pass "

@@ -9,12 +9,19 @@ import pytest
 
 from kvstore.cli.init import commands, files
 from kvstore.doctor.member_checks import check_certificate_expiry
-from kvstore.doctor.models import Certificate, MemberHealth
+from kvstore.doctor.models import Certificate, ClusterHealth, MemberHealth
+from kvstore.doctor.setup_warnings import setup_warnings
 from kvstore.http.tls.contexts import dial_context, server_context
 from kvstore.http.tls.expiry import authorities_by_flag
 from kvstore.http.tls.self_check import check_handshake
 from kvstore.http.tls.settings import TlsSettings
-from kvstore.types import Member, MemberAddResponse, MemberListResponse
+from kvstore.types import (
+    AuthUserGetResponse,
+    AuthUserListResponse,
+    Member,
+    MemberAddResponse,
+    MemberListResponse,
+)
 from tests.kvstore.cli.test_init_command import config_of, contents
 
 DAY = 86_400
@@ -66,6 +73,31 @@ def test_client_certificate_cannot_have_a_members_name(run, prod):
     assert (code, "reserved" in error) == (2, True)
 
 
+def test_client_certificate_does_not_inherit_unlisted_roles(run, fake, prod):
+    fake.responses.update(role_get=None, user_grant_role=None)
+    fake.responses["user_list"] = AuthUserListResponse(users=["ann"])
+    fake.responses["user_get"] = AuthUserGetResponse(roles=["root", "web"])
+    command = "init", "client", str(prod), "ann", "--cert", "--role=web"
+    before = contents(prod)
+    code, _, error = run(*command)
+    assert (code, contents(prod)) == (2, before)
+    assert "would also have the roles: root." in error
+    code, output, _ = run(*command, "--role=root")
+    assert (code, b"The certificate expires on " in output) == (0, True)
+
+
+def test_doctor_warns_until_a_rotation_is_finished(run, prod):
+    def titles() -> list[str]:
+        member = msgspec.structs.replace(report(prod / "n1"), up_seconds=1.0)
+        warnings = setup_warnings(ClusterHealth(members=(member,)))
+        return [each.title for each in warnings if each.id == "ca-rotation-unfinished"]
+
+    assert not titles()
+    for step in ("trust", "issue", "finish"):
+        assert run("init", "rotate-ca", str(prod), step, "--force")[0] == 0
+        assert titles() == ([] if step == "finish" else ["A CA rotation is not finished on n1"])
+
+
 def test_each_step_waits_for_the_members_and_can_be_repeated(run, prod, monkeypatch):
     def rotate(step: str, *, running: list[MemberHealth] | None = None) -> str:
         members = running or [report(prod / "n1"), report(prod / "n2")]
@@ -83,6 +115,7 @@ def test_each_step_waits_for_the_members_and_can_be_repeated(run, prod, monkeypa
     trusting = report(prod / "n2")
     assert "run the step 'issue' first" in rotate("finish")
     assert "n2 still has the old ca.pem" in rotate("issue", running=[at_start])
+    assert "still have the old ca.pem" in rotate("issue", running=[at_start, at_start])
     assert "cannot check the certificates of n2" in rotate(
         "issue", running=[MemberHealth(name="n2")]
     )
