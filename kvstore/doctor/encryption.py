@@ -32,8 +32,8 @@ def encryption_warnings(members: Sequence[MemberHealth]) -> Iterator[Problem]:
             id="partly-encrypted",
             severity="warning",
             title=f"Encryption at rest is off on {listed(unencrypted)}, but on elsewhere",
-            advice="Every member stores all keys and values. Restart the others with "
-            "--encryption-key-file, one at a time.",
+            advice="Every member stores all keys and values. Restart each unencrypted member "
+            "with --encryption-key-file, one at a time.",
             command="kvstore doctor",
             runbook=f"{_RUNBOOK}#turn-it-on",
         )

@@ -74,6 +74,8 @@ def _show(diagnosis: Diagnosis) -> None:
         rollback = "to an earlier format is not possible"
         if current < newest:
             rollback = f"is still possible, but {rollback_range(current)}"
+            if any(member.encryption_key or member.old_key_files for member in diagnosis.members):
+                rollback += "; turn off encryption at rest first"
         print(f"state format {current}: rollback {rollback}")
     if encryption := encryption_summary(diagnosis.members):
         print(escape_text(encryption))

@@ -212,8 +212,8 @@ def _explain(
     intact = {each.recovered.metadata.member_id for each in survivors if each.recovered.complete}
     if 2 * len(voters & intact) > len(voters):
         lines.append(
-            "These members form a majority, so no write is lost. You do not need a new cluster: "
-            "restart them."
+            "These members form a majority, so no write is lost. You do not need a new cluster "
+            "unless their addresses change: restart them."
         )
     elif machine.roster.is_replica(recovered.metadata.member_id):
         lines.append(

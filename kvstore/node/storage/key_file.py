@@ -20,6 +20,8 @@ NONE: Final = "none"
 FILE_BYTES_MAX: Final = 64 * 1024
 _HEX: Final = re.compile(r"[0-9a-fA-F]{64}")
 _BASE64: Final = re.compile(r"[A-Za-z0-9+/_-]{43}=?")
+_ENDS_IN_KEY: Final = re.compile(r"([0-9a-fA-F]{64}|[A-Za-z0-9+/_-]{43}=)\s*$")
+"""A key given instead of a path. A configuration file may have prefixed it with a directory."""
 _GENERATE: Final = "generate one with 'openssl rand -base64 32'"
 
 
@@ -33,6 +35,10 @@ def read_keys(path: str, read_file: Callable[[str], bytes], flag: str = FLAG) ->
     try:
         data = read_file(path)
     except OSError as error:
+        if _ENDS_IN_KEY.search(path):
+            raise ConfigError(
+                f"{flag}: the value looks like a key; write it to a file, and pass that file's path"
+            ) from None
         raise ConfigError(
             f"{source}: {error.strerror}; restore the file, or let this user read it. A new key "
             "cannot open existing data"

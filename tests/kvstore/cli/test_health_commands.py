@@ -83,6 +83,16 @@ def test_doctor_reports_a_healthy_cluster_and_what_it_checked(reports, run):
     assert b"checked: leader and majority" in out
 
 
+@pytest.mark.parametrize(("key", "old_files"), [("", 0), ("", 2), ("742ef3e68edf228c", 0)])
+def test_doctor_reports_that_encrypted_files_prevent_a_rollback(reports, run, key, old_files):
+    files = {"encryption_key": key, "old_key_files": old_files}
+    upgraded = member(1, role="leader", state_format=4, newest_format=5, **files)
+    reports["http://127.0.0.1:2379"] = health(upgraded)
+    output = run("doctor")[1]
+    assert b"rollback is still possible" in output
+    assert (b"turn off encryption at rest first" in output) == bool(key or old_files)
+
+
 def test_doctor_prints_the_fix_and_fails(reports, run):
     reports["http://127.0.0.1:2379"] = ONE_DOWN
     code, out, _ = run("doctor")

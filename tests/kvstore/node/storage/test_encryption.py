@@ -3,6 +3,7 @@
 import asyncio
 import base64
 import codecs
+from pathlib import Path
 
 import pytest
 
@@ -146,6 +147,14 @@ def test_key_file_is_read_as_people_save_it(encoding: str) -> None:
 def test_invalid_key_file_is_rejected(data: bytes, message: str) -> None:
     with pytest.raises(ConfigError, match=message):
         read_keys("k", lambda _: data)
+
+
+@pytest.mark.parametrize("key", [KEY.hex(), base64.b64encode(KEY).decode()])
+@pytest.mark.parametrize("template", ["{}", "{}\n", "n1/{}"])
+def test_key_given_instead_of_a_path_is_not_repeated(key: str, template: str) -> None:
+    with pytest.raises(ConfigError, match="looks like a key") as caught:
+        read_keys(template.format(key), lambda path: Path(path).read_bytes())
+    assert key not in str(caught.value)
 
 
 def test_key_file_inside_the_data_directory_is_rejected() -> None:
