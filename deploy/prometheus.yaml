@@ -17,7 +17,7 @@ scrape_configs:
   # scheme: https
   # tls_config:
   #   ca_file: /etc/prometheus/kvstore-ca.pem # the cluster's ca.pem
-  #   # Only with --client-cert-auth:
+  #   # Only if the members require client certificates:
   #   cert_file: /etc/prometheus/kvstore-client.pem
   #   key_file: /etc/prometheus/kvstore-client-key.pem
   static_configs:
