@@ -158,7 +158,9 @@ class CallRecorder:
         if self.audit_log is not None:
             reads, writes = node.config.audit_log_reads, node.config.audit_log_writes
             add, now = self.audit_log.add, self.audit_log.now
-            chain.append(AuditInterceptor(service.user_of, add, now, reads=reads, writes=writes))
+            audit = AuditInterceptor(service.user_of, add, now, reads=reads, writes=writes)
+            chain.append(audit)
+            service.issuers.on_sign_in_rejected.append(audit.rejected_sign_in)
             service.handlers.rollouts.control.on_leader_commit = self.audit_log.rollout_commit
         if self.tracing is not None and self.spans is not None:
             traces = Traces(

@@ -109,10 +109,12 @@ class ConsoleSignIn:
         except TimeoutError:
             problem = f"The provider did not respond within {PROVIDER_SECONDS_MAX:.0f} s."
             raise self._failure(name, caller, problem) from None
-        except (ProviderError, InvalidTokenError) as error:
+        except ProviderError as error:
             raise self._failure(name, caller, str(error)) from None
+        except InvalidTokenError as error:
+            raise self._rejection(name, caller, str(error)) from None
         except KvError as error:
-            raise self._failure(name, caller, error.hint or error.message) from None
+            raise self._rejection(name, caller, error.hint or error.message) from None
         finally:
             self._in_flight -= 1
         token = await self._begin_session(name, principal, caller)
@@ -171,6 +173,12 @@ class ConsoleSignIn:
         person = msgspec.structs.replace(caller, token=token)
         await response_to(self._service.authenticate, AuthenticateRequest(name, token), person)
         return token
+
+    def _rejection(self, name: str, caller: CallContext, problem: str) -> HttpStatusError:
+        """Record a person whom the provider signed in, but who gets no session."""
+        for callback in self._verifier.on_sign_in_rejected:
+            callback(name, caller, problem[:500])
+        return self._failure(name, caller, problem)
 
     def _failure(self, name: str, caller: CallContext, problem: str) -> HttpStatusError:
         self._warnings.warn(

@@ -195,6 +195,11 @@ class AuditInterceptor:
             record, self._skipped = replace(record, skipped=self._skipped), 0
         self._add(record)
 
+    def rejected_sign_in(self, issuer: str, caller: CallContext, reason: str) -> None:
+        """Write the audit line for a single sign-on that ended before its login call."""
+        error = KvError(Code.UNAUTHENTICATED, reason)
+        self.record("Auth/Authenticate", t.AuthenticateRequest(issuer), caller, error)
+
     async def _stream(
         self, call: str, handler: Handler, request: t.Record, caller: CallContext
     ) -> AsyncGenerator[t.Record, None]:

@@ -101,6 +101,9 @@ class Authorizer:
         self.issuers = issuers
         self.wall_clock = wall_clock
         self.failed_logins = FailedLogins(view.loop)
+        self.issuers.on_sign_in_rejected.append(
+            lambda name, caller, _: self.failed_logins.record(name, caller.address)
+        )
         self.sessions = Sessions(view.now, token_seconds)
 
     @property

@@ -44,13 +44,17 @@ class FailedLogins:
         self._in_period = 0
         self.total = 0
 
-    def reject(self, name: str, address: str, respond: Callable[[], None]) -> None:
-        """Record a failure, and call ``respond`` after its delay."""
+    def record(self, name: str, address: str) -> int:
+        """Log and count a failure, and return the recent failures of its address or name."""
         self.total += 1
         name = "(a token)" if PREFIX in name else name[:NAME_CHARACTERS_MAX]
         self._log(name, address)
         # Counting both covers one client that tries many names, and many that try one name.
-        count = max(self._count(("address", address)), self._count(("name", name)))
+        return max(self._count(("address", address)), self._count(("name", name)))
+
+    def reject(self, name: str, address: str, respond: Callable[[], None]) -> None:
+        """Record a failure, and call ``respond`` after its delay."""
+        count = self.record(name, address)
         if count <= UNDELAYED_FAILURES or self._delayed >= DELAYED_MAX:
             respond()
             return

@@ -17,6 +17,7 @@ from kvstore.issuers.jwt import InvalidTokenError, Token, is_unverified, subject
 from kvstore.issuers.public_issuers import shared_mapping_warning
 from kvstore.issuers.trusted import matches, settings_of
 from kvstore.node.status import NodeStatus
+from kvstore.rpc.context import CallContext
 from kvstore.rpc.credentials.issuer_sessions import IssuerSessions
 from kvstore.rpc.credentials.tokens import invalid
 from kvstore.types import TrustedIssuer
@@ -61,6 +62,8 @@ class IssuerVerifier:
         sessions: The sessions of people who signed in to the console.
         on_keys_changed: Callbacks that run when fetched keys change or a person logs out, either
             of which may invalidate a credential.
+        on_sign_in_rejected: Callbacks that get the issuer's name, the caller and the reason when
+            a person's ID token is invalid or matches no mapping.
     """
 
     def __init__(
@@ -79,6 +82,7 @@ class IssuerVerifier:
         self._verified: dict[str, tuple[str, float]] = {}
         self._waiting: set[asyncio.Task[None]] = set()
         self.on_keys_changed: list[Callable[[], None]] = []
+        self.on_sign_in_rejected: list[Callable[[str, CallContext, str], object]] = []
         view.on_tick(lambda _: self._follow_state())
         view.failed.add_done_callback(lambda _: self._keys.close())
 

@@ -19,6 +19,8 @@ from kvstore.console import sign_in
 from kvstore.console.session import ConsoleSession
 from kvstore.errors import KvError
 from kvstore.issuers import jwks_fetch
+from kvstore.rpc.audit import AuditInterceptor
+from kvstore.rpc.audit_record import AuditLine
 from kvstore.rpc.context import ANONYMOUS_CALLER, CallContext
 from kvstore.rpc.credentials import issuer_sessions
 from kvstore.rpc.rollouts.authors import author_of
@@ -198,6 +200,25 @@ async def test_foreign_and_unmapped_sign_ins_get_no_session(cluster: Cluster) ->
         patch.setattr(sign_in, "IN_FLIGHT_MAX", 0)
         with pytest.raises(KvError, match="in flight"):
             await post(page)
+
+
+@scenario(1, size=1)
+async def test_rejected_person_is_audited_and_counted(cluster: Cluster) -> None:
+    root, host = await set_up(cluster), cluster[0]
+    await trust(host, root, sign_in=CLIENT)
+    lines: list[AuditLine] = []
+    audit = AuditInterceptor(host.service.user_of, lines.append, str, reads=False, writes=False)
+    host.service.issuers.on_sign_in_rejected.append(audit.rejected_sign_in)
+    page = Page(host)
+    state = await start(page)
+    await rejection(page, state=state, error="access_denied")
+    for provider.claims in ({"sub": "eve"}, {"nonce": "other"}):
+        await rejection(page, state=state, code="code")
+    assert [(each.call, each.outcome, each.arguments) for each in lines] == [
+        ("Auth/Authenticate", "refused", {"name": "ci"})
+    ] * 2
+    assert lines[0].reason == "No mapping of issuer ci matches eve."
+    assert host.service.handlers.backend.authorizer.failed_logins.total == 2
 
 
 @scenario(1, size=1)
