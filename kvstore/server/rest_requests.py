@@ -15,7 +15,7 @@ from kvstore.api.rest.request import PATH as KEYS_PATH
 from kvstore.api.rest.request import RestRequest
 from kvstore.api.rest.router import TXN, RestRoute, RestRouter
 from kvstore.api.rest.watch import Streaming
-from kvstore.errors import Code, KvError
+from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.http.bodies import CHUNKED
 from kvstore.http.server_connection import ServerConnection
 from kvstore.mvcc.keyrange import prefix_end
@@ -79,7 +79,9 @@ class InflightRest(InflightRequest):
 
     def _on_error(self, error: BaseException) -> None:
         reported, now = self._expected(error), self._shared.now()
-        if now - self._began > self._shared.slow_requests.limit_seconds:
+        is_slow = now - self._began > self._shared.slow_requests.limit_seconds
+        # Failed logins are delayed on purpose, and have their own log lines.
+        if is_slow and not ErrorKind.AUTH_FAILED.matches(reported):
             self._outcome = None
             self._log_slow(reported.code, now)
         self.fail(reported)

@@ -17,7 +17,7 @@ from kvstore.policy.checker import key_text
 from kvstore.rpc.context import ANONYMOUS_CALLER, CallContext
 from kvstore.rpc.fairness.costs import key_range, response_size
 from kvstore.types import Record
-from kvstore.types.calls import CALLS
+from kvstore.types.calls import AUTHENTICATE, CALLS, CHANGE_OWN_PASSWORD
 from kvstore.types.rows import Row, Shape
 
 log = logging.getLogger("kvstore.api")
@@ -25,6 +25,8 @@ log = logging.getLogger("kvstore.api")
 LINES_MAX: Final = 10
 """Maximum slow requests logged per ``LINES_SECONDS``. The rest are only counted."""
 LINES_SECONDS: Final = 1.0
+
+_LOGINS: Final = (AUTHENTICATE, CHANGE_OWN_PASSWORD)
 
 
 class TaskRequest:
@@ -113,7 +115,9 @@ class SlowRequests:
         def describe() -> str:
             return "" if call is None else self._describe(call, partial(call.decode, row.request))
 
-        self._log(row.rpc[1:], code, seconds, describe)
+        # Failed logins are delayed on purpose, and have their own log lines.
+        if row not in _LOGINS or code not in (Code.INVALID_ARGUMENT, Code.UNAUTHENTICATED):
+            self._log(row.rpc[1:], code, seconds, describe)
 
     def _describe(self, call: CallSummary, decode_request: Callable[[], object]) -> str:
         user = self.user_of(call.caller)

@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 import signal
+from base64 import b64encode
 from contextlib import closing
 from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any
 
+import bcrypt
 import grpc
 import msgspec
 
 from kvstore.api.grpc.encode import encode
+from kvstore.rpc.credentials.failed_logins import UNDELAYED_FAILURES
 from kvstore.types import PutRequest
 from tests.e2e.cluster import free_ports
 from tests.e2e.commands import Foreground, kvstore
@@ -80,3 +83,33 @@ def test_every_api_is_logged_and_moved_file_is_reopened(tmp_path: Path) -> None:
         "refused",
     )
     assert "secret" not in moved.read_text() + log.read_text()
+
+
+def test_failed_logins_are_audited_but_not_logged_as_slow(tmp_path: Path) -> None:
+    client, peer = free_ports(2)
+    log, output = tmp_path / "audit.log", tmp_path / "output"
+    arguments = [
+        "serve",
+        f"--data-dir={tmp_path / 'data'}",
+        f"--listen-client-urls=http://127.0.0.1:{client}",
+        f"--listen-peer-urls=http://127.0.0.1:{peer}",
+        f"--initial-root-password-hash={bcrypt.hashpw(b'top', bcrypt.gensalt(4)).decode()}",
+        f"--audit-log={log}",
+        "--warning-unary-request-duration=100ms",
+    ]
+    login = b'{"name": "root", "password": "wrong"}'
+    basic = {"Authorization": f"Basic {b64encode(b'root:wrong').decode()}"}
+    node = Foreground(arguments, output)
+    try:
+        node.wait_output(READY_LINE.decode())
+        for _ in range(UNDELAYED_FAILURES + 1):
+            assert send_request(client, "POST", "/v3/auth/authenticate", login) == 400
+        with closing(HTTPConnection("127.0.0.1", client)) as connection:
+            connection.request("GET", "/v1/kv/a", headers=basic)
+            assert connection.getresponse().status == 401
+        count = UNDELAYED_FAILURES + 2
+        wait_for("all log lines", lambda: len(rows(log)) == count or None, WAIT_SECONDS)
+    finally:
+        node.discard()
+    assert output.read_text().count("failed login as 'root'") == count
+    assert "slow request" not in output.read_text()
