@@ -38,6 +38,7 @@ CHECKED: Final = (
     "certificates",
     "backups",
     "service tokens",
+    "issuers",
 )
 """The areas that the checks cover, for display."""
 

@@ -63,7 +63,16 @@ async def fetch_keys(
             raise OSError(f"the proxy returned {error.status} {error.message}") from None
         raise OSError(f"invalid HTTP response: {error.message}") from None
     except aiohttp.ClientConnectorCertificateError as error:
-        raise OSError(f"{error}; for a private CA, set the issuer's 'ca'") from error
+        reason = getattr(error.certificate_error, "verify_message", error.certificate_error)
+        raise OSError(
+            f"certificate verify failed for {error.host}:{error.port} ({reason}); for a private "
+            "CA, use 'kvstore issuer set --keys-ca', or 'ca' in a gateway's issuer"
+        ) from error
+    except aiohttp.ClientConnectorError as error:
+        # The error's own text includes the address of the SSL context.
+        is_refused = isinstance(error.os_error, ConnectionRefusedError)
+        reason = "connection refused" if is_refused else error.strerror or repr(error.os_error)
+        raise OSError(f"cannot connect to {error.host}:{error.port}: {reason}") from error
     except aiohttp.ClientError as error:
         raise OSError(str(error) or type(error).__name__) from error
 

@@ -82,7 +82,8 @@ def shared_mapping_warning(issuer: TrustedIssuer) -> str:
     shared = [each for each in issuer.mappings if not _names_owner(issuer, each, owners)]
     if not shared:
         return ""
-    conditions = ", ".join(f"{name}={pattern}" for name, pattern in _conditions(issuer, shared[0]))
+    # The last one, so that a mapping that was just added is the one named.
+    conditions = ", ".join(f"{name}={pattern}" for name, pattern in _conditions(issuer, shared[-1]))
     others = f" (and {len(shared) - 1} more)" if len(shared) > 1 else ""
     example = f", such as {owners.example}" if owners else ""
     return (

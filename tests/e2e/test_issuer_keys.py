@@ -65,7 +65,7 @@ async def test_keys_are_fetched_only_from_configured_address(
         assert len(seen) == 3
     finally:
         await runner.cleanup()
-    with pytest.raises(OSError, match="Cannot connect"):
+    with pytest.raises(OSError, match=r"^cannot connect to [\w.]+:\d+: connection refused$"):
         await fetch_keys(f"{url}/jwks", trusting)
 
 
@@ -114,7 +114,7 @@ async def test_each_issuer_trusts_only_its_own_ca(
     keys = await load_keys(provider, own=authority, other=Authority(tmp_path, "x"), system=None)
     assert {name: each[0].id for name, each in keys.published.items()} == {"own": "ES256-0"}
     assert "certificate verify failed" in keys.failures["other"]
-    assert "set the issuer's 'ca'" in keys.failures["system"]
+    assert "'kvstore issuer set --keys-ca'" in keys.failures["system"]
 
 
 async def test_keys_are_fetched_through_the_proxy(

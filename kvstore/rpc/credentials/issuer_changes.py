@@ -53,8 +53,8 @@ def _with_sign_in(issuer: TrustedIssuer, current: TrustedIssuer | None) -> Trust
         if _recipient(issuer) != _recipient(current) or client.client_id != before.client_id:
             # Otherwise the secret could be read by sending it to another server.
             raise ValueError(
-                "give the client secret again when the issuer, its keys URL, its CA or the client "
-                "ID changes"
+                "give the client secret again (--client-secret-file) when the issuer, its keys "
+                "URL, its CA or the client ID changes"
             )
         client = replace(client, client_secret=before.client_secret)
     revision = issuer.revision or (current.revision if current and before else 0)

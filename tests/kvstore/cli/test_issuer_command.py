@@ -61,3 +61,4 @@ def test_mapping_on_a_branch_alone_warns(issuer, run):
     )
     assert not issuer("map ci --claim repository_id=456 --claim ref=main --role web")
     assert "any customer of" in issuer("map ci --claim ref=main --role web")
+    assert "for workflow=ship (and 1 more)" in issuer("map ci --claim workflow=ship --role web")
