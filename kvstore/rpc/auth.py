@@ -475,5 +475,9 @@ def _check_own_password(is_enabled: bool, caller: Identity, request: t.OwnPasswo
         denied.hint = "A token or a single sign-on has no password here. Log in as a user."
         raise denied
     if not request.new_password or is_token(request.new_password):
-        raise ErrorKind.INVALID_CREDENTIAL.detailed("the new password cannot be empty or a token")
-    check_password_length(request.new_password)
+        raise KvError(Code.INVALID_ARGUMENT, "kvstore: the new password cannot be empty or a token")
+    try:
+        check_password_length(request.new_password)
+    except KvError as error:
+        # etcd's code for it is UNKNOWN, which REST would report as an internal error.
+        raise KvError(Code.INVALID_ARGUMENT, error.message) from None

@@ -1,6 +1,7 @@
 """Users change their own passwords."""
 
 import asyncio
+import json
 
 import pytest
 
@@ -57,12 +58,14 @@ async def test_change_needs_a_user_the_current_password_and_a_valid_one(cluster:
         (CHANGE, jwt(host), DENIED),
         (t.OwnPasswordRequest("", "x"), app, FAILED),
         (t.OwnPasswordRequest(password_of("root"), "x"), app, FAILED),
-        (t.OwnPasswordRequest(CURRENT, "x" * 73), app, ErrorKind.PASSWORD_TOO_LONG.error()),
     ):
         assert await error_of(host, "change_own_password", request, caller) == expected
     for new in ("", root.token or ""):
         with pytest.raises(KvError, match="cannot be empty or a token"):
             await host.call("change_own_password", t.OwnPasswordRequest(CURRENT, new), app)
+    body = json.dumps({"current_password": CURRENT, "new_password": "x" * 73}).encode()
+    response = await RestClient(host, app)("POST", "/v1/password", body)
+    assert (response.status, b"exceeds 72 bytes" in response.body) == (400, True)
     await log_in(host, "app")
 
 
