@@ -41,6 +41,12 @@ def take_secret(page: Page) -> str:
     return secret
 
 
+def test_durations_carry_rounded_minutes(open_page: OpenPage, secured: Cluster) -> None:
+    script = """async (seconds) => seconds.map((await import("/ui/lib/format.js")).duration)"""
+    durations = open_page(secured.urls[0]).evaluate(script, [86399, 7500])
+    assert durations == ["24 h 0 min", "2 h 5 min"]
+
+
 def test_token_is_created_rotated_and_revoked(open_page: OpenPage, secured: Cluster) -> None:
     def write(token: str) -> None:
         with Client(secured.urls, 10, token=token) as client:

@@ -24,8 +24,9 @@ export function duration(seconds) {
   const whole = Math.round(seconds);
   if (seconds < 1) return `${Math.round(seconds * 1000)} ms`;
   if (whole < 120) return `${whole} s`;
-  if (whole < 7200) return `${Math.round(whole / 60)} min`;
-  if (whole < 172800) return `${Math.floor(whole / 3600)} h ${Math.round((whole % 3600) / 60)} min`;
+  const minutes = Math.round(whole / 60);
+  if (whole < 7200) return `${minutes} min`;
+  if (whole < 172800) return `${Math.floor(minutes / 60)} h ${minutes % 60} min`;
   return `${Math.round(whole / 86400)} days`;
 }
 
