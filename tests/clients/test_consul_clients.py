@@ -7,6 +7,7 @@ then runs three times: after startup, after the leader is killed, and after the 
 from __future__ import annotations
 
 import json
+import os
 import shutil
 import subprocess
 import sys
@@ -31,6 +32,8 @@ from tests.e2e.test_init import NAMES, Site
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
 PROGRAMS = Path(__file__).with_name("consul")
+PROMETHEUS = os.environ.get("CONSUL_SD_PROMETHEUS", "")
+"""A build with Consul discovery, which Debian's lacks."""
 SECONDS = 180.0
 PERMISSIONS = {
     "shop": ["read config/application", "read config/shop", "readwrite services/shop/"],
@@ -155,7 +158,7 @@ class System:
         config.write_text(yaml.safe_dump({"scrape_configs": [job]}))
         self.spawn(
             "prometheus",
-            *("prometheus", f"--config.file={config}"),
+            *(PROMETHEUS, f"--config.file={config}"),
             f"--storage.tsdb.path={self.directory / 'prometheus'}",
             f"--web.listen-address={HOST}:{self.ports['prometheus']}",
         )
@@ -209,9 +212,11 @@ class Change(NamedTuple):
 
 @pytest.fixture(scope="module")
 def system(tmp_path_factory: pytest.TempPathFactory) -> Iterator[System]:
-    for program in ("go", "java", "mvn", "node", "prometheus", "traefik"):
+    for program in ("go", "java", "mvn", "node", "traefik"):
         if shutil.which(program) is None:
             pytest.skip(f"{program} is not installed")
+    if not PROMETHEUS:
+        pytest.skip("needs CONSUL_SD_PROMETHEUS, the path of a Prometheus with Consul discovery")
     if not (MODULES / "consul").exists():
         pytest.skip("needs `npm ci` in tests/clients/typescript")
     directory = tmp_path_factory.mktemp("consul")
