@@ -202,6 +202,7 @@ async def test_oversized_stream_message_is_an_error(member: Member) -> None:
 # --- Many calls on one connection -----------------------------------------------------------------
 
 
+@pytest.mark.long
 async def test_thousands_of_streams_leave_room_for_calls(member: Member) -> None:
     """Clients such as jetcd and Node's etcd3 open a stream per watch or lease."""
     with member.client() as client:
@@ -210,8 +211,9 @@ async def test_thousands_of_streams_leave_room_for_calls(member: Member) -> None
         streams_max = WatchLimits().streams_max
         watches = await repeat(streams_max, lambda: open_watch(channel, b"many"))
         renewals = await repeat(RESET_BURST + 1, lambda: renew(channel, lease))
+        # Send no request: if a write races with the rejection, grpcio replaces the status.
         with pytest.raises(grpc.aio.AioRpcError, match="too many requests"):
-            await open_watch(channel, b"many")
+            await channel.stream_stream(WATCH)(timeout=SECONDS).read()
         put = channel.unary_unary("/etcdserverpb.KV/Put")
         await put(encode(t.PutRequest(b"many", b"1")), timeout=SECONDS)
         for response in await asyncio.gather(*[call.read() for call in watches]):
@@ -224,6 +226,7 @@ async def test_thousands_of_streams_leave_room_for_calls(member: Member) -> None
     assert f"--max-watch-streams allows {streams_max}" in member.output()
 
 
+@pytest.mark.long
 async def test_burst_of_writes_waits_instead_of_failing(member: Member) -> None:
     async with channel_to(member) as channel:
         grant = channel.unary_unary("/etcdserverpb.Lease/LeaseGrant")

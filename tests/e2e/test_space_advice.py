@@ -66,6 +66,7 @@ def test_prefix_that_history_fills(new_cluster: Any, option: str, value: str) ->
     assert "already discarded" in shell.attempt("compaction", "2")[1]
 
 
+@pytest.mark.long
 def test_store_that_history_fills(new_cluster: Any) -> None:
     cluster = new_cluster(flags=["--quota-backend-bytes=100000"])
     shell = Shell(cluster.urls[0])
@@ -80,6 +81,7 @@ def test_store_that_history_fills(new_cluster: Any) -> None:
     wait_for("the alarm to clear", shell.can_write, 30)
 
 
+@pytest.mark.long
 def test_shorter_history_needs_no_second_compaction(new_cluster: Any) -> None:
     shell = Shell(new_cluster(size=1, flags=["--quota-backend-bytes=100000"]).urls[0])
     shell.run("policy", "set", PREFIX, "--keep-history=90d")

@@ -18,7 +18,7 @@ from tests.sim.run import Campaign, Report, minimize, run, run_campaign
 from tests.sim.schedule import Fault, draw
 from tests.sim.situations import SITUATIONS
 from tests.sim.workloads import WORKLOADS
-from tests.support.length import only_long, only_search
+from tests.support.length import only_search
 
 SEED = 1
 COMPARED = "default"
@@ -64,7 +64,8 @@ def test_damaged_members_replace_themselves() -> None:
     assert report.situations["member replaced"] == 0
 
 
-@pytest.mark.parametrize("name", [COMPARED, *only_long(OTHERS)])
+@pytest.mark.long
+@pytest.mark.parametrize("name", [COMPARED, *OTHERS])
 def test_same_seed_produces_an_identical_trace(name: str) -> None:
     """Compare with another process that has a different hash seed."""
     report = run(SEED, PROFILES[name], messages=True)

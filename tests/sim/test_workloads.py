@@ -91,6 +91,7 @@ def test_every_workload_is_described() -> None:
     assert CALLS.keys() == workloads.WORKLOADS.keys()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "names", [*(OTHERS[first::3] for first in range(3)), GUARDED, ["rollouts", "hashes"]]
 )

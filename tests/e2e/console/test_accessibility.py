@@ -12,9 +12,8 @@ from playwright.sync_api import Page
 from kvstore.client import connect
 from tests.e2e.cluster import Cluster
 from tests.e2e.console.conftest import OpenPage
-from tests.support.length import only_long
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
 SERIOUS = ("serious", "critical")
 SCHEMES: tuple[Literal["light", "dark"], ...] = ("light", "dark")
@@ -65,7 +64,7 @@ def faults(page: Page) -> list[str]:
     ]
 
 
-@pytest.mark.parametrize("place", [*PLACES[:4], *only_long(PLACES[4:])])
+@pytest.mark.parametrize("place", PLACES)
 def test_screen_has_no_serious_violations(open_page: OpenPage, stored: Cluster, place: str) -> None:
     page = open_page(stored.urls[0], f"#/{place}")
     page.locator(".screen > *").first.wait_for(state="attached")
@@ -75,7 +74,6 @@ def test_screen_has_no_serious_violations(open_page: OpenPage, stored: Cluster, 
         assert faults(page) == [], scheme
 
 
-@pytest.mark.long
 def test_dialogs_have_no_serious_violations(open_page: OpenPage, stored: Cluster) -> None:
     page = open_page(stored.urls[0], "#/users/")
     for button in ("Add a user…", "Add a role…", "Enable…", "Keyboard shortcuts"):

@@ -17,7 +17,7 @@ from kvstore.gitops.tree import files_of, is_key_file, read_tree
 from kvstore.gitops.yaml_file import Document, read_document, write_document
 from tests.e2e.cluster import Cluster
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
 LONG_MS = 60_000
 """The timeout for actions that take several transactions."""
@@ -89,7 +89,6 @@ def test_delete_previews_keys_and_requires_typing_the_prefix(page: Page, db: Sto
     assert db.delete("bulk")
 
 
-@pytest.mark.long
 def test_delete_spares_deselected_and_newly_written_keys(page: Page, db: Store) -> None:
     put_all(db, "bulk/", {b"a": b"1", b"b": b"1", b"c": b"1"})
     open_action(page, "delete")
@@ -106,7 +105,6 @@ def test_delete_spares_deselected_and_newly_written_keys(page: Page, db: Store) 
     assert len(values(db, "bulk/")) == 3
 
 
-@pytest.mark.long
 def test_copy_previews_overwrites(page: Page, db: Store) -> None:
     put_all(db, "bulk/", {b"a": b"1", MARKUP.encode(): MARKUP.encode(), b"\xff": b"\x00"})
     db.put("copy/a", "old")
@@ -139,7 +137,6 @@ def test_rename_is_atomic_and_keeps_leases(page: Page, db: Store, shared_cluster
         client.lease_revoke(lease)
 
 
-@pytest.mark.long
 def test_large_copy_stops_at_a_conflict_and_reports_progress(page: Page, db: Store) -> None:
     for start in range(0, 400, 100):
         put_all(db, "bulk/", {b"%03d" % number: b"x" for number in range(start, start + 100)})
@@ -166,7 +163,6 @@ def export_as(page: Page, form: str) -> bytes:
     return Path(download.value.path()).read_bytes()
 
 
-@pytest.mark.long
 def test_exports_match_the_cli(page: Page, db: Store) -> None:
     put_all(db, "bulk/", UNUSUAL)
     document = Document(b"bulk/", UNUSUAL)
@@ -189,7 +185,6 @@ def test_exports_match_the_cli(page: Page, db: Store) -> None:
     expect(page.get_by_text("Cannot export as JSON")).to_be_visible()
 
 
-@pytest.mark.long
 def test_cli_reads_json_export(page: Page, db: Store) -> None:
     entries = {key: value for key, value in UNUSUAL.items() if b"\xff" not in key + value}
     put_all(db, "bulk/", entries)
@@ -231,7 +226,6 @@ def test_import_targets_the_open_prefix_by_default(page: Page, db: Store) -> Non
     assert values(db, "bulk/") == {b"a": b"1"}
 
 
-@pytest.mark.long
 def test_import_normalizes_text_files(page: Page, db: Store, tmp_path: Path) -> None:
     folder = tmp_path / "config"
     (folder / "db").mkdir(parents=True)
@@ -268,7 +262,6 @@ def choose_file(page: Page, name: str, content: bytes) -> None:
     page.get_by_label("Choose files").set_input_files(file)
 
 
-@pytest.mark.long
 def test_import_reports_the_line_of_an_invalid_document(page: Page, db: Store) -> None:
     open_action(page, "import")
     for text, line in (
@@ -281,7 +274,6 @@ def test_import_reports_the_line_of_an_invalid_document(page: Page, db: Store) -
         expect(page.get_by_role("alert")).to_contain_text(f"{MARKUP}.yaml, line {line}: ")
 
 
-@pytest.mark.long
 def test_yaml_larger_than_one_write_is_exported_and_imported_up_to_a_limit(
     page: Page, db: Store, tmp_path: Path
 ) -> None:
@@ -320,7 +312,6 @@ def tar_of(files: dict[str, bytes], tar_format: int) -> bytes:
     return buffer.getvalue()
 
 
-@pytest.mark.long
 def test_import_reads_archives_from_other_tools(page: Page, db: Store) -> None:
     names = ("5", "__proto__", "é/a b", "long name " * 15 + "x", "d" * 90 + "/" + "f" * 90)
     files = {name: name.encode() for name in names} | {"empty": b""}
@@ -340,7 +331,6 @@ def test_import_reads_archives_from_other_tools(page: Page, db: Store) -> None:
         db.delete_prefix("bulk/")
 
 
-@pytest.mark.long
 def test_import_rejects_corrupt_encrypted_and_oversized_archives(page: Page, db: Store) -> None:
     stored = zip_of({"port": b"54321"})
     flags = stored.index(b"PK\x01\x02") + 8
@@ -357,7 +347,6 @@ def test_import_rejects_corrupt_encrypted_and_oversized_archives(page: Page, db:
         expect(page.get_by_role("alert")).to_contain_text(message)
 
 
-@pytest.mark.long
 def test_import_rejects_malformed_archives(page: Page, db: Store) -> None:
     open_action(page, "import")
     for content in (b"PK\x03\x04 and no more", b"\x1f\x8b and no more"):
@@ -383,7 +372,6 @@ DROP = """(text) => {
 }"""
 
 
-@pytest.mark.long
 def test_import_accepts_dropped_files_and_prunes(page: Page, db: Store) -> None:
     put_all(db, "bulk/", {b"a": b"1", b"gone": b"1"})
     open_action(page, "import")
@@ -398,7 +386,6 @@ def test_import_accepts_dropped_files_and_prunes(page: Page, db: Store) -> None:
     assert values(db, "bulk/") == {b"a": b"2"}
 
 
-@pytest.mark.long
 def test_leaving_during_a_copy_requires_confirmation(page: Page, db: Store) -> None:
     for start in range(0, 1000, 100):
         put_all(db, "bulk/", {b"%03d" % number: b"x" for number in range(start, start + 100)})
@@ -413,7 +400,6 @@ def test_leaving_during_a_copy_requires_confirmation(page: Page, db: Store) -> N
     assert len(values(db, "copy/")) < 1000
 
 
-@pytest.mark.long
 def test_canceled_copy_reports_progress(page: Page, db: Store) -> None:
     for start in range(0, 600, 100):
         put_all(db, "bulk/", {b"%03d" % number: b"x" for number in range(start, start + 100)})
@@ -481,7 +467,6 @@ def test_prune_is_rejected_without_keys_or_without_the_trailing_slash(
     expect(button).to_be_hidden()
 
 
-@pytest.mark.long
 def test_import_rejects_placeholders_links_and_truncated_archives(page: Page, db: Store) -> None:
     tarred, zipped = io.BytesIO(), io.BytesIO()
     with tarfile.open(fileobj=tarred, mode="w") as tar:

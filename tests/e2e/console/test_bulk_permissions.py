@@ -17,7 +17,7 @@ from tests.e2e.conftest import ClusterMaker, add_users
 from tests.e2e.console.conftest import OpenPage
 from tests.e2e.console.test_login import log_in
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
 MARKUP = "<img src=x onerror=alert(1)>"
 
@@ -50,7 +50,6 @@ def listed(page: Page, name: str) -> Locator:
     return page.get_by_role("list", name=name).get_by_role("listitem")
 
 
-@pytest.mark.long
 def test_user_is_directed_to_readable_prefixes(ann: Page) -> None:
     show(ann, "#/changes/?since=oldest")
     expect(ann.get_by_text("You can read only some of these keys")).to_be_visible()
@@ -61,7 +60,6 @@ def test_user_is_directed_to_readable_prefixes(ann: Page) -> None:
     expect(listed(ann, "Results")).to_have_count(3)
 
 
-@pytest.mark.long
 def test_reader_is_offered_no_writes(ann: Page) -> None:
     show(ann, "#/bulk/shared/")
     expect(ann.get_by_role("navigation", name="Actions").get_by_role("link")).to_have_text(
@@ -84,7 +82,6 @@ PLACES = {
 }
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("place", PLACES)
 def test_copied_commands_match_the_screen(
     page: Page, shared_cluster: Cluster, place: str, tmp_path: Path

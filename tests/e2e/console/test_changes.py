@@ -11,7 +11,7 @@ from kvstore.client import Store, connect, op
 from tests.e2e.cluster import Cluster
 from tests.e2e.console.conftest import OpenPage
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
 MARKUP = "<img src=x onerror=alert(1)>"
 
@@ -46,7 +46,6 @@ def test_changes_appear_live_with_diffs(page: Page, db: Store) -> None:
     db.delete("elsewhere")
 
 
-@pytest.mark.long
 def test_pause_freezes_the_feed_without_losing_changes(page: Page, db: Store) -> None:
     follow(page)
     items = changes(page)
@@ -60,7 +59,6 @@ def test_pause_freezes_the_feed_without_losing_changes(page: Page, db: Store) ->
     expect(items).to_have_count(2)
 
 
-@pytest.mark.long
 def test_filter_hides_other_keys(page: Page, db: Store) -> None:
     follow(page)
     items = changes(page)
@@ -74,7 +72,6 @@ def test_filter_hides_other_keys(page: Page, db: Store) -> None:
     expect(items).to_have_count(2)
 
 
-@pytest.mark.long
 def test_feed_starts_at_a_past_revision_with_store_timestamps(page: Page, db: Store) -> None:
     first = db.put("feed/old/a", "1")
     db.put("feed/old/a", "2")
@@ -87,7 +84,6 @@ def test_feed_starts_at_a_past_revision_with_store_timestamps(page: Page, db: St
     expect(items).to_have_count(2)
 
 
-@pytest.mark.long
 def test_markup_is_escaped(page: Page, db: Store) -> None:
     follow(page)
     db.put(f"feed/{MARKUP}", MARKUP)
@@ -102,7 +98,6 @@ def test_markup_is_escaped(page: Page, db: Store) -> None:
     assert page.locator("main img").count() == 0
 
 
-@pytest.mark.long
 def test_rendered_rows_are_bounded(page: Page, db: Store) -> None:
     follow(page)
     for start in range(0, 2500, 100):
@@ -113,7 +108,6 @@ def test_rendered_rows_are_bounded(page: Page, db: Store) -> None:
     assert items.count() == 200
 
 
-@pytest.mark.long
 def test_feed_resumes_after_leader_and_node_failures(open_page: OpenPage, cluster: Cluster) -> None:
     cluster.start()
     leader = cluster.leader()
@@ -142,7 +136,6 @@ def test_feed_resumes_after_leader_and_node_failures(open_page: OpenPage, cluste
         assert names == ["feed/3", "feed/2", "feed/1"]
 
 
-@pytest.mark.long
 def test_feed_reports_gaps_from_compaction(open_page: OpenPage, cluster: Cluster) -> None:
     cluster.start()
     with connect(cluster.urls) as db, cluster.client() as client:

@@ -10,10 +10,9 @@ from playwright.sync_api import Route, expect
 from tests.e2e.cluster import Cluster
 from tests.e2e.console.conftest import OpenPage, wait_for_preload
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
 
-@pytest.mark.long
 def test_screen_survives_leader_failure(open_page: OpenPage, cluster: Cluster) -> None:
     leader = cluster.leader()
     follower = next(member for member in cluster.members if member is not leader)
@@ -44,7 +43,6 @@ def test_screen_survives_leader_failure(open_page: OpenPage, cluster: Cluster) -
     expect(state).to_have_text("3 members reachable. No problems.")
 
 
-@pytest.mark.long
 def test_screens_open_and_link_to_other_members_after_node_failure(
     open_page: OpenPage, cluster: Cluster
 ) -> None:
@@ -67,7 +65,6 @@ def test_screens_open_and_link_to_other_members_after_node_failure(
     expect(page.get_by_text("There are no leases")).to_be_visible()
 
 
-@pytest.mark.long
 def test_warning_clears_when_the_node_recovers(open_page: OpenPage, cluster: Cluster) -> None:
     own = cluster.members[0]
     page = open_page(own.client_url, "#/keys/")
@@ -118,7 +115,6 @@ def test_screen_fits_a_phone(open_page: OpenPage, shared_cluster: Cluster) -> No
     assert search["y"] <= help_button["y"] < search["y"] + search["height"]
 
 
-@pytest.mark.long
 def test_page_warns_without_a_quorum(open_page: OpenPage, cluster: Cluster) -> None:
     for member in cluster.members[1:]:
         member.kill()

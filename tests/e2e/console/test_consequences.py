@@ -16,7 +16,7 @@ from tests.e2e.cluster import Cluster
 from tests.e2e.console.conftest import OpenPage, go
 from tests.e2e.console.test_users import log_in
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
 ROUTE = "gateway/routes/invoices"
 OPEN = "path: /invoices/*\nservice: billing\n"

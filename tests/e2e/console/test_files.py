@@ -16,7 +16,7 @@ from kvstore.gitops.safeguards import beyond_prefix
 from kvstore.gitops.tree import files_of
 from kvstore.gitops.yaml_file import Document, write_document
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
 READ = """async (strings) => {
   const { readDocument } = await import("/ui/lib/files/document.js");
@@ -157,7 +157,6 @@ def test_valid_documents_parse_as_in_the_cli(page: Page) -> None:
         assert actual == parse_in_python(text.encode()), text
 
 
-@pytest.mark.long
 def test_invalid_documents_fail_as_in_the_cli(page: Page) -> None:
     strings = [text.encode() for text in INVALID]
     for text, actual in zip(INVALID, read(page, strings), strict=True):
@@ -219,7 +218,6 @@ def test_exported_files_match_the_cli(page: Page) -> None:
         assert actual == files_of(document)
 
 
-@pytest.mark.long
 def test_value_normalization_matches_the_cli(page: Page) -> None:
     rng = random.Random(7)
     contents = [unusual_bytes(rng) + unusual_bytes(rng) for _ in range(500)]

@@ -14,7 +14,7 @@ from tests.e2e.conftest import ClusterMaker
 from tests.e2e.console.conftest import OpenPage, wait_for_preload
 from tests.e2e.processes import wait_for
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
 STALE: Final = "This page may be out of date"
 HEARTBEAT: Final = "**/v3/kv/revisions"
@@ -45,7 +45,6 @@ def wipe(cluster: Cluster) -> None:
     cluster.start()
 
 
-@pytest.mark.long
 def test_event_source_survives_a_lost_quorum(open_page: OpenPage, cluster: Cluster) -> None:
     own, *others = cluster.members
     page = open_page(own.client_url)
@@ -70,7 +69,6 @@ def test_event_source_survives_a_lost_quorum(open_page: OpenPage, cluster: Clust
     assert wait_event(page, "late", "2") == ["2"]
 
 
-@pytest.mark.long
 def test_event_source_reports_a_restored_cluster(
     open_page: OpenPage, new_cluster: ClusterMaker
 ) -> None:
@@ -89,7 +87,6 @@ def test_event_source_reports_a_restored_cluster(
     assert wait_event(page, "source", "c") == ["a", "b", "reset", "c"]
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("fault", ["frozen", "without quorum"])
 def test_live_views_report_a_failed_member_and_recover(
     open_page: OpenPage, cluster: Cluster, fault: str
@@ -125,7 +122,6 @@ def test_live_views_report_a_failed_member_and_recover(
         expect(page.get_by_text(STALE)).to_be_hidden()
 
 
-@pytest.mark.long
 def test_page_reloads_after_a_restore(open_page: OpenPage, new_cluster: ClusterMaker) -> None:
     cluster = new_cluster(size=1)
     with connect(cluster.urls) as db:
@@ -141,7 +137,6 @@ def test_page_reloads_after_a_restore(open_page: OpenPage, new_cluster: ClusterM
     expect(page.get_by_role("treeitem")).to_contain_text("new")
 
 
-@pytest.mark.long
 def test_another_cluster_id_keeps_unsaved_changes_and_blocks_writes(
     open_page: OpenPage, shared_cluster: Cluster, db: Store
 ) -> None:

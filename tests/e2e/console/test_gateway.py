@@ -14,7 +14,7 @@ from kvstore.client import Store
 from tests.e2e.cluster import Cluster, free_ports
 from tests.e2e.commands import Foreground
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
 MARKUP = "<img src=x onerror=alert(1)>"
 
@@ -52,7 +52,6 @@ def test_request_is_explained(page: Page, db: Store) -> None:
     assert "shop.test" in page.url
 
 
-@pytest.mark.long
 def test_link_restores_the_explanation(page: Page, db: Store) -> None:
     show(page, "?method=POST&url=http%3A%2F%2Fshop.test%2Fapi%2Fx&consumer=ada")
     expect(page.locator(".verdict")).to_contain_text("Routed to shop")
@@ -62,7 +61,6 @@ def test_link_restores_the_explanation(page: Page, db: Store) -> None:
     expect(page.get_by_role("alert")).to_contain_text(f"consumer {MARKUP} not found")
 
 
-@pytest.mark.long
 def test_routes_are_listed_and_invalid_ones_flagged(page: Page, db: Store) -> None:
     db.put(f"gateway/routes/{MARKUP}", f"servce: {MARKUP}")
     show(page)
@@ -73,7 +71,6 @@ def test_routes_are_listed_and_invalid_ones_flagged(page: Page, db: Store) -> No
     expect(routes.get_by_text("Invalid route", exact=True)).to_be_visible()
 
 
-@pytest.mark.long
 def test_running_gateway_reports_its_status(
     page: Page, db: Store, shared_cluster: Cluster, tmp_path: Path
 ) -> None:
@@ -92,7 +89,6 @@ def test_running_gateway_reports_its_status(
         gateway.discard()
 
 
-@pytest.mark.long
 def test_public_listener_is_explained(page: Page, db: Store) -> None:
     show(page, "?url=http%3A%2F%2Fshop.test%2Fapi%2Fx&consumer=ada")
     expect(page.locator(".explanation > .warning")).to_contain_text("shop")

@@ -20,7 +20,7 @@ from tests.e2e.cluster import Cluster
 if TYPE_CHECKING:
     from playwright.sync_api import Page, Route
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
 MARKUP = "<img src=x onerror=alert(1)>"
 UNUSUAL_KEYS = [
@@ -89,7 +89,6 @@ def fake_read_only(route: Route) -> None:
     route.fulfill(response=response, json={**response.json(), "read_only": True})
 
 
-@pytest.mark.long
 def test_json_formatting_preserves_the_content(page: Page, shared_cluster: Cluster) -> None:
     stored = '{"a":1.0,"n":12345678901234567890,"a":"\\u00e9","list":[],"x":{"y":[1,2]}}'
     with shared_cluster.client() as client:
@@ -107,7 +106,6 @@ def test_json_formatting_preserves_the_content(page: Page, shared_cluster: Clust
         page.get_by_text("Invalid JSON").wait_for()
 
 
-@pytest.mark.long
 def test_binary_and_large_values_render_promptly(page: Page, shared_cluster: Cluster) -> None:
     with shared_cluster.client() as client:
         client.put("bytes", bytes(range(256)) * 4000)
@@ -120,7 +118,6 @@ def test_binary_and_large_values_render_promptly(page: Page, shared_cluster: Clu
     page.locator("textarea").wait_for()
 
 
-@pytest.mark.long
 def test_long_value_is_edited_in_chunks_and_saved_whole(
     page: Page, shared_cluster: Cluster
 ) -> None:
@@ -214,7 +211,6 @@ def test_conflicts_must_be_resolved_before_saving(page: Page, shared_cluster: Cl
         assert value(client, "both") == b"a = 1\nb = 8\n-\nd"
 
 
-@pytest.mark.long
 def test_editing_resumes_after_a_conflict(page: Page, shared_cluster: Cluster) -> None:
     with shared_cluster.client() as client:
         edit_concurrently(page, client, "a", "mine", "theirs")
@@ -228,7 +224,6 @@ def test_editing_resumes_after_a_conflict(page: Page, shared_cluster: Cluster) -
         assert value(client, "both") == b"theirs\nmine"
 
 
-@pytest.mark.long
 def test_concurrently_deleted_key_is_recreated(page: Page, shared_cluster: Cluster) -> None:
     with shared_cluster.client() as client:
         edit_concurrently(page, client, "a", "mine", None)
@@ -237,7 +232,6 @@ def test_concurrently_deleted_key_is_recreated(page: Page, shared_cluster: Clust
         assert value(client, "both") == b"mine"
 
 
-@pytest.mark.long
 def test_remote_changes_refresh_the_value(page: Page, shared_cluster: Cluster) -> None:
     with shared_cluster.client() as client:
         client.put("live", "one")
@@ -265,7 +259,6 @@ def test_old_version_is_diffed_and_restored(page: Page, shared_cluster: Cluster)
         assert value(client, "key") == b"first"
 
 
-@pytest.mark.long
 def test_history_reports_compaction(
     open_page: Callable[..., Page], new_cluster: Callable[..., Cluster]
 ) -> None:
@@ -302,7 +295,6 @@ def test_save_survives_leader_failure(open_page: Callable[..., Page], cluster: C
         assert value(client, "config") == b"typed before the leader was gone"
 
 
-@pytest.mark.long
 def test_copied_commands_handle_unusual_keys(page: Page, shared_cluster: Cluster) -> None:
     with shared_cluster.client() as client:
         for key in UNUSUAL_KEYS:

@@ -16,7 +16,7 @@ from tests.e2e.conftest import ClusterMaker, add_users
 from tests.e2e.console.conftest import OpenPage
 from tests.e2e.console.test_login import log_in
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
 
 @pytest.fixture(scope="module")
@@ -85,7 +85,6 @@ def test_denied_prefix_shows_the_grant_command(auth_cluster: Cluster, open_page:
     expect(page.get_by_role("button", name="New key")).to_be_visible()
 
 
-@pytest.mark.long
 def test_copied_commands_include_the_user(auth_cluster: Cluster, open_page: OpenPage) -> None:
     page = open_page(auth_cluster.urls[0], "#/key/a/1")
     log_in(page, "rob")

@@ -12,7 +12,7 @@ from kvstore.client import Client
 from tests.e2e.cluster import Cluster
 from tests.e2e.console.conftest import OpenPage
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
 MARKUP = "<img src=x onerror=alert(1)>"
 
@@ -23,7 +23,6 @@ def client(shared_cluster: Cluster) -> Iterator[Client]:
         yield client
 
 
-@pytest.mark.long
 def test_countdown_ticks_and_resets_on_renewal(page: Page, client: Client) -> None:
     lease = client.lease_grant(40).ID
     client.put(MARKUP, MARKUP, lease=lease)
@@ -64,7 +63,6 @@ def test_revoke_lists_the_keys_to_delete(page: Page, client: Client) -> None:
     expect(page.get_by_role("heading", level=1)).to_have_text("Leases")
 
 
-@pytest.mark.long
 def test_large_lease_list_is_paginated(open_page: OpenPage, new_cluster) -> None:
     cluster = new_cluster(size=1)
     with cluster.client() as client:
@@ -81,7 +79,6 @@ def test_large_lease_list_is_paginated(open_page: OpenPage, new_cluster) -> None
     assert max(sizes) < 50_000
 
 
-@pytest.mark.long
 def test_lookup_by_id_explains_invalid_ids(page: Page, client: Client) -> None:
     lease = client.lease_grant(600).ID
     page.goto(f"{page.url.partition('#')[0]}#/leases/")

@@ -15,7 +15,7 @@ from tests.e2e.conftest import ClusterMaker
 from tests.e2e.console.conftest import OpenPage
 from tests.e2e.processes import wait_for
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
 MARKUP = "<img src=x onerror=alert(1)>"
 
@@ -58,7 +58,6 @@ def test_differences_are_shown_and_restored_atomically(page: Page, db: Store) ->
     assert written["past/changed"] == written["past/deleted"], "one revision"
 
 
-@pytest.mark.long
 def test_only_selected_keys_are_restored(page: Page, db: Store) -> None:
     db.put("past/a", "1")
     then = db.put("past/b", "1")
@@ -91,7 +90,6 @@ def test_restore_does_not_overwrite_concurrent_writes(page: Page, db: Store) -> 
     expect(plan(page)).to_have_count(2)
 
 
-@pytest.mark.long
 def test_restore_warns_if_it_needs_several_transactions(page: Page, db: Store) -> None:
     then = db.put("past/000", "1")
     for start in (100, 200):
@@ -106,7 +104,6 @@ def test_restore_warns_if_it_needs_several_transactions(page: Page, db: Store) -
     assert values(db) == {"000": "1"}
 
 
-@pytest.mark.long
 def test_steps_and_times_select_revisions(page: Page, db: Store) -> None:
     revisions = [db.put("past/a", str(number)) for number in range(3)]
     open_history(page, None)
@@ -125,7 +122,6 @@ def test_steps_and_times_select_revisions(page: Page, db: Store) -> None:
     expect(number).not_to_have_value(str(revisions[1]))
 
 
-@pytest.mark.long
 def test_restore_warns_about_expired_leases(
     open_page: OpenPage, shared_cluster: Cluster, db: Store
 ) -> None:
@@ -142,7 +138,6 @@ def test_restore_warns_about_expired_leases(
     assert values(db) == {"leased": "x", "other": "x"}
 
 
-@pytest.mark.long
 def test_compacted_revision_links_to_the_oldest_available(
     open_page: OpenPage, cluster: Cluster
 ) -> None:
@@ -161,7 +156,6 @@ def test_compacted_revision_links_to_the_oldest_available(
     expect(page.get_by_role("button", name="Restore 1 key…")).to_be_visible()
 
 
-@pytest.mark.long
 def test_retained_history_is_listed_and_restored_after_compaction(
     open_page: OpenPage, new_cluster: ClusterMaker
 ) -> None:
@@ -207,7 +201,6 @@ def test_retained_history_is_listed_and_restored_after_compaction(
         assert values(db) == before
 
 
-@pytest.mark.long
 def test_restore_survives_leader_failure(open_page: OpenPage, cluster: Cluster) -> None:
     cluster.start()
     with connect(cluster.urls, timeout=30) as db:

@@ -11,7 +11,7 @@ from kvstore.client import Store, op
 from tests.e2e.cluster import Cluster
 from tests.e2e.console.conftest import OpenPage
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
 MARKUP = "<img src=x onerror=alert(1)>"
 
@@ -38,7 +38,6 @@ def test_matches_are_highlighted_and_link_to_their_keys(page: Page, db: Store) -
     expect(page).to_have_url(re.compile(r"#/key/find/other$"))
 
 
-@pytest.mark.long
 def test_case_and_scope_options(page: Page, db: Store) -> None:
     db.put("find/Word", "x")
     db.put("find/lower", "word")
@@ -70,7 +69,6 @@ def test_markup_and_control_characters_are_escaped(page: Page, db: Store) -> Non
     assert page.locator("main img").count() == 0
 
 
-@pytest.mark.long
 def test_results_are_paginated(page: Page, db: Store) -> None:
     for start in range(0, 1200, 100):
         db.txn(
@@ -86,7 +84,6 @@ def test_results_are_paginated(page: Page, db: Store) -> None:
     expect(page.get_by_text("1 to 200 of 1,200")).to_be_visible()
 
 
-@pytest.mark.long
 def test_search_can_be_canceled(open_page: OpenPage, shared_cluster: Cluster, db: Store) -> None:
     """A stubbed ``fetch`` streams the response of a large store."""
     page = open_page(shared_cluster.urls[0])
@@ -120,7 +117,6 @@ def test_search_can_be_canceled(open_page: OpenPage, shared_cluster: Cluster, db
     page.wait_for_function("window.ended")
 
 
-@pytest.mark.long
 def test_reload_repeats_the_search(page: Page, db: Store) -> None:
     db.put("find/linked", "x")
     page.get_by_role("searchbox", name="Search keys and values").fill("find/linked")

@@ -15,7 +15,7 @@ from kvstore.client import Item, Store
 from tests.e2e.cluster import Cluster, free_ports
 from tests.e2e.commands import Foreground
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
 MARKUP = "<img src=x onerror=alert(1)>"
 
@@ -36,7 +36,6 @@ def renew(url: str, service: str, instance: str, address: str) -> None:
     urllib.request.urlopen(urllib.request.Request(target, address.encode(), method="PUT")).close()
 
 
-@pytest.mark.long
 def test_instances_update_live(page: Page, db: Store) -> None:
     show(page, "live")
     expect(page.get_by_text("The service live has no instances")).to_be_visible()
@@ -51,7 +50,6 @@ def test_instances_update_live(page: Page, db: Store) -> None:
     expect(page.get_by_text("The service live has no instances")).to_be_visible()
 
 
-@pytest.mark.long
 def test_drained_instance_stays_drained_after_registering_again(
     page: Page, db: Store, shared_cluster: Cluster
 ) -> None:
@@ -71,7 +69,6 @@ def test_drained_instance_stays_drained_after_registering_again(
     assert "draining" not in stored(db, "services/drained/i1").text
 
 
-@pytest.mark.long
 def test_draining_the_last_instance_requires_confirmation(page: Page, db: Store) -> None:
     with db.register("last", "127.0.0.7:80", instance="only"):
         show(page, "last")
@@ -84,7 +81,6 @@ def test_draining_the_last_instance_requires_confirmation(page: Page, db: Store)
         expect(page.get_by_text("0 serving")).to_be_visible()
 
 
-@pytest.mark.long
 def test_service_list_shows_problems(page: Page, db: Store) -> None:
     with db.register(MARKUP, "127.0.0.7:80"), db.register("listed", "127.0.0.8:80", draining=True):
         show(page, "")
@@ -96,7 +92,6 @@ def test_service_list_shows_problems(page: Page, db: Store) -> None:
         expect(page.get_by_role("heading", level=1)).to_have_text(f"Service {MARKUP}")
 
 
-@pytest.mark.long
 def test_drained_instance_is_reported_safe_to_stop(
     page: Page, db: Store, shared_cluster: Cluster, tmp_path: Path
 ) -> None:
@@ -113,7 +108,6 @@ def test_drained_instance_is_reported_safe_to_stop(
         gateway.discard()
 
 
-@pytest.mark.long
 def test_only_healthy_instances_count_as_serving(page: Page, db: Store) -> None:
     for name in "abc":
         db.put(f"services/checked/{name}", '{"address": "127.0.0.7:80", "health": "/up"}')

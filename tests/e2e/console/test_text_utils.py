@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from playwright.sync_api import Page
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
 MERGE = """async (cases) => {
     const { merge } = await import("./parts/merge.js");
@@ -97,7 +97,6 @@ def test_merge_diff_line_endings_and_format_detection(page: Page) -> None:
     assert page.evaluate(FORMATS, list(formats)) == list(formats.values())
 
 
-@pytest.mark.long
 def test_short_diff_names_what_changed(page: Page) -> None:
     long = "word " * 40
     cases = [

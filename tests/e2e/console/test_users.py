@@ -13,7 +13,7 @@ from kvstore.types import PermissionType
 from tests.e2e.cluster import Cluster
 from tests.e2e.console.conftest import OpenPage
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
 MARKUP = "<img src=x onerror=alert(1)>"
 
@@ -48,7 +48,6 @@ def press(page: Page, button: str, *fields: tuple[str, str], done: str) -> None:
     expect(dialog).to_be_hidden()
 
 
-@pytest.mark.long
 def test_enabling_authentication_creates_root(
     open_page: OpenPage, one: Cluster, client: Client
 ) -> None:
@@ -75,7 +74,6 @@ def test_enabling_authentication_creates_root(
     expect(page.get_by_text("Authentication is disabled.")).to_be_visible()
 
 
-@pytest.mark.long
 def test_permission_check_explains_its_result(
     open_page: OpenPage, one: Cluster, client: Client
 ) -> None:
@@ -114,7 +112,6 @@ def test_permission_check_explains_its_result(
     expect(response).to_contain_text("requires the root role")
 
 
-@pytest.mark.long
 def test_non_root_user_sees_only_their_own_permissions(
     open_page: OpenPage, one: Cluster, client: Client
 ) -> None:
@@ -143,7 +140,6 @@ def test_non_root_user_sees_only_their_own_permissions(
         expect(page.get_by_text(expected).first).to_be_visible()
 
 
-@pytest.mark.long
 def test_users_roles_and_permissions_can_be_removed(
     open_page: OpenPage, one: Cluster, client: Client
 ) -> None:

@@ -58,6 +58,7 @@ def test_hunt_continues_until_the_intended_checker_fires():
     assert "durability: " in str(result)
 
 
+@pytest.mark.long
 def test_harmless_mutant_is_not_found(monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setitem(MUTANTS, "none", Mutant("none", "durability"))
     result = hunt("none", range(1, 3))
