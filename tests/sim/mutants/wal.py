@@ -101,6 +101,7 @@ def damaged_batch_is_believed(original: Original, data: bytes, place: Place, *re
         if place.segment_size < LARGE_BYTES or "fails its checksum" not in str(error):
             raise
     # Read the batch as if its body matched its header.
+    data = data[:]  # recovery passes a view of the file
     start, end = place.offset, place.offset + log_format.HEADER_BYTES
     fields = log_format._HEADER.unpack_from(data, start)
     body = data[end : start + log_format.batch_size(fields[6])]
