@@ -256,9 +256,9 @@ def test_unfinished_handshake_counts_as_connection(strict: MutualTlsNode) -> Non
         address = ("127.0.0.1", strict.member.node.client_port)
         for _ in range(20):
             stack.enter_context(socket.create_connection(address, 5))
-        metrics = strict.member.metrics()
-        assert metrics[HANDSHAKES_OPEN] == 20
-        assert metrics[CONNECTIONS_OPEN] >= 20
+        # A scrape may still count its own handshake.
+        wait_for("20 handshakes", lambda: strict.member.metrics()[HANDSHAKES_OPEN] == 20, SECONDS)
+        assert strict.member.metrics()[CONNECTIONS_OPEN] >= 20
     wait_for("no handshake", lambda: strict.member.metrics()[HANDSHAKES_OPEN] == 0, SECONDS)
 
 
