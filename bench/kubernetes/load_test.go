@@ -78,11 +78,13 @@ func (m *memory) List(_ context.Context, start string, options kubernetes.ListOp
 }
 
 func (m *memory) Put(ctx context.Context, key, value string, _ ...clientv3.OpOption) (*clientv3.PutResponse, error) {
-	m.lock.Lock()
-	_, item := m.find(key)
-	m.lock.Unlock()
-	_, err := m.OptimisticPut(ctx, key, []byte(value), item.GetModRevision(), kubernetes.PutOptions{})
-	return nil, err
+	for revision := int64(0); ; {
+		response, err := m.OptimisticPut(ctx, key, []byte(value), revision, kubernetes.PutOptions{})
+		if err != nil || response.Succeeded {
+			return nil, err
+		}
+		revision = response.KV.GetModRevision()
+	}
 }
 
 func (m *memory) GetStream(context.Context, string, ...clientv3.OpOption) (clientv3.GetStreamChan, error) {
