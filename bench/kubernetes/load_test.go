@@ -231,8 +231,9 @@ func TestAWatchThatEndsIsAFault(t *testing.T) {
 func TestEventsAreAwaited(t *testing.T) {
 	all := &watches{}
 	time.AfterFunc(5*time.Millisecond, func() { all.events.Add(3) })
-	if took := all.await(3); took < 4*time.Millisecond || all.newFaults() != 0 {
-		t.Errorf("%v", took)
+	all.await(3)
+	if events, faults := all.events.Load(), all.newFaults(); events != 3 || faults != 0 {
+		t.Errorf("%d events, %d faults", events, faults)
 	}
 }
 
