@@ -10,6 +10,7 @@ from urllib.request import getproxies_environment
 import aiohttp
 import msgspec
 
+from kvstore.http.errors import is_refused
 from kvstore.issuers.jwks import KEY_SET_BYTES_MAX
 
 
@@ -70,8 +71,8 @@ async def fetch_keys(
         ) from error
     except aiohttp.ClientConnectorError as error:
         # The error's own text includes the address of the SSL context.
-        is_refused = isinstance(error.os_error, ConnectionRefusedError)
-        reason = "connection refused" if is_refused else error.strerror or repr(error.os_error)
+        cause = error.os_error
+        reason = "connection refused" if is_refused(cause) else error.strerror or repr(cause)
         raise OSError(f"cannot connect to {error.host}:{error.port}: {reason}") from error
     except aiohttp.ClientError as error:
         raise OSError(str(error) or type(error).__name__) from error
