@@ -11,7 +11,7 @@ from aiohttp import web
 from kvstore.agent import queries
 from kvstore.agent.cluster import under
 from kvstore.agent.errors import AgentError, requiring
-from kvstore.agent.instances import NODE_CHECK, SERVICES, Instance, decode_instance
+from kvstore.agent.instances import NODE_CHECK, SERVICES, Instance, decode_instance, prefix_of
 from kvstore.agent.queries import Queries, Query
 from kvstore.agent.request import Call, Route, json_response
 from kvstore.types import KeyValue
@@ -55,7 +55,7 @@ class CatalogEndpoints:
             ]
             return msgspec.json.encode(describe(selected))
 
-        keys = under(SERVICES + f"{service}/".encode() if service else SERVICES)
+        keys = under(prefix_of(service) if service else SERVICES)
         identity = (call.request.rel_url.raw_path, passing, *tags)
         query = Query(identity, keys, render, is_listing=not service)
         with requiring("read", keys.start):

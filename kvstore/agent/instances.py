@@ -131,9 +131,14 @@ class _Extension(msgspec.Struct):
     checks: Sequence[CheckState]
 
 
+def prefix_of(service: str) -> bytes:
+    """Return the prefix of a service's instances."""
+    return SERVICES + f"{service}/".encode()
+
+
 def key_of(node: Node, service: ServiceDefinition) -> bytes:
     """Return an instance's key. It includes the node, because IDs repeat across nodes."""
-    return SERVICES + f"{service.Name}/{node.name}:{quote(service.ID, safe=':@')}".encode()
+    return prefix_of(service.Name) + f"{node.name}:{quote(service.ID, safe=':@')}".encode()
 
 
 def encode_instance(instance: Instance, *, is_drained: bool = False) -> bytes:
@@ -175,7 +180,7 @@ def encode_instance(instance: Instance, *, is_drained: bool = False) -> bytes:
     return value
 
 
-def updated_value(instance: Instance, stored: bytes, published: bytes) -> bytes:
+def updated_value(instance: Instance, stored: bytes, *, has_changed: bool) -> bytes:
     """Return the value that an instance's existing key must have.
 
     An operator's drain stays until it is undone, and any other edit until the instance changes.
@@ -184,15 +189,13 @@ def updated_value(instance: Instance, stored: bytes, published: bytes) -> bytes:
     Args:
         instance: The current state.
         stored: The key's value.
-        published: The result of ``encode_instance`` when the key was last written or confirmed.
+        has_changed: Whether the instance changed since the key was last written or confirmed.
     """
     try:
         record = parse_instance(instance.service.Name, instance.service.ID, stored.decode())
     except (ValueError, RecursionError):
         return encode_instance(instance)
-    if encode_instance(instance) == published and (
-        record.draining or instance.status != "critical"
-    ):
+    if not has_changed and (record.draining or instance.status != "critical"):
         return stored
     return encode_instance(instance, is_drained=record.draining and MARK in record.metadata)
 

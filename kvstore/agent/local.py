@@ -18,7 +18,7 @@ from kvstore.agent.definitions import (
     parse_service,
 )
 from kvstore.agent.errors import AgentError, is_denied, requiring
-from kvstore.agent.instances import SERVICES, Node
+from kvstore.agent.instances import Node, prefix_of
 from kvstore.agent.registry import LocalService, Registry
 from kvstore.agent.request import Call, Route, json_response
 from kvstore.errors import Code, KvError
@@ -80,9 +80,7 @@ class LocalEndpoints:
         return json_response({"Config": config, "Member": member, "Meta": {}})
 
     async def _require_read(self, token: str, name: str) -> None:
-        request = RangeRequest(
-            *under(SERVICES + f"{name}/".encode()), count_only=True, serializable=True
-        )
+        request = RangeRequest(*under(prefix_of(name)), count_only=True, serializable=True)
         await self._cluster.store(token).transport.invoke(calls.RANGE, request)
 
     async def _readable(self, token: str) -> tuple[list[LocalService], dict[str, str]]:

@@ -16,7 +16,14 @@ from kvstore.agent.cluster import QUORUM_SECONDS, Cluster, Range
 from kvstore.agent.data_directory import DataDirectory, SavedCheck, SavedService
 from kvstore.agent.definitions import CHECKS_MAX, CheckDefinition, CheckUpdate, ServiceDefinition
 from kvstore.agent.errors import AgentError, requiring
-from kvstore.agent.instances import SERVICES, Instance, Node, encode_instance, key_of, updated_value
+from kvstore.agent.instances import (
+    Instance,
+    Node,
+    encode_instance,
+    key_of,
+    prefix_of,
+    updated_value,
+)
 from kvstore.client import is_transient, op
 from kvstore.client.lowlevel import keep_alive
 from kvstore.errors import ErrorKind, KvError
@@ -55,7 +62,7 @@ class LocalService:
         self.node = node
         self.definition = definition
         self.key = key_of(node, definition)
-        self.prefix = SERVICES + f"{definition.Name}/".encode()
+        self.prefix = prefix_of(definition.Name)
         self.token = token
         self.lease = lease
         self.checks: dict[str, Check] = {}
@@ -354,7 +361,10 @@ class Registry:
         instance = service.instance()
         value = encode_instance(instance)
         is_own = bool(items) and items[0].lease == service.lease
-        required = updated_value(instance, items[0].value, service.published) if is_own else value
+        required = value
+        if is_own:
+            has_changed = value != service.published
+            required = updated_value(instance, items[0].value, has_changed=has_changed)
         if not is_own or required != items[0].value:
             if items and not is_own and service.published:
                 key = service.key.decode()
