@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
-from playwright.sync_api import Locator, Page, expect
+from playwright.sync_api import Locator, Page, Route, expect
 
 from kvstore import types as t
 from kvstore.client import Client
@@ -207,6 +207,22 @@ def test_other_changes_become_rollouts_under_the_rule(
     changes = shop.rollout()["changes"]
     assert {c["key"].removeprefix(shop.prefix): c.get("value") for c in changes} == expected
     assert shop.values() == {"rps": "150", "old": "x"}
+
+
+@pytest.mark.parametrize(("role", "name"), [("textbox", "Steps"), ("radio", "Start a rollout")])
+def test_dialog_keeps_the_focus_when_its_check_ends(shop: Shop, role: Any, name: str) -> None:
+    shop.require()
+    page = shop.open("root", "bulk", "?do=delete")
+    opener = button(page, "Delete 2 keys…")
+    opener.wait_for()
+    held: list[Route] = []
+    page.route("**/v1/rollouts/**", lambda route: held.append(route))
+    opener.click()
+    field = page.get_by_role(role, name=name)
+    field.focus()
+    page.unroute("**/v1/rollouts/**")  # This releases the held requests.
+    expect(button(page, "Start rollout")).to_be_enabled()
+    expect(field).to_be_focused()
 
 
 def test_new_key_is_kept_when_its_rollout_cannot_start(shop: Shop) -> None:

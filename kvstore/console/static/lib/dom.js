@@ -43,19 +43,16 @@ function build(element, name, properties, children) {
   return element;
 }
 
-/** Replace an element's children. */
+/** Replace an element's children. Those already in position are not moved, which would make them lose focus. */
 export function fill(element, ...children) {
-  element.replaceChildren(...flat(children));
+  const nodes = new Set(flat(children).map((child) => (child instanceof Node ? child : new Text(child))));
+  for (const old of Array.from(element.childNodes)) if (!nodes.has(old)) old.remove();
+  let next = element.firstChild;
+  for (const node of nodes) {
+    if (node === next) next = next.nextSibling;
+    else element.insertBefore(node, next);
+  }
   return element;
-}
-
-/** Set the children without moving those already in position, which would make them lose focus. */
-export function reconcile(parent, children) {
-  const staying = new Set(children);
-  for (const old of Array.from(parent.children)) if (!staying.has(old)) old.remove();
-  children.forEach((child, at) => {
-    if (parent.children[at] !== child) parent.insertBefore(child, parent.children[at] ?? null);
-  });
 }
 
 /** Set the text only if it differs, so that selections survive and screen readers do not repeat it. */

@@ -1,6 +1,6 @@
 // A paginated list. Only the current page is in the DOM, so long lists stay fast.
 
-import { fill, h, reconcile } from "../lib/dom.js";
+import { fill, h } from "../lib/dom.js";
 import { count } from "../lib/format.js";
 
 const PAGE_ROWS = 200;
@@ -37,7 +37,7 @@ export function pagedList(row, label) {
 
   function turn(to) {
     start = to;
-    reconcile(list, pager.items.slice(start, start + PAGE_ROWS).map(rowOf));
+    fill(list, pager.items.slice(start, start + PAGE_ROWS).map(rowOf));
     showBar();
   }
 

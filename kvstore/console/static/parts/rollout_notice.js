@@ -1,7 +1,7 @@
 // The notice that the stored values on a screen are not what every instance runs.
 
 import { bytesField, equal, printable, startsWith } from "../lib/bytes.js";
-import { fill, h, reconcile } from "../lib/dom.js";
+import { fill, h } from "../lib/dom.js";
 import { plural } from "../lib/format.js";
 import { sleep } from "../lib/http.js";
 import { peekRollouts, stateOf } from "../lib/rollouts.js";
@@ -48,7 +48,7 @@ export function rolloutNotice(prefixOf, { signal, isKey }) {
       const signature = JSON.stringify([rollout.id, rollout.state, rollout.revision, changes.map(({ key, masked }) => [key, masked])]);
       if (changes.length) boxes.set(signature, previous.get(signature) ?? rolloutBox(rollout, changes, { signal, isKey }));
     }
-    reconcile(list, Array.from(boxes.values()));
+    fill(list, Array.from(boxes.values()));
     const names = instances.filter(({ state }) => state === "rejected").map(({ name }) => name);
     const text = names.length ? `${plural(names.length, "instance")} rejected the latest values: ${someOf(names)}. ` : "";
     if (text !== rejected) fill(rejections, text ? h("div.problem.warning", {}, text, h("a", { href: link("instances", prefix) }, "Show the reasons")) : null);

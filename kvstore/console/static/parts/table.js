@@ -1,6 +1,6 @@
 // A live-updating table. On narrow screens each row becomes a card.
 
-import { h, reconcile } from "../lib/dom.js";
+import { fill, h } from "../lib/dom.js";
 
 const FOCUSABLE = "a, button, summary, input, select";
 const WHOLE_MAX = 40;
@@ -40,7 +40,7 @@ export function table(label, columns) {
       const old = before.get(id);
       known.set(id, old?.signature === signature ? old : { signature, element: make(cells()) });
     }
-    reconcile(body, Array.from(known.values(), (row) => row.element));
+    fill(body, Array.from(known.values(), (row) => row.element));
     if (focus && !focus.element.isConnected) inRow(known, focus.id)[focus.at]?.focus();
   }
 

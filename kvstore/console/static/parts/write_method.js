@@ -18,6 +18,9 @@ export class WriteMethod {
   #rollouts = [];
   #warnings = h("div", { "aria-live": "polite" });
   #choices = h("div");
+  // The controls are built once, so that they keep the focus when a check ends.
+  #radios = Object.fromEntries(Object.keys(LABELS).map((name) => [name, this.#radio(name)]));
+  #group = h("div.methods", { role: "radiogroup", "aria-label": "How to apply" });
   #steps = h("input.mono", { name: "steps", value: "1,25%,100%", required: true });
   #bake = h("input", { name: "bake", type: "number", value: "60", min: "0", max: SECONDS_MAX, step: "any", required: true });
   #timeout = h("input", { name: "timeout", type: "number", value: "60", min: "1", max: SECONDS_MAX, step: "any", required: true });
@@ -110,8 +113,9 @@ export class WriteMethod {
     const names = rule ? ["rollout", ...(isRoot() ? ["emergency"] : [])] : ["direct", "rollout"];
     if (!names.includes(this.value)) [this.value] = names;
     const required = rule && `The policy of ${prefixName(rule.prefix)} requires a rollout${rule.requireApproval ? " that another user approves" : ""}.`;
-    const group = h("div.methods", { role: "radiogroup", "aria-label": "How to apply" }, names.map((name) => this.#radio(name)));
-    fill(this.#choices, this.isOffered ? [required && h("p", {}, required), names.length > 1 ? group : null, this.#settings] : null);
+    fill(this.#group, names.map((name) => this.#radios[name]));
+    this.#radios[this.value].control.checked = true;
+    fill(this.#choices, this.isOffered ? [required && h("p", {}, required), names.length > 1 ? this.#group : null, this.#settings] : null);
     this.#showSettings();
   }
 
@@ -121,7 +125,7 @@ export class WriteMethod {
       this.#showSettings();
       this.onChange();
     };
-    return h("label.inline", {}, h("input", { type: "radio", name: "method", checked: name === this.value, on: { change } }), LABELS[name]);
+    return h("label.inline", {}, h("input", { type: "radio", name: "method", on: { change } }), LABELS[name]);
   }
 
   #showSettings() {

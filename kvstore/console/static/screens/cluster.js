@@ -1,6 +1,6 @@
 // Cluster health: members, problems and suggested fixes. The page polls one node, which reports on all members.
 
-import { fill, h, reconcile, setText, svg } from "../lib/dom.js";
+import { fill, h, setText, svg } from "../lib/dom.js";
 import { count, docsReference, duration, plural, size } from "../lib/format.js";
 import { fetchJson } from "../lib/http.js";
 import { consoleUrl } from "../lib/router.js";
@@ -217,6 +217,6 @@ function list(parent, make) {
       row.show(item);
       return [key, row];
     }));
-    reconcile(parent, Array.from(rows.values(), ({ element }) => element));
+    fill(parent, Array.from(rows.values(), ({ element }) => element));
   };
 }

@@ -1,7 +1,7 @@
 // The Instances screen: the processes that report which configuration they run, and the rollouts that change it.
 
 import { bytesField, bytesOf, pathOf, printable } from "../lib/bytes.js";
-import { fill, h, reconcile, setText } from "../lib/dom.js";
+import { fill, h, setText } from "../lib/dom.js";
 import { count, plural } from "../lib/format.js";
 import { fetchJson } from "../lib/http.js";
 import { isInProgress, rolloutsPath } from "../lib/rollouts.js";
@@ -60,7 +60,7 @@ function rolloutCards(options) {
       card.update(rollout, instances);
       cards.set(id, card);
     }
-    reconcile(element, Array.from(cards.values(), (card) => card.element));
+    fill(element, Array.from(cards.values(), (card) => card.element));
   };
   return { element, show };
 }

@@ -1,7 +1,7 @@
 // The virtualized key tree. Only visible rows are in the DOM.
 
 import { equal, pathOf, printable } from "../lib/bytes.js";
-import { h, reconcile } from "../lib/dom.js";
+import { fill, h } from "../lib/dom.js";
 import { ago, count, formatTime, plural, size } from "../lib/format.js";
 import { Level, PAGE, nameWithin } from "../lib/level.js";
 import { mask } from "../parts/secret.js";
@@ -152,7 +152,7 @@ export class KeyTree {
     // The focused row stays in the DOM even when it is off screen.
     if (this.rows.length) places.add(this.active);
     const requested = new Map([...places].sort((first, second) => first - second).map((position) => [idOf(this.rows[position]), position]));
-    reconcile(this.element, Array.from(requested, ([id, position]) => this.#node(id, position, height)));
+    fill(this.element, Array.from(requested, ([id, position]) => this.#node(id, position, height)));
     for (const id of this.nodes.keys()) if (!requested.has(id)) this.nodes.delete(id);
   }
 
