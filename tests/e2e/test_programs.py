@@ -237,6 +237,30 @@ def test_render_verifies_retries_and_follows_services_with_nginx(
         nginx.stop()
 
 
+def test_render_follows_services_after_a_restart_with_a_missing_key(
+    cluster: Cluster, db: Store, start: Start, tmp_path: Path
+) -> None:
+    file, record = tmp_path / "out", tmp_path / ".out.kvstore-accepted"
+    template = '{{ key("mode") }}{% for each in service("web") %} {{ each.address }}{% endfor %}'
+    (tmp_path / "t.j2").write_text(template)
+    arguments = ("render", str(tmp_path / "t.j2"), str(file), "--prefix=app/")
+    once = (*arguments, "--once", f"--endpoints={cluster.urls[0]}")
+    db.put("services/web/1", "w:1")
+    revision = db.put("app/mode", "one")
+    assert (kvstore(*once).returncode, record.exists()) == (0, False)
+    first = start(*arguments)
+    assert verdict(db, revision) == ""
+    first.stop()
+    assert record.stat().st_mode & 0o777 == 0o600
+    db.put("app/mode", "two")
+    assert kvstore(*once).returncode == 0
+
+    db.delete("app/mode")
+    start(*arguments)
+    assert "key 'mode' does not exist" in verdict(db, db.put("services/web/1", "w:2"))
+    wait_for("the service is updated", lambda: file.read_text() == "two w:2", WAIT_SECONDS)
+
+
 @NEEDS_NGINX
 def test_render_reloads_nginx(cluster: Cluster, db: Store, start: Start, tmp_path: Path) -> None:
     def serves(text: bytes) -> bool:

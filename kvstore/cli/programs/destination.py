@@ -47,6 +47,11 @@ class Destination:
     verify: str = ""
     timeout_seconds: float = 30.0
 
+    def sibling(self, purpose: str) -> Path:
+        """Return the path of a hidden file that keeps state beside this one."""
+        path = Path(os.path.realpath(self.path))
+        return path.parent / f".{path.name}.kvstore-{purpose}"
+
     def update(self, content: bytes, *, is_private: bool = False, checksum: str = "") -> bool:
         """Check, install, reload and verify content, and return whether there was anything to do.
 
@@ -56,7 +61,7 @@ class Destination:
         path = Path(os.path.realpath(self.path))
         # The marker exists while the program may not have loaded the file. Without it, a crash
         # before the reload would leave a file that looks up to date.
-        marker = path.with_name(f".{path.name}.kvstore-pending")
+        marker = self.sibling("pending")
         checks_in_place = bool(self.check) and PLACEHOLDER not in self.check
 
         def before_replace(temporary: Path) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import sys
 from collections.abc import Mapping
 from pathlib import Path
@@ -25,6 +26,7 @@ from kvstore.cli.programs.feed import (
 )
 from kvstore.cli.programs.renderer import Renderer
 from kvstore.client import Client
+from kvstore.client.recipes.config_cache import ConfigCache
 from kvstore.client.recipes.config_feed import ConfigView
 from kvstore.client.recipes.registry import SERVICES
 from kvstore.types import INSTANCE_PREFIXES_MAX
@@ -132,18 +134,25 @@ def render(
     # The program can run on the existing file until the cluster is back.
     may_retry = not once and destination.path.is_file() and destination.path.stat().st_size > 0
     wait_seconds = 0 if once else START_SECONDS
+    record = _record(destination, prefixes, once=once) if services else None
     with (
         open_feed(client, prefixes + services, name, wait_seconds, is_optional=may_retry) as feed,
         # Signals are handled only in waits, so they cannot separate a replacement from its reload.
         ChildProcess(owns_descendants=False) as process,
     ):
-        renderer = Renderer(dest, feed, len(prefixes), instances_of, write, process.sleep)
+        renderer = Renderer(dest, feed, len(prefixes), instances_of, write, process.sleep, record)
         if (view := feed.poll()) is None:
             log(f"warning: the cluster is unavailable; keeping {dest}, which may be outdated")
         else:
             renderer.start(view, may_retry=may_retry)
         if not once:
             renderer.follow(splay)
+
+
+def _record(destination: Destination, prefixes: list[bytes], *, once: bool) -> ConfigCache | None:
+    """Return the record of the accepted values. ``--once`` updates one, but creates none."""
+    path = destination.sibling("accepted")
+    return None if once and not os.path.exists(path) else ConfigCache(path, [*prefixes, b""])
 
 
 def _check_destination(source: Path | None, dest: str, destination: Destination) -> None:

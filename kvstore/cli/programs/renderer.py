@@ -8,10 +8,13 @@ import time
 from collections.abc import Callable, Mapping
 from typing import Final
 
+from msgspec.structs import replace
+
 from kvstore.cli.common.signals import POLL_SECONDS
 from kvstore.cli.programs.destination import ProgramDown, ReloadFailed
 from kvstore.cli.programs.feed import Feed, Rejected, describe, log
 from kvstore.client.models import quote_key
+from kvstore.client.recipes.config_cache import ConfigCache
 from kvstore.client.recipes.config_feed import ConfigView
 
 RETRY_SECONDS_MIN: Final = 2.0
@@ -35,6 +38,8 @@ class Renderer:
         write: Installs the keys of a view with some instances, and returns whether the file
             changed, or raises ``Rejected``.
         sleep: Waits, and returns False if this process is asked to exit.
+        record: Keeps what the file was rendered from across a restart: the layers of keys, and
+            then one layer of instances.
     """
 
     def __init__(
@@ -45,6 +50,7 @@ class Renderer:
         instances_of: Callable[[ConfigView], Instances],
         write: Callable[[ConfigView, Instances], bool],
         sleep: Callable[[float], bool],
+        record: ConfigCache | None,
     ) -> None:
         self._name = name
         self._feed = feed
@@ -52,6 +58,7 @@ class Renderer:
         self._instances_of = instances_of
         self._write = write
         self._sleep = sleep
+        self._record = record
         self._view = self._good = ConfigView(0, ())
         self._installed: Instances = {}
         self._skipped: set[tuple[bytes, bytes]] = set()
@@ -73,7 +80,7 @@ class Renderer:
             if not may_retry:
                 raise
             self._feed.rejected(view, error.message)
-            self._schedule_retry(error)
+            self._recover(error)
 
     def follow(self, splay_seconds: float) -> None:
         """Write each change, until this process is asked to exit."""
@@ -107,11 +114,12 @@ class Renderer:
             # The message of a retry may differ in a time or a file name, which is not news.
             if not is_retry or type(error) is not type(self._failure):
                 self._feed.rejected(self._view, error.message)
-            if not isinstance(error, ProgramDown):
-                self._follow_services()
-            self._schedule_retry(error)
+            self._recover(error)
 
-    def _schedule_retry(self, failure: Rejected) -> None:
+    def _recover(self, failure: Rejected) -> None:
+        """Update the services if the program is running, and schedule a retry."""
+        if not isinstance(failure, ProgramDown):
+            self._follow_services()
         self._failure = failure
         seconds = 0 if isinstance(failure, ProgramDown) else 2 * self._pause_seconds
         self._pause_seconds = min(max(seconds, RETRY_SECONDS_MIN), RETRY_SECONDS_MAX)
@@ -122,14 +130,15 @@ class Renderer:
         instances = self._instances_of(view)
         if self._write(view, instances):
             log(f"rendered {self._name} from {describe(view)}")
-        self._good, self._installed = view, instances
+        self._good = view
+        self._remember(instances)
         self._failure, self._pause_seconds, self._retry_at = None, 0.0, math.inf
         self._skipped.clear()
         self._feed.applied(view)
 
     def _follow_services(self) -> None:
         """Install the last good keys with as many of the current instances as are accepted."""
-        if not self._good.layers:
+        if not self._good.layers and not self._recall():
             return
         current = self._instances_of(self._view)
         self._skipped.intersection_update(current.items())
@@ -164,5 +173,21 @@ class Renderer:
                 )
         except Rejected:
             return False
+        self._remember(instances)
+        return True
+
+    def _remember(self, instances: Instances) -> None:
         self._installed = instances
+        if self._record is not None:
+            layers = (*self._good.layers[: self._key_layers], dict(instances))
+            # The record describes the file, so it includes a rollout's candidates.
+            view = replace(self._good, layers=layers, rollout="", is_cached=False)
+            self._record.save(view, view.revision)
+
+    def _recall(self) -> bool:
+        """Load what an earlier process rendered the file from, and return whether that is known."""
+        saved = None if self._record is None else self._record.load()
+        if saved is None or saved.view.cluster_id != self._view.cluster_id:
+            return False
+        self._good, self._installed = saved.view, saved.view.layers[-1]
         return True

@@ -3,21 +3,24 @@
 from __future__ import annotations
 
 from itertools import pairwise
+from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from kvstore.cli.programs import renderer
 from kvstore.cli.programs.destination import ProgramDown, ReloadFailed
 from kvstore.cli.programs.feed import Rejected
+from kvstore.client.recipes.config_cache import ConfigCache
 from kvstore.client.recipes.config_feed import ConfigView
 
 
 class Scene:
     """A feed and a file. A key's value names how it fails, and instances named bad… fail."""
 
-    def __init__(self) -> None:
+    def __init__(self, record: Path | None = None) -> None:
         self.now = self.until = 0.0
         self.is_down = False
         self.file = ""
@@ -25,8 +28,9 @@ class Scene:
         self.reports: list[str] = []
         self.view: ConfigView | None = None
         feed: Any = self
+        cache = None if record is None else ConfigCache(record, [b"app/", b""])
         self.renderer = renderer.Renderer(
-            "file", feed, 1, lambda view: view.layers[1], self.write, self.sleep
+            "file", feed, 1, lambda view: view.layers[1], self.write, self.sleep, cache
         )
 
     def write(self, view, instances):
@@ -106,6 +110,24 @@ def test_services_are_followed_while_a_key_is_rejected(scene, value, reason):
     assert len(scene.reloads) <= 1
     assert scene.run(1, "two c") == "two c"
     assert scene.reports == ["applied", reason, reason, "applied"]
+
+
+@pytest.mark.parametrize("value", ["invalid", "unloadable"])
+@pytest.mark.parametrize("rollout", ["", "0a1b2c3d"])
+def test_services_are_followed_after_restarts_with_a_rejected_key(tmp_path, value, rollout):
+    def start(view):
+        scene = Scene(tmp_path / "record")
+        scene.renderer.start(view, may_retry=True)
+        return scene
+
+    start(replace(view_of("one a"), rollout=rollout))
+    assert start(view_of(f"{value} b")).file == "one b"
+    assert start(view_of(f"{value} a")).file == "one a"
+    scene = start(view_of(value))
+    assert scene.file == "one"
+    assert scene.run(1, f"{value} c") == "one c"
+    assert "applied" not in scene.reports
+    assert start(replace(view_of(f"{value} d"), cluster_id=7)).file == ""
 
 
 def test_retries_of_a_bad_file_become_rare(scene):
