@@ -19,7 +19,8 @@ from kvstore.errors import KvError
 from tests.e2e.processes import Member, start_all, wait_for
 
 HOST: Final = "127.0.0.1"
-PORT_MIN: Final = 10_000
+PORT_MIN: Final = 10_081
+"""Browsers and Node's ``fetch`` block 10080 and some lower ports."""
 LEADER_SECONDS: Final = 15.0
 CAUGHT_UP_SECONDS: Final = 20.0
 
