@@ -256,9 +256,13 @@ def test_render_follows_services_after_a_restart_with_a_missing_key(
     assert kvstore(*once).returncode == 0
 
     db.delete("app/mode")
-    start(*arguments)
+    second = start(*arguments)
     assert "key 'mode' does not exist" in verdict(db, db.put("services/web/1", "w:2"))
     wait_for("the service is updated", lambda: file.read_text() == "two w:2", WAIT_SECONDS)
+    second.stop()
+
+    (tmp_path / "t.j2").write_text("no services")
+    assert (kvstore(*once).returncode, record.exists()) == (0, False)
 
 
 @NEEDS_NGINX

@@ -24,6 +24,7 @@ from kvstore.cli.programs.feed import (
     merged_keys,
     open_feed,
 )
+from kvstore.cli.programs.files import file_errors
 from kvstore.cli.programs.renderer import Renderer
 from kvstore.client import Client
 from kvstore.client.recipes.config_cache import ConfigCache
@@ -134,7 +135,7 @@ def render(
     # The program can run on the existing file until the cluster is back.
     may_retry = not once and destination.path.is_file() and destination.path.stat().st_size > 0
     wait_seconds = 0 if once else START_SECONDS
-    record = _record(destination, prefixes, once=once) if services else None
+    record = _record(destination, prefixes, once=once, has_services=bool(services))
     with (
         open_feed(client, prefixes + services, name, wait_seconds, is_optional=may_retry) as feed,
         # Signals are handled only in waits, so they cannot separate a replacement from its reload.
@@ -149,10 +150,17 @@ def render(
             renderer.follow(splay)
 
 
-def _record(destination: Destination, prefixes: list[bytes], *, once: bool) -> ConfigCache | None:
+def _record(
+    destination: Destination, prefixes: list[bytes], *, once: bool, has_services: bool
+) -> ConfigCache | None:
     """Return the record of the accepted values. ``--once`` updates one, but creates none."""
     path = destination.sibling("accepted")
-    return None if once and not os.path.exists(path) else ConfigCache(path, [*prefixes, b""])
+    exists = os.path.exists(path)
+    if exists and not has_services:
+        # It would be outdated if a later template used services again.
+        with file_errors(path):
+            path.unlink()
+    return ConfigCache(path, [*prefixes, b""]) if has_services and (exists or not once) else None
 
 
 def _check_destination(source: Path | None, dest: str, destination: Destination) -> None:
