@@ -115,7 +115,7 @@ class AuthHandlers:
 
         def respond(result: t.AuthenticateResponse | KvError) -> None:
             if isinstance(result, KvError) and not result.retryable:
-                authorizer.failed_logins.reject(request.name, caller.address, lambda: reply(result))
+                authorizer.failed_logins.reject(request.name, caller, lambda: reply(result))
             else:
                 reply(result)
 

@@ -309,7 +309,7 @@ class Authorizer:
 
         def checked(is_valid: bool | KvError) -> None:
             if is_valid is False:
-                self.failed_logins.reject(name, caller.address, lambda: reply(is_valid))
+                self.failed_logins.reject(name, caller, lambda: reply(is_valid))
             else:
                 reply(is_valid)
 

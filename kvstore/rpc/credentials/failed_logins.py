@@ -9,6 +9,7 @@ import logging
 from collections.abc import Callable
 from typing import Final
 
+from kvstore.rpc.context import CallContext
 from kvstore.rpc.credentials.tokens import PREFIX
 
 log = logging.getLogger("kvstore.auth")
@@ -16,7 +17,11 @@ log = logging.getLogger("kvstore.auth")
 UNDELAYED_FAILURES: Final = 3
 FIRST_DELAY_SECONDS: Final = 0.25
 DELAY_SECONDS_MAX: Final = 2.0
-"""Below the clients' default timeouts, so that they still report a wrong password as such."""
+TIMEOUT_SHARE_MAX: Final = 1 / 8
+"""How much of the caller's timeout a delay may use, so that a wrong password is reported as such.
+
+etcdctl tries the login on every endpoint within one timeout of 2 s.
+"""
 FORGET_SECONDS: Final = 900.0
 """How long after its last failure an address or a name starts over."""
 TRACKED_MAX: Final = 10_000
@@ -52,14 +57,16 @@ class FailedLogins:
         # Counting both covers one client that tries many names, and many that try one name.
         return max(self._count(("address", address)), self._count(("name", name)))
 
-    def reject(self, name: str, address: str, respond: Callable[[], None]) -> None:
+    def reject(self, name: str, caller: CallContext, respond: Callable[[], None]) -> None:
         """Record a failure, and call ``respond`` after its delay."""
-        count = self.record(name, address)
+        count = self.record(name, caller.address)
         if count <= UNDELAYED_FAILURES or self._delayed >= DELAYED_MAX:
             respond()
             return
         doublings = min(count - UNDELAYED_FAILURES - 1, 16)
         seconds = min(FIRST_DELAY_SECONDS * 2**doublings, DELAY_SECONDS_MAX)
+        if caller.timeout_seconds is not None:
+            seconds = min(seconds, caller.timeout_seconds * TIMEOUT_SHARE_MAX)
         self._delayed += 1
         self._loop.call_later(seconds, self._release, respond)
 

@@ -21,10 +21,12 @@ from tests.support.virtual_loop import run_virtual
 TOKEN = "kvs_" + "a" * 52
 
 
-async def delay_of(failures: FailedLogins, name: str, address: str) -> float:
+async def delay_of(
+    failures: FailedLogins, name: str, address: str, seconds: float | None = None
+) -> float:
     loop, responded = asyncio.get_running_loop(), asyncio.Event()
     start = loop.time()
-    failures.reject(name, address, responded.set)
+    failures.reject(name, CallContext(address=address, timeout_seconds=seconds), responded.set)
     await responded.wait()
     return round(loop.time() - start, 2)
 
@@ -38,6 +40,7 @@ async def fail_repeatedly(_: object) -> None:
     expected = [0, 0, 0, 0.25, 0.5, 1, 2, 2]
     assert [await delay_of(failures, f"user{n}", "here") for n in range(8)] == expected
     assert [await delay_of(failures, "root", f"10.0.0.{n}") for n in range(8)] == expected
+    assert [await delay_of(failures, "root", "here", timeout) for timeout in (2, 60)] == [0.25, 2]
     assert await delay_of(failures, "ann", "elsewhere") == 0
     await asyncio.sleep(failed_logins.FORGET_SECONDS)
     assert await delay_of(failures, "root", "here") == 0
@@ -50,7 +53,7 @@ def test_memory_and_log_are_bounded(
         failures = FailedLogins(asyncio.get_running_loop())
         responses: list[None] = []
         for name in [TOKEN, "a\nb" * 100, *["root"] * 28]:
-            failures.reject(name, "here", lambda: responses.append(None))
+            failures.reject(name, CallContext(address="here"), lambda: responses.append(None))
         assert len(responses) == 30 - 5
         for number in range(5):
             await delay_of(failures, f"user{number}", f"10.0.0.{number}")
