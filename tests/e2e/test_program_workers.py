@@ -13,6 +13,7 @@ import pytest
 from kvstore import connect
 from kvstore.client.lowlevel import run
 from kvstore.rollout.api import RolloutApi
+from kvstore.types import RolloutStatusResponse
 from tests.e2e.cluster import HOST, free_ports
 from tests.e2e.commands import kvstore
 from tests.e2e.conftest import ClusterMaker
@@ -54,6 +55,19 @@ if __name__ == "__main__":
         worker = context.Process(target=lambda: (time.sleep(0.4), work()))
         worker.start()
         worker.join()
+"""
+SURVIVOR = """
+import contextlib, sys, threading, kvstore
+from kvstore.client.recipes import workers
+
+workers._UNWIND_SECONDS = 600
+changed = threading.Event()
+db = kvstore.connect(sys.argv[1])
+db.settings(dict[str, int], sys.argv[2], instance="shop", on_change=lambda _: changed.set())
+with contextlib.suppress(SystemExit):
+    sys.exit(1)
+print("survived", flush=True)
+changed.wait()
 """
 GUNICORN = ["-m", "gunicorn", "--no-control-socket", "--workers=2", "--max-requests=5"]
 PROGRAMS = {
@@ -124,3 +138,29 @@ def test_recycling_is_harmless_and_failures_roll_back(
     new_cluster: ClusterMaker, tmp_path: Path, name: str
 ) -> None:
     check_program(PROGRAMS[name], ",".join(new_cluster(size=1).urls), tmp_path)
+
+
+def test_exit_that_was_caught_before_a_rollout_is_not_its_crash(
+    new_cluster: ClusterMaker, tmp_path: Path
+) -> None:
+    (url,) = new_cluster(size=1).urls
+    source = tmp_path / "shop.yaml"
+    source.write_text(f"prefix: {PREFIX}\nkeys:\n  limit: '2'\n")
+    program = Program("app", [sys.executable, "-c", SURVIVOR, url, PREFIX], tmp_path / "app.log")
+    with connect(url) as db:
+
+        def status() -> RolloutStatusResponse:
+            return run(RolloutApi(db.transport).status(PREFIX.encode()))
+
+        def is_ready() -> bool:
+            return "survived" in program.output() and any(it.revision for it in status().instances)
+
+        db.put(f"{PREFIX}limit", "1")
+        program.start()
+        try:
+            wait_for("the instance reports", is_ready, WAIT_SECONDS)
+            assert kvstore("rollout", str(source), "--detach", "--endpoints", url).returncode == 0
+            exits = wait_for("the instance exits", lambda: status().exits, WAIT_SECONDS)
+            assert [(each.name, each.error) for each in exits] == [("shop", "")]
+        finally:
+            program.stop()

@@ -168,7 +168,10 @@ class BaseConfigFeed:
         while not self.closed:
             with self._lock:
                 if self._latest is not None and not self._latest.has_values_of(self._returned):
-                    self._returned = self._latest
+                    previous, self._returned = self._returned, self._latest
+                    is_new = self._latest.rollout not in ("", previous and previous.rollout)
+                    if is_new and self._sender is not None:
+                        self._sender.begin_rollout()
                     return self._returned
             left = None if until is None else until - clock()
             if left is not None and left <= 0:

@@ -64,6 +64,11 @@ class ReportSender:
             self._report = report
             self._wakeup.set()
 
+    def begin_rollout(self) -> None:
+        """Note that the program is about to get candidates, which caused no earlier failure."""
+        if isinstance(self.transport, Transport):
+            _exit_hooks().forget()
+
     async def close(self, failure: str = "") -> None:
         """Stop reporting, and wait briefly until the report is removed.
 

@@ -129,6 +129,10 @@ class ExitHooks:
 
         sys.exit, os._exit = noting_exit, reporting_exit
 
+    def forget(self) -> None:
+        """Ignore the calls of ``sys.exit`` so far, which the program may have caught."""
+        self._last_failure = (0, 0.0, "")
+
     def _note(self, status: object) -> None:
         # A success does not clear a failure: gunicorn catches the exit of a worker that timed out.
         if failure := failure_of(SystemExit(status)):
