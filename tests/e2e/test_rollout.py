@@ -148,7 +148,8 @@ class Fleet:
         assert "was rolled back" in command.output()
         assert "rejected the change" in command.output()
         self.wait_all(stable)
-        assert self.reached(bad) == [1] + [0] * (SERVICES + PROXIES - 1)
+        # `render` retries a rejected change, so its instance may see it more than once.
+        assert self.reached(bad).count(0) == SERVICES + PROXIES - 1
 
     def check_committed(self, command: Foreground, good: str) -> None:
         assert command.process.wait(WAIT_SECONDS) == 0, command.log()
