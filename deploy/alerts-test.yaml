@@ -216,3 +216,19 @@ tests:
     exp_samples:
     - {labels: '{alertname="KvstoreInstancesRejecting", job="etcd-stuck"}', value: 1}
     - {labels: '{alertname="KvstoreRolloutPaused", job="etcd-stuck"}', value: 1}
+
+- name: Waiting requests and rollbacks alert once per cluster, until they are resolved
+  interval: 1m
+  input_series:
+  - {series: 'kvstore_rollouts_awaiting_approval{job="etcd-open", instance="a"}', values: 1x5}
+  - {series: 'kvstore_rollouts_awaiting_approval{job="etcd-open", instance="b"}', values: 1x5}
+  - {series: 'kvstore_rollouts_rolled_back{job="etcd-open", instance="a"}', values: 0x4 1}
+  - {series: 'kvstore_rollouts_rolled_back{job="etcd-open", instance="b"}', values: 0x4 1}
+  - {series: 'kvstore_rollouts_awaiting_approval{job="etcd-resolved", instance="a"}', values: 1x3 0x1}
+  - {series: 'kvstore_rollouts_rolled_back{job="etcd-resolved", instance="a"}', values: 1x3 0x1}
+  promql_expr_test:
+  - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+    eval_time: 5m
+    exp_samples:
+    - {labels: '{alertname="KvstoreRolloutAwaitingApproval", job="etcd-open"}', value: 1}
+    - {labels: '{alertname="KvstoreRolloutRolledBack", job="etcd-open"}', value: 1}

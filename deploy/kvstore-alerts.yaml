@@ -386,6 +386,25 @@ groups:
         someone resumes or aborts them.
       runbook_url: docs/runbooks/rollouts.md#kvstorerolloutpaused
 
+  - alert: KvstoreRolloutAwaitingApproval
+    expr: max without (instance, pod) (kvstore_rollouts_awaiting_approval) > 0
+    for: 1m
+    labels: {severity: warning}
+    annotations:
+      summary: A rollout in {{ $labels.job }} is awaiting approval.
+      description: >-
+        Waiting rollouts: {{ $value }}. Their keys cannot change until another user approves or aborts them.
+      runbook_url: docs/runbooks/rollouts.md#kvstorerolloutawaitingapproval
+
+  - alert: KvstoreRolloutRolledBack
+    expr: max without (instance, pod) (kvstore_rollouts_rolled_back) > 0
+    labels: {severity: warning}
+    annotations:
+      summary: A rollout in {{ $labels.job }} was rolled back.
+      description: >-
+        Prefixes whose last rollout was rolled back: {{ $value }}. Run kvstore rollout list for the reasons.
+      runbook_url: docs/runbooks/rollouts.md#kvstorerolloutrolledback
+
   - alert: KvstoreInstancesRejecting
     expr: max without (instance, pod) (kvstore_instances_rejecting) > 0
     for: 5m

@@ -37,6 +37,21 @@ def policy() -> None:
     """Validate, attribute, retain and mask the keys under a prefix."""
 
 
+def _bake_seconds(_context: click.Context, _: click.Parameter, text: str | None) -> int | None:
+    if text is None:
+        return None
+    seconds = 0 if text == "0" else whole_seconds(text)
+    if seconds is None:
+        raise click.BadParameter(f"{text!r} is not a duration, such as 90s or 5m")
+    return seconds
+
+
+_min_bake_option: Final = click.option(
+    "--min-bake",
+    metavar="DURATION",
+    callback=_bake_seconds,
+    help="Require rollouts that begin with a canary step and bake at least this long; 0 for none.",
+)
 _schema_option: Final = click.option(
     "--schema",
     type=click.File("rb"),
@@ -77,6 +92,7 @@ _SECRET_HELP: Final = "Mask the values unless a user asks to reveal them."  # no
 @click.option("--require-message", is_flag=True, help=_MESSAGE_HELP)
 @click.option("--require-rollout", is_flag=True, help=_ROLLOUT_HELP)
 @click.option("--require-approval", is_flag=True, help=_APPROVAL_HELP)
+@_min_bake_option
 @click.option("--secret", is_flag=True, help=_SECRET_HELP)
 @_quota_option
 @_force_option
@@ -89,6 +105,7 @@ def set_(
     keep_history: tuple[str, ...],
     quota: str | None,
     *,
+    min_bake: int | None,
     gateway: bool,
     force: bool,
     dry_run: bool,
@@ -107,6 +124,7 @@ def set_(
         keep_seconds=seconds or 0,
         quota_bytes=_size_bytes(quota) if quota else 0,
         format="gateway" if gateway else "",
+        min_bake_seconds=min_bake or 0,
         **switches,
     )
     removes = bool(keep_history) and not (versions or seconds)
@@ -134,6 +152,7 @@ def set_(
 @click.option("--no-require-rollout", is_flag=True, help="Accept direct changes.")
 @click.option("--require-approval", type=click.BOOL, help=_APPROVAL_HELP)
 @click.option("--no-require-approval", is_flag=True, help="Run rollouts without an approval.")
+@_min_bake_option
 @click.option("--secret", type=click.BOOL, help=_SECRET_HELP)
 @click.option("--no-secret", is_flag=True, help="Stop masking the values.")
 @_quota_option
@@ -147,6 +166,7 @@ def update(
     keep_history: tuple[str, ...],
     quota: str | None,
     *,
+    min_bake: int | None,
     no_schema: bool,
     gateway: bool | None,
     no_gateway: bool,
@@ -163,6 +183,7 @@ def update(
         "format": None if gateway is None else "gateway" if gateway else "",
         "keep_versions": versions,
         "keep_seconds": seconds,
+        "min_bake_seconds": min_bake,
         "quota_bytes": None if quota is None else _size_bytes(quota),
     }
     for name in _SWITCHES:
@@ -267,6 +288,7 @@ def _size_bytes(text: str) -> int:
 def _row(stored: Policy, used_bytes: int) -> list[Any]:
     checks = ["schema" if stored.schema else "", "formats" * stored.check_formats, stored.format]
     rollout = "approved rollout" if stored.require_approval else "rollout"
+    rollout += f", bake {stored.min_bake_seconds}s or more" if stored.min_bake_seconds else ""
     return [
         stored.prefix.decode(errors="backslashreplace"),
         ", ".join(filter(None, checks)) or "any",

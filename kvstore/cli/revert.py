@@ -6,7 +6,6 @@ import os.path
 from typing import Any, Final
 
 import click
-from click.core import ParameterSource
 
 from kvstore.cli.common.consequences import warn_about
 from kvstore.cli.common.dry_run import dry_run_option
@@ -16,7 +15,8 @@ from kvstore.cli.common.param_types import encoded, reveal_option
 from kvstore.cli.common.time_options import PointType
 from kvstore.cli.gitops.apply import confirm_and_write
 from kvstore.cli.gitops.common import keys_only_option, show_json, show_plan
-from kvstore.cli.rollout.command import roll_out, rollout_options
+from kvstore.cli.rollout.command import roll_out
+from kvstore.cli.rollout.options import rollout_options, wants_rollout
 from kvstore.client import Client, Store
 from kvstore.tools.common.consequences import KeyChanges
 from kvstore.tools.common.retry import print_status
@@ -24,7 +24,6 @@ from kvstore.tools.gitops.plan import Plan
 from kvstore.tools.gitops.prefix_revert import plan_prefix_revert
 from kvstore.tools.gitops.revert import plan_revert, write_revert
 
-_ROLLOUT_OPTIONS: Final = ("rollout", "steps", "bake", "timeout", "check", "detach")
 _ROLLOUT_ADVICE: Final = "add --rollout to this command"
 
 
@@ -52,15 +51,12 @@ def revert(client: Client, revision: int | None, **options: Any) -> int:
     With --prefix and --to, changed and deleted keys are restored, and newer keys are deleted. This
     also works after compaction if a policy keeps the history; otherwise nothing is written.
 
-    --steps, --bake, --timeout, --check and --detach imply --rollout.
+    --steps, --bake, --timeout, --check, --no-health and --detach imply --rollout.
     """
     given = (revision is not None, options["prefix"] is not None, options["to"] is not None)
     if given not in ((True, False, False), (False, True, True)):
         raise click.UsageError("give either REVISION, or both --prefix and --to")
-    sources = map(click.get_current_context().get_parameter_source, _ROLLOUT_OPTIONS)
-    options["rollout"] = ParameterSource.COMMANDLINE in sources
-    if options["rollout"] and current_options().write_out == "json":
-        raise click.UsageError("a rollout has no JSON output; use 'kvstore rollout status -w json'")
+    options["rollout"] = wants_rollout()
     if revision is None:
         return _revert_prefix(client, options)
     inverse = plan_revert(client, revision)

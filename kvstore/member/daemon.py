@@ -163,7 +163,7 @@ class CallRecorder:
             audit = AuditInterceptor(service.user_of, add, now, reads=reads, writes=writes)
             chain.append(audit)
             service.issuers.on_sign_in_rejected.append(audit.rejected_sign_in)
-            service.handlers.rollouts.control.on_leader_commit = self.audit_log.rollout_commit
+            service.handlers.rollouts.control.audit = self.audit_log.rollout_event
         if self.tracing is not None and self.spans is not None:
             traces = Traces(
                 node.view,

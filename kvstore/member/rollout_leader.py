@@ -13,7 +13,7 @@ import kvstore.types as t
 from kvstore.client import is_transient
 from kvstore.errors import ErrorKind, KvError
 from kvstore.member.node.node import Node
-from kvstore.member.rpc.rollout_records import ROLLOUTS, rollout_in, text_of
+from kvstore.member.rpc.rollout_records import DRIVERS, ROLLOUTS, logged_reason, rollout_in, text_of
 from kvstore.member.rpc.rollouts.control import RolloutControl
 from kvstore.member.rpc.service import Service
 from kvstore.store.mvcc.keyrange import prefix_end
@@ -90,9 +90,15 @@ class LeaderRollouts:
             is_known = known.get(record.key) == record.mod_revision
             stored = None if is_known else rollout_in(record, ROLLOUTS)
             if stored is not None and stored.rollout.is_for_leader:
-                self._start(record.key, partial(self._drive, stored.rollout))
+                if not self._lacks_check(stored.rollout):
+                    self._start(record.key, partial(self._drive, stored.rollout))
             else:
                 self._idle[record.key] = record.mod_revision
+
+    def _lacks_check(self, rollout: t.Rollout) -> bool:
+        """Return whether the first canary would get a change whose check nobody can run."""
+        is_attached = self._access.store.get(DRIVERS + rollout.prefix) is not None
+        return rollout.has_check and not rollout.step and not is_attached
 
     async def _drive(self, rollout: t.Rollout) -> None:
         def say(line: str) -> None:
@@ -114,7 +120,7 @@ class LeaderRollouts:
                     await api.update(request)
             await asyncio.sleep(RESTART_SECONDS)
         else:
-            say(ended.state_name.replace("_", " "))
+            say(": ".join(filter(None, (ended.state_name.replace("_", " "), logged_reason(ended)))))
 
 
 class _MemberApi:

@@ -37,6 +37,8 @@ class Policy(FrozenRecord, frozen=True):
         require_approval: Whether a second user must approve each rollout. This implies
             ``require_rollout``.
         check_formats: Whether to check the schema's ``format`` keywords.
+        min_bake_seconds: The shortest bake time of a rollout, which must then also begin with a
+            canary step; 0 for none. This implies ``require_rollout``.
     """
 
     prefix: bytes = b""
@@ -50,6 +52,7 @@ class Policy(FrozenRecord, frozen=True):
     require_rollout: Annotated[bool, since(5)] = False
     require_approval: Annotated[bool, since(5)] = False
     check_formats: Annotated[bool, since(5)] = False
+    min_bake_seconds: Annotated[Int64, since(6)] = 0
 
 
 class Violation(Record):
@@ -72,7 +75,7 @@ class PolicyLoss(Record):
 
     Attributes:
         rule: ``schema``, ``check_formats``, ``gateway``, ``require_message``, ``require_rollout``,
-            ``require_approval``, ``secret``, ``history`` or ``quota``.
+            ``require_approval``, ``min_bake``, ``secret``, ``history`` or ``quota``.
         message: A sentence that names the keys, the rule and the effect.
     """
 

@@ -86,10 +86,11 @@ def _resulting_policy(request: PolicyChangeRequest, given: Policy, before: Polic
         policy = given
     else:
         policy = replace(given, **{name: getattr(before, name) for name in HISTORY_RULES})
-    if policy.require_approval and not policy.require_rollout:
+    if (policy.require_approval or policy.min_bake_seconds) and not policy.require_rollout:
         if "require_rollout" in request.rules and request.action == PolicyAction.UPDATE:
+            rule = "require_approval" if policy.require_approval else "min_bake_seconds"
             raise ErrorKind.INVALID_POLICY.detailed(
-                "require_approval implies require_rollout; turn off both, or neither"
+                f"{rule} implies require_rollout; turn off both, or neither"
             )
         return replace(policy, require_rollout=True)
     return policy
@@ -123,6 +124,11 @@ def _losses(
         for rule, text in _ROLLOUT_LOSSES.items()
         if getattr(before, rule) and not any(getattr(each, rule) for each in remaining)
     ]
+    bake = max((each.min_bake_seconds for each in remaining), default=0)
+    if before.min_bake_seconds > bake:
+        effect = f"rollouts can bake for {bake}s" if bake else "rollouts need no canary step"
+        name = f"the minimum bake time of {before.min_bake_seconds}s"
+        losses.append(PolicyLoss("min_bake", f"{subject} lose {name}: {effect}."))
     if exists and before.quota_bytes and not (after.prefix == prefix and after.quota_bytes):
         quota = f"the quota of {before.quota_bytes:,} bytes{_nested_text(prefix, policies)}"
         losses.append(PolicyLoss("quota", f"{subject} lose {quota}."))

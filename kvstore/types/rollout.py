@@ -18,6 +18,10 @@ CURRENT_REVISION: Final = -1
 """In a new rollout, the base revision of a change that applies to any version of its key."""
 ROLLOUT_MS_MAX: Final = 30 * 24 * 3600 * 1000
 """The longest bake time and timeout."""
+ROLLOUTS_KEPT: Final = 50
+"""How many finished rollouts each prefix keeps, and a history lists."""
+RECENT_ROLLBACK_SECONDS: Final = 3600
+"""How long metrics and ``doctor`` report a rollback that no later rollout has followed."""
 NARROW_THE_PREFIX: Final = "use a longer prefix"
 """Ends the error for a rollout that shares only its prefix with one in progress."""
 
@@ -68,6 +72,7 @@ class RolloutChange(StoredRecord):
         value: The candidate. In responses, it is set only if ``values`` was requested.
         masked: Whether the value is secret and was replaced by the mask.
         old_value: The value at ``base_revision``. It is set and masked like ``value``.
+        truncated: In a history, whether the values are only excerpts around the first difference.
     """
 
     key: bytes = b""
@@ -76,6 +81,7 @@ class RolloutChange(StoredRecord):
     value: bytes = b""
     masked: bool = False
     old_value: bytes = b""
+    truncated: bool = False
 
     def __repr__(self) -> str:
         return masked(self, "value", "old_value")
@@ -134,6 +140,8 @@ class Rollout(StoredRecord):
         no_health: Do not judge canaries by their health checks, readiness or traffic.
         unjudged: Which canaries were not judged by traffic, and why.
         checks_restarts: Whether the command can run its check while some canaries are restarting.
+        ended_by: The user who aborted it or rolled it back. Empty if a member did.
+        omitted_changes: In a history, how many more changes it had than fit.
     """
 
     prefix: bytes = b""
@@ -166,6 +174,8 @@ class Rollout(StoredRecord):
     no_health: bool = False
     unjudged: str = ""
     checks_restarts: bool = False
+    ended_by: str = ""
+    omitted_changes: Int64 = 0
 
     @property
     def in_progress(self) -> bool:
@@ -192,7 +202,8 @@ class Rollout(StoredRecord):
         plain = ("id", "steps", "step", "bake_ms", "timeout_ms", "has_check", "revision", "reason")
         people = ("user", "message", "commit", "needs_approval", "approved_by", "digest")
         judging = ("by_leader", "no_health", "unjudged")
-        return {name: getattr(self, name) for name in (*plain, *people, *judging)} | {
+        ending = ("ended_by", "omitted_changes")
+        return {name: getattr(self, name) for name in (*plain, *people, *judging, *ending)} | {
             "state": self.state_name,
             "canaries": [{"id": canary.id, "name": canary.name} for canary in self.canaries],
             "rejection": None if self.rejection is None else self.rejection.described(),
@@ -206,12 +217,15 @@ class RolloutStatusRequest(Record):
         keys: Mark the instances that a change to these keys would affect.
         values: Include the candidates' values.
         reveal: Do not mask secret values.
+        history: List no instances, but the rollouts in progress and the last ``ROLLOUTS_KEPT``
+            finished ones, newest first. Values are excerpts, and secret ones are always masked.
     """
 
     prefix: bytes = b""
     keys: list[bytes] = []
     values: bool = False
     reveal: bool = False
+    history: bool = False
 
 
 class RolloutStatusResponse(Record):

@@ -26,7 +26,7 @@ from kvstore.errors import KvError
 from kvstore.types import calls
 from tests.e2e.cluster import Cluster, free_ports
 from tests.e2e.commands import Foreground
-from tests.e2e.conftest import ClusterMaker
+from tests.e2e.conftest import ClusterMaker, add_users
 from tests.e2e.processes import wait_for
 from tests.e2e.prometheus import Prometheus, needs_prometheus
 from tests.e2e.test_replicas import add_replica
@@ -245,6 +245,24 @@ def test_alerts_on_unreachable_issuer(
         url = f"http://127.0.0.1:{closed.getsockname()[1]}"
         client.issuer_set(t.TrustedIssuer("ci", url, ["kvstore"]))
         prometheus.wait_firing({"KvstoreIssuerKeysUnavailable"}, SECONDS)
+
+
+def test_alerts_on_waiting_request_and_rollback(
+    new_cluster: ClusterMaker, new_prometheus: PrometheusFactory
+) -> None:
+    cluster = new_cluster(size=1, flags=["--bcrypt-cost=4"])
+    prometheus = new_prometheus(cluster)
+    with cluster.client() as client:
+        add_users(client)
+    with Client(cluster.urls, user="root", password="root-secret") as root:
+        root.policy_set(t.Policy(b"", require_approval=True))
+        for key in (b"a", b"b"):
+            changes = [t.RolloutChange(key)]
+            rollout = t.Rollout(key, "0123abcd", changes, ["none"], 0, 1000, by_leader=True)
+            root.call(calls.ROLLOUT_START, t.RolloutStartRequest(rollout))
+        ending = t.RolloutUpdateRequest(b"a", "0123abcd", t.RolloutAction.ROLL_BACK, "0" * 8)
+        root.call(calls.ROLLOUT_UPDATE, ending)
+    prometheus.wait_firing({"KvstoreRolloutAwaitingApproval", "KvstoreRolloutRolledBack"}, SECONDS)
 
 
 def test_alerts_on_paused_rollout_and_rejecting_instance(

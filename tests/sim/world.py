@@ -48,6 +48,8 @@ if TYPE_CHECKING:
 
 NO_MEMBER = -1
 """The member number for events of the network or the run itself."""
+UPGRADED_FROM = 4
+"""The oldest state format with policies. An upgrade from it passes all later rules."""
 UPGRADE_EVERY = 7
 """One seed in this many starts at the previous state format."""
 ENCRYPT_EVERY = 5
@@ -243,7 +245,7 @@ class World(Site):
             self.situation_observer.follow_disk(host)
         is_upgraded = self.seed % UPGRADE_EVERY == UPGRADE_EVERY - 1
         async with asyncio.timeout(READY_SECONDS_MAX):
-            with created_at(FORMAT - 1 if is_upgraded else FORMAT):
+            with created_at(UPGRADED_FROM if is_upgraded else FORMAT):
                 await self.cluster.start()
                 if is_upgraded:
                     await self.cluster.wait(lambda: 0 not in formats(self.cluster))

@@ -21,6 +21,7 @@ COMMAND_FORMATS: Final = {
 OPTION_FORMATS: Final = {
     **dict.fromkeys(("message", "replica"), 4),
     **dict.fromkeys(("require_rollout", "require_approval", "check_formats", "client_id"), 5),
+    "min_bake": 6,
 }
 """The state format that an option needs in any command, by parameter name."""
 

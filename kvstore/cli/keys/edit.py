@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shlex
 import sys
+from collections.abc import Callable
 from typing import Final
 
 import click
@@ -48,9 +49,21 @@ def edit(client: Client, key: str, *, reveal: bool) -> None:
 
 
 class Editing:
-    """An editing session for one key, optionally in hexadecimal."""
+    """An editing session for one key, optionally in hexadecimal.
 
-    def __init__(self, store: Store, key: bytes, *, as_hex: bool, reveal: bool = False) -> None:
+    If ``roll_out`` is given, it receives the stored item and the new value instead of the store.
+    """
+
+    def __init__(
+        self,
+        store: Store,
+        key: bytes,
+        *,
+        as_hex: bool,
+        reveal: bool = False,
+        roll_out: Callable[[Item | None, bytes], None] | None = None,
+    ) -> None:
+        self._roll_out = roll_out
         self._store = store
         self._key = key
         self._name = escape_bytes(key)
@@ -95,6 +108,9 @@ class Editing:
                     "if the editor is still open, it needs an option to wait until the file is "
                     "closed, such as EDITOR='code --wait'"
                 )
+            return True
+        if self._roll_out is not None:
+            self._roll_out(self._item, value)
             return True
         warn_about(self._store.transport, KeyChanges.of([(self._key, value)]))
         try:

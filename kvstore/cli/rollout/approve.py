@@ -20,16 +20,22 @@ def show_review(rollout: t.Rollout) -> None:
         "commit": rollout.commit,
         "steps": ",".join(rollout.steps),
         "bake": "" if rollout.steps == [t.NO_STEPS] else f"{rollout.bake_ms / 1000:g}s",
+        "check": "a command that the author runs (--check)" if rollout.has_check else "none",
         "health": "ignored (--no-health)" if rollout.no_health else "",
     }
     write_lines(*(f"{name}: {escape_text(text)}" for name, text in details.items() if text))
+    show_changes(rollout)
+    write_lines(f"digest: {rollout.digest}")
+
+
+def show_changes(rollout: t.Rollout) -> None:
+    """Print the diff of each key."""
     for change in rollout.changes:
         before = change.old_value if change.base_revision else None
         after = None if change.deleted else change.value
         kind = "deleted" if after is None else "added" if before is None else "changed"
         lines = difference(before, after, masked=change.masked)
-        write_lines(f"{kind} {escape_bytes(change.key)}", *lines)
-    write_lines(f"digest: {rollout.digest}")
+        write_lines(f"{kind} {escape_bytes(change.key)}{' (excerpt)' * change.truncated}", *lines)
 
 
 def confirm_review(rollout: t.Rollout) -> None:

@@ -7,17 +7,16 @@ import os
 import secrets
 import shlex
 import signal
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import click
 
 import kvstore.types as t
 from kvstore.cli.common.dry_run import dry_run_option
-from kvstore.cli.common.global_options import ClientGroup, DurationType, client_command
+from kvstore.cli.common.global_options import ClientGroup, client_command
 from kvstore.cli.common.message import message_option
-from kvstore.cli.common.param_types import with_options
 from kvstore.cli.gitops.common import (
     check_not_stale,
     force_option,
@@ -29,7 +28,8 @@ from kvstore.cli.gitops.common import (
     source_options,
 )
 from kvstore.cli.rollout.approve import confirm_review, show_review
-from kvstore.cli.rollout.output import outcome_of, resume_hint, write_status
+from kvstore.cli.rollout.options import check_option, detach_option, rollout_options
+from kvstore.cli.rollout.output import outcome_of, resume_hint, write_history, write_status
 from kvstore.client import Client, Store, attributed
 from kvstore.client.lowlevel import run
 from kvstore.errors import ErrorKind, KvError
@@ -43,21 +43,10 @@ from kvstore.tools.rollout.driver import Driver
 from kvstore.tools.rollout.follower import Follower, approval_hint
 from kvstore.tools.rollout.wait import no_instances
 
-F = TypeVar("F", bound=Callable[..., Any])
-
 RETRY_TIMEOUT_SECONDS: Final = 30.0
 DURATION_SECONDS_MAX: Final = t.ROLLOUT_MS_MAX // 1000
 
 _NO_DETACHED_CHECK: Final = "members never run commands, so --check cannot be used with --detach"
-_check_option: Final = click.option(
-    "--check",
-    metavar="COMMAND",
-    default="",
-    help="A shell command that must succeed while each step bakes, and at its end.",
-)
-_detach_option: Final = click.option(
-    "--detach", is_flag=True, help="Let the leader drive the rollout, and return immediately."
-)
 _prefix_argument: Final = click.argument("prefix", default="", type=str)
 
 
@@ -95,39 +84,6 @@ def rollout() -> None:
 
     Example: kvstore rollout ./config --steps 1,25%,100% --bake 2m --check ./healthy.sh -m 'why'
     """
-
-
-def rollout_options(command: F) -> F:
-    """Add the options that ``roll_out`` reads, except for the message and ``--dry-run``."""
-    options = [
-        click.option(
-            "--steps",
-            default=",".join(t.DEFAULT_STEPS),
-            show_default=True,
-            help="How many of the affected instances have the change after each step, or 'none' "
-            "to commit an approved change without canaries.",
-        ),
-        click.option(
-            "--bake",
-            type=DurationType(),
-            default=60.0,
-            help="How long the instances of each step must stay alive.  [default: 1m]",
-        ),
-        click.option(
-            "--timeout",
-            type=DurationType(),
-            default=60.0,
-            help="How long to wait for confirmations, and for --check.  [default: 1m]",
-        ),
-        _check_option,
-        click.option(
-            "--no-health",
-            is_flag=True,
-            help="Do not judge canaries by their health checks, --ready probes and 5xx responses.",
-        ),
-        _detach_option,
-    ]
-    return with_options(command, options)
 
 
 @rollout.command(forms=("simple",))
@@ -226,11 +182,22 @@ def status(client: Client, prefix: str) -> None:
     write_status(run(RolloutApi(client.transport).status(os.fsencode(prefix))))
 
 
+@rollout.command("list", forms=("simple", "json"))
+@_prefix_argument
+@click.option("--keys-only", is_flag=True, help="Omit the values.")
+@client_command
+def list_(client: Client, prefix: str, keys_only: bool) -> None:
+    """Show the rollouts in progress under PREFIX and the last 50 finished ones, newest first."""
+    write_history(
+        client.rollout_list(os.fsencode(prefix), values=not keys_only), values=not keys_only
+    )
+
+
 @rollout.command(forms=("simple",))
 @_prefix_argument
-@_check_option
+@check_option
 @click.option("--no-check", is_flag=True, help="Resume without the check that the rollout had.")
-@_detach_option
+@detach_option
 @client_command
 def resume(client: Client, prefix: str, check: str, no_check: bool, detach: bool) -> int:
     """Continue a paused rollout, or attach to one that the leader drives.
@@ -293,19 +260,22 @@ def approve(client: Client, prefix: str, digest: str, **options: bool) -> None:
     request = t.RolloutUpdateRequest(
         current.prefix, current.id, t.RolloutAction.APPROVE, digest=digest or current.digest
     )
-    run(api.update(request))
+    approved = run(api.update(request))
     print(f"approved the rollout of '{escape_bytes(current.prefix)}'")
+    if approved.state is t.RolloutState.PAUSED:
+        print_status(f"it starts once a command runs its check; {resume_hint(approved)}")
 
 
 @rollout.command(forms=("simple",))
 @_prefix_argument
 @click.option("--now", is_flag=True, help="Restart all canaries together, instead of in turns.")
+@click.option("--message", "-m", "reason", default="", help="The reason, which its author sees.")
 @client_command
-def abort(client: Client, prefix: str, now: bool) -> None:
-    """End a rollout, and return its instances to the stable values."""
+def abort(client: Client, prefix: str, now: bool, reason: str) -> None:
+    """End or decline a rollout, and return its instances to the stable values."""
     api = RolloutApi(client.transport)
     current = _in_progress(api, prefix)
-    reason = "'kvstore rollout abort' was run"
+    reason = reason.strip() or "'kvstore rollout abort' was run"
     request = t.RolloutUpdateRequest(
         current.prefix, current.id, t.RolloutAction.ABORT, reason=reason, immediate=now
     )

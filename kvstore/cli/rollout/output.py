@@ -5,9 +5,11 @@ from __future__ import annotations
 import msgspec
 
 import kvstore.types as t
+from kvstore.cli.common.escaping import write_lines
 from kvstore.cli.common.global_options import current_options
 from kvstore.cli.common.output import counted, write_line
 from kvstore.cli.common.output_json import named
+from kvstore.cli.rollout.approve import show_changes
 from kvstore.shared.runtime.json_log import timestamp
 from kvstore.tools.common.quoting import escape_bytes, escape_text, some_of
 from kvstore.tools.common.rollouts import next_steps, state_of
@@ -19,6 +21,9 @@ def outcome_of(rollout: t.Rollout) -> str:
     if rollout.state is t.RolloutState.COMMITTED:
         return f"{subject} was committed as revision {rollout.revision}"
     ending = "rolled back" if rollout.state is t.RolloutState.ROLLED_BACK else "aborted"
+    # The author's own command rolls back because of what it observes, not on their decision.
+    if rollout.ended_by and (ending == "aborted" or rollout.ended_by != rollout.user):
+        ending += f" by {escape_text(rollout.ended_by)}"
     detail = "" if rollout.rejection is None else f": {rollout.rejection.error}"
     return f"{subject} was {ending}: {escape_text(rollout.reason + detail)}"
 
@@ -47,6 +52,23 @@ def write_status(status: t.RolloutStatusResponse) -> None:
     names, prefixes = (max(len(row[column]) for row in rows) for column in range(2))
     for row in rows:
         print(f"{row[0]:<{names}}  {row[1]:<{prefixes}}  {row[2]}")
+
+
+def write_history(rollouts: list[t.Rollout], *, values: bool) -> None:
+    """Print rollouts, optionally with their diffs."""
+    if current_options().write_out == "json":
+        objects = [_rollout_object(each, values=values) for each in rollouts]
+        write_line(msgspec.json.encode({"rollouts": objects}))
+        return
+    for rollout in rollouts:
+        write_lines(*_lines_of(rollout))
+        if values:
+            show_changes(rollout)
+        if rollout.omitted_changes:
+            write_lines(f"… and {counted(rollout.omitted_changes, 'more key')}")
+        write_lines("")
+    if not rollouts:
+        print("no rollouts")
 
 
 def _state_of(instance: t.InstanceReport) -> str:
@@ -84,17 +106,23 @@ def _lines_of(rollout: t.Rollout) -> list[str]:
 
 def _to_object(status: t.RolloutStatusResponse) -> dict[str, object]:
     """Convert a status to the REST API's fields."""
-    rollouts = [
-        each.described()
-        | named("prefix", each.prefix)
-        | {
-            "time": timestamp(each.time) if each.time else None,
-            "changes": [named("key", c.key) | {"deleted": c.deleted} for c in each.changes],
-        }
-        for each in status.rollouts
-    ]
     return {
         "revision": 0 if status.header is None else status.header.revision,
         "instances": [instance.described() for instance in status.instances],
-        "rollouts": rollouts,
+        "rollouts": [_rollout_object(each, values=False) for each in status.rollouts],
     }
+
+
+def _rollout_object(rollout: t.Rollout, *, values: bool) -> dict[str, object]:
+    changes = []
+    for each in rollout.changes:
+        fields: dict[str, object] = {**named("key", each.key), "deleted": each.deleted}
+        if values:
+            fields |= {"masked": each.masked, "truncated": each.truncated}
+            fields |= {} if each.deleted else named("value", each.value)
+            fields |= named("old_value", each.old_value) if each.base_revision else {}
+        changes.append(fields)
+    time = timestamp(rollout.time) if rollout.time else None
+    return (
+        rollout.described() | named("prefix", rollout.prefix) | {"time": time, "changes": changes}
+    )

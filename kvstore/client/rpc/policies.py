@@ -1,4 +1,4 @@
-"""The Policies service."""
+"""The Policies service, and the history of rollouts."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from kvstore.client.transport.json_codec import Data, as_bytes
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.types import calls
 
-_NEWER_RULES: Final = ("require_rollout", "require_approval", "check_formats")
+_NEWER_RULES: Final = ("require_rollout", "require_approval", "check_formats", "min_bake_seconds")
 
 
 class PolicyMethods(ClientMethods):
@@ -54,6 +54,7 @@ class PolicyMethods(ClientMethods):
         require_rollout: bool | None = None,
         require_approval: bool | None = None,
         check_formats: bool | None = None,
+        min_bake_seconds: int | None = None,
         force: bool = False,
         dry_run: bool = False,
     ) -> t.PolicySetResponse:
@@ -72,6 +73,7 @@ class PolicyMethods(ClientMethods):
             "require_rollout": require_rollout,
             "require_approval": require_approval,
             "check_formats": check_formats,
+            "min_bake_seconds": min_bake_seconds,
         }
         given = {name: value for name, value in rules.items() if value is not None}
         policy = record(t.Policy, prefix=prefix, **given)
@@ -110,6 +112,14 @@ class PolicyMethods(ClientMethods):
         """
         request = t.PolicyValidateRequest(list(puts), list(deletes), whole)
         return self.call(calls.POLICY_VALIDATE, request)
+
+    def rollout_list(self, prefix: Data = "", *, values: bool = True) -> list[t.Rollout]:
+        """List the rollouts in progress and the last 50 finished ones, newest first.
+
+        With ``values``, changes include their old and new values, which may be truncated or masked.
+        """
+        request = record(t.RolloutStatusRequest, prefix=prefix, values=values, history=True)
+        return self.call(calls.ROLLOUT_STATUS, request).rollouts
 
     def _change(self, request: t.PolicyChangeRequest) -> t.PolicySetResponse:
         """Send a change. An older member ignores rules that it does not know, so try them first."""

@@ -4,10 +4,11 @@ from collections.abc import Callable
 from typing import Final
 
 from kvstore.member.metrics.definition import Metric
-from kvstore.member.rpc.rollout_records import REPORTS, ROLLOUTS, report_in, rollout_in
+from kvstore.member.rpc.rollout_records import REPORTS, RESULTS, ROLLOUTS, report_in, rollout_in
+from kvstore.shared.http.tls.server import wall_clock
 from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.store.mvcc.store import Store
-from kvstore.types import KeyValue, RolloutState
+from kvstore.types import RECENT_ROLLBACK_SECONDS, KeyValue, RolloutState
 
 RECORDS_PER_SCRAPE: Final = 2000
 """Limits the time that a scrape blocks the member."""
@@ -37,15 +38,36 @@ class Census:
     def __init__(self, store: Callable[[], Store]) -> None:
         self._store = store
         self._rollouts = _Scan(ROLLOUTS)
+        self._requests = _Scan(ROLLOUTS)
+        self._results = _Scan(RESULTS)
         self._reports = _Scan(REPORTS)
 
     def paused(self) -> int:
         """Return the number of paused rollouts."""
         return self._rollouts.count(self._store(), self._is_paused)
 
+    def awaiting_approval(self) -> int:
+        """Return the number of rollouts that wait for approval."""
+        return self._requests.count(self._store(), self._awaits_approval)
+
+    def rolled_back(self) -> int:
+        """Return the number of prefixes whose last rollout was rolled back recently."""
+        return self._results.count(self._store(), self._is_recent_rollback)
+
     def rejecting(self) -> int:
         """Return the number of processes that rejected their values."""
         return self._reports.count(self._store(), _is_rejection)
+
+    def _awaits_approval(self, record: KeyValue) -> bool:
+        stored = rollout_in(record, ROLLOUTS)
+        if stored is None or not stored.rollout.awaits_approval:
+            return False
+        return not stored.conflict(self._store())
+
+    def _is_recent_rollback(self, record: KeyValue) -> bool:
+        age = wall_clock() - self._store().time_of(record.mod_revision) / 1000
+        stored = rollout_in(record, RESULTS) if age < RECENT_ROLLBACK_SECONDS else None
+        return stored is not None and stored.rollout.state is RolloutState.ROLLED_BACK
 
     def _is_paused(self, record: KeyValue) -> bool:
         stored, store = rollout_in(record, ROLLOUTS), self._store()
@@ -66,6 +88,20 @@ METRICS: Final[tuple[Metric[Census], ...]] = (
         "Rollouts whose command has stopped, so that their canaries keep uncommitted values",
         Census.paused,
         alert="any for 15 minutes",
+    ),
+    Metric(
+        "kvstore_rollouts_awaiting_approval",
+        "gauge",
+        "Rollouts that wait for another user's approval",
+        Census.awaiting_approval,
+        alert="any for 1 minute",
+    ),
+    Metric(
+        "kvstore_rollouts_rolled_back",
+        "gauge",
+        "Prefixes whose last finished rollout was rolled back within the last hour",
+        Census.rolled_back,
+        alert="any",
     ),
     Metric(
         "kvstore_instances_rejecting",

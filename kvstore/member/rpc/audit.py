@@ -9,10 +9,11 @@ import msgspec
 from msgspec.structs import replace
 
 from kvstore import types as t
-from kvstore.errors import Code, KvError
+from kvstore.errors import Code, KvError, UnknownOutcomeError
 from kvstore.member.rpc.audit_record import AuditLine, line
 from kvstore.member.rpc.context import CallContext, Reply
 from kvstore.member.rpc.interceptor import GetHandler, Handler
+from kvstore.member.rpc.rollout_records import logged_reason
 from kvstore.member.rpc.watch import ServiceWatch
 from kvstore.shared.runtime.json_log import BATCH_SECONDS, JsonLog, timestamp
 from kvstore.store.auth.store import ROOT
@@ -31,6 +32,12 @@ Otherwise anyone could fill the disk, or make journald's rate limit drop other l
 
 _ADMINISTRATIVE: Final = (Access.ROOT, Access.ROOT_TO_CHANGE, Access.BACKUP, Access.ROLLOUT)
 _KEY_WRITES: Final = (calls.PUT, calls.DELETE_RANGE, calls.TXN)
+_ROLLOUT_ENDINGS: Final = {
+    t.RolloutState.COMMITTED: "Commit",
+    t.RolloutState.ROLLED_BACK: "RollBack",
+    t.RolloutState.ABORTED: "Abort",
+}
+_ENDING_ACTIONS: Final = (t.RolloutAction.COMMIT, t.RolloutAction.ROLL_BACK, t.RolloutAction.ABORT)
 
 
 class Lost(msgspec.Struct, frozen=True):
@@ -72,14 +79,19 @@ class AuditLog(JsonLog[AuditLine]):
         request = t.AuthUserChangePasswordRequest(ROOT)
         self.add(line(self.now(), "", "", "Auth/ResetRootPassword", request, None))
 
-    def rollout_commit(self, rollout: t.Rollout, result: t.TxnResponse | KvError) -> None:
-        """Record the leader's commit of a rollout in its author's name."""
+    def rollout_event(
+        self, rollout: t.Rollout, user: str, address: str, result: t.TxnResponse | KvError
+    ) -> None:
+        """Record the start or the ending of a rollout. The leader commits in its author's name."""
+        call = f"Rollouts/{_ROLLOUT_ENDINGS.get(rollout.state, 'Start')}"
         request = t.RolloutUpdateRequest(rollout.prefix)
-        record = line(self.now(), rollout.user, "", "Rollouts/Commit", request, result)
+        record = line(self.now(), user, address, call, request, result)
         facts = {
             "id": rollout.id,
+            "author": rollout.user if rollout.user != user else "",
             "approved_by": rollout.approved_by,
             "emergency": rollout.emergency,
+            "reason": logged_reason(rollout),
         }
         arguments = {name: value for name, value in facts.items() if value}
         self.add(
@@ -179,6 +191,11 @@ class AuditInterceptor:
         self, call: str, request: t.Record, caller: CallContext, response: Any, user: str = ""
     ) -> None:
         """Write the audit line for a completed call."""
+        is_rejected = isinstance(response, KvError) and not isinstance(
+            response, UnknownOutcomeError
+        )
+        if not is_rejected and self._is_omitted(request):
+            return
         # A token just issued by another member may have been unknown when the call started.
         user = user or self._user_of(caller)
         record = line(self._now(), user, caller.address, call, request, response)
@@ -194,6 +211,15 @@ class AuditInterceptor:
         if self._skipped:
             record, self._skipped = replace(record, skipped=self._skipped), 0
         self._add(record)
+
+    def _is_omitted(self, request: t.Record) -> bool:
+        """Return whether ``rollout_event`` logs a call's effect instead, or it counts as a read."""
+        if isinstance(request, t.RolloutStartRequest):
+            return not (request.dry_run and self._reads)
+        if isinstance(request, t.RolloutUpdateRequest):
+            is_renewal = request.action == t.RolloutAction.DRIVE
+            return request.action in _ENDING_ACTIONS or (is_renewal and not self._reads)
+        return False
 
     def rejected_sign_in(self, issuer: str, caller: CallContext, reason: str) -> None:
         """Write the audit line for a single sign-on that ended before its login call."""

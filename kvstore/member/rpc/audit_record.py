@@ -33,7 +33,9 @@ _LOGGED_FIELDS: Final = frozenset(
         "lease",
         "level",
         "memberID",
+        "min_bake_seconds",
         "name",
+        "no_check",
         "overlap",
         "peerURLs",
         "permType",
@@ -180,6 +182,8 @@ def _arguments(request: t.Record, response: Any) -> dict[str, Any]:
         arguments["lost_rules"] = [loss.rule for loss in response.losses]
     if isinstance(request, t.IssuerSetRequest) and request.issuer is not None:
         arguments |= _issuer_fields(request.issuer)
+    if isinstance(request, t.RolloutStartRequest) and request.dry_run:
+        arguments["dry_run"] = True
     # The cluster chooses these IDs.
     if isinstance(response, t.LeaseGrantResponse):
         arguments["ID"] = f"{response.ID:x}"

@@ -9,6 +9,7 @@
     __kvstore/checks/<prefix>                            empty, while the leader waits for a check
     __kvstore/restored                                   empty, written by the latest restore
     __kvstore/results/<prefix>                           the prefix's last finished Rollout
+    __kvstore/history/<prefix> NUL <start revision>      one of its last 50, with parts of values
 
 Records are JSON arrays of their fields. Anyone with write permission on the namespace can store
 something else there, so a record that does not decode is ignored.
@@ -22,6 +23,7 @@ from urllib.parse import quote
 import msgspec
 
 from kvstore import types as t
+from kvstore.errors import ErrorKind
 from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.store.mvcc.store import Store
 
@@ -30,6 +32,7 @@ ROLLOUTS: Final = t.ROLLOUTS_PREFIX
 DRIVERS: Final = t.SYSTEM_PREFIX + b"drivers/"
 CHECKS: Final = t.SYSTEM_PREFIX + b"checks/"
 RESULTS: Final = t.SYSTEM_PREFIX + b"results/"
+HISTORY: Final = t.SYSTEM_PREFIX + b"history/"
 
 encode: Final = msgspec.json.Encoder().encode
 _decode_report: Final = msgspec.json.Decoder(t.InstanceReport).decode
@@ -58,13 +61,13 @@ class StoredRollout(NamedTuple):
         return t.RolloutState.PAUSED if is_paused else t.RolloutState.RUNNING
 
     def digest(self) -> str:
-        """Identify the diff. Revisions stand for its values, since ``conflict`` pins both sides."""
+        """Identify the diff and how it is tried. Revisions stand for values: see ``conflict``."""
         rollout = self.rollout
         changes = [(each.key, each.base_revision, each.deleted) for each in rollout.changes]
         fields = (rollout.id, self.record.create_revision, changes, rollout.steps, rollout.bake_ms)
         # Older members compute the same digest, unless it has a field that they would ignore.
-        weakened = b"no_health" if rollout.no_health else b""
-        return hashlib.blake2b(encode(fields) + weakened, digest_size=16).hexdigest()
+        judging = b"no_health" * rollout.no_health + b"has_check" * rollout.has_check
+        return hashlib.blake2b(encode(fields) + judging, digest_size=16).hexdigest()
 
     def conflict(self, store: Store) -> str:
         """Return why the rollout can no longer be committed, or an empty string."""
@@ -125,6 +128,11 @@ def rollout_in(
     rollout.revision = record.mod_revision
     is_foreign = bool(cluster_id) and rollout.cluster_id not in (0, cluster_id)
     return StoredRollout(rollout, record, is_foreign)
+
+
+def logged_reason(rollout: t.Rollout) -> str:
+    """Return why a rollout ended, without the values that a policy violation quotes."""
+    return "".join(rollout.reason.partition(ErrorKind.POLICY_VIOLATION.message)[:2])
 
 
 def stray_key(rollout: t.Rollout) -> bytes | None:

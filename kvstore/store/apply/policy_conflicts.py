@@ -35,6 +35,8 @@ def basis_digest(policies: PolicyTable, prefix: bytes) -> int:
             flags = policy.require_rollout, policy.require_approval, policy.check_formats
             if any(flags):
                 digest.update(bytes(flags))
+            if policy.min_bake_seconds:
+                digest.update(b"%d" % policy.min_bake_seconds)
         digest.update(b";")
     return EXEMPT - 1 - int.from_bytes(digest.digest()[:7])
 

@@ -1,9 +1,9 @@
-"""The snapshot stream format, version 5.
+"""The snapshot stream format, version 6.
 
 A snapshot is a stream of MessagePack arrays, each starting with a tag. The tags come in this
 order. The stream may be split into chunks anywhere; files and transfers add checksums::
 
-    HEAD, once            [0, 5, index, term, revision, compacted_revision, effects_hash,
+    HEAD, once            [0, 6, index, term, revision, compacted_revision, effects_hash,
                            cluster_version, downgrade_enabled, downgrade_target, roster_version,
                            auth_enabled, auth_revision, time]
     MEMBER, by ID         [1, [ID, name, peerURLs, clientURLs, isLearner], log_id (, replaced)]
@@ -18,7 +18,8 @@ order. The stream may be split into chunks anywhere; files and transfers add che
       "policy_changes"    [prefix, policy revision], oldest first; from format 5
       "policies"          [prefix, schema, keep_versions, keep_seconds, require_message, secret,
                            quota_bytes, format (, require_rollout, require_approval,
-                           check_formats: from format 5)], by prefix
+                           check_formats: from format 5; min_bake_seconds: from format 6)],
+                          by prefix
       "retained"          [version, time, attribution or nil, time replaced], by key and revision
       "replicas"          [ID], by ID
       "tokens"            [name, digest, [role, ...], created_at, expires_at], as added
@@ -49,7 +50,7 @@ selects the rules of the state machine. Every state starts in format 2, and a co
 import enum
 from typing import Final
 
-FORMAT: Final = 5
+FORMAT: Final = 6
 """The newest supported format."""
 FORMAT_WITHOUT_TIMES: Final = 2
 """The oldest supported format, in which every state starts."""

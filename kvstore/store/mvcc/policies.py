@@ -18,6 +18,7 @@ PREFIX_BYTES_MAX: Final = 1024
 SCHEMA_BYTES_MAX: Final = 256 * 1024
 KEEP_VERSIONS_MAX: Final = 1_000_000
 KEEP_SECONDS_MAX: Final = 100 * 365 * 86_400
+MIN_BAKE_SECONDS_MAX: Final = 30 * 86_400
 FORMATS: Final = ("", "gateway")
 
 _POLICY_OVERHEAD_BYTES: Final = 256
@@ -43,6 +44,7 @@ def check_policy(policy: Policy | None) -> Policy:
         ("the schema's size in bytes", len(policy.schema.encode()), SCHEMA_BYTES_MAX),
         ("keep_versions", policy.keep_versions, KEEP_VERSIONS_MAX),
         ("keep_seconds", policy.keep_seconds, KEEP_SECONDS_MAX),
+        ("min_bake_seconds", policy.min_bake_seconds, MIN_BAKE_SECONDS_MAX),
     ):
         if not 0 <= value <= limit:
             raise invalid(f"{name} must be between 0 and {limit}, but is {value}")

@@ -25,7 +25,13 @@ UPGRADE_SECONDS: Final = DAY
 """Versions that differ for longer than this indicate an unfinished upgrade."""
 LEADER_CHANGES_MAX: Final = 3
 FUTURE_SECONDS_MAX: Final = 60.0
-OLDEST_VERSIONS: Final = {2: "0.1.0", 3: "the later builds of 0.1.0", 4: "0.2.0", 5: "0.3.0"}
+OLDEST_VERSIONS: Final = {
+    2: "0.1.0",
+    3: "the later builds of 0.1.0",
+    4: "0.2.0",
+    5: "0.3.0",
+    6: "0.4.0",
+}
 """The first version that supports each state format."""
 
 CHECKED: Final = (

@@ -62,7 +62,7 @@ def diagnose(client: Client, *, cluster: bool, cert_file: str = "") -> Diagnosis
     findings = list(problems(health, view))
     can_read = all(each.id not in ("quorum-lost", "no-leader") for each in findings)
     status = _rollout_status(client, results) if can_read else None
-    findings += check_rollouts(status or RolloutStatusResponse())
+    findings += check_rollouts(status or RolloutStatusResponse(), health.unix_seconds)
     findings.sort(key=lambda problem: SEVERITIES.index(problem.severity))
     warnings = setup_warnings(health)
     return Diagnosis(tuple(findings), warnings, health.members, endpoints, status is not None)

@@ -6,19 +6,56 @@ from typing import Final
 
 from kvstore.tools.doctor.formatting import listed
 from kvstore.tools.doctor.models import Problem
-from kvstore.types import InstanceReport, Rollout, RolloutState, RolloutStatusResponse
+from kvstore.types import (
+    RECENT_ROLLBACK_SECONDS,
+    InstanceReport,
+    Rollout,
+    RolloutState,
+    RolloutStatusResponse,
+)
 
 NAMED_MAX: Final = 5
 """The number of instances that a problem names."""
 
 
-def check_rollouts(status: RolloutStatusResponse) -> Iterator[Problem]:
-    """Report paused rollouts, and instances that rejected their values."""
+def check_rollouts(status: RolloutStatusResponse, unix_seconds: float = 0.0) -> Iterator[Problem]:
+    """Report waiting, paused and rolled back rollouts, and instances that rejected values."""
     for rollout in status.rollouts:
-        if rollout.state is RolloutState.PAUSED and not rollout.awaits_approval:
+        is_recent = unix_seconds - rollout.time / 1000 < RECENT_ROLLBACK_SECONDS
+        if rollout.awaits_approval:
+            yield _awaiting_approval(rollout)
+        elif rollout.state is RolloutState.PAUSED:
             yield _paused(rollout)
+        elif rollout.state is RolloutState.ROLLED_BACK and is_recent:
+            yield _rolled_back(rollout)
     if rejecting := [each for each in status.instances if each.error]:
         yield _rejecting(rejecting)
+
+
+def _awaiting_approval(rollout: Rollout) -> Problem:
+    prefix = rollout.prefix.decode(errors="backslashreplace")
+    return Problem(
+        id="rollout-awaiting-approval",
+        severity="warning",
+        title=f"The rollout of '{prefix}' by {rollout.user} is awaiting approval",
+        advice="No other rollout of these keys can start. Have a different user approve it, or "
+        "decline it with 'kvstore rollout abort'.",
+        command=f"kvstore rollout approve {shlex.quote(prefix)}",
+        runbook="docs/runbooks/rollouts.md#kvstorerolloutawaitingapproval",
+    )
+
+
+def _rolled_back(rollout: Rollout) -> Problem:
+    prefix = rollout.prefix.decode(errors="backslashreplace")
+    return Problem(
+        id="rollout-rolled-back",
+        severity="warning",
+        title=f"The last rollout of '{prefix}' was rolled back",
+        advice=f"The stored values did not change. Fix the change, and roll it out again. The "
+        f"reason was: {rollout.reason}",
+        command=f"kvstore rollout list {shlex.quote(prefix)}",
+        runbook="docs/runbooks/rollouts.md#kvstorerolloutrolledback",
+    )
 
 
 def _paused(rollout: Rollout) -> Problem:

@@ -306,7 +306,9 @@ def test_paused_rollout_is_resumed_and_aborted_immediately(shop: Shop) -> None:
     with page.expect_request(lambda request: request.method == "PATCH") as sent:
         button(page, "Abort").click()
     assert json.loads(sent.value.post_data or "")["now"] is True
-    expect(page.get_by_role("table", name="Finished rollouts")).to_contain_text(f"aborted{MARKUP}")
+    expect(page.get_by_role("table", name="Finished rollouts")).to_contain_text(
+        f"aborted by bob{MARKUP}"
+    )
     assert shop.values()["rps"] == "100"
 
 
@@ -339,3 +341,36 @@ def test_read_only_console_offers_no_action(new_cluster: ClusterMaker, open_page
     card = open_page(cluster.urls[0], "#/instances/").get_by_role("region", name="Rollout to")
     expect(card).to_contain_text("This console is read-only")
     expect(card.get_by_role("button")).to_have_count(0)
+
+
+def test_history_and_menu_show_requests_and_endings(shop: Shop) -> None:
+    shop.require(approval=True)
+    decline = {"id": shop.start(MARKUP, "none"), "action": "abort", "reason": "not today"}
+    shop.send("bob", "PATCH", f"/v1/rollouts/{shop.prefix}", decline)
+    failed = shop.start("200", "none")
+    rollback = t.RolloutUpdateRequest(
+        shop.prefix.encode(), failed, t.RolloutAction.ROLL_BACK, "0" * 8, reason="too slow"
+    )
+    shop.root.call(calls.ROLLOUT_UPDATE, rollback)
+    shop.start("300", "none")
+    page = shop.open("bob", "rollouts")
+    menu = page.get_by_role("navigation", name="Screens")
+    expect(menu).to_contain_text(re.compile(r"Rollouts \d+ awaiting approval \d+ rolled back"))
+    rows = page.get_by_role("table", name="Rollouts").locator("tbody > tr")
+    expect(rows).to_contain_text(["awaiting approval", "too slow", "aborted by bobnot todayann"])
+    rows.last.get_by_text("1 key").click()
+    expect(rows.last.locator(".line.added")).to_contain_text([MARKUP])
+    assert faults(page) == []
+    page.get_by_role("link", name="Review").click()
+    button(page, "Review…").click()
+    expect(page.get_by_role("dialog")).to_contain_text("No check runs")
+
+
+def test_minimum_bake_time_is_set_and_offered(shop: Shop) -> None:
+    shop.require()
+    page = shop.open("root", "policies", "?do=edit")
+    page.get_by_role("spinbutton", name="Minimum bake time").fill("5")
+    button(page, "Save").click()
+    expect(page.get_by_text("canaries bake at least 5 minutes")).to_be_visible()
+    go(page, f"key/{shop.prefix}rps")
+    expect(save(page, "200").get_by_label("Bake")).to_have_value("300s")

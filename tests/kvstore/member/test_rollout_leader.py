@@ -94,6 +94,10 @@ async def test_attached_command_holds_or_fails_a_rollout(cluster: Cluster) -> No
 
         rollout = await detach(host, b"2", has_check=True, bake_ms=3000)
         await asyncio.sleep(15)
+        waiting = (await status(host)).rollouts[0]
+        assert (waiting.state, waiting.canaries) == (State.PAUSED, []), "nobody can run the check"
+        await update(host, Action.DRIVE, id=rollout.id)
+        await asyncio.sleep(15)
         held = (await status(host)).rollouts[0]
         assert (held.state, held.step) == (State.PAUSED, 1)
         await update(host, Action.PASS_CHECK, id=held.id, check_run=held.check_run - 1)

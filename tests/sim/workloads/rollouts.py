@@ -122,6 +122,8 @@ async def _act(root: Client, author: Client, reviewer: Client, current: t.Rollou
             (80, reviewer, request(Action.PASS_CHECK, check_run=current.check_run)),
             (5, reviewer, request(Action.ROLL_BACK, reason="the check failed")),
         ]
+    elif current.state is t.RolloutState.PAUSED:
+        choices.append((60, reviewer, request(Action.DRIVE)))
     else:
         choices.append((60, reviewer, t.RangeRequest(KEY)))
     _, client, chosen = root.rng.choices(choices, [weight for weight, _, _ in choices])[0]
@@ -131,6 +133,8 @@ async def _act(root: Client, author: Client, reviewer: Client, current: t.Rollou
 async def _await_end(world: World, reviewer: Client) -> None:
     give_up = world.now + FINISH_SECONDS_MAX
     while (current := await _current(reviewer)) and current.is_for_leader and not current.check_run:
+        if current.state is t.RolloutState.PAUSED and not current.step:
+            return  # The leader waits for a command that can run the check.
         if world.now > give_up:
             world.report(ViolationError("liveness", f"no leader ends rollout {current.id}"))
             return

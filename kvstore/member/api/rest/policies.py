@@ -62,6 +62,7 @@ class PolicyRules(msgspec.Struct, forbid_unknown_fields=True):
     require_rollout: Maybe[bool] = UNSET
     require_approval: Maybe[bool] = UNSET
     check_formats: Maybe[bool] = UNSET
+    min_bake_seconds: Maybe[Count] = UNSET
     prefix: str = ""
     prefix_base64: str = ""
     used_bytes: int = 0
@@ -82,6 +83,7 @@ class RestPolicy(msgspec.Struct, kw_only=True):
     require_rollout: bool
     require_approval: bool
     check_formats: bool
+    min_bake_seconds: int
     used_bytes: int
 
 

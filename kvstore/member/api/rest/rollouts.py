@@ -101,6 +101,8 @@ class _ExitQuery(_ReporterQuery, frozen=True):
 
 class _RolloutsQuery(Query, frozen=True):
     reveal: Annotated[Flag, "show secret candidates instead of the mask"] = False
+    history: Annotated[Flag, "list the last 50 finished rollouts too, but no instances"] = False
+    keys_only: Annotated[Flag, "omit the values of changes"] = False
 
 
 class _StartQuery(Query, frozen=True):
@@ -169,6 +171,7 @@ class _Canary(msgspec.Struct):
 class _Change(msgspec.Struct, kw_only=True):
     deleted: bool
     masked: bool
+    truncated: Maybe[bool] = UNSET
     key: Maybe[str] = UNSET
     key_base64: Maybe[Base64] = UNSET
     value: Maybe[str] = UNSET
@@ -178,7 +181,7 @@ class _Change(msgspec.Struct, kw_only=True):
 
 
 class StagedRollout(msgspec.Struct, kw_only=True):
-    """A rollout. Its changes have values only in listings, while it is in progress."""
+    """A rollout. Its changes have values only in a history, or while it is in progress."""
 
     id: str
     steps: list[str]
@@ -196,6 +199,8 @@ class StagedRollout(msgspec.Struct, kw_only=True):
     unjudged: str
     needs_approval: bool
     approved_by: str
+    ended_by: str
+    omitted_changes: int
     digest: str
     state: Literal["awaiting_approval", "running", "paused", "committed", "rolled_back", "aborted"]
     canaries: list[_Canary]
@@ -308,11 +313,13 @@ class RestRollouts(Handlers):
         self, request: RestRequest, query: _RolloutsQuery, caller: CallContext
     ) -> Response:
         """List the instances that read keys under a prefix, and its rollouts."""
+        if query.history and query.reveal:
+            raise bad_request("a history keeps no secret values, so 'reveal' does not apply")
         read = t.RolloutStatusRequest(
-            reveal=query.reveal, prefix=decode_key(request.path), values=True
+            decode_key(request.path), [], not query.keys_only, query.reveal, query.history
         )
         response = await response_to(self._service.rollout_status, read, caller)
-        return json_as_of(revision_of(response), _status(response))
+        return json_as_of(revision_of(response), _status(response, read))
 
     @route(calls.ROLLOUT_START, Returns(StagedRollout), body=NewRollout, headers=ATTRIBUTION)
     async def post_rollout(
@@ -370,11 +377,14 @@ def _item(item: t.ConfigItem) -> bytes:
     return b'{%b,%b,"secret":%b}' % (key, value, _json(item.secret))
 
 
-def _status(status: t.RolloutStatusResponse) -> Iterator[bytes]:
+def _status(status: t.RolloutStatusResponse, read: t.RolloutStatusRequest) -> Iterator[bytes]:
     yield b'{"revision":%d,"instances":[' % revision_of(status)
     yield from joined(_json(instance.described()) for instance in status.instances)
     yield b'],"rollouts":['
-    yield from joined(_json(_staged(each, has_values=each.in_progress)) for each in status.rollouts)
+    yield from joined(
+        _json(_staged(each, has_values=read.values and (read.history or each.in_progress)))
+        for each in status.rollouts
+    )
     yield b"]}\n"
 
 
@@ -390,4 +400,6 @@ def _change(change: t.RolloutChange, *, has_value: bool) -> _Change:
         fields |= text_field("value", change.value)
     if has_value and change.base_revision:
         fields |= text_field("old_value", change.old_value)
-    return _Change(deleted=change.deleted, masked=change.masked, **fields)
+    return _Change(
+        deleted=change.deleted, masked=change.masked, truncated=change.truncated or UNSET, **fields
+    )

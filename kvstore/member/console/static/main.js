@@ -36,6 +36,8 @@ const heading = h("h1", { tabindex: "-1" });
 const view = h("div.view");
 const navigation = h("nav", { "aria-label": "Screens" });
 const bar = h("header.bar");
+/** The rollouts that need attention, in the menu. */
+const badges = h("span.badges");
 let opened = null;
 
 function showBar() {
@@ -66,7 +68,7 @@ function showNavigation(screen) {
     navigation,
     Object.entries(SCREENS)
       .filter(([, { title }]) => title)
-      .map(([name, { title }]) => h("a", { href: link(name), "aria-current": name === chosen ? "page" : null }, title)),
+      .map(([name, { title }]) => h("a", { href: link(name), "aria-current": name === chosen ? "page" : null }, title, name === "rollouts" ? badges : null)),
   );
 }
 
@@ -244,8 +246,9 @@ async function start() {
   // Load the member list early, so that the page can link to other members if this node fails.
   const used = touchSession().catch(() => {});
   await Promise.race([open(), sleep(FIRST_MS)]);
+  const counted = import("./parts/rollout_badges.js").then(({ keepBadges }) => keepBadges(badges));
   // Preload the other screens for the same reason.
-  await Promise.allSettled([used, ...Object.keys(SCREENS).map(load)]);
+  await Promise.allSettled([used, counted, ...Object.keys(SCREENS).map(load)]);
 }
 
 function skip(event) {

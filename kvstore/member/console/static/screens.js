@@ -12,6 +12,7 @@ export const SCREENS = {
   past: { title: "History", shortcut: "p", reads: "prefix" },
   bulk: { within: "keys", reads: "prefix" },
   instances: { title: "Instances", shortcut: "i" },
+  rollouts: { title: "Rollouts", shortcut: "r" },
   policies: { title: "Policies", shortcut: "o", reads: "prefix" },
   leases: { title: "Leases", shortcut: "l" },
   services: { title: "Services", shortcut: "v", reads: "services/" },

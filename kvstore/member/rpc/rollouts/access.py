@@ -5,6 +5,8 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, Final, TypeVar
 
+from msgspec.structs import replace
+
 from kvstore import types as t
 from kvstore.errors import ErrorKind, KvError
 from kvstore.member.node.lease_manager import LeaseManager
@@ -13,6 +15,7 @@ from kvstore.member.node.sliced_task import run_sliced
 from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.context import ANONYMOUS_CALLER, CallContext, Reply
 from kvstore.member.rpc.rollout_records import StoredRollout, overlaps, rollout_in
+from kvstore.store.apply import CommandOutcome
 from kvstore.store.auth.identity import SYSTEM, Identity
 from kvstore.store.commands import (
     EXEMPT,
@@ -117,26 +120,37 @@ class SystemAccess:
         )
         return [each for each in stored if each is not None]
 
-    async def propose(self, kind: Kind, body: Body, identity: Identity = SYSTEM) -> Any:
-        """Propose a command that no policy applies to, and return its response."""
+    async def propose(
+        self, kind: Kind, body: Body, identity: Identity = SYSTEM, observe: Reply[Any] | None = None
+    ) -> Any:
+        """Propose a command that no policy applies to, and return its response.
+
+        ``observe`` receives the response or the error, even if the waiting task is canceled.
+        """
         backend = self.backend
         # A member's own commands are always exempt, so reports fit every state format.
         metadata = NO_METADATA if identity is SYSTEM else _EXEMPT
 
         def begin(reply: Reply[Any]) -> None:
+            def done(outcome: CommandOutcome | KvError) -> None:
+                result = outcome if isinstance(outcome, KvError) else outcome.response
+                if result is None:
+                    # An earlier command with the same ID was applied, and its response is lost.
+                    result = ErrorKind.TIMEOUT.unknown_outcome()
+                if observe is not None:
+                    if isinstance(result, t.TxnResponse) and isinstance(outcome, CommandOutcome):
+                        observe(replace(result, header=backend.header(outcome.revision)))
+                    else:
+                        observe(result)
+                reply(result)
+
             if not backend.reject_if_unavailable(ANONYMOUS_CALLER, reply):
                 deadline = backend.deadline(ANONYMOUS_CALLER)
                 backend.proposals.submit(
-                    kind, body, reply, deadline, identity=identity, metadata=metadata
+                    kind, body, done, deadline, identity=identity, metadata=metadata
                 )
 
-        response = (await self.outcome(begin)).response
-        if response is None:
-            # An earlier command with the same ID was applied, and its response is lost.
-            raise ErrorKind.TIMEOUT.unknown_outcome()
-        if isinstance(response, KvError):
-            raise response
-        return response
+        return await self.outcome(begin)
 
     async def grant(self, ttl: int) -> int:
         """Grant a lease. Only members can renew or revoke it once it has a reserved key."""

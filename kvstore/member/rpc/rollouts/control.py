@@ -25,7 +25,7 @@ from kvstore.member.rpc.rollout_records import (
     rollout_in,
     text_of,
 )
-from kvstore.member.rpc.rollouts import requirements, transactions
+from kvstore.member.rpc.rollouts import history, requirements, transactions
 from kvstore.member.rpc.rollouts.access import SystemAccess
 from kvstore.member.rpc.rollouts.authors import principal_of
 from kvstore.member.rpc.rollouts.report_index import ReportIndex
@@ -65,8 +65,8 @@ class RolloutControl:
         self._reader = partial(StatusReader, access, index=index, gateways=GatewayReports())
         self._kv = kv
         self._policies = policies
-        self.on_leader_commit: Callable[[t.Rollout, t.TxnResponse | KvError], None] | None = None
-        """Receives each commit by the leader that was or may have been applied, for auditing."""
+        self.audit: Callable[[t.Rollout, str, str, t.TxnResponse | KvError], None] | None = None
+        """Receives each start and ending that may have been applied, with its user and address."""
 
     async def status(
         self, request: t.RolloutStatusRequest, caller: CallContext
@@ -74,7 +74,8 @@ class RolloutControl:
         """List instances and rollouts, after ending the rollouts that have a conflict."""
         identity = await self._admit(request, caller)
         await self._in_progress(request.prefix)
-        return await self._reader(identity).status(request)
+        reader = self._reader(identity)
+        return await (reader.history if request.history else reader.status)(request)
 
     async def start(
         self, request: t.RolloutStartRequest, caller: CallContext
@@ -110,7 +111,8 @@ class RolloutControl:
             if request.dry_run:
                 preview = msgspec.structs.replace(rollout, changes=[], author=None)
                 return t.RolloutStartResponse(backend.header(), preview)
-            if await self._write(transactions.start(rollout, revision), caller, identity):
+            audit = partial(self._audit, rollout, identity.name, caller.address)
+            if await self._write(transactions.start(rollout, revision), caller, identity, audit):
                 return t.RolloutStartResponse(*self._described(self._find(rollout), identity))
         raise _contended()
 
@@ -263,7 +265,8 @@ class RolloutControl:
         if action in _ENDINGS:
             result = _ended(stored, _ENDINGS[action], request.reason, request.rejection)
             result.immediate = request.immediate
-            return await self._end(stored, result, guards, identity)
+            result.ended_by = identity.name
+            return await self._end(stored, result, guards, identity, caller.address)
         if action == t.RolloutAction.COMMIT:
             return await self._commit(_noted(stored, request), guards, caller, identity)
         if action in (t.RolloutAction.STEP, t.RolloutAction.APPROVE, t.RolloutAction.RESUME):
@@ -362,20 +365,37 @@ class RolloutControl:
             attributed = CallContext(message=rollout.message, commit=rollout.commit)
             is_approved = bool(rollout.approved_by) or rollout.emergency
             caller = CommitContext.of(attributed, is_approved=is_approved)
-        audit = self.on_leader_commit if rollout.by_leader else None
+        result = msgspec.structs.replace(rollout, state=t.RolloutState.COMMITTED)
         txn = transactions.commit(stored, changes, guards)
-        return await self._write(txn, caller, identity, partial(audit, rollout) if audit else None)
+        txn.success += await history.additions(self._access, stored, result)
+        user = rollout.user if rollout.by_leader else identity.name
+        audit = partial(self._audit, result, user, caller.address)
+        return await self._write(txn, caller, identity, audit)
+
+    def _audit(
+        self, rollout: t.Rollout, user: str, address: str, result: t.TxnResponse | KvError
+    ) -> None:
+        is_applied = not isinstance(result, KvError) and result.succeeded
+        if self.audit is not None and (is_applied or isinstance(result, UnknownOutcomeError)):
+            self.audit(rollout, user, address, result)
 
     async def _end(
-        self, stored: StoredRollout, result: t.Rollout, guards: list[t.Compare], identity: Identity
+        self,
+        stored: StoredRollout,
+        result: t.Rollout,
+        guards: list[t.Compare],
+        identity: Identity,
+        address: str = "",
     ) -> bool:
         conditions = [transactions.is_current(stored), *guards]
         removal = transactions.removal(stored.rollout)
         txn = t.TxnRequest(conditions, [*removal, transactions.put_result(result)])
         self._check_bytes(t.TxnRequest(success=txn.success[-1:]))
+        txn.success += await history.additions(self._access, stored, result)
+        audit = partial(self._audit, result, result.ended_by, address)
         author = identity if identity is SYSTEM else delegated(identity)
         try:
-            response = await self._access.propose(Kind.TXN, txn, author)
+            response = await self._access.propose(Kind.TXN, txn, author, audit)
         except KvError as error:
             if self._is_outdated(identity, error):
                 return False
@@ -383,7 +403,7 @@ class RolloutControl:
                 raise
             # Canaries must get the stable values back even if the result cannot be recorded.
             response = await self._access.propose(
-                Kind.TXN, t.TxnRequest(conditions, removal), author
+                Kind.TXN, t.TxnRequest(conditions, removal), author, audit
             )
         return bool(response.succeeded)
 
@@ -397,8 +417,7 @@ class RolloutControl:
         def write(reply: Reply[t.TxnResponse]) -> None:
             # A callback, because the commit or a lost leadership cancels the waiting task.
             def done(result: t.TxnResponse | KvError) -> None:
-                is_applied = not isinstance(result, KvError) and result.succeeded
-                if audit is not None and (is_applied or isinstance(result, UnknownOutcomeError)):
+                if audit is not None:
                     audit(result)
                 reply(result)
 
@@ -429,6 +448,7 @@ class RolloutControl:
             return
         request = t.RolloutStatusRequest(rollout.prefix, [each.key for each in rollout.changes])
         status = await self._reader(SYSTEM).status(request)
+        requirements.check_canary_step(self._access.backend.machine.policies, rollout, status)
         untried = await self._untried(rollout)
         if untried or not any(instance.affected for instance in status.instances):
             subject = untried or f"the changed keys under {text_of(rollout.prefix)}"

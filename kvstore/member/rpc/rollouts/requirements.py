@@ -1,6 +1,7 @@
 """The conditions for starting, resuming and approving a rollout. Each check raises ``KvError``."""
 
 import re
+from collections import Counter
 from typing import Final
 
 from msgspec.structs import replace
@@ -14,6 +15,7 @@ from kvstore.store.apply import StateMachine
 from kvstore.store.auth.identity import Identity, name_of
 from kvstore.store.commands import FORMAT_WITH_LEADER_ROLLOUTS
 from kvstore.store.mvcc.policies import PolicyTable
+from kvstore.tools.rollout.steps import choose
 
 STEPS_MAX: Final = 100
 TOKEN: Final = re.compile(r"[0-9a-f]{8,32}")
@@ -74,7 +76,15 @@ def check_independent(rollout: t.Rollout, other: t.Rollout) -> None:
 def unmet_rule(policies: PolicyTable, rollout: t.Rollout) -> str:
     """Return why the current policies do not allow a rollout, or an empty string."""
     policy = _strictest(policies, rollout)
-    if policy is None or rollout.emergency or rollout.needs_approval:
+    if policy is None or rollout.emergency:
+        return ""
+    if (baking := bake_policy(policies, rollout)) is not None:
+        seconds, subject = baking.min_bake_seconds, f"the policy of {text_of(baking.prefix)}"
+        if rollout.steps[:1] in ([t.NO_STEPS], ["100%"]):
+            return f"{subject} requires a canary step; begin with fewer instances, as in 1,100%"
+        if rollout.bake_ms < seconds * 1000:
+            return f"{subject} requires a bake time of at least {seconds}s; use a longer one"
+    if rollout.needs_approval:
         return ""
     subject = f"the policy of {text_of(policy.prefix)}"
     if policy.require_approval:
@@ -84,6 +94,34 @@ def unmet_rule(policies: PolicyTable, rollout: t.Rollout) -> str:
     if rollout.steps == [t.NO_STEPS]:
         return f"{subject} requires canaries: steps 'none' are only for changes that need approval"
     return ""
+
+
+def bake_policy(policies: PolicyTable, rollout: t.Rollout) -> t.Policy | None:
+    """Return the policy with the longest minimum bake time for any of a rollout's keys."""
+    covering = (
+        each for change in rollout.changes for each in policies.with_enclosing(change.key, b"")
+    )
+    baking = (each for each in covering if each.min_bake_seconds and not rollout.emergency)
+    return max(baking, key=lambda each: each.min_bake_seconds, default=None)
+
+
+def check_canary_step(
+    policies: PolicyTable, rollout: t.Rollout, status: t.RolloutStatusResponse
+) -> None:
+    """Under a minimum bake time, check that the first step leaves a part of each service out."""
+    if (policy := bake_policy(policies, rollout)) is None:
+        return
+    first, whole = (
+        Counter(each.service for each in choose(replace(rollout, steps=[step]), 1, status))
+        for step in (rollout.steps[0], "100%")
+    )
+    for service, count in whole.items():
+        if first[service] == count > 1:
+            raise KvError(
+                Code.FAILED_PRECONDITION,
+                f"the policy of {text_of(policy.prefix)} requires a canary step, but step "
+                f"{rollout.steps[0]} includes all {count} instances of a service; begin with fewer",
+            )
 
 
 def approved(
@@ -123,10 +161,22 @@ def resumed(
             "this rollout has a check, which members cannot run: use 'kvstore rollout resume "
             "--check COMMAND', or set no_check to continue without it",
         )
+    is_weakened = rollout.approved_by and rollout.has_check and not request.has_check
+    if is_weakened and _is_author(machine, rollout, identity):
+        raise KvError(
+            Code.PERMISSION_DENIED,
+            f"{rollout.approved_by} approved this rollout with its check, so its author cannot "
+            "drop it; resume it with --check COMMAND, or have a different user pass --no-check",
+        )
     if not rollout.by_leader:
         author = author_of(machine.auth, identity.user)
         rollout = replace(rollout, by_leader=True, author=author, user=identity.name)
     return replace(rollout, has_check=request.has_check)
+
+
+def _is_author(machine: StateMachine, rollout: t.Rollout, identity: Identity) -> bool:
+    author = rollout.author or t.RolloutAuthor()
+    return _person(machine, identity) == author.person or identity.name == name_of(author.principal)
 
 
 def _check_fields(given: t.Rollout) -> None:

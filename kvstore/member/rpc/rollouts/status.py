@@ -4,7 +4,7 @@ import re
 from functools import partial
 from typing import Final
 
-import msgspec
+from msgspec.structs import replace
 
 from kvstore import types as t
 from kvstore.errors import Code, KvError
@@ -16,6 +16,7 @@ from kvstore.member.rpc.rollout_records import (
     StoredRollout,
     report_in,
 )
+from kvstore.member.rpc.rollouts import history
 from kvstore.member.rpc.rollouts.access import SystemAccess
 from kvstore.member.rpc.rollouts.report_index import ReportIndex
 from kvstore.member.rpc.rollouts.workers import EXITS, merged
@@ -66,10 +67,66 @@ class StatusReader:
         visible = [rollout for rollout in rollouts if rollout.changes]
         return t.RolloutStatusResponse(access.backend.header(revision), instances, visible, exits)
 
+    async def history(self, request: t.RolloutStatusRequest) -> t.RolloutStatusResponse:
+        """List the rollouts in progress and the last finished ones, newest first."""
+        access, prefix = self._access, request.prefix
+        revision = access.store.revision
+        current = await access.rollouts(ROLLOUTS, [prefix], revision)
+        records: dict[int, t.KeyValue | StoredRollout] = {}
+        for result in await access.rollouts(RESULTS, [prefix], revision):
+            # Version 0.3.0 writes only the result, which has no values.
+            changes = [replace(each, truncated=True) for each in result.rollout.changes]
+            bare = result._replace(rollout=replace(result.rollout, changes=changes))
+            records[result.record.mod_revision] = bare
+            kept = await history.entries(access, result.rollout.prefix, revision)
+            records |= {each.mod_revision: each for each in kept}
+        current.sort(key=lambda each: -each.record.create_revision)
+        candidates = [*current, *(records[each] for each in sorted(records, reverse=True))]
+        rollouts = await access.sliced(partial(self._newest, request, candidates, revision))
+        return t.RolloutStatusResponse(access.backend.header(revision), rollouts=rollouts)
+
+    def _newest(
+        self,
+        request: t.RolloutStatusRequest,
+        candidates: list[t.KeyValue | StoredRollout],
+        revision: int,
+        budget: Budget,
+    ) -> Sliced[list[t.Rollout]]:
+        """Describe the candidates that the caller may see, up to the limit of finished ones."""
+        machine = self._access.backend.machine
+        rollouts: list[t.Rollout] = []
+        finished = 0
+        for each in candidates:
+            if budget.spent():
+                yield
+            stored = each if isinstance(each, StoredRollout) else history.entry_in(each)
+            if stored is None:
+                continue
+            rollout = self.describe(stored, revision)
+            is_near = any(change.key.startswith(request.prefix) for change in rollout.changes)
+            if not is_near and not (rollout.omitted_changes and self._may_read([rollout.prefix])):
+                continue
+            if rollout.in_progress:
+                # Excerpts are no basis for an approval.
+                rollout = replace(history.summarized(machine, rollout), digest="")
+            rollout.changes = [self._listed(c, values=request.values) for c in rollout.changes]
+            rollouts.append(rollout)
+            finished += not rollout.in_progress
+            if finished == t.ROLLOUTS_KEPT:
+                break
+        return rollouts
+
+    def _listed(self, change: t.RolloutChange, *, values: bool) -> t.RolloutChange:
+        if not values:
+            return t.RolloutChange(change.key, change.base_revision, change.deleted)
+        # The key may have become secret since.
+        is_secret = self._access.backend.machine.policies.is_secret(change.key)
+        return history.masked_change(change) if is_secret else change
+
     def describe(self, stored: StoredRollout, revision: int = 0) -> t.Rollout:
         """Return a rollout with its current state, and the changes that the caller may read."""
         store = self._access.store
-        rollout = msgspec.structs.replace(stored.rollout)
+        rollout = replace(stored.rollout)
         rollout.time = store.time_of(rollout.revision)
         rollout.changes = [each for each in rollout.changes if self._readable.covers(each.key)]
         rollout.state, rollout.author = stored.state(store, revision), None
@@ -77,10 +134,11 @@ class StatusReader:
             rollout.digest = stored.digest()
         if rollout.in_progress and (check := store.get(CHECKS + rollout.prefix, revision)):
             rollout.check_run = check.mod_revision
-        if len(rollout.changes) < len(stored.rollout.changes):
+        may_have_more = rollout.omitted_changes and not self._may_read([rollout.prefix])
+        if may_have_more or len(rollout.changes) < len(stored.rollout.changes):
             rollout.reason, rollout.unjudged = rollout.reason and HIDDEN, ""
         if rollout.rejection is not None and not self._may_read(rollout.rejection.prefixes):
-            rollout.rejection = msgspec.structs.replace(rollout.rejection, error=HIDDEN)
+            rollout.rejection = replace(rollout.rejection, error=HIDDEN)
         return rollout
 
     def _with_value(self, change: t.RolloutChange, revision: int, reveal: bool) -> t.RolloutChange:
@@ -91,7 +149,7 @@ class StatusReader:
             for key in (t.CANDIDATES_PREFIX + change.key, change.key)
             for record in [store.get(key, revision)]
         )
-        return msgspec.structs.replace(change, value=value, masked=is_secret, old_value=old_value)
+        return replace(change, value=value, masked=is_secret, old_value=old_value)
 
     def _add_health(self, instances: list[t.InstanceReport], budget: Budget) -> Sliced[None]:
         for count, each in enumerate(instances, 1):

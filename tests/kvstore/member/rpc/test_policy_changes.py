@@ -136,11 +136,14 @@ async def test_rest_stores_each_rule_in_its_own_field(cluster: Cluster) -> None:
         "format": "gateway",
         "require_rollout": True,
         "check_formats": True,
+        "min_bake_seconds": 5,
     }
     # An approval needs authentication, and implies another rule.
     assert {*rules, "require_approval"} == set(t.POLICY_RULES)
     for name, value in rules.items():
         stored: dict[str, Any] = {name: "true" if name == "schema" else value}
+        if name == "min_bake_seconds":
+            stored["require_rollout"] = True
         for method in ("PUT", "PATCH"):
             await rest("PUT", path, b'{"keep_versions": 0}')
             await rest(method, path, json.dumps({name: value}).encode())

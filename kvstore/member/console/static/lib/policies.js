@@ -85,6 +85,12 @@ export class Policies {
     return requiring.find((policy) => policy.requireApproval) ?? requiring[0];
   }
 
+  /** Return the longest minimum bake time that applies to any of the keys, in seconds. */
+  minBakeSeconds(keys) {
+    const baking = this.list.filter((policy) => policy.minBakeSeconds && keys.some((key) => startsWith(key, policy.prefix)));
+    return Math.max(0, ...baking.map((policy) => policy.minBakeSeconds));
+  }
+
   checksValue(key) {
     const policy = this.match(key);
     return Boolean(policy?.schema || policy?.format);
@@ -106,6 +112,7 @@ export function policyOf(fields, usedBytes = 0) {
     requireMessage: Boolean(fields.require_message),
     requireRollout: Boolean(fields.require_rollout),
     requireApproval: Boolean(fields.require_approval),
+    minBakeSeconds: Number(fields.min_bake_seconds ?? 0),
     checkFormats: Boolean(fields.check_formats),
     secret: Boolean(fields.secret),
     quotaBytes: Number(fields.quota_bytes ?? 0),
@@ -124,6 +131,7 @@ export function fieldsOf(policy) {
     require_message: policy.requireMessage,
     require_rollout: policy.requireRollout,
     require_approval: policy.requireApproval,
+    min_bake_seconds: String(policy.minBakeSeconds),
     check_formats: policy.checkFormats,
     secret: policy.secret,
     quota_bytes: String(policy.quotaBytes),

@@ -15,7 +15,7 @@ export function inUnits(number, units) {
 
 export const prefixName = (prefix) => printable(prefix) || "all keys";
 
-export function rulesOf({ schema, format, checkFormats, requireMessage, requireRollout, requireApproval, secret, keepVersions, keepSeconds, quotaBytes }) {
+export function rulesOf({ schema, format, checkFormats, requireMessage, requireRollout, requireApproval, minBakeSeconds, secret, keepVersions, keepSeconds, quotaBytes }) {
   const kept = [keepVersions && plural(keepVersions, "version"), keepSeconds && plural(...inUnits(keepSeconds, TIME_UNITS))].filter(Boolean);
   return [
     schema && "schema",
@@ -23,6 +23,7 @@ export function rulesOf({ schema, format, checkFormats, requireMessage, requireR
     format && `${format} documents`,
     requireMessage && "message required",
     requireRollout && (requireApproval ? "approved rollout required" : "rollout required"),
+    minBakeSeconds && `canaries bake at least ${plural(...inUnits(minBakeSeconds, TIME_UNITS))}`,
     secret && "secret",
     kept.length && `history of ${kept.join(", at most ")}`,
     quotaBytes && `quota of ${size(quotaBytes)}`,

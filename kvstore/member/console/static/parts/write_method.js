@@ -145,7 +145,9 @@ export class WriteMethod {
     this.#settings.hidden = this.value !== "rollout";
     // A disabled field is not validated.
     this.#settings.disabled = this.#settings.hidden || this.isBlocked;
-    const none = this.rule?.requireApproval ? " With the step “none”, the change is committed as soon as it is approved." : "";
+    const minimum = this.policies.minBakeSeconds(this.keys);
+    if (parseDuration(this.#bake.value) < minimum) this.#bake.value = `${minimum}s`;
+    const none = minimum ? ` The policy requires a canary step, and a bake time of at least ${minimum} seconds.` : this.rule?.requireApproval ? " With the step “none”, the change is committed as soon as it is approved." : "";
     const about = `Each step gives the change to a number or percentage of the instances, which must confirm it within the timeout.${none}`;
     fill(this.#about, this.isBlocked ? h("strong.bad", {}, this.#obstacle()) : about);
   }

@@ -49,13 +49,14 @@ function approvalObstacle({ user, digest }) {
 
 /** The diff and the digest come from one response, and the dialog never updates, so nothing unseen can be approved. */
 function approve(rollout, signal) {
-  const { changes, steps, bake_ms: bake, digest } = rollout;
+  const { changes, steps, bake_ms: bake, has_check: hasCheck, digest } = rollout;
   const row = (change) => {
     const kind = change.deleted ? "deleted" : valuesOf(change)[0] ? "changed" : "new";
     return h("section", {}, h("h3", {}, h("span.mono", {}, printable(bytesField(change, "key"))), h("span.quiet", {}, ` ${kind}`)), changeDiff(rollout, change, signal));
   };
   const plan = hasNoSteps(rollout) ? "The rollout is then committed immediately, without canaries." : `Steps: ${steps.join(", ")}. Each bakes for ${duration(bake / 1000)}.${healthNote(rollout)}`;
-  const content = [h("p", {}, author(rollout)), h("p", {}, `Your approval covers exactly ${changes.length === 1 ? "this change" : `these ${plural(changes.length, "change")}`}. ${plan}`), changes.map(row)];
+  const check = hasCheck ? "The author's command runs a check." : "No check runs.";
+  const content = [h("p", {}, author(rollout)), h("p", {}, `Your approval covers exactly ${changes.length === 1 ? "this change" : `these ${plural(changes.length, "change")}`}. ${plan} ${check}`), changes.map(row)];
   const run = async () => {
     await actOn(rollout, { action: "approve", digest }, signal);
     notify("Approved");

@@ -60,7 +60,7 @@ export class RolloutCard {
   }
 }
 
-const approval = ({ approved_by: user }) => (user ? h("span.quiet", {}, ` (approved by ${printable(user)})`) : null);
+export const approval = ({ approved_by: user }) => (user ? h("span.quiet", {}, ` (approved by ${printable(user)})`) : null);
 
 const unjudged = ({ unjudged: text }) => (text ? h("p.warning", {}, `Warning: ${printable(text)}`) : null);
 
@@ -87,6 +87,9 @@ function canaryCounts(rollout, states) {
   return h("p", {}, progress, h("span.quiet", {}, `Each step bakes for ${duration(bake / 1000)}${hasCheck ? " and runs a check" : ""}.${healthNote(rollout)} Updated `, relativeTime(time), "."));
 }
 
+/** Name who ended a rollout, unless its author's own command rolled it back. */
+const endedBy = ({ state, user, ended_by: name }) => (name && (state === "aborted" || name !== user) ? ` by ${printable(name)}` : "");
+
 export function endedRow(rollout) {
   const prefix = bytesField(rollout, "prefix");
   const [tone, result] = RESULTS[rollout.state];
@@ -98,7 +101,7 @@ export function endedRow(rollout) {
     cells: () => [
       h("a.mono", { href: link("keys", prefix) }, prefixName(prefix)),
       [
-        h(`span.lamp.${tone}`, {}, h("span", {}, rollout.state === "committed" ? `${result} as revision ${count(revision)}` : result)),
+        h(`span.lamp.${tone}`, {}, h("span", {}, rollout.state === "committed" ? `${result} as revision ${count(revision)}` : result + endedBy(rollout))),
         reason ? h("pre.reason", {}, reason, isQuoted ? "" : `: ${rejection.error}`) : null,
         unjudged(rollout),
       ],

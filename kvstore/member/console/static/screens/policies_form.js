@@ -38,6 +38,8 @@ export class PolicyForm {
     this.versions = amountField("Keep versions", start.keepVersions);
     this.seconds = amountField("Keep history for", start.keepSeconds, TIME_UNITS, "day");
     this.quota = amountField("Quota", start.quotaBytes, SIZE_UNITS, "MiB");
+    this.minBake = amountField("Minimum bake time", start.minBakeSeconds, TIME_UNITS, "minute");
+    this.minBake.element.addEventListener("input", () => (this.requireRollout.checked ||= this.minBake.value() > 0));
     this.report = h("div", { role: "status" });
     this.element = this.#form();
     this.initial = rulesText(this.#policy());
@@ -63,7 +65,7 @@ export class PolicyForm {
       h("label.inline", {}, this.requireRollout, "Require a rollout for every change"),
       h("label.inline", {}, this.requireApproval, "Require another user's approval"),
       h("label.inline", {}, this.secret, "Mask the values as secrets"),
-      h("div.amounts", {}, this.versions.element, this.seconds.element, this.quota.element),
+      h("div.amounts", {}, this.versions.element, this.seconds.element, this.quota.element, this.minBake.element),
       h("p.quiet", {}, "Past versions are kept after compaction. If both limits are set, both apply. A new policy without a limit keeps the current one; 0 removes it."),
       h("div.buttons", {}, buttons, cancel),
       this.report,
@@ -87,6 +89,7 @@ export class PolicyForm {
       requireMessage: this.requireMessage.checked,
       requireRollout: this.requireRollout.checked,
       requireApproval: this.requireApproval.checked,
+      minBakeSeconds: this.minBake.value(),
       checkFormats: this.checkFormats.checked,
       secret: this.secret.checked,
       keepVersions: this.versions.value(),

@@ -21,6 +21,7 @@ from tests.kvstore.member.rpc.keyring import READ, READWRITE, add_user, enable, 
 from tests.kvstore.member.rpc.rollouts.support import (
     ended,
     planned,
+    report,
     start,
     status,
     update,
@@ -136,12 +137,13 @@ async def test_leaders_commit_is_audited_with_its_approver(cluster: Cluster) -> 
         path = Path(directory, "audit.log")
         log = AuditLog(str(path), lambda: 1.0, batch_seconds=0)
         for each in cluster.up:
-            each.service.handlers.rollouts.control.on_leader_commit = log.rollout_commit
+            each.service.handlers.rollouts.control.audit = log.rollout_event
         rollout = await propose(host, replace(await log_in(host, "alice"), message="why"))
         await approve(host, rollout, await log_in(host, "bob"))
         done = await ended(host, root)
         log.close(60)
-        text = path.read_text()  # noqa: ASYNC240 - the loop runs on virtual time
+        started, text = path.read_text().splitlines()  # noqa: ASYNC240 - the loop runs on virtual time
+        assert json.loads(started)["call"] == "Rollouts/Start"
         assert json.loads(text) == {
             "time": "1970-01-01T00:00:01.000Z",
             "user": "alice",
@@ -185,3 +187,23 @@ async def test_commit_needs_the_authors_permission_but_not_a_valid_login(cluster
         State.ROLLED_BACK,
         "its author alice may no longer write 'shop/'",
     )
+
+
+@scenario(size=1)
+async def test_approval_covers_the_check(cluster: Cluster) -> None:
+    host, root = await set_up(cluster)
+    alice, bob = [await log_in(host, name) for name in ("alice", "bob")]
+    await report(host, caller=root, revision=1, ttl=300)
+    rollout = await propose(host, alice, steps=["1"], has_check=True)
+    await update(host, Action.RESUME, alice, id=rollout.id, no_check=True)
+    with pytest.raises(KvError, match="not the change that was reviewed"):
+        await approve(host, rollout, bob)
+    await update(host, Action.RESUME, alice, id=rollout.id, has_check=True)
+    await approve(host, rollout, bob)
+    with pytest.raises(KvError, match="bob approved this rollout with its check"):
+        await update(host, Action.RESUME, alice, id=rollout.id, no_check=True)
+    await asyncio.sleep(3)
+    assert (await status(host, b"", root)).rollouts[0].canaries == []
+    await update(host, Action.RESUME, bob, id=rollout.id, no_check=True)
+    await asyncio.sleep(3)
+    assert len((await status(host, b"", root)).rollouts[0].canaries) == 1

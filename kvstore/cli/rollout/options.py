@@ -1,0 +1,73 @@
+"""The options of the commands that start a rollout."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, Final, TypeVar
+
+import click
+from click.core import ParameterSource
+
+import kvstore.types as t
+from kvstore.cli.common.global_options import DurationType, current_options
+from kvstore.cli.common.param_types import with_options
+
+F = TypeVar("F", bound=Callable[..., Any])
+
+_NAMES: Final = ("rollout", "steps", "bake", "timeout", "check", "no_health", "detach")
+
+check_option: Final = click.option(
+    "--check",
+    metavar="COMMAND",
+    default="",
+    help="A shell command that must succeed while each step bakes, and at its end.",
+)
+detach_option: Final = click.option(
+    "--detach", is_flag=True, help="Let the leader drive the rollout, and return immediately."
+)
+
+
+def rollout_options(command: F) -> F:
+    """Add the options that ``roll_out`` reads, except for the message and ``--dry-run``."""
+    options = [
+        click.option(
+            "--steps",
+            default=",".join(t.DEFAULT_STEPS),
+            show_default=True,
+            help="How many of the affected instances have the change after each step, or 'none' "
+            "to commit an approved change without canaries.",
+        ),
+        click.option(
+            "--bake",
+            type=DurationType(),
+            default=60.0,
+            help="How long the instances of each step must stay alive.  [default: 1m]",
+        ),
+        click.option(
+            "--timeout",
+            type=DurationType(),
+            default=60.0,
+            help="How long to wait for confirmations, and for --check.  [default: 1m]",
+        ),
+        check_option,
+        click.option(
+            "--no-health",
+            is_flag=True,
+            help="Do not judge canaries by their health checks, --ready probes and 5xx responses.",
+        ),
+        detach_option,
+    ]
+    return with_options(command, options)
+
+
+def wants_rollout() -> bool:
+    """Return whether the command line has ``--rollout``, or an option that implies it.
+
+    Raises:
+        click.UsageError: It also asks for JSON.
+    """
+    sources = map(click.get_current_context().get_parameter_source, _NAMES)
+    is_wanted = ParameterSource.COMMANDLINE in sources
+    if is_wanted and current_options().write_out == "json":
+        raise click.UsageError("a rollout has no JSON output; use 'kvstore rollout status -w json'")
+    return is_wanted

@@ -1,0 +1,75 @@
+"""A policy's minimum bake time, and the state format that it needs."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from kvstore import types as t
+from kvstore.errors import KvError
+from kvstore.store.command_formats import encode_body
+from kvstore.store.commands import Kind
+from tests.kvstore.member.api.rest_client import RestClient
+from tests.kvstore.member.rpc.rollouts.support import ended, planned, report, start, upgraded
+from tests.support.cluster import Cluster
+from tests.support.scenario import scenario
+from tests.support.upgrades import claim_support, formats, run_upgraded
+
+RULE = t.PolicySetRequest(t.Policy(b"shop/", min_bake_seconds=60))
+
+
+@scenario(size=1)
+async def test_rollout_needs_a_canary_step_and_the_bake_time(cluster: Cluster) -> None:
+    host = await upgraded(cluster)
+    await host.call("policy_set", RULE)
+    nested = t.Policy(b"shop/a/", min_bake_seconds=1)
+    await host.call("policy_set", t.PolicySetRequest(nested))
+    for name in "abc":
+        await report(host, t.Reporter([b"shop/"], name, "1"), revision=1)
+
+    async def attempt(steps: list[str], bake_ms: int = 60_000) -> Any:
+        fields: dict[str, Any] = {"steps": steps, "bake_ms": bake_ms, "by_leader": True}
+        return await start(host, planned(host, {b"shop/a/rps": b"2"}, **fields))
+
+    for steps in (["100%"], ["none"], ["3", "100%"], ["99%"]):
+        with pytest.raises(KvError, match="requires a canary step"):
+            await attempt(steps)
+    with pytest.raises(KvError, match="at least 60s"):
+        await attempt(["1"], 59_999)
+    with pytest.raises(KvError, match="a rollout is required"):
+        await host.put(b"shop/rps", b"2")
+    assert (await attempt(["2", "100%"])).in_progress
+
+    rest = RestClient(host)
+    assert (await rest("PATCH", "/v1/policies/shop/", b'{"min_bake_seconds": 61}')).status == 200
+    assert "at least 61s" in (await ended(host)).reason
+    for invalid in (b'{"require_rollout": false}', b'{"min_bake_seconds": 2592001}'):
+        assert (await rest("PATCH", "/v1/policies/shop/", invalid)).status == 400
+    lowered = await rest("PATCH", "/v1/policies/shop/", b'{"min_bake_seconds": 0}')
+    assert [each["rule"] for each in lowered.json["losses"]] == ["min_bake"]
+
+
+def test_only_the_new_rule_changes_the_encoding() -> None:
+    body, need = encode_body(
+        Kind.POLICY_SET, t.PolicySetRequest(t.Policy(b"p", min_bake_seconds=9))
+    )
+    assert (bytes(body).hex(), need.state_format) == ("939cc40170a00000c2c200a0c2c2c209c2c2", 6)
+
+
+def test_format_rises_only_for_the_rule_and_with_every_member() -> None:
+    async def check(cluster: Cluster) -> None:
+        host = await cluster.wait_leader()
+        other = next(each for each in cluster.up if each is not host)
+        await host.call("policy_set", t.PolicySetRequest(t.Policy(b"old/", require_rollout=True)))
+        claim_support(other, 5)
+        with pytest.raises(KvError, match="until every member supports it"):
+            await host.call("policy_set", RULE)
+        assert formats(cluster) == {5}
+        claim_support(other, 6)
+        await host.call("policy_set", RULE)
+        await cluster.wait(lambda: len(other.machine.policies) == 2)
+        assert other.machine.state_format == 6
+        assert [each.min_bake_seconds for each in other.machine.policies] == [0, 60]
+
+    run_upgraded(check, 5)
