@@ -128,6 +128,7 @@ nav:
           - docs/internals/decisions/0014-rest-bodies-are-reused-for-equal-lists.md
           - docs/internals/decisions/0015-encryption-is-below-the-checksums.md
           - docs/internals/decisions/0016-one-time-benchmarks-are-retired.md
+          - docs/internals/decisions/0017-types-are-stored-in-empty-keys.md
       - Formats: docs/internals/formats.md
       - Invariants: docs/internals/invariants.md
       - Testing: docs/internals/testing.md

@@ -1,7 +1,8 @@
-"""Encoders for a configuration document: JSON, YAML, Java properties and shell variables."""
+"""Encoders for a configuration document: JSON, YAML, Java properties and variables."""
 
 import re
 from collections.abc import Callable, Iterator, Mapping
+from functools import partial
 from typing import Any, Final, TypeAlias
 
 import msgspec
@@ -21,6 +22,7 @@ _YAML_PLAIN_KEY: Final = re.compile(
 _YAML_ESCAPED: Final = re.compile("[\x7f-\x9f\u2028\u2029\ufeff\ufffe-\U0010ffff]")
 """Characters that JSON leaves as they are, but YAML parsers reject or read as line breaks."""
 _SINGLE_QUOTE_ESCAPE: Final = re.compile(r"'|\\(?:\\|\Z)")
+_DOTENV_UNQUOTED: Final = re.compile(r"(?![\s\ufeff'\"`])[^#\n\u2028\u2029]*(?<![\s\ufeff])")
 _DOUBLE_QUOTE_SPECIAL: Final = re.compile(r'[\\"$`]')
 
 
@@ -140,7 +142,7 @@ def _properties(document: Any, tick: _Tick) -> Iterator[str]:
         yield javaproperties.join_key_value(name, "" if value == [] else _text(value)) + "\n"
 
 
-def _env(document: Any, tick: _Tick) -> Iterator[str]:
+def _env(quote: Callable[[str], str | None], document: Any, tick: _Tick) -> Iterator[str]:
     paths: dict[str, _Path] = {}
     for path, value in _leaves(document, (), tick, in_lists=False):
         name = variable_name("_".join(map(str, path)).encode()).decode()
@@ -162,19 +164,36 @@ def _env(document: Any, tick: _Tick) -> Iterator[str]:
                 f"{_shown(path)} contains a NUL byte, which a variable cannot hold; "
                 "encode the value, or use another format"
             )
-        yield f"{name}={_shell_quoted(text)}\n"
+        if (word := quote(text)) is None:
+            raise ValueError(
+                f"{_shown(path)} has a carriage return, or a mix of quotes and backslashes, that "
+                "dotenv parsers read differently; use the format json, or 'kvstore run'"
+            )
+        yield f"{name}={word}\n"
 
 
 def _shell_quoted(text: str) -> str:
-    """Quote as one word, since dotenv parsers do not join adjacent quoted strings as shells do."""
+    """Quote as one word for a POSIX shell."""
     if not _SINGLE_QUOTE_ESCAPE.search(text):
         return f"'{text}'"
     return '"' + _DOUBLE_QUOTE_SPECIAL.sub(lambda match: "\\" + match[0], text) + '"'
+
+
+def _dotenv_quoted(text: str) -> str | None:
+    """Quote without escapes, which Node.js keeps and python-dotenv decodes, if that is possible."""
+    if "\r" in text:
+        return None
+    if not _SINGLE_QUOTE_ESCAPE.search(text):
+        return f"'{text}'"
+    if '"' not in text and "\\" not in text:
+        return f'"{text}"'
+    return text if _DOTENV_UNQUOTED.fullmatch(text) else None
 
 
 FORMATS: Final[Mapping[str, Callable[[Any, _Tick], Iterator[str]]]] = {
     "json": _json,
     "yaml": _yaml,
     "properties": _properties,
-    "env": _env,
+    "env": partial(_env, _shell_quoted),
+    "dotenv": partial(_env, _dotenv_quoted),
 }

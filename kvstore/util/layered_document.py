@@ -2,13 +2,26 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
 from decimal import Decimal
 from typing import Any, Final
 
 from kvstore.util.schema_shape import Shape, is_folder_marker, type_name
-from kvstore.util.values import DEPTH_MAX, ParseError, parse_document, parse_scalar, without_newline
+from kvstore.util.values import (
+    DEPTH_MAX,
+    ParseError,
+    parse_document,
+    parse_json,
+    parse_scalar,
+    without_newline,
+)
 
+EXTENSIONS: Final = (".json", ".yaml", ".yml")
+"""Without a schema or a type marker, a key with one of these endings holds a document."""
+
+_LEADING_ZERO: Final = re.compile(r"\s*[-+]?0[0-9]")
 _CONTAINERS: Final = frozenset({"object", "array"})
 
 
@@ -16,6 +29,7 @@ def merge_layers(
     layers: Iterable[tuple[bytes, Mapping[bytes, bytes]]],
     shape: Shape,
     tick: Callable[[], None] = lambda: None,
+    kinds: Sequence[Mapping[bytes, str]] = (),
 ) -> Any:
     """Parse each layer into an object, and merge later objects into earlier ones.
 
@@ -23,18 +37,42 @@ def merge_layers(
         layers: Each layer's prefix, and its values by relative key.
         shape: Decides the type of each value, and which dots in a key nest.
         tick: Called for each step of the work. It may raise to stop the merge.
+        kinds: Each layer's type markers, which apply where no schema names a type.
 
     Raises:
         ValueError: A value cannot be parsed. The message names its key.
     """
     document: Any = {}
-    for prefix, layer in layers:
-        document = _merged(document, _layer_document(prefix, layer, shape, tick), tick)
+    for position, (prefix, layer) in enumerate(layers):
+        marked = kinds[position] if kinds else {}
+        document = _merged(document, _layer_document(prefix, layer, marked, shape, tick), tick)
     return document
 
 
+def typed_value(text: str, kind: str, tick: Callable[[], None] = lambda: None) -> Any:
+    """Read a value as its type marker says.
+
+    Raises:
+        ValueError: The text is not of that kind.
+    """
+    if kind == "string":
+        return text
+    if kind == "json":
+        if text.lstrip().startswith(("[", "{")):
+            return parse_json(text, tick)
+    elif not _LEADING_ZERO.match(text):
+        value = parse_scalar(text) if text else None
+        if type_name(value) == kind:
+            return value
+    raise ValueError(f"the value is not of type {kind}")
+
+
 def _layer_document(
-    prefix: bytes, layer: Mapping[bytes, bytes], shape: Shape, tick: Callable[[], None]
+    prefix: bytes,
+    layer: Mapping[bytes, bytes],
+    kinds: Mapping[bytes, str],
+    shape: Shape,
+    tick: Callable[[], None],
 ) -> Any:
     tree = _Tree(shape, tick)
     entries = []
@@ -46,7 +84,7 @@ def _layer_document(
     for path, key, data in sorted(entries):
         tick()
         try:
-            tree.add(path, data)
+            tree.add(path, data, kinds.get(key))
         except ValueError as error:
             name = (prefix + key).decode(errors="backslashreplace")
             raise ValueError(f"{name!r}: {error}") from None
@@ -66,7 +104,7 @@ class _Tree:
         self.holder: dict[str, Any] = {"": {}}
         self._own: dict[int, dict[str, Any]] = {}
 
-    def add(self, path: Sequence[str], data: bytes) -> None:
+    def add(self, path: Sequence[str], data: bytes, kind: str | None) -> None:
         """Parse and add a value, after the keys above it."""
         if len(path) > DEPTH_MAX:
             raise ValueError(f"the key has more than {DEPTH_MAX} levels")
@@ -80,6 +118,11 @@ class _Tree:
                 child = parent[name] = dict(child) if isinstance(child, dict) else {}
                 self._own[id(child)] = child
             parent, name, shape = child, following, shape.child(following)
+        if kind and not shape.names_type:
+            # The value may have been replaced by one of another type.
+            with suppress(ValueError):
+                parent[name] = typed_value(data.decode(), kind, self._tick)
+                return
         parent[name] = _parse(data, shape.types, self._tick)
 
 

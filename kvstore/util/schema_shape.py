@@ -41,6 +41,7 @@ class Shape:
 
     Attributes:
         types: The JSON types that the position accepts, or None if it does not name any.
+        names_type: Whether ``types`` comes from a schema, rather than being a default.
     """
 
     def __init__(
@@ -63,6 +64,7 @@ class Shape:
             if not nested:
                 named.append(_types(schema))
         self.types = frozenset[str]().union(*named) if named and all(named) else None
+        self.names_type = self.types is not None
 
     @property
     def is_described(self) -> bool:

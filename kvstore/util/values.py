@@ -93,6 +93,13 @@ def parse_document(text: str, tick: Callable[[], None] = lambda: None) -> Any:
     return document
 
 
+def parse_json(text: str, tick: Callable[[], None]) -> Any:
+    """Parse JSON with the limits of ``parse_document``. Raises ``ValueError`` if it is invalid."""
+    document = _parse_json(text, tick)
+    _check_size(document, tick)
+    return document
+
+
 def _too_deep() -> ParseError:
     return ParseError(f"the value is nested more than {DEPTH_MAX} levels deep")
 

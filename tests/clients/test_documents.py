@@ -5,6 +5,7 @@ import shutil
 import subprocess
 import urllib.request
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -73,6 +74,22 @@ def test_yaml_1_2_parser_reads_the_same_document() -> None:
     parsed = output_of(["node", "-e", READ_YAML], MODULES.parent, encode_document(document, "yaml"))
     # JavaScript has only floating-point numbers.
     assert json.loads(parsed, parse_int=float) == json.loads(json.dumps(document), parse_int=float)
+
+
+@NEEDS_NODE
+def test_node_reads_the_same_dotenv(tmp_path: Path) -> None:
+    document = {}
+    for number, text in enumerate(
+        [*TRICKY, "pa$$'w0rd", '["it\'s"]', "C:\\a\\", *samples(strings)]
+    ):
+        with suppress(ValueError):
+            encode_document({"a": text}, "dotenv")
+            document[f"V{number}"] = text
+    assert len(document) > 100
+    (tmp_path / "a.env").write_bytes(encode_document(document, "dotenv"))
+    command = ["node", "--env-file=a.env", "-p", "JSON.stringify(process.env)"]
+    variables = json.loads(output_of(command, tmp_path))
+    assert {name: variables.get(name) for name in document} == document
 
 
 @pytest.mark.skipif(shutil.which("javac") is None, reason="a JDK is not installed")

@@ -74,7 +74,7 @@ def read_source(location: Path, options: Mapping[str, Any]) -> SourceKeys:
 def show_plan(plan: Plan, *, keys_only: bool, reveal: bool = False) -> None:
     """Print the changes, in color on a terminal. Secrets are masked unless ``reveal`` is set."""
     colors = sys.stdout.isatty() and not os.environ.get("NO_COLOR")
-    for change in plan.changes:
+    for change in (each for each in plan.changes if not each.marker):
         lines = [f"{change.kind} {escape_bytes(change.key)}{_lease_note(change)}"]
         if not keys_only:
             before = None if change.before is None else change.before.value
@@ -88,6 +88,8 @@ def show_plan(plan: Plan, *, keys_only: bool, reveal: bool = False) -> None:
                 for line in rest
             ]
         write_lines(*lines)
+    for key, kind in plan.retyped().items():
+        write_lines(f"retyped {escape_bytes(key)}: {kind}")
 
 
 def show_notices(plan: Plan, location: Path) -> None:

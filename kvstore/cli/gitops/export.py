@@ -27,6 +27,7 @@ from kvstore.tools.gitops.escaping import printable
 from kvstore.tools.gitops.export import export_files, export_yaml
 from kvstore.tools.gitops.past import read_listing
 from kvstore.tools.gitops.yaml_file import Document
+from kvstore.util.type_markers import marker_of
 
 FILES: Final = "files"
 YAML: Final = "yaml"
@@ -82,7 +83,8 @@ def export(
         warn_about_rollouts(client.transport, start)
     values = {key[len(start) :]: item.value for key, item in listing.items.items()}
     policies = Policies() if reveal else Policies.read(client.transport, start)
-    secrets = {name for name in values if policies.is_secret(start + name)}
+    names = [name for name, value in values.items() if not marker_of(name, value)]
+    secrets = {name for name in names if policies.is_secret(start + name)}
     document = Document(start, values, is_exact=exact)
     if prune and not values:
         raise click.ClickException(
@@ -106,7 +108,7 @@ def export(
     for path in result.ignored:
         print_status(f"warning: Git ignores {path}, so apply skips it: add it with 'git add -f'")
     note = "dry run: " if dry_run else ""
-    print(f"{counted(len(values), 'key')} at revision {listing.revision}: {note}{result.summary}")
+    print(f"{counted(len(names), 'key')} at revision {listing.revision}: {note}{result.summary}")
     if dry_run:
         write_lines(*(f"would remove {name}" for name in result.removed))
     if result.kept:

@@ -39,6 +39,7 @@ class _ParsedKeys(_Keys, omit_defaults=True, kw_only=True):
     exact: bool
     warnings: list[str] = []
     prefix_inferred: bool = False
+    has_types: bool = False
 
 
 class Converter:
@@ -109,20 +110,21 @@ def _parse(body: bytes, name: str, query: Mapping[str, str]) -> bytes:
     read = partial(read_file, body, name, file_format=file_format)
     try:
         try:
-            document, warnings, is_inferred = read(prefix=prefix)
+            document, warnings, is_inferred, markers = read(prefix=prefix)
         except MissingPrefixError:
             if default is None:
                 raise
-            document, warnings, is_inferred = read(prefix=default)
+            document, warnings, is_inferred, markers = read(prefix=default)
     except ConfigError as error:
         raise bad_request(str(error)) from None
     keys = _ParsedKeys(
         prefix=document.prefix,
-        keys=list(document.values.items()),
+        keys=[*document.values.items(), *((name, b"") for name in markers or ())],
         exact=document.is_exact,
         masked=document.has_masks,
         warnings=[*warnings, *syntax_warnings(document.values)],
         prefix_inferred=is_inferred,
+        has_types=markers is not None,
     )
     return msgspec.json.encode(keys)
 

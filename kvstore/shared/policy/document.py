@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from itertools import pairwise
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 
 from msgspec.structs import replace
@@ -10,8 +12,9 @@ from msgspec.structs import replace
 from kvstore.shared.policy.time_limit import TimeLimit
 from kvstore.types import Policy, Violation
 from kvstore.util.document_formats import encode_document
-from kvstore.util.layered_document import merge_layers
+from kvstore.util.layered_document import EXTENSIONS, merge_layers
 from kvstore.util.schema_shape import Shape
+from kvstore.util.type_markers import DOTTED, kinds_of
 
 if TYPE_CHECKING:
     from kvstore.shared.policy.validator import PolicyValidator
@@ -23,8 +26,9 @@ TOO_SLOW: Final = f"building it took more than {DOCUMENT_SECONDS:g} s; use longe
 Layers: TypeAlias = Sequence[tuple[bytes, Mapping[bytes, bytes]]]
 """Each layer's prefix, and its values by relative key."""
 
-_EXTENSIONS: Final = (".json", ".yaml", ".yml")
+_FLAT_FORMATS: Final = ("properties", "env", "dotenv")
 _UNKNOWN_KEY_RULES: Final = ("additionalProperties", "unevaluatedProperties")
+_INDEX: Final = re.compile(rb"\[[0-9]+\]")
 _MISSING: Final = object()
 
 
@@ -87,7 +91,14 @@ def build_document(
     shapes = [(each.path, validator_of(each.policy).shape_at(each.prefix)) for each in mounts]
     shape = _DocumentShape([], shapes[::-1])
     shape.types = frozenset({"object"})
-    document = merge_layers(layers, shape, limit.tick)
+    kinds = [kinds_of(values.items()) for _, values in layers]
+    if len(layers) > 1:
+        if format_name in _FLAT_FORMATS or any(DOTTED in each.values() for each in kinds):
+            layers = _with_one_spelling(layers, kinds, limit)
+        for earlier, later in pairwise(kinds):
+            # An override has the type of the value that it replaces, unless it has its own.
+            later |= {key: kind for key, kind in earlier.items() if kind != "null"} | later
+    document = merge_layers(layers, shape, limit.tick, kinds)
     if not isinstance(document, dict):
         raise ValueError("the key that equals a prefix must hold a JSON or YAML object")  # noqa: TRY004
     violations = []
@@ -100,6 +111,35 @@ def build_document(
     if violations := [each for each in violations if each.rule not in _UNKNOWN_KEY_RULES]:
         raise InvalidDocument(violations)
     return encode_document(document, format_name, limit.tick)
+
+
+def _with_one_spelling(layers: Layers, kinds: list[dict[bytes, str]], limit: TimeLimit) -> Layers:
+    """Let ``a.b`` and ``a/b`` override each other, and likewise a list and its items ``a[0]``.
+
+    A later key takes the earlier spelling, in the result and in ``kinds``.
+    """
+    result: list[tuple[bytes, dict[bytes, bytes]]] = []
+    spellings: dict[bytes, bytes] = {}
+    for (prefix, values), marked in zip(layers, kinds, strict=True):
+        layer = {}
+        for key, value in values.items():
+            limit.tick()
+            name = spellings.get(key.replace(b"/", b"."), key)
+            name = key if name in values or name in layer else name
+            layer[name] = value
+            if key in marked:
+                marked[name] = marked[key]
+        own = {key.replace(b"/", b"."): key for key in layer}
+        lists = {_INDEX.split(name)[0] for name in own if _INDEX.search(name)}
+        for _, earlier in result:
+            for key in list(earlier):
+                limit.tick()
+                name, *item = _INDEX.split(key.replace(b"/", b"."))
+                if name in (own if item else lists):
+                    del earlier[key]
+        spellings = own | spellings
+        result.append((prefix, layer))
+    return result
 
 
 def _mounts(
@@ -162,7 +202,8 @@ class _DocumentShape(Shape):
         self._shapes = [shape for path, shape in mounts if not path] + shapes
         self._mounts = [(path, shape) for path, shape in mounts if path]
         self.types = next((each.types for each in self._shapes if each.types), None)
-        if self.types is None and name.lower().endswith(_EXTENSIONS):
+        self.names_type = self.types is not None
+        if self.types is None and name.lower().endswith(EXTENSIONS):
             self.types = frozenset({"object", "array"})
         elif self.types is None and not is_free and not shapes:
             self.types = frozenset({"string"})

@@ -17,6 +17,7 @@ from kvstore.shared.policy.subschemas import Navigator
 from kvstore.shared.policy.time_limit import TimeLimit
 from kvstore.types import Policy, Violation
 from kvstore.util.schema_shape import Shape, type_name
+from kvstore.util.type_markers import marker_of
 from kvstore.util.values import DEPTH_MAX, ParseError, parse_document, parse_scalar, without_newline
 
 FormatCheck: TypeAlias = Callable[[bytes, bytes], str]
@@ -63,6 +64,8 @@ class PolicyValidator:
 
     def check_value(self, key: bytes, data: bytes, limit: TimeLimit) -> list[Violation]:
         """Validate a value against the subschema of its key."""
+        if marker_of(key, data):
+            return []
         violations = self._format_violations(key, data, limit)
         return violations or self._read(key, data, limit)[1]
 
@@ -92,6 +95,8 @@ class PolicyValidator:
             entries = {**values, **{name.removesuffix(b"/"): UNCHECKED for name in nested}}
             for key in sorted(sorted(entries), key=self._path):
                 limit.tick()
+                if entries[key] is UNCHECKED and marker_of(key):
+                    continue
                 # Other programs may share that layer, and read keys that this schema forbids.
                 if is_inherited and entries[key] is UNCHECKED and not self._allows(key, limit):
                     continue
@@ -150,6 +155,8 @@ class PolicyValidator:
 
     def _read(self, key: bytes, data: bytes, limit: TimeLimit) -> tuple[Any, list[Violation]]:
         """Return the first valid reading of a value, or the violations of the likeliest one."""
+        if marker_of(key, data):
+            return UNCHECKED, []
         path = self._path(key)
         navigator, schema = Navigator(limit), self._schema
         if len(path) > DEPTH_MAX and schema is not True:

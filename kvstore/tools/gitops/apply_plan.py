@@ -14,6 +14,7 @@ from kvstore.types import (
     PutRequest,
     RequestOp,
 )
+from kvstore.util.type_markers import TypeMarker, marker_of
 
 if TYPE_CHECKING:
     from kvstore.client import Item
@@ -42,6 +43,11 @@ class PlannedChange(NamedTuple):
         if self.value is None:
             return "deleted"
         return "added" if self.before is None else "changed"
+
+    @property
+    def marker(self) -> TypeMarker | None:
+        """The type marker that the change adds or deletes, if it is one."""
+        return marker_of(self.key, self.value or (self.before.value if self.before else b""))
 
     def is_done(self, item: Item | None) -> bool:
         """Check whether the key has the desired value, regardless of who wrote it."""

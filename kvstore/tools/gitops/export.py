@@ -13,6 +13,7 @@ from kvstore.tools.gitops.export_plan import plan_export, replacing, with_masks
 from kvstore.tools.gitops.tree import keys_of
 from kvstore.tools.gitops.work_tree import WorkTree
 from kvstore.tools.gitops.yaml_file import Document, read_document, write_document
+from kvstore.util.type_markers import marker_of
 
 ATTRIBUTES: Final = ".gitattributes"
 KEEP_EVERY_BYTE: Final = b"# These files are values: Git must not convert line endings.\n* -text\n"
@@ -96,7 +97,9 @@ def export_yaml(
     if target.exists():
         existing = read_document(target.read_bytes(), str(location))
     document = with_masks(replacing(existing, str(location), document), secrets, existing.values)
-    others = {k: v for k, v in existing.values.items() if k not in document.values}
+    others = {
+        k: v for k, v in existing.values.items() if k not in document.values and not marker_of(k, v)
+    }
     kept = {} if prune else others
     document = document._replace(values={**document.values, **kept}, is_exact=False)
     if not dry_run:

@@ -13,6 +13,7 @@ from kvstore.tools.gitops.normalize import value_of
 from kvstore.tools.gitops.tree import PROBLEMS_MAX, SETTINGS, files_of, keys_of
 from kvstore.tools.gitops.yaml_file import Document, read_document
 from kvstore.types import MASK
+from kvstore.util.type_markers import marker_of
 
 
 class ExportPlan(NamedTuple):
@@ -58,7 +59,11 @@ def plan_export(
         previous = read_document(existing[SETTINGS], f"{source}/{SETTINGS}")
         document = replacing(previous, source, document)
         if not prune:
-            stale = {key: val for key, val in previous.values.items() if key not in document.values}
+            stale = {
+                key: val
+                for key, val in previous.values.items()
+                if key not in document.values and not marker_of(key, val)
+            }
             document = document._replace(values={**document.values, **stale})
     others = [path for path in existing if path != SETTINGS]
     keys = keys_of(others)

@@ -8,6 +8,7 @@ from collections.abc import Iterable
 from typing import Final, TypeAlias
 
 from kvstore.tools.gitops.escaping import VALUE, escape_case, parts_of
+from kvstore.util.type_markers import marker_of
 
 NAME_BYTES_MAX: Final = 200
 """Most file systems allow 255 bytes, some 143 characters. Temporary names need some slack."""
@@ -18,8 +19,13 @@ _Entries: TypeAlias = list[tuple[list[str], bytes]]
 
 
 def paths_of(keys: Iterable[bytes]) -> dict[bytes, str | None]:
-    """Return the path for each key (given without its prefix), or None if it would be too long."""
-    paths: dict[bytes, str | None] = {}
+    """Return the path for each key (given without its prefix), or None if it would be too long.
+
+    Type markers have no files either.
+    """
+    keys = list(keys)
+    paths: dict[bytes, str | None] = dict.fromkeys(filter(marker_of, keys))
+    keys = [key for key in keys if key not in paths]
     pending: list[tuple[str, int, _Entries]] = [("", 0, [(parts_of(key), key) for key in keys])]
     while pending:
         folder, depth, entries = pending.pop()

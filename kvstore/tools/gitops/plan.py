@@ -22,6 +22,7 @@ from kvstore.tools.gitops.safeguards import SPARSE, beyond_prefix, joins_words, 
 from kvstore.tools.gitops.sources import SourceKeys
 from kvstore.tools.gitops.yaml_file import Document
 from kvstore.types import MASK, SYSTEM_PREFIX, InstanceReport, Rollout
+from kvstore.util.type_markers import DOTTED, kinds_of, marker_of
 
 SUBJECT_LENGTH_MAX: Final = 200
 """Longer commit subjects are truncated, to stay within the server's limit for a message."""
@@ -100,10 +101,22 @@ class Plan(NamedTuple):
         """Raise a ``KvError`` if a policy requires a rollout for one of the changes."""
         self.policies.check_direct((change.key for change in self.changes), advice)
 
+    def retyped(self) -> dict[bytes, str]:
+        """Return the new type of each key whose type changes although its value does not."""
+        written = {change.key for change in self.changes}
+        kinds: dict[bytes, str] = {}
+        for change in self.changes:
+            if (marker := change.marker) and marker.subject not in written:
+                kind = kinds.get(marker.subject, "untyped") if change.value is None else marker.kind
+                if marker.kind != DOTTED or all(each.marker for each in self.changes):
+                    kinds[marker.subject] = kind
+        return kinds
+
     def counts(self) -> str:
         """Summarize the changes: ``2 added, 1 changed``."""
-        kinds = [change.kind for change in self.changes]
+        kinds = [change.kind for change in self.changes if not change.marker]
         counts = {kind: kinds.count(kind) for kind in ("added", "changed", "deleted")}
+        counts["retyped"] = len(self.retyped())
         return ", ".join(f"{count} {kind}" for kind, count in counts.items() if count)
 
 
@@ -122,6 +135,7 @@ def plan_for(store: Store, source: SourceKeys, *, prune: bool, past: Listing | N
         ConfigError: A key is empty, or keys would be pruned because the prefix lacks its slash.
     """
     prefix = source.prefix
+    source = source._replace(values=_without_orphans(source.values))
     wanted = values_by_key(Document(prefix, source.values))
     # Read first, so that a rollout that commits in the meantime is in one of the two results.
     activity = PrefixActivity() if past else PrefixActivity.read(store.transport, prefix)
@@ -135,8 +149,7 @@ def plan_for(store: Store, source: SourceKeys, *, prune: bool, past: Listing | N
     omitted = {*reserved, *masked}
     changes = [change for change in changes_of(wanted, stored) if change.key not in omitted]
     notices += _syntax_warnings(changes)
-    kept_keys = [] if prune else [change for change in changes if change.value is None]
-    planned = changes if prune else [change for change in changes if change.value is not None]
+    planned, kept_keys = (changes, []) if prune else _without_pruning(changes, source, wanted)
     notices += [] if past else consequences_of(store, planned)
     is_emptying = prune and len(wanted) == len(reserved) and bool(stored)
     rolled_out = {change.key for rollout in activity.rollouts for change in rollout.changes}
@@ -160,11 +173,37 @@ def default_message(store: Store, source: SourceKeys) -> str:
     return subject
 
 
+def _without_orphans(values: Mapping[bytes, bytes]) -> dict[bytes, bytes]:
+    """Omit the type markers of keys that the source lacks, so that they are pruned together."""
+    return {
+        key: value
+        for key, value in values.items()
+        if not (marker := marker_of(key, value))
+        or marker.subject in values
+        or marker.kind == DOTTED
+    }
+
+
+def _without_pruning(
+    changes: Sequence[PlannedChange], source: SourceKeys, wanted: Mapping[bytes, bytes]
+) -> tuple[list[PlannedChange], list[PlannedChange]]:
+    """Return the changes to make, which delete only outdated type markers, and the kept keys."""
+    typed = wanted if source.has_types else kinds_of(wanted.items())
+    planned, kept = [], []
+    for change in changes:
+        if change.value is not None or (change.marker and change.marker.subject in typed):
+            planned.append(change)
+        elif not change.marker:
+            kept.append(change)
+    return planned, kept
+
+
 def _with_drift(store: Store, plan: Plan, source: SourceKeys) -> Plan:
     baseline = source.baseline
     if baseline is not None and not baseline.describes(store, plan.prefix):
         baseline = None
-    drift = find_drift(store, plan.changes, plan.policies, baseline, is_in_git=bool(source.commit))
+    changes = [change for change in plan.changes if not change.marker]
+    drift = find_drift(store, changes, plan.policies, baseline, is_in_git=bool(source.commit))
     notices = [*plan.notices, *(f"warning: {each}" for each in drift.warnings)]
     return plan._replace(notices=notices, baseline=baseline, stale_keys=drift.stale_keys)
 

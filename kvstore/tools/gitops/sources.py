@@ -51,6 +51,7 @@ class SourceKeys(NamedTuple):
         warnings: Problems that did not prevent reading.
         is_prefix_inferred: Whether the prefix is only what the keys have in common.
         has_masks: Whether the export replaced secret values with the mask.
+        has_types: Whether it decides the types of its keys, even of those without a marker.
         commit: The Git commit that the keys come from, if any.
         subject: Reads the subject of that commit; empty if the files differ from it.
         baseline: The versions that the files were exported from, if they were.
@@ -63,6 +64,7 @@ class SourceKeys(NamedTuple):
     warnings: Sequence[str] = ()
     is_prefix_inferred: bool = False
     has_masks: bool = False
+    has_types: bool = False
     commit: str = ""
     subject: Callable[[], str] = str
     baseline: Baseline | None = None
@@ -103,10 +105,16 @@ class _Snapshot(NamedTuple):
     def keys(self, name: str, options: ReadOptions) -> SourceKeys:
         prefix, file_format = options
         if isinstance(self.content, bytes):
-            document, warnings, is_inferred = read_file(
+            document, warnings, is_inferred, markers = read_file(
                 self.content, name, prefix=prefix, file_format=file_format, source=self.label
             )
-            keys = SourceKeys(document.prefix, document.values, is_prefix_inferred=is_inferred)
+            values = {**document.values, **dict.fromkeys(markers or (), b"")}
+            keys = SourceKeys(
+                document.prefix,
+                values,
+                is_prefix_inferred=is_inferred,
+                has_types=markers is not None,
+            )
             return keys._replace(warnings=warnings, has_masks=document.has_masks)
         if file_format:
             raise ConfigError(f"--format applies to a single file, but {self.label} is a folder")

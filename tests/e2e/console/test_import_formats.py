@@ -33,9 +33,22 @@ def test_file_is_split_under_the_target(
     expect(target).to_have_value("bulk/")
     target.fill("copy/shop")
     page.keyboard.press("Enter")
-    confirm_action(page, "Import 1 key")
-    expect(page.get_by_text("Done: 1 key")).to_be_visible()
-    assert values(db, "copy/shop/") == {key: b"80"}
+    markers = {b"db/port": [b"db/.types/port=number/"], b"db.port": [b".types/=dotted/"]}
+    expected = {key: b"80"} | dict.fromkeys(markers.get(key, ()), b"")
+    count = "2 keys" if len(expected) == 2 else "1 key"
+    confirm_action(page, f"Import {count}")
+    expect(page.get_by_text(f"Done: {count}")).to_be_visible()
+    assert values(db, "copy/shop/") == expected
+
+
+def test_import_replaces_the_type_of_a_key(page: Page, db: Store) -> None:
+    db.put("copy/port", "80")
+    db.put("copy/.types/port=number/", "")
+    go(page, "bulk/copy/?do=import")
+    choose_file(page, "app.yaml", "port: http\n")
+    confirm_action(page, "Import 1 key and delete 1 key")
+    expect(page.get_by_text("Done: 2 keys")).to_be_visible()
+    assert values(db, "copy/") == {b"port": b"http"}
 
 
 @pytest.mark.parametrize(("place", "key"), [("", b"bulk/db/port"), ("copy/", b"copy/bulk/db/port")])

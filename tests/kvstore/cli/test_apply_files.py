@@ -23,7 +23,10 @@ def test_nested_file_is_applied_and_pruned_under_its_prefix(run, db, tmp_path):
         db.put(key, "x")
     code, _, err = run("apply", "-y", "--prune", "--prefix=app", "--format=toml", str(file))
     assert (code, "warning: app/a.yaml is not valid YAML" in err) == (0, True)
-    assert stored(db) == {"app/a.yaml": "[", "app/db/port": "1.10", "apple": "x"}
+    assert stored(db) == {"app/a.yaml": "[", "app/db/port": "1.10", "apple": "x"} | {
+        "app/.types/a.yaml=string/": "",
+        "app/db/.types/port=number/": "",
+    }
 
 
 def test_consul_export_never_prunes_other_keys(run, db, tmp_path):

@@ -5,6 +5,7 @@ from collections.abc import AsyncGenerator, Hashable, Iterator
 from functools import partial
 from itertools import chain
 from typing import Final
+from urllib.parse import quote
 
 import msgspec
 from msgspec.structs import replace
@@ -37,6 +38,7 @@ _MEDIA_TYPES: Final = {
     "yaml": b"application/yaml",
     "properties": b"text/plain; charset=utf-8",
     "env": b"text/plain; charset=utf-8",
+    "dotenv": b"text/plain; charset=utf-8",
 }
 _PROBLEM_BYTES: Final = 64 * 1024
 """An estimate of the memory of an error with the most violations."""
@@ -103,6 +105,9 @@ class RestDocuments:
                     break
 
         head = as_of(view.revision) + b"Cache-Control: private, no-cache\r\n"
+        for layer in view.layers:
+            if not layer.items:
+                head += b"X-Kvstore-Empty-Prefix: %b\r\n" % quote(layer.prefix).encode()
         if view.rollout:
             head += b"X-Kvstore-Rollout: %b\r\n" % view.rollout.encode()
         if document.problem is not None:

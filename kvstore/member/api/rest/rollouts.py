@@ -53,7 +53,7 @@ from kvstore.member.rpc.service import Service
 from kvstore.types import calls
 
 _PUT_REPORT, _DELETE_REPORT = calls.CONFIG_REPORT.rest
-_DOCUMENT_HEADERS: Final = (*TAGGED, "X-Kvstore-Rollout")
+_DOCUMENT_HEADERS: Final = (*TAGGED, "X-Kvstore-Rollout", "X-Kvstore-Empty-Prefix")
 
 
 def _text(value: bytes, _: str = "") -> str:

@@ -18,6 +18,11 @@ CONTINUED_LINES_MAX: Final = 1_000
 """The libraries' cost is quadratic in consecutive spaces and in continued lines."""
 
 _MANY_SPACES: Final = re.compile(rf"(?<![^\S\n])[^\S\n]{{{SPACES_MAX + 1}}}")
+_SEPARATOR: Final = re.compile(r"[#!]---[ \t\f]*\n")
+_SEVERAL_DOCUMENTS: Final = (
+    "multiple documents (Spring's #---) are not supported: put each in its own file and prefix, "
+    "or remove this line if it is only a comment"
+)
 _QUOTED: Final = re.compile(r'"[^"]*"')
 _VARIABLE: Final = re.compile(r"\$\{\w")
 
@@ -50,23 +55,28 @@ def read_properties(text: str, warn: Callable[[str], None]) -> Table:
     """Parse a Java ``.properties`` file.
 
     Raises:
-        FormatError: An escape sequence is invalid.
+        FormatError: An escape sequence is invalid, or the file has several documents.
     """
     continued = 0
     for number, content in enumerate(text.split("\n"), start=1):
         continued = continued + 1 if content.endswith("\\") else 0
         if continued > CONTINUED_LINES_MAX:
             raise FormatError(f"a value continues for over {CONTINUED_LINES_MAX:,} lines", number)
-    entries = []
+    entries: list[Entry] = []
     quoted = []
+    separator = 0
     line = 1
     try:
         for element in javaproperties.parse(text):
             if isinstance(element, javaproperties.KeyValue):
+                if separator:
+                    raise FormatError(_SEVERAL_DOCUMENTS, separator)
                 value = Scalar(utf8(element.value, line))
                 entries.append(Entry(utf8(element.key, line), value, line))
                 if _QUOTED.fullmatch(element.value):
                     quoted.append(escape_text(element.key))
+            elif entries and _SEPARATOR.fullmatch(element.source):
+                separator = line
             line += element.source.count("\n")
     except javaproperties.InvalidUEscapeError:
         raise FormatError(r"invalid \u escape sequence: write a backslash as \\", line) from None

@@ -14,6 +14,8 @@ DEPTH_MAX: Final = 64
 KEY_BYTES_MAX: Final = 64 * 1024 * 1024
 """The maximum total size of a file's keys, each of which repeats the names of its parents."""
 
+NOT_FINITE: Final = "infinity and NaN read back as strings: quote them, or use a finite number"
+
 _JSON_LITERAL: Final = re.compile(r"true|false|null|-?(0|[1-9][0-9]*)(\.[0-9]+)?([eE][+-]?[0-9]+)?")
 
 
@@ -23,10 +25,12 @@ class Scalar(NamedTuple):
     Attributes:
         text: The value to store, without quotes or escapes.
         literal: Its JSON form inside a list; empty if it is a string.
+        caveat: Why it reads back differently from the file, and the fix.
     """
 
     text: bytes
     literal: str = ""
+    caveat: str = ""
 
 
 class Entry(NamedTuple):

@@ -13,11 +13,13 @@ from kvstore.errors import ConfigError
 from kvstore.tools.common.quoting import escape_bytes
 from kvstore.tools.gitops.formats.json_tree import read_json
 from kvstore.tools.gitops.formats.nested import DEPTH_MAX, FormatError, Node, Table, flatten
+from kvstore.tools.gitops.formats.round_trip import file_types
 from kvstore.tools.gitops.formats.store_exports import read_export
 from kvstore.tools.gitops.formats.yaml_tree import read_yaml
 from kvstore.tools.gitops.tree import placeholder_problem
 from kvstore.tools.gitops.yaml_file import FIELDS, Document, read_document
 from kvstore.util.text_encoding import decode_text
+from kvstore.util.type_markers import DOTTED, TypeMarker
 from kvstore.util.yaml_reader import yaml_events
 
 FORMATS: Final = ("yaml", "json", "toml", "env", "properties")
@@ -44,11 +46,13 @@ class ConvertedFile(NamedTuple):
         warnings: Information in the file that the keys do not preserve.
         is_prefix_inferred: Whether the prefix is only what the keys have in common, so that the
             file does not describe other keys under it.
+        markers: The names of the keys' type markers, or None for an export, whose keys include any.
     """
 
     document: Document
     warnings: Sequence[str] = ()
     is_prefix_inferred: bool = False
+    markers: Sequence[bytes] | None = None
 
 
 def read_file(
@@ -80,7 +84,8 @@ def read_file(
         export = read_export(root, warnings.append)
         if export is not None:
             return _place_export(flatten(export), prefix, warnings)
-        values = flatten(_mapping(root))
+        table = _mapping(root)
+        values = flatten(table)
     except FormatError as error:
         raise error.in_file(source) from None
     if not values:
@@ -89,7 +94,11 @@ def read_file(
         raise MissingPrefixError(
             f"{source} does not name a prefix for its keys: pass one, such as --prefix config/app/"
         )
-    return ConvertedFile(Document(_with_separator(prefix), values), warnings)
+    kinds = {} if chosen in ("env", "properties") else file_types(table, values, warnings.append)
+    if chosen == "properties" and any(b"." in key for key in values):
+        kinds[b""] = DOTTED
+    markers = [TypeMarker(*each).key for each in kinds.items()]
+    return ConvertedFile(Document(_with_separator(prefix), values), warnings, markers=markers)
 
 
 def _format_of(name: str) -> str:

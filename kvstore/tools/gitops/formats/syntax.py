@@ -3,16 +3,23 @@
 from __future__ import annotations
 
 import json
+import re
 import sys
 from collections.abc import Iterator, Mapping
+from typing import Final
 
 from kvstore.tools.common.quoting import escape_bytes
 from kvstore.util.yaml_reader import YamlError, read_yaml
+
+_DOTTED_NAME: Final = re.compile(rb"\.[^/.]+\.[^/.]+\Z|\.(?:Json|Yaml)\Z")
+"""A name such as ``System.Text.Json``, which is a logger rather than a file if it holds a word."""
 
 
 def syntax_warnings(values: Mapping[bytes, bytes]) -> Iterator[str]:
     """Yield a warning for each value that does not parse. It never quotes the value."""
     for key, value in values.items():
+        if value.isalpha() and _DOTTED_NAME.search(key):
+            continue
         name = key.lower()
         if name.endswith(b".json") and (problem := _json_problem(value)):
             yield f"{escape_bytes(key)} is not valid JSON: {problem}"

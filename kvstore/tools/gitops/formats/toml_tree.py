@@ -8,6 +8,7 @@ from typing import Any, Final
 
 from kvstore.tools.gitops.formats.nested import (
     DEPTH_MAX,
+    NOT_FINITE,
     Entry,
     FormatError,
     Node,
@@ -27,6 +28,7 @@ _STRING_OR_COMMENT: Final = "|".join(
     )
 )
 _LEXEME: Final = re.compile(rf"{_STRING_OR_COMMENT}|[][{{}}=,\n]|[\w.+:-]++(?: \d\d:[\w.+:-]++)?")
+_DATE: Final = "dates and times read back as strings: quote them"
 _DEEP_KEY: Final = re.compile(rf"(?:\.[^.,=\n]*+){{{DEPTH_MAX}}}")
 
 
@@ -85,6 +87,6 @@ def _node(value: Any, written: Any) -> Node:
     if isinstance(value, int):
         return unquoted(str(value))
     if isinstance(value, float):
-        # JSON has neither infinity nor NaN, so those are strings in a list.
-        return unquoted(written.replace("_", "").removeprefix("+"))
-    return Scalar(written.encode())
+        number = unquoted(written.replace("_", "").removeprefix("+"))
+        return number if number.literal else number._replace(caveat=NOT_FINITE)
+    return Scalar(written.encode(), caveat="" if isinstance(value, str) else _DATE)

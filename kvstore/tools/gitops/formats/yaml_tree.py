@@ -5,7 +5,15 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from kvstore.tools.gitops.formats.nested import Entry, FormatError, Node, Scalar, Table, unquoted
+from kvstore.tools.gitops.formats.nested import (
+    NOT_FINITE,
+    Entry,
+    FormatError,
+    Node,
+    Scalar,
+    Table,
+    unquoted,
+)
 from kvstore.tools.gitops.yaml_file import scalar_bytes
 from kvstore.util import yaml_reader
 from kvstore.util.yaml_reader import TAG, YamlError
@@ -19,6 +27,18 @@ _DECIMAL: Final = re.compile(
     r"(?:\+|(-))?(?=\.?[0-9])(0|[1-9][0-9]*)?(\.[0-9]*)?([eE][-+]?[0-9]+)?"
 )
 """It excludes leading zeros, which are octal in YAML 1.1 and decimal in YAML 1.2."""
+_TYPED_IN_YAML_1_1: Final = re.compile(
+    r"""yes|Yes|YES|no|No|NO|on|On|ON|off|Off|OFF | [-+]?(?:
+        0[0-9]+(?:\.[0-9]*)?(?:[eE][-+]?[0-9]+)? | 0b[01_]+ | 0x[0-9a-fA-F_]+
+        | (?=.*_)[0-9][0-9_]*(?:\.[0-9_]*(?:[eE][-+][0-9]+)?)?
+        | [1-9][0-9_]*(?::[0-5]?[0-9])+(?:\.[0-9_]*)?
+    )""",
+    re.VERBOSE,
+)
+_AMBIGUOUS: Final = (
+    "YAML parsers disagree on values such as no, on, 010 and 1_000, which read back as strings: "
+    "quote them, or write true, false or a plain number"
+)
 
 
 def read_yaml(text: str) -> Node:
@@ -64,7 +84,9 @@ def _typed(node: yaml_reader.Scalar) -> Scalar:
     if _BASED_INTEGER.fullmatch(text):
         return unquoted(str(int(text, 0)))
     if _NOT_FINITE.fullmatch(text):
-        return unquoted(text.lower().replace(".", "").removeprefix("+"))
+        return Scalar(text.lower().replace(".", "").removeprefix("+").encode(), caveat=NOT_FINITE)
+    if _TYPED_IN_YAML_1_1.fullmatch(text):
+        return Scalar(text.encode(), caveat=_AMBIGUOUS)
     if number := _DECIMAL.fullmatch(text):
         sign, whole, fraction, exponent = number.groups("")
         literal = f"{sign}{whole or 0}{'.0' if fraction == '.' else fraction}{exponent}"

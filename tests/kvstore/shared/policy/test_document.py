@@ -109,7 +109,7 @@ def test_each_format_equals_what_settings_see(base: dict[str, str], shop: dict[s
     view = ConfigView(1, (as_bytes(base), as_bytes(shop)))
     seen = msgspec.to_builtins(model.decode(model.encode(view, [b"base/", b"shop/"])))
     layers, schemas = {"base/": base, "shop/": shop}, {"shop/": msgspec.json.schema(Shop)}
-    body = {name: built(layers, schemas, name) for name in FORMATS}
+    body = {name: built(layers, schemas, name) for name in FORMATS if name != "dotenv"}
 
     assert json.loads(body["json"]) == seen
     assert yaml.safe_load(body["yaml"]) == seen

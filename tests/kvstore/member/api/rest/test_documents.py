@@ -51,6 +51,7 @@ def test_layers_merge_with_the_current_schema_in_each_format() -> None:
             "yaml": b'db:\n  host: "no"\nport: 10\n',
             "properties": b"db.host=no\nport=10\n",
             "env": b"DB_HOST='no'\nPORT='10'\n",
+            "dotenv": b"DB_HOST='no'\nPORT='10'\n",
         }.items():
             response = await client("GET", f"/v1/config?prefix=base&prefix=shop&format={name}")
             assert response.body == body
@@ -63,6 +64,18 @@ def test_layers_merge_with_the_current_schema_in_each_format() -> None:
             "shop&format=json&instance=a": 400,
         }.items():
             assert (await client("GET", f"/v1/config?prefix={query}")).status == status, query
+
+    run_scenario(work, 1)
+
+
+def test_response_names_a_prefix_without_keys() -> None:
+    async def work(cluster: Cluster) -> None:
+        client = RestClient(host := await upgraded(cluster))
+        await put(host, base_a="1")
+        response = await client("GET", LAYERS)
+        assert (response.status, response.headers["X-Kvstore-Empty-Prefix"]) == (200, "shop/")
+        await put(host, shop_a="2")
+        assert "X-Kvstore-Empty-Prefix" not in (await client("GET", LAYERS)).headers
 
     run_scenario(work, 1)
 

@@ -28,6 +28,12 @@ export class FileError extends Error {
   }
 }
 
+/** Return the key that a type marker describes, as a binary string, or null; see kvstore/util/type_markers.py. */
+export function subjectOf(key) {
+  const match = key.at(-1) === 0x2f && /^(.*)\.types\/([^/]*)=(?:boolean|dotted|json|null|number|string)\/$/s.exec(nameOf(key));
+  return match ? match[1] + match[2] : null;
+}
+
 /** The largest file that the node parses (FILE_BYTES_MAX in convert.py). */
 export const DOCUMENT_BYTES_MAX = 32 * 1024 * 1024;
 
@@ -102,7 +108,7 @@ export async function filesOf({ prefix, items, hasMasks }, signal) {
  * @param {Uint8Array} data
  * @param {string} source the file name, which selects the format and appears in error messages
  * @param {object} options `format` overrides the name; `needsPrefix` rejects a file that does not name its prefix
- * @returns {Promise<{prefix, items: Array<{name, value}>, isExact, hasMasks, isPrefixInferred, warnings}>} `prefix` is
+ * @returns {Promise<{prefix, items: Array<{name, value}>, isExact, hasMasks, isPrefixInferred, hasTypes, warnings}>} `prefix` is
  *     null if the file names none; an inferred one is only what the keys have in common
  * @throws {FileError}
  */
@@ -119,6 +125,7 @@ export async function readDocument(data, source, { format = "", needsPrefix = tr
       isExact: parsed.exact,
       hasMasks: Boolean(parsed.masked),
       isPrefixInferred: Boolean(parsed.prefix_inferred),
+      hasTypes: Boolean(parsed.has_types),
       warnings: parsed.warnings ?? [],
     };
   } catch (error) {

@@ -3,7 +3,7 @@
 import { bytesField, bytesOf, concat, printable } from "../../lib/bytes.js";
 import { fill, h } from "../../lib/dom.js";
 import { writeTar, writeZip } from "../../lib/files/archive.js";
-import { DOCUMENT_BYTES_MAX, filesOf, pathsOf, writeJson, writeYaml } from "../../lib/files/document.js";
+import { DOCUMENT_BYTES_MAX, filesOf, pathsOf, subjectOf, writeJson, writeYaml } from "../../lib/files/document.js";
 import { count, docsReference, plural, size } from "../../lib/format.js";
 import { ApiError, streamLines } from "../../lib/http.js";
 import { listUserKeys } from "../../lib/listing.js";
@@ -48,7 +48,7 @@ export async function exportKeys({ view, prefix, signal, query }) {
   const submit = async (event) => {
     event.preventDefault();
     const isRevealed = reveal.checked;
-    const isSecret = (key) => !isRevealed && policies.isSecret(key);
+    const isSecret = (key) => !isRevealed && policies.isSecret(key) && subjectOf(key) === null;
     await attempt(outcome, async () => {
       await policies.refresh();
       await save(outcome, { prefix, revision: listing.revision, number: listing.keys.size, form: form.value, isSecret, signal });

@@ -3,6 +3,7 @@
 import { bytesOf, concat, equal, printable, startsWith } from "../../lib/bytes.js";
 import { fill, h } from "../../lib/dom.js";
 import { droppedFiles, readKeys, selectedFiles } from "../../lib/files/collect.js";
+import { subjectOf } from "../../lib/files/document.js";
 import { checkPruning, withSlash } from "../../lib/files/safeguards.js";
 import { count, plural } from "../../lib/format.js";
 import { ApiError } from "../../lib/http.js";
@@ -89,7 +90,7 @@ function showRead(container, read, start, signal) {
     const policies = await readPolicies(target, signal);
     const { files, masked, reserved } = classify(read, target, policies);
     const { writes, missing } = await plannedWrites(files, masked, progress);
-    const { deletes, kept } = prunes ? await plannedDeletes(read, target, progress.signal) : { deletes: [], kept: [] };
+    const { deletes, kept } = prunes ? await plannedDeletes(read, target, progress.signal) : { deletes: await outdatedTypes(read, files, target, progress.signal), kept: [] };
     const entries = [...writes, ...deletes];
     const about = (chosen) => h("p", {}, "Under ", h("strong.mono", {}, printable(target) || "all prefixes"), `: ${tally(chosen)}.`);
     return [
@@ -180,6 +181,16 @@ async function plannedDeletes({ items, skipped }, target, signal) {
     });
   }
   return { deletes, kept: others.filter(({ name }) => isProtected(name)).map(({ key }) => key) };
+}
+
+/** Plan the deletion of the type markers that the files contradict, as `kvstore apply` does. */
+async function outdatedTypes({ hasTypes }, files, target, signal) {
+  const names = new Set(files.map(({ key }) => nameOf(key)));
+  const typed = hasTypes ? names : new Set(files.map(({ key }) => subjectOf(key)).filter((subject) => subject !== null));
+  if (!typed.size) return [];
+  const stored = Array.from((await listUserKeys(target, { signal })).keys.values());
+  const outdated = stored.filter(({ key }) => typed.has(subjectOf(key)) && !names.has(nameOf(key)));
+  return outdated.map(({ key, revision }) => ({ key, before: { revision }, after: null }));
 }
 
 function summary(entries, unchanged) {

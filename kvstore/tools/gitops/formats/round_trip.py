@@ -1,0 +1,77 @@
+"""Finds the types that a nested file's keys need, and the parts that cannot be read back."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Mapping
+from typing import Final
+
+from kvstore.tools.common.quoting import escape_bytes, some_of
+from kvstore.tools.gitops.formats.nested import Node, Scalar, Table
+from kvstore.util.layered_document import EXTENSIONS, typed_value
+from kvstore.util.values import parse_scalar, without_newline
+
+_AS_ONE_VALUE: Final = "rename it, or write its mapping as a JSON string and give it a schema"
+_SLASH: Final = f"a slash in a name reads back as nesting: {_AS_ONE_VALUE}"
+_EMPTY_NAME: Final = f"an empty name does not read back: {_AS_ONE_VALUE}"
+_BINARY: Final = "a document cannot hold binary data: remove !!binary to store the base64 text"
+_TOO_LARGE: Final = "too large to read back with its type: quote the number, or split the list"
+
+
+def file_types(
+    root: Table, values: Mapping[bytes, bytes], warn: Callable[[str], None]
+) -> dict[bytes, str]:
+    """Return the kind of each key that would not read back without a type marker.
+
+    Args:
+        root: The parsed file.
+        values: The result of ``flatten``.
+        warn: Called once for each reason why the document would differ from the file.
+    """
+    kinds = {}
+    problems: defaultdict[str, dict[bytes, None]] = defaultdict(dict)
+    pending = [(b"", root)]
+    for parent, table in pending:
+        for name, node, _ in table.entries:
+            key = parent + name
+            if not name or b"/" in name:
+                problems[_SLASH if name else _EMPTY_NAME][key] = None
+            if isinstance(node, Table) and node.entries:
+                pending.append((key + b"/", node))
+                continue
+            for caveat in _caveats(node):
+                problems[caveat][key] = None
+            try:
+                if kind := _kind(key, node):
+                    typed_value(values[key].decode(), kind)
+                    kinds[key] = kind
+            except UnicodeDecodeError:
+                problems[_BINARY][key] = None
+            except ValueError:
+                problems[_TOO_LARGE][key] = None
+    for problem, keys in problems.items():
+        warn(f"{some_of(list(map(escape_bytes, keys)))}: {problem}")
+    return kinds
+
+
+def _kind(key: bytes, node: Node) -> str:
+    if not isinstance(node, Scalar):
+        return "json"
+    if node.literal:
+        return {"true": "boolean", "false": "boolean", "null": "null"}.get(node.literal, "number")
+    text = node.text.decode()
+    is_ambiguous = (
+        parse_scalar(text) != without_newline(text)
+        or text.lstrip().startswith(("[", "{"))
+        or key.decode().lower().endswith(EXTENSIONS)
+    )
+    return "string" if is_ambiguous else ""
+
+
+def _caveats(node: Node) -> Iterator[str]:
+    if isinstance(node, Scalar):
+        if node.caveat:
+            yield node.caveat
+        return
+    for child in node if isinstance(node, list) else (entry.value for entry in node.entries):
+        yield from _caveats(child)

@@ -1,0 +1,238 @@
+"""A file reads back from the merged document as a standard parser reads it."""
+
+from __future__ import annotations
+
+import io
+import json
+import tomllib
+from typing import Any
+
+import dotenv
+import javaproperties
+import pytest
+import yaml
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from kvstore.cli.programs.feed import merged_keys
+from kvstore.client.recipes.config_feed import ConfigView
+from kvstore.errors import ConfigError, KvError
+from kvstore.tools.gitops.formats.reader import read_file
+from kvstore.tools.gitops.formats.syntax import syntax_warnings
+from tests.kvstore.cli.test_safe_changes import set_policy
+from tests.kvstore.shared.policy.test_document import built, check_flat, numbers, sourced, strings
+
+pytest_plugins = ["kvstore.testing.fixtures"]
+
+SHOP = 'db: {port: 5432, pin: "007"}\nregions: [eu, us]\ndebug: false\nproxy: null\n'
+names = st.sampled_from(["a", "b", "no", "Text.Json", "c.yaml", "d-e"])
+
+
+def documents_of(scalars):
+    values = st.recursive(
+        scalars,
+        lambda inner: st.lists(inner, max_size=3) | st.dictionaries(names, inner, max_size=3),
+        max_leaves=6,
+    )
+    return st.dictionaries(names, values, min_size=1, max_size=4)
+
+
+def toml_of(value: Any) -> str:
+    if isinstance(value, dict):
+        return "{" + ", ".join(f'"{name}" = {toml_of(each)}' for name, each in value.items()) + "}"
+    if isinstance(value, list):
+        return f"[{', '.join(map(toml_of, value))}]"
+    return json.dumps(value, ensure_ascii=False).replace("\x7f", "\\u007f")
+
+
+def leaves(value: Any, path: str = "", *, in_lists: bool):
+    if isinstance(value, dict):
+        for name, each in value.items():
+            yield from leaves(each, f"{path}.{name}" if path else name, in_lists=in_lists)
+    elif isinstance(value, list) and in_lists:
+        for index, each in enumerate(value):
+            yield from leaves(each, f"{path}[{index}]", in_lists=in_lists)
+        yield from [] if value else [(path, "")]
+    else:
+        yield path, value
+
+
+def layer_of(name: str, text: str) -> dict[str, str]:
+    document, _, _, markers = read_file(text.encode(), name, prefix=b"app/")
+    values = {**document.values, **dict.fromkeys(markers or (), b"")}
+    return {key.decode(): value.decode() for key, value in values.items()}
+
+
+def canonical(document: Any) -> str:
+    """Distinguish 1 from 1.0 and true, which Python's equality does not."""
+    return json.dumps(document, sort_keys=True)
+
+
+SCALARS = st.booleans() | st.integers() | numbers | strings
+FILES: dict[str, Any] = {
+    "json": (documents_of(SCALARS | st.none()).map(json.dumps), json.loads),
+    # PyYAML leaves strings such as 1e3 unquoted, which are numbers in YAML 1.2.
+    "yaml": (
+        documents_of(SCALARS | st.none()).map(lambda each: yaml.safe_dump(each, default_style='"')),
+        yaml.safe_load,
+    ),
+    "toml": (
+        documents_of(SCALARS).map(
+            lambda each: "".join(f'"{name}" = {toml_of(value)}\n' for name, value in each.items())
+        ),
+        tomllib.loads,
+    ),
+}
+
+
+@pytest.mark.parametrize("suffix", FILES)
+@settings(max_examples=25)
+@given(data=st.data())
+def test_each_input_format_reaches_each_output_format(suffix, data):
+    texts, parse = FILES[suffix]
+    text = data.draw(texts)
+    expected, layers = parse(text), {"app/": layer_of(f"app.{suffix}", text)}
+    assert canonical(json.loads(built(layers, {}, "json"))) == canonical(expected)
+    assert canonical(yaml.safe_load(built(layers, {}, "yaml"))) == canonical(expected)
+    properties = javaproperties.loads(built(layers, {}, "properties").decode())
+    check_flat(properties, dict(leaves(expected, in_lists=True)))
+    variables = {
+        name.upper().replace(".", "_").replace("-", "_"): value
+        for name, value in leaves(expected, in_lists=False)
+    }
+    check_flat(sourced(built(layers, {}, "env")), variables)
+    try:
+        stream = io.StringIO(built(layers, {}, "dotenv").decode())
+    except ValueError as error:
+        assert "dotenv parsers" in str(error)  # noqa: PT017 # most documents have no error
+    else:
+        parsed: Any = dotenv.dotenv_values(stream=stream, interpolate=False)
+        check_flat(parsed, variables)
+
+
+@settings(max_examples=15)
+@given(st.dictionaries(st.sampled_from(["A", "B_C"]), strings, min_size=1))
+def test_flat_files_reach_each_output_format(values):
+    # The final newline of a one-line value is not part of it.
+    values = {name: value + "." for name, value in values.items()}
+    env = "".join(f'{name}="{escaped(value)}"\n' for name, value in values.items())
+    for name, text in (("a.properties", javaproperties.dumps(values)), ("a.env", env)):
+        layers = {"app/": layer_of(name, text)}
+        assert json.loads(built(layers, {})) == yaml.safe_load(built(layers, {}, "yaml")) == values
+        assert javaproperties.loads(built(layers, {}, "properties").decode()) == values
+        assert sourced(built(layers, {}, "env")) == values
+
+
+def escaped(value: str) -> str:
+    return value.replace("\\", "\\\\").replace('"', '\\"').replace("\r", "\\r")
+
+
+def stored(db, prefix="app/") -> dict[str, str]:
+    return {item.key.removeprefix(prefix): item.text for item in db.items(prefix)}
+
+
+def document(db, prefix="app/", schemas=None) -> Any:
+    return json.loads(built({prefix: stored(db, prefix)}, schemas or {}))
+
+
+@pytest.fixture
+def apply(run, db, tmp_path):
+    def apply(text: str, *options: str) -> str:
+        (tmp_path / "app.yaml").write_text(text)
+        code, out, err = run("apply", "-y", "--prefix=app/", *options, str(tmp_path / "app.yaml"))
+        assert (code, ".types" in out.decode() + err) == (0, False), err
+        return out.decode()
+
+    return apply
+
+
+def test_types_survive_an_export_and_a_revert(run, db, apply, tmp_path):
+    set_policy(db, secret=True, prefix=b"app/db/")
+    assert "5 added, revision" in apply(SHOP)
+    revision = db.get("app/debug").revision
+    assert document(db) == yaml.safe_load(SHOP)
+    assert document(db, "app/db/") == {"port": 5432, "pin": "007"}
+    run("export", "--reveal", "app/", str(tmp_path / "out"))
+    assert not list(tmp_path.rglob("*types*"))
+    assert run("apply", "-y", "--prefix=copy/", str(tmp_path / "out"))[0] == 0
+    assert document(db, "copy/") == yaml.safe_load(SHOP)
+    apply("debug: 'false'\n", "--prune")
+    assert stored(db) == {"debug": "false", ".types/debug=string/": ""}
+    assert run("revert", "--prefix=app/", f"--to={revision}")[0] == 0
+    assert document(db) == yaml.safe_load(SHOP)
+
+
+def test_change_of_only_a_type_is_planned(db, apply):
+    apply(SHOP)
+    assert apply(SHOP) == "nothing to change\n"
+    assert apply("debug: 'false'\n").startswith("retyped app/debug: string\n1 retyped, ")
+    assert document(db) == yaml.safe_load(SHOP) | {"debug": "false"}
+
+
+@pytest.mark.parametrize(
+    ("key", "text", "expected"),
+    [
+        *(("port", "81\n", 81), ("port", "007", "007"), ("port", "true", "true"), ("port", "", "")),
+        *(("list", "[1]", [1]), ("list", "[a", "[a"), ("list", "1", "1"), ("none", "a", "a")),
+    ],
+)
+def test_put_keeps_a_type_only_if_its_text_fits(key, text, expected):
+    layer = layer_of("a.yaml", "port: 80\nlist: []\nnone:\n") | {key: text}
+    assert json.loads(built({"app/": layer}, {}))[key] == expected
+
+
+def test_schema_wins_and_does_not_see_markers(db, apply):
+    properties = {"port": {"type": "string"}, "pin": {"type": "integer"}, "other": {}}
+    schema = {"properties": properties, "additionalProperties": False, "maxProperties": 3}
+    set_policy(db, schema=json.dumps(schema))
+    apply("port: 80\npin: '7'\nother: '1'\n")
+    assert document(db, schemas={"app/": schema}) == {"port": "80", "pin": 7, "other": "1"}
+    with pytest.raises(KvError):
+        db.put("app/.types/port=number/", "not a marker")
+
+
+def test_programs_do_not_see_markers():
+    layer = {key.encode(): value.encode() for key, value in layer_of("a.yaml", SHOP).items()}
+    keys = merged_keys(ConfigView(1, (layer,)))
+    assert list(keys) == [b"db/pin", b"db/port", b"debug", b"proxy", b"regions"]
+
+
+def test_properties_and_yaml_layers_override_each_other():
+    nested = layer_of("a.yaml", "server: {port: 80}\nregions: [eu, us]\n")
+    flat = layer_of("a.properties", "server.port=81\nregions[0]=ap\n")
+    layers = {"base/": nested, "app/": flat}
+    assert built(layers, {}, "properties") == b"server.port=81\nregions[0]=ap\n"
+    assert json.loads(built(layers, {}))["server"] == {"port": 81}
+    lines = built({"base/": flat, "app/": nested}, {}, "properties").split()
+    assert sorted(lines) == [b"regions[0]=eu", b"regions[1]=us", b"server.port=80"]
+    plain = {"base/": {"a/b": "1"}, "app/": {"a.b": "2"}}
+    assert built(plain, {}, "env") == b"A_B='2'\n"
+    assert json.loads(built(plain, {})) == {"a": {"b": "1"}, "a.b": "2"}
+
+
+@pytest.mark.parametrize(
+    ("name", "text", "warning"),
+    [
+        ("a.yaml", "a: {/api: 1}", "a//api: a slash"),
+        ("a.json", '{"a": {"": ""}}', "a/: an empty name"),
+        ("a.yaml", "a: [no]\nb: 010\nc: 1_000\nd: 12:30\ne: 'no'", "a, b, c, d: YAML parsers"),
+        ("a.yaml", "a: .inf", "a: infinity"),
+        ("a.yaml", "a: !!binary /w==", "a: a document cannot hold binary"),
+        ("a.json", '{"a": 1e999}', "a: too large"),
+        ("a.toml", "a = 2026-01-01", "a: dates"),
+    ],
+)
+def test_whatever_does_not_read_back_is_reported(name, text, warning):
+    (actual,) = read_file(text.encode(), name, prefix=b"app/").warnings
+    assert actual.startswith(warning)
+
+
+def test_spring_documents_are_not_merged():
+    with pytest.raises(ConfigError, match="line 2: multiple documents"):
+        layer_of("a.properties", "a=1\n#---\nb=2\n")
+    assert layer_of("a.properties", "#---\na=1\n#-----\nb=2\n#---\n") == {"a": "1", "b": "2"}
+
+
+def test_logger_name_is_not_a_json_file():
+    values = {b"level/System.Text.Json": b"Warning", b"limits.json": b"Warning"}
+    assert [each.split()[0] for each in syntax_warnings(values)] == ["limits.json"]
