@@ -30,38 +30,24 @@ nav:
   - Home: README.md
   - Contents: docs/README.md
   - Quickstart: docs/quickstart.md
-  - Concepts:
-      - Guarantees: docs/concepts/guarantees.md
-      - Security model: docs/concepts/security.md
-      - Locks: docs/concepts/locks.md
-      - Differences: docs/concepts/differences.md
-      - Glossary: docs/concepts/glossary.md
-  - Guides:
-      - Safe changes:
-          - Overview: docs/guides/safe-changes.md
-          - docs/guides/policies.md
-          - docs/guides/settings.md
-          - docs/guides/programs.md
-          - docs/guides/languages.md
-          - docs/guides/rollouts.md
-          - docs/guides/fleets.md
-      - Python client: docs/guides/python-client.md
-      - Service discovery: docs/guides/service-discovery.md
-      - DNS: docs/guides/dns.md
-      - Gateway:
-          - Overview: docs/gateway/README.md
-          - docs/gateway/routes.md
-          - docs/gateway/edge.md
-          - docs/gateway/authentication.md
-          - docs/gateway/proxying.md
-          - docs/gateway/operations.md
-          - docs/gateway/observability.md
-      - Configuration in Git: docs/guides/gitops.md
-      - Web console: docs/guides/console.md
-      - etcd clients: docs/guides/etcd-clients.md
-      - Kubernetes on kvstore: docs/guides/kubernetes.md
-      - Migration: docs/guides/migrating.md
-      - Migrating from Consul: docs/guides/consul.md
+  - Services:
+      - docs/guides/languages.md
+      - docs/guides/safe-changes.md
+      - docs/guides/rollouts.md
+      - docs/guides/service-discovery.md
+      - docs/guides/settings.md
+      - docs/guides/programs.md
+      - docs/guides/gitops.md
+      - docs/guides/promotion.md
+      - docs/guides/python-client.md
+      - docs/guides/dns.md
+      - docs/guides/console.md
+  - Gateway:
+      - Overview: docs/gateway/README.md
+      - docs/gateway/routes.md
+      - docs/gateway/authentication.md
+      - docs/gateway/edge.md
+      - docs/gateway/operations.md
   - Operations:
       - Installation: docs/operations/installation.md
       - Deployment: docs/operations/deployment.md
@@ -96,6 +82,16 @@ nav:
           - docs/runbooks/tokens.md
           - docs/runbooks/rollouts.md
           - docs/runbooks/gateway.md
+  - Migration:
+      - docs/guides/migrating.md
+      - docs/guides/consul.md
+      - docs/guides/kubernetes.md
+  - Concepts:
+      - Guarantees: docs/concepts/guarantees.md
+      - Security model: docs/concepts/security.md
+      - Locks: docs/concepts/locks.md
+      - Differences: docs/concepts/differences.md
+      - Glossary: docs/concepts/glossary.md
   - Reference:
       - CLI: docs/reference/cli.md
       - Warnings: docs/reference/warnings.md
@@ -108,6 +104,14 @@ nav:
       - Python API: docs/reference/python-api.md
       - Low-level Python client: docs/reference/python-low-level.md
       - Metrics: docs/reference/metrics.md
+      - docs/reference/programs.md
+      - docs/reference/files.md
+      - docs/reference/policies.md
+      - docs/reference/rollouts.md
+      - docs/reference/discovery.md
+      - docs/reference/gateway.md
+      - docs/reference/console.md
+      - docs/reference/python-client.md
   - Internals:
       - Architecture: ARCHITECTURE.md
       - Decisions:

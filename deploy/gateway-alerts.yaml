@@ -1,4 +1,4 @@
-# Prometheus alerts for `kvstore gateway`. docs/gateway/observability.md lists their metrics.
+# Prometheus alerts for `kvstore gateway`. docs/reference/gateway.md lists their metrics.
 # `promtool test rules deploy/gateway-alerts-test.yaml` shows when each of them fires.
 groups:
 - name: kvstore-gateway

@@ -49,7 +49,7 @@ spec:
         - name: shop
           image: shop
           env:
-            # Consul's clients use localhost:8500 by default. See docs/guides/languages.md.
+            # Consul's clients use localhost:8500 by default. See docs/guides/consul.md.
             - name: CONSUL_HTTP_TOKEN
               valueFrom:
                 secretKeyRef: {name: shop-token, key: token}

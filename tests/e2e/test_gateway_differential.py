@@ -1,6 +1,6 @@
 """Generated requests reach an instance the same way through nginx and through the gateway.
 
-The exceptions are those in "Differences from nginx" in ``docs/gateway/proxying.md``.
+The exceptions are those in "Differences from nginx" in ``docs/reference/gateway.md``.
 """
 
 from __future__ import annotations

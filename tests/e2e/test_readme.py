@@ -39,8 +39,8 @@ SHOWN: Final = {
     ),
     "docs/reference/api.md": ('"value":"Yg=="',),
     "docs/reference/cli.md": ("-hello\n+bonjour\n", "| 10.0.0.7:8080 | 10.0.0.7:8080 | b    |"),
-    "docs/guides/console.md": ('"authentication":false',),
-    "docs/guides/etcd-clients.md": ("10.0.0.7:8080",),
+    "docs/reference/console.md": ('"authentication":false',),
+    "docs/guides/migrating.md": ("10.0.0.7:8080",),
     "docs/reference/python-low-level.md": ("['PUT', 'DELETE'] True\nTrue\n",),
     "docs/reference/rest.md": ("host=db1", "event: put", "localhost"),
     "docs/operations/space.md": ("compacted revision",),
@@ -228,12 +228,27 @@ def test_each_block_runs_in_a_new_shell_and_leaves_no_users(network: Network, pa
     assert '"roles"' not in left, left
 
 
-def test_quickstart_runs_in_one_terminal(network: Network) -> None:
+def run_in_one_terminal(network: Network, *pages: str, setup: str = "") -> None:
+    """Run the blocks of the pages in one shell, and look for the output that they document."""
     network.run(CLEAR)
-    blocks = shell_blocks("docs/quickstart.md")
-    printed = network.run("\n".join(block for block, _ in blocks))
+    blocks = [block for page in pages for block in shell_blocks(page)]
+    assert any(shown for _, shown in blocks), f"{pages} document no output"
+    printed = network.run("\n".join([setup, *(block for block, _ in blocks)]))
     for _, shown in blocks:
         assert shown.strip() in printed
+
+
+def test_quickstart_runs_in_one_terminal(network: Network) -> None:
+    run_in_one_terminal(network, "docs/quickstart.md")
+
+
+@pytest.mark.long
+def test_service_guides_run_in_one_terminal(network: Network, tmp_path: Path) -> None:
+    pages = [f"docs/guides/{name}.md" for name in ("languages", "safe-changes", "promotion")]
+    try:
+        run_in_one_terminal(network, *pages, setup=f"export TMPDIR={tmp_path}")
+    finally:
+        network.run("curl -X DELETE http://127.0.0.1:2379/v1/policies/config/shop/")
 
 
 def test_operations_commands_run_in_one_terminal(network: Network) -> None:

@@ -2,7 +2,7 @@
 
 See ``python -m tests.chaos.gateways --help``. Clients call a service through two gateways.
 Processes are killed, paused and restarted at random, sometimes the whole store. Every failed call
-must have a cause that ``docs/gateway/`` allows. Members are also frozen and partitioned while a
+must have a cause that the gateway's docs allow. Members are also frozen and partitioned while a
 route keeps changing, to check that gateways stay current.
 
 ================  =================================================================================

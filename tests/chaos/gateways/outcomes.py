@@ -1,6 +1,6 @@
 """Checks that the gateway's design allows the outcome of each call.
 
-The guarantees of ``docs/gateway/``, in terms of faults:
+The guarantees of ``docs/reference/gateway.md``, in terms of faults:
 
 - Every call succeeds as long as no process is killed.
 - An idempotent request without a body fails only if two backends are down.
