@@ -65,7 +65,7 @@ DEFAULTS: dict[str, int | str] = {
     "Lock waiters and election observers": lock_waiters.WAITING_MAX,
     "Pending writes": CONFIG.max_inflight_proposals,
     "Size of pending writes": size(CONFIG.max_inflight_bytes),
-    "Calls in a [fair scheduling](../operations/fairness.md) queue": JOBS_MAX,
+    "Calls in a [fair scheduling](members.md#fair-scheduling) queue": JOBS_MAX,
     "Pending linearizable reads": layers.READS_MAX,
     "Pending lease renewals and lookups": lease_manager.PENDING_MAX,
     "Addresses and names with recent failed logins": failed_logins.TRACKED_MAX,
