@@ -81,7 +81,7 @@ SECTIONS: Final = {
         "alarm": "kvstore.cli.admin.alarm:alarm",
         "compaction": "kvstore.cli.admin.maintenance:compaction",
         "defrag": "kvstore.cli.admin.maintenance:defrag",
-        "repair-times": "kvstore.cli.admin.repair_times:repair_times",
+        "repair-times": "kvstore.cli.admin.maintenance:repair_times",
         "upgrade": "kvstore.cli.admin.upgrade:upgrade",
         "downgrade": "kvstore.cli.admin.maintenance:downgrade",
     },

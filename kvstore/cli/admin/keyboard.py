@@ -7,52 +7,45 @@ import os
 import select
 import sys
 import time
-from typing import Any, Final, Self
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Final
 
 from kvstore.shared.runtime.portable import is_posix
 
 _POLL_SECONDS: Final = 0.05
 
 
-class Keys:
-    """Reads single key presses without echo. Ctrl-C works as usual.
+@contextmanager
+def single_keys() -> Iterator[None]:
+    """Read single key presses without echo. Ctrl-C works as usual.
 
     The terminal's settings are restored on exit.
     """
+    if not is_posix():
+        yield
+        return
+    import termios
+    import tty
 
-    def __init__(self) -> None:
-        self._descriptor = sys.stdin.fileno()
-        self._saved_mode: list[Any] = []
+    saved_mode = termios.tcgetattr(sys.stdin)
+    tty.setcbreak(sys.stdin)
+    try:
+        yield
+    finally:
+        termios.tcsetattr(sys.stdin, termios.TCSADRAIN, saved_mode)
 
-    def __enter__(self) -> Self:
-        if not is_posix():
-            return self
-        import termios
-        import tty
 
-        self._saved_mode = termios.tcgetattr(self._descriptor)
-        tty.setcbreak(self._descriptor)
-        return self
-
-    def __exit__(self, *error: object) -> None:
-        if not is_posix():
-            return
-        import termios
-
-        termios.tcsetattr(self._descriptor, termios.TCSADRAIN, self._saved_mode)
-
-    def typed(self, key: str, seconds: float) -> bool:
-        """Wait for a key press. Return True if this key was pressed or the terminal was closed."""
-        deadline = time.monotonic() + seconds
-        if not is_posix():
-            return _typed_on_windows(key, deadline)
-        while True:
-            remaining = max(deadline - time.monotonic(), 0.0)
-            if not select.select([self._descriptor], [], [], remaining)[0]:
-                return False
-            typed = os.read(self._descriptor, 64)
-            if not typed or key.encode() in typed:
-                return True
+def was_typed(key: str, seconds: float) -> bool:
+    """Wait for a key press. Return True if this key was pressed or the terminal was closed."""
+    deadline = time.monotonic() + seconds
+    if not is_posix():
+        return _typed_on_windows(key, deadline)
+    while select.select([sys.stdin], [], [], max(deadline - time.monotonic(), 0.0))[0]:
+        typed = os.read(sys.stdin.fileno(), 64)
+        if not typed or key.encode() in typed:
+            return True
+    return False
 
 
 def _typed_on_windows(key: str, deadline: float) -> bool:

@@ -1,9 +1,13 @@
-"""The ``kvstore compaction``, ``defrag``, ``move-leader`` and ``downgrade`` commands."""
+"""``kvstore compaction``, ``defrag``, ``repair-times``, ``move-leader`` and ``downgrade``."""
 
 from __future__ import annotations
 
 import sys
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from datetime import UTC, datetime
+from typing import Final
 
 import click
 
@@ -13,8 +17,12 @@ from kvstore.cli.common.global_options import FORMS, ClientCommand, ClientGroup,
 from kvstore.cli.common.output import duration_text, show_lines
 from kvstore.cli.common.param_types import MEMBER_ID, cluster_option, target_client
 from kvstore.client import Client
-from kvstore.errors import ErrorKind, KvError
+from kvstore.errors import Code, ErrorKind, KvError
+from kvstore.tools.doctor.formatting import format_duration
 from kvstore.types import CompactionRequest, DowngradeAction
+
+BEHIND_SECONDS_MAX: Final = 60.0
+"""The members' clocks are not trusted if they are further behind this machine's."""
 
 
 @click.command(cls=ClientCommand)
@@ -67,6 +75,49 @@ def defrag(client: Client, *, cluster: bool) -> int:
             took = duration_text(time.monotonic() - started)
             print(f"Finished defragmenting member[{endpoint.url}]. took {took}")
     return failed
+
+
+@click.command("repair-times", cls=ClientCommand)
+@dry_run_option
+@client_command
+def repair_times(client: Client, *, dry_run: bool) -> None:
+    """Correct revision times that are in the future.
+
+    They get the members' current time, which cannot be undone. Check the members' clocks first: if
+    they are behind, retained history expires early.
+    """
+    with requiring_upgraded_member():
+        response = client.repair_times(dry_run=True)
+    behind = datetime.now(UTC).timestamp() - response.time / 1000
+    if response.ahead_ms and behind > BEHIND_SECONDS_MAX:
+        raise click.ClickException(
+            f"the members' clocks are {format_duration(behind)} behind this machine's, so a repair "
+            "could make retained history expire early; correct the clocks first"
+        )
+    if response.ahead_ms and not dry_run:
+        response = client.repair_times()
+    if not response.ahead_ms:
+        show_lines(response, "No revision is dated in the future")
+        return
+    now = datetime.fromtimestamp(response.time / 1000, UTC)
+    show_lines(
+        response,
+        f"{'Would set' if dry_run else 'Set'} revision times that were up to "
+        f"{format_duration(response.ahead_ms / 1000)} ahead to {now:%Y-%m-%dT%H:%M:%SZ}",
+    )
+
+
+@contextmanager
+def requiring_upgraded_member() -> Iterator[None]:
+    """Explain the failure of a call that earlier versions lack."""
+    try:
+        yield
+    except KvError as error:
+        if error.code not in (Code.NOT_FOUND, Code.UNIMPLEMENTED):
+            raise
+        raise click.ClickException(
+            "the member that responded runs an earlier version; upgrade all members first"
+        ) from error
 
 
 @click.command("move-leader", cls=ClientCommand)

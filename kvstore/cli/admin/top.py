@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-import signal
 import sys
+from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 import click
@@ -19,6 +19,7 @@ from kvstore.cli.common.global_options import (
 )
 from kvstore.cli.common.output import size_text, write_line, write_table
 from kvstore.cli.common.param_types import cluster_option, target_client
+from kvstore.cli.keys.lock import terminable
 from kvstore.client import Client, UnreachableError
 from kvstore.errors import Code
 from kvstore.tools.doctor.formatting import format_duration, took
@@ -83,13 +84,8 @@ def top(
         usage = UsageReader(all_members, depth, limit)
         if once or current_options().write_out != "simple" or not _is_interactive():
             return _print_once(source, usage)
-        before = signal.signal(signal.SIGTERM, signal.default_int_handler)
-        try:
+        with terminable(), suppress(KeyboardInterrupt):
             _live(source, usage, max(interval, INTERVAL_SECONDS_MIN))
-        except KeyboardInterrupt:
-            return 0
-        finally:
-            signal.signal(signal.SIGTERM, before)
         return 0
 
 
@@ -159,11 +155,11 @@ def _print_once(source: FiguresReader, reader: UsageReader) -> int:
 def _live(source: FiguresReader, reader: UsageReader, interval: float) -> None:
     from rich.live import Live
 
-    from kvstore.cli.admin.keyboard import Keys
+    from kvstore.cli.admin.keyboard import single_keys, was_typed
 
     health: ClusterHealth | None = None
     usage = Usage()
-    with Keys() as keys, Live(auto_refresh=False, screen=True) as live:
+    with single_keys(), Live(auto_refresh=False, screen=True) as live:
         left = 0.0
         while True:
             if left <= 0:
@@ -173,7 +169,7 @@ def _live(source: FiguresReader, reader: UsageReader, interval: float) -> None:
             screen = picture(live.console, health, source.error, source.notice, usage)
             live.update(screen, refresh=True)
             pause = min(left, DRAW_SECONDS)
-            if keys.typed("q", pause):
+            if was_typed("q", pause):
                 return
             left -= pause
 

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import click
 
+from kvstore.cli.admin.maintenance import requiring_upgraded_member
 from kvstore.cli.common.dry_run import dry_run_option
 from kvstore.cli.common.global_options import ClientGroup, client_command
 from kvstore.cli.common.output import show_lines
 from kvstore.cli.common.rollback import confirm_raise
 from kvstore.client import Client
-from kvstore.errors import Code, ErrorKind, KvError
+from kvstore.errors import ErrorKind
 
 
 @click.group(cls=ClientGroup)
@@ -27,14 +28,8 @@ def finalize(client: Client, *, yes: bool, dry_run: bool) -> None:
     Until then, the previous version can be started again, and changes that need the new format are
     off. Every member and read replica must be running the new version.
     """
-    try:
+    with requiring_upgraded_member():
         response = client.upgrade()
-    except KvError as error:
-        if error.code not in (Code.NOT_FOUND, Code.UNIMPLEMENTED):
-            raise
-        raise click.ClickException(
-            "the member that responded runs an earlier version; upgrade all members first"
-        ) from error
     if response.obstacles:
         raise ErrorKind.UPGRADE_REQUIRED.detailed(", ".join(response.obstacles))
     before, after = response.state_format, response.newest_format

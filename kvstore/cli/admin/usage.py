@@ -137,11 +137,8 @@ def combine(results: dict[str, TopResponse | str], sizes: TopResponse, limit: in
             total.queued += client.queued
             _add(total, client, report.window_ms)
         for row in report.busiest:
-            _add(
-                prefixes.setdefault(row.prefix, Load(escape_bytes(row.prefix))),
-                row,
-                report.window_ms,
-            )
+            load = prefixes.setdefault(row.prefix, Load(escape_bytes(row.prefix)))
+            _add(load, row, report.window_ms)
     return Usage(
         len(reports),
         sorted(clients.values(), key=lambda load: -load.cpu)[:limit],

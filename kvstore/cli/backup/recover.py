@@ -180,18 +180,14 @@ def _config_of(survivor: Survivor, backup: Backup, options: dict[str, str | None
     """Build the new member's configuration from the flags, defaulting to the survivor's values."""
     member = own_member(survivor, backup.machine)
     flags = {name.replace("_", "-"): text for name, text in options.items() if text is not None}
-    if "config-file" in flags:
-        config = load(flags, {}, lambda path: Path(path).read_bytes()).config
-        config.check_initial_cluster()
-        return config
-    name = flags.setdefault("name", member.name)
-    if "initial-cluster" not in flags:
-        urls = flags.get("initial-advertise-peer-urls", ",".join(member.peerURLs)).split(",")
-        flags["initial-cluster"] = ",".join(f"{name}={url}" for url in urls)
-        flags["initial-advertise-peer-urls"] = ",".join(urls)
-    flags.setdefault("data-dir", survivor.data_dir)
-    # All members recovered from this survivor share the token, and old members cannot join.
-    flags.setdefault("initial-cluster-token", f"recovered-{backup.digest.hex()[:16]}")
+    if "config-file" not in flags:
+        name = flags.setdefault("name", member.name)
+        if "initial-cluster" not in flags:
+            urls = flags.setdefault("initial-advertise-peer-urls", ",".join(member.peerURLs))
+            flags["initial-cluster"] = ",".join(f"{name}={url}" for url in urls.split(","))
+        flags.setdefault("data-dir", survivor.data_dir)
+        # All members recovered from this survivor share the token, and old members cannot join.
+        flags.setdefault("initial-cluster-token", f"recovered-{backup.digest.hex()[:16]}")
     config = load(flags, {}, lambda path: Path(path).read_bytes()).config
     config.check_initial_cluster()
     return config

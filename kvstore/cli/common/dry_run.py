@@ -5,8 +5,8 @@ A preview fails with the same error as the real command whenever that error is p
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
-from typing import Any, Final, TypeVar
+from collections.abc import Iterable, Sequence
+from typing import Final
 
 import click
 
@@ -34,15 +34,11 @@ from kvstore.types import (
     Record,
 )
 
-F = TypeVar("F", bound=Callable[..., Any])
-
 KEYS_LISTED_MAX: Final = 1000
 
-
-def dry_run_option(function: F) -> F:
-    """Add the ``--dry-run`` option."""
-    option = click.option("--dry-run", is_flag=True, help="Show what would happen, but do nothing.")
-    return option(function)
+dry_run_option: Final = click.option(
+    "--dry-run", is_flag=True, help="Show what would happen, but do nothing."
+)
 
 
 def check_message(client: Client, keys: Sequence[bytes], message: str) -> None:

@@ -4,15 +4,13 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable, Iterator, Sequence
-from typing import Any, Final, ParamSpec, TypeVar
+from typing import Any, Final, TypeVar
 
 import click
 
 from kvstore.client import Client, prefix_end
 from kvstore.types import OPEN_END
 
-P = ParamSpec("P")
-T = TypeVar("T")
 F = TypeVar("F", bound=Callable[..., Any])
 
 
@@ -46,19 +44,12 @@ class HexadecimalId(click.ParamType[int]):
 LEASE_ID: Final = HexadecimalId("lease", "expected a hexadecimal number")
 MEMBER_ID: Final = HexadecimalId("member", "use an ID from 'kvstore member list'")
 
-
-def reveal_option(function: Callable[P, T]) -> Callable[P, T]:
-    """Add the ``--reveal`` option."""
-    return click.option(
-        "--reveal", is_flag=True, help="Include the values that a policy marks as secret."
-    )(function)
-
-
-def cluster_option(function: Callable[P, T]) -> Callable[P, T]:
-    """Add the ``--cluster`` option."""
-    return click.option(
-        "--cluster", is_flag=True, help="Use the endpoints of all members in the cluster."
-    )(function)
+reveal_option: Final = click.option(
+    "--reveal", is_flag=True, help="Include the values that a policy marks as secret."
+)
+cluster_option: Final = click.option(
+    "--cluster", is_flag=True, help="Use the endpoints of all members in the cluster."
+)
 
 
 @contextlib.contextmanager
@@ -78,7 +69,7 @@ def target_client(client: Client, *, cluster: bool) -> Iterator[Client]:
         yield all_members
 
 
-def range_options(function: Callable[P, T]) -> Callable[P, T]:
+def range_options(function: F) -> F:
     """Add the ``--prefix`` and ``--from-key`` options."""
     prefix = click.option("--prefix", is_flag=True, help="Select all keys that begin with KEY.")
     from_key = click.option("--from-key", is_flag=True, help="Select all keys from KEY onward.")

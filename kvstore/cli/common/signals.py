@@ -59,12 +59,7 @@ def is_from_terminal(number: int) -> bool:
     if not is_posix():
         return True  # On Windows, only the console sends them.
     try:
-        terminal = os.open("/dev/tty", os.O_RDONLY | os.O_NOCTTY)
+        with open(os.open("/dev/tty", os.O_RDONLY | os.O_NOCTTY), "rb") as terminal:
+            return os.tcgetpgrp(terminal.fileno()) == os.getpgrp()
     except OSError:
         return False
-    try:
-        return os.tcgetpgrp(terminal) == os.getpgrp()
-    except OSError:
-        return False
-    finally:
-        os.close(terminal)

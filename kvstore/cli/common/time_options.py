@@ -14,30 +14,21 @@ from kvstore.client import Client
 F = TypeVar("F", bound=Callable[..., Any])
 
 
-class TimeType(click.ParamType[datetime]):
-    """A date and time, a time of day, or a duration before now."""
+def parse_time(text: str) -> datetime:
+    """Parse a date and time, a time of day, or a duration before now.
 
-    name = "time"
-
-    def convert(
-        self, value: Any, param: click.Parameter | None, ctx: click.Context | None
-    ) -> datetime:
-        """Parse a time. Without a time zone, it is local time."""
-        if isinstance(value, datetime):
-            return value
-        now = datetime.now(UTC).astimezone()
-        text = str(value)
-        try:
-            if text[-1:].isalpha() and text[:1].isdigit() and "-" not in text:
-                return now - timedelta(seconds=_AGO.convert(text, param, ctx))
-            if ":" in text[:3]:
-                return datetime.combine(now, time.fromisoformat(text.zfill(5)), now.tzinfo)
-            return datetime.fromisoformat(text).astimezone()
-        except (ValueError, OverflowError, click.BadParameter):
-            message = (
-                f"{text!r} is not a time such as '2026-12-22 14:03', 14:03 (today) or 10m (ago)"
-            )
-            self.fail(message, param, ctx)
+    Without a time zone, it is local time.
+    """
+    now = datetime.now(UTC).astimezone()
+    try:
+        if text[-1:].isalpha() and text[:1].isdigit() and "-" not in text:
+            return now - timedelta(seconds=DurationType()(text))
+        if ":" in text[:3]:
+            return datetime.combine(now, time.fromisoformat(text.zfill(5)), now.tzinfo)
+        return datetime.fromisoformat(text).astimezone()
+    except (ValueError, OverflowError, click.BadParameter):
+        message = f"{text!r} is not a time such as '2026-12-22 14:03', 14:03 (today) or 10m (ago)"
+        raise click.BadParameter(message) from None
 
 
 class PointType(click.ParamType[int | datetime]):
@@ -51,14 +42,13 @@ class PointType(click.ParamType[int | datetime]):
         """Parse a number as a revision, and anything else as a time."""
         if str(value).isdecimal():
             return int(click.IntRange(1, 2**63 - 1).convert(value, param, ctx))
-        return TimeType().convert(value, param, ctx)
+        return value if isinstance(value, datetime) else parse_time(value)
 
 
-_AGO: Final = DurationType()
 time_option: Final = click.option(
     "--time",
     "moment",
-    type=TimeType(),
+    type=parse_time,
     metavar="TIME",
     help="Read as of this time: '2026-12-22 14:03', 14:03 (today) or 10m (ago).",
 )

@@ -59,15 +59,13 @@ def names(
         return []
 
 
-def keys(client: Client, typed: str, arguments: Sequence[str]) -> Iterable[Name]:
+def keys(client: Client, typed: str, _: object) -> Iterable[Name]:
     """List keys one level at a time, as a shell completes paths."""
-    del arguments
     return _children(client, encoded(typed))
 
 
-def services(client: Client, typed: str, arguments: Sequence[str]) -> Iterable[Name]:
+def services(client: Client, typed: str, _: object) -> Iterable[Name]:
     """List the services that have an instance."""
-    del arguments
     for child in _children(client, encoded(SERVICES + typed)):
         yield Name(child.text.removeprefix(SERVICES).rstrip("/"))
 
@@ -79,27 +77,23 @@ def instances(client: Client, typed: str, arguments: Sequence[str]) -> Iterable[
         yield Name(child.text.removeprefix(prefix))
 
 
-def users(client: Client, typed: str, arguments: Sequence[str]) -> Iterable[Name]:
+def users(client: Client, *_: object) -> Iterable[Name]:
     """List all users."""
-    del typed, arguments
     return map(Name, client.user_list().users)
 
 
-def roles(client: Client, typed: str, arguments: Sequence[str]) -> Iterable[Name]:
+def roles(client: Client, *_: object) -> Iterable[Name]:
     """List all roles."""
-    del typed, arguments
     return map(Name, client.role_list().roles)
 
 
-def leases(client: Client, typed: str, arguments: Sequence[str]) -> Iterable[Name]:
+def leases(client: Client, *_: object) -> Iterable[Name]:
     """List the IDs of all leases."""
-    del typed, arguments
     return (Name(f"{lease.ID:016x}") for lease in client.lease_list().leases)
 
 
-def members(client: Client, typed: str, arguments: Sequence[str]) -> Iterable[Name]:
+def members(client: Client, *_: object) -> Iterable[Name]:
     """List the IDs of all members."""
-    del typed, arguments
     return (Name(f"{row.ID:x}", row.name) for row in client.member_list().members)
 
 

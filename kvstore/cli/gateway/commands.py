@@ -63,7 +63,11 @@ class _DefaultRunGroup(ClientGroup):
         self.commands["run"].format_options(ctx, formatter)
 
 
-@click.group(cls=_DefaultRunGroup)
+_DOCUMENT_COMMANDS: Final = (config.apply, config.diff, config.get, config.delete)
+_COMMANDS: Final = (*_DOCUMENT_COMMANDS, consumers.consumer, explain.explain, status.status)
+
+
+@click.group(cls=_DefaultRunGroup, commands=_COMMANDS)
 def gateway() -> None:
     """Run and manage the API gateway.
 
@@ -71,18 +75,6 @@ def gateway() -> None:
     """
     if click.get_current_context().invoked_subcommand != "run":
         unblock_hangup()
-
-
-for _command in (
-    config.apply,
-    config.diff,
-    config.get,
-    config.delete,
-    consumers.consumer,
-    explain.explain,
-    status.status,
-):
-    gateway.add_command(_command)
 
 
 @gateway.command(forms=("simple",))

@@ -284,10 +284,8 @@ def client(
 def _certificate_client(directory: Path, name: str, roles: tuple[str, ...], days: int) -> None:
     if name in (PEER_NAME, SERVER_NAME):
         raise ConfigError(f"the name {name} is reserved for members; choose another")
-    authority, path = (
-        Authority.load(directory),
-        directory / files.CLIENTS / name / files.CLIENT_FILE,
-    )
+    authority = Authority.load(directory)
+    path = directory / files.CLIENTS / name / files.CLIENT_FILE
     contents = {
         path: authority.issue(name, (), days),
         path.with_name(CA_FILE): authority.certificate_pem,

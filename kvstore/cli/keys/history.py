@@ -110,8 +110,8 @@ def history(
             write_lines(*_heading(version), *lines, "")
         else:
             what = "(deleted)" if value is None else escape_truncated(value, VALUE_WIDTH)
-            details = [f"{field}: {text}" for field, text in _details(version)]
-            write_lines("  ".join([str(version.revision), _time(version.time), what, *details]))
+            columns = [str(version.revision), _time(version.time), what, *_details(version)]
+            write_lines("  ".join(columns))
         before = value
 
 
@@ -137,8 +137,7 @@ def _show_prefix(
         return
     for revision, group in groupby(changes, lambda change: change.written.revision):
         first, *rest = group
-        write_lines(f"revision {revision}, {_time(first.written.time)}")
-        write_lines(*(f"{field}: {text}" for field, text in _details(first.written)))
+        write_lines(f"revision {revision}, {_time(first.written.time)}", *_details(first.written))
         for change in (first, *rest):
             item, name = change.written.item, escape_bytes(change.key_bytes)
             kind = "deleted" if item is None else "added" if item.version == 1 else "changed"
@@ -159,7 +158,7 @@ def _diff_of(change: PrefixChange) -> list[str]:
 def _heading(version: KeyVersion) -> Iterator[str]:
     title = f"revision {version.revision}, {_time(version.time)}"
     yield title if version.item is not None else f"{title}: deleted"
-    yield from (f"{field}: {text}" for field, text in _details(version))
+    yield from _details(version)
 
 
 def _attribution(version: KeyVersion) -> dict[str, str]:
@@ -167,9 +166,9 @@ def _attribution(version: KeyVersion) -> dict[str, str]:
     return {field: text for field, text in fields.items() if text}
 
 
-def _details(version: KeyVersion) -> Iterator[tuple[str, str]]:
+def _details(version: KeyVersion) -> Iterator[str]:
     for field, text in _attribution(version).items():
-        yield field, escape_text(_FULL_HASH.sub(r"\1", text) if field == "commit" else text)
+        yield f"{field}: " + escape_text(_FULL_HASH.sub(r"\1", text) if field == "commit" else text)
 
 
 def _time(time: datetime | None) -> str:

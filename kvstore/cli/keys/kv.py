@@ -58,14 +58,7 @@ def put(client: Client, **options: Any) -> None:
     if not request.ignore_value:
         changes = KeyChanges.of([(request.key, request.value)])
         warn_about(client.transport, changes, rollouts=is_interactive())
-    response = client.put(
-        request.key,
-        request.value,
-        lease=request.lease,
-        prev_kv=request.prev_kv,
-        ignore_value=request.ignore_value,
-        ignore_lease=request.ignore_lease,
-    )
+    response = client.call(calls.PUT, request)
     show(response, lambda: show_put(response))
 
 

@@ -11,7 +11,6 @@ from contextlib import contextmanager
 from functools import partial
 from heapq import nsmallest
 from itertools import groupby
-from types import FrameType
 from typing import Final
 
 import click
@@ -187,11 +186,7 @@ def _run(command: tuple[str, ...], pair: KeyValue, lost: threading.Event) -> int
 @contextmanager
 def terminable() -> Iterator[None]:
     """Treat SIGTERM like Ctrl-C, so that the lock is released."""
-
-    def interrupt(_number: int, _frame: FrameType | None) -> None:
-        raise KeyboardInterrupt
-
-    before = signal.signal(signal.SIGTERM, interrupt)
+    before = signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:
         yield
     finally:

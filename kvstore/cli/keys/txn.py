@@ -232,14 +232,10 @@ def _show(response: t.TxnResponse) -> None:
     write_line(b"SUCCESS" if response.succeeded else b"FAILURE")
     for one in response.responses:
         write_line()
-        _show_one(one)
-
-
-def _show_one(one: t.ResponseOp) -> None:
-    if one.response_put is not None:
-        kv.show_put(one.response_put)
-    elif one.response_delete_range is not None:
-        kv.show_delete(one.response_delete_range)
-    elif one.response_range is not None:
-        for pair in one.response_range.kvs:
-            write_pair(pair)
+        if one.response_put is not None:
+            kv.show_put(one.response_put)
+        elif one.response_delete_range is not None:
+            kv.show_delete(one.response_delete_range)
+        elif one.response_range is not None:
+            for pair in one.response_range.kvs:
+                write_pair(pair)

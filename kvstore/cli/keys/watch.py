@@ -170,7 +170,7 @@ def _watch_lines(client: Client) -> int:
     replaced = threading.Event()
 
     def follow(
-        stream: Watch, to_run: Sequence[str], status: StatusReporter, *, progress: bool
+        stream: Watch, to_run: Sequence[str], status: StatusReporter, progress: bool
     ) -> None:
         with context.scope(cleanup=False):
             try:
@@ -194,12 +194,8 @@ def _watch_lines(client: Client) -> int:
         except (KvstoreError, click.ClickException) as error:
             _print_error(error)
             continue
-        progress = {"progress": options["progress_notify"]}
-        threads.append(
-            threading.Thread(
-                target=follow, args=(stream, to_run, status), kwargs=progress, daemon=True
-            )
-        )
+        args = (stream, to_run, status, options["progress_notify"])
+        threads.append(threading.Thread(target=follow, args=args, daemon=True))
         threads[-1].start()
     for thread in threads:
         thread.join()

@@ -10,7 +10,6 @@ import sys
 import time
 from collections.abc import Sequence
 from pathlib import Path
-from types import FrameType
 from typing import Final, Self
 
 import click
@@ -25,7 +24,7 @@ from kvstore.cli.serve.cluster_nodes import (
     serve_arguments,
     start,
 )
-from kvstore.cli.serve.cluster_view import LiveView, PlainView, View
+from kvstore.cli.serve.cluster_view import LiveView, PlainView
 from kvstore.cli.serve.processes import NodeProcess, stop_all
 
 POLL_SECONDS: Final = 0.5
@@ -33,24 +32,16 @@ STARTUP_POLL_SECONDS: Final = 0.1
 READY_SECONDS: Final = 60.0
 
 
-class PortsType(click.ParamType[tuple[int, ...]]):
-    """A comma-separated list of ports."""
-
-    name = "ports"
-
-    def convert(
-        self, value: object, param: click.Parameter | None, ctx: click.Context | None
-    ) -> tuple[int, ...]:
-        """Parse the list."""
-        if isinstance(value, tuple):
-            return value
-        try:
-            ports = tuple(int(part) for part in str(value).split(","))
-        except ValueError:
-            self.fail(f"{value!r} is not a list of ports such as 2379,22379,32379", param, ctx)
-        if not all(0 < port < 65536 for port in ports):
-            self.fail("ports must be between 1 and 65535", param, ctx)
-        return ports
+def ports(text: str) -> tuple[int, ...]:
+    """Parse a comma-separated list of ports."""
+    try:
+        numbers = tuple(int(part) for part in text.split(","))
+    except ValueError:
+        message = f"{text!r} is not a list of ports such as 2379,22379,32379"
+        raise click.BadParameter(message) from None
+    if not all(0 < port < 65536 for port in numbers):
+        raise click.BadParameter("ports must be between 1 and 65535")
+    return numbers
 
 
 class StopSignals:
@@ -80,8 +71,7 @@ class StopSignals:
         os.close(self._reader)
         os.close(self._writer)
 
-    def _on_signal(self, number: int, frame: FrameType | None) -> None:
-        del number, frame
+    def _on_signal(self, *_: object) -> None:
         self._received = True
 
     def wait(self, seconds: float) -> bool:
@@ -101,15 +91,15 @@ class StopSignals:
 )
 @click.option(
     "--client-ports",
-    type=PortsType(),
-    default=CLIENT_PORTS,
+    type=ports,
+    default=",".join(map(str, CLIENT_PORTS)),
     show_default=",".join(map(str, CLIENT_PORTS)),
     help="Client ports. One node is started for each.",
 )
 @click.option(
     "--peer-ports",
-    type=PortsType(),
-    default=PEER_PORTS,
+    type=ports,
+    default=",".join(map(str, PEER_PORTS)),
     show_default=",".join(map(str, PEER_PORTS)),
     help="Peer ports, one per node.",
 )
@@ -148,7 +138,7 @@ def cluster(
 def _supervise(
     nodes: Sequence[LocalNode],
     children: Sequence[NodeProcess],
-    view: View,
+    view: LiveView | PlainView,
     stop: StopSignals,
     serve_options: Sequence[str] = (),
 ) -> str:
@@ -172,7 +162,7 @@ def _supervise(
                 view.note(_exit_notice(child, nodes, len(nodes) - len(dead), serve_options))
         if len(dead) == len(children):
             return f"all nodes have exited. {_failure_report(dead[-1])}"
-        view.show(nodes, children, states)
+        view.show(list(zip(nodes, children, states, strict=True)))
         if not ready and all(state.has_leader for state in states):
             ready = True
             view.ready(nodes)

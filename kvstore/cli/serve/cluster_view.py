@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import base64
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Protocol, Self
+from typing import TYPE_CHECKING, Self, TypeAlias
 
 from kvstore.cli.serve.cluster_nodes import LocalNode, NodeState
 from kvstore.cli.serve.processes import NodeProcess
@@ -14,26 +14,8 @@ if TYPE_CHECKING:
     from rich.table import Table
 
 
-class View(Protocol):
-    """A display of a cluster's status."""
-
-    def __enter__(self) -> Self: ...
-
-    def __exit__(self, *error: object) -> None: ...
-
-    def show(
-        self,
-        nodes: Sequence[LocalNode],
-        children: Sequence[NodeProcess],
-        states: Sequence[NodeState],
-    ) -> None:
-        """Show the nodes' current status."""
-
-    def ready(self, nodes: Sequence[LocalNode]) -> None:
-        """Announce that the cluster is ready, with example commands."""
-
-    def note(self, text: str) -> None:
-        """Print a message."""
+Rows: TypeAlias = Sequence[tuple[LocalNode, NodeProcess, NodeState]]
+"""Each node with its process and its current status."""
 
 
 def examples(nodes: Sequence[LocalNode]) -> list[str]:
@@ -75,14 +57,9 @@ class PlainView:
     def __exit__(self, *error: object) -> None:
         pass
 
-    def show(
-        self,
-        nodes: Sequence[LocalNode],
-        children: Sequence[NodeProcess],
-        states: Sequence[NodeState],
-    ) -> None:
+    def show(self, rows: Rows) -> None:
         """Print the nodes whose role has changed."""
-        for node, child, state in zip(nodes, children, states, strict=True):
+        for node, child, state in rows:
             role = _role(state)
             if role != self._last.get(node.name, "down"):
                 term = f", term {state.term}" if not state.error else ""
@@ -117,21 +94,11 @@ class LiveView:
     def __exit__(self, *error: object) -> None:
         self._live.stop()
 
-    def show(
-        self,
-        nodes: Sequence[LocalNode],
-        children: Sequence[NodeProcess],
-        states: Sequence[NodeState],
-    ) -> None:
+    def show(self, rows: Rows) -> None:
         """Draw the table."""
-        self._live.update(self._table(nodes, children, states), refresh=True)
+        self._live.update(self._table(rows), refresh=True)
 
-    def _table(
-        self,
-        nodes: Sequence[LocalNode],
-        children: Sequence[NodeProcess],
-        states: Sequence[NodeState],
-    ) -> Table:
+    def _table(self, rows: Rows) -> Table:
         from rich.table import Table
 
         caption = "Ctrl-C stops all nodes" if self._ready else "starting…"
@@ -139,25 +106,13 @@ class LiveView:
         for heading in ("node", "clients", "role", "term", "revision", "size", "pid"):
             table.add_column(heading, no_wrap=True)
         styles = {"leader": "bold green", "follower": "", "no leader": "yellow", "down": "red"}
-        for node, child, state in zip(nodes, children, states, strict=True):
+        for node, child, state in rows:
             role = _role(state)
-            numbers = (
-                ["", "", ""]
-                if state.error
-                else [
-                    str(state.term),
-                    str(state.revision),
-                    f"{state.size_bytes / 1e6:.1f} MB",
-                ]
-            )
-            table.add_row(
-                node.name,
-                node.client_url.removeprefix("http://"),
-                role,
-                *numbers,
-                _pid(child),
-                style=styles[role],
-            )
+            numbers = [str(state.term), str(state.revision), f"{state.size_bytes / 1e6:.1f} MB"]
+            if state.error:
+                numbers = ["", "", ""]
+            address = node.client_url.removeprefix("http://")
+            table.add_row(node.name, address, role, *numbers, _pid(child), style=styles[role])
         return table
 
     def ready(self, nodes: Sequence[LocalNode]) -> None:

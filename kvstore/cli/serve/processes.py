@@ -10,7 +10,7 @@ import subprocess
 import time
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
-from typing import BinaryIO, Final
+from typing import Final
 
 STOP_SECONDS: Final = 15.0
 LOG_TAIL_BYTES: Final = 4096
@@ -33,19 +33,16 @@ class NodeProcess:
         self.log_path = log_path
         log_path.parent.mkdir(parents=True, exist_ok=True)
         with log_path.open("ab") as log:
-            self.process = self._start(log, environ)
-
-    def _start(self, log: BinaryIO, environ: Mapping[str, str] | None) -> subprocess.Popen[bytes]:
-        return subprocess.Popen(
-            self.arguments,
-            stdin=subprocess.DEVNULL,
-            stdout=log,
-            stderr=subprocess.STDOUT,
-            env=environ,
-            # Ctrl-C signals the whole process group. A separate session lets us stop each child
-            # once, in order.
-            start_new_session=True,
-        )
+            self.process = subprocess.Popen(
+                self.arguments,
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=subprocess.STDOUT,
+                env=environ,
+                # Ctrl-C signals the whole process group. A separate session lets us stop each
+                # child once, in order.
+                start_new_session=True,
+            )
 
     @property
     def pid(self) -> int:

@@ -9,6 +9,7 @@ import os
 import sys
 from collections.abc import Callable
 from pathlib import Path
+from typing import Any
 
 import click
 
@@ -23,39 +24,30 @@ from kvstore.shared.runtime.hangup import surviving_hangup
 from kvstore.version import KVSTORE_VERSION, VERSION
 
 _log = logging.getLogger("kvstore.serve")
+_Command = Callable[..., int]
 
 
-def _with_settings(function: Callable[..., int]) -> Callable[..., int]:
+def _with_settings(function: _Command) -> _Command:
     """Add an option for each setting. Values stay strings, so that ``load`` validates them all."""
     for flag, (_, setting, plain) in reversed(rows().items()):
         metavar = "|".join(setting.choices) if setting.choices else "TEXT"
         help_text = f"{setting.help} [env: {variables(flag)[0]}; default: {default_text(flag)}]"
-        function = click.option(
-            *_names(flag),
-            flag.replace("-", "_"),
-            default=None,
-            metavar=metavar,
-            help=help_text,
-            **switch(stands_alone=plain is bool),
-        )(function)
+        option = _option(flag, stands_alone=plain is bool, metavar=metavar, help=help_text)
+        function = option(function)
     return function
 
 
-def _with_absent(function: Callable[..., int]) -> Callable[..., int]:
+def _with_absent(function: _Command) -> _Command:
     """Add hidden options for etcd's other flags. ``load`` decides how to treat them."""
     for flag, absent in UNSUPPORTED.items():
-        function = click.option(
-            *_names(flag),
-            flag.replace("-", "_"),
-            default=None,
-            hidden=True,
-            **switch(stands_alone=absent.boolean),
-        )(function)
+        function = _option(flag, stands_alone=absent.boolean, hidden=True)(function)
     return function
 
 
-def _names(flag: str) -> list[str]:
-    return [f"--{name}" for name in spellings(flag)]
+def _option(flag: str, *, stands_alone: bool, **settings: Any) -> Callable[[_Command], _Command]:
+    names = [f"--{name}" for name in spellings(flag)]
+    settings |= switch(stands_alone=stands_alone)
+    return click.option(*names, flag.replace("-", "_"), default=None, **settings)
 
 
 @click.command(

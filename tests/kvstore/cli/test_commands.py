@@ -12,6 +12,7 @@ import pytest
 
 from kvstore.cli.main import COMMANDS
 from kvstore.client import UnreachableError
+from kvstore.client.transport.json_codec import from_object
 from kvstore.errors import Code, ConfigError, ErrorKind, KvError
 from kvstore.tools.common import retry
 from kvstore.types import (
@@ -30,6 +31,7 @@ from kvstore.types import (
     LeaseTimeToLiveResponse,
     Member,
     MemberListResponse,
+    PutRequest,
     PutResponse,
     RangeResponse,
     ResponseHeader,
@@ -99,15 +101,14 @@ def test_put_reads_standard_input(fake, run, monkeypatch, arguments):
     fake.responses["put"] = PutResponse(prev_kv=B)
     monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO(b"\xff\n")))
     assert run("put", *arguments, "--prev-kv", "--lease=2a") == (0, b"OK\nb\n2\n", "")
-    _, args, kwargs = fake.calls[-1]
-    assert args == (b"k", b"\xff\n")
-    assert kwargs["lease"] == 42
+    _, [request], _ = fake.calls[-1]
+    assert from_object(PutRequest, request) == PutRequest(b"k", b"\xff\n", 42, prev_kv=True)
 
 
 def test_put_with_ignore_value_takes_none(fake, run):
     fake.responses["put"] = PutResponse()
     assert run("put", "k", "--ignore-value")[0] == 0
-    assert fake.calls[-1][1] == (b"k", b"")
+    assert from_object(PutRequest, fake.calls[-1][1][0]) == PutRequest(b"k", ignore_value=True)
     code, _, err = run("put", "k", "v", "--ignore-value")
     assert code == 2
     assert "omit VALUE" in err

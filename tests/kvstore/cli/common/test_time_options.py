@@ -6,21 +6,17 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from kvstore.cli.common.time_options import TimeType
+from kvstore.cli.common.time_options import parse_time
 
 pytest_plugins = ["kvstore.testing.fixtures"]
 
 
-def read(text):
-    return TimeType().convert(text, None, None)
-
-
 def test_time_without_a_zone_is_local():
-    assert read("2026-12-22T14:03:00Z") == datetime(2026, 12, 22, 14, 3, tzinfo=UTC)
-    here = read("2026-12-22 14:03")
+    assert parse_time("2026-12-22T14:03:00Z") == datetime(2026, 12, 22, 14, 3, tzinfo=UTC)
+    here = parse_time("2026-12-22 14:03")
     assert (here.hour, here.utcoffset()) == (14, here.astimezone().utcoffset())
-    assert (read("9:05").hour, read("09:05:30").second) == (9, 30)
-    ago = datetime.now(UTC) - read("1h30m")
+    assert (parse_time("9:05").hour, parse_time("09:05:30").second) == (9, 30)
+    ago = datetime.now(UTC) - parse_time("1h30m")
     assert timedelta(minutes=89) < ago < timedelta(minutes=91)
 
 
