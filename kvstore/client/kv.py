@@ -6,6 +6,7 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 import kvstore.types as t
+from kvstore.client import op
 from kvstore.client.lease import BaseLease
 from kvstore.client.models import (
     ConflictError,
@@ -43,7 +44,7 @@ class KeyOperations:
         if if_revision is None:
             response = await self._transport.invoke(calls.PUT, request)
             return _revision(response)
-        return _revision(await self._write_if(name, if_revision, t.RequestOp(request_put=request)))
+        return await self._write_if(name, if_revision, t.RequestOp(request_put=request))
 
     async def delete(self, key: Data, if_revision: int | None) -> bool:
         """Delete a key and return whether it existed."""
@@ -111,18 +112,11 @@ class KeyOperations:
         items = [item_of(each.kvs[0]) if each.kvs else None for each in ranges]
         return TxnResult(response.succeeded, _revision(response), items)
 
-    async def _write_if(self, key: bytes, revision: int, write: t.RequestOp) -> t.TxnResponse:
-        request = t.TxnRequest(
-            compare=[t.Compare(target=t.CompareTarget.MOD, key=key, mod_revision=revision)],
-            success=[write],
-            failure=[t.RequestOp(request_range=t.RangeRequest(key=key))],
-        )
-        response = await self._transport.invoke(calls.TXN, request)
-        if not response.succeeded:
-            result = response.responses[0].response_range
-            current = item_of(result.kvs[0]) if result is not None and result.kvs else None
-            raise ConflictError(key, revision, current)
-        return response
+    async def _write_if(self, key: bytes, revision: int, write: t.RequestOp) -> int:
+        result = await self.txn([op.at_revision(key, revision)], [write], [op.get(key)])
+        if not result:
+            raise ConflictError(key, revision, result.items[0])
+        return result.revision
 
 
 def _number(item: Item | None) -> int:

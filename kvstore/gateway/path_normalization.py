@@ -9,11 +9,11 @@ from __future__ import annotations
 
 import re
 from typing import Final
+from urllib.parse import quote
 
 _UNRESERVED: Final = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-._~"
-_PLAIN: Final = _UNRESERVED + b"!$&'()*+,;=:@/"
+_SEGMENT_PUNCTUATION: Final = "!$&'()*+,;=:@"
 _CONTROLS: Final = bytes(range(0x21)) + b"\x7f"
-_SLASH: Final = ord("/")
 _ESCAPE: Final = re.compile(rb"%([0-9A-Fa-f]{2})?|([^%A-Za-z0-9._~!$&'()*+,;=:@/-])")
 
 # The fast path: nearly every target is already normalized.
@@ -65,10 +65,7 @@ def parts_of(path: bytes) -> list[bytes]:
 
 def escaped(name: str) -> bytes:
     """Encode a name as a normalized path segment."""
-    return b"".join(
-        bytes([byte]) if byte in _PLAIN and byte != _SLASH else b"%%%02X" % byte
-        for byte in name.encode()
-    )
+    return quote(name, safe=_SEGMENT_PUNCTUATION).encode()
 
 
 def with_slashes(path: bytes) -> bytes:

@@ -33,7 +33,7 @@ _NAME: Final = re.compile(r"[A-Za-z0-9_][A-Za-z0-9._@+-]{0,127}")
 _JSON_ESCAPE: Final = re.compile(r"\\(?:u([0-9A-Fa-f]{4})|/)")
 
 
-def read_document(data: bytes, source: str) -> Section:
+def _read_document(data: bytes, source: str) -> Section:
     """Parse a document and return its top-level section.
 
     Raises:
@@ -56,13 +56,18 @@ def read_document(data: bytes, source: str) -> Section:
 
 
 @contextmanager
-def reading(source: str) -> abc.Iterator[None]:
-    """Report any failure to read a document as a ``ConfigError``.
+def reading(name: str, data: bytes, source: str) -> abc.Iterator[Section]:
+    """Validate a document's name, and yield its top-level section.
 
-    Any other exception would discard the valid documents in the same batch of changes.
+    Any failure in the block is reported as a ``ConfigError``, because another exception would
+    discard the valid documents in the same batch of changes.
     """
+    if not _NAME.fullmatch(name):
+        raise ConfigError(
+            f"{source}: invalid name {name!r}; use up to 128 letters, digits and . _ - @ +"
+        )
     try:
-        yield
+        yield _read_document(data, source)
     except ConfigError:
         raise
     except Exception as error:
@@ -77,18 +82,6 @@ def lenient_text(data: bytes) -> str:
         text = data.replace(b"\0", b"").decode(errors="ignore")
     text = re.sub(r"\r\n?", "\n", text)
     return _JSON_ESCAPE.sub(lambda match: chr(int(match[1], 16)) if match[1] else "/", text)
-
-
-def check_name(name: str, source: str) -> None:
-    """Validate a document name.
-
-    Raises:
-        ConfigError: The name is invalid.
-    """
-    if not _NAME.fullmatch(name):
-        raise ConfigError(
-            f"{source}: invalid name {name!r}; use up to 128 letters, digits and . _ - @ +"
-        )
 
 
 class Section:

@@ -33,8 +33,7 @@ class AuthMethods(ClientMethods):
 
     def authenticate(self, name: str, password: str) -> t.AuthenticateResponse:
         """Return a token for a user. A client created with ``user`` does this automatically."""
-        request = t.AuthenticateRequest(name, password)
-        return self.call(calls.AUTHENTICATE, request)
+        return self.call(calls.AUTHENTICATE, t.AuthenticateRequest(name, password))
 
     # --- Users ---
 
@@ -56,8 +55,7 @@ class AuthMethods(ClientMethods):
 
     def user_delete(self, name: str) -> t.AuthUserDeleteResponse:
         """Delete a user and invalidate their tokens."""
-        request = t.AuthUserDeleteRequest(name)
-        return self.call(calls.USER_DELETE, request)
+        return self.call(calls.USER_DELETE, t.AuthUserDeleteRequest(name))
 
     def user_change_password(self, name: str, password: str) -> t.AuthUserChangePasswordResponse:
         """Change a user's password and invalidate their tokens."""
@@ -73,13 +71,11 @@ class AuthMethods(ClientMethods):
 
     def user_grant_role(self, name: str, role: str) -> t.AuthUserGrantRoleResponse:
         """Grant a role to a user."""
-        request = t.AuthUserGrantRoleRequest(name, role)
-        return self.call(calls.USER_GRANT_ROLE, request)
+        return self.call(calls.USER_GRANT_ROLE, t.AuthUserGrantRoleRequest(name, role))
 
     def user_revoke_role(self, name: str, role: str) -> t.AuthUserRevokeRoleResponse:
         """Revoke a role from a user."""
-        request = t.AuthUserRevokeRoleRequest(name, role)
-        return self.call(calls.USER_REVOKE_ROLE, request)
+        return self.call(calls.USER_REVOKE_ROLE, t.AuthUserRevokeRoleRequest(name, role))
 
     # --- Roles ---
 
@@ -97,8 +93,7 @@ class AuthMethods(ClientMethods):
 
     def role_delete(self, role: str) -> t.AuthRoleDeleteResponse:
         """Delete a role and revoke it from all users."""
-        request = t.AuthRoleDeleteRequest(role)
-        return self.call(calls.ROLE_DELETE, request)
+        return self.call(calls.ROLE_DELETE, t.AuthRoleDeleteRequest(role))
 
     def role_grant_permission(
         self, role: str, kind: t.PermissionType, key: Data, range_end: Data = b""
@@ -140,8 +135,7 @@ class AuthMethods(ClientMethods):
 
     def token_revoke(self, name: str) -> t.TokenRevokeResponse:
         """Delete a service token, which ends its logins and streams."""
-        request = t.TokenRevokeRequest(name)
-        return self.call(calls.TOKEN_REVOKE, request)
+        return self.call(calls.TOKEN_REVOKE, t.TokenRevokeRequest(name))
 
     def issuer_set(self, issuer: t.TrustedIssuer) -> t.IssuerSetResponse:
         """Create or replace a trusted issuer of JWTs, with all of its role mappings."""
@@ -153,5 +147,4 @@ class AuthMethods(ClientMethods):
 
     def issuer_delete(self, name: str) -> t.IssuerDeleteResponse:
         """Stop trusting an issuer, which ends the streams of its JWTs."""
-        request = t.IssuerDeleteRequest(name)
-        return self.call(calls.ISSUER_DELETE, request)
+        return self.call(calls.ISSUER_DELETE, t.IssuerDeleteRequest(name))

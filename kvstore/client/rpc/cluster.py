@@ -15,8 +15,7 @@ class ClusterMethods(ClientMethods):
 
     def member_list(self, *, linearizable: bool = False) -> t.MemberListResponse:
         """List all members."""
-        request = t.MemberListRequest(linearizable=linearizable)
-        return self.call(calls.MEMBER_LIST, request)
+        return self.call(calls.MEMBER_LIST, t.MemberListRequest(linearizable=linearizable))
 
     def member_add(
         self, peer_urls: Sequence[str], *, learner: bool = False, replica: bool = False
@@ -39,8 +38,7 @@ class ClusterMethods(ClientMethods):
 
     def member_remove(self, member_id: int) -> t.MemberRemoveResponse:
         """Remove a member permanently. The member then shuts down."""
-        request = t.MemberRemoveRequest(member_id)
-        return self.call(calls.MEMBER_REMOVE, request)
+        return self.call(calls.MEMBER_REMOVE, t.MemberRemoveRequest(member_id))
 
     def member_update(self, member_id: int, peer_urls: Sequence[str]) -> t.MemberUpdateResponse:
         """Change a member's peer URLs."""
@@ -49,5 +47,4 @@ class ClusterMethods(ClientMethods):
 
     def member_promote(self, member_id: int) -> t.MemberPromoteResponse:
         """Promote a learner that has caught up to a voting member."""
-        request = t.MemberPromoteRequest(member_id)
-        return self.call(calls.MEMBER_PROMOTE, request)
+        return self.call(calls.MEMBER_PROMOTE, t.MemberPromoteRequest(member_id))

@@ -84,8 +84,7 @@ class KvMethods(ClientMethods):
 
     def compact(self, revision: int, *, physical: bool = False) -> t.CompactionResponse:
         """Discard the history before a revision."""
-        request = t.CompactionRequest(revision=revision, physical=physical)
-        return self.call(calls.COMPACT, request)
+        return self.call(calls.COMPACT, t.CompactionRequest(revision=revision, physical=physical))
 
     def watch(
         self,

@@ -19,8 +19,7 @@ class LeaseMethods(ClientMethods):
 
     def lease_grant(self, ttl: int, lease_id: int = 0) -> t.LeaseGrantResponse:
         """Grant a lease of ``ttl`` seconds. If ``lease_id`` is 0, the server chooses the ID."""
-        request = t.LeaseGrantRequest(TTL=ttl, ID=lease_id)
-        return self.call(calls.LEASE_GRANT, request)
+        return self.call(calls.LEASE_GRANT, t.LeaseGrantRequest(TTL=ttl, ID=lease_id))
 
     def lease_revoke(self, lease_id: int) -> t.LeaseRevokeResponse:
         """Revoke a lease and delete its keys."""
@@ -36,8 +35,7 @@ class LeaseMethods(ClientMethods):
 
     def lease_time_to_live(self, lease_id: int, *, keys: bool = False) -> t.LeaseTimeToLiveResponse:
         """Return a lease's remaining time. ``TTL`` is -1 if the lease does not exist."""
-        request = t.LeaseTimeToLiveRequest(ID=lease_id, keys=keys)
-        return self.call(calls.LEASE_TIME_TO_LIVE, request)
+        return self.call(calls.LEASE_TIME_TO_LIVE, t.LeaseTimeToLiveRequest(ID=lease_id, keys=keys))
 
     def lease_list(self) -> t.LeaseLeasesResponse:
         """List all leases, ordered by expiration."""

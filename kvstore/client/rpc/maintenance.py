@@ -59,8 +59,7 @@ class MaintenanceMethods(ClientMethods):
 
     def hash_kv(self, revision: int = 0, endpoint: Endpoint | None = None) -> t.HashKVResponse:
         """Return the hash of a member's keys at a revision, or at the latest if it is 0."""
-        request = t.HashKVRequest(revision)
-        return self.call(calls.HASH_KV, request, endpoint)
+        return self.call(calls.HASH_KV, t.HashKVRequest(revision), endpoint)
 
     def defragment(self, endpoint: Endpoint | None = None) -> t.DefragmentResponse:
         """Release a member's unused storage space."""
@@ -68,13 +67,11 @@ class MaintenanceMethods(ClientMethods):
 
     def log_level(self, level: str = "", endpoint: Endpoint | None = None) -> t.LogLevelResponse:
         """Return a member's log level. If ``level`` is given, set it first, until restart."""
-        request = t.LogLevelRequest(level)
-        return self.call(calls.LOG_LEVEL, request, endpoint)
+        return self.call(calls.LOG_LEVEL, t.LogLevelRequest(level), endpoint)
 
     def upgrade(self, *, finalize: bool = False) -> t.UpgradeResponse:
         """Return the state formats. With ``finalize``, then raise the cluster's permanently."""
-        request = t.UpgradeRequest(finalize=finalize)
-        return self.call(calls.UPGRADE, request)
+        return self.call(calls.UPGRADE, t.UpgradeRequest(finalize=finalize))
 
     def repair_times(self, *, dry_run: bool = False) -> t.RepairTimesResponse:
         """Give the voters' current time to the revisions that are dated in the future."""
@@ -82,8 +79,7 @@ class MaintenanceMethods(ClientMethods):
 
     def downgrade(self, action: t.DowngradeAction, version: str = "") -> t.DowngradeResponse:
         """Validate, enable or cancel a downgrade to a version such as ``3.6``."""
-        request = t.DowngradeRequest(action, version)
-        return self.call(calls.DOWNGRADE, request)
+        return self.call(calls.DOWNGRADE, t.DowngradeRequest(action, version))
 
     def leader_endpoint(self) -> Endpoint | None:
         """Return the leader's endpoint, or None if the leader is not among the endpoints."""
@@ -98,8 +94,7 @@ class MaintenanceMethods(ClientMethods):
 
     def move_leader(self, target: int, leader: Endpoint | None = None) -> t.MoveLeaderResponse:
         """Transfer leadership to the member ``target``. ``leader`` is the leader's endpoint."""
-        request = t.MoveLeaderRequest(target)
-        return self.call(calls.MOVE_LEADER, request, leader)
+        return self.call(calls.MOVE_LEADER, t.MoveLeaderRequest(target), leader)
 
     def save_snapshot(
         self,

@@ -25,7 +25,7 @@ from kvstore.gateway.auth.api_keys import ApiKey, read_keys
 from kvstore.gateway.auth.certificates import read_certificates
 from kvstore.gateway.auth.headers import Fields, as_lines, consumer_fields
 from kvstore.gateway.auth.passwords import hash_error
-from kvstore.gateway.sections import Section, check_name, read_document, reading
+from kvstore.gateway.sections import Section, reading
 
 CONSUMERS: Final = "gateway/consumers/"
 
@@ -77,10 +77,8 @@ def read_consumer(name: str, data: bytes, source: str = "") -> ConsumerDocument:
     Raises:
         ConfigError: The document is invalid. The message gives the line and the reason.
     """
-    source = source or CONSUMERS + name
-    check_name(name, source)
-    with reading(source):
-        return _consumer(name, read_document(data, source))
+    with reading(name, data, source or CONSUMERS + name) as document:
+        return _consumer(name, document)
 
 
 def _consumer(name: str, document: Section) -> ConsumerDocument:

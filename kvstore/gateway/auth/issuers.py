@@ -18,7 +18,7 @@ from typing import Any, Final
 
 import msgspec
 
-from kvstore.gateway.sections import Section, check_name, read_document, reading
+from kvstore.gateway.sections import Section, reading
 from kvstore.shared.issuers.issuer import DEFAULT_ALGORITHMS, LEEWAY_SECONDS, Issuer
 from kvstore.shared.issuers.jwks import (
     ALGORITHMS,
@@ -43,10 +43,8 @@ def read_issuer(name: str, data: bytes, source: str = "") -> Issuer:
     Raises:
         ConfigError: The document is invalid. The message gives the line and the reason.
     """
-    source = source or ISSUERS + name
-    check_name(name, source)
-    with reading(source):
-        return _issuer(name, read_document(data, source))
+    with reading(name, data, source or ISSUERS + name) as document:
+        return _issuer(name, document)
 
 
 def _issuer(name: str, document: Section) -> Issuer:

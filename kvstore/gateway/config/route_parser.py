@@ -12,8 +12,8 @@ Only ``service`` is required. ``docs/gateway/routes.md`` lists the fields.
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
-from typing import Final
+from collections.abc import Callable, Mapping
+from typing import Final, TypeVar
 
 from kvstore.errors import ConfigError
 from kvstore.gateway.auth.headers import ALWAYS_SET
@@ -36,9 +36,11 @@ from kvstore.gateway.routing.policy import (
     Timeouts,
 )
 from kvstore.gateway.routing.routes import GatewayRoute, Rewrite, RouteTarget
-from kvstore.gateway.sections import Section, check_name, read_document, reading
+from kvstore.gateway.sections import Section, reading
 from kvstore.util.durations import nanoseconds
 from kvstore.util.sizes import size_bytes
+
+T = TypeVar("T")
 
 ROUTES: Final = "gateway/routes/"
 
@@ -81,13 +83,12 @@ def read_route(name: str, data: bytes, source: str = "") -> GatewayRoute:
     Raises:
         ConfigError: The document is invalid. The message gives the line and the reason.
     """
-    source = source or ROUTES + name
-    check_name(name, source)
-    with reading(source):
-        return _route(name, _document(data, source))
+    with reading(name, data, source or ROUTES + name) as document:
+        return _route(name, document)
 
 
 def _route(name: str, document: Section) -> GatewayRoute:
+    _reject_empty(document)
     document.only(FIELDS)
     conditions = read_conditions(document)
     targets = _targets(document)
@@ -98,10 +99,10 @@ def _route(name: str, document: Section) -> GatewayRoute:
         host,
         headers,
         without,
-        _timeouts(document),
-        _retry(document),
+        _nested(document, "timeouts", _timeouts) or Timeouts(),
+        _nested(document, "retry", _retry) or RetryPolicy(),
         _size(document, "body_limit"),
-        _rate_limit(document),
+        _nested(document, "rate_limit", _rate_limit),
         _rules(document),
         read_response_policy(_section(document, "cors"), _section(document, "response_headers")),
     )
@@ -126,12 +127,6 @@ def changed_routes(
             except ConfigError as error:
                 problems.append(str(error))
     return routes, problems
-
-
-def _document(data: bytes, source: str) -> Section:
-    document = read_document(data, source)
-    _reject_empty(document)
-    return document
 
 
 def _reject_empty(section: Section) -> None:
@@ -242,55 +237,40 @@ def _keeps_slashes(document: Section, path: PathPattern, rewrite: Rewrite | None
     return text == "keep" if text else None
 
 
-def _timeouts(document: Section) -> Timeouts:
-    section = _section(document, "timeouts")
-    if section is None:
-        return Timeouts()
+def _timeouts(section: Section) -> Timeouts:
     response_field = "response"
     if section.has("answer"):
         if section.has("response"):
             section.reject("answer", "this is an alias of response; specify only one of them")
         response_field = "answer"
     default = Timeouts()
-    timeouts = Timeouts(
+    return Timeouts(
         _seconds(section, "connect") or default.connect,
         _seconds(section, response_field) or default.response,
         _seconds(section, "idle") or default.idle,
         _seconds(section, "total"),
     )
-    section.end()
-    return timeouts
 
 
-def _retry(document: Section) -> RetryPolicy:
-    section = _section(document, "retry")
-    if section is None:
-        return RetryPolicy()
+def _retry(section: Section) -> RetryPolicy:
     default = RetryPolicy()
-    retry = RetryPolicy(
+    return RetryPolicy(
         _integer(section, "times", default.times, 0, RETRIES_MAX),
         read_methods(section) or default.methods,
     )
-    section.end()
-    return retry
 
 
-def _rate_limit(document: Section) -> RateLimit | None:
-    section = _section(document, "rate_limit")
-    if section is None:
-        return None
+def _rate_limit(section: Section) -> RateLimit:
     requests = _integer(section, "requests", 0, 1, REQUESTS_MAX)
     if not requests:
         section.reject("requests", "required; set it to the number of requests per period")
     by = _key(section, "by", "consumer", "address", "header:NAME")
-    limit = RateLimit(
+    return RateLimit(
         requests,
         _seconds(section, "per") or 1.0,
         _integer(section, "burst", requests, 1, REQUESTS_MAX),
         by,
     )
-    section.end()
-    return limit
 
 
 def _rules(document: Section) -> Rules | None:
@@ -308,12 +288,19 @@ def _rules(document: Section) -> Rules | None:
 
 
 def _section(document: Section, name: str) -> Section | None:
-    sections = document.sections(name)
-    if len(sections) > 1:
-        document.reject(name, "expected a mapping, not a list")
-    for section in sections:
+    if section := document.section(name):
         _reject_empty(section)
-    return sections[0] if sections else None
+    return section
+
+
+def _nested(document: Section, name: str, parse: Callable[[Section], T]) -> T | None:
+    """Parse an optional section, and reject its unknown fields."""
+    section = _section(document, name)
+    if section is None:
+        return None
+    parsed = parse(section)
+    section.end()
+    return parsed
 
 
 def _key(section: Section, name: str, *forms: str) -> str:

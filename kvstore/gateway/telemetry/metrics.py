@@ -17,7 +17,7 @@ from kvstore.gateway.telemetry.request_record import (
     RequestOutcome,
     is_failure,
 )
-from kvstore.util.prometheus import Family, buckets, label_pairs, labels, render
+from kvstore.util.prometheus import Family, buckets, counter, gauge, label_pairs, labels, render
 
 SECONDS_BOUNDS: Final = (
     0.001,
@@ -225,7 +225,7 @@ def _families(counts: Counts) -> Iterator[Family]:
     by_route: dict[str, RequestSeries] = {}
     by_service: dict[str, RequestSeries] = {}
     rows = []
-    for (route, service, method, code, call), series in sorted(counts.requests.items(), key=_key):
+    for (route, service, method, code, call), series in sorted(counts.requests.items()):
         by_route.setdefault(route, _empty_series()).add(series)
         if any(series.upstream_counts):
             by_service.setdefault(service, _empty_series()).add(series)
@@ -263,10 +263,6 @@ def _families(counts: Counts) -> Iterator[Family]:
     yield from _other_families(counts)
 
 
-def _key(item: tuple[SeriesKey, RequestSeries]) -> SeriesKey:
-    return item[0]
-
-
 def _histogram(pairs: str, counts: list[int], seconds: float) -> Iterator[tuple[str, float]]:
     return buckets(f"{pairs},", SECONDS_BOUNDS, list(accumulate(counts)), seconds)
 
@@ -298,11 +294,10 @@ def _other_families(counts: Counts) -> Iterator[Family]:
             for (kind, in_effect), count in sorted(counts.invalid_documents.items())
         ],
     )
-    yield Family(
+    yield gauge(
         "kvstore_gateway_issuers_failing",
-        "gauge",
         "Issuers whose keys a worker could not load at its last attempt.",
-        [("", len(counts.issuers_failing))],
+        len(counts.issuers_failing),
     )
     yield Family(
         "kvstore_gateway_certificate_seconds_left",
@@ -312,49 +307,39 @@ def _other_families(counts: Counts) -> Iterator[Family]:
     )
     kinds = [(labels(kind=kind), count) for kind, count in sorted(counts.open_streams.items())]
     yield Family("kvstore_gateway_open_streams", "gauge", "Open long-lived streams.", kinds)
-    for name, kind, help_text, value in _unlabeled(counts):
-        yield Family(f"kvstore_gateway_{name}", kind, help_text, [("", value)])
+    for family in _unlabeled(counts):
+        yield family._replace(name=f"kvstore_gateway_{family.name}")
 
 
-def _unlabeled(counts: Counts) -> Iterator[tuple[str, str, str, float]]:
-    yield "connections_open", "gauge", "Open client connections.", counts.connections_open
-    yield (
+def _unlabeled(counts: Counts) -> Iterator[Family]:
+    yield gauge("connections_open", "Open client connections.", counts.connections_open)
+    yield counter(
         "connections_rejected_total",
-        "counter",
         "Client connections rejected at the connection limit.",
         counts.connections_rejected,
     )
     for name, help_text in HTTP2.items():
         metric = _HTTP2_METRIC_NAMES.get(name, name)
-        yield f"http2_{metric}_total", "counter", help_text, counts.http2.get(name, 0)
-    yield (
+        yield counter(f"http2_{metric}_total", help_text, counts.http2.get(name, 0))
+    yield counter(
         "retry_budget_exhausted_total",
-        "counter",
         "Retries skipped because the retry budget was exhausted.",
         counts.retry_budget_exhausted,
     )
-    yield "revision", "gauge", "Store revision used for routing.", counts.revision
-    yield (
+    yield gauge("revision", "Store revision used for routing.", counts.revision)
+    yield gauge(
         "revision_age_seconds",
-        "gauge",
         "Time since the store last confirmed that the revision is its latest.",
         counts.revision_age_seconds,
     )
-    yield (
+    yield gauge(
         "store_connected",
-        "gauge",
         "Whether the gateway is receiving changes from the store.",
         counts.is_store_connected,
     )
-    yield (
-        "spans_dropped_total",
-        "counter",
-        "Spans that did not reach the collector.",
-        counts.spans_dropped,
+    yield counter(
+        "spans_dropped_total", "Spans that did not reach the collector.", counts.spans_dropped
     )
-    yield (
-        "log_lines_dropped_total",
-        "counter",
-        "Requests missing from the access log.",
-        counts.log_lines_dropped,
+    yield counter(
+        "log_lines_dropped_total", "Requests missing from the access log.", counts.log_lines_dropped
     )

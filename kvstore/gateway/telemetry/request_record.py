@@ -100,8 +100,7 @@ class RequestOutcome(msgspec.Struct, frozen=True, gc=False):
     @property
     def path(self) -> str:
         """The path as received. The query may contain secrets and is never recorded."""
-        path = self.head.target.partition(b"?")[0]
-        return path[:_TEXT_BYTES_MAX].decode("ascii", "backslashreplace")
+        return as_text(self.head.target.partition(b"?")[0])
 
 
 def as_text(value: bytes) -> str:

@@ -9,60 +9,45 @@ from kvstore.errors import ErrorKind, KvError, KvstoreError, UnknownOutcomeError
 from kvstore.util.space_advice import KEPT_HISTORY
 
 HINTS: Final = {
-    kind.message: hint
-    for kind, hint in (
-        (
-            ErrorKind.USER_EMPTY,
-            "authentication is enabled: pass --user or set KVSTORE_USER or KVSTORE_TOKEN",
-        ),
-        (ErrorKind.AUTH_FAILED, "check --user, KVSTORE_USER and KVSTORE_PASSWORD"),
-        (ErrorKind.TOKEN_NOT_FOUND, "'kvstore token list' shows the tokens"),
-        (ErrorKind.ISSUER_NOT_FOUND, "'kvstore issuer list' shows the issuers"),
-        (
-            ErrorKind.PERMISSION_DENIED,
-            (
-                "as root, check the user's permissions with 'kvstore user get NAME --detail', "
-                "or a token's roles with 'kvstore token list'"
-            ),
-        ),
-        (
-            ErrorKind.ROOT_USER_NOT_EXIST,
-            "first run 'kvstore user add root', 'role add root', 'user grant-role root root'",
-        ),
-        (
-            ErrorKind.ROOT_ROLE_NOT_EXIST,
-            "first run 'kvstore role add root', 'kvstore user grant-role root root'",
-        ),
-        (
-            ErrorKind.INVALID_AUTH_MANAGEMENT,
-            "the user root must exist and keep the role root until 'kvstore auth disable'; "
-            "to change its password, run 'kvstore user passwd root'",
-        ),
-        (
-            ErrorKind.NO_SPACE,
-            "'kvstore doctor' shows whether the quota or a disk is full; free disk space, raise "
-            f"--quota-backend-bytes, or delete keys and compact (which discards history). "
-            f"{KEPT_HISTORY}",
-        ),
-        (ErrorKind.CORRUPT, "'kvstore endpoint hashkv --cluster' shows which member differs"),
-        (ErrorKind.COMPACTED, "request a newer revision, or omit it to read the latest"),
-        (ErrorKind.TOO_MANY_LEARNERS, "promote or remove a learner, or raise --max-learners"),
-        (
-            ErrorKind.LEARNER_NOT_READY,
-            "try again later; 'kvstore endpoint status --cluster' shows the learner's progress",
-        ),
-        (
-            ErrorKind.MEMBER_NOT_ENOUGH_STARTED,
-            "start the members that 'kvstore member list' shows as unstarted, or remove them",
-        ),
-        (
-            ErrorKind.UNHEALTHY,
-            "'kvstore doctor' names any member that is missing; if none is, a member has just "
-            "connected: retry in a few seconds",
-        ),
-        (ErrorKind.MEMBER_NOT_FOUND, "'kvstore member list' shows the members"),
-    )
-} | {
+    ErrorKind.USER_EMPTY.message: (
+        "authentication is enabled: pass --user or set KVSTORE_USER or KVSTORE_TOKEN"
+    ),
+    ErrorKind.AUTH_FAILED.message: "check --user, KVSTORE_USER and KVSTORE_PASSWORD",
+    ErrorKind.TOKEN_NOT_FOUND.message: "'kvstore token list' shows the tokens",
+    ErrorKind.ISSUER_NOT_FOUND.message: "'kvstore issuer list' shows the issuers",
+    ErrorKind.PERMISSION_DENIED.message: (
+        "as root, check the user's permissions with 'kvstore user get NAME --detail', "
+        "or a token's roles with 'kvstore token list'"
+    ),
+    ErrorKind.ROOT_USER_NOT_EXIST.message: (
+        "first run 'kvstore user add root', 'role add root', 'user grant-role root root'"
+    ),
+    ErrorKind.ROOT_ROLE_NOT_EXIST.message: (
+        "first run 'kvstore role add root', 'kvstore user grant-role root root'"
+    ),
+    ErrorKind.INVALID_AUTH_MANAGEMENT.message: (
+        "the user root must exist and keep the role root until 'kvstore auth disable'; "
+        "to change its password, run 'kvstore user passwd root'"
+    ),
+    ErrorKind.NO_SPACE.message: (
+        "'kvstore doctor' shows whether the quota or a disk is full; free disk space, raise "
+        f"--quota-backend-bytes, or delete keys and compact (which discards history). "
+        f"{KEPT_HISTORY}"
+    ),
+    ErrorKind.CORRUPT.message: "'kvstore endpoint hashkv --cluster' shows which member differs",
+    ErrorKind.COMPACTED.message: "request a newer revision, or omit it to read the latest",
+    ErrorKind.TOO_MANY_LEARNERS.message: "promote or remove a learner, or raise --max-learners",
+    ErrorKind.LEARNER_NOT_READY.message: (
+        "try again later; 'kvstore endpoint status --cluster' shows the learner's progress"
+    ),
+    ErrorKind.MEMBER_NOT_ENOUGH_STARTED.message: (
+        "start the members that 'kvstore member list' shows as unstarted, or remove them"
+    ),
+    ErrorKind.UNHEALTHY.message: (
+        "'kvstore doctor' names any member that is missing; if none is, a member has just "
+        "connected: retry in a few seconds"
+    ),
+    ErrorKind.MEMBER_NOT_FOUND.message: "'kvstore member list' shows the members",
     # Debian's etcd returns this when it is started with a configuration file.
     "404 page not found": "etcd serves HTTP/JSON only if its configuration file sets "
     "'enable-grpc-gateway: true'",

@@ -53,7 +53,6 @@ def unreachable_member(cluster: ClusterHealth, member: MemberHealth) -> Problem:
         return Problem(
             id="member-rejected",
             severity="warning",
-            member=name,
             title=f"A process runs at the peer URL of {name}, but the connection is rejected",
             advice=_explain(errors),
             command="kvstore member list -w table",
@@ -63,7 +62,6 @@ def unreachable_member(cluster: ClusterHealth, member: MemberHealth) -> Problem:
         return Problem(
             id="member-not-started",
             severity="warning",
-            member=name,
             title=f"Member {name} was added but has not been started",
             advice=f"It is expected at {listed(list(member.peer_urls)) or 'its peer URL'}. Run the "
             "command that 'kvstore member add' printed; if it exits, its log has the cause. If the "
@@ -82,7 +80,6 @@ def unreachable_member(cluster: ClusterHealth, member: MemberHealth) -> Problem:
         return Problem(
             id="members-disconnected",
             severity="warning",
-            member=name,
             title=f"{name} is running, but has been disconnected from {cluster.reporter}{since}",
             advice=f"{listed(linked)} can reach it. {_explain(errors)}",
             command="kvstore member list -w table",
@@ -91,7 +88,6 @@ def unreachable_member(cluster: ClusterHealth, member: MemberHealth) -> Problem:
     return Problem(
         id="member-down",
         severity="warning",
-        member=name,
         title=f"{name} has not responded{since}",
         advice=f"{_quote(errors[:1])}Its log has the cause. If its process has exited, start it "
         "with the same flags and data directory, never with an older copy. If its data is lost, "
@@ -115,7 +111,6 @@ def missing_links(cluster: ClusterHealth, member: MemberHealth) -> Iterator[Prob
         yield Problem(
             id="members-disconnected",
             severity="warning",
-            member=member.display_name,
             title=f"{member.display_name} and {other.display_name} are running but not connected",
             advice=_explain(errors),
             command="kvstore member list -w table",
@@ -123,13 +118,12 @@ def missing_links(cluster: ClusterHealth, member: MemberHealth) -> Iterator[Prob
         )
 
 
-def peer_port(_: ClusterHealth, member: MemberHealth) -> Iterator[Problem]:
+def peer_port(member: MemberHealth) -> Iterator[Problem]:
     """Report a wrong registered peer URL, and connections from another cluster."""
     if member.peer_url_error:
         yield Problem(
             id="peer-url-unreachable",
             severity="warning",
-            member=member.display_name,
             title=f"{member.display_name} is not reachable at its registered peer URL",
             advice=f"{member.display_name} reports: {member.peer_url_error.rstrip('.')}.",
             command="kvstore member list -w table",
@@ -139,7 +133,6 @@ def peer_port(_: ClusterHealth, member: MemberHealth) -> Iterator[Problem]:
         yield Problem(
             id="peer-of-other-cluster",
             severity="warning",
-            member=member.display_name,
             title=f"A member of another cluster tried to connect to {member.display_name} "
             "in the last minute",
             advice=f"{member.display_name} reports: {member.rejected_connection.rstrip('.')}.",

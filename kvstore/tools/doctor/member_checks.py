@@ -1,7 +1,9 @@
 """Checks of a single member."""
 
-from collections.abc import Callable, Iterator
-from typing import Final, TypeAlias
+from collections.abc import Iterator
+from typing import Final
+
+from msgspec.structs import replace
 
 from kvstore.tools.doctor.connection_problems import missing_links, peer_port, unreachable_member
 from kvstore.tools.doctor.formatting import DAY, MINUTE, argument, format_duration, size, took
@@ -28,18 +30,33 @@ CA_WARNING_SECONDS: Final = 28 * DAY
 CERTIFICATE_CRITICAL_SECONDS: Final = 3 * DAY
 LEARNER_SECONDS: Final = 30 * MINUTE
 
-Check: TypeAlias = Callable[[ClusterHealth, MemberHealth], Iterator[Problem]]
 
-
-def check_member(cluster: ClusterHealth, member: MemberHealth) -> Iterator[Problem]:
+def check_member(cluster: ClusterHealth, member: MemberHealth) -> list[Problem]:
     """Report the problems of one member."""
+    return [replace(each, member=member.display_name) for each in _problems(cluster, member)]
+
+
+def _problems(cluster: ClusterHealth, member: MemberHealth) -> Iterator[Problem]:
     if not member.reachable:
         yield unreachable_member(cluster, member)
         # Its alarms block writes even while it is down.
-        yield from _alarms(cluster, member)
+        yield from _alarms(member)
         return
-    for check in _CHECKS:
-        yield from check(cluster, member)
+    yield from _leader(cluster, member)
+    yield from missing_links(cluster, member)
+    yield from peer_port(member)
+    yield from _slow(cluster, member)
+    yield from _lag(member)
+    yield from _alarms(member)
+    yield from _quota(cluster, member)
+    yield from _disk_speed(member)
+    yield from _disk_space(member)
+    yield from _corruption(member)
+    yield from _clock(cluster, member)
+    yield from _certificates(member)
+    yield from _startup_files(member)
+    yield from _issuers(member)
+    yield from _learner(member)
 
 
 def _leader(cluster: ClusterHealth, member: MemberHealth) -> Iterator[Problem]:
@@ -48,7 +65,6 @@ def _leader(cluster: ClusterHealth, member: MemberHealth) -> Iterator[Problem]:
         yield Problem(
             id="member-without-leader",
             severity="warning",
-            member=member.display_name,
             title=f"The cluster has a leader, but {member.display_name} is unaware of it",
             advice="It has just started, or has no connection to the leader. Its log and any "
             "connection problem reported here name the cause.",
@@ -62,7 +78,6 @@ def _slow(cluster: ClusterHealth, member: MemberHealth) -> Iterator[Problem]:
         yield Problem(
             id="member-slow",
             severity="info",
-            member=member.display_name,
             title=f"{member.display_name} took {seconds:.1f} s to respond to {cluster.reporter}",
             advice="If this repeats, check its CPU and the network between the two.",
             command="kvstore top",
@@ -70,12 +85,11 @@ def _slow(cluster: ClusterHealth, member: MemberHealth) -> Iterator[Problem]:
         )
 
 
-def _lag(_: ClusterHealth, member: MemberHealth) -> Iterator[Problem]:
+def _lag(member: MemberHealth) -> Iterator[Problem]:
     if member.stale:
         yield Problem(
             id="replica-stale",
             severity="warning",
-            member=member.display_name,
             title=f"The replica {member.display_name} has not caught up, and rejects reads",
             advice="It recovers automatically once it reaches a leader and catches up. If it has "
             "just started, wait. Otherwise check its connection to the voters, its disk and its "
@@ -87,7 +101,6 @@ def _lag(_: ClusterHealth, member: MemberHealth) -> Iterator[Problem]:
         yield Problem(
             id="member-lags",
             severity="warning",
-            member=member.display_name,
             title=f"{member.display_name} is {member.lag} entries behind the leader",
             advice="Linearizable reads on it are slow"
             f"{', and it cannot become leader' if member.votes else ''}. If it has just started, "
@@ -97,7 +110,7 @@ def _lag(_: ClusterHealth, member: MemberHealth) -> Iterator[Problem]:
         )
 
 
-def _alarms(_: ClusterHealth, member: MemberHealth) -> Iterator[Problem]:
+def _alarms(member: MemberHealth) -> Iterator[Problem]:
     if "NOSPACE" in member.alarms:
         recovery = (
             "The alarm clears automatically a few seconds later."
@@ -108,7 +121,6 @@ def _alarms(_: ClusterHealth, member: MemberHealth) -> Iterator[Problem]:
         yield Problem(
             id="no-space",
             severity="critical",
-            member=member.display_name,
             title=f"{member.display_name} is out of space (alarm NOSPACE): writes that grow the "
             "store are rejected",
             advice="Delete keys and compact, or raise --quota-backend-bytes on all members. If its "
@@ -121,7 +133,6 @@ def _alarms(_: ClusterHealth, member: MemberHealth) -> Iterator[Problem]:
         yield Problem(
             id="members-differ",
             severity="critical",
-            member=member.display_name,
             title=f"The data on {member.display_name} has diverged from the other members "
             "(alarm CORRUPT)",
             advice="Writes are rejected. Confirm with 'kvstore endpoint hashkv --cluster' that the "
@@ -162,7 +173,6 @@ def _replica_memory(member: MemberHealth) -> Problem | None:
     return Problem(
         id="replica-memory-low",
         severity="critical" if used > QUOTA_CRITICAL else "warning",
-        member=member.display_name,
         title=f"The replica {member.display_name} holds {used:.0%} of the {size(capacity)} that "
         "fit its memory limit",
         advice="A replica cannot stop writes. If the store grows beyond 100%, it fails its "
@@ -188,7 +198,6 @@ def _quota(cluster: ClusterHealth, member: MemberHealth) -> Iterator[Problem]:
     yield Problem(
         id="quota-fills-up",
         severity="critical" if is_critical else "warning",
-        member=member.display_name,
         title=f"{member.display_name} uses {used:.0%} of its quota "
         f"of {size(member.db_quota_bytes)}",
         advice="At 100% the cluster rejects writes. Raise --quota-backend-bytes on all members, "
@@ -198,12 +207,11 @@ def _quota(cluster: ClusterHealth, member: MemberHealth) -> Iterator[Problem]:
     )
 
 
-def _disk_speed(_: ClusterHealth, member: MemberHealth) -> Iterator[Problem]:
+def _disk_speed(member: MemberHealth) -> Iterator[Problem]:
     if member.disk_waits_seconds > DISK_WAITS_SECONDS:
         yield Problem(
             id="disk-hangs",
             severity="warning",
-            member=member.display_name,
             title=f"The disk of {member.display_name} has been unresponsive for "
             f"{took(member.disk_waits_seconds)}",
             advice="Check the kernel log and SMART data. If the disk is failing and the "
@@ -220,7 +228,6 @@ def _disk_speed(_: ClusterHealth, member: MemberHealth) -> Iterator[Problem]:
     yield Problem(
         id="disk-slow",
         severity="critical" if is_critical else "warning",
-        member=member.display_name,
         title=f"The disk of {member.display_name} is slow: p99 fsync latency is {took(seconds)}",
         advice="Give the member a dedicated SSD, and move other I/O, such as backups and log "
         "files, off it.",
@@ -229,12 +236,11 @@ def _disk_speed(_: ClusterHealth, member: MemberHealth) -> Iterator[Problem]:
     )
 
 
-def _disk_space(_: ClusterHealth, member: MemberHealth) -> Iterator[Problem]:
+def _disk_space(member: MemberHealth) -> Iterator[Problem]:
     if member.disk_full_error:
         yield Problem(
             id="disk-full",
             severity="warning",
-            member=member.display_name,
             title=f"The disk of {member.display_name} is full",
             advice=f"{member.disk_full_error.rstrip('.')}. Free or add space on that volume, but "
             "delete nothing in the data directory. The member then recovers automatically.",
@@ -248,7 +254,6 @@ def _disk_space(_: ClusterHealth, member: MemberHealth) -> Iterator[Problem]:
         yield Problem(
             id="disk-nearly-full",
             severity="warning",
-            member=member.display_name,
             title=f"The disk of {member.display_name} is nearly full: {size(free)} free",
             advice=f"The next snapshot and the WAL need {size(needed)}. Free space on the "
             "--data-dir volume, or enlarge it.",
@@ -257,12 +262,11 @@ def _disk_space(_: ClusterHealth, member: MemberHealth) -> Iterator[Problem]:
         )
 
 
-def _corruption(_: ClusterHealth, member: MemberHealth) -> Iterator[Problem]:
+def _corruption(member: MemberHealth) -> Iterator[Problem]:
     if member.rebuilding:
         yield Problem(
             id="member-rebuilding",
             severity="warning",
-            member=member.display_name,
             title=f"{member.display_name} is rebuilding its state because its files were corrupt",
             advice="Leave it running. It cannot vote until it receives a snapshot from the "
             "leader. If there is no leader, start the other members.",
@@ -273,7 +277,6 @@ def _corruption(_: ClusterHealth, member: MemberHealth) -> Iterator[Problem]:
         yield Problem(
             id="files-damaged",
             severity="warning",
-            member=member.display_name,
             title=f"{member.display_name} has {member.damaged_files} corrupt files",
             advice="Do not restart it: its in-memory state is intact. Its disk is probably full "
             "or read-only. Take a backup with 'kvstore snapshot save', then free space. Only if a "
@@ -290,7 +293,6 @@ def _clock(cluster: ClusterHealth, member: MemberHealth) -> Iterator[Problem]:
         yield Problem(
             id="clocks-differ",
             severity="warning",
-            member=member.display_name,
             title=f"The clock of {member.display_name} is {took(abs(seconds))} {side} that of "
             f"{cluster.reporter}",
             advice="Synchronize all machines with the same NTP servers. Revision times, signed "
@@ -300,7 +302,7 @@ def _clock(cluster: ClusterHealth, member: MemberHealth) -> Iterator[Problem]:
         )
 
 
-def _certificates(_: ClusterHealth, member: MemberHealth) -> Iterator[Problem]:
+def _certificates(member: MemberHealth) -> Iterator[Problem]:
     for each in member.certificates:
         which = f"for the {each.port} port of {member.display_name}"
         yield from check_certificate_expiry(
@@ -339,12 +341,11 @@ def check_certificate_expiry(
     )
 
 
-def _startup_files(_: ClusterHealth, member: MemberHealth) -> Iterator[Problem]:
+def _startup_files(member: MemberHealth) -> Iterator[Problem]:
     for error in member.startup_errors:
         yield Problem(
             id="restart-would-fail",
             severity="warning",
-            member=member.display_name,
             title=f"{member.display_name} would not start again: {error}",
             advice="Do not restart it until the file is restored. If an encryption key is lost, "
             "take a backup now, while the member still has that key in memory.",
@@ -353,7 +354,7 @@ def _startup_files(_: ClusterHealth, member: MemberHealth) -> Iterator[Problem]:
         )
 
 
-def _issuers(_: ClusterHealth, member: MemberHealth) -> Iterator[Problem]:
+def _issuers(member: MemberHealth) -> Iterator[Problem]:
     for each in member.issuer_failures:
         effect = (
             "It uses its last keys until it restarts, and misses new and withdrawn ones."
@@ -363,7 +364,6 @@ def _issuers(_: ClusterHealth, member: MemberHealth) -> Iterator[Problem]:
         yield Problem(
             id="issuer-keys",
             severity="warning",
-            member=member.display_name,
             title=f"{member.display_name} cannot load the keys of issuer {each.issuer}: "
             f"{each.error}",
             advice=f"{effect} Check the issuer's URL and CA, and the member's route to it.",
@@ -372,35 +372,15 @@ def _issuers(_: ClusterHealth, member: MemberHealth) -> Iterator[Problem]:
         )
 
 
-def _learner(_: ClusterHealth, member: MemberHealth) -> Iterator[Problem]:
+def _learner(member: MemberHealth) -> Iterator[Problem]:
     seconds = member.learner_seconds or 0.0
     if member.role == "learner" and seconds > LEARNER_SECONDS:
         yield Problem(
             id="learner-waits",
             severity="warning",
-            member=member.display_name,
             title=f"{member.display_name} has been a learner for {format_duration(seconds)}",
             advice="A learner does not add fault tolerance. Promote it if it has caught up, or "
             "remove it if it is not needed.",
             command=f"kvstore member promote {member.id}",
             runbook="docs/runbooks/damage.md#kvstorelearnerwaits",
         )
-
-
-_CHECKS: Final[tuple[Check, ...]] = (
-    _leader,
-    missing_links,
-    peer_port,
-    _slow,
-    _lag,
-    _alarms,
-    _quota,
-    _disk_speed,
-    _disk_space,
-    _corruption,
-    _clock,
-    _certificates,
-    _startup_files,
-    _issuers,
-    _learner,
-)

@@ -54,7 +54,7 @@ def merge_reports(reports: Sequence[ClusterHealth]) -> ClusterHealth:
     for report in reports:
         for member in report.members:
             known = members.get(member.id)
-            if known is None or _is_more_detailed(member, known):
+            if known is None or _detail(member) > _detail(known):
                 members[member.id] = member
     newest = max(reports, key=_recency)
     for member in newest.members:
@@ -73,10 +73,6 @@ def _recency(report: ClusterHealth) -> tuple[int, int]:
 
 def _completeness(report: ClusterHealth) -> tuple[int, bool]:
     return sum(member.reachable for member in report.members), bool(report.leader)
-
-
-def _is_more_detailed(member: MemberHealth, known: MemberHealth) -> bool:
-    return _detail(member) > _detail(known)
 
 
 def _detail(member: MemberHealth) -> tuple[bool, bool, bool]:

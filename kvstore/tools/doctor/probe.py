@@ -38,7 +38,6 @@ def ask(client: Client, endpoint: Endpoint, seconds: float) -> EndpointHealth:
         seconds: The timeout for each step.
     """
     request = _HealthRequest(client, endpoint, seconds)
-    seen = EndpointStatus(url=endpoint.url)
     health = None
     try:
         try:

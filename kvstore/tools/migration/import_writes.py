@@ -11,6 +11,7 @@ the source are ignored.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
+from functools import partial
 from typing import NamedTuple, TypeVar
 
 from kvstore.client import Client
@@ -128,11 +129,7 @@ class ImportWriter:
         end = last + b"\0"  # On its own, a NUL byte means no upper bound.
         start = after + b"\0"
         while True:
-            page = self._retry(
-                lambda start=start: self._destination.get(  # type: ignore[misc] # bound immediately
-                    start, end, limit=PAGE_KEYS
-                )
-            )
+            page = self._retry(partial(self._destination.get, start, end, limit=PAGE_KEYS))
             pairs |= {pair.key: pair for pair in page.kvs}
             if not page.more:
                 return pairs

@@ -12,6 +12,7 @@ import heapq
 import itertools
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import partial
 from operator import itemgetter
 from typing import Final
 
@@ -124,14 +125,9 @@ class SourcePrefix:
         """
         start = after + b"\0" if after else self._start
         limit = PAGE_NAMES if keys_only else PAGE_KEYS
+        get = partial(self._client.get, revision=revision, limit=limit, keys_only=keys_only)
         while True:
-            page = with_retries(
-                lambda start=start: self._client.get(  # type: ignore[misc] # bound immediately
-                    start, self._end, revision=revision, limit=limit, keys_only=keys_only
-                ),
-                self._report,
-                self._pause,
-            )
+            page = with_retries(partial(get, start, self._end), self._report, self._pause)
             self._check_cluster(page.header)
             yield [pair for pair in page.kvs if not pair.key.startswith(SYSTEM_PREFIX)]
             if not page.more:
@@ -292,14 +288,12 @@ class ClusterMirror:
     def _operation(self, event: Event) -> RequestOp:
         pair = event.kv
         assert pair is not None, "an event has a key"
-        is_put = event.type is EventType.PUT
-        return self._put(pair.key, pair.value) if is_put else self._delete(pair.key)
+        if event.type is EventType.PUT:
+            return self._put(pair.key, pair.value)
+        return RequestOp(request_delete_range=DeleteRangeRequest(self._renamed(pair.key)))
 
     def _put(self, key: bytes, value: bytes) -> RequestOp:
         return RequestOp(request_put=PutRequest(self._renamed(key), value))
-
-    def _delete(self, key: bytes) -> RequestOp:
-        return RequestOp(request_delete_range=DeleteRangeRequest(self._renamed(key)))
 
     def _renamed(self, key: bytes) -> bytes:
         return self._new_prefix + key.removeprefix(self._prefix)
