@@ -16,6 +16,10 @@ import click
 from kvstore.cli.common import pflag
 from kvstore.errors import ConfigError, KvError, KvstoreError, UnknownOutcomeError
 from kvstore.shared.runtime.hangup import unblock_hangup
+from kvstore.version import KVSTORE_VERSION, VERSION
+
+VERSION_TEXT: Final = f"kvstore {KVSTORE_VERSION}, etcd API {VERSION}"
+"""The kvstore version and the etcd API version that it implements."""
 
 EXIT_ERROR: Final = 1
 EXIT_USAGE: Final = 2
@@ -155,23 +159,8 @@ class LazyGroup(pflag.FlagsGroup):
         return super().resolve_command(ctx, args)
 
 
-def _print_version(ctx: click.Context, _: click.Parameter, requested: bool) -> None:
-    if requested:
-        from kvstore.cli.version import version_text
-
-        print(version_text())
-        ctx.exit()
-
-
 @click.group(cls=LazyGroup, epilog=EPILOG, context_settings={"help_option_names": ["-h", "--help"]})
-@click.option(
-    "--version",
-    is_flag=True,
-    is_eager=True,
-    expose_value=False,
-    callback=_print_version,
-    help="Print the version and exit.",
-)
+@click.version_option(VERSION_TEXT, message="%(version)s", help="Print the version and exit.")
 def cli() -> None:
     """A strongly consistent key-value store, compatible with etcd's v3 API."""
     if click.get_current_context().invoked_subcommand not in ("serve", "gateway"):

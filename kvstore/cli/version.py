@@ -5,18 +5,13 @@ from __future__ import annotations
 import click
 
 from kvstore.cli.common.global_options import FORMS, OPTIONS, VARIABLES_HELP, ClientCommand
-from kvstore.version import KVSTORE_VERSION, VERSION
-
-
-def version_text() -> str:
-    """Return the kvstore version and the etcd API version that it implements."""
-    return f"kvstore {KVSTORE_VERSION}, etcd API {VERSION}"
+from kvstore.cli.main import VERSION_TEXT
 
 
 @click.command(cls=ClientCommand, forms=FORMS)
 def version() -> None:
     """Print the version."""
-    print(version_text())
+    print(VERSION_TEXT)
 
 
 @click.command(cls=ClientCommand, forms=FORMS)

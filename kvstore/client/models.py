@@ -185,6 +185,13 @@ def recipe_name(kind: str, name: json_codec.Data) -> bytes:
     return encoded
 
 
+async def read_range(transport: Failover[Any], request: RangeRequest) -> tuple[list[KeyValue], int]:
+    """Return the keys that a request selects, and the revision of the read."""
+    response = await transport.invoke(calls.RANGE, request)
+    assert response.header is not None, "response has no header"
+    return response.kvs, response.header.revision
+
+
 class Pages:
     """A paginated read of a range at a single revision."""
 

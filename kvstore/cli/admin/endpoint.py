@@ -24,6 +24,7 @@ from kvstore.cli.common.param_types import cluster_option, target_client
 from kvstore.client import Client, Endpoint
 from kvstore.errors import KvError
 from kvstore.tools.common.quoting import quoted
+from kvstore.tools.common.retry import print_status
 from kvstore.types import StatusResponse
 from kvstore.types.maintenance import COMMITS_STALLED
 
@@ -62,8 +63,10 @@ def health(client: Client, *, cluster: bool) -> int:
             took = duration_text(time.monotonic() - started)
             row = {"endpoint": target.url, "health": not failure, "took": took}
             results.append(row | ({"error": failure} if failure else {}))
-            if form == "simple":
-                _print_health(target.url, took, failure)
+            if form == "simple" and failure:
+                print_status(f"{target.url} is unhealthy: failed to commit proposal: {failure}")
+            elif form == "simple":
+                print(f"{target.url} is healthy: successfully committed proposal: took = {took}")
     if form == "json":
         write_line(msgspec.json.encode(results))
     elif form == "fields":
@@ -81,13 +84,6 @@ def health(client: Client, *, cluster: bool) -> int:
         return 0
     print("error: unhealthy cluster; see 'kvstore endpoint status' for details", file=sys.stderr)
     return 1
-
-
-def _print_health(url: str, took: str, failure: str) -> None:
-    if failure:
-        print(f"{url} is unhealthy: failed to commit proposal: {failure}", file=sys.stderr)
-    else:
-        print(f"{url} is healthy: successfully committed proposal: took = {took}")
 
 
 def _health_error(client: Client, target: Endpoint) -> str:

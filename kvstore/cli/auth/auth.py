@@ -7,7 +7,7 @@ import click
 from kvstore import types as t
 from kvstore.cli.auth.roles import show_role
 from kvstore.cli.common.consequences import warn_about
-from kvstore.cli.common.dry_run import dry_run_option, preview_access_change
+from kvstore.cli.common.dry_run import dry_run_option, review_access_change
 from kvstore.cli.common.global_options import ClientGroup, client_command, current_options
 from kvstore.cli.common.output import show_lines
 from kvstore.cli.common.passwords import new_password
@@ -120,12 +120,9 @@ def user_add(
 @client_command
 def user_delete(client: Client, name: str, *, dry_run: bool) -> None:
     """Delete a user."""
-    request = t.AuthUserDeleteRequest(name)
-    warn_about(client.transport, request)
-    if dry_run:
-        preview_access_change(client, request)
-        return
-    show_lines(client.user_delete(name), f"User {name} deleted")
+    review_access_change(client, t.AuthUserDeleteRequest(name), dry_run=dry_run)
+    if not dry_run:
+        show_lines(client.user_delete(name), f"User {name} deleted")
 
 
 @user.command("get")
@@ -202,9 +199,6 @@ def user_grant_role(client: Client, name: str, role: str) -> None:
 @client_command
 def user_revoke_role(client: Client, name: str, role: str, *, dry_run: bool) -> None:
     """Revoke a role from a user."""
-    request = t.AuthUserRevokeRoleRequest(name, role)
-    warn_about(client.transport, request)
-    if dry_run:
-        preview_access_change(client, request)
-        return
-    show_lines(client.user_revoke_role(name, role), f"Role {role} is revoked from user {name}")
+    review_access_change(client, t.AuthUserRevokeRoleRequest(name, role), dry_run=dry_run)
+    if not dry_run:
+        show_lines(client.user_revoke_role(name, role), f"Role {role} is revoked from user {name}")

@@ -9,7 +9,7 @@ import click
 from msgspec.structs import replace
 
 from kvstore.cli.common.consequences import warn_about
-from kvstore.cli.common.dry_run import dry_run_option, preview_access_change
+from kvstore.cli.common.dry_run import dry_run_option, review_access_change
 from kvstore.cli.common.global_options import ClientGroup, client_command
 from kvstore.cli.common.output import cell, show, show_lines, write_table
 from kvstore.client import Client
@@ -105,7 +105,7 @@ def set_(
         raise click.UsageError("a new issuer needs --issuer, and --audience or --client-id")
     new = _without(old or TrustedIssuer(name, audiences=[client_id or ""]), unset)
     keys = _read(keys_file)
-    if keys_url is not None or keys is not None:
+    if has_new_keys := keys_url is not None or keys is not None:
         new = replace(new, keys_url=keys_url or "", keys=keys or "")
     new = _with(
         new,
@@ -123,8 +123,13 @@ def set_(
             scopes=" ".join(scopes).split() or None,
         )
         new = replace(new, sign_in=sign_in)
-    if old and old.issuer != new.issuer and (old.keys or old.keys_url):
-        _require_new_keys(old, new, is_given=keys_url is not None or keys is not None)
+    # Keep the previous signer from signing for a new 'iss' by oversight.
+    inherits_keys = not has_new_keys and (new.keys or new.keys_url)
+    if old and old.issuer != new.issuer and inherits_keys:
+        raise click.UsageError(
+            f"the stored keys belong to {cell(old.issuer)}; also give --keys-file or --keys-url, "
+            "or '--unset keys' for discovery"
+        )
     _store(client, new, f"Issuer {name} set")
 
 
@@ -149,15 +154,6 @@ def _without(stored: TrustedIssuer, unset: tuple[str, ...]) -> TrustedIssuer:
         subject_claim=reset("subject-claim"),
         sign_in=SignIn() if "client-id" in unset else sign_in,
     )
-
-
-def _require_new_keys(old: TrustedIssuer, new: TrustedIssuer, *, is_given: bool) -> None:
-    """Keep the previous signer from signing for a new 'iss' by oversight."""
-    if not is_given and (new.keys or new.keys_url):
-        raise click.UsageError(
-            f"the stored keys belong to {cell(old.issuer)}; also give --keys-file or --keys-url, "
-            "or '--unset keys' for discovery"
-        )
 
 
 @issuer.command("map", forms=_FORMS)
@@ -250,12 +246,9 @@ def list_(client: Client) -> None:
 @client_command
 def delete(client: Client, name: str, *, dry_run: bool) -> None:
     """Stop trusting an issuer, and end the streams of its JWTs."""
-    request = IssuerDeleteRequest(name)
-    warn_about(client.transport, request)
-    if dry_run:
-        preview_access_change(client, request)
-        return
-    show_lines(client.issuer_delete(name), f"Issuer {name} deleted")
+    review_access_change(client, IssuerDeleteRequest(name), dry_run=dry_run)
+    if not dry_run:
+        show_lines(client.issuer_delete(name), f"Issuer {name} deleted")
 
 
 def _find(response: IssuerListResponse, name: str) -> TrustedIssuer:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import click
 
 from kvstore.cli.common.consequences import is_interactive, print_warnings, warn_about
-from kvstore.cli.common.dry_run import dry_run_option, preview_access_change
+from kvstore.cli.common.dry_run import dry_run_option, review_access_change
 from kvstore.cli.common.global_options import ClientGroup, client_command
 from kvstore.cli.common.output import show, show_lines, write_line
 from kvstore.cli.common.param_types import encoded, key_range, range_options
@@ -46,13 +46,9 @@ def role_add(client: Client, name: str) -> None:
 @client_command
 def role_delete(client: Client, name: str, *, dry_run: bool) -> None:
     """Delete a role, and revoke it from all users, tokens and issuer mappings."""
-    request = AuthRoleDeleteRequest(name)
-    warn_about(client.transport, request)
-    if dry_run:
-        preview_access_change(client, request)
-        return
-    response = client.role_delete(name)
-    show_lines(response, f"Role {name} deleted")
+    review_access_change(client, AuthRoleDeleteRequest(name), dry_run=dry_run)
+    if not dry_run:
+        show_lines(client.role_delete(name), f"Role {name} deleted")
 
 
 @role.command("get")
@@ -128,10 +124,8 @@ def revoke_permission(
     Specify the key or range exactly as it was granted.
     """
     start, end = key_range(key, range_end, prefix=prefix, from_key=from_key)
-    request = AuthRoleRevokePermissionRequest(name, start, end)
-    warn_about(client.transport, request)
+    review_access_change(client, AuthRoleRevokePermissionRequest(name, start, end), dry_run=dry_run)
     if dry_run:
-        preview_access_change(client, request)
         return
     response = client.role_revoke_permission(name, start, end)
     subject = b"range " + _range_text(start, end) if end else b"key " + start

@@ -7,8 +7,7 @@ from typing import Final
 
 import click
 
-from kvstore.cli.common.consequences import warn_about
-from kvstore.cli.common.dry_run import dry_run_option, preview_access_change
+from kvstore.cli.common.dry_run import dry_run_option, review_access_change
 from kvstore.cli.common.global_options import ClientGroup, client_command
 from kvstore.cli.common.output import show, show_lines, write_table
 from kvstore.client import Client
@@ -96,12 +95,9 @@ def list_(client: Client) -> None:
 @client_command
 def revoke(client: Client, name: str, *, dry_run: bool) -> None:
     """Delete a token, and end its logins and open streams."""
-    request = TokenRevokeRequest(name)
-    warn_about(client.transport, request)
-    if dry_run:
-        preview_access_change(client, request)
-        return
-    show_lines(client.token_revoke(name), f"Token {name} revoked")
+    review_access_change(client, TokenRevokeRequest(name), dry_run=dry_run)
+    if not dry_run:
+        show_lines(client.token_revoke(name), f"Token {name} revoked")
 
 
 def _ttl(expires: str | None) -> int:

@@ -7,24 +7,23 @@ import random
 import secrets
 import shlex
 import sys
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 import click
 
 from kvstore.cli.admin.alarm import alarm_name
 from kvstore.cli.backup.keys import reading_keys, writing_keys
-from kvstore.cli.common.param_types import with_options
+from kvstore.cli.common.param_types import option_group
 from kvstore.member.config.sources import load
 
 if TYPE_CHECKING:
     from kvstore.member.config.server import ServerConfig
     from kvstore.member.node.backup.restore import Restored, StateFileReader
 
-F = TypeVar("F", bound=Callable[..., Any])
 
-_CLUSTER_OPTIONS: Final = (
+cluster_options: Final = option_group(
     click.option("--config-file", metavar="FILE", help="The new member's configuration file."),
     click.option("--data-dir", metavar="DIR", help="Directory to create; must be new or empty."),
     click.option("--name", help="Name of the member, as in --initial-cluster."),
@@ -37,8 +36,9 @@ _CLUSTER_OPTIONS: Final = (
     ),
     click.option("--encryption-key-file", metavar="FILE", help="The new member's key file."),
 )
-_OPTIONS: Final = (
-    *_CLUSTER_OPTIONS,
+"""The options that identify the new member and its cluster."""
+member_options: Final = option_group(
+    cluster_options,
     click.option("--skip-hash-check", is_flag=True, help="Do not verify the file's SHA-256."),
     click.option(
         "--bump-revision",
@@ -53,16 +53,7 @@ _OPTIONS: Final = (
         help="Compact all history before the new revision. Required with --bump-revision.",
     ),
 )
-
-
-def member_options(command: F) -> F:
-    """Add the options that ``restore_member`` takes."""
-    return with_options(command, _OPTIONS)
-
-
-def cluster_options(command: F) -> F:
-    """Add the options that identify the new member and its cluster."""
-    return with_options(command, _CLUSTER_OPTIONS)
+"""The options that ``restore_member`` takes."""
 
 
 def restore_member(

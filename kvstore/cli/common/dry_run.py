@@ -10,6 +10,7 @@ from typing import Final
 
 import click
 
+from kvstore.cli.common.consequences import warn_about
 from kvstore.cli.common.escaping import escape_bytes, escape_text, write_lines
 from kvstore.cli.common.output import counted, show
 from kvstore.client import Client, KvError, Store
@@ -96,8 +97,11 @@ def preview_compaction(client: Client, revision: int) -> None:
     )
 
 
-def preview_access_change(client: Client, request: Record) -> None:
-    """Print whom a change to a user, role, token or issuer concerns."""
+def review_access_change(client: Client, request: Record, *, dry_run: bool) -> None:
+    """Warn about a change to a user, role, token or issuer. A dry run prints whom it concerns."""
+    warn_about(client.transport, request)
+    if not dry_run:
+        return
     check_root(client)
     lines = summary_of(Reader.of(client.transport), request)
     response: Record

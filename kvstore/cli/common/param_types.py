@@ -21,6 +21,11 @@ def with_options(command: F, options: Sequence[Callable[[F], F]]) -> F:
     return command
 
 
+def option_group(*options: Callable[[Any], Any]) -> Callable[[F], F]:
+    """Combine options into one decorator."""
+    return lambda command: with_options(command, options)
+
+
 class HexadecimalId(click.ParamType[int]):
     """An ID in hexadecimal, as commands print it.
 
@@ -50,6 +55,10 @@ reveal_option: Final = click.option(
 cluster_option: Final = click.option(
     "--cluster", is_flag=True, help="Use the endpoints of all members in the cluster."
 )
+range_options: Final = option_group(
+    click.option("--from-key", is_flag=True, help="Select all keys from KEY onward."),
+    click.option("--prefix", is_flag=True, help="Select all keys that begin with KEY."),
+)
 
 
 @contextlib.contextmanager
@@ -67,13 +76,6 @@ def target_client(client: Client, *, cluster: bool) -> Iterator[Client]:
         raise click.ClickException("no member has published its client URLs yet")
     with client.clone(urls) as all_members:
         yield all_members
-
-
-def range_options(function: F) -> F:
-    """Add the ``--prefix`` and ``--from-key`` options."""
-    prefix = click.option("--prefix", is_flag=True, help="Select all keys that begin with KEY.")
-    from_key = click.option("--from-key", is_flag=True, help="Select all keys from KEY onward.")
-    return from_key(prefix(function))
 
 
 def key_range(

@@ -2,16 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from datetime import UTC, datetime, time, timedelta
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import click
 
 from kvstore.cli.common.global_options import DurationType
+from kvstore.cli.common.param_types import option_group
 from kvstore.client import Client
-
-F = TypeVar("F", bound=Callable[..., Any])
 
 
 def parse_time(text: str) -> datetime:
@@ -52,14 +50,10 @@ time_option: Final = click.option(
     metavar="TIME",
     help="Read as of this time: '2026-12-22 14:03', 14:03 (today) or 10m (ago).",
 )
-
-
-def revision_option(function: F) -> F:
-    """Add the ``--revision`` (alias ``--rev``) and ``--time`` options."""
-    option = click.option(
-        "--revision", "--rev", type=int, default=0, help="Read as of this revision."
-    )
-    return option(time_option(function))
+revision_option: Final = option_group(
+    click.option("--revision", "--rev", type=int, default=0, help="Read as of this revision."),
+    time_option,
+)
 
 
 def point_of(revision: int, moment: datetime | None) -> int | datetime:

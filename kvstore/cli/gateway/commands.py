@@ -166,7 +166,9 @@ def run(
     """
     logs.set_up(log_level, log_format, sys.stderr)
     click.get_current_context().with_resource(surviving_hangup())
-    make_store = _store_factory()
+    with connect(current_options()) as client:
+        # Not aconnect(), which would read the variables that the flags have overridden.
+        make_store = async_store_factory(client.transport)
     count = workers or cpu_count()
     from kvstore.gateway import worker
     from kvstore.gateway.listeners import for_each_process
@@ -289,12 +291,6 @@ def _check_writable(access_log: str, data_dir: Path | None) -> None:
             raise click.UsageError(f"--data-dir: {data_dir}: {error.strerror}") from error
         if not os.access(data_dir, os.W_OK):
             raise click.UsageError(f"--data-dir: {data_dir}: directory is not writable")
-
-
-def _store_factory() -> Callable[[], AsyncStore]:
-    with connect(current_options()) as client:
-        # Not aconnect(), which would read the variables that the flags have overridden.
-        return async_store_factory(client.transport)
 
 
 def _run_worker(

@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 import secrets
-from collections.abc import Callable
-from typing import Final, TypeVar
+from typing import Final
 
 import click
 
 from kvstore.cli.common.global_options import ClientGroup, client_command
 from kvstore.cli.common.message import message_option
+from kvstore.cli.common.param_types import option_group
 from kvstore.cli.common.passwords import new_password
-from kvstore.cli.gateway.config import wait_option, wait_until_applied
+from kvstore.cli.gateway.config import SIMPLE, wait_option, wait_until_applied
 from kvstore.client import Client, ConflictError, Item, Store
 from kvstore.errors import ConfigError
 from kvstore.gateway.auth.api_keys import RANDOM_BYTES, hash_of_key, new_key
@@ -19,9 +19,11 @@ from kvstore.gateway.auth.consumer import CONSUMERS, read_consumer
 from kvstore.gateway.auth.passwords import hash_of_password
 from kvstore.gateway.config.consumer_editor import new_consumer, with_key
 
-T = TypeVar("T")
-
-SIMPLE: Final = ("simple",)
+_EXPIRES_HELP: Final = "Expiration date of the key, such as 2027-12-31.  [default: never]"
+_key_options: Final = option_group(
+    click.option("--expires", default="", metavar="DAY", help=_EXPIRES_HELP),
+    click.option("--note", default="", help="Description of the key."),
+)
 
 
 @click.group(cls=ClientGroup)
@@ -31,12 +33,6 @@ def consumer() -> None:
     Use 'kvstore gateway get consumers/NAME' to print a consumer and 'kvstore gateway delete' to
     remove it.
     """
-
-
-def _key_options(function: Callable[..., T]) -> Callable[..., T]:
-    function = click.option("--note", default="", help="Description of the key.")(function)
-    help_text = "Expiration date of the key, such as 2027-12-31.  [default: never]"
-    return click.option("--expires", default="", metavar="DAY", help=help_text)(function)
 
 
 @consumer.command("add", forms=SIMPLE)

@@ -134,7 +134,10 @@ def creating(files: Mapping[Path, bytes]) -> Iterator[None]:
             mode = 0o644 if path.name == CA_FILE else 0o600
             descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode)
             undo.callback(path.unlink)
-            _write(descriptor, data)
+            with os.fdopen(descriptor, "wb") as file:
+                file.write(data)
+                file.flush()
+                sync_file(descriptor)
         for directory in dict.fromkeys(each for path in files for each in path.parents[:2]):
             # A parent may be unreadable, which does not make the files unusable.
             with contextlib.suppress(PermissionError):
@@ -158,10 +161,3 @@ def replace(path: Path, data: bytes) -> None:
             set_mode(descriptor, model.st_mode & 0o777)
 
     replace_file(path, data, set_attributes=copy_permissions)
-
-
-def _write(descriptor: int, data: bytes) -> None:
-    with os.fdopen(descriptor, "wb") as file:
-        file.write(data)
-        file.flush()
-        sync_file(descriptor)

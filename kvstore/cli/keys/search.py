@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import sys
 import threading
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from datetime import datetime
-from typing import Any, Final, Self
+from typing import Any, Final
 
 import click
 
@@ -71,10 +73,10 @@ def search(
         reveal=reveal,
     ) as hits:
         count = 0
-        with _SearchProgress(hits) as progress:
+        with _progress_line(hits) as clear_progress:
             for hit in hits:
                 count += 1
-                progress.clear()
+                clear_progress()
                 _write(hit)
                 sys.stdout.flush()
     more = "; raise --limit to see more" if hits.more else ""
@@ -86,41 +88,32 @@ def search(
         print_status("secret values were not searched; --reveal includes them")
 
 
-class _SearchProgress:
-    """A transient progress line on the terminal.
+@contextmanager
+def _progress_line(hits: Hits) -> Iterator[Callable[[], None]]:
+    """Show a transient progress line on the terminal, and yield a function that clears it."""
+    ended, is_shown = threading.Event(), threading.Event()
 
-    Args:
-        hits: The search, which another thread consumes.
-    """
+    def show() -> None:
+        while not ended.wait(REPORT_SECONDS):
+            searched = f"{hits.searched:,} of {counted(hits.total, 'key')} searched"
+            print(end=f"{CLEARED}{searched}", file=sys.stderr, flush=True)
+            is_shown.set()
 
-    def __init__(self, hits: Hits) -> None:
-        self._hits = hits
-        self._ended = threading.Event()
-        self._is_shown = False
-        self._thread = threading.Thread(target=self._show_progress, name="progress", daemon=True)
-
-    def __enter__(self) -> Self:
-        if sys.stderr.isatty():
-            self._thread.start()
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self._ended.set()
-        if self._thread.is_alive():
-            self._thread.join()
-        self.clear()
-
-    def clear(self) -> None:
-        """Clear the progress line."""
-        if self._is_shown:
-            self._is_shown = False
+    def clear() -> None:
+        if is_shown.is_set():
+            is_shown.clear()
             print(end=CLEARED, file=sys.stderr, flush=True)
 
-    def _show_progress(self) -> None:
-        while not self._ended.wait(REPORT_SECONDS):
-            searched = f"{self._hits.searched:,} of {counted(self._hits.total, 'key')} searched"
-            print(end=f"{CLEARED}{searched}", file=sys.stderr, flush=True)
-            self._is_shown = True
+    thread = threading.Thread(target=show, name="progress", daemon=True)
+    if sys.stderr.isatty():
+        thread.start()
+    try:
+        yield clear
+    finally:
+        ended.set()
+        if thread.is_alive():
+            thread.join()
+        clear()
 
 
 def _write(hit: SearchResult) -> None:

@@ -3,22 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
 from kvstore.cli.common import passwords
 from kvstore.cli.common.global_options import current_options, open_client
-from kvstore.cli.common.param_types import with_options
+from kvstore.cli.common.param_types import F, option_group
 from kvstore.client import Client, Tls
 from kvstore.errors import KvError
-
-F = TypeVar("F", bound=Callable[..., Any])
 
 
 def remote_options(side: str) -> Callable[[F], F]:
     """Add the ``--SIDE-*`` options that ``connect_remote`` reads."""
-    options = (
+    return option_group(
         click.option(f"--{side}-cacert", default="", metavar="FILE", help="Trusted CA bundle."),
         click.option(f"--{side}-cert", default="", metavar="FILE", help="Client certificate."),
         click.option(f"--{side}-key", default="", metavar="FILE", help=f"Key for --{side}-cert."),
@@ -32,7 +30,6 @@ def remote_options(side: str) -> Callable[[F], F]:
         click.option(f"--{side}-user", metavar="NAME[:PASSWORD]", help="User on that cluster."),
         click.option(f"--{side}-password", help="Password for that user."),
     )
-    return lambda command: with_options(command, options)
 
 
 def connect_remote(side: str, endpoints: str, options: dict[str, Any]) -> Client:

@@ -9,7 +9,7 @@ import kvstore.types as t
 from kvstore.client import op
 from kvstore.client.kv import KeyOperations
 from kvstore.client.lease import BaseLease, LeaseLostError
-from kvstore.client.models import quote_key, range_of, recipe_name
+from kvstore.client.models import quote_key, range_of, read_range, recipe_name
 from kvstore.client.recipes.lock import NotAcquiredError
 from kvstore.client.transport.base import Failover
 from kvstore.client.transport.json_codec import Data
@@ -17,7 +17,6 @@ from kvstore.client.transport.sync_bridge import AsyncScope, BlockingScope
 from kvstore.client.watch.status import FollowStatus
 from kvstore.client.watch.wait import wait_event, wait_quorum
 from kvstore.errors import Code, KvError
-from kvstore.types import calls
 
 COUNT_MAX: Final = 128
 """One transaction starts all participants, so this is the limit on operations per transaction."""
@@ -139,7 +138,7 @@ class BaseDoubleBarrier(BaseBarrier):
             sort_target=t.SortTarget.CREATE,
             keys_only=True,
         )
-        kvs, revision = await _read(self._transport, request)
+        kvs, revision = await read_range(self._transport, request)
         own = [each for each in kvs if each.key == self._key]
         if not own:
             raise LeaseLostError(self._name)
@@ -183,7 +182,7 @@ async def _wait_until_empty(
 ) -> t.KeyValue | None:
     """Wait until the range is empty. On timeout, return a key that remains."""
     status = FollowStatus(f"the waiter for the barrier {quote_key(request.key[:-1])}")
-    kvs, revision = await _read(transport, request)
+    kvs, revision = await read_range(transport, request)
     while kvs:
         if deadline is not None and transport.clock() >= deadline:
             return kvs[0]
@@ -192,14 +191,8 @@ async def _wait_until_empty(
         )
         try:
             await wait_event(transport, deletion, deadline, status)
-            kvs, revision = await _read(transport, request)
+            kvs, revision = await read_range(transport, request)
             status.report(None)
         except KvError as error:
             await wait_quorum(transport, error, deletion.key, deadline, status)
     return None
-
-
-async def _read(transport: Failover[Any], request: t.RangeRequest) -> tuple[list[t.KeyValue], int]:
-    response = await transport.invoke(calls.RANGE, request)
-    assert response.header is not None, "response has no header"
-    return response.kvs, response.header.revision

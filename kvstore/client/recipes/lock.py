@@ -12,7 +12,7 @@ from typing import Any, Final
 import kvstore.types as t
 from kvstore.client.base import prefix_end
 from kvstore.client.lease import BaseLease, LeaseLostError
-from kvstore.client.models import quote_key, recipe_name
+from kvstore.client.models import quote_key, read_range, recipe_name
 from kvstore.client.transport.base import Failover
 from kvstore.client.transport.json_codec import Data, as_bytes
 from kvstore.client.transport.sync_bridge import AsyncScope, BlockingScope, run
@@ -118,9 +118,8 @@ class BaseLock(BaseLease):
             return None
         # Watch only the predecessor, so that a release does not wake every waiter.
         query = self._queue_range(t.SortOrder.DESCEND, self.fence - 1)
-        ahead = await self._transport.invoke(calls.RANGE, query)
-        assert ahead.header is not None, "response has no header"
-        return (ahead.kvs[0], ahead.header.revision) if ahead.kvs else None
+        ahead, revision = await read_range(self._transport, query)
+        return (ahead[0], revision) if ahead else None
 
     def _queue_range(self, order: t.SortOrder, revision_max: int = 0) -> t.RangeRequest:
         # Shared holders wait only for exclusive keys, which start with a hexadecimal digit.

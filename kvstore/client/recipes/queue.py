@@ -10,7 +10,7 @@ import kvstore.types as t
 from kvstore.client import op
 from kvstore.client.kv import KeyOperations
 from kvstore.client.lease import BaseLease, LeaseLostError
-from kvstore.client.models import Item, item_of, quote_key, range_of, recipe_name
+from kvstore.client.models import Item, quote_key, range_of, read_range, recipe_name
 from kvstore.client.recipes.lock import AsyncLock, BaseLock
 from kvstore.client.transport.base import Failover
 from kvstore.client.transport.json_codec import Data
@@ -108,8 +108,8 @@ class BaseTask(BaseLease):
             return await self._claim_candidate()
         # Skip the values: they may be large, and at most one of them is needed.
         request = t.RangeRequest(*range_of(self._queue + CLAIMS), keys_only=True)
-        claims, revision = await self._read(request)
-        claimed = {claim.key_bytes.rpartition(b"/")[2] for claim in claims}
+        claims, revision = await read_range(self._transport, request)
+        claimed = {claim.key.rpartition(b"/")[2] for claim in claims}
         # Reading one more task than there are claims finds an unclaimed one, if any exists.
         oldest = t.RangeRequest(
             *range_of(self._queue + TASKS),
@@ -119,10 +119,10 @@ class BaseTask(BaseLease):
             sort_target=t.SortTarget.CREATE,
             keys_only=True,
         )
-        tasks, _ = await self._read(oldest)
+        tasks, _ = await read_range(self._transport, oldest)
         for task in tasks:
-            if task.key_bytes.rpartition(b"/")[2] not in claimed:
-                self._candidate = task.key_bytes
+            if task.key.rpartition(b"/")[2] not in claimed:
+                self._candidate = task.key
                 return await self._claim_candidate()
         if deadline is not None and self._transport.clock() >= deadline:
             raise NoTaskError(
@@ -149,11 +149,6 @@ class BaseTask(BaseLease):
             return True
         self._candidate = b""
         return False
-
-    async def _read(self, request: t.RangeRequest) -> tuple[list[Item], int]:
-        response = await self._transport.invoke(calls.RANGE, request)
-        assert response.header is not None, "response has no header"
-        return list(map(item_of, response.kvs)), response.header.revision
 
 
 class Task(BaseTask, BlockingScope):

@@ -7,7 +7,7 @@ from typing import Final
 from kvstore.tools.doctor.connection_problems import SPLIT_HINT, SPLIT_RUNBOOK
 from kvstore.tools.doctor.formatting import HOUR, SYSTEMD_NOTE, listed, took
 from kvstore.tools.doctor.member_checks import CLOCK_SECONDS, check_certificate_expiry
-from kvstore.tools.doctor.models import ClientView, ClusterHealth, EndpointStatus, Problem
+from kvstore.tools.doctor.models import ClientView, ClusterHealth, EndpointStatus, Problem, warning
 
 _PROTOCOL_HINT: Final = (
     "A process accepts connections there, but TLS or HTTP fails. Check the scheme (http or https), "
@@ -105,9 +105,8 @@ def _unreachable_endpoint(cluster: ClusterHealth, endpoint: EndpointStatus) -> P
             "If the member is healthy, this machine cannot reach it: check the address, the "
             "firewall, and the member's --listen-client-urls."
         )
-    return Problem(
+    return warning(
         id="endpoint-silent",
-        severity="warning",
         title=f"{endpoint.url} cannot be reached",
         advice=f"{endpoint.error}. {hint}",
         command=f"curl -v {endpoint.url}/health",
@@ -116,9 +115,8 @@ def _unreachable_endpoint(cluster: ClusterHealth, endpoint: EndpointStatus) -> P
 
 
 def _rejected(endpoint: EndpointStatus) -> Problem:
-    return Problem(
+    return warning(
         id="endpoint-refuses",
-        severity="warning",
         title=f"{endpoint.url} rejected the health request",
         advice=f"{endpoint.error}. With authentication on, check KVSTORE_USER and "
         "KVSTORE_PASSWORD; a login can also time out if the members are overloaded. "
@@ -146,9 +144,8 @@ def _clock(client: ClientView) -> Iterator[Problem]:
         return
     seconds = min(known, key=abs)
     side = "behind" if seconds > 0 else "ahead of"
-    yield Problem(
+    yield warning(
         id="own-clock-differs",
-        severity="warning",
         title=f"This machine's clock is {took(abs(seconds))} {side} the members' clocks",
         advice="Synchronize it with the same NTP servers as the members. Reads by time, "
         "certificates and signed tokens depend on it.",

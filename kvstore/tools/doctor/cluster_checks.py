@@ -12,7 +12,7 @@ from kvstore.tools.doctor.client_checks import check_client
 from kvstore.tools.doctor.connection_problems import is_rejected
 from kvstore.tools.doctor.formatting import DAY, HOUR, format_duration, listed
 from kvstore.tools.doctor.member_checks import check_member
-from kvstore.tools.doctor.models import ClientView, ClusterHealth, MemberHealth, Problem
+from kvstore.tools.doctor.models import ClientView, ClusterHealth, MemberHealth, Problem, warning
 from kvstore.tools.doctor.token_checks import check_tokens
 
 SEVERITIES: Final = ("critical", "warning", "info")
@@ -116,9 +116,8 @@ def _majority(cluster: ClusterHealth) -> Iterator[Problem]:
             runbook="docs/runbooks/members.md#etcdnoleader",
         )
     if unreachable and reachable == needed:
-        yield Problem(
+        yield warning(
             id="quorum-at-risk",
-            severity="warning",
             title="One more failure stops the cluster",
             advice=f"{reachable} of {len(voters)} members respond, and {needed} are needed. Bring "
             f"{listed(unreachable)} back before you restart or upgrade another member.",
@@ -198,9 +197,8 @@ def _future_times(cluster: ClusterHealth) -> Iterator[Problem]:
     offsets = [member.clock_seconds for member in voters if member.clock_seconds is not None]
     now = cluster.unix_seconds + median_high(offsets or [0.0])
     if (seconds := cluster.revision_unix_seconds - now) > FUTURE_SECONDS_MAX:
-        yield Problem(
+        yield warning(
             id="times-in-future",
-            severity="warning",
             title=f"Revision times are {format_duration(seconds)} ahead of the members' clocks",
             advice="New writes get that time, and reads by time return old values. Check the "
             "clocks. If they are right, finalize any upgrade, and run 'kvstore repair-times'.",
@@ -255,9 +253,8 @@ def _elections(cluster: ClusterHealth) -> Iterator[Problem]:
     # A replica also counts each time that it reconnects to the same leader.
     changes = max([each.leader_changes for each in cluster.members if each.votes], default=0)
     if changes > LEADER_CHANGES_MAX:
-        yield Problem(
+        yield warning(
             id="leader-changes",
-            severity="warning",
             title=f"The leader changed {changes} times in 15 minutes",
             advice="Clients wait during each election. A disk, the network or a CPU is too slow, "
             "or members are restarting: fix the other problems first.",

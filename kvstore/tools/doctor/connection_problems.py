@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from kvstore.tools.doctor.formatting import SYSTEMD_NOTE, argument, format_duration, listed
-from kvstore.tools.doctor.models import ClusterHealth, MemberHealth, Problem
+from kvstore.tools.doctor.models import ClusterHealth, MemberHealth, Problem, warning
 
 LINK_SECONDS: Final = 10.0
 """Grace period for a missing connection, which may still be opening or closing."""
@@ -50,18 +50,16 @@ def unreachable_member(cluster: ClusterHealth, member: MemberHealth) -> Problem:
     name = member.display_name
     errors = _errors_about(cluster, member)
     if is_rejected(cluster, member):
-        return Problem(
+        return warning(
             id="member-rejected",
-            severity="warning",
             title=f"A process runs at the peer URL of {name}, but the connection is rejected",
             advice=_explain(errors),
             command="kvstore member list -w table",
             runbook=_RUNBOOK,
         )
     if not member.name:
-        return Problem(
+        return warning(
             id="member-not-started",
-            severity="warning",
             title=f"Member {name} was added but has not been started",
             advice=f"It is expected at {listed(list(member.peer_urls)) or 'its peer URL'}. Run the "
             "command that 'kvstore member add' printed; if it exits, its log has the cause. If the "
@@ -77,17 +75,15 @@ def unreachable_member(cluster: ClusterHealth, member: MemberHealth) -> Problem:
         if other.version and member.id not in other.not_linked
     ]
     if linked and (seconds or 0.0) > LINK_SECONDS:
-        return Problem(
+        return warning(
             id="members-disconnected",
-            severity="warning",
             title=f"{name} is running, but has been disconnected from {cluster.reporter}{since}",
             advice=f"{listed(linked)} can reach it. {_explain(errors)}",
             command="kvstore member list -w table",
             runbook=_RUNBOOK,
         )
-    return Problem(
+    return warning(
         id="member-down",
-        severity="warning",
         title=f"{name} has not responded{since}",
         advice=f"{_quote(errors[:1])}Its log has the cause. If its process has exited, start it "
         "with the same flags and data directory, never with an older copy. If its data is lost, "
@@ -108,9 +104,8 @@ def missing_links(cluster: ClusterHealth, member: MemberHealth) -> Iterator[Prob
         is_new = min(member.up_seconds or 0.0, other.up_seconds or 0.0) < LINK_SECONDS
         if is_new and all(_NO_RESPONSE.search(error) for _, error in errors):
             continue
-        yield Problem(
+        yield warning(
             id="members-disconnected",
-            severity="warning",
             title=f"{member.display_name} and {other.display_name} are running but not connected",
             advice=_explain(errors),
             command="kvstore member list -w table",
@@ -121,18 +116,16 @@ def missing_links(cluster: ClusterHealth, member: MemberHealth) -> Iterator[Prob
 def peer_port(member: MemberHealth) -> Iterator[Problem]:
     """Report a wrong registered peer URL, and connections from another cluster."""
     if member.peer_url_error:
-        yield Problem(
+        yield warning(
             id="peer-url-unreachable",
-            severity="warning",
             title=f"{member.display_name} is not reachable at its registered peer URL",
             advice=f"{member.display_name} reports: {member.peer_url_error.rstrip('.')}.",
             command="kvstore member list -w table",
             runbook=_RUNBOOK,
         )
     if _OTHER_CLUSTER.search(member.rejected_connection):
-        yield Problem(
+        yield warning(
             id="peer-of-other-cluster",
-            severity="warning",
             title=f"A member of another cluster tried to connect to {member.display_name} "
             "in the last minute",
             advice=f"{member.display_name} reports: {member.rejected_connection.rstrip('.')}.",

@@ -4,7 +4,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from kvstore.tools.doctor.formatting import listed
-from kvstore.tools.doctor.models import MemberHealth, Problem
+from kvstore.tools.doctor.models import MemberHealth, Problem, warning
 
 _RUNBOOK: Final = "docs/operations/encryption.md"
 
@@ -14,9 +14,8 @@ def encryption_warnings(members: Sequence[MemberHealth]) -> Iterator[Problem]:
     for member in members:
         if member.old_key_files:
             wanted = "its current key" if member.encryption_key else "unencrypted files"
-            yield Problem(
+            yield warning(
                 id="old-key-files",
-                severity="warning",
                 member=member.display_name,
                 title=f"{member.display_name} has not finished moving to {wanted}; files left: "
                 f"{member.old_key_files}, such as {member.old_key_file}",
@@ -28,9 +27,8 @@ def encryption_warnings(members: Sequence[MemberHealth]) -> Iterator[Problem]:
             )
     unencrypted = [member.display_name for member in members if not member.encryption_key]
     if 0 < len(unencrypted) < len(members):
-        yield Problem(
+        yield warning(
             id="partly-encrypted",
-            severity="warning",
             title=f"Encryption at rest is off on {listed(unencrypted)}, but on elsewhere",
             advice="Every member stores all keys and values. Restart each unencrypted member "
             "with --encryption-key-file, one at a time.",

@@ -3,15 +3,14 @@
 from collections.abc import Iterator, Sequence
 
 from kvstore.tools.doctor.formatting import listed
-from kvstore.tools.doctor.models import MemberHealth, Problem
+from kvstore.tools.doctor.models import MemberHealth, Problem, warning
 
 
 def exposure_warnings(members: Sequence[MemberHealth]) -> Iterator[Problem]:
     """Warn once about each missing protection, naming the listeners."""
     if urls := [f"{it.display_name} ({url})" for it in members for url in it.plaintext_urls]:
-        yield Problem(
+        yield warning(
             id="no-tls",
-            severity="warning",
             title=f"Members listen beyond loopback without TLS: {listed(urls)}",
             advice="Anyone on the network path can read and change values, passwords and tokens. "
             "Use https URLs with certificates, or listen only on 127.0.0.1.",
@@ -19,9 +18,8 @@ def exposure_warnings(members: Sequence[MemberHealth]) -> Iterator[Problem]:
             runbook="docs/operations/tls.md",
         )
     if urls := [f"{it.display_name} ({url})" for it in members for url in it.open_client_urls]:
-        yield Problem(
+        yield warning(
             id="no-authentication",
-            severity="warning",
             title=f"Members listen beyond loopback without authentication: {listed(urls)}",
             advice="Anyone who can connect has full access. Create the root user and users for "
             "your clients, and run 'kvstore auth enable'.",
@@ -29,9 +27,8 @@ def exposure_warnings(members: Sequence[MemberHealth]) -> Iterator[Problem]:
             runbook="docs/operations/users.md",
         )
     if urls := [f"{it.display_name} ({url})" for it in members for url in it.open_peer_urls]:
-        yield Problem(
+        yield warning(
             id="no-peer-authentication",
-            severity="warning",
             title=f"Members accept peers beyond loopback without a certificate: {listed(urls)}",
             advice="Anyone who can connect can act as a member, whatever the users and roles are. "
             "Use https peer URLs with --peer-client-cert-auth and --peer-trusted-ca-file.",

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from kvstore.tools.doctor.connection_problems import missing_links, peer_port, unreachable_member
 from kvstore.tools.doctor.formatting import DAY, MINUTE, argument, format_duration, size, took
-from kvstore.tools.doctor.models import ClusterHealth, MemberHealth, Problem
+from kvstore.tools.doctor.models import ClusterHealth, MemberHealth, Problem, warning
 from kvstore.util.space_advice import KEPT_HISTORY
 
 LAG_ENTRIES_MAX: Final = 5000
@@ -62,9 +62,8 @@ def _problems(cluster: ClusterHealth, member: MemberHealth) -> Iterator[Problem]
 def _leader(cluster: ClusterHealth, member: MemberHealth) -> Iterator[Problem]:
     is_explained = member.rebuilding or member.disk_full_error or member.stale
     if cluster.leader and not member.has_leader and not is_explained:
-        yield Problem(
+        yield warning(
             id="member-without-leader",
-            severity="warning",
             title=f"The cluster has a leader, but {member.display_name} is unaware of it",
             advice="It has just started, or has no connection to the leader. Its log and any "
             "connection problem reported here name the cause.",
@@ -87,9 +86,8 @@ def _slow(cluster: ClusterHealth, member: MemberHealth) -> Iterator[Problem]:
 
 def _lag(member: MemberHealth) -> Iterator[Problem]:
     if member.stale:
-        yield Problem(
+        yield warning(
             id="replica-stale",
-            severity="warning",
             title=f"The replica {member.display_name} has not caught up, and rejects reads",
             advice="It recovers automatically once it reaches a leader and catches up. If it has "
             "just started, wait. Otherwise check its connection to the voters, its disk and its "
@@ -98,9 +96,8 @@ def _lag(member: MemberHealth) -> Iterator[Problem]:
             runbook="docs/runbooks/members.md#kvstorereplicastale",
         )
     elif (member.lag or 0) > LAG_ENTRIES_MAX and not (member.rebuilding or member.disk_full_error):
-        yield Problem(
+        yield warning(
             id="member-lags",
-            severity="warning",
             title=f"{member.display_name} is {member.lag} entries behind the leader",
             advice="Linearizable reads on it are slow"
             f"{', and it cannot become leader' if member.votes else ''}. If it has just started, "
@@ -209,9 +206,8 @@ def _quota(cluster: ClusterHealth, member: MemberHealth) -> Iterator[Problem]:
 
 def _disk_speed(member: MemberHealth) -> Iterator[Problem]:
     if member.disk_waits_seconds > DISK_WAITS_SECONDS:
-        yield Problem(
+        yield warning(
             id="disk-hangs",
-            severity="warning",
             title=f"The disk of {member.display_name} has been unresponsive for "
             f"{took(member.disk_waits_seconds)}",
             advice="Check the kernel log and SMART data. If the disk is failing and the "
@@ -238,9 +234,8 @@ def _disk_speed(member: MemberHealth) -> Iterator[Problem]:
 
 def _disk_space(member: MemberHealth) -> Iterator[Problem]:
     if member.disk_full_error:
-        yield Problem(
+        yield warning(
             id="disk-full",
-            severity="warning",
             title=f"The disk of {member.display_name} is full",
             advice=f"{member.disk_full_error.rstrip('.')}. Free or add space on that volume, but "
             "delete nothing in the data directory. The member then recovers automatically.",
@@ -251,9 +246,8 @@ def _disk_space(member: MemberHealth) -> Iterator[Problem]:
     free = member.disk_free_bytes
     needed = (member.db_size_bytes or 0) + DISK_HEADROOM_BYTES
     if free is not None and free < needed and "NOSPACE" not in member.alarms:
-        yield Problem(
+        yield warning(
             id="disk-nearly-full",
-            severity="warning",
             title=f"The disk of {member.display_name} is nearly full: {size(free)} free",
             advice=f"The next snapshot and the WAL need {size(needed)}. Free space on the "
             "--data-dir volume, or enlarge it.",
@@ -264,9 +258,8 @@ def _disk_space(member: MemberHealth) -> Iterator[Problem]:
 
 def _corruption(member: MemberHealth) -> Iterator[Problem]:
     if member.rebuilding:
-        yield Problem(
+        yield warning(
             id="member-rebuilding",
-            severity="warning",
             title=f"{member.display_name} is rebuilding its state because its files were corrupt",
             advice="Leave it running. It cannot vote until it receives a snapshot from the "
             "leader. If there is no leader, start the other members.",
@@ -274,9 +267,8 @@ def _corruption(member: MemberHealth) -> Iterator[Problem]:
             runbook="docs/runbooks/damage.md#kvstorememberrebuilding",
         )
     if member.damaged_files:
-        yield Problem(
+        yield warning(
             id="files-damaged",
-            severity="warning",
             title=f"{member.display_name} has {member.damaged_files} corrupt files",
             advice="Do not restart it: its in-memory state is intact. Its disk is probably full "
             "or read-only. Take a backup with 'kvstore snapshot save', then free space. Only if a "
@@ -290,9 +282,8 @@ def _clock(cluster: ClusterHealth, member: MemberHealth) -> Iterator[Problem]:
     seconds = member.clock_seconds or 0.0
     if abs(seconds) > CLOCK_SECONDS:
         side = "ahead of" if seconds > 0 else "behind"
-        yield Problem(
+        yield warning(
             id="clocks-differ",
-            severity="warning",
             title=f"The clock of {member.display_name} is {took(abs(seconds))} {side} that of "
             f"{cluster.reporter}",
             advice="Synchronize all machines with the same NTP servers. Revision times, signed "
@@ -343,9 +334,8 @@ def check_certificate_expiry(
 
 def _startup_files(member: MemberHealth) -> Iterator[Problem]:
     for error in member.startup_errors:
-        yield Problem(
+        yield warning(
             id="restart-would-fail",
-            severity="warning",
             title=f"{member.display_name} would not start again: {error}",
             advice="Do not restart it until the file is restored. If an encryption key is lost, "
             "take a backup now, while the member still has that key in memory.",
@@ -361,9 +351,8 @@ def _issuers(member: MemberHealth) -> Iterator[Problem]:
             if each.has_keys
             else "It rejects that issuer's JWTs and sign-ins."
         )
-        yield Problem(
+        yield warning(
             id="issuer-keys",
-            severity="warning",
             title=f"{member.display_name} cannot load the keys of issuer {each.issuer}: "
             f"{each.error}",
             advice=f"{effect} Check the issuer's URL and CA, and the member's route to it.",
@@ -375,9 +364,8 @@ def _issuers(member: MemberHealth) -> Iterator[Problem]:
 def _learner(member: MemberHealth) -> Iterator[Problem]:
     seconds = member.learner_seconds or 0.0
     if member.role == "learner" and seconds > LEARNER_SECONDS:
-        yield Problem(
+        yield warning(
             id="learner-waits",
-            severity="warning",
             title=f"{member.display_name} has been a learner for {format_duration(seconds)}",
             advice="A learner does not add fault tolerance. Promote it if it has caught up, or "
             "remove it if it is not needed.",

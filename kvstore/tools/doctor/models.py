@@ -5,6 +5,9 @@ Other versions may have more or fewer fields, so every field has a default, and 
 Times are relative to now, which makes them independent of the reader's clock.
 """
 
+from functools import partial
+from typing import Final
+
 import msgspec
 
 
@@ -225,6 +228,10 @@ class Problem(msgspec.Struct, frozen=True, kw_only=True):
     advice: str = msgspec.field(default="", name="remedy")
     command: str = ""
     runbook: str = ""
+
+
+warning: Final = partial(Problem, severity="warning")
+"""Creates a problem of the most common severity."""
 
 
 class ClusterHealth(msgspec.Struct, frozen=True, kw_only=True):

@@ -7,7 +7,7 @@ from kvstore.tools.doctor.cluster_checks import BACKUP_CRITICAL_SECONDS, unknown
 from kvstore.tools.doctor.encryption import encryption_warnings
 from kvstore.tools.doctor.exposure import exposure_warnings
 from kvstore.tools.doctor.formatting import DAY, listed
-from kvstore.tools.doctor.models import ClusterHealth, MemberHealth, Problem
+from kvstore.tools.doctor.models import ClusterHealth, MemberHealth, Problem, warning
 
 QUOTA_FLAG: Final = "--quota-backend-bytes"
 RETENTION_FLAG: Final = "--auto-compaction-retention"
@@ -42,9 +42,8 @@ def _unfinished_ca_rotation(members: list[MemberHealth]) -> Iterator[Problem]:
         )
     ]
     if names:
-        yield Problem(
+        yield warning(
             id="ca-rotation-unfinished",
-            severity="warning",
             title=f"A CA rotation is not finished on {listed(names)}",
             advice="Certificates from the old CA stay valid, including those of removed members. "
             "Run the remaining steps, 'issue' and 'finish', and copy the files after each.",
@@ -59,9 +58,8 @@ def _no_backup(cluster: ClusterHealth, members: list[MemberHealth]) -> Iterator[
     if min(member.up_seconds or 0.0 for member in members) > BACKUP_CRITICAL_SECONDS:
         # After this long, the cluster checks report it as a problem instead.
         return
-    yield Problem(
+    yield warning(
         id="no-backup",
-        severity="warning",
         title="No backup has been taken since the members started",
         advice="Replication does not protect against a mistaken deletion or the loss of a "
         "majority of disks. Take backups regularly, to another machine." + unknown_backups(cluster),
@@ -75,9 +73,8 @@ def _no_compaction(members: list[MemberHealth]) -> Iterator[Problem]:
     ages = [m.compaction_age_seconds for m in members if m.compaction_age_seconds is not None]
     if retentions != {"0"} or (ages and min(ages) < COMPACTION_SECONDS):
         return
-    yield Problem(
+    yield warning(
         id="no-compaction",
-        severity="warning",
         title="Automatic compaction is off, and no client has compacted recently",
         advice="The history grows until it reaches the quota, and then writes are rejected. Start "
         f"all members with {RETENTION_FLAG}=12h, or however long you need old revisions.",
@@ -94,9 +91,8 @@ def _different_settings(members: list[MemberHealth]) -> Iterator[Problem]:
     for flag, by_value in names.items():
         if len(by_value) > 1:
             values = "; ".join(f"{value} on {listed(who)}" for value, who in by_value.items())
-            yield Problem(
+            yield warning(
                 id="settings-differ",
-                severity="warning",
                 title=f"{flag} differs between members: {values}",
                 advice="The cluster's behavior depends on which member leads or serves a request. "
                 "Set the same value everywhere, and restart one member at a time.",

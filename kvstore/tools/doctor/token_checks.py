@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from kvstore.tools.doctor.formatting import DAY, format_duration
-from kvstore.tools.doctor.models import ClusterHealth, Problem, TokenExpiry
+from kvstore.tools.doctor.models import ClusterHealth, Problem, TokenExpiry, warning
 
 TOKEN_WARNING_SECONDS: Final = 14 * DAY
 """As in the KvstoreTokenExpires alert."""
@@ -34,9 +34,8 @@ def _problem(token: TokenExpiry) -> Problem:
         title = f"Token {token.name} was used recently, and {when}"
         advice = "Rotate it and give its clients the new secret, or revoke it if it is not needed."
         command = f"kvstore token rotate {shlex.quote(token.name)}"
-    return Problem(
+    return warning(
         id="token-expires",
-        severity="warning",
         title=title,
         advice=advice,
         command=command,

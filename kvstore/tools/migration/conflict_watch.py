@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import itertools
 import threading
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from typing import Final
 
 from kvstore.client import WatchCanceledError
@@ -76,15 +76,12 @@ class ClientWrites:
 
     def _record_all(self, revision: int, last: int) -> None:
         for events, next_revision in self._destination.changes(revision, prev_kv=True):
-            self._record(events)
+            for _, group in itertools.groupby(events, revision_of):
+                by_key = {event.kv.key: event for event in group if event.kv is not None}
+                if by_key.keys().isdisjoint(IMPORT_KEYS):
+                    self.keys |= {key for key, event in by_key.items() if not _is_expiry(event)}
             if next_revision > last:
                 self._caught_up.set()
-
-    def _record(self, events: Sequence[Event]) -> None:
-        for _, group in itertools.groupby(events, revision_of):
-            by_key = {event.kv.key: event for event in group if event.kv is not None}
-            if by_key.keys().isdisjoint(IMPORT_KEYS):
-                self.keys |= {key for key, event in by_key.items() if not _is_expiry(event)}
 
 
 def _is_expiry(event: Event) -> bool:

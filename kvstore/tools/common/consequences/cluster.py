@@ -34,12 +34,8 @@ def _removal(reader: Reader, member_id: int) -> Iterator[str]:
         tolerated = (remaining - 1) // 2
         failures = f"only {counted(tolerated, 'failure')}" if tolerated else "no failure"
         yield f"with {remaining} voting members, the cluster tolerates {failures}; add another"
-    if any(
-        url.startswith("https:")
-        for each in members
-        if member_id == each.ID
-        for url in each.peerURLs
-    ):
+    urls = [url for member in members if member_id == member.ID for url in member.peerURLs]
+    if any(url.startswith("https:") for url in urls):
         yield CERTIFICATE_STAYS_VALID
 
 
