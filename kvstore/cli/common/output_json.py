@@ -45,27 +45,35 @@ def encode_printable(fields: dict[str, Any]) -> bytes:
 
 def to_object(response: msgspec.Struct) -> dict[str, Any]:
     """Convert a response to JSON objects. Bytes are left for msgspec to encode as base64."""
-    if isinstance(response, t.WatchResponse):
-        return {
-            "Header": _plain(response.header) if response.header is not None else {},
-            "Events": [_plain(event) for event in response.events],
-            "CompactRevision": response.compact_revision,
-            "Canceled": response.canceled,
-            "Created": response.created,
-            "CancelReason": response.cancel_reason,
-        }
-    if isinstance(response, t.TxnResponse):
-        fields = _plain(response)
-        if response.responses:
-            fields["responses"] = [
-                {"Response": _response(operation)} for operation in response.responses
-            ]
-        return fields
-    lease_fields = _lease_fields(response)
-    if lease_fields is None:
-        return _plain(response)
-    header = getattr(response, "header", None)
-    return (_plain(header) if header is not None else {}) | lease_fields
+    header = _plain(getattr(response, "header", None) or t.ResponseHeader())
+    match response:
+        case t.WatchResponse():
+            return {
+                "Header": header,
+                "Events": [_plain(event) for event in response.events],
+                "CompactRevision": response.compact_revision,
+                "Canceled": response.canceled,
+                "Created": response.created,
+                "CancelReason": response.cancel_reason,
+            }
+        case t.TxnResponse() if response.responses:
+            responses = [{"Response": _response(operation)} for operation in response.responses]
+            return _plain(response) | {"responses": responses}
+        # A lease response's fields are printed alongside the header fields.
+        case t.LeaseGrantResponse():
+            return header | {"ID": response.ID, "TTL": response.TTL, "Error": response.error}
+        case t.LeaseKeepAliveResponse():
+            return header | {"ID": response.ID, "TTL": response.TTL}
+        case t.LeaseTimeToLiveResponse():
+            return header | {
+                "id": response.ID,
+                "ttl": response.TTL,
+                "granted-ttl": response.grantedTTL,
+                "keys": list(response.keys) or None,
+            }
+        case t.LeaseLeasesResponse():
+            return header | {"leases": [{"id": lease.ID} for lease in response.leases]}
+    return _plain(response)
 
 
 def named(name: str, data: bytes) -> dict[str, Any]:
@@ -82,24 +90,6 @@ def _response(operation: t.ResponseOp) -> dict[str, Any]:
     if operation.response_txn is not None:
         return {"response_txn": to_object(operation.response_txn)}
     return _plain(operation)
-
-
-def _lease_fields(response: msgspec.Struct) -> dict[str, Any] | None:
-    """Return a lease response's fields, which are printed alongside the header fields."""
-    if isinstance(response, t.LeaseGrantResponse):
-        return {"ID": response.ID, "TTL": response.TTL, "Error": response.error}
-    if isinstance(response, t.LeaseKeepAliveResponse):
-        return {"ID": response.ID, "TTL": response.TTL}
-    if isinstance(response, t.LeaseTimeToLiveResponse):
-        return {
-            "id": response.ID,
-            "ttl": response.TTL,
-            "granted-ttl": response.grantedTTL,
-            "keys": list(response.keys) or None,
-        }
-    if isinstance(response, t.LeaseLeasesResponse):
-        return {"leases": [{"id": lease.ID} for lease in response.leases]}
-    return None
 
 
 def _plain(message: msgspec.Struct) -> dict[str, Any]:

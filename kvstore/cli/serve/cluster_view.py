@@ -4,15 +4,11 @@ from __future__ import annotations
 
 import base64
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Self, TypeAlias
+from typing import Self, TypeAlias
 
 from kvstore.cli.serve.cluster_nodes import LocalNode, NodeState
 from kvstore.cli.serve.processes import NodeProcess
 from kvstore.types import calls
-
-if TYPE_CHECKING:
-    from rich.table import Table
-
 
 Rows: TypeAlias = Sequence[tuple[LocalNode, NodeProcess, NodeState]]
 """Each node with its process and its current status."""
@@ -96,9 +92,6 @@ class LiveView:
 
     def show(self, rows: Rows) -> None:
         """Draw the table."""
-        self._live.update(self._table(rows), refresh=True)
-
-    def _table(self, rows: Rows) -> Table:
         from rich.table import Table
 
         caption = "Ctrl-C stops all nodes" if self._ready else "starting…"
@@ -113,7 +106,7 @@ class LiveView:
                 numbers = ["", "", ""]
             address = node.client_url.removeprefix("http://")
             table.add_row(node.name, address, role, *numbers, _pid(child), style=styles[role])
-        return table
+        self._live.update(table, refresh=True)
 
     def ready(self, nodes: Sequence[LocalNode]) -> None:
         """Print the example commands above the table."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, Final
+from typing import Final
 
 import click
 
@@ -24,11 +24,6 @@ class GoFlagsCommand(click.Command):
             for name in option.opts
         }
         return super().parse_args(ctx, _doubled(args, with_value))
-
-
-def switch(*, stands_alone: bool) -> dict[str, Any]:
-    """Return the click settings for an option whose value is optional, like a Go boolean flag."""
-    return {"is_flag": False, **({"flag_value": "true"} if stands_alone else {})}
 
 
 def _may_stand_alone(option: click.Option) -> bool:

@@ -19,8 +19,6 @@ LOG_TAIL_BYTES: Final = 4096
 class NodeProcess:
     """A child process whose output is appended to ``log_path``."""
 
-    __slots__ = ("arguments", "log_path", "name", "process")
-
     def __init__(
         self,
         name: str,
@@ -29,12 +27,11 @@ class NodeProcess:
         environ: Mapping[str, str] | None = None,
     ) -> None:
         self.name = name
-        self.arguments = list(arguments)
         self.log_path = log_path
         log_path.parent.mkdir(parents=True, exist_ok=True)
         with log_path.open("ab") as log:
             self.process = subprocess.Popen(
-                self.arguments,
+                arguments,
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=subprocess.STDOUT,

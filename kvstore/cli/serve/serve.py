@@ -14,14 +14,14 @@ from typing import Any
 import click
 
 from kvstore.cli.common import logs
-from kvstore.cli.serve.go_flags import GoFlagsCommand, switch
+from kvstore.cli.main import VERSION_TEXT
+from kvstore.cli.serve.go_flags import GoFlagsCommand
 from kvstore.errors import ConfigError
 from kvstore.member.config.server import ServerConfig, default_text, rows
 from kvstore.member.config.sources import load, spellings, variables
 from kvstore.member.config.unsupported import UNSUPPORTED
 from kvstore.shared.runtime.file_checks import reread
 from kvstore.shared.runtime.hangup import surviving_hangup
-from kvstore.version import KVSTORE_VERSION, VERSION
 
 _log = logging.getLogger("kvstore.serve")
 _Command = Callable[..., int]
@@ -46,8 +46,10 @@ def _with_absent(function: _Command) -> _Command:
 
 def _option(flag: str, *, stands_alone: bool, **settings: Any) -> Callable[[_Command], _Command]:
     names = [f"--{name}" for name in spellings(flag)]
-    settings |= switch(stands_alone=stands_alone)
-    return click.option(*names, flag.replace("-", "_"), default=None, **settings)
+    if stands_alone:
+        # The value is optional, like that of a Go boolean flag.
+        settings["flag_value"] = "true"
+    return click.option(*names, flag.replace("-", "_"), default=None, is_flag=False, **settings)
 
 
 @click.command(
@@ -66,7 +68,7 @@ def _option(flag: str, *, stands_alone: bool, **settings: Any) -> Callable[[_Com
     help="YAML or JSON file of settings, named like the flags. Also --config. "
     "[env: KVSTORE_CONFIG_FILE]",
 )
-@click.version_option(f"{KVSTORE_VERSION}, etcd API {VERSION}", message="kvstore %(version)s")
+@click.version_option(VERSION_TEXT, message="%(version)s")
 def serve(**options: str | None) -> int:
     """Run a node, standalone or as a cluster member."""
     flags = {name.replace("_", "-"): text for name, text in options.items() if text is not None}

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Callable, Mapping, Sequence
-from types import MappingProxyType
+from dataclasses import dataclass, field
 from typing import Final, TypeAlias
 
 from kvstore.gateway.discovery.catalog import KnownServices
@@ -43,20 +43,13 @@ _Instances: TypeAlias = tuple[ServiceInstance, ...]
 _Choice: TypeAlias = tuple[RouteTarget, _Instances]
 
 
+@dataclass(eq=False, repr=False, slots=True)
 class RoutingTable:
     """Maps requests to routing decisions. ``RoutingTable()`` is empty."""
 
-    __slots__ = ("invalid", "routes", "services")
-
-    def __init__(
-        self,
-        services: KnownServices | None = None,
-        routes: Routes | None = None,
-        invalid: Mapping[str, InvalidRoute] = MappingProxyType({}),
-    ) -> None:
-        self.services = services or KnownServices("internal")
-        self.routes = routes or Routes()
-        self.invalid = invalid
+    services: KnownServices = field(default_factory=lambda: KnownServices("internal"))
+    routes: Routes = field(default_factory=Routes)
+    invalid: Mapping[str, InvalidRoute] = field(default_factory=dict)
 
     def with_instances(
         self, changes: Mapping[bytes, ServiceInstance | InvalidInstance | None]

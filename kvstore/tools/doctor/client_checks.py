@@ -2,6 +2,7 @@
 
 import shlex
 from collections.abc import Iterator
+from functools import partial
 from typing import Final
 
 from kvstore.tools.doctor.connection_problems import SPLIT_HINT, SPLIT_RUNBOOK
@@ -67,19 +68,15 @@ def _separate_clusters(client: ClientView) -> Problem:
 
 def _all_unreachable(unreachable: list[EndpointStatus]) -> Problem:
     reasons = "; ".join(dict.fromkeys(f"{each.url}: {each.error}" for each in unreachable))
+    title = "No endpoint is reachable"
+    problem = partial(Problem, id="no-endpoint", severity="critical", title=title)
     if running := [each for each in unreachable if each.is_protocol_error]:
-        return Problem(
-            id="no-endpoint",
-            severity="critical",
-            title="No endpoint is reachable",
+        return problem(
             advice=f"{reasons}. {_PROTOCOL_HINT}",
             command=f"curl -v {running[0].url}/health",
             runbook="docs/operations/tls.md",
         )
-    return Problem(
-        id="no-endpoint",
-        severity="critical",
-        title="No endpoint is reachable",
+    return problem(
         advice=f"{reasons}. If --endpoints is correct, the members are down. Start at least a "
         "majority of them, with the same flags and data. If a member exits, its log has the "
         f"cause. {SYSTEMD_NOTE}",

@@ -198,7 +198,8 @@ def test_election_timeout_error_names_the_logs(monkeypatch):
 def test_table_shows_every_node():
     view = cluster_view.LiveView()
     children: Any = [FakeChild(node.name) for node in nodes()]
-    table = view._table(list(zip(nodes(), children, [LEADER, FOLLOWER, DOWN], strict=True)))
+    view.show(list(zip(nodes(), children, [LEADER, FOLLOWER, DOWN], strict=True)))
+    table: Any = view._live.renderable
     assert table.row_count == 3
     roles = list(next(column for column in table.columns if column.header == "role").cells)
     assert roles == ["leader", "follower", "down"]
