@@ -82,8 +82,6 @@ _identity_option = click.option(
     help="Decrypt with the age or SSH private key in this file. Repeatable.",
 )
 
-STATUS_HEADERS = ("hash", "revision", "total keys", "total size", "version")
-
 
 @snapshot.command(forms=("simple", "json", "table"))
 @click.argument("file", type=click.Path())
@@ -122,7 +120,7 @@ def status(file: str, identities: list[Any], key_files: tuple[str, ...]) -> None
         version,
     )
     if form == "table":
-        write_table(STATUS_HEADERS, [row])
+        write_table(("hash", "revision", "total keys", "total size", "version"), [row])
     else:
         print(", ".join(row))
 

@@ -13,9 +13,13 @@ from kvstore.cli.common.pflag import FlagsCommand, FlagsGroup, is_switch, option
 from kvstore.cli.completion import store_lookup as names
 from kvstore.cli.completion.store_lookup import Name, Source
 
-_NAMES: Final = {"user": names.users, "role": names.roles, "service": names.services}
+_NAMES: Final[dict[str, Source]] = {
+    "user": names.users,
+    "role": names.roles,
+    "service": names.services,
+}
 """The source for the NAME argument, by command group."""
-_ARGUMENTS: Final = {
+_ARGUMENTS: Final[dict[str, Source]] = {
     "key": names.keys,
     "range_end": names.keys,
     "prefix": names.keys,

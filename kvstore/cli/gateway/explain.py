@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import sys
 import time
-from typing import Final
 
 import click
 import msgspec
@@ -36,10 +35,8 @@ from kvstore.gateway.explain import as_text
 from kvstore.shared.http.request_head import RequestHead
 from kvstore.shared.http.tls.server import wall_clock
 
-FORMS: Final = ("simple", "json")
 
-
-@click.command(cls=ClientCommand, forms=FORMS)
+@click.command(cls=ClientCommand, forms=("simple", "json"))
 @click.argument("method")
 @click.argument("url")
 @click.option(

@@ -399,9 +399,8 @@ def reset_password(data_dir: Path, *, password_stdin: bool) -> None:
     The member sets the password for the whole cluster when it next starts. This also works for
     clusters that 'kvstore init' did not create.
     """
-    from kvstore.member.node.root_reset import (
-        request_path,  # Imported lazily, with the node's modules.
-    )
+    # Imported lazily, with the node's modules.
+    from kvstore.member.node.root_reset import request_path
 
     path = request_path(str(data_dir))
     if not (path.parent / "wal").is_dir():

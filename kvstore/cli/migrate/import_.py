@@ -113,8 +113,8 @@ def _import_live(etcd: Client, destination: Client, revision: int, *, dry_run: b
     if ids[0] == ids[-1]:
         raise click.UsageError("--from and --endpoints are the same cluster")
     leases = ImportedLeases(etcd, destination, print_status)
-    source = SourcePrefix(etcd, b"", print_status, time.sleep)
-    target = SourcePrefix(destination, b"", print_status, time.sleep, "destination")
+    source = SourcePrefix(etcd, b"", print_status)
+    target = SourcePrefix(destination, b"", print_status, side="destination")
     clients = ClientWrites(target, print_status)
     writer = ImportWriter(destination, clients, leases, print_status, time.sleep)
     live = LiveImport(source, writer, print_status)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import threading
-import time
 from collections import Counter
 from typing import Any, Final
 
@@ -117,8 +116,8 @@ def preview_mirror(source: Client, destination: Client, prefix: bytes, new_prefi
     """Print how many keys would be copied and overwritten."""
     written = DeleteRangeRequest(new_prefix or b"\0", prefix_end(new_prefix))
     check_deletable(destination.transport, [written])
-    one = SourcePrefix(source, prefix, print_status, time.sleep)
-    other = SourcePrefix(destination, new_prefix, print_status, time.sleep)
+    one = SourcePrefix(source, prefix, print_status)
+    other = SourcePrefix(destination, new_prefix, print_status)
     counts = Counter(sides for _, sides in compare_keys(one, other))
     existing = counts[0, 1]
     write_lines(

@@ -76,7 +76,7 @@ class SourcePrefix:
     client: Client
     prefix: bytes
     report: Callable[[str], None]
-    pause: Callable[[float], None]
+    pause: Callable[[float], None] = time.sleep
     side: str = "source"
 
     def __post_init__(self) -> None:
