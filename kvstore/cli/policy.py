@@ -37,10 +37,8 @@ def policy() -> None:
     """Validate, attribute, retain and mask the keys under a prefix."""
 
 
-def _bake_seconds(_context: click.Context, _: click.Parameter, text: str | None) -> int | None:
-    if text is None:
-        return None
-    seconds = 0 if text == "0" else whole_seconds(text)
+def _bake_seconds(text: str) -> int:
+    seconds = whole_seconds(f"{text}s" if text.isdecimal() else text)
     if seconds is None:
         raise click.BadParameter(f"{text!r} is not a duration, such as 90s or 5m")
     return seconds
@@ -49,7 +47,7 @@ def _bake_seconds(_context: click.Context, _: click.Parameter, text: str | None)
 _min_bake_option: Final = click.option(
     "--min-bake",
     metavar="DURATION",
-    callback=_bake_seconds,
+    type=_bake_seconds,
     help="Require rollouts that begin with a canary step and bake at least this long; 0 for none.",
 )
 _schema_option: Final = click.option(
