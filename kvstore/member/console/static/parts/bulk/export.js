@@ -81,7 +81,7 @@ async function fileList(prefix, keys, signal) {
     " holds the value of a key that has children. Files ending in ",
     h("code", {}, "%exact"),
     " are read byte for byte. ",
-    docsReference("docs/guides/gitops.md#file-names"),
+    docsReference("docs/reference/files.md#file-names"),
   );
   return [h("h2", {}, "File names"), marks, list.element];
 }
