@@ -49,26 +49,22 @@ nav:
       - docs/gateway/edge.md
       - docs/gateway/operations.md
   - Operations:
-      - Installation: docs/operations/installation.md
-      - Deployment: docs/operations/deployment.md
+      - docs/operations/installation.md
+      - docs/operations/machines.md
+      - docs/operations/deployment.md
       - Helm chart: deploy/helm/README.md
-      - Running a cluster:
-          - Overview: docs/operations/cluster.md
-          - Machines: docs/operations/machines.md
-          - Health: docs/operations/health.md
-          - Membership: docs/operations/membership.md
-          - TLS: docs/operations/tls.md
-          - Recovery: docs/operations/recovery.md
-      - Read replicas: docs/operations/replicas.md
-      - Noisy clients: docs/operations/fairness.md
-      - Users and permissions: docs/operations/users.md
-      - Issuers and single sign-on: docs/operations/issuers.md
-      - Encryption at rest: docs/operations/encryption.md
-      - Backups: docs/operations/backups.md
-      - Upgrades: docs/operations/upgrades.md
-      - Disk space: docs/operations/space.md
-      - Logs: docs/operations/logs.md
-      - Tracing: docs/operations/tracing.md
+      - docs/operations/users.md
+      - docs/operations/issuers.md
+      - docs/operations/tls.md
+      - docs/operations/encryption.md
+      - docs/operations/health.md
+      - docs/operations/logs.md
+      - docs/operations/space.md
+      - docs/operations/membership.md
+      - docs/operations/replicas.md
+      - docs/operations/backups.md
+      - docs/operations/recovery.md
+      - docs/operations/upgrades.md
       - Runbooks:
           - Overview: docs/runbooks/README.md
           - docs/runbooks/members.md
@@ -100,10 +96,12 @@ nav:
       - REST API: docs/reference/rest.md
       - Consul agent: docs/reference/agent.md
       - etcd API: docs/reference/api.md
-      - Conformance: docs/reference/conformance.md
       - Python API: docs/reference/python-api.md
       - Low-level Python client: docs/reference/python-low-level.md
       - Metrics: docs/reference/metrics.md
+      - docs/reference/members.md
+      - docs/reference/authentication.md
+      - docs/reference/logs.md
       - docs/reference/programs.md
       - docs/reference/files.md
       - docs/reference/policies.md
@@ -136,7 +134,6 @@ nav:
       - Formats: docs/internals/formats.md
       - Invariants: docs/internals/invariants.md
       - Testing: docs/internals/testing.md
-      - Planted bugs: docs/internals/planted-bugs.md
       - Dependencies: docs/internals/dependencies.md
       - Benchmarks: bench/RESULTS.md
       - Contributing: CONTRIBUTING.md
