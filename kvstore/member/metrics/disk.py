@@ -83,7 +83,7 @@ METRICS: Final[tuple[Metric[Parts], ...]] = (
     Metric(
         "kvstore_scrub_passes_total",
         "counter",
-        "Completed scrub passes over the log and all snapshots",
+        "Completed scrubs of the log and all snapshots",
         lambda parts: parts.scrub.passes_total,
     ),
     Metric(

@@ -48,7 +48,7 @@ def _unfinished_ca_rotation(members: list[MemberHealth]) -> Iterator[Problem]:
             advice="Certificates from the old CA stay valid, including those of removed members. "
             "Run the remaining steps, 'issue' and 'finish', and copy the files after each.",
             command="kvstore init rotate-ca --help",
-            runbook="docs/operations/deployment.md#replace-the-ca",
+            runbook="docs/operations/tls.md#replace-the-ca",
         )
 
 
