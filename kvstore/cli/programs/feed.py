@@ -77,62 +77,32 @@ class Feed:
     """A blocking configuration feed that prints each result it reports.
 
     Attributes:
+        source: The feed, for its methods that do not block.
+        turns: The instance's turns to restart. If it takes none, every request is granted.
         failure: How the program crashed, which is reported when the feed closes.
         first_view: The first view that was polled.
     """
 
-    def __init__(self, feed: BaseConfigFeed, turns: Turns | None) -> None:
-        self._feed = feed
-        self._turns = turns
+    def __init__(self, source: BaseConfigFeed, turns: Turns | None) -> None:
+        self.source = source
+        self.turns = turns or Turns()
         self.failure = ""
         self.first_view: ConfigView | None = None
 
     def poll(self) -> ConfigView | None:
         """Return the newest view, or None if the values have not changed since the last call."""
-        view = run(self._feed.next(0))
+        view = run(self.source.next(0))
         self.first_view = self.first_view or view
         return view
 
-    def fall_back(self, rejected: ConfigView) -> ConfigView | None:
-        """Return the cached view to start from instead of a rejected first view, if any."""
-        return self._feed.fall_back(rejected)
-
     def applied(self, view: ConfigView) -> None:
         """Report that a view is in effect."""
-        run(self._feed.applied(view))
+        run(self.source.applied(view))
 
     def rejected(self, view: ConfigView, reason: str) -> None:
         """Report that a view cannot be used."""
         log(f"rejected {describe(view)}: {view.redact(reason)}")
-        run(self._feed.rejected(view, reason))
-
-    @property
-    def has_candidates(self) -> bool:
-        """Whether this instance is a canary now."""
-        return self._feed.has_candidates
-
-    def describe(self, service: str, unready: str) -> None:
-        """Report the program's registration, and why it is no longer ready, if so."""
-        self._feed.describe(service, unready)
-
-    @property
-    def is_paced(self) -> bool:
-        """Whether the instances take turns to restart."""
-        return self._turns is not None and self._turns.is_paced
-
-    def request_turn(self, *, failing: bool) -> bool:
-        """Ask for a turn to restart, and return whether the program may be stopped."""
-        return self._turns is None or self._turns.request(failing=failing)
-
-    def take_turn(self) -> None:
-        """Count as down without waiting, because the program is not serving."""
-        if self._turns is not None:
-            self._turns.take()
-
-    def release_turn(self) -> None:
-        """Let another instance restart."""
-        if self._turns is not None:
-            self._turns.release()
+        run(self.source.rejected(view, reason))
 
 
 @contextlib.contextmanager

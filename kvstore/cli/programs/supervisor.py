@@ -104,11 +104,11 @@ class Supervisor:
             self._start(self._good)
             if self._comes_up(self.options.min_uptime_seconds, "of starting"):
                 self.feed.applied(view)
-                self.feed.release_turn()
+                self.feed.turns.release()
             elif self._has_succeeded():
                 self.feed.applied(view)
         except Rejected as error:
-            cached = self.feed.fall_back(view)
+            cached = self.feed.source.fall_back(view)
             if cached is None and self._current is None:
                 raise
             if cached is not None or self.child.is_running:
@@ -134,7 +134,7 @@ class Supervisor:
                 log("restarting with the last good values")
                 self._recover()
         if self._is_ready:
-            self.feed.release_turn()
+            self.feed.turns.release()
 
     def _await_turn(self) -> bool:
         """Wait until the newest view may be applied, and return False if this process must exit."""
@@ -145,9 +145,9 @@ class Supervisor:
             return self._variables() in (None, self._current)
 
         is_due = self._idle_until(
-            lambda: is_needless() or feed.request_turn(failing=not self._is_ready)
+            lambda: is_needless() or feed.turns.request(failing=not self._is_ready)
         )
-        if is_due and not feed.is_paced:
+        if is_due and not feed.turns.is_paced:
             self._idle_until(is_needless, random.Random().random() * self.options.splay_seconds)
         if child.is_running or child.is_ending:
             return not child.is_ending
@@ -185,7 +185,7 @@ class Supervisor:
         self._start(self._good)
         try:
             if self._comes_up(self.options.min_uptime_seconds, "of starting"):
-                self.feed.release_turn()
+                self.feed.turns.release()
         except Rejected as error:
             log(error.message)
 
@@ -237,7 +237,7 @@ class Supervisor:
             if not self._is_ready and self._poll_readiness():
                 log(f"{self.options.command[0]} is ready")
                 self._is_pending |= self._variables() == self._current
-                self.feed.release_turn()
+                self.feed.turns.release()
             self._monitor()
             return condition()
 
@@ -248,7 +248,7 @@ class Supervisor:
 
     def _monitor(self) -> None:
         """Keep checking a canary's readiness, and report it with the registration."""
-        if not self.feed.has_candidates:
+        if not self.feed.source.has_candidates:
             self._unready = ""
         elif self._is_ready and self.readiness is not None and not self._unready:
             # The values in effect are the candidates only once they have been applied.
@@ -256,7 +256,7 @@ class Supervisor:
             if is_applied and (problem := self.readiness.monitor(self._current or {})):
                 log(f"{self.options.command[0]} is no longer ready: {problem}")
                 self._unready = problem
-        self.feed.describe("" if self.registrar is None else self.registrar.name, self._unready)
+        self.feed.source.describe(self.registrar.name if self.registrar else "", self._unready)
 
     def _has_succeeded(self) -> bool:
         """Return whether the command was a job that finished, and so has accepted its values."""
@@ -302,7 +302,7 @@ class Supervisor:
         Raises:
             Rejected: The command cannot be started.
         """
-        self.feed.take_turn()
+        self.feed.turns.take()
         self._forget_readiness()
         if self.registrar is not None and not self.child.is_running:
             self.registrar.deregister()

@@ -6,23 +6,20 @@ therefore repeats the current step from its beginning.
 
 from __future__ import annotations
 
-import contextlib
 import math
 import os.path
-import secrets
 from collections import defaultdict
-from collections.abc import Awaitable, Callable
-from typing import Any, Final, TypeVar
+from collections.abc import Callable
+from typing import Final
 
 import kvstore.types as t
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.tools.common.quoting import escape_text, some_of
-from kvstore.tools.rollout.api import POLL_SECONDS, Rollouts, after_takeover, through_outage
+from kvstore.tools.rollout.api import POLL_SECONDS, Rollouts, after_takeover
 from kvstore.tools.rollout.canaries import (
     Memory,
     RollBack,
     Standing,
-    is_between_workers,
     judge,
     remember,
     running,
@@ -30,53 +27,32 @@ from kvstore.tools.rollout.canaries import (
 )
 from kvstore.tools.rollout.check import Check
 from kvstore.tools.rollout.health import unjudged
+from kvstore.tools.rollout.session import RECOVERY_SECONDS, Session
 from kvstore.tools.rollout.steps import choose, newcomers, replacements
 
-T = TypeVar("T")
-
 CHECK_INTERVAL_SECONDS: Final = 10.0
-RECOVERY_SECONDS: Final = 15.0
-"""How long after an outage or election a canary may still be reconnecting."""
 WARM_UP_SECONDS_MIN: Final = 15.0
 """How long a canary may take to pass its first health check, if the bake time is shorter."""
 LATE_ROUNDS_MAX: Final = 3
 """How often a rollout goes back for services that appeared after its first step."""
 
 
-class _Ended(Exception):
-    """The rollout is no longer in progress."""
-
-
 class _Replaced(Exception):
     """An instance has taken the place of a canary, so the step must begin again."""
 
 
-class Driver:
-    """Advances a rollout, in a command or in the leader. A rollout has one driver at a time.
-
-    Args:
-        api: The cluster.
-        rollout: The stored rollout.
-        check: The health check to run while baking, if any.
-        say: Receives a line of progress.
-    """
+class Driver(Session):
+    """Advances a rollout, in a command or in the leader. A rollout has one driver at a time."""
 
     def __init__(
         self, api: Rollouts, rollout: t.Rollout, check: Check | None, say: Callable[[str], None]
     ) -> None:
-        self._api = api
-        self._rollout = rollout
-        self._check = check
-        self._say = say
-        self._clock = api.clock
-        self._token = secrets.token_hex(8)
+        super().__init__(api, rollout, check, say)
         self._keys = [change.key for change in rollout.changes]
-        self._renew_at = self._recovering_until = -math.inf
         self._term = 0
         self._scope = os.path.commonprefix(self._keys) or rollout.prefix  # noqa: RUF071 # not paths
         """The rollout's own prefix may cover many services that it does not affect."""
         self._memory = Memory()
-        self._instances: list[t.InstanceReport] = []
         self._warming: dict[str, float] = {}
         """Since when each canary has been waiting to pass its health check."""
         self._unjudged = ""
@@ -84,29 +60,15 @@ class Driver:
             # A leader continues a rollout after an election.
             self._recovering_until = self._clock() + RECOVERY_SECONDS
 
-    async def drive(self) -> t.Rollout:
-        """Run the rollout to its end, and return its final record.
-
-        Raises:
-            KvError: Another command drives it, or the cluster is unavailable. It is not ended.
-        """
-        with contextlib.suppress(_Ended):
-            await after_takeover(self._api, lambda: self._update(t.RolloutAction.DRIVE), self._say)
-            try:
-                await self._run_steps()
-                await self._commit()
-            except RollBack as failure:
-                fields = {"reason": failure.reason, "rejection": failure.rejection}
-                await self._update(t.RolloutAction.ROLL_BACK, **fields)
-            finally:
-                if self._check is not None:
-                    self._check.stop()
-        return self._rollout
-
-    async def pause(self) -> None:
-        """Let another command resume without waiting for this one's lease to expire."""
-        with contextlib.suppress(KvError):
-            await self._api.update(self._request(t.RolloutAction.PAUSE))
+    async def _run(self) -> None:
+        await after_takeover(self._api, lambda: self._update(t.RolloutAction.DRIVE), self._say)
+        await self._run_steps()
+        try:
+            await self._update(t.RolloutAction.COMMIT, unjudged=self._unjudged)
+        except KvError as error:
+            if error.code is not Code.INVALID_ARGUMENT:
+                raise
+            raise RollBack(f"the final transaction was rejected: {error.message}") from error
 
     async def _run_steps(self) -> None:
         steps, first = self._rollout.steps, max(self._rollout.step, 1)
@@ -235,24 +197,11 @@ class Driver:
         return not self._rollout.no_health and any(each.registration for each in self._instances)
 
     async def _run_check(self) -> None:
-        if self._check is None:
-            return
-        timeout = self._rollout.timeout_ms / 1000
-        await self._status([])
-        deadline = self._clock() + timeout
-        while is_between_workers(self._rollout, self._instances) and self._clock() < deadline:
-            await self._api.pause(POLL_SECONDS / 2)
-            await self._standing()
-        deadline = self._clock() + timeout
-        self._check.start(running(self._rollout, self._instances))
-        while (failure := self._check.poll()) is None:
+        if self._check is not None:
+            await self._status([])
             # The leader waits for the attached command, which enforces the timeout itself.
-            if self._clock() >= deadline and not self._rollout.by_leader:
-                raise RollBack(f"the check did not finish within {timeout:g}s")
-            await self._api.pause(POLL_SECONDS / 2)
-            await self._standing()
-        if failure:
-            raise RollBack(f"the check {failure}")
+            has_timeout = not self._rollout.by_leader
+            await self._await_check(self._check, self._standing, has_timeout=has_timeout)
 
     async def _standing(self) -> Standing:
         """Judge the canaries. Raise ``RollBack`` if one failed, or ``_Replaced``."""
@@ -308,31 +257,3 @@ class Driver:
                 # Another command advanced it while this one was frozen or cut off.
                 raise ErrorKind.ROLLOUT_DRIVEN.error()
         return status
-
-    async def _commit(self) -> None:
-        try:
-            await self._update(t.RolloutAction.COMMIT, unjudged=self._unjudged)
-        except KvError as error:
-            if error.code is not Code.INVALID_ARGUMENT:
-                raise
-            raise RollBack(f"the final transaction was rejected: {error.message}") from error
-
-    def _request(self, action: t.RolloutAction, **fields: Any) -> t.RolloutUpdateRequest:
-        rollout = self._rollout
-        return t.RolloutUpdateRequest(rollout.prefix, rollout.id, action, self._token, **fields)
-
-    async def _update(self, action: t.RolloutAction, **fields: Any) -> None:
-        """Act on the rollout, and raise ``_Ended`` if it is then no longer in progress."""
-        sent, request = self._clock(), self._request(action, **fields)
-        self._rollout = await self._retry(lambda: self._api.update(request))
-        if not self._rollout.in_progress:
-            raise _Ended
-        if action is t.RolloutAction.DRIVE:
-            self._renew_at = sent + t.DRIVER_TTL_SECONDS / 4
-
-    async def _retry(self, call: Callable[[], Awaitable[T]]) -> T:
-        """Repeat a call through an outage, which then counts against no canary."""
-        result, was_unavailable = await through_outage(self._api, call, self._say)
-        if was_unavailable:
-            self._recovering_until = self._clock() + RECOVERY_SECONDS
-        return result

@@ -2,124 +2,51 @@
 
 from __future__ import annotations
 
-import contextlib
-import math
-import secrets
 import shlex
-from collections.abc import Callable
-from functools import partial
-from typing import Any, Final
+from typing import Final
 
 import kvstore.types as t
 from kvstore.errors import Code, KvError
 from kvstore.tools.common.quoting import counted, escape_bytes, escape_text, some_of
-from kvstore.tools.rollout.api import POLL_SECONDS, Rollouts, after_takeover, through_outage
-from kvstore.tools.rollout.canaries import is_between_workers, running
-from kvstore.tools.rollout.check import Check
+from kvstore.tools.rollout.api import POLL_SECONDS, after_takeover
+from kvstore.tools.rollout.session import Ended, Session
 
 APPROVAL_POLL_SECONDS: Final = 1.0
 
 
-class Follower:
-    """An attached command. It can hold a rollout or roll it back, but not advance it.
+class Follower(Session):
+    """An attached command. It can hold a rollout or roll it back, but not advance it."""
 
-    Args:
-        api: The cluster.
-        rollout: The stored rollout.
-        check: The health check, if this command runs it.
-        say: Receives a line of progress.
-    """
+    _progress = ""
 
-    def __init__(
-        self, api: Rollouts, rollout: t.Rollout, check: Check | None, say: Callable[[str], None]
-    ) -> None:
-        self._api = api
-        self._rollout = rollout
-        self._check = check
-        self._say = say
-        self._token = secrets.token_hex(8)
-        self._renew_at = -math.inf
-        self._progress = ""
-        self._instances: list[t.InstanceReport] = []
-
-    async def drive(self) -> t.Rollout:
-        """Wait for the end of the rollout, and return its final record.
-
-        Raises:
-            KvError: Another command checks it, or the cluster is unavailable. It is not ended.
-        """
-        try:
-            if self._check is not None:
-                await after_takeover(self._api, self._renew, self._say)
-            while await self._refresh():
-                if self._check is not None and self._rollout.check_run:
-                    await self._run_check(self._check)
-                is_idle = self._rollout.awaits_approval
-                await self._api.pause(APPROVAL_POLL_SECONDS if is_idle else POLL_SECONDS)
-        finally:
-            if self._check is not None:
-                self._check.stop()
-        return self._rollout
-
-    async def pause(self) -> None:
-        """Let another command take over the check without waiting for this one's lease."""
+    async def _run(self) -> None:
         if self._check is not None:
-            with contextlib.suppress(KvError):
-                await self._api.update(self._request(t.RolloutAction.PAUSE))
+            await after_takeover(self._api, lambda: self._update(t.RolloutAction.DRIVE), self._say)
+        while self._rollout.in_progress:
+            await self._refresh()
+            if self._check is not None and (run := self._rollout.check_run):
+                await self._await_check(self._check, self._refresh)
+                await self._update(t.RolloutAction.PASS_CHECK, check_run=run)
+            is_idle = self._rollout.awaits_approval
+            await self._api.pause(APPROVAL_POLL_SECONDS if is_idle else POLL_SECONDS)
 
-    async def _run_check(self, check: Check) -> None:
-        run, timeout = self._rollout.check_run, self._rollout.timeout_ms / 1000
-        deadline = self._api.clock() + timeout
-        while is_between_workers(self._rollout, self._instances) and self._api.clock() < deadline:
-            await self._api.pause(POLL_SECONDS / 2)
-            if not await self._refresh():
-                return
-        deadline = self._api.clock() + timeout
-        check.start(running(self._rollout, self._instances))
-        while (failure := check.poll()) is None:
-            if self._api.clock() >= deadline:
-                failure = f"did not finish within {timeout:g}s"
-                break
-            await self._api.pause(POLL_SECONDS / 2)
-            if not await self._refresh():
-                return
-        if failure:
-            await self._update(t.RolloutAction.ROLL_BACK, reason=f"the check {failure}")
-        else:
-            await self._update(t.RolloutAction.PASS_CHECK, check_run=run)
-
-    async def _refresh(self) -> bool:
-        """Read the rollout, show its progress, and return whether it is still in progress."""
+    async def _refresh(self) -> None:
+        """Read the rollout and show its progress, or raise ``Ended``."""
         prefix, wanted = self._rollout.prefix, self._rollout.id
-        if not self._rollout.in_progress:
-            return False
-        status, _ = await through_outage(self._api, lambda: self._api.status(prefix), self._say)
+        status = await self._retry(lambda: self._api.status(prefix))
         self._instances = status.instances
         current = [each for each in status.rollouts if (each.prefix, each.id) == (prefix, wanted)]
         if not current:
-            raise KvError(
-                Code.FAILED_PRECONDITION,
-                "the rollout has ended, but its result is no longer stored; see 'kvstore history'",
-            )
+            message = "the rollout has ended; for its result, see 'kvstore rollout list'"
+            raise KvError(Code.FAILED_PRECONDITION, message)
         self._rollout = current[0]
-        if self._check is not None and self._api.clock() >= self._renew_at:
-            await self._renew()
-        if self._rollout.in_progress and (progress := _progress(self._rollout)) != self._progress:
+        if not self._rollout.in_progress:
+            raise Ended
+        if self._check is not None and self._clock() >= self._renew_at:
+            await self._update(t.RolloutAction.DRIVE)
+        if (progress := _progress(self._rollout)) != self._progress:
             self._progress = progress
             self._say(progress)
-        return self._rollout.in_progress
-
-    async def _renew(self) -> None:
-        self._renew_at = self._api.clock() + t.DRIVER_TTL_SECONDS / 4
-        await self._update(t.RolloutAction.DRIVE)
-
-    def _request(self, action: t.RolloutAction, **fields: Any) -> t.RolloutUpdateRequest:
-        rollout = self._rollout
-        return t.RolloutUpdateRequest(rollout.prefix, rollout.id, action, self._token, **fields)
-
-    async def _update(self, action: t.RolloutAction, **fields: Any) -> None:
-        call = partial(self._api.update, self._request(action, **fields))
-        self._rollout, _ = await through_outage(self._api, call, self._say)
 
 
 def approval_hint(rollout: t.Rollout) -> str:

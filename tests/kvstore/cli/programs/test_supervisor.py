@@ -55,6 +55,7 @@ class Scene:
 
     def __init__(self, env_file):
         self.env_file = env_file
+        self.source = self.turns = self
         self.log: list[object] = []
         self.steps: list[Any] = []
         self.urgent: list[str] = []
@@ -101,7 +102,7 @@ class Scene:
     def rejected(self, view, reason):
         self.log.append(f"rejected: {reason}")
 
-    def request_turn(self, failing):
+    def request(self, failing):
         if not self.turn_steps:
             return True
         self.log.append("wait")
@@ -109,11 +110,11 @@ class Scene:
         self.turn_steps.pop(0)()
         return False
 
-    def take_turn(self):
+    def take(self):
         self.has_turn = True
         self.log.append("take")
 
-    def release_turn(self):
+    def release(self):
         self.log += ["release"] * self.has_turn
         self.has_turn = False
 
