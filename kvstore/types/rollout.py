@@ -93,6 +93,7 @@ class Canary(StoredRecord):
     Attributes:
         service: Equal for the canaries of one service.
         before: Its health when it was chosen, if it already had failures.
+        leftover: Takes the place of ``before`` if another rollout has just caused those failures.
     """
 
     id: str = ""
@@ -100,6 +101,7 @@ class Canary(StoredRecord):
     is_replacement: bool = False
     service: str = ""
     before: InstanceHealth | None = None
+    leftover: InstanceHealth | None = None
 
 
 class RolloutAuthor(StoredRecord):

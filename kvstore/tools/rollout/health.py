@@ -6,6 +6,8 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
+from msgspec.structs import replace
+
 import kvstore.types as t
 from kvstore.tools.common.quoting import some_of
 from kvstore.util.error_counts import REQUESTS_MIN, ErrorCount, total
@@ -50,8 +52,9 @@ def findings(
     for each in instances:
         if each.id not in canaries or not each.runs(rollout.id):
             continue
-        canary, health = canaries[each.id], each.health or _NO_HEALTH
-        before = canary.before or _NO_HEALTH
+        canary = canaries[each.id]
+        before, leftover = canary.before or _NO_HEALTH, canary.leftover or _NO_HEALTH
+        health = _since(each.health or _NO_HEALTH, leftover)
         if each.unready:
             yield Finding(canary, f"{each.name} is no longer ready: {each.unready}")
         elif reason := _errors(health, before, stable.get(each.service, ErrorCount())):
@@ -61,7 +64,8 @@ def findings(
         elif health.state == t.HEALTH_FAILING:
             yield Finding(canary, f"{each.name} fails its health check", each.id not in passed)
         elif health.state == t.HEALTH_EJECTED and each.service not in ejected:
-            yield Finding(canary, f"gateways ejected {each.name} after consecutive failed requests")
+            reason = f"gateways ejected {each.name} after consecutive failed requests"
+            yield Finding(canary, reason, leftover.is_failing and each.id not in passed)
         elif health.state == t.HEALTH_STARTING and each.id not in passed:
             yield Finding(canary, f"{each.name} has not passed its health check", may_pass=True)
 
@@ -80,6 +84,13 @@ def unjudged(rollout: t.Rollout, canaries: Sequence[t.InstanceReport]) -> str:
             names["too few requests in the bake time"].append(each.name)
     causes = "; ".join(f"{some_of(group)} ({cause})" for cause, group in names.items())
     return causes and f"not judged by traffic: {causes}"
+
+
+def _since(health: t.InstanceHealth, leftover: t.InstanceHealth) -> t.InstanceHealth:
+    """Subtract the counts that another rollout left, unless the gateways have begun new ones."""
+    requests, failures = health.requests - leftover.requests, health.failures - leftover.failures
+    is_continued = 0 <= failures <= requests
+    return replace(health, requests=requests, failures=failures) if is_continued else health
 
 
 def _errors(health: t.InstanceHealth, before: t.InstanceHealth, stable: ErrorCount) -> str:

@@ -5,8 +5,12 @@ from __future__ import annotations
 import hashlib
 from collections import Counter
 from collections.abc import Sequence
+from typing import Final
 
 import kvstore.types as t
+
+LEFTOVER_MS: Final = 600_000
+"""How long after a rollback the gateways may still count the failures that caused it."""
 
 
 def choose(rollout: t.Rollout, step: int, status: t.RolloutStatusResponse) -> list[t.Canary]:
@@ -17,7 +21,9 @@ def choose(rollout: t.Rollout, step: int, status: t.RolloutStatusResponse) -> li
     added: list[t.Canary] = []
     for service, (chosen, others) in _services(rollout, status).items():
         count = _size(rollout.steps[step - 1 if chosen else 0], chosen + len(others))
-        added += [_canary(each, service) for each in others[: max(count - chosen, 0)]]
+        added += [
+            _canary(each, service, rollout, status) for each in others[: max(count - chosen, 0)]
+        ]
     return added
 
 
@@ -37,7 +43,7 @@ def replacements(
     for service, (chosen, others) in _services(rollout, status).items():
         size = _size(rollout.steps[rollout.step - 1 if chosen else 0], chosen + len(others))
         count = max(lost[service], min(size - chosen, vacancies - len(added)), not chosen)
-        added += [_canary(each, service) for each in others[:count]]
+        added += [_canary(each, service, rollout, status) for each in others[:count]]
     for canary in added[: max(vacancies, 0)]:
         canary.is_replacement = True
     return added
@@ -65,6 +71,7 @@ def _services(
         key=lambda each: (
             bool(each.error or each.rollout) or not each.revision or each.recycling,
             each.health is not None and each.health.state != t.HEALTH_PASSING,
+            each.health.failures / max(each.health.requests, 1) if each.health else 0,
             hashlib.blake2b(f"{rollout.id} {each.id}".encode()).digest(),
         )
     )
@@ -90,8 +97,15 @@ def _size(step: str, instances: int) -> int:
     return -(-int(step[:-1]) * instances // 100) if step.endswith("%") else int(step)
 
 
-def _canary(instance: t.InstanceReport, service: str) -> t.Canary:
-    # Failures under the candidates of another rollout excuse nothing.
-    health = None if instance.rollout else instance.health
-    is_failing = health is not None and (health.is_failing or health.failures > 0)
-    return t.Canary(instance.id, instance.name, False, service, health if is_failing else None)
+def _canary(
+    instance: t.InstanceReport, service: str, rollout: t.Rollout, status: t.RolloutStatusResponse
+) -> t.Canary:
+    canary, health = t.Canary(instance.id, instance.name, service=service), instance.health
+    if health is not None and (health.is_failing or health.failures):
+        recent = (each for each in status.rollouts if rollout.time - each.time < LEFTOVER_MS)
+        # Failures under the candidates of another rollout excuse nothing.
+        if instance.rollout or any(instance.name in each.reason for each in recent):
+            canary.leftover = health
+        else:
+            canary.before = health
+    return canary

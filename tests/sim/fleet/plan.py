@@ -37,6 +37,7 @@ class Plan(msgspec.Struct, frozen=True):
         rate: The requests per second of each instance.
         driver: ``command``, ``leader``, or ``approval`` for the leader after an approval.
         disturbances: The seconds after the start at which each of ``DISTURBANCES`` happens.
+        is_retry: Whether it starts just after a change that failed requests was rolled back.
     """
 
     services: tuple[Service, ...]
@@ -51,6 +52,7 @@ class Plan(msgspec.Struct, frozen=True):
     bake_seconds: int = 10
     members: int = 1
     disturbances: tuple[tuple[float, str], ...] = ()
+    is_retry: bool = False
 
     @property
     def key(self) -> bytes:
@@ -101,4 +103,16 @@ def bad_plan(rng: random.Random) -> Plan:
     return msgspec.structs.replace(good_plan(rng), harm="errors")
 
 
-PLANS = {"any": any_plan, "good": good_plan, "bad": bad_plan}
+def retry_plan(rng: random.Random) -> Plan:
+    """Choose the same bad change again, or its fix, while gateways still count its failures."""
+    return Plan(
+        (Service("shop", rng.randint(1, 3), rng.random() < 0.3),),
+        harm=rng.choice(("errors", "")),
+        failure_share=rng.choice((0.3, 1.0)),
+        driver=rng.choice(("command", "leader")),
+        bake_seconds=20,
+        is_retry=True,
+    )
+
+
+PLANS = {"any": any_plan, "good": good_plan, "bad": bad_plan, "retry": retry_plan}

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Any
 
 import pytest
@@ -44,6 +45,13 @@ def test_promises_hold(seeds: range) -> None:
 )
 def test_regression(seed: int) -> None:
     assert run(seed).violations == {}
+
+
+@pytest.mark.parametrize(
+    "seeds", [(14,), *only_long([range(23, 31)]), *only_search([range(31, 100)])], ids=str
+)
+def test_promises_hold_just_after_a_rollback(seeds: Iterable[int]) -> None:
+    assert {seed: broken for seed in seeds if (broken := run(seed, "retry").violations)} == {}
 
 
 def test_reason_gives_the_figures() -> None:

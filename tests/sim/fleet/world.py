@@ -11,6 +11,8 @@ from types import SimpleNamespace
 from typing import Any, NamedTuple
 from unittest import mock
 
+from msgspec.structs import replace
+
 from kvstore import types as t
 from kvstore.cli.common import readiness
 from kvstore.cli.programs import feed
@@ -111,6 +113,8 @@ class World:
         with self._patched():
             try:
                 await self._set_up()
+                if self.plan.is_retry:
+                    await self._fail_once()
                 ended = await self._roll_out()
             finally:
                 for instance in self.everyone:
@@ -176,7 +180,19 @@ class World:
             self._spawn(run_gateway(self, f"gateway-{number}"))
         await asyncio.sleep(4)
 
-    async def _roll_out(self) -> t.Rollout | None:
+    async def _fail_once(self) -> None:
+        """Have a change that fails requests rolled back, without waiting for its canaries."""
+        plan = self.plan
+        self.plan = replace(plan, harm="errors")
+        await asyncio.sleep(10)
+        ended = await self._operate(await self._start())
+        assert ended.state is t.RolloutState.ROLLED_BACK, ended
+        await asyncio.sleep(self.rng.choice((0, 0.2, 1, 3)))
+        self.plan = plan
+        for instance in self.everyone:
+            instance.has_had_change = False
+
+    async def _start(self) -> t.Rollout:
         plan, host = self.plan, await self.cluster.wait_leader()
         settings = {
             "id": self.rng.randbytes(8).hex(),
@@ -197,6 +213,10 @@ class World:
                 stored.prefix, stored.id, t.RolloutAction.APPROVE, digest=stored.digest
             )
             await self._api("bob").update(approval)
+        return stored
+
+    async def _roll_out(self) -> t.Rollout | None:
+        plan, stored = self.plan, await self._start()
         disturbances = [self._spawn(self._disturb(*each, stored)) for each in plan.disturbances]
         operator = self._spawn(self._operate(stored))
         await asyncio.wait([operator], timeout=ROLLOUT_SECONDS_MAX)

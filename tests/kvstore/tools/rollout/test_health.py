@@ -23,3 +23,23 @@ def test_only_instance_is_compared_with_its_past(counts: tuple[int, ...], is_bla
     report = t.InstanceReport(id="a", name="a", rollout="1", health=health)
     rollout = t.Rollout(b"shop/", id="1", canaries=[t.Canary("a", "a")])
     assert any(findings(rollout, [report], frozenset())) == is_blamed
+
+
+@pytest.mark.parametrize(
+    ("state", "counts", "may_pass"),
+    [
+        pytest.param(t.HEALTH_PASSING, (50, 48), [], id="only the leftover"),
+        pytest.param(t.HEALTH_PASSING, (100, 49), [], id="recovered"),
+        pytest.param(t.HEALTH_PASSING, (100, 96), [False], id="fails again"),
+        pytest.param(t.HEALTH_PASSING, (30, 30), [False], id="counted anew"),
+        pytest.param(t.HEALTH_EJECTED, (50, 48), [True], id="still ejected"),
+    ],
+)
+def test_failures_of_an_earlier_rollout_neither_excuse_nor_blame(
+    state: str, counts: tuple[int, int], may_pass: list[bool]
+) -> None:
+    health = t.InstanceHealth(state, True, 72_000, *counts, 200, 0)
+    report = t.InstanceReport(id="a", name="a", rollout="1", health=health)
+    canary = t.Canary("a", "a", leftover=t.InstanceHealth(state, True, 72_000, 50, 48))
+    rollout = t.Rollout(b"shop/", id="1", canaries=[canary])
+    assert [each.may_pass for each in findings(rollout, [report], frozenset())] == may_pass

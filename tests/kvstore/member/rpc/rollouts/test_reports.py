@@ -53,7 +53,7 @@ def test_records_keep_their_format() -> None:
     )
     assert records.encode(rollout) == (
         b'["cC8=","r",[["cC9r",4,false,"",false,"",false]],["1"],5,6,true,"u","m","c",1,'
-        b'[["i","n",false,"",null]],0,"",null,0,0,[],false,0,false,null,false,"",false,"",0,'
+        b'[["i","n",false,"",null,null]],0,"",null,0,0,[],false,0,false,null,false,"",false,"",0,'
         b'false,"",false,"",0]'
     )
 
