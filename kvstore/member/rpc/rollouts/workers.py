@@ -1,6 +1,7 @@
 """The workers of one program, which report separately and are listed as one instance."""
 
 from collections.abc import Iterable
+from operator import attrgetter
 from typing import Final
 
 import msgspec
@@ -10,6 +11,7 @@ from kvstore.member.rpc.rollout_records import instance_id, report_key
 
 EXITS: Final = t.SYSTEM_PREFIX + b"exits/"
 """The last report of each process that removed it, until that report's lease expires."""
+_revision: Final = attrgetter("revision")
 
 
 def id_of(user: str, reporter: t.Reporter) -> str:
@@ -33,11 +35,14 @@ def merged(
 ) -> list[t.InstanceReport]:
     """Return one report for each instance, given those of live and of exited processes."""
     live, exited = _by_instance(reports), _by_instance(exits)
-    instances = [_merge(each) if len(each) > 1 else each[0] for each in live.values()]
+    instances = [
+        _merge(each, exited.get(instance, [])) if len(each) > 1 or each[0].workers else each[0]
+        for instance, each in live.items()
+    ]
     # Without a main process that reports, a program has no report between two workers.
     for instance, each in exited.items():
         if instance not in live and all(report.workers for report in each):
-            newest = max(each, key=lambda report: report.revision)
+            newest = max(each, key=_revision)
             instances.append(msgspec.structs.replace(newest, workers=[], recycling=True))
     return instances
 
@@ -49,16 +54,18 @@ def _by_instance(reports: Iterable[t.InstanceReport]) -> dict[str, list[t.Instan
     return groups
 
 
-def _merge(reports: list[t.InstanceReport]) -> t.InstanceReport:
+def _merge(reports: list[t.InstanceReport], exits: list[t.InstanceReport]) -> t.InstanceReport:
     """Return the newest rejection, or else the report of the process that lags most."""
-    if rejections := [report for report in reports if report.error]:
-        decisive = max(rejections, key=lambda report: report.revision)
-    else:
-        decisive = min(reports, key=lambda report: report.revision)
+    # A worker that is starting has no values yet, so the others tell what the instance runs.
+    newest_exit = sorted(exits, key=_revision)[-1:]
+    started = [report for report in reports if report.revision] or newest_exit or reports
+    rejections = [report for report in reports if report.error]
+    decisive = max(rejections, key=_revision) if rejections else min(reports, key=_revision)
     return msgspec.structs.replace(
         decisive,
         name=min(report.name for report in reports),
-        applied_revision=min(report.applied_revision for report in reports),
+        rollout=(decisive if rejections else min(started, key=_revision)).rollout,
+        applied_revision=min(report.applied_revision for report in started),
         registration=max(report.registration for report in reports),
         workers=[process for report in reports for process in report.processes],
     )
