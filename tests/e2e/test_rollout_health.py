@@ -13,9 +13,11 @@ from pathlib import Path
 
 import pytest
 
+import kvstore.types as t
 from kvstore import connect
+from kvstore.client import Client
 from tests.e2e.cluster import free_ports
-from tests.e2e.conftest import ClusterMaker
+from tests.e2e.conftest import ClusterMaker, add_users
 from tests.e2e.processes import wait_for
 from tests.e2e.test_upgrade import source_of
 
@@ -42,13 +44,13 @@ class Fleet:
     """Processes of this version or of 0.3.0."""
 
     def __init__(self, url: str, directory: Path, stack: contextlib.ExitStack) -> None:
-        self._url, self._directory, self._stack = url, directory, stack
+        self.url, self._directory, self._stack = url, directory, stack
         self._former = source_of("55abdc3f", directory / "former")
 
     def start(self, *arguments: str, is_old: bool = False) -> subprocess.Popen[str]:
         source = {"PYTHONSAFEPATH": "1", "PYTHONPATH": str(self._former)} if is_old else {}
         process = subprocess.Popen(
-            [sys.executable, "-m", "kvstore", "--endpoints", self._url, *arguments],
+            [sys.executable, "-m", "kvstore", "--endpoints", self.url, *arguments],
             env=os.environ | source,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
@@ -94,13 +96,16 @@ class Fleet:
         (thread := threading.Thread(target=send)).start()
         self._stack.callback(thread.join)
         self._stack.callback(done.set)
-        with connect(self._url) as db:
+        with connect(self.url) as db:
             wait_for("a gateway", lambda: [*db.items("gateway/members/")] or None, WAIT_SECONDS)
 
-    def roll_out(self, mode: str, *options: str, is_old: bool = False) -> str:
+    def folder(self, mode: str) -> str:
         (folder := self._directory / mode).mkdir(exist_ok=True)
         (folder / "mode").write_text(mode)
-        return self.output("rollout", str(folder), "--prefix", "shop/", *options, is_old=is_old)
+        return str(folder)
+
+    def roll_out(self, mode: str, *options: str, is_old: bool = False) -> str:
+        return self.output("rollout", self.folder(mode), "--prefix=shop/", *options, is_old=is_old)
 
 
 @pytest.fixture
@@ -130,3 +135,45 @@ def test_instances_gateways_and_commands_of_0_3_0_keep_working(fleet: Fleet) -> 
     assert "new (the gateways need an upgrade)" in output
     assert "was committed" in fleet.roll_out("third", "--bake", "0s", is_old=True)
     assert fleet.output("rollout", "status", "shop/", is_old=True).count("applied revision") == 2
+
+
+def test_approvals_and_history_work_with_0_3_0(fleet: Fleet) -> None:
+    def run(user: str, command: str, *, is_old: bool = True) -> str:
+        process = fleet.start(f"--user={user}:{user}-secret", *command.split(), is_old=is_old)
+        output = process.communicate(timeout=WAIT_SECONDS)[0]
+        assert process.returncode == 0, output
+        return output
+
+    with Client([fleet.url]) as client:
+        add_users(
+            client, *((name, t.PermissionType.READWRITE, b"shop/") for name in ("ann", "bob"))
+        )
+    fleet.start(
+        *[
+            "--user=ann:ann-secret",
+            "run",
+            "--prefix",
+            "shop/",
+            "--min-uptime",
+            "0s",
+            "sleep",
+            "600",
+        ],
+        is_old=True,
+    )
+    run("root", "policy set shop/ --require-approval --min-bake 1s", is_old=False)
+    wait_for("a report", lambda: "applied" in run("bob", "rollout status") or None, WAIT_SECONDS)
+
+    run("ann", "put shop/mode declined --detach", is_old=False)
+    assert "was aborted" in run("bob", "rollout abort")
+    source = f"{fleet.folder('approved')} --prefix shop/ --check true"
+    author = fleet.start(
+        "--user=ann:ann-secret", "rollout", *source.split(), "--bake=1s", is_old=True
+    )
+    wait_for(
+        "the request", lambda: "awaiting" in run("bob", "rollout status") or None, WAIT_SECONDS
+    )
+    run("bob", "rollout approve --yes")
+    assert "was committed" in author.communicate(timeout=WAIT_SECONDS)[0]
+    committed, declined, _ = run("bob", "rollout list", is_old=False).split("\n\n")
+    assert ("approved by: bob" in committed, "was aborted by bob" in declined) == (True, True)

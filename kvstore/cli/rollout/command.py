@@ -29,7 +29,13 @@ from kvstore.cli.gitops.common import (
 )
 from kvstore.cli.rollout.approve import confirm_review, show_review
 from kvstore.cli.rollout.options import check_option, detach_option, rollout_options
-from kvstore.cli.rollout.output import outcome_of, resume_hint, write_history, write_status
+from kvstore.cli.rollout.output import (
+    is_returning,
+    outcome_of,
+    resume_hint,
+    write_history,
+    write_status,
+)
 from kvstore.client import Client, Store, attributed
 from kvstore.client.lowlevel import run
 from kvstore.errors import ErrorKind, KvError
@@ -47,7 +53,10 @@ RETRY_TIMEOUT_SECONDS: Final = 30.0
 DURATION_SECONDS_MAX: Final = t.ROLLOUT_MS_MAX // 1000
 
 _NO_DETACHED_CHECK: Final = "members never run commands, so --check cannot be used with --detach"
-_prefix_argument: Final = click.argument("prefix", default="", type=str)
+_NONE_IN_PROGRESS: Final = "no rollout is in progress"
+_prefix_argument: Final = click.argument(
+    "prefix", default="", callback=lambda _, __, text: os.fsencode(text)
+)
 
 
 class RolloutGroup(ClientGroup):
@@ -177,20 +186,18 @@ def roll_out(client: Client, plan: Plan, options: Mapping[str, Any], commit: str
 @rollout.command(forms=("simple", "json"))
 @_prefix_argument
 @client_command
-def status(client: Client, prefix: str) -> None:
+def status(client: Client, prefix: bytes) -> None:
     """Show the instances under PREFIX, their revisions, and its rollouts."""
-    write_status(run(RolloutApi(client.transport).status(os.fsencode(prefix))))
+    write_status(run(RolloutApi(client.transport).status(prefix)))
 
 
 @rollout.command("list", forms=("simple", "json"))
 @_prefix_argument
 @click.option("--keys-only", is_flag=True, help="Omit the values.")
 @client_command
-def list_(client: Client, prefix: str, keys_only: bool) -> None:
+def list_(client: Client, prefix: bytes, keys_only: bool) -> None:
     """Show the rollouts in progress under PREFIX and the last 50 finished ones, newest first."""
-    write_history(
-        client.rollout_list(os.fsencode(prefix), values=not keys_only), values=not keys_only
-    )
+    write_history(client.rollout_list(prefix, values=not keys_only), values=not keys_only)
 
 
 @rollout.command(forms=("simple",))
@@ -199,7 +206,7 @@ def list_(client: Client, prefix: str, keys_only: bool) -> None:
 @click.option("--no-check", is_flag=True, help="Resume without the check that the rollout had.")
 @detach_option
 @client_command
-def resume(client: Client, prefix: str, check: str, no_check: bool, detach: bool) -> int:
+def resume(client: Client, prefix: bytes, check: str, no_check: bool, detach: bool) -> int:
     """Continue a paused rollout, or attach to one that the leader drives.
 
     A paused rollout continues from the beginning of its current step. If the rollout has ended,
@@ -210,12 +217,9 @@ def resume(client: Client, prefix: str, check: str, no_check: bool, detach: bool
     if check and detach:
         raise click.UsageError(_NO_DETACHED_CHECK)
     api = RolloutApi(client.transport)
-    wanted = os.fsencode(prefix)
-    rollouts = [each for each in run(api.status(wanted)).rollouts if changes(each, wanted)]
-    exact = [each for each in rollouts if each.prefix == wanted]
-    if rollouts and not any(each.in_progress for each in rollouts):
-        return _concluded(max(exact or rollouts, key=lambda each: each.revision))
-    paused = _only_current(rollouts, prefix)
+    paused = _select(run(api.status(prefix)).rollouts, prefix)
+    if not paused.in_progress:
+        return _concluded(paused)
     if paused.has_check and not (check or no_check):
         raise click.UsageError(
             "this rollout was started with --check, and the command is not stored: "
@@ -240,11 +244,14 @@ def resume(client: Client, prefix: str, check: str, no_check: bool, detach: bool
 @click.option("--reveal", is_flag=True, help="Show secret values instead of the mask.")
 @dry_run_option
 @client_command
-def approve(client: Client, prefix: str, digest: str, **options: bool) -> None:
+def approve(client: Client, prefix: bytes, digest: str, **options: bool) -> None:
     """Review and approve a rollout that another user started."""
     api = RolloutApi(client.transport)
-    rollouts = run(api.review(os.fsencode(prefix), reveal=options["reveal"]))
-    current = _only_current([each for each in rollouts if each.awaits_approval] or rollouts, prefix)
+    rollouts = run(api.review(prefix, reveal=options["reveal"]))
+    waiting = [each for each in rollouts if each.awaits_approval and changes(each, prefix)]
+    current = _select(waiting or rollouts, prefix)
+    if not current.in_progress:
+        raise click.ClickException(f"{_NONE_IN_PROGRESS}; {outcome_of(current)}")
     if not current.awaits_approval:
         reason = f"{escape_text(current.approved_by)} has approved it"
         raise click.ClickException(
@@ -271,10 +278,16 @@ def approve(client: Client, prefix: str, digest: str, **options: bool) -> None:
 @click.option("--now", is_flag=True, help="Restart all canaries together, instead of in turns.")
 @click.option("--message", "-m", "reason", default="", help="The reason, which its author sees.")
 @client_command
-def abort(client: Client, prefix: str, now: bool, reason: str) -> None:
-    """End or decline a rollout, and return its instances to the stable values."""
+def abort(client: Client, prefix: bytes, now: bool, reason: str) -> None:
+    """End or decline a rollout, and return its instances to the stable values.
+
+    After a rollback or an abort, --now still applies to canaries that wait for their turns.
+    """
     api = RolloutApi(client.transport)
-    current = _in_progress(api, prefix)
+    listing = run(api.status(prefix))
+    current = _select(listing.rollouts, prefix)
+    if not (current.in_progress or any(is_returning(each, current) for each in listing.instances)):
+        raise click.ClickException(f"{_NONE_IN_PROGRESS}; {outcome_of(current)}")
     reason = reason.strip() or "'kvstore rollout abort' was run"
     request = t.RolloutUpdateRequest(
         current.prefix, current.id, t.RolloutAction.ABORT, reason=reason, immediate=now
@@ -284,7 +297,7 @@ def abort(client: Client, prefix: str, now: bool, reason: str) -> None:
         raise click.ClickException(f"too late: {outcome_of(ended)}; 'kvstore revert' undoes it")
     print(outcome_of(ended))
     if now and not ended.immediate:
-        print_status("warning: --now had no effect: the rollout had ended, or the member is old")
+        print_status("warning: --now had no effect: the member is too old")
 
 
 def _settings(options: Mapping[str, Any]) -> t.Rollout:
@@ -314,28 +327,21 @@ def _settings(options: Mapping[str, Any]) -> t.Rollout:
     )
 
 
-def _in_progress(api: RolloutApi, prefix: str) -> t.Rollout:
-    """Return the only rollout in progress under a prefix."""
-    return _only_current(run(api.status(os.fsencode(prefix))).rollouts, prefix)
-
-
-def _only_current(rollouts: Sequence[t.Rollout], prefix: str) -> t.Rollout:
-    """Return the rollout in progress with this prefix, or the only one that changes keys under it.
+def _select(rollouts: Sequence[t.Rollout], prefix: bytes) -> t.Rollout:
+    """Return the rollout in progress that changes keys under a prefix, or else the last one.
 
     Raises:
-        click.ClickException: There is none, or more than one.
+        click.ClickException: There is none, or several are in progress and none has this prefix.
     """
-    wanted = os.fsencode(prefix)
-    current = [each for each in rollouts if each.in_progress and changes(each, wanted)]
-    current = [each for each in current if each.prefix == wanted] or current
-    if len(current) > 1:
-        names = some_of([f"'{escape_bytes(each.prefix)}'" for each in current])
+    matches = [each for each in rollouts if changes(each, prefix)]
+    matches = [each for each in matches if each.in_progress] or matches
+    matches = [each for each in matches if each.prefix == prefix] or matches
+    if not matches:
+        raise click.ClickException(_NONE_IN_PROGRESS)
+    if len(matches) > 1 and matches[0].in_progress:
+        names = some_of([f"'{escape_bytes(each.prefix)}'" for each in matches])
         raise click.ClickException(f"several rollouts are in progress; name one of {names}")
-    if not current:
-        last = max(rollouts, key=lambda each: each.revision, default=None)
-        detail = "" if last is None else f"; {outcome_of(last)}"
-        raise click.ClickException(f"no rollout is in progress{detail}")
-    return current[0]
+    return max(matches, key=lambda each: each.revision)
 
 
 def _detached(stored: t.Rollout) -> int:

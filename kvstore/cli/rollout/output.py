@@ -28,6 +28,12 @@ def outcome_of(rollout: t.Rollout) -> str:
     return f"{subject} was {ending}: {escape_text(rollout.reason + detail)}"
 
 
+def is_returning(instance: t.InstanceReport, rollout: t.Rollout) -> bool:
+    """Return whether an instance still has candidates that were rolled back or aborted."""
+    is_withdrawn = rollout.state in (t.RolloutState.ROLLED_BACK, t.RolloutState.ABORTED)
+    return is_withdrawn and instance.has(rollout.id)
+
+
 def resume_hint(rollout: t.Rollout) -> str:
     """Name the commands that continue or end a rollout once it is paused."""
     return next_steps(msgspec.structs.replace(rollout, state=t.RolloutState.PAUSED))
@@ -47,6 +53,8 @@ def write_status(status: t.RolloutStatusResponse) -> None:
     rows = [("INSTANCE", "PREFIXES", "STATUS")]
     for each in status.instances:
         state = _state_of(each) + (" (canary)" if each.id in canaries else "")
+        if each.rollout and any(is_returning(each, rollout) for rollout in status.rollouts):
+            state += " (still has the candidates)"
         state += "".join(f" ({note})" for note in each.notes())
         rows.append((escape_text(each.name), ",".join(map(escape_bytes, each.prefixes)), state))
     names, prefixes = (max(len(row[column]) for row in rows) for column in range(2))

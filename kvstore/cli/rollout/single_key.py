@@ -62,8 +62,8 @@ def _put(client: Client, **options: Any) -> None:
 @client_command
 def _edit(client: Client, **options: Any) -> None:
     store, key = Store(client.transport), encoded(options["key"])
-    roll_out = partial(_roll_out, client, options, key)
-    editing.Editing(store, key, as_hex=current_options().hex, roll_out=roll_out).run()
+    display = {"as_hex": current_options().hex, "reveal": options["reveal"]}
+    editing.Editing(store, key, **display, roll_out=partial(_roll_out, client, options, key)).run()
 
 
 def _roll_out(
@@ -71,10 +71,14 @@ def _roll_out(
 ) -> None:
     # An ordinary put must not pay for these imports.
     from kvstore.cli.rollout.command import roll_out
+    from kvstore.tools.common.rollouts import PrefixActivity, describe
     from kvstore.tools.gitops.apply_plan import PlannedChange
     from kvstore.tools.gitops.plan import Plan
 
     if before is not None and before.value == value:
+        for each in PrefixActivity.read(client.transport, key).rollouts:
+            if any(change.key == key for change in each.changes):
+                raise click.ClickException(f"nothing was written: {describe(each)}")
         print("nothing to change")
         return
     folder, changes = key[: key.rfind(b"/") + 1] or key, [PlannedChange(key, before, value)]

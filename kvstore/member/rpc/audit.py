@@ -13,7 +13,7 @@ from kvstore.errors import Code, KvError, UnknownOutcomeError
 from kvstore.member.rpc.audit_record import AuditLine, line
 from kvstore.member.rpc.context import CallContext, Reply
 from kvstore.member.rpc.interceptor import GetHandler, Handler
-from kvstore.member.rpc.rollout_records import logged_reason
+from kvstore.member.rpc.rollout_records import ENDINGS, logged_reason
 from kvstore.member.rpc.watch import ServiceWatch
 from kvstore.shared.runtime.json_log import BATCH_SECONDS, JsonLog, timestamp
 from kvstore.store.auth.store import ROOT
@@ -32,12 +32,7 @@ Otherwise anyone could fill the disk, or make journald's rate limit drop other l
 
 _ADMINISTRATIVE: Final = (Access.ROOT, Access.ROOT_TO_CHANGE, Access.BACKUP, Access.ROLLOUT)
 _KEY_WRITES: Final = (calls.PUT, calls.DELETE_RANGE, calls.TXN)
-_ROLLOUT_ENDINGS: Final = {
-    t.RolloutState.COMMITTED: "Commit",
-    t.RolloutState.ROLLED_BACK: "RollBack",
-    t.RolloutState.ABORTED: "Abort",
-}
-_ENDING_ACTIONS: Final = (t.RolloutAction.COMMIT, t.RolloutAction.ROLL_BACK, t.RolloutAction.ABORT)
+_ENDING_ACTIONS: Final = {state: action.name for action, state in ENDINGS.items()}
 
 
 class Lost(msgspec.Struct, frozen=True):
@@ -82,12 +77,17 @@ class AuditLog(JsonLog[AuditLine]):
     def rollout_event(
         self, rollout: t.Rollout, user: str, address: str, result: t.TxnResponse | KvError
     ) -> None:
-        """Record the start or the ending of a rollout. The leader commits in its author's name."""
-        call = f"Rollouts/{_ROLLOUT_ENDINGS.get(rollout.state, 'Start')}"
+        """Record a rollout's start, its ending, or that its canaries may return without turns."""
+        action = _ENDING_ACTIONS.get(rollout.state)
+        call = "Update" if action or rollout.immediate else "Start"
+        if rollout.by_leader and rollout.state is t.RolloutState.COMMITTED:
+            call = "Commit"
         request = t.RolloutUpdateRequest(rollout.prefix)
-        record = line(self.now(), user, address, call, request, result)
+        record = line(self.now(), user, address, f"Rollouts/{call}", request, result)
         facts = {
             "id": rollout.id,
+            "action": action,
+            "immediate": rollout.immediate,
             "author": rollout.user if rollout.user != user else "",
             "approved_by": rollout.approved_by,
             "emergency": rollout.emergency,
@@ -218,7 +218,7 @@ class AuditInterceptor:
             return not (request.dry_run and self._reads)
         if isinstance(request, t.RolloutUpdateRequest):
             is_renewal = request.action == t.RolloutAction.DRIVE
-            return request.action in _ENDING_ACTIONS or (is_renewal and not self._reads)
+            return request.action in ENDINGS or (is_renewal and not self._reads)
         return False
 
     def rejected_sign_in(self, issuer: str, caller: CallContext, reason: str) -> None:

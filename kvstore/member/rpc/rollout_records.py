@@ -34,6 +34,12 @@ CHECKS: Final = t.SYSTEM_PREFIX + b"checks/"
 RESULTS: Final = t.SYSTEM_PREFIX + b"results/"
 HISTORY: Final = t.SYSTEM_PREFIX + b"history/"
 
+ENDINGS: Final = {
+    t.RolloutAction.COMMIT: t.RolloutState.COMMITTED,
+    t.RolloutAction.ROLL_BACK: t.RolloutState.ROLLED_BACK,
+    t.RolloutAction.ABORT: t.RolloutState.ABORTED,
+}
+
 encode: Final = msgspec.json.Encoder().encode
 _decode_report: Final = msgspec.json.Decoder(t.InstanceReport).decode
 _decode_rollout: Final = msgspec.json.Decoder(t.Rollout).decode
@@ -115,7 +121,7 @@ def report_in(record: t.KeyValue | None) -> t.InstanceReport | None:
 def rollout_in(
     record: t.KeyValue | None, namespace: bytes, cluster_id: int = 0
 ) -> StoredRollout | None:
-    """Decode a rollout under ``ROLLOUTS`` or ``RESULTS``, or return None if there is none."""
+    """Decode a rollout, a result or a history entry, or return None if there is none."""
     if record is None:
         return None
     try:
@@ -123,7 +129,8 @@ def rollout_in(
     except (ValueError, RecursionError):
         return None
     # Records are found by their prefix, so a record must not reach beyond it.
-    if record.key != namespace + rollout.prefix or stray_key(rollout) is not None:
+    key = record.key.rpartition(b"\0")[0] if namespace == HISTORY else record.key
+    if key != namespace + rollout.prefix or stray_key(rollout) is not None:
         return None
     rollout.revision = record.mod_revision
     is_foreign = bool(cluster_id) and rollout.cluster_id not in (0, cluster_id)

@@ -74,10 +74,10 @@ class Shop:
         body = {"revision": view["revision"], "rollout": view["rollout"], **fields}
         self.send("rob", "PUT", f"/v1/instances/{name}?{query}&ttl=5m", body)
 
-    def start(self, value: str, *steps: str) -> str:
+    def start(self, value: str, *steps: str, **fields: object) -> str:
         """Start a rollout of rps as ann, and return its ID."""
         changes = [{"key": f"{self.prefix}rps", "value": value}]
-        body = {"changes": changes, "steps": steps, "timeout_ms": 300_000}
+        body = {"changes": changes, "steps": steps, "timeout_ms": 300_000, **fields}
         return str(self.send("ann", "POST", f"/v1/rollouts/{self.prefix}", body)["id"])
 
     def rollout(self) -> Any:
@@ -352,7 +352,8 @@ def test_history_and_menu_show_requests_and_endings(shop: Shop) -> None:
         shop.prefix.encode(), failed, t.RolloutAction.ROLL_BACK, "0" * 8, reason="too slow"
     )
     shop.root.call(calls.ROLLOUT_UPDATE, rollback)
-    shop.start("300", "none")
+    shop.report("one")
+    shop.start("300", "1", no_health=True)
     page = shop.open("bob", "rollouts")
     menu = page.get_by_role("navigation", name="Screens")
     expect(menu).to_contain_text(re.compile(r"Rollouts \d+ awaiting approval \d+ rolled back"))
@@ -363,7 +364,7 @@ def test_history_and_menu_show_requests_and_endings(shop: Shop) -> None:
     assert faults(page) == []
     page.get_by_role("link", name="Review").click()
     button(page, "Review…").click()
-    expect(page.get_by_role("dialog")).to_contain_text("No check runs")
+    expect(page.get_by_role("dialog")).to_contain_text("requests are ignored. No check runs")
 
 
 def test_minimum_bake_time_is_set_and_offered(shop: Shop) -> None:
@@ -373,4 +374,8 @@ def test_minimum_bake_time_is_set_and_offered(shop: Shop) -> None:
     button(page, "Save").click()
     expect(page.get_by_text("canaries bake at least 5 minutes")).to_be_visible()
     go(page, f"key/{shop.prefix}rps")
-    expect(save(page, "200").get_by_label("Bake")).to_have_value("300s")
+    dialog = save(page, "200")
+    expect(dialog.get_by_label("Bake")).to_have_value("300s")
+    dialog.get_by_label("Bake").fill("1s")
+    button(dialog, "Start rollout").click()
+    expect(dialog.get_by_role("alert")).to_contain_text("a bake time of at least 300s")

@@ -189,3 +189,44 @@ def test_python_client_starts_a_revert_that_the_leader_drives(db):
     (rollout,) = finish(RolloutApi(db.transport).review(b"shop/", reveal=True))
     assert (rollout.id, rollout.by_leader, rollout.message) == (started, True, "back")
     assert (rollout.changes[0].value, db.get("shop/rps").text) == (b"1", "2")
+
+
+def act(db, rollout, action):
+    request = t.RolloutUpdateRequest(rollout.prefix, rollout.id, action, "d" * 8, reason="why")
+    return finish(RolloutApi(db.transport).update(request))
+
+
+def test_abort_of_another_key_does_not_describe_a_neighbor(run, paused):
+    assert run("rollout", "abort", "shop/other")[2] == "Error: no rollout is in progress\n"
+
+
+@pytest.mark.parametrize("action", [t.RolloutAction.COMMIT, t.RolloutAction.ROLL_BACK])
+def test_commands_work_while_instances_still_take_turns(db, run, paused, tmp_path, action):
+    turns = {"reload": "restart", "rollout": paused.id}
+    report(db, "a", paused.revision, turn="down", **turns)
+    report(db, "b", paused.revision, turn="wanted", **turns)
+    ended = act(db, paused, action)
+    is_committed = action is t.RolloutAction.COMMIT
+    outcome = "was committed" if is_committed else "was rolled back: why"
+    status = run("rollout", "status")[1].decode()
+    assert (outcome in status, "(waiting for its turn)" in status) == (True, True)
+    assert ("(still has the candidates)" in status) != is_committed
+    for command, code in (
+        (["list"], 0),
+        (["resume"], int(not is_committed)),
+        (["approve", "--yes"], 1),
+        (["abort"], int(is_committed)),
+        (["abort", "--now"], int(is_committed)),
+    ):
+        result = run("rollout", *command)
+        assert (result[0], outcome in result[1].decode() + result[2]) == (code, True), command
+    assert len(Client.of(db.transport).rollout_list()) == 1
+    (listed,) = finish(RolloutApi(db.transport).status(b"")).rollouts
+    assert (listed.state, listed.immediate) == (ended.state, not is_committed)
+
+    (file := tmp_path / "shop.yaml").write_text("prefix: shop/\nkeys:\n  rps: '3'\n")
+    undo = ["revert", str(ended.revision)] if is_committed else ["put", "shop/rps", "4"]
+    for command in (["rollout", str(file)], ["put", "shop/rps", "3"], undo):
+        assert run(*command, "--detach")[0] == run("rollout", "abort")[0] == 0, command
+    assert run("diff", str(file))[0] == 1
+    assert run("apply", str(file), "--yes")[0] == run("diff", str(file))[0] == 0

@@ -92,6 +92,7 @@ def test_missing_required_key_is_reported(db, run, tmp_path) -> None:
 
 
 def test_put_and_edit_start_rollouts_that_are_listed(db, run, monkeypatch) -> None:
+    db.put("shop/rps", "0")
     revision = db.put("shop/rps", "1")
     assert run("policy", "set", "shop/", "--min-bake", "soon")[0] == 2
     assert run("policy", "set", "shop/", "--min-bake", "1m")[0] == 0
@@ -101,7 +102,11 @@ def test_put_and_edit_start_rollouts_that_are_listed(db, run, monkeypatch) -> No
     assert run("put", "shop/rps", "1", "--rollout")[:2] == (0, b"nothing to change\n")
     assert run("put", "shop/rps", "2", "--rollout", "--lease", "1")[0] == 2
     assert "at least 60s" in run("put", "shop/rps", "2", "--bake", "1s")[2]
+    assert "at least 60s" in run("revert", str(revision), "--bake", "1s")[2]
+    assert "requires a canary step" in run("revert", str(revision), "--steps", "100%")[2]
     assert run("put", "shop/rps", "2", "--detach", "-m", "first try")[0] == 0
+    code, _, errors = run("put", "shop/rps", "1", "--rollout")
+    assert (code, "nothing was written: the rollout of 'shop/' is running" in errors) == (1, True)
     assert run("rollout", "abort", "-m", "not today")[0] == 0
     monkeypatch.setenv("VISUAL", "sh -c 'echo 3 >\"$0\"'")
     assert run("edit", "shop/rps", "--rollout", "--detach")[0] == 0

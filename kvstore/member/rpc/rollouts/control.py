@@ -5,7 +5,7 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Final
 
-import msgspec
+from msgspec.structs import replace
 
 from kvstore import types as t
 from kvstore.errors import Code, ErrorKind, KvError, UnknownOutcomeError
@@ -18,6 +18,7 @@ from kvstore.member.rpc.request_size import ENVELOPE_BYTES, too_large, txn_bytes
 from kvstore.member.rpc.rollout_records import (
     CHECKS,
     DRIVERS,
+    ENDINGS,
     RESULTS,
     ROLLOUTS,
     StoredRollout,
@@ -46,10 +47,7 @@ LEADER_ROLLOUTS_MAX: Final = 256
 _WITHOUT_DRIVER: Final = (t.RolloutAction.ABORT, t.RolloutAction.APPROVE, t.RolloutAction.RESUME)
 _NOT_AUTHORIZED: Final = (*STALE, ErrorKind.PERMISSION_DENIED.error())
 """The backend retries a stale write as the caller, who has no permission on reserved keys."""
-_ENDINGS: Final = {
-    t.RolloutAction.ROLL_BACK: t.RolloutState.ROLLED_BACK,
-    t.RolloutAction.ABORT: t.RolloutState.ABORTED,
-}
+_WITHDRAWALS: Final = (t.RolloutAction.ROLL_BACK, t.RolloutAction.ABORT)
 
 
 class RolloutControl:
@@ -109,7 +107,7 @@ class RolloutControl:
             if rollout.by_leader:
                 await self._check_for_leader(rollout)
             if request.dry_run:
-                preview = msgspec.structs.replace(rollout, changes=[], author=None)
+                preview = replace(rollout, changes=[], author=None)
                 return t.RolloutStartResponse(backend.header(), preview)
             audit = partial(self._audit, rollout, identity.name, caller.address)
             if await self._write(transactions.start(rollout, revision), caller, identity, audit):
@@ -150,8 +148,7 @@ class RolloutControl:
     async def await_check(self, rollout: t.Rollout, poll_seconds: float) -> None:
         """Ask the attached command for a run of its check, and wait until that has passed."""
         key = CHECKS + rollout.prefix
-        put = t.RequestOp(request_put=t.PutRequest(key))
-        txn = t.TxnRequest([transactions.is_current(self._find(rollout))], [put])
+        txn = t.TxnRequest([transactions.is_current(self._find(rollout))], [transactions.put(key)])
         if not (await self._access.propose(Kind.TXN, txn)).succeeded:
             raise ErrorKind.ROLLOUT_DRIVEN.error()
         while self._access.store.get(key) is not None:  # noqa: ASYNC110  # the driver polls too
@@ -160,7 +157,8 @@ class RolloutControl:
     async def end_conflicted(self, stored: StoredRollout) -> None:
         """Abort a rollout if another write has changed one of its keys, or a policy forbids it."""
         if stored.is_current(self._access.store) and (reason := self._conflict(stored)):
-            await self._end(stored, _ended(stored, t.RolloutState.ABORTED, reason), [], SYSTEM)
+            abort = t.RolloutUpdateRequest(action=t.RolloutAction.ABORT, reason=reason)
+            await self._end(stored, abort, [], SYSTEM)
 
     def _conflict(self, stored: StoredRollout) -> str:
         machine = self._access.backend.machine
@@ -180,7 +178,8 @@ class RolloutControl:
             if stored.rollout.in_progress and self._conflict(stored):
                 await self.end_conflicted(stored)
                 continue
-            if not stored.rollout.in_progress or await act(stored, identity):
+            is_open = stored.rollout.in_progress or _hastens(request, stored.rollout)
+            if not is_open or await act(stored, identity):
                 return self._result(stored, request, identity)
         raise _contended()
 
@@ -220,7 +219,7 @@ class RolloutControl:
         if stored := self._stored(ROLLOUTS, wanted) or self._stored(RESULTS, wanted):
             return stored
         message = f"this rollout of {text_of(wanted.prefix)} has ended, or never existed"
-        raise KvError(Code.FAILED_PRECONDITION, f"{message}; see 'kvstore rollout status'")
+        raise KvError(Code.FAILED_PRECONDITION, f"{message}; see 'kvstore rollout list'")
 
     def _result(
         self, before: StoredRollout, request: t.RolloutUpdateRequest, identity: Identity
@@ -228,11 +227,10 @@ class RolloutControl:
         try:
             stored = self._find(request)
         except KvError:
-            if request.action not in _ENDINGS:
+            if request.action not in _WITHDRAWALS:
                 raise
             # There was no space to record the result.
-            ended = _ended(before, _ENDINGS[request.action], request.reason, request.rejection)
-            stored = before._replace(rollout=ended)
+            stored = before._replace(rollout=_ended(before, request, identity))
         return t.RolloutUpdateResponse(*self._described(stored, identity))
 
     def _described(
@@ -249,6 +247,8 @@ class RolloutControl:
     ) -> bool:
         """Perform a client's action, and return False if the record changed in the meantime."""
         access, action, rollout = self._access, request.action, stored.rollout
+        if not rollout.in_progress:
+            return await self._hasten(stored, caller, identity)
         if rollout.by_leader and action in (t.RolloutAction.STEP, t.RolloutAction.COMMIT):
             raise KvError(
                 Code.FAILED_PRECONDITION,
@@ -262,11 +262,8 @@ class RolloutControl:
             guards = []
         elif driver is not None and driver.value != request.driver.encode():
             raise ErrorKind.ROLLOUT_DRIVEN.error()
-        if action in _ENDINGS:
-            result = _ended(stored, _ENDINGS[action], request.reason, request.rejection)
-            result.immediate = request.immediate
-            result.ended_by = identity.name
-            return await self._end(stored, result, guards, identity, caller.address)
+        if action in _WITHDRAWALS:
+            return await self._end(stored, request, guards, identity, caller.address)
         if action == t.RolloutAction.COMMIT:
             return await self._commit(_noted(stored, request), guards, caller, identity)
         if action in (t.RolloutAction.STEP, t.RolloutAction.APPROVE, t.RolloutAction.RESUME):
@@ -288,10 +285,22 @@ class RolloutControl:
             return True
         else:
             lease = await access.grant(t.DRIVER_TTL_SECONDS)
-            operation = t.RequestOp(request_put=t.PutRequest(key, request.driver.encode(), lease))
+            operation = transactions.put(key, request.driver.encode(), lease)
         txn = t.TxnRequest([transactions.is_current(stored), *guards], [operation])
         self._check_bytes(txn)
         return await self._write(txn, _without_message(caller), identity)
+
+    async def _hasten(self, stored: StoredRollout, caller: CallContext, identity: Identity) -> bool:
+        """Let the canaries of a rollout that has ended return without turns."""
+        result = replace(stored.rollout, immediate=True)
+        txn = t.TxnRequest([transactions.is_current(stored)], [transactions.put_result(result)])
+        # A listing matches a result with its history entry by their revision.
+        for each in await history.entries(self._access, result.prefix):
+            if each.mod_revision == result.revision:
+                txn.success.append(transactions.put(each.key, each.value))
+        event = t.Rollout(result.prefix, result.id, immediate=True)
+        audit = partial(self._audit, event, identity.name, caller.address)
+        return await self._write(txn, _without_message(caller), identity, audit)
 
     def _changed(
         self, stored: StoredRollout, request: t.RolloutUpdateRequest, identity: Identity
@@ -305,9 +314,7 @@ class RolloutControl:
         if not 1 <= request.step <= len(rollout.steps):
             raise KvError(Code.INVALID_ARGUMENT, f"step must be 1 to {len(rollout.steps)}")
         rollout = _noted(stored, request).rollout
-        return msgspec.structs.replace(
-            rollout, step=request.step, canaries=request.canaries, exited=request.exited
-        )
+        return replace(rollout, step=request.step, canaries=request.canaries, exited=request.exited)
 
     async def _lead(
         self, request: t.RolloutUpdateRequest, revision: int, stored: StoredRollout, _: Identity
@@ -316,9 +323,8 @@ class RolloutControl:
         action = request.action
         if stored.record.mod_revision != revision or not stored.rollout.is_for_leader:
             raise ErrorKind.ROLLOUT_DRIVEN.error()
-        if action in _ENDINGS:
-            result = _ended(stored, _ENDINGS[action], request.reason, request.rejection)
-            return await self._end(stored, result, [], SYSTEM)
+        if action in _WITHDRAWALS:
+            return await self._end(stored, request, [], SYSTEM)
         if action == t.RolloutAction.COMMIT:
             author = self._author(stored.rollout)
             if untried := await self._untried(stored.rollout, only_canaries=True):
@@ -358,14 +364,14 @@ class RolloutControl:
     ) -> bool:
         rollout = stored.rollout
         changes = transactions.with_candidates(self._access.store, rollout.changes)
-        caller = msgspec.structs.replace(caller, message=rollout.message, commit=rollout.commit)
+        caller = replace(caller, message=rollout.message, commit=rollout.commit)
         # Policies and other keys may have changed since the start.
         await self._check_policies(changes, caller)
         if rollout.by_leader:
             attributed = CallContext(message=rollout.message, commit=rollout.commit)
             is_approved = bool(rollout.approved_by) or rollout.emergency
             caller = CommitContext.of(attributed, is_approved=is_approved)
-        result = msgspec.structs.replace(rollout, state=t.RolloutState.COMMITTED)
+        result = replace(rollout, state=t.RolloutState.COMMITTED)
         txn = transactions.commit(stored, changes, guards)
         txn.success += await history.additions(self._access, stored, result)
         user = rollout.user if rollout.by_leader else identity.name
@@ -382,11 +388,12 @@ class RolloutControl:
     async def _end(
         self,
         stored: StoredRollout,
-        result: t.Rollout,
+        request: t.RolloutUpdateRequest,
         guards: list[t.Compare],
         identity: Identity,
         address: str = "",
     ) -> bool:
+        result = _ended(stored, request, identity)
         conditions = [transactions.is_current(stored), *guards]
         removal = transactions.removal(stored.rollout)
         txn = t.TxnRequest(conditions, [*removal, transactions.put_result(result)])
@@ -509,24 +516,26 @@ class RolloutControl:
             raise ViolationError(response.violations)
 
 
-def _ended(
-    stored: StoredRollout,
-    state: t.RolloutState,
-    reason: str,
-    rejection: t.InstanceReport | None = None,
-) -> t.Rollout:
-    reason = reason[: t.REASON_LENGTH_MAX]
-    return msgspec.structs.replace(stored.rollout, state=state, reason=reason, rejection=rejection)
+def _ended(stored: StoredRollout, request: t.RolloutUpdateRequest, identity: Identity) -> t.Rollout:
+    result = replace(stored.rollout, state=ENDINGS[request.action], rejection=request.rejection)
+    result.reason, result.immediate = request.reason[: t.REASON_LENGTH_MAX], request.immediate
+    result.ended_by = identity.name
+    return result
+
+
+def _hastens(request: t.RolloutUpdateRequest, ended: t.Rollout) -> bool:
+    is_wanted = request.action == t.RolloutAction.ABORT and request.immediate
+    return is_wanted and not ended.immediate and ended.state is not t.RolloutState.COMMITTED
 
 
 def _noted(stored: StoredRollout, request: t.RolloutUpdateRequest) -> StoredRollout:
     """Add a driver's note about canaries that were not judged. The first note is kept."""
     note = stored.rollout.unjudged or request.unjudged[: t.REASON_LENGTH_MAX]
-    return stored._replace(rollout=msgspec.structs.replace(stored.rollout, unjudged=note))
+    return stored._replace(rollout=replace(stored.rollout, unjudged=note))
 
 
 def _without_message(caller: CallContext) -> CallContext:
-    return msgspec.structs.replace(caller, message="", commit="")
+    return replace(caller, message="", commit="")
 
 
 def _contended() -> KvError:

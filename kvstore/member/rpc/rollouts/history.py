@@ -3,7 +3,6 @@
 import os.path
 from typing import Final
 
-import msgspec
 from msgspec.structs import replace
 
 from kvstore import types as t
@@ -18,24 +17,12 @@ VALUES_BYTES_MAX: Final = 8 * 1024
 CHANGES_MAX: Final = 128
 REJECTION_BYTES_MAX: Final = 8 * 1024
 
-_decode: Final = msgspec.json.Decoder(t.Rollout).decode
-
 
 async def entries(access: SystemAccess, prefix: bytes, revision: int = 0) -> list[t.KeyValue]:
     """Return the entries of exactly this prefix, oldest first."""
     first, end = _key(prefix, 0), _key(prefix, 2**63)
     records = (await access.read(t.RangeRequest(first, end, revision=revision))).kvs
     return [each for each in records if len(each.key) == len(first)]
-
-
-def entry_in(record: t.KeyValue) -> StoredRollout | None:
-    """Decode an entry, or return None if the record is something else."""
-    try:
-        rollout = _decode(record.value)
-    except (ValueError, RecursionError):
-        return None
-    rollout.revision = record.mod_revision
-    return None if rollout.in_progress else StoredRollout(rollout, record)
 
 
 async def additions(
@@ -45,11 +32,11 @@ async def additions(
     entry = summarized(access.backend.machine, replace(result, canaries=[], exited=[], author=None))
     if len(encode(entry.rejection)) > REJECTION_BYTES_MAX:
         entry.rejection = None
-    put = t.PutRequest(_key(result.prefix, stored.record.create_revision), encode(entry))
+    key = _key(result.prefix, stored.record.create_revision)
     excess = (await entries(access, result.prefix))[: 1 - t.ROLLOUTS_KEPT]
     # A restored or copied entry can have the same key, and a transaction writes each key once.
-    deletes = [transactions.delete(each.key) for each in excess if each.key != put.key]
-    return [*deletes, t.RequestOp(request_put=put)]
+    deletes = [transactions.delete(each.key) for each in excess if each.key != key]
+    return [*deletes, transactions.put(key, encode(entry))]
 
 
 def summarized(machine: StateMachine, rollout: t.Rollout) -> t.Rollout:

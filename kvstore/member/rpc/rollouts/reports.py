@@ -11,8 +11,8 @@ from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.gateway_reports import SERVICES
 from kvstore.member.rpc.rollout_records import encode, report_in, report_key, reports_of
 from kvstore.member.rpc.rollouts.access import SystemAccess
-from kvstore.member.rpc.rollouts.transactions import delete, unchanged
-from kvstore.member.rpc.rollouts.turns import TurnKeeper, put
+from kvstore.member.rpc.rollouts.transactions import delete, put, unchanged
+from kvstore.member.rpc.rollouts.turns import TurnKeeper
 from kvstore.member.rpc.rollouts.views import ConfigViews, checked
 from kvstore.member.rpc.rollouts.workers import EXITS, new_report
 from kvstore.store.auth.authorize import read_coverage

@@ -131,17 +131,11 @@ def approved(
     rollout = stored.rollout
     if not rollout.needs_approval or rollout.author is None:
         raise KvError(Code.FAILED_PRECONDITION, "this rollout does not need approval")
-    if _person(machine, identity) == rollout.author.person:
+    if name := _name_as_author(machine, rollout, identity):
         raise KvError(
             Code.PERMISSION_DENIED,
-            f"{rollout.author.person} started this rollout, so a different user must approve it; "
+            f"{name} started this rollout, so a different user must approve it; "
             "a token counts as the user who created it",
-        )
-    if identity.name == name_of(rollout.author.principal):
-        # After a rotation, a token has another creator.
-        raise KvError(
-            Code.PERMISSION_DENIED,
-            f"{identity.name} started this rollout, so a different user must approve it",
         )
     if digest != stored.digest():
         raise KvError(
@@ -162,7 +156,7 @@ def resumed(
             "--check COMMAND', or set no_check to continue without it",
         )
     is_weakened = rollout.approved_by and rollout.has_check and not request.has_check
-    if is_weakened and _is_author(machine, rollout, identity):
+    if is_weakened and _name_as_author(machine, rollout, identity):
         raise KvError(
             Code.PERMISSION_DENIED,
             f"{rollout.approved_by} approved this rollout with its check, so its author cannot "
@@ -174,9 +168,13 @@ def resumed(
     return replace(rollout, has_check=request.has_check)
 
 
-def _is_author(machine: StateMachine, rollout: t.Rollout, identity: Identity) -> bool:
+def _name_as_author(machine: StateMachine, rollout: t.Rollout, identity: Identity) -> str:
+    """Return the name under which a caller is a rollout's author, or an empty string."""
     author = rollout.author or t.RolloutAuthor()
-    return _person(machine, identity) == author.person or identity.name == name_of(author.principal)
+    if _person(machine, identity) == author.person:
+        return author.person
+    # After a rotation, a token has another creator.
+    return identity.name if identity.name == name_of(author.principal) else ""
 
 
 def _check_fields(given: t.Rollout) -> None:

@@ -11,10 +11,12 @@ from kvstore.errors import Code, KvError
 from kvstore.member.rpc.gateway_reports import GATEWAYS, GatewayReports
 from kvstore.member.rpc.rollout_records import (
     CHECKS,
+    HISTORY,
     RESULTS,
     ROLLOUTS,
     StoredRollout,
     report_in,
+    rollout_in,
 )
 from kvstore.member.rpc.rollouts import history
 from kvstore.member.rpc.rollouts.access import SystemAccess
@@ -99,7 +101,7 @@ class StatusReader:
         for each in candidates:
             if budget.spent():
                 yield
-            stored = each if isinstance(each, StoredRollout) else history.entry_in(each)
+            stored = each if isinstance(each, StoredRollout) else rollout_in(each, HISTORY)
             if stored is None:
                 continue
             rollout = self.describe(stored, revision)

@@ -22,7 +22,7 @@ def plain(changes: list[t.RolloutChange]) -> t.TxnRequest:
         delete(change.key)
         if change.deleted
         # As with ``kvstore apply``, an existing key keeps its lease.
-        else _put(change.key, change.value, ignore_lease=change.base_revision != 0)
+        else put(change.key, change.value, keep_lease=change.base_revision != 0)
         for change in changes
     ]
     return t.TxnRequest([unchanged(each.key, each.base_revision) for each in changes], operations)
@@ -38,7 +38,7 @@ def start(rollout: t.Rollout, revision: int) -> t.TxnRequest:
         range_end=prefix_end(ROLLOUTS),
     )
     changes = rollout.changes
-    candidates = [_put(t.CANDIDATES_PREFIX + c.key, c.value) for c in changes if not c.deleted]
+    candidates = [put(t.CANDIDATES_PREFIX + c.key, c.value) for c in changes if not c.deleted]
     keys = [
         t.RolloutChange(change.key, change.base_revision, deleted=change.deleted)
         for change in changes
@@ -81,7 +81,7 @@ def has_changed(store: Store, change: t.RolloutChange) -> bool:
 
 def put_record(namespace: bytes, rollout: t.Rollout) -> t.RequestOp:
     """Return the operation that stores a rollout."""
-    return _put(namespace + rollout.prefix, encode(rollout))
+    return put(namespace + rollout.prefix, encode(rollout))
 
 
 def put_result(rollout: t.Rollout) -> t.RequestOp:
@@ -104,5 +104,6 @@ def delete(key: bytes) -> t.RequestOp:
     return t.RequestOp(request_delete_range=t.DeleteRangeRequest(key))
 
 
-def _put(key: bytes, value: bytes, *, ignore_lease: bool = False) -> t.RequestOp:
-    return t.RequestOp(request_put=t.PutRequest(key, value, ignore_lease=ignore_lease))
+def put(key: bytes, value: bytes = b"", lease: int = 0, *, keep_lease: bool = False) -> t.RequestOp:
+    """Return the operation that writes a key."""
+    return t.RequestOp(request_put=t.PutRequest(key, value, lease, ignore_lease=keep_lease))

@@ -22,7 +22,7 @@ from typing import Final, TypeAlias
 from kvstore import types as t
 from kvstore.member.rpc.rollout_records import RESULTS, encode, mod_revision
 from kvstore.member.rpc.rollouts.access import SystemAccess
-from kvstore.member.rpc.rollouts.transactions import delete, unchanged
+from kvstore.member.rpc.rollouts.transactions import delete, put, unchanged
 from kvstore.store.commands import Kind
 from kvstore.store.mvcc.keyrange import prefix_end
 
@@ -34,11 +34,6 @@ SWEEP_KEYS_MAX: Final = 1024
 
 Write: TypeAlias = Callable[[list[t.Compare], list[t.RequestOp]], Awaitable[bool]]
 """Stores the report with more operations if the conditions hold, and returns whether they did."""
-
-
-def put(key: bytes, value: bytes = b"", lease: int = 0) -> t.RequestOp:
-    """Return the operation that writes a key."""
-    return t.RequestOp(request_put=t.PutRequest(key, value, lease))
 
 
 class TurnKeeper:

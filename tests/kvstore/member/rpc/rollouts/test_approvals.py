@@ -15,6 +15,7 @@ from kvstore import types as t
 from kvstore.errors import KvError
 from kvstore.member.rpc.audit import AuditLog
 from kvstore.member.rpc.context import CallContext
+from kvstore.member.rpc.rollout_records import StoredRollout
 from tests.kvstore.member.api.rest_client import RestClient
 from tests.kvstore.member.rpc.credentials.support import create, jwt, trust
 from tests.kvstore.member.rpc.keyring import READ, READWRITE, add_user, enable, log_in
@@ -152,7 +153,7 @@ async def test_leaders_commit_is_audited_with_its_approver(cluster: Cluster) -> 
             "outcome": "done",
             "revision": done.revision,
             "key": "shop/",
-            "arguments": {"id": rollout.id, "approved_by": "bob"},
+            "arguments": {"id": rollout.id, "action": "COMMIT", "approved_by": "bob"},
             "message": "why",
         }
 
@@ -207,3 +208,11 @@ async def test_approval_covers_the_check(cluster: Cluster) -> None:
     await update(host, Action.RESUME, bob, id=rollout.id, no_check=True)
     await asyncio.sleep(3)
     assert len((await status(host, b"", root)).rollouts[0].canaries) == 1
+
+
+def test_digest_covers_how_the_change_is_tried() -> None:
+    plain, record = t.Rollout(steps=["1"]), t.KeyValue()
+    variants: list[dict[str, Any]] = [{}, {"steps": ["2"]}, {"bake_ms": 1}]
+    variants += [{"has_check": True}, {"no_health": True}]
+    digests = {StoredRollout(replace(plain, **each), record).digest() for each in variants}
+    assert len(digests) == len(variants)

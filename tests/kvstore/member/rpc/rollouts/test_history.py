@@ -105,6 +105,9 @@ async def test_each_start_and_ending_is_audited_once(cluster: Cluster) -> None:
         await update(host, Action.ABORT, bob, id="a" * 8, reason="not today")
         declined = await update(host, Action.ABORT, bob, id="a" * 8, reason="not today")
         assert (declined.user, declined.ended_by) == ("alice", "bob")
+        for _ in range(2):
+            await update(host, Action.ABORT, alice, id="a" * 8, immediate=True)
+        assert [each.ended_by for each in await listed(host, b"", root)] == ["bob"]
         await propose(host, alice)
         await host.put(
             b"shop/rps", b"5", caller=CallContext(root.token, message="x", emergency=True)
@@ -112,11 +115,13 @@ async def test_each_start_and_ending_is_audited_once(cluster: Cluster) -> None:
         await status(host, b"", root)
         log.close(60)
         lines = list(map(json.loads, path.read_text().splitlines()))  # noqa: ASYNC240 - virtual time
-    assert [(each["call"], each["user"], each["arguments"].get("reason")) for each in lines] == [
-        ("Rollouts/Start", "alice", None),
-        ("Rollouts/Abort", "bob", "not today"),
-        ("Rollouts/Start", "alice", None),
-        ("Rollouts/Abort", "", "'shop/rps' was changed by another write"),
+    names = ("action", "reason", "immediate")
+    assert [(e["call"], e["user"], *map(e["arguments"].get, names)) for e in lines] == [
+        ("Rollouts/Start", "alice", None, None, None),
+        ("Rollouts/Update", "bob", "ABORT", "not today", None),
+        ("Rollouts/Update", "alice", None, None, True),
+        ("Rollouts/Start", "alice", None, None, None),
+        ("Rollouts/Update", "", "ABORT", "'shop/rps' was changed by another write", None),
     ]
     assert lines[1]["revision"] == declined.revision
 

@@ -22,6 +22,9 @@ RULE = t.PolicySetRequest(t.Policy(b"shop/", min_bake_seconds=60))
 @scenario(size=1)
 async def test_rollout_needs_a_canary_step_and_the_bake_time(cluster: Cluster) -> None:
     host = await upgraded(cluster)
+    await host.put(b"shop/rps", b"0")
+    then = host.machine.store.revision
+    await host.put(b"shop/rps", b"1")
     await host.call("policy_set", RULE)
     nested = t.Policy(b"shop/a/", min_bake_seconds=1)
     await host.call("policy_set", t.PolicySetRequest(nested))
@@ -39,9 +42,14 @@ async def test_rollout_needs_a_canary_step_and_the_bake_time(cluster: Cluster) -
         await attempt(["1"], 59_999)
     with pytest.raises(KvError, match="a rollout is required"):
         await host.put(b"shop/rps", b"2")
+    rest = RestClient(host)
+    body = b'{"changes": [{"key": "shop/rps", "value": "2"}], "bake_ms": 0}'
+    assert "at least 60s" in str((await rest("POST", "/v1/rollouts/shop/", body)).json)
+    revert = f"/v1/revert/shop/?revision={then}&steps="
+    assert "at least 60s" in str((await rest("POST", f"{revert}1&bake=59s")).json)
+    assert "requires a canary step" in str((await rest("POST", f"{revert}100%25")).json)
     assert (await attempt(["2", "100%"])).in_progress
 
-    rest = RestClient(host)
     assert (await rest("PATCH", "/v1/policies/shop/", b'{"min_bake_seconds": 61}')).status == 200
     assert "at least 61s" in (await ended(host)).reason
     for invalid in (b'{"require_rollout": false}', b'{"min_bake_seconds": 2592001}'):

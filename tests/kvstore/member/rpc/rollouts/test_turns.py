@@ -153,6 +153,30 @@ async def test_abort_now_frees_only_its_canaries(cluster: Cluster) -> None:
 
 
 @scenario(size=1)
+async def test_abort_now_after_a_rollback_ends_the_wait_for_turns(cluster: Cluster) -> None:
+    host = await upgraded(cluster)
+    assert await gets_turn(host, "first")
+    await start(host, planned(host, {b"shop/a": b"1"}))
+    await update(host, t.RolloutAction.ROLL_BACK, reason="too slow")
+    assert not await gets_turn(host, "canary", rollout=ID)
+    ended = await update(host, t.RolloutAction.ABORT, immediate=True)
+    assert (ended.state_name, ended.reason) == ("rolled_back", "too slow")
+    assert await gets_turn(host, "canary", rollout=ID)
+
+
+@scenario(size=1)
+async def test_starting_worker_does_not_hide_what_its_instance_runs(cluster: Cluster) -> None:
+    host = await upgraded(cluster)
+    old, new = (t.Reporter([b"shop/"], f"web-{pid}", pid, "", "m") for pid in "12")
+    await report(host, old, revision=5, rollout=ID)
+    await report(host, new)
+    for _ in range(2):
+        [listed] = (await status(host)).instances
+        assert (listed.revision, listed.applied_revision, listed.runs(ID)) == (0, 5, True)
+        await report(host, old, remove=True)
+
+
+@scenario(size=1)
 async def test_copies_without_leases_are_ignored(cluster: Cluster) -> None:
     host = await upgraded(cluster)
     assert await gets_turn(host, "gone", ttl=2)
