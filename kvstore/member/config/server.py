@@ -60,16 +60,13 @@ class ServerConfig(TlsConfig, frozen=True, kw_only=True):
         tuple[str, ...],
         Setting(
             "URLs to listen on for HTTP only; --listen-client-urls then serve only gRPC.",
-            shown_default="none",
             optional=True,
         ),
     ] = ()
     listen_metrics_urls: Annotated[
         tuple[str, ...],
         Setting(
-            "Additional URLs that serve only /metrics, /health, /livez and /readyz.",
-            shown_default="none",
-            optional=True,
+            "Additional URLs that serve only /metrics, /health, /livez and /readyz.", optional=True
         ),
     ] = ()
     advertise_client_urls: Annotated[
@@ -104,16 +101,12 @@ class ServerConfig(TlsConfig, frozen=True, kw_only=True):
     ] = "kvstore-cluster"  # noqa: S105 - not a secret
     initial_root_password_hash: Annotated[
         str,
-        Setting(
-            "Bcrypt hash of root's password; creates the cluster with authentication enabled.",
-            shown_default="none",
-        ),
+        Setting("Bcrypt hash of root's password; creates the cluster with authentication enabled."),
     ] = ""
     initial_root_password_file: Annotated[
         str,
         Setting(
-            "File with root's first password; creates the cluster with authentication enabled.",
-            shown_default="none",
+            "File with root's first password; creates the cluster with authentication enabled."
         ),
     ] = ""
     heartbeat_interval_ms: Annotated[
@@ -186,8 +179,7 @@ class ServerConfig(TlsConfig, frozen=True, kw_only=True):
         str,
         Setting(
             "File with the keys that encrypt the data directory, one per line. The first encrypts "
-            "new files.",
-            shown_default="none",
+            "new files."
         ),
     ] = ""
     scrub_bytes_per_second: Annotated[
@@ -243,14 +235,10 @@ class ServerConfig(TlsConfig, frozen=True, kw_only=True):
         str, Setting("Comma-separated host names to accept; '*' accepts all.", listed=True)
     ] = "*"
     enable_ui: Annotated[bool, Setting("Serve the web console at /ui/.")] = True
-    ui_label: Annotated[
-        str,
-        Setting("Cluster label shown in the console, such as production.", shown_default="none"),
-    ] = ""
-    ui_color: Annotated[
-        str,
-        Setting("Console color: #rgb, #rrggbb, or a name such as red.", shown_default="none"),
-    ] = ""
+    ui_label: Annotated[str, Setting("Cluster label shown in the console, such as production.")] = (
+        ""
+    )
+    ui_color: Annotated[str, Setting("Console color: #rgb, #rrggbb, or a name such as red.")] = ""
     ui_read_only: Annotated[bool, Setting("Make the console read-only.")] = False
     max_concurrent_streams: Annotated[
         int, Setting("Maximum concurrent gRPC streams per connection.", minimum=1)
@@ -330,8 +318,7 @@ class ServerConfig(TlsConfig, frozen=True, kw_only=True):
     audit_log: Annotated[
         str,
         Setting(
-            "File that records every write and administrative request; '-' means standard output.",
-            shown_default="none",
+            "File that records every write and administrative request; '-' means standard output."
         ),
     ] = ""
     audit_log_reads: Annotated[bool, Setting("Also record reads in --audit-log.")] = False
@@ -415,6 +402,8 @@ def default_text(flag: str) -> str:
         return setting.shown_default
     position = ServerConfig.__struct_fields__.index(field)
     value = ServerConfig.__struct_defaults__[position]
+    if value in ("", ()):
+        return "none"
     if isinstance(value, tuple):
         return ",".join(value)
     if setting.duration:

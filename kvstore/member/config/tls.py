@@ -23,17 +23,13 @@ _WEAK_SUITES: Final = re.compile(
 """The suites that Go supports but that lack forward secrecy or use a broken cipher."""
 
 
-def _file(text: str) -> Setting:
-    return Setting(text, shown_default="none")
-
-
 class TlsConfig(msgspec.Struct, frozen=True, kw_only=True):
     """The TLS settings of ``ServerConfig``."""
 
-    cert_file: Annotated[str, _file("PEM certificate chain for HTTPS client URLs.")] = ""
-    key_file: Annotated[str, _file("PEM private key for --cert-file.")] = ""
+    cert_file: Annotated[str, Setting("PEM certificate chain for HTTPS client URLs.")] = ""
+    key_file: Annotated[str, Setting("PEM private key for --cert-file.")] = ""
     trusted_ca_file: Annotated[
-        str, _file("PEM file of CAs; clients must present a certificate signed by one of them.")
+        str, Setting("PEM file of CAs; clients must present a certificate signed by one of them.")
     ] = ""
     client_cert_auth: Annotated[
         bool, Setting("Authenticate tokenless gRPC calls by the certificate's Common Name.")
@@ -41,7 +37,7 @@ class TlsConfig(msgspec.Struct, frozen=True, kw_only=True):
     client_cert_optional: Annotated[
         bool, Setting("With --trusted-ca-file, also accept clients that present no certificate.")
     ] = False
-    client_crl_file: Annotated[str, _file("PEM revocation list for client certificates.")] = ""
+    client_crl_file: Annotated[str, Setting("PEM revocation list for client certificates.")] = ""
     client_cert_allowed_hostname: Annotated[
         str,
         Setting(
@@ -50,21 +46,21 @@ class TlsConfig(msgspec.Struct, frozen=True, kw_only=True):
             listed=True,
         ),
     ] = ""
-    client_cert_file: Annotated[str, _file("Unused; accepted for etcd compatibility.")] = ""
-    client_key_file: Annotated[str, _file("Unused; accepted for etcd compatibility.")] = ""
+    client_cert_file: Annotated[str, Setting("Unused; accepted for etcd compatibility.")] = ""
+    client_key_file: Annotated[str, Setting("Unused; accepted for etcd compatibility.")] = ""
     auto_tls: Annotated[
         bool, Setting("Generate a self-signed certificate for HTTPS client URLs.")
     ] = False
-    peer_cert_file: Annotated[str, _file("PEM certificate chain for HTTPS peer URLs.")] = ""
-    peer_key_file: Annotated[str, _file("PEM private key for --peer-cert-file.")] = ""
+    peer_cert_file: Annotated[str, Setting("PEM certificate chain for HTTPS peer URLs.")] = ""
+    peer_key_file: Annotated[str, Setting("PEM private key for --peer-cert-file.")] = ""
     peer_trusted_ca_file: Annotated[
-        str, _file("PEM file of CAs that sign peer certificates; enables mutual TLS.")
+        str, Setting("PEM file of CAs that sign peer certificates; enables mutual TLS.")
     ] = ""
     peer_client_cert_auth: Annotated[
         bool,
         Setting("Require a certificate from connecting peers; implied by --peer-trusted-ca-file."),
     ] = False
-    peer_crl_file: Annotated[str, _file("PEM revocation list for peer certificates.")] = ""
+    peer_crl_file: Annotated[str, Setting("PEM revocation list for peer certificates.")] = ""
     peer_cert_allowed_cn: Annotated[
         str,
         Setting(

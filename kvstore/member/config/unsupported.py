@@ -12,11 +12,9 @@ from typing import Final, NamedTuple
 
 from kvstore.errors import ConfigError
 
-_NO_DISCOVERY: Final = "list all members in --initial-cluster"
 _NO_V2: Final = "the v2 API is not served"
 _CORRUPT_CHECK: Final = "use --corrupt-check-time to schedule corruption checks"
 _LEASES: Final = "remaining lease TTLs are always persisted"
-_OLD: Final = "etcd ignores it too"
 _LOG_LEVEL: Final = "use --log-level"
 _STDERR: Final = "logs go to standard error"
 _FILES: Final = "files are removed once a snapshot replaces them"
@@ -52,11 +50,11 @@ def _all(setting: UnsupportedSetting, *names: str) -> dict[str, UnsupportedSetti
 UNSUPPORTED: Final[dict[str, UnsupportedSetting]] = {
     # --- Rejected ---
     "wal-dir": UnsupportedSetting("the log is always in the data directory", is_fatal=True),
-    **_all(UnsupportedSetting(_NO_DISCOVERY, is_fatal=True), "discovery", "discovery-srv"),
     **_all(
-        UnsupportedSetting(_NO_DISCOVERY, is_fatal=True), "discovery-token", "discovery-endpoints"
+        UnsupportedSetting("list all members in --initial-cluster", is_fatal=True),
+        *("discovery", "discovery-srv", "discovery-token", "discovery-endpoints"),
+        "discovery-config",
     ),
-    "discovery-config": UnsupportedSetting(_NO_DISCOVERY, is_fatal=True),
     "force-new-cluster": UnsupportedSetting(
         "a member cannot leave its cluster", ("false",), is_fatal=True
     ),
@@ -97,15 +95,12 @@ UNSUPPORTED: Final[dict[str, UnsupportedSetting]] = {
     "enable-lease-checkpoint": UnsupportedSetting(_LEASES, ("false", "true")),
     "enable-lease-checkpoint-persist": UnsupportedSetting(_LEASES, ("false", "true")),
     "config": UnsupportedSetting("as a variable or in a file; use --config-file"),
-    **_all(UnsupportedSetting(_OLD, ("false",)), "cluster-active-size", "cluster-remove-delay"),
     **_all(
-        UnsupportedSetting(_OLD, ("false",)), "cluster-sync-interval", "force", "max-result-buffer"
+        UnsupportedSetting("etcd ignores it too", ("false",)),
+        *("cluster-active-size", "cluster-remove-delay", "cluster-sync-interval", "force"),
+        *("max-result-buffer", "max-retry-attempts", "peer-heartbeat-interval"),
+        *("peer-election-timeout", "retry-interval", "snapshot", "v", "vv"),
     ),
-    **_all(UnsupportedSetting(_OLD, ("false",)), "max-retry-attempts", "peer-heartbeat-interval"),
-    **_all(
-        UnsupportedSetting(_OLD, ("false",)), "peer-election-timeout", "retry-interval", "snapshot"
-    ),
-    **_all(UnsupportedSetting(_OLD, ("false",)), "v", "vv"),
     # --- Ignored silently: options of unsupported features ---
     **_all(
         UnsupportedSetting("configures member discovery", silent=True),

@@ -58,7 +58,7 @@ def test_every_setting_has_a_flag_two_variables_a_help_text_and_a_default():
 def test_displayed_defaults_match_the_real_ones():
     plain = ServerConfig()
     for flag, setting in settings().items():
-        if not setting.shown_default:
+        if not setting.shown_default and default_text(flag) != "none":
             config = load({flag: default_text(flag)}, {}, read_nothing).config
             assert getattr(config, field_of(flag)) == getattr(plain, field_of(flag))
 
