@@ -2,7 +2,7 @@
 
 from typing import Final, NamedTuple
 
-from kvstore.member.metrics.definition import Metric, Samples
+from kvstore.member.metrics.definition import Metric, Samples, counter, gauge
 from kvstore.member.node.maintenance.alarms import Alarms
 from kvstore.member.node.maintenance.corruption import CorruptionCheck
 from kvstore.store.apply import StateMachine
@@ -25,43 +25,37 @@ def _alarms(parts: Parts) -> Samples:
 
 
 METRICS: Final[tuple[Metric[Parts], ...]] = (
-    Metric(
+    gauge(
         "kvstore_alarms",
-        "gauge",
         "Active alarms in the cluster, by `alarm`",
         _alarms,
         alert="any",
     ),
-    Metric(
+    gauge(
         "etcd_debugging_server_alarms",
-        "gauge",
         "1 for each active alarm, by `server_id` and `alarm_type`",
         lambda parts: [
             (labels(server_id=f"{each.memberID:x}", alarm_type=AlarmType(each.alarm).name), 1)
             for each in parts.machine.alarms
         ],
     ),
-    Metric(
+    counter(
         "kvstore_alarms_raised_total",
-        "counter",
         "Alarms proposed by this member",
         lambda parts: parts.alarms.raised_total,
     ),
-    Metric(
+    counter(
         "kvstore_alarms_cleared_total",
-        "counter",
         "Alarms cleared automatically by this member",
         lambda parts: parts.alarms.cleared_total,
     ),
-    Metric(
+    counter(
         "kvstore_corruption_checks_total",
-        "counter",
         "State hash comparisons run by this member as leader",
         lambda parts: parts.corruption.compared_total,
     ),
-    Metric(
+    counter(
         "kvstore_corruption_differences_total",
-        "counter",
         "State hash mismatches detected by this member",
         lambda parts: parts.corruption.differences_total,
         alert="any",

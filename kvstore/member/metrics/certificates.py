@@ -3,7 +3,7 @@
 from typing import Final
 
 from kvstore.member.config.tls_ports import Ports
-from kvstore.member.metrics.definition import Metric, Samples
+from kvstore.member.metrics.definition import Metric, Samples, gauge
 from kvstore.shared.http.tls.server import wall_clock
 from kvstore.tools.doctor.models import Certificate
 from kvstore.util.prometheus import labels
@@ -31,9 +31,8 @@ def _seconds_left(ports: Ports) -> Samples:
 
 
 METRICS: Final[tuple[Metric[Ports], ...]] = (
-    Metric(
+    gauge(
         "kvstore_certificate_seconds_left",
-        "gauge",
         "Seconds until a certificate expires (negative afterward), by `port` (`client`, `peer`) "
         "and the `flag` that names its file. Reports the earliest expiry in a chain and the latest "
         "in a CA bundle. Replaced files are reloaded. Absent without TLS",

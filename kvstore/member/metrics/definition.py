@@ -13,6 +13,9 @@ S = TypeVar("S")
 Samples: TypeAlias = Iterable[tuple[str, float]]
 """Pairs of name suffix (including labels) and value, as in ``Family``."""
 
+Reader: TypeAlias = Callable[[S], float | Samples]
+Kind: TypeAlias = Literal["counter", "gauge", "histogram"]
+
 ALIASES: Final = {
     "kvstore_grpc_responses_total": "kvstore_grpc_answers_total",
     "kvstore_http_responses_total": "kvstore_http_answers_total",
@@ -40,10 +43,25 @@ class Metric(NamedTuple, Generic[S]):
     """
 
     name: str
-    kind: Literal["counter", "gauge", "histogram"]
+    kind: Kind
     text: str
-    read: Callable[[S], float | Samples]
+    read: Reader[S]
     alert: str = ""
+
+
+def counter(name: str, text: str, read: Reader[S], alert: str = "") -> Metric[S]:
+    """Define a counter. See ``Metric`` for the arguments."""
+    return Metric(name, "counter", text, read, alert)
+
+
+def gauge(name: str, text: str, read: Reader[S], alert: str = "") -> Metric[S]:
+    """Define a gauge. See ``Metric`` for the arguments."""
+    return Metric(name, "gauge", text, read, alert)
+
+
+def histogram(name: str, text: str, read: Reader[S], alert: str = "") -> Metric[S]:
+    """Define a histogram. See ``Metric`` for the arguments."""
+    return Metric(name, "histogram", text, read, alert)
 
 
 def with_aliases(metrics: Iterable[Metric[S]]) -> Iterator[Metric[S]]:
@@ -62,7 +80,7 @@ def families(metrics: Iterable[Metric[S]], source: S) -> Iterator[Family]:
         yield Family(name, kind, text.replace("`", ""), samples)
 
 
-def histogram(timings: Histogram, **values: str) -> Samples:
+def histogram_samples(timings: Histogram, **values: str) -> Samples:
     """Return the samples of a histogram with the given labels."""
     pairs = label_pairs(**values) + "," if values else ""
     return buckets(pairs, timings.bounds, list(accumulate(timings.counts)), timings.seconds)

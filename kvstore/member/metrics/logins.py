@@ -2,20 +2,18 @@
 
 from typing import Final
 
-from kvstore.member.metrics.definition import Metric
+from kvstore.member.metrics.definition import Metric, counter, gauge
 from kvstore.member.rpc.authorization import Authorizer
 
 METRICS: Final[tuple[Metric[Authorizer], ...]] = (
-    Metric(
+    counter(
         "kvstore_logins_failed_total",
-        "counter",
         "Logins rejected for a wrong name, password or token, over any protocol",
         lambda authorizer: authorizer.failed_logins.total,
         alert="a steady rate: a client has outdated credentials or is guessing",
     ),
-    Metric(
+    gauge(
         "kvstore_token_seconds_left",
-        "gauge",
         "Seconds until the first service token in use expires (negative afterward), including old "
         "secrets in an overlap. Absent if none has an expiry",
         lambda authorizer: [("", each.seconds_left) for each in authorizer.token_expiries()[:1]],

@@ -3,7 +3,14 @@
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
-from kvstore.member.metrics.definition import Metric, Samples, histogram
+from kvstore.member.metrics.definition import (
+    Metric,
+    Samples,
+    counter,
+    gauge,
+    histogram,
+    histogram_samples,
+)
 from kvstore.member.node.replication.driver import Driver
 from kvstore.member.node.status import NodeStatus
 from kvstore.member.node.transport.peers import Peers
@@ -22,7 +29,7 @@ def _round_trips(parts: Parts) -> Samples:
     return [
         sample
         for member, trips in sorted(parts.driver.round_trips.by_member.items())
-        for sample in histogram(trips, To=f"{member:x}")
+        for sample in histogram_samples(trips, To=f"{member:x}")
     ]
 
 
@@ -49,69 +56,59 @@ def _by_peer(label: str, read: Callable[[Parts], dict[int, int]]) -> Callable[[P
 
 
 METRICS: Final[tuple[Metric[Parts], ...]] = (
-    Metric(
+    gauge(
         "etcd_network_known_peers",
-        "gauge",
         "1 for each cluster member, including this one, by `Remote`; `Local` is this member",
         lambda parts: [(_link(parts, member), 1) for member in sorted(parts.view.roster.members)],
     ),
-    Metric(
+    gauge(
         "etcd_network_active_peers",
-        "gauge",
         "1 while this member is connected to a peer, otherwise 0, by `Remote`",
         _links(lambda parts, member: parts.view.is_linked(member)),
         alert="0 for minutes: the peer or the network is down",
     ),
-    Metric(
+    counter(
         "etcd_network_disconnected_peers_total",
-        "counter",
         "Peer connections lost, by `Remote`",
         _links(lambda parts, member: parts.peers.broken_links_total[member]),
         alert="any every few minutes: the network is unstable",
     ),
-    Metric(
+    histogram(
         "etcd_network_peer_round_trip_time_seconds",
-        "histogram",
         "Heartbeat round-trip time, by `To`; reported by the leader only",
         _round_trips,
         alert="99th percentile over 0.15 s",
     ),
-    Metric(
+    counter(
         "etcd_network_peer_sent_bytes_total",
-        "counter",
         "Bytes sent to a peer, by `To`",
         _by_peer("To", lambda parts: parts.peers.sent_bytes_total),
     ),
-    Metric(
+    counter(
         "etcd_network_peer_received_bytes_total",
-        "counter",
         "Bytes received from a peer, by `From`",
         _by_peer("From", lambda parts: parts.peers.received_bytes_total),
     ),
-    Metric(
+    counter(
         "etcd_network_peer_sent_failures_total",
-        "counter",
         "Messages dropped because the peer connection was down or congested, by `To`",
         _by_peer("To", lambda parts: parts.peers.send_failures_total),
         alert="any for minutes: the peer is down",
     ),
-    Metric(
+    counter(
         "etcd_network_peer_received_failures_total",
-        "counter",
         "Malformed messages from a peer, by `From`",
         _by_peer("From", lambda parts: parts.peers.faults_total),
         alert="any",
     ),
-    Metric(
+    gauge(
         "kvstore_peer_url_unreachable",
-        "gauge",
         "1 while peers cannot reach this member at its registered peer URL",
         lambda parts: bool(parts.view.peer_url_error),
         alert="1 for 5 minutes",
     ),
-    Metric(
+    counter(
         "kvstore_peer_errors_total",
-        "counter",
         "Well-formed peer messages that violated the Raft protocol",
         lambda parts: parts.driver.peer_errors_total,
         alert="any",

@@ -6,7 +6,7 @@ from typing import Final, TypeAlias
 
 from prometheus_client import CollectorRegistry, GCCollector, PlatformCollector, ProcessCollector
 
-from kvstore.member.metrics.definition import Metric, Samples
+from kvstore.member.metrics.definition import Kind, Metric, Samples, counter, gauge
 from kvstore.shared.runtime.queued_stderr import dropped_lines
 from kvstore.util.prometheus import labels
 
@@ -36,88 +36,61 @@ def _of(name: str) -> Callable[[ProcessSamples], Samples]:
     return lambda samples: samples[name]
 
 
+def _collected(name: str, kind: Kind, text: str, alert: str = "") -> Metric[ProcessSamples]:
+    """Define a metric that ``prometheus_client`` collects under the same name."""
+    return Metric(name, kind, text, _of(name), alert)
+
+
 METRICS: Final[tuple[Metric[ProcessSamples], ...]] = (
-    Metric(
+    _collected(
         "process_resident_memory_bytes",
         "gauge",
         "Resident memory size",
-        _of("process_resident_memory_bytes"),
         alert="80 % of the machine's memory",
     ),
-    Metric(
-        "process_virtual_memory_bytes",
-        "gauge",
-        "Virtual memory size",
-        _of("process_virtual_memory_bytes"),
-    ),
-    Metric(
+    _collected("process_virtual_memory_bytes", "gauge", "Virtual memory size"),
+    _collected(
         "process_cpu_seconds_total",
         "counter",
         "CPU time",
-        _of("process_cpu_seconds_total"),
         alert="0.9 per second for minutes: a node uses little more than one core",
     ),
-    Metric(
+    _collected(
         "process_start_time_seconds",
         "gauge",
         "Process start time, as Unix time",
-        _of("process_start_time_seconds"),
         alert="changes often: the process is crashing",
     ),
-    Metric(
-        "process_open_fds",
-        "gauge",
-        "Open files and connections",
-        _of("process_open_fds"),
-        alert="80 % of `process_max_fds`",
+    _collected(
+        "process_open_fds", "gauge", "Open files and connections", alert="80 % of `process_max_fds`"
     ),
-    Metric(
-        "process_max_fds",
-        "gauge",
-        "Maximum number of open file descriptors",
-        _of("process_max_fds"),
-    ),
-    Metric(
+    _collected("process_max_fds", "gauge", "Maximum number of open file descriptors"),
+    gauge(
         "os_fd_used",
-        "gauge",
         "Alias of `process_open_fds`",
         _of("process_open_fds"),
     ),
-    Metric(
+    gauge(
         "os_fd_limit",
-        "gauge",
         "Alias of `process_max_fds`",
         _of("process_max_fds"),
     ),
-    Metric(
+    counter(
         "kvstore_log_lines_dropped_total",
-        "counter",
         "Server log lines dropped because standard error was stalled or full",
         lambda _: dropped_lines(),
     ),
-    Metric(
-        "python_info",
-        "gauge",
-        "1, with the Python version in the labels",
-        _of("python_info"),
-    ),
-    Metric(
-        "python_gc_collections_total",
-        "counter",
-        "Python garbage collections",
-        _of("python_gc_collections_total"),
-    ),
-    Metric(
+    _collected("python_info", "gauge", "1, with the Python version in the labels"),
+    _collected("python_gc_collections_total", "counter", "Python garbage collections"),
+    _collected(
         "python_gc_objects_collected_total",
         "counter",
         "Objects that Python's garbage collector freed",
-        _of("python_gc_objects_collected_total"),
     ),
-    Metric(
+    _collected(
         "python_gc_objects_uncollectable_total",
         "counter",
         "Objects that Python's garbage collector could not free",
-        _of("python_gc_objects_uncollectable_total"),
         alert="any: report a bug",
     ),
 )

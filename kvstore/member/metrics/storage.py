@@ -3,7 +3,7 @@
 import math
 from typing import Final, NamedTuple
 
-from kvstore.member.metrics.definition import Metric
+from kvstore.member.metrics.definition import Metric, counter, gauge
 from kvstore.member.node.maintenance.alarms import Alarms
 from kvstore.member.node.maintenance.auto_compaction import AutoCompaction
 from kvstore.store.apply import StateMachine
@@ -19,116 +19,98 @@ class Parts(NamedTuple):
 
 
 METRICS: Final[tuple[Metric[Parts], ...]] = (
-    Metric(
+    gauge(
         "etcd_server_quota_backend_bytes",
-        "gauge",
         "`--quota-backend-bytes`, lowered to fit a memory limit; `+Inf` if there is no quota",
         lambda parts: parts.quota_bytes or math.inf,
     ),
     # Leases count too, because they alone can fill the quota.
-    Metric(
+    gauge(
         "etcd_mvcc_db_total_size_in_bytes",
-        "gauge",
         "In-memory size of all key versions and leases, as counted against the quota. The files "
         "on disk are about the same size",
         lambda parts: parts.machine.size_bytes,
         alert="95 % of the quota",
     ),
-    Metric(
+    gauge(
         "etcd_mvcc_db_total_size_in_use_in_bytes",
-        "gauge",
         "Same as `etcd_mvcc_db_total_size_in_bytes`: compaction frees memory immediately, so "
         "there is nothing to defragment",
         lambda parts: parts.machine.size_bytes,
     ),
-    Metric(
+    gauge(
         "etcd_debugging_mvcc_db_total_size_in_bytes",
-        "gauge",
         "Older etcd name of `etcd_mvcc_db_total_size_in_bytes`",
         lambda parts: parts.machine.size_bytes,
     ),
-    Metric(
+    gauge(
         "etcd_disk_defrag_inflight",
-        "gauge",
         "Always 0, because kvstore never defragments",
         lambda _: 0,
     ),
-    Metric(
+    gauge(
         "kvstore_retained_history_bytes",
-        "gauge",
         "Size of the compacted versions that policies keep, which counts against the quota",
         lambda parts: parts.machine.store.retained.used_bytes,
     ),
-    Metric(
+    gauge(
         "kvstore_quota_used_ratio",
-        "gauge",
         "Fraction of the quota in use, or 0 without a quota",
         lambda parts: parts.machine.size_bytes / (parts.quota_bytes or math.inf),
         alert="0.8",
     ),
-    Metric(
+    counter(
         "kvstore_quota_warnings_total",
-        "counter",
         "Number of times that usage exceeded 80 % of the quota",
         lambda parts: parts.alarms.warnings_total,
     ),
-    Metric(
+    gauge(
         "etcd_debugging_mvcc_keys_total",
-        "gauge",
         "Keys, including deleted keys that are not yet compacted",
         lambda parts: parts.machine.store.key_count,
     ),
-    Metric(
+    gauge(
         "etcd_debugging_mvcc_current_revision",
-        "gauge",
         "The current revision",
         lambda parts: parts.machine.store.revision,
     ),
-    Metric(
+    gauge(
         "etcd_debugging_mvcc_compact_revision",
-        "gauge",
         "The last compacted revision, or -1 before the first compaction",
         lambda parts: parts.machine.store.compacted_revision,
     ),
-    Metric(
+    counter(
         "etcd_mvcc_put_total",
-        "counter",
         "Keys written since this member loaded its state, including by transactions",
         lambda parts: parts.machine.store.puts_total,
     ),
-    Metric(
+    counter(
         "etcd_mvcc_delete_total",
-        "counter",
         "Keys deleted since this member loaded its state",
         lambda parts: parts.machine.store.deletes_total,
     ),
-    Metric(
+    counter(
         "etcd_debugging_mvcc_put_total",
-        "counter",
         "Older etcd name of `etcd_mvcc_put_total`",
         lambda parts: parts.machine.store.puts_total,
     ),
-    Metric(
+    counter(
         "etcd_debugging_mvcc_delete_total",
-        "counter",
         "Older etcd name of `etcd_mvcc_delete_total`",
         lambda parts: parts.machine.store.deletes_total,
     ),
-    Metric(
+    gauge(
         "etcd_mvcc_db_open_read_transactions",
-        "gauge",
         "Large reads in progress that span several time slices; compaction waits for them",
         lambda parts: parts.machine.store.pins,
     ),
-    Metric(
+    counter(
         "kvstore_auto_compactions_total",
-        "counter",
         "Automatic compactions run by this member as leader",
         lambda parts: parts.auto_compaction.compactions_total,
     ),
-    Metric(
+    counter(
         "kvstore_auto_compaction_failures_total",
-        "counter",
         "Automatic compactions that failed",
         lambda parts: parts.auto_compaction.failures_total,
         alert="any for hours",

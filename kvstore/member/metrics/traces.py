@@ -2,13 +2,12 @@
 
 from typing import Any, Final
 
-from kvstore.member.metrics.definition import Metric
+from kvstore.member.metrics.definition import Metric, counter
 from kvstore.shared.tracing.export import Exporter
 
 METRICS: Final[tuple[Metric[Exporter[Any] | None], ...]] = (
-    Metric(
+    counter(
         "kvstore_spans_lost_total",
-        "counter",
         "Spans that could not be delivered to the collector",
         lambda spans: 0 if spans is None else spans.dropped,
         alert="any for hours: traces have gaps",

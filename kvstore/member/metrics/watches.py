@@ -2,7 +2,7 @@
 
 from typing import Final, NamedTuple
 
-from kvstore.member.metrics.definition import Metric, histogram
+from kvstore.member.metrics.definition import Metric, counter, gauge, histogram, histogram_samples
 from kvstore.member.node.auth_worker import AuthWorker
 from kvstore.member.node.lease_manager import LeaseManager
 from kvstore.store.apply import StateMachine
@@ -19,90 +19,76 @@ class Parts(NamedTuple):
 
 
 METRICS: Final[tuple[Metric[Parts], ...]] = (
-    Metric(
+    gauge(
         "etcd_debugging_mvcc_watch_stream_total",
-        "gauge",
         "Open watch streams",
         lambda parts: parts.hub.streams,
     ),
-    Metric(
+    gauge(
         "etcd_debugging_mvcc_watcher_total",
-        "gauge",
         "Watchers on open streams",
         lambda parts: parts.hub.watchers,
         alert="grows for days: a client is leaking watches",
     ),
-    Metric(
+    gauge(
         "etcd_debugging_mvcc_slow_watcher_total",
-        "gauge",
         "Watchers that are catching up from the revision log",
         lambda parts: parts.hub.lagging,
         alert="nonzero for 10 minutes",
     ),
-    Metric(
+    counter(
         "etcd_debugging_mvcc_events_total",
-        "counter",
         "Events sent to watchers",
         lambda parts: parts.hub.events_total,
     ),
-    Metric(
+    gauge(
         "etcd_debugging_mvcc_pending_events_total",
-        "gauge",
         "Events buffered in memory for delivery to clients",
         lambda parts: parts.hub.pending_events,
     ),
-    Metric(
+    gauge(
         "kvstore_leases",
-        "gauge",
         "Active leases",
         lambda parts: len(parts.machine.lessor),
         alert="grows for days: a client is leaking leases",
     ),
-    Metric(
+    counter(
         "etcd_debugging_lease_granted_total",
-        "counter",
         "Leases granted in the cluster since this member loaded its state",
         lambda parts: parts.machine.lessor.granted.total,
     ),
-    Metric(
+    counter(
         "etcd_debugging_lease_revoked_total",
-        "counter",
         "Leases revoked or expired since this member loaded its state",
         lambda parts: parts.machine.lessor.revoked_total,
     ),
-    Metric(
+    histogram(
         "etcd_debugging_lease_ttl_total",
-        "histogram",
         "TTLs of granted leases, in seconds",
-        lambda parts: histogram(parts.machine.lessor.granted),
+        lambda parts: histogram_samples(parts.machine.lessor.granted),
     ),
-    Metric(
+    counter(
         "etcd_debugging_lease_renewed_total",
-        "counter",
         "Leases renewed by this member as leader",
         lambda parts: parts.leases.renewed_total,
     ),
-    Metric(
+    counter(
         "etcd_debugging_server_lease_expired_total",
-        "counter",
         "Leases expired by this member as leader",
         lambda parts: parts.leases.expired_total,
     ),
-    Metric(
+    counter(
         "etcd_server_lease_expired_total",
-        "counter",
         "Alias of `etcd_debugging_server_lease_expired_total`",
         lambda parts: parts.leases.expired_total,
     ),
-    Metric(
+    gauge(
         "etcd_debugging_auth_revision",
-        "gauge",
         "The revision of users, roles and permissions",
         lambda parts: parts.machine.auth.revision,
     ),
-    Metric(
+    counter(
         "kvstore_passwords_rejected_total",
-        "counter",
         "Logins and password changes rejected because too many were queued",
         lambda parts: parts.auth_worker.rejected_total,
         alert="any for minutes: a client is guessing passwords or logging in for every request",

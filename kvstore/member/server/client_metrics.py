@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 
 from kvstore.errors import Code
 from kvstore.member.api.rpc_stats import MethodTotals
-from kvstore.member.metrics.definition import Metric, Samples
+from kvstore.member.metrics.definition import Metric, Samples, counter, gauge, histogram
 from kvstore.member.node.internal_errors import INTERNAL_ERRORS
 from kvstore.member.rpc.fairness.lane import Lane
 from kvstore.member.server.counters import Counters
@@ -77,86 +77,73 @@ def _handling_seconds(stats: Clients) -> Iterator[tuple[str, float]]:
 
 
 CALLS: Final[tuple[Metric[Clients], ...]] = (
-    Metric(
+    counter(
         "grpc_server_started_total",
-        "counter",
         "RPCs started. Short ones are counted on completion",
         _per_method(lambda row: row.started),
     ),
-    Metric(
+    counter(
         "grpc_server_handled_total",
-        "counter",
         "RPCs completed, also by `grpc_code`; `Canceled` if the client disconnected",
         _handled,
         alert="5% of a method's RPCs get `Unknown`, `FailedPrecondition`, `ResourceExhausted`, "
         "`Internal`, `Unavailable`, `DataLoss` or `DeadlineExceeded`",
     ),
-    Metric(
+    histogram(
         "grpc_server_handling_seconds",
-        "histogram",
         "RPC latency for each method that was called, at millisecond resolution",
         _handling_seconds,
         alert="99th percentile of `unary` RPCs above 0.15 s, excluding `Lock` and `Campaign`, "
         "which block",
     ),
-    Metric(
+    counter(
         "grpc_server_msg_received_total",
-        "counter",
         "RPC messages received",
         _per_method(lambda row: row.received),
     ),
-    Metric(
+    counter(
         "grpc_server_msg_sent_total",
-        "counter",
         "RPC messages sent",
         _per_method(lambda row: row.sent),
     ),
-    Metric(
+    counter(
         "etcd_server_client_requests_total",
-        "counter",
         "RPCs by `type`: `unary` or `stream`; `client_api_version` is always `unknown`",
         _requests,
     ),
-    Metric(
+    counter(
         "etcd_mvcc_range_total",
-        "counter",
         "Successful `Range` RPCs; etcd also counts ranges in transactions",
         _succeeded("Range"),
     ),
-    Metric(
+    counter(
         "etcd_mvcc_txn_total",
-        "counter",
         "Successful `Txn` RPCs on this member; etcd also counts those on other members, and omits "
         "those with one operation",
         _succeeded("Txn"),
     ),
-    Metric(
+    counter(
         "etcd_debugging_mvcc_range_total",
-        "counter",
         "`etcd_mvcc_range_total` under its name in older etcd versions",
         _succeeded("Range"),
     ),
-    Metric(
+    counter(
         "etcd_debugging_mvcc_txn_total",
-        "counter",
         "`etcd_mvcc_txn_total` under its name in older etcd versions",
         _succeeded("Txn"),
     ),
-    Metric(
+    counter(
         "etcd_network_client_grpc_received_bytes_total",
-        "counter",
         "Message bytes received from clients",
         lambda stats: stats.counts.client_received_bytes,
     ),
-    Metric(
+    counter(
         "etcd_network_client_grpc_sent_bytes_total",
-        "counter",
         "Message bytes sent to clients",
         lambda stats: stats.counts.client_sent_bytes,
     ),
-    Metric(
+    counter(
         "kvstore_grpc_responses_total",
-        "counter",
         "Completed gRPC calls, by numeric `code`",
         lambda stats: [
             (labels(code=code), count)
@@ -174,22 +161,19 @@ def _checks(stats: Clients) -> Iterator[tuple[str, float]]:
 
 
 HEALTH: Final[tuple[Metric[Clients], ...]] = (
-    Metric(
+    counter(
         "etcd_server_health_success",
-        "counter",
         "Successful `/health` checks",
         lambda stats: stats.counts.healthy,
     ),
-    Metric(
+    counter(
         "etcd_server_health_failures",
-        "counter",
         "Failed `/health` checks",
         lambda stats: stats.counts.unhealthy,
         alert="any increase for several minutes",
     ),
-    Metric(
+    gauge(
         "etcd_server_healthcheck",
-        "gauge",
         "1 if the last check succeeded, by `type` (`livez`, `readyz`) and `name`; present only "
         "for checks that have run",
         lambda stats: [
@@ -198,9 +182,8 @@ HEALTH: Final[tuple[Metric[Clients], ...]] = (
         ],
         alert="0 for several minutes",
     ),
-    Metric(
+    counter(
         "etcd_server_healthchecks_total",
-        "counter",
         "Health checks run, by `type`, `name` and `status` (`success`, `error`)",
         _checks,
     ),
@@ -211,119 +194,101 @@ HEALTH: Final[tuple[Metric[Clients], ...]] = (
 
 
 CONNECTIONS: Final[tuple[Metric[Clients], ...]] = (
-    Metric(
+    gauge(
         "kvstore_http_connections_open",
-        "gauge",
         "Open HTTP/1 and HTTP/2 connections",
         lambda stats: stats.connections.open,
         alert="80% of `--max-connections`",
     ),
-    Metric(
+    counter(
         "kvstore_http_connections_total",
-        "counter",
         "Connections accepted",
         lambda stats: stats.counts.connections_accepted,
     ),
-    Metric(
+    counter(
         "kvstore_http_connections_rejected_total",
-        "counter",
         "Connections rejected at the connection limit",
         lambda stats: stats.connections.rejected,
         alert="any",
     ),
-    Metric(
+    gauge(
         "kvstore_tls_handshakes_open",
-        "gauge",
         "TLS handshakes in progress; they count as open connections",
         lambda stats: stats.connections.handshakes_open,
     ),
-    Metric(
+    counter(
         "kvstore_tls_handshakes_failed_total",
-        "counter",
         "Failed TLS handshakes",
         lambda stats: stats.connections.handshakes_failed,
         alert="more than usual: a certificate may have expired",
     ),
-    Metric(
+    counter(
         "kvstore_http_requests_total",
-        "counter",
         "HTTP requests other than gRPC, including REST",
         lambda stats: stats.counts.requests,
     ),
-    Metric(
+    counter(
         "kvstore_http_responses_total",
-        "counter",
         "HTTP responses other than gRPC, by status",
         lambda stats: [
             (labels(code=code), count) for code, count in sorted(stats.counts.responses.items())
         ],
         alert="any 500",
     ),
-    Metric(
+    gauge(
         "kvstore_http_streams_open",
-        "gauge",
         "Open watch, keep-alive and other streams, over JSON and gRPC",
         lambda stats: stats.counts.streams_open,
     ),
-    Metric(
+    counter(
         "kvstore_http_header_timeouts_total",
-        "counter",
         "Connections that timed out before sending request headers",
         lambda stats: stats.counts.late_heads,
     ),
-    Metric(
+    counter(
         "kvstore_http_malformed_total",
-        "counter",
         "Malformed HTTP requests",
         lambda stats: stats.counts.malformed,
     ),
-    Metric(
+    counter(
         "kvstore_http_internal_errors_total",
-        "counter",
         "Requests that failed with an internal error",
         lambda stats: stats.counts.internal_errors + INTERNAL_ERRORS.total,
         alert="any: report a bug",
     ),
-    Metric(
+    gauge(
         "kvstore_http2_connections_open",
-        "gauge",
         "Open gRPC connections",
         lambda stats: stats.counts.http2.connections_open,
     ),
-    Metric(
+    counter(
         "kvstore_http2_broken_connections_total",
-        "counter",
         "Connections closed for an HTTP/2 protocol error",
         lambda stats: stats.counts.http2.broken_connections,
     ),
-    Metric(
+    counter(
         "kvstore_http2_client_resets_total",
-        "counter",
         "RPCs canceled by the client",
         lambda stats: stats.counts.http2.client_resets,
     ),
-    Metric(
+    counter(
         "kvstore_http2_floods_total",
-        "counter",
         "Connections closed because the client sent a flood of frames",
         lambda stats: stats.counts.http2.floods,
         alert="any",
     ),
-    Metric(
+    counter(
         "kvstore_http2_refused_streams_total",
-        "counter",
         "RPCs rejected because the client had too many concurrent streams",
         lambda stats: stats.counts.http2.refused_streams,
     ),
-    Metric(
+    counter(
         "kvstore_http2_stream_faults_total",
-        "counter",
         "RPCs reset for an HTTP/2 protocol error",
         lambda stats: stats.counts.http2.stream_faults,
     ),
-    Metric(
+    counter(
         "kvstore_http2_send_timeouts_total",
-        "counter",
         "Responses that the client did not read in time",
         lambda stats: stats.counts.http2.untaken,
     ),
@@ -338,39 +303,33 @@ def _per_lane(read: Callable[[Lane], float]) -> Callable[[Clients], Samples]:
 
 
 QUEUES: Final[tuple[Metric[Clients], ...]] = (
-    Metric(
+    gauge(
         "kvstore_queue_waiting",
-        "gauge",
         "Calls waiting for their client's turn",
         _per_lane(lambda lane: lane.waiting),
     ),
-    Metric(
+    counter(
         "kvstore_queue_calls_total",
-        "counter",
         "Calls that had to wait",
         _per_lane(lambda lane: lane.queued_total),
     ),
-    Metric(
+    counter(
         "kvstore_queue_wait_seconds_total",
-        "counter",
         "Time that calls waited before they started",
         _per_lane(lambda lane: lane.waited_seconds),
     ),
-    Metric(
+    counter(
         "kvstore_queue_rejected_total",
-        "counter",
         "Calls rejected because the queue was full",
         _per_lane(lambda lane: lane.rejected_total),
     ),
-    Metric(
+    counter(
         "kvstore_queue_expired_total",
-        "counter",
         "Calls that timed out or were canceled in the queue",
         _per_lane(lambda lane: lane.expired_total),
     ),
-    Metric(
+    gauge(
         "kvstore_responses_held_bytes",
-        "gauge",
         "Estimated memory of the large responses that are being sent",
         lambda stats: sum(lane.held_bytes for lane in stats.lanes),
     ),
