@@ -12,7 +12,7 @@ import pytest
 
 from kvstore.client.transport.aio import AsyncConnection, AsyncEndpoint, AsyncTransport
 from kvstore.errors import ErrorKind
-from kvstore.member.api.error_map import http_status
+from kvstore.member.api.error_map import HTTP_STATUS
 from kvstore.types import (
     CampaignRequest,
     CompactionRequest,
@@ -104,7 +104,7 @@ def client(clients: RemoteClients) -> RemoteClient:
 
 def _error_response(kind: ErrorKind) -> bytes:
     body = {"error": kind.message, "message": kind.message, "code": int(kind.code)}
-    return encode_response(msgspec.json.encode(body), http_status(kind.code))
+    return encode_response(msgspec.json.encode(body), HTTP_STATUS[kind.code])
 
 
 @pytest.mark.parametrize("method", WRITES)

@@ -15,7 +15,7 @@ import grpc
 from google.protobuf import json_format
 
 from kvstore.errors import Code
-from kvstore.member.api.error_map import http_status
+from kvstore.member.api.error_map import HTTP_STATUS
 from kvstore.types.calls import CALLS
 from kvstore.types.rows import Row, Shape
 from tests.conformance.calls import WATCH, Call
@@ -66,7 +66,7 @@ class GrpcReply:
                 error = _error_body(rejected)
         code, words = error["grpc_code"], error["message"]
         body = {"error": words, "message": words, "code": code}
-        return Response(http_status(Code(code)), body, "application/json")
+        return Response(HTTP_STATUS[Code(code)], body, "application/json")
 
     def lines(self) -> Iterator[Any]:
         """Yield stream messages as they arrive."""

@@ -41,14 +41,9 @@ _LOCALIZED_MESSAGE: Final = "type.googleapis.com/google.rpc.LocalizedMessage"
 _LINE_BREAKS: Final = re.compile(r"[\x00-\x1f\x7f]+")
 
 
-def http_status(code: Code) -> int:
-    """Return the HTTP status for a gRPC code."""
-    return HTTP_STATUS[code]
-
-
 def error_status(error: KvError) -> int:
     """Return the HTTP status for an error. Overload is 429, although etcd's code is Unknown."""
-    return 429 if error.message == ErrorKind.TOO_MANY_REQUESTS.message else http_status(error.code)
+    return 429 if error.message == ErrorKind.TOO_MANY_REQUESTS.message else HTTP_STATUS[error.code]
 
 
 def reason(status: int) -> str:

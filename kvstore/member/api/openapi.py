@@ -11,7 +11,7 @@ from typing import Any, Final, TypeAlias
 from msgspec import Struct
 
 from kvstore.member.api.error_map import HTTP_STATUS, reason
-from kvstore.member.api.openapi_operational import PLAIN_PATHS
+from kvstore.member.api.openapi_operational import PLAIN_PATHS, STRING, closed_object
 from kvstore.member.api.rest.openapi import TAG, RestDescription
 from kvstore.types.calls import CALLS, PREFIXES
 from kvstore.types.rows import Row, Shape
@@ -49,53 +49,30 @@ _STREAM_NOTES: Final = {
 _DETAILS: Final[Json] = {
     "type": "array",
     "description": "A hint for fixing the error, as a google.rpc.LocalizedMessage.",
-    "items": {
-        "type": "object",
-        "properties": {
-            "@type": {"type": "string"},
-            "locale": {"type": "string"},
-            "message": {"type": "string"},
-        },
-        "required": ["@type", "locale", "message"],
-        "additionalProperties": False,
-    },
+    "items": closed_object({"@type": STRING, "locale": STRING, "message": STRING}),
 }
-
-_ERROR: Final[Json] = {
-    "type": "object",
-    "description": "`error` and `message` are the same; old clients read one, new ones the other.",
-    "properties": {
-        "error": {"type": "string"},
-        "message": {"type": "string"},
+_ERROR: Final = closed_object(
+    {
+        "error": STRING,
+        "message": STRING,
         "code": {"type": "integer", "description": "gRPC code.", "minimum": 1, "maximum": 16},
         "details": _DETAILS,
     },
-    "required": ["error", "message", "code"],
-    "additionalProperties": False,
+    optional=["details"],
+    description="`error` and `message` are the same; old clients read one, new ones the other.",
+)
+_STREAM_ERROR_FIELDS: Final[Json] = {
+    "grpc_code": {"type": "integer", "minimum": 1, "maximum": 16},
+    "http_code": {"type": "integer", "minimum": 400, "maximum": 599},
+    "message": STRING,
+    "http_status": STRING,
+    "code": {"type": "integer", "minimum": 1, "maximum": 16},
+    "details": _DETAILS,
 }
-
-_STREAM_ERROR: Final[Json] = {
-    "type": "object",
-    "description": "The error that ends a stream. `code` and `grpc_code` are equal.",
-    "properties": {
-        "error": {
-            "type": "object",
-            "properties": {
-                "grpc_code": {"type": "integer", "minimum": 1, "maximum": 16},
-                "http_code": {"type": "integer", "minimum": 400, "maximum": 599},
-                "message": {"type": "string"},
-                "http_status": {"type": "string"},
-                "code": {"type": "integer", "minimum": 1, "maximum": 16},
-                "details": _DETAILS,
-            },
-            "required": ["grpc_code", "http_code", "message", "http_status", "code"],
-            "additionalProperties": False,
-        }
-    },
-    "required": ["error"],
-    "additionalProperties": False,
-}
-
+_STREAM_ERROR: Final = closed_object(
+    {"error": closed_object(_STREAM_ERROR_FIELDS, optional=["details"])},
+    description="The error that ends a stream. `code` and `grpc_code` are equal.",
+)
 _PARAMETERS: Final[Json] = {
     "timeout": {
         "name": "Grpc-Timeout",
@@ -165,12 +142,7 @@ def _operation(row: Row, schemas: "_Schemas") -> Json:
     if row.shape.is_stream:
         # An error before the first message sets the status but uses the stream error format.
         failure = {"anyOf": [failure, _schema_reference("StreamError")]}
-        line: Json = {
-            "type": "object",
-            "properties": {"result": response},
-            "required": ["result"],
-            "additionalProperties": False,
-        }
+        line = closed_object({"result": response})
         response = {"anyOf": [line, _schema_reference("StreamError")]}
     responses = {
         "200": _response("Success." if not row.shape.is_stream else "Lines of JSON.", response)
@@ -186,9 +158,7 @@ def _operation(row: Row, schemas: "_Schemas") -> Json:
         "operationId": row.path[1:].replace("/", "_").replace("-", "_"),
         "tags": [_tag(row)],
         "summary": _first_line(row.request),
-        "parameters": [
-            {"$ref": f"#/components/parameters/{name}"} for name in ("timeout", "hasLeader")
-        ],
+        "parameters": [{"$ref": f"#/components/parameters/{name}"} for name in _PARAMETERS],
         "requestBody": {
             "content": {"application/json": {"schema": schemas.reference(row.request)}}
         },

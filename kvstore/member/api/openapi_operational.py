@@ -1,5 +1,6 @@
 """OpenAPI descriptions of the health, version and metrics endpoints."""
 
+from collections.abc import Container
 from typing import Any, Final, TypeAlias
 
 from kvstore.member.api.health import CHECKS
@@ -7,31 +8,29 @@ from kvstore.member.api.health import CHECKS
 Json: TypeAlias = dict[str, Any]
 
 _OBJECT: Final[Json] = {"type": "object"}
+STRING: Final[Json] = {"type": "string"}
 
 
-def _string_object(*names: str) -> Json:
-    """Return the schema of an object with required string properties."""
+def closed_object(properties: Json, optional: Container[str] = (), **annotations: str) -> Json:
+    """Return the schema of an object that has these properties and no others."""
     return {
         "type": "object",
-        "properties": {name: {"type": "string"} for name in names},
-        "required": list(names),
+        **annotations,
+        "properties": properties,
+        "required": [name for name in properties if name not in optional],
         "additionalProperties": False,
     }
-
-
-def _content(media: str, schema: Json | None) -> Json:
-    return {media: {"schema": schema or {"type": "string"}}}
 
 
 def _read(
     summary: str,
     media: str,
-    schema: Json | None = None,
+    schema: Json = STRING,
     *,
     fails: bool = False,
     parameters: tuple[Json, ...] = (),
 ) -> Json:
-    content = _content(media, schema)
+    content = {media: {"schema": schema}}
     responses: Json = {"200": {"description": "Success.", "content": content}}
     if fails:
         responses["503"] = {"description": "A check failed.", "content": content}
@@ -55,7 +54,7 @@ def _list_of(*names: str) -> Json:
     return {"type": "array", "items": {"type": "string", "enum": list(names)}}
 
 
-_VERBOSE: Final = _query("verbose", "Show every check.", {"type": "string"})
+_VERBOSE: Final = _query("verbose", "Show every check.", STRING)
 
 
 def _check_paths() -> Json:
@@ -88,7 +87,7 @@ PLAIN_PATHS: Final[Json] = {
     "/version": _read(
         "Version of the member and of the cluster",
         "application/json",
-        _string_object("etcdserver", "etcdcluster", "storage"),
+        closed_object({"etcdserver": STRING, "etcdcluster": STRING, "storage": STRING}),
     ),
     "/metrics": _read("Metrics: Prometheus text", "text/plain"),
     "/debug/vars": _read("Variables: the metrics as JSON", "application/json", _OBJECT),

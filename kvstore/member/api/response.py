@@ -90,11 +90,11 @@ class HttpStatusError(KvError):
         self.head = head
 
 
-def error_response(error: KvError, head: bytes = V3_HEAD) -> HttpResponse:
+def error_response(error: KvError) -> HttpResponse:
     """Convert an error to an HTTP response."""
-    status = error.status if isinstance(error, HttpStatusError) else error_status(error)
+    status, head = error_status(error), V3_HEAD
     if isinstance(error, HttpStatusError):
-        head += error.head
+        status, head = error.status, V3_HEAD + error.head
     if status == 401:
         head += f"WWW-Authenticate: {header_text(error.message)}\r\n".encode()
     body = error_body(error.code, error.message, error.hint)

@@ -3,7 +3,7 @@
 from typing import Final
 
 from kvstore.errors import Code, ErrorKind, KvError
-from kvstore.member.api.error_map import error_body, http_status
+from kvstore.member.api.error_map import HTTP_STATUS, error_body
 from kvstore.member.api.response import HttpResponse, HttpStatusError, error_response
 from kvstore.member.api.rest.errors import rest_error
 from kvstore.member.api.rest.router import ROOT
@@ -29,7 +29,7 @@ def too_large(size_bytes: int, bytes_max: int) -> ClosingError:  # noqa: ARG001 
 def message_too_large(size_bytes: int, bytes_max: int) -> ClosingError:
     """Create the error for a JSON message that exceeds etcd's gRPC receive limit."""
     error = not_received(size_bytes, bytes_max)
-    return ClosingError(http_status(error.code), error.code, error.message, hint=error.hint)
+    return ClosingError(HTTP_STATUS[error.code], error.code, error.message, hint=error.hint)
 
 
 def too_slow() -> ClosingError:

@@ -338,14 +338,12 @@ def _value_response(
 def _value_head(accepted: list[str], value: bytes) -> bytes:
     """Return headers for the first accepted type that fits the value, never active content."""
     for media in accepted:
-        validate = _VALUE_TYPES.get(media)
-        if validate is not None:
-            try:
-                validate(value)
-            except (ValueError, RecursionError):
-                continue
-            charset = "; charset=utf-8" if media == "text/plain" else ""
-            return f"Content-Type: {media}{charset}\r\n".encode() + VALUE_OPTIONS
+        try:
+            _VALUE_TYPES[media](value)
+        except (ValueError, RecursionError):
+            continue
+        charset = "; charset=utf-8" if media == "text/plain" else ""
+        return f"Content-Type: {media}{charset}\r\n".encode() + VALUE_OPTIONS
     return VALUE_HEAD
 
 

@@ -1,7 +1,7 @@
 """``POST /v1/txn``: transactions in a human-friendly JSON format."""
 
 import json
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any, Final
 
@@ -228,30 +228,13 @@ def _operation(part: Part) -> RequestOp:
         raise bad_request(f"{part.where} must have one of: {', '.join(_OPERATIONS)}")
     (name,) = names
     part.check(_OPERATIONS[name])
-    return _OP_BUILDERS[name](part, part.bytes(name))
-
-
-def _put(part: Part, key: bytes) -> RequestOp:
-    return RequestOp(request_put=PutRequest(key, part.bytes("value"), part.lease()))
-
-
-def _get(part: Part, key: bytes) -> RequestOp:
-    return RequestOp(request_range=RangeRequest(*_range(part, key), part.number("limit")))
-
-
-def _delete(part: Part, key: bytes) -> RequestOp:
-    return RequestOp(request_delete_range=DeleteRangeRequest(*_range(part, key)))
-
-
-_OP_BUILDERS: Final[dict[str, Callable[[Part, bytes], RequestOp]]] = {
-    "put": _put,
-    "get": _get,
-    "delete": _delete,
-}
-
-
-def _range(part: Part, key: bytes) -> Range:
-    return below(key) if part.flag("prefix") else Range(key)
+    key = part.bytes(name)
+    if name == "put":
+        return RequestOp(request_put=PutRequest(key, part.bytes("value"), part.lease()))
+    keys = below(key) if part.flag("prefix") else Range(key)
+    if name == "get":
+        return RequestOp(request_range=RangeRequest(*keys, part.number("limit")))
+    return RequestOp(request_delete_range=DeleteRangeRequest(*keys))
 
 
 def _slices(response: TxnResponse, revision: int) -> Iterator[bytes]:
