@@ -1,8 +1,8 @@
-"""Formatters for members, sizes and durations in logs and error messages."""
+"""Formatters for members, alarms, sizes and durations in logs and error messages."""
 
 from kvstore.store.apply.members import MemberList
 from kvstore.store.mvcc.store import Store
-from kvstore.types import MemberId
+from kvstore.types import AlarmType, MemberId
 from kvstore.util.space_advice import KEPT_HISTORY
 
 AS_ROOT = "(with --user=root if authentication is enabled)"
@@ -16,6 +16,11 @@ def named(roster: MemberList, member_id: int) -> str:
     member = roster.members.get(MemberId(member_id))
     name = f" ({member.name})" if member is not None and member.name else ""
     return f"member {member_id:x}{name}"
+
+
+def alarm_name(alarm: int) -> str:
+    """Return an alarm's name as etcd spells it. One raised by hand may have an undefined type."""
+    return AlarmType(alarm).name if alarm in set(AlarmType) else "UNKNOWN"
 
 
 def mib(size_bytes: int) -> str:

@@ -1,18 +1,20 @@
 """The Auth service: users, roles, permissions and login."""
 
 from collections.abc import Callable
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from kvstore import types as t
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.member.node.auth_worker import AuthWorker
 from kvstore.member.rpc.backend import Backend
-from kvstore.member.rpc.context import CallContext, Reply
+from kvstore.member.rpc.context import CallContext, Reply, forward_errors
 from kvstore.member.rpc.credentials.tokens import is_token
 from kvstore.store.auth.authorize import SYSTEM, Identity
 from kvstore.store.auth.identity import SEPARATOR, delegated
 from kvstore.store.auth.passwords import check_password_length
 from kvstore.store.auth.simple_tokens import SimpleTokens
+from kvstore.store.auth.store import AuthStore
 from kvstore.store.commands import AuthToken, Body, Kind
 
 if TYPE_CHECKING:
@@ -72,8 +74,7 @@ class AuthHandlers:
     ) -> None:
         """Report whether authentication is enabled, and the auth revision."""
 
-        def response() -> t.AuthStatusResponse:
-            auth = self._backend.machine.auth
+        def response(auth: AuthStore) -> t.AuthStatusResponse:
             return t.AuthStatusResponse(None, auth.enabled, auth.revision)
 
         self.read(request, caller, reply, response)
@@ -132,15 +133,15 @@ class AuthHandlers:
             return
         revision = auth.revision
 
-        def checked(is_valid: bool | KvError) -> None:
-            if isinstance(is_valid, KvError):
-                reply(is_valid)
-            elif not is_valid:
+        def checked(is_valid: bool) -> None:
+            if not is_valid:
                 reply(ErrorKind.AUTH_FAILED.error())
             else:
                 self._issue_token(Identity(request.name, revision), caller, reply, retry)
 
-        authorizer.check_password(request.name, request.password, caller, checked)
+        authorizer.check_password(
+            request.name, request.password, caller, forward_errors(checked, reply)
+        )
 
     def _service_login(self, request: t.AuthenticateRequest) -> t.AuthenticateResponse | KvError:
         """Log in with a service token or a JWT as the password.
@@ -186,15 +187,14 @@ class AuthHandlers:
             reply(rejection)
             return
 
-        def signed(token: str | KvError) -> None:
-            if isinstance(token, KvError):
-                reply(token)
-            elif self._backend.authorizer.stale_error(identity) is not None:
+        def signed(token: str) -> None:
+            if self._backend.authorizer.stale_error(identity) is not None:
                 retry()
             else:
                 reply(t.AuthenticateResponse(self._backend.header(), token))
 
-        self._worker.run(lambda: tokens.sign(identity.user, identity.revision), signed)
+        sign = partial(tokens.sign, identity.user, identity.revision)
+        self._worker.run(sign, forward_errors(signed, reply))
 
     # --- users ------------------------------------------------------------------------------------
 
@@ -263,23 +263,21 @@ class AuthHandlers:
             name, user = identity.user, auth.user(identity.user)
             assert user is not None, "the caller was authorized, and is not a service"
 
-            def checked(is_valid: bool | KvError) -> None:
-                if isinstance(is_valid, KvError):
-                    reply(is_valid)
-                elif is_valid:
-                    self._worker.hash(request.new_password, hashed)
+            def checked(is_valid: bool) -> None:
+                if is_valid:
+                    self._worker.hash(request.new_password, forward_errors(hashed, reply))
                 else:
                     failed = ErrorKind.AUTH_FAILED.error()
                     failed.hint = "The current password is wrong."
                     reply(failed)
 
-            def hashed(result: str | KvError) -> None:
-                if isinstance(result, KvError):
-                    reply(result)
-                else:
-                    self._replace_hash(name, user.hashed_password, result, caller, reply)
+            def hashed(new: str) -> None:
+                self._replace_hash(name, user.hashed_password, new, caller, reply)
 
-            self._backend.authorizer.check_password(name, request.current_password, caller, checked)
+            on_checked = forward_errors(checked, reply)
+            self._backend.authorizer.check_password(
+                name, request.current_password, caller, on_checked
+            )
 
         self._backend.read(
             caller, reply, lambda: self._backend.admit(request, caller, reply, admitted)
@@ -328,8 +326,8 @@ class AuthHandlers:
     ) -> None:
         """Get a user's roles."""
 
-        def response() -> t.AuthUserGetResponse:
-            user = self._backend.machine.auth.user(request.name)
+        def response(auth: AuthStore) -> t.AuthUserGetResponse:
+            user = auth.user(request.name)
             if user is None:
                 raise ErrorKind.USER_NOT_FOUND.error()
             return t.AuthUserGetResponse(None, list(user.roles))
@@ -344,10 +342,7 @@ class AuthHandlers:
     ) -> None:
         """List all users."""
         self.read(
-            request,
-            caller,
-            reply,
-            lambda: t.AuthUserListResponse(None, self._backend.machine.auth.user_names()),
+            request, caller, reply, lambda auth: t.AuthUserListResponse(None, auth.user_names())
         )
 
     user_delete = _change(Kind.USER_DELETE)
@@ -375,9 +370,7 @@ class AuthHandlers:
             request,
             caller,
             reply,
-            lambda: t.AuthRoleGetResponse(
-                None, self._backend.machine.auth.permissions(request.role)
-            ),
+            lambda auth: t.AuthRoleGetResponse(None, auth.permissions(request.role)),
         )
 
     def role_list(
@@ -388,10 +381,7 @@ class AuthHandlers:
     ) -> None:
         """List all roles."""
         self.read(
-            request,
-            caller,
-            reply,
-            lambda: t.AuthRoleListResponse(None, self._backend.machine.auth.role_names()),
+            request, caller, reply, lambda auth: t.AuthRoleListResponse(None, auth.role_names())
         )
 
     role_delete = _change(Kind.ROLE_DELETE)
@@ -434,30 +424,31 @@ class AuthHandlers:
     ) -> None:
         """Authorize, then hash the password and propose the change. Hashing is expensive."""
 
-        def hashed(result: str | KvError) -> None:
-            if isinstance(result, KvError):
-                reply(result)
-            else:
-                # Hashing takes time, so ``change_users`` authorizes the caller again.
-                self.change_users(kind, body_of(result), caller, reply)
+        def hashed(result: str) -> None:
+            # Hashing takes time, so ``change_users`` authorizes the caller again.
+            self.change_users(kind, body_of(result), caller, reply)
 
         def admitted(_: Identity) -> None:
             if is_token(password):
                 reply(ErrorKind.INVALID_CREDENTIAL.detailed("a user's password cannot be a token"))
             else:
-                self._worker.hash(password, hashed)
+                self._worker.hash(password, forward_errors(hashed, reply))
 
         self._backend.admit(body_of(""), caller, reply, admitted)
 
     def read(
-        self, request: t.Record, caller: CallContext, reply: Reply[Any], result: Callable[[], Any]
+        self,
+        request: t.Record,
+        caller: CallContext,
+        reply: Reply[Any],
+        result: Callable[[AuthStore], Any],
     ) -> None:
         """Serve a linearizable read, authorized against the same state that it reads."""
 
         def current() -> None:
             try:
                 self._backend.authorizer.authorize(request, caller)
-                response = result()
+                response = result(self._backend.machine.auth)
             except KvError as error:
                 reply(error)
                 return

@@ -4,13 +4,13 @@ from collections.abc import Callable
 from typing import Any
 
 from kvstore import types as t
-from kvstore.errors import ConfigError, ErrorKind, KvError
+from kvstore.errors import ConfigError, ErrorKind
 from kvstore.member.config.urls import checked_url
 from kvstore.member.node.maintenance.cluster_health import ClusterHealthCollector
 from kvstore.member.node.membership.changes import ChangeResult, MembershipChanges
 from kvstore.member.node.membership.reconfig_check import ChangeRequest
 from kvstore.member.rpc.backend import Backend
-from kvstore.member.rpc.context import CallContext, Reply
+from kvstore.member.rpc.context import CallContext, Reply, forward_errors
 from kvstore.store.auth.identity import Identity
 from kvstore.store.commands import MembershipAction
 from kvstore.tools.doctor.models import ClusterHealth
@@ -62,16 +62,12 @@ class ClusterHandlers:
         self, request: t.MemberAddRequest, caller: CallContext, reply: Reply[t.MemberAddResponse]
     ) -> None:
         """Add a voter, a learner or a replica. The operator then starts it."""
-
-        def done(changed: ChangeResult) -> None:
-            added = next((row for row in changed.members if changed.member_id == row.ID), None)
-            reply(t.MemberAddResponse(self._backend.header(0), added, changed.members))
-
         action = MembershipAction.ADD_REPLICA if request.isReplica else MembershipAction.ADD
-        change = self._validated(action, 0, request.peerURLs, reply)
-        if change is not None:
-            change = ChangeRequest(change.action, 0, change.peer_urls, request.isLearner)
-            self._change(request, change, caller, reply, done)
+        change = ChangeRequest(action, 0, _valid_urls(request.peerURLs), request.isLearner)
+        if change.peer_urls:
+            self._change(request, change, caller, reply, t.MemberAddResponse)
+        else:
+            reply(ErrorKind.MEMBER_BAD_URLS.error())
 
     def member_remove(
         self,
@@ -81,9 +77,7 @@ class ClusterHandlers:
     ) -> None:
         """Remove a member permanently. If it is running, it shuts down."""
         change = ChangeRequest(MembershipAction.REMOVE, request.ID, [])
-        self._change(
-            request, change, caller, reply, self._members_reply(t.MemberRemoveResponse, reply)
-        )
+        self._change(request, change, caller, reply, t.MemberRemoveResponse)
 
     def member_update(
         self,
@@ -92,11 +86,11 @@ class ClusterHandlers:
         reply: Reply[t.MemberUpdateResponse],
     ) -> None:
         """Change a member's peer URLs. This does not change where it listens."""
-        change = self._validated(MembershipAction.UPDATE, request.ID, request.peerURLs, reply)
-        if change is not None:
-            self._change(
-                request, change, caller, reply, self._members_reply(t.MemberUpdateResponse, reply)
-            )
+        change = ChangeRequest(MembershipAction.UPDATE, request.ID, _valid_urls(request.peerURLs))
+        if change.peer_urls:
+            self._change(request, change, caller, reply, t.MemberUpdateResponse)
+        else:
+            reply(ErrorKind.MEMBER_BAD_URLS.error())
 
     def member_promote(
         self,
@@ -106,28 +100,7 @@ class ClusterHandlers:
     ) -> None:
         """Promote a learner that has caught up."""
         change = ChangeRequest(MembershipAction.PROMOTE, request.ID, [])
-        self._change(
-            request, change, caller, reply, self._members_reply(t.MemberPromoteResponse, reply)
-        )
-
-    def _members_reply(
-        self, response: Callable[[Any, list[t.Member]], Any], reply: Reply[Any]
-    ) -> Callable[[ChangeResult], None]:
-        return lambda changed: reply(response(self._backend.header(0), changed.members))
-
-    @staticmethod
-    def _validated(
-        action: MembershipAction, member_id: int, urls: list[str], reply: Reply[Any]
-    ) -> ChangeRequest | None:
-        """Build a membership request, or reply with an error if the URLs are invalid."""
-        try:
-            checked = sorted({checked_url(url, "peerURLs") for url in urls})
-        except ConfigError:
-            checked = []
-        if not checked or len(checked) > URLS_MAX:
-            reply(ErrorKind.MEMBER_BAD_URLS.error())
-            return None
-        return ChangeRequest(action, member_id, checked)
+        self._change(request, change, caller, reply, t.MemberPromoteResponse)
 
     def _change(
         self,
@@ -135,18 +108,29 @@ class ClusterHandlers:
         change: ChangeRequest,
         caller: CallContext,
         reply: Reply[Any],
-        done: Callable[[ChangeResult], None],
+        response_type: Callable[..., t.Record],
     ) -> None:
-        def changed(result: ChangeResult | KvError) -> None:
-            if isinstance(result, KvError):
-                reply(result)
-            else:
-                done(result)
+        def changed(result: ChangeResult) -> None:
+            response = response_type(header=self._backend.header(0), members=result.members)
+            if isinstance(response, t.MemberAddResponse):
+                response.member = next(
+                    (row for row in result.members if result.member_id == row.ID), None
+                )
+            reply(response)
 
         def admitted(identity: Identity) -> None:
             if not self._backend.reject_if_unavailable(caller, reply):
                 self._membership_changes.change(
-                    change, changed, self._backend.deadline(caller), identity
+                    change, forward_errors(changed, reply), self._backend.deadline(caller), identity
                 )
 
         self._backend.admit(request, caller, reply, admitted)
+
+
+def _valid_urls(urls: list[str]) -> list[str]:
+    """Return the distinct peer URLs in order, or none if one is invalid or there are too many."""
+    try:
+        checked = sorted({checked_url(url, "peerURLs") for url in urls})
+    except ConfigError:
+        return []
+    return checked if len(checked) <= URLS_MAX else []

@@ -72,5 +72,10 @@ def unaccounted(_caller: CallContext, _response: object) -> Callable[[], None]:
     return nothing
 
 
+def forward_errors(then: Callable[[T], None], reply: Callable[[KvError], None]) -> Reply[T]:
+    """Return a callback that passes a result to ``then``, and an error to ``reply``."""
+    return lambda result: reply(result) if isinstance(result, KvError) else then(result)
+
+
 def nothing() -> None:
     """Do nothing. This is the cancellation callback of a call that has already replied."""

@@ -3,9 +3,9 @@
 from collections.abc import AsyncGenerator, Callable
 
 from kvstore import types as t
-from kvstore.errors import ErrorKind, KvError
+from kvstore.errors import ErrorKind
 from kvstore.member.rpc.backend import Backend
-from kvstore.member.rpc.context import CallContext, Reply, nothing
+from kvstore.member.rpc.context import CallContext, Reply, forward_errors, nothing
 from kvstore.member.rpc.election_observe import observe
 from kvstore.member.rpc.kv import KvHandlers
 from kvstore.member.rpc.lease import LeaseHandlers
@@ -41,10 +41,7 @@ class ElectionHandlers:
             A callback to call if the client disconnects first, which withdraws the candidate.
         """
 
-        def done(result: FirstPlace | KvError) -> None:
-            if isinstance(result, KvError):
-                reply(result)
-                return
+        def done(result: FirstPlace) -> None:
             leader = t.LeaderKey(request.name, result.key, result.revision, result.lease)
             reply(t.CampaignResponse(result.entered, leader))
 
@@ -57,7 +54,7 @@ class ElectionHandlers:
             request.value,
             ErrorKind.ELECTION_NOT_LEADER,
             ElectionContext.of(caller),
-            done,
+            forward_errors(done, reply),
         )
         return self._waiters.begin(candidate, caller.timeout_seconds)
 

@@ -37,7 +37,7 @@ from kvstore.member.rpc.watch import WatchGuard, WatchHandlers
 from kvstore.member.rpc.write_guard import WriteGuard
 from kvstore.shared.policy.checker import Checker, Formats
 from kvstore.shared.policy.workers import Workers
-from kvstore.types.calls import CALLS
+from kvstore.types.rows import Row
 
 if TYPE_CHECKING:
 
@@ -97,14 +97,13 @@ class ServiceHandlers(NamedTuple):
     drain: DrainHandlers
     lookups: LookupHandlers
 
-    def by_method(self) -> dict[str, Handler]:
-        """Return the handler of each row in ``CALLS``: the one method that has the row's name."""
-        handlers = {}
-        for row in CALLS:
-            matches = [getattr(part, row.method) for part in self if hasattr(part, row.method)]
-            assert len(matches) == 1, f"{row.method} needs one handler, but has {len(matches)}"
-            handlers[row.method] = matches[0]
-        return handlers
+    def handler_of(self, row: Row) -> Handler:
+        """Return the handler of a row in ``CALLS``: the one method that has the row's name."""
+        matches: list[Handler] = [
+            getattr(part, row.method) for part in self if hasattr(part, row.method)
+        ]
+        assert len(matches) == 1, f"{row.method} needs one handler, but has {len(matches)}"
+        return matches[0]
 
 
 def create_handlers(node: Node, formats: Formats) -> ServiceHandlers:

@@ -5,10 +5,10 @@ from functools import partial
 from typing import Final
 
 from kvstore.errors import ErrorKind, KvError
+from kvstore.member.node.formatting import alarm_name
 from kvstore.member.node.membership.reachability import Reachability
 from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.context import ANONYMOUS_CALLER
-from kvstore.member.rpc.maintenance import alarm_name
 from kvstore.types import AlarmType, RangeRequest
 from raft.types import NodeId
 

@@ -1,17 +1,14 @@
 """Interceptors: wrappers that add tracing, auditing or read-only mode to the RPC handlers."""
 
-from collections.abc import Callable, Sequence
-from typing import Any, Protocol, TypeAlias, TypeVar, cast
+from collections.abc import Callable
+from typing import Any, Protocol, TypeAlias
 
 from kvstore.member.rpc.context import CallContext, Reply
 from kvstore.types import RangeResponse
-from kvstore.types.calls import CALLS
 from kvstore.types.rows import Row
 
 Handler: TypeAlias = Callable[..., Any]
 """The handler of one RPC. Its signature depends on the RPC's ``Shape``."""
-
-_H = TypeVar("_H", bound=Handler)
 
 
 class GetHandler(Protocol):
@@ -38,26 +35,3 @@ class Interceptor(Protocol):
 
     def wrap_get(self, get: GetHandler) -> GetHandler:
         """Return the handler to use for single-key reads, which have no row in ``CALLS``."""
-
-
-class InterceptorChain:
-    """A sequence of interceptors. The first one is outermost: it sees each call first."""
-
-    def __init__(self, interceptors: Sequence[Interceptor]) -> None:
-        self._innermost_first = interceptors[::-1]
-        self._rows = {row.method: row for row in CALLS}
-        self.needs_details = any(interceptor.needs_details for interceptor in interceptors)
-
-    def wrap(self, method: str, handler: _H) -> _H:
-        """Apply every interceptor to the handler of the named ``Service`` method."""
-        row = self._rows[method]
-        wrapped: Handler = handler
-        for interceptor in self._innermost_first:
-            wrapped = interceptor.wrap(row, wrapped)
-        return cast("_H", wrapped)
-
-    def wrap_get(self, get: GetHandler) -> GetHandler:
-        """Apply every interceptor to the single-key read handler."""
-        for interceptor in self._innermost_first:
-            get = interceptor.wrap_get(get)
-        return get

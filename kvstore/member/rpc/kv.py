@@ -9,7 +9,7 @@ from kvstore.errors import ErrorKind, KvError
 from kvstore.member.node.maintenance.alarms import Alarms
 from kvstore.member.node.maintenance.memory_sweeper import MemorySweeper
 from kvstore.member.rpc.backend import Backend
-from kvstore.member.rpc.context import CallContext, Reply
+from kvstore.member.rpc.context import CallContext, Reply, forward_errors
 from kvstore.member.rpc.credentials.issuers import KeysUnavailableError
 from kvstore.member.rpc.range_stream import RangeStreamer
 from kvstore.member.rpc.request_size import (
@@ -328,7 +328,11 @@ class KvHandlers:
         self, request: t.CompactionRequest, caller: CallContext, reply: Reply[t.CompactionResponse]
     ) -> None:
         """Discard the history before a revision. ``physical`` waits until the memory is freed."""
-        response = self._when_swept(request.revision, reply) if request.physical else reply
+
+        def compacted(result: t.CompactionResponse) -> None:
+            self._memory.when_swept(request.revision, lambda: reply(result))
+
+        response = forward_errors(compacted, reply) if request.physical else reply
         self._backend.admit(
             request,
             caller,
@@ -337,15 +341,6 @@ class KvHandlers:
                 Kind.COMPACT, request, caller, response, identity=user
             ),
         )
-
-    def _when_swept(self, revision: int, reply: Reply[Any]) -> Reply[Any]:
-        def compacted(result: t.CompactionResponse | KvError) -> None:
-            if isinstance(result, KvError):
-                reply(result)
-            else:
-                self._memory.when_swept(revision, lambda: reply(result))
-
-        return compacted
 
 
 def _all_serializable(request: t.TxnRequest) -> bool:

@@ -9,7 +9,7 @@ from kvstore.member.node.lease_manager import LeaseManager, TimeLeft
 from kvstore.member.node.maintenance.alarms import Alarms
 from kvstore.member.rpc.authorization import STALE
 from kvstore.member.rpc.backend import Backend
-from kvstore.member.rpc.context import CallContext, Reply
+from kvstore.member.rpc.context import CallContext, Reply, forward_errors
 from kvstore.member.rpc.rollout_rules import check_rollout_rules
 from kvstore.store.auth.authorize import ANONYMOUS, Identity
 from kvstore.store.commands import Kind, WriteMetadata
@@ -27,13 +27,9 @@ class LeaseHandlers:
 
     def __init__(self, backend: Backend, leases: LeaseManager, alarms: Alarms) -> None:
         self._backend = backend
-        self._leases = leases
-        self._alarms = alarms
-
-    @property
-    def manager(self) -> LeaseManager:
+        self.manager = leases
         """The node's lease manager."""
-        return self._leases
+        self._alarms = alarms
 
     def lease_grant(
         self, request: t.LeaseGrantRequest, caller: CallContext, reply: Reply[t.LeaseGrantResponse]
@@ -58,8 +54,8 @@ class LeaseHandlers:
             self._alarms.raise_own(t.AlarmType.NOSPACE)
             reply(ErrorKind.NO_SPACE.error())
             return
-        lease = request.ID or self._leases.new_id()
-        seconds = max(request.TTL, self._leases.seconds_min)
+        lease = request.ID or self.manager.new_id()
+        seconds = max(request.TTL, self.manager.seconds_min)
         body = t.LeaseGrantRequest(seconds, lease)
         self._backend.propose(Kind.LEASE_GRANT, body, caller, reply, identity=identity)
 
@@ -102,7 +98,7 @@ class LeaseHandlers:
                 reply(t.LeaseKeepAliveResponse(header, request.ID, granted))
 
         timeout = caller.timeout_seconds
-        leases = self._leases
+        leases = self.manager
 
         def admit() -> None:
             self._call_leader(
@@ -144,10 +140,7 @@ class LeaseHandlers:
         if self._backend.reject_if_unavailable(caller, reply):
             return
 
-        def done(left: "TimeLeft | KvError") -> None:
-            if isinstance(left, KvError):
-                reply(left)
-                return
+        def done(left: TimeLeft) -> None:
             response = t.LeaseTimeToLiveResponse(
                 self._backend.header(),
                 request.ID,
@@ -158,11 +151,11 @@ class LeaseHandlers:
             reply(response)
 
         timeout = caller.timeout_seconds
-        leases = self._leases
+        leases = self.manager
         self._call_leader(
             request,
             caller,
-            done,
+            forward_errors(done, reply),
             lambda user, then: leases.time_to_live(
                 request.ID, keys=request.keys, reply=then, timeout_seconds=timeout, identity=user
             ),
@@ -177,19 +170,13 @@ class LeaseHandlers:
         """List leases, soonest expiry first. Without a leader, list the locally known ones."""
         if self._backend.reject_if_unavailable(caller, reply):
             return
-        leases = self._leases
+        leases = self.manager
         seconds = caller.timeout_seconds
         timeout = LIST_SECONDS_MAX if seconds is None else min(seconds / 2, LIST_SECONDS_MAX)
 
-        def done(ids: Sequence[int] | KvError) -> None:
-            if isinstance(ids, KvError):
-                reply(ids)
-            else:
-                reply(
-                    t.LeaseLeasesResponse(
-                        self._backend.header(), [t.LeaseStatus(lease) for lease in ids]
-                    )
-                )
+        def done(ids: Sequence[int]) -> None:
+            statuses = [t.LeaseStatus(lease) for lease in ids]
+            reply(t.LeaseLeasesResponse(self._backend.header(), statuses))
 
         def send(identity: Identity, then: Reply[Sequence[int]]) -> None:
             def received(ids: Sequence[int] | KvError) -> None:
@@ -203,7 +190,7 @@ class LeaseHandlers:
             else:
                 leases.leases(received, timeout, identity)
 
-        self._call_leader(request, caller, done, send)
+        self._call_leader(request, caller, forward_errors(done, reply), send)
 
     def _call_leader(
         self,

@@ -3,9 +3,9 @@
 from collections.abc import Callable
 
 from kvstore import types as t
-from kvstore.errors import ErrorKind, KvError
+from kvstore.errors import ErrorKind
 from kvstore.member.rpc.backend import Backend
-from kvstore.member.rpc.context import CallContext, Reply, nothing
+from kvstore.member.rpc.context import CallContext, Reply, forward_errors, nothing
 from kvstore.member.rpc.kv import KvHandlers
 from kvstore.member.rpc.lock_waiters import Candidate, FirstPlace, LockWaiters, on_success
 
@@ -29,10 +29,8 @@ class LockHandlers:
             A callback to call if the client disconnects first, which cancels the wait.
         """
 
-        def done(result: FirstPlace | KvError) -> None:
-            reply(
-                result if isinstance(result, KvError) else t.LockResponse(result.header, result.key)
-            )
+        def done(result: FirstPlace) -> None:
+            reply(t.LockResponse(result.header, result.key))
 
         if self._backend.reject_if_unavailable(caller, reply):
             return nothing
@@ -43,7 +41,7 @@ class LockHandlers:
             None,
             ErrorKind.MUTEX_SESSION_EXPIRED,
             caller,
-            done,
+            forward_errors(done, reply),
         )
         return self._waiters.begin(candidate, caller.timeout_seconds)
 

@@ -11,6 +11,7 @@ from kvstore import types as t
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.member.config.server import QUOTA_DEFAULT_BYTES
 from kvstore.member.node.backup.snapshot_export import SnapshotExports
+from kvstore.member.node.formatting import alarm_name
 from kvstore.member.node.maintenance.alarms import Alarms
 from kvstore.member.node.membership.leader_transfer import LeadershipTransfer
 from kvstore.member.rpc.backend import Backend
@@ -329,11 +330,3 @@ def _target_version(text: str) -> tuple[int, int] | None:
     """Parse ``3.6`` or ``3.6.0`` into major and minor, or return None if it is invalid."""
     match = _VERSION.fullmatch(text)
     return None if match is None else (int(match[1]), int(match[2]))
-
-
-def alarm_name(alarm: int) -> str:
-    """Return an alarm's name as etcd spells it."""
-    try:
-        return t.AlarmType(alarm).name
-    except ValueError:
-        return "UNKNOWN"

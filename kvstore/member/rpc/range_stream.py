@@ -11,7 +11,6 @@ from kvstore.member.node.sliced_task import run_sliced
 from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.waiter import call_async
-from kvstore.store.auth.authorize import ANONYMOUS, Identity
 from kvstore.store.mvcc.validation import check_range
 from kvstore.util.time_slicing import Budget
 
@@ -48,7 +47,8 @@ class RangeStreamer:
         """
         _check(request)
         await call_async(self._backend.when_readable, request, caller)
-        identity = self._authorize(request, caller)
+        # Authorize the caller against the state being read.
+        identity = self._backend.authorizer.authorize(request, caller)
         store = self._backend.machine.store
         header = self._backend.header()
         query = replace(
@@ -83,14 +83,6 @@ class RangeStreamer:
         self._backend.check_stream(identity, caller)
         last = t.RangeResponse(header, kvs, bool(uncounted) and left == 0, count + uncounted)
         yield t.RangeStreamResponse(last)
-
-    def _authorize(self, request: t.RangeRequest, caller: CallContext) -> Identity:
-        """Authorize the caller against the state being read."""
-        return (
-            self._backend.authorizer.authorize(request, caller)
-            if self._backend.machine.auth.enabled
-            else ANONYMOUS
-        )
 
     async def _read_chunk(
         self, request: t.RangeRequest, records_max: int, budget: Budget

@@ -8,9 +8,10 @@ from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.fairness.interceptor import FairInterceptor
 from kvstore.member.rpc.handlers import RpcMethods, ServiceHandlers, create_handlers
 from kvstore.member.rpc.heartbeats import Heartbeats
-from kvstore.member.rpc.interceptor import Interceptor, InterceptorChain
+from kvstore.member.rpc.interceptor import GetHandler, Interceptor
 from kvstore.shared.policy.checker import Formats
 from kvstore.store.apply import StateMachine
+from kvstore.types.calls import CALLS
 from kvstore.version import VERSION
 
 
@@ -32,18 +33,22 @@ class Service(RpcMethods):
     """
 
     def __init__(self, handlers: ServiceHandlers, interceptors: Sequence[Interceptor] = ()) -> None:
-        fair = FairInterceptor(handlers.backend, handlers.scheduler)
-        chain = InterceptorChain([*interceptors, fair])
+        chain = [*interceptors, FairInterceptor(handlers.backend, handlers.scheduler)]
         self.handlers = handlers
         self._backend = backend = handlers.backend
         self.cluster_id = backend.cluster_id
         self.member_id = backend.member_id
         self.version: str = VERSION
-        self.needs_details = chain.needs_details
-
-        for method, handler in handlers.by_method().items():
-            setattr(self, method, chain.wrap(method, handler))
-        self.get = chain.wrap_get(handlers.kv.get)  # type: ignore[method-assign]
+        self.needs_details = any(interceptor.needs_details for interceptor in chain)
+        for row in CALLS:
+            handler = handlers.handler_of(row)
+            for interceptor in reversed(chain):
+                handler = interceptor.wrap(row, handler)
+            setattr(self, row.method, handler)
+        get: GetHandler = handlers.kv.get
+        for interceptor in reversed(chain):
+            get = interceptor.wrap_get(get)
+        self.get = get  # type: ignore[method-assign]
 
         # These are not RPCs, so interceptors do not see them.
         self.header, self.now = backend.header, backend.view.now

@@ -8,11 +8,12 @@ from kvstore import types as t
 from kvstore.errors import ErrorKind, KvError
 from kvstore.member.rpc.auth import AuthHandlers
 from kvstore.member.rpc.backend import Backend
-from kvstore.member.rpc.context import CallContext, Reply
+from kvstore.member.rpc.context import CallContext, Reply, forward_errors
 from kvstore.member.rpc.credentials.issuer_changes import issuer_to_store, without_secret
 from kvstore.member.rpc.credentials.tokens import is_token
 from kvstore.store.auth.identity import Identity
 from kvstore.store.auth.service_accounts import check_token
+from kvstore.store.auth.store import AuthStore
 from kvstore.store.commands import (
     FORMAT_WITH_CREDENTIALS,
     FORMAT_WITH_LEADER_ROLLOUTS,
@@ -106,7 +107,7 @@ class CredentialHandlers:
         secrets = self._authorizer.service_tokens
         last_use = secrets.last_use
 
-        def response() -> t.TokenListResponse:
+        def response(auth: AuthStore) -> t.TokenListResponse:
             tokens = [
                 t.TokenInfo(
                     name,
@@ -117,18 +118,17 @@ class CredentialHandlers:
                     max((each.expires_at for each in token.retired), default=0),
                     int(secrets.old_last_use(token)),
                 )
-                for name, token in sorted(self._backend.machine.auth.services.tokens.items())
+                for name, token in sorted(auth.services.tokens.items())
             ]
             return t.TokenListResponse(None, tokens)
 
-        def caught_up(result: Any) -> None:
-            if isinstance(result, KvError):
-                reply(result)
-            else:
-                last_use.merge(partial(self._auth.read, request, caller, reply, response))
+        def caught_up(_: object) -> None:
+            last_use.merge(partial(self._auth.read, request, caller, reply, response))
 
         # The merge keeps only the tokens that this member knows.
-        self._auth.read(request, caller, caught_up, t.TokenListResponse)
+        self._auth.read(
+            request, caller, forward_errors(caught_up, reply), lambda _: t.TokenListResponse()
+        )
 
     def token_revoke(
         self,
@@ -157,18 +157,17 @@ class CredentialHandlers:
             except KvError as error:
                 reply(error)
             else:
-                change = t.IssuerSetRequest(issuer)
-                self._auth.change_users(Kind.ISSUER_SET, change, caller, partial(stored, issuer))
+                on_stored = forward_errors(partial(stored, issuer), reply)
+                self._auth.change_users(
+                    Kind.ISSUER_SET, t.IssuerSetRequest(issuer), caller, on_stored
+                )
 
-        def stored(issuer: t.TrustedIssuer, result: Any) -> None:
+        def stored(issuer: t.TrustedIssuer, result: t.IssuerSetResponse) -> None:
             def reviewed(warning: str) -> None:
                 result.warning = warning
                 reply(result)
 
-            if isinstance(result, KvError):
-                reply(result)
-            else:
-                verifier.review(issuer, reviewed)
+            verifier.review(issuer, reviewed)
 
         self._backend.read(
             caller, reply, partial(self._backend.admit, request, caller, reply, admitted)
@@ -179,8 +178,8 @@ class CredentialHandlers:
     ) -> None:
         """List the trusted issuers."""
 
-        def response() -> t.IssuerListResponse:
-            issuers = self._backend.machine.auth.services.issuers
+        def response(auth: AuthStore) -> t.IssuerListResponse:
+            issuers = auth.services.issuers
             return t.IssuerListResponse(
                 None, [without_secret(issuers[name]) for name in sorted(issuers)]
             )

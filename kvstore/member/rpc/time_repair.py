@@ -10,11 +10,11 @@ from collections.abc import Callable
 from typing import Final
 
 from kvstore import types as t
-from kvstore.errors import ErrorKind, KvError
+from kvstore.errors import ErrorKind
 from kvstore.member.node.formatting import duration
 from kvstore.member.node.internal_proposals import InternalProposals
 from kvstore.member.rpc.backend import Backend
-from kvstore.member.rpc.context import CallContext, Reply
+from kvstore.member.rpc.context import CallContext, Reply, forward_errors
 from kvstore.store.commands import FORMAT_WITH_REWINDS, Kind, RewindTime
 
 log = logging.getLogger("kvstore.server")
@@ -50,10 +50,7 @@ class TimeHandlers:
             now = int(self._now() * 1000)
             ahead = backend.machine.store.time - now
 
-            def rewound(result: object) -> None:
-                if isinstance(result, KvError):
-                    reply(result)
-                    return
+            def rewound(_: object) -> None:
                 log.warning("repaired revision times that were %s ahead", duration(ahead / 1000))
                 reply(t.RepairTimesResponse(backend.header(), now, ahead))
 
@@ -64,6 +61,8 @@ class TimeHandlers:
             elif request.dry_run:
                 reply(t.RepairTimesResponse(backend.header(), now, ahead))
             else:
-                self._proposals.submit(Kind.REWIND_TIME, RewindTime(now), rewound)
+                self._proposals.submit(
+                    Kind.REWIND_TIME, RewindTime(now), forward_errors(rewound, reply)
+                )
 
         backend.read(caller, reply, lambda: backend.admit(request, caller, reply, admitted))

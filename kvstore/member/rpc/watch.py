@@ -305,15 +305,6 @@ class ServiceWatch:
             self._on_close(self)
 
 
-class Leaderless:
-    """A non-watch stream that also ends when the leader is lost."""
-
-    __slots__ = ("lost",)
-
-    def __init__(self, lost: Callable[[KvError], None]) -> None:
-        self.lost = lost
-
-
 class WatchGuard:
     """A member's open streams, which it notifies of auth changes, leader loss and progress."""
 
@@ -333,7 +324,8 @@ class WatchGuard:
         self._progress_seconds = progress_seconds
         self._next_progress = view.loop.time() + progress_seconds
         self._open: dict[ServiceWatch, None] = {}
-        self._leaderless: dict[Leaderless, None] = {}
+        self._leaderless: dict[object, Callable[[KvError], None]] = {}
+        """The callbacks of the non-watch streams that also end when the leader is lost."""
         self._seen = (False, 0)
         self._leaderless_since: float | None = None
         self._next_expiry_check = 0.0
@@ -367,11 +359,11 @@ class WatchGuard:
         Returns:
             An idempotent callback that unsubscribes.
         """
-        waiting = Leaderless(lost)
-        self._leaderless[waiting] = None
+        key = object()
+        self._leaderless[key] = lost
 
         def unsubscribe() -> None:
-            self._leaderless.pop(waiting, None)
+            self._leaderless.pop(key, None)
 
         return unsubscribe
 
@@ -415,10 +407,10 @@ class WatchGuard:
         """End these watches, and all other streams that require a leader."""
         for watch in watches:
             watch.fail(reason.error())
-        waiting = list(self._leaderless)
+        waiting = list(self._leaderless.values())
         self._leaderless.clear()
-        for other in waiting:
-            other.lost(reason.error())
+        for lost in waiting:
+            lost(reason.error())
 
 
 class WatchHandlers:

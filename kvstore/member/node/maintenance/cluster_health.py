@@ -12,13 +12,14 @@ from typing import Final
 import msgspec
 
 from kvstore.errors import Code, KvError
+from kvstore.member.node.formatting import alarm_name
 from kvstore.member.node.maintenance.member_health import MemberHealthSampler
 from kvstore.member.node.status import NodeStatus
 from kvstore.member.node.transport.peers import CallReply, Peers
 from kvstore.tools.doctor.cluster_checks import problems
 from kvstore.tools.doctor.member_checks import SLOW_SECONDS
 from kvstore.tools.doctor.models import ClusterHealth, ConnectionFailure, MemberHealth
-from kvstore.types import AlarmMember, AlarmType, Member
+from kvstore.types import AlarmMember, Member
 
 log = logging.getLogger("kvstore.server")
 
@@ -204,7 +205,9 @@ class ClusterHealthCollector:
             revision=view.machine.store.revision,
             revision_unix_seconds=view.machine.store.time / 1000,
             leader=leader,
-            alarms=tuple([_name(each.alarm) for each in alarms if each.memberID not in members]),
+            alarms=tuple(
+                [alarm_name(each.alarm) for each in alarms if each.memberID not in members]
+            ),
             members=tuple(
                 [
                     self._member(row, newest, ahead[0].lags.get(f"{row.ID:x}", ()), alarms)
@@ -237,7 +240,7 @@ class ClusterHealthCollector:
             unreachable_seconds=None if silent is None else round(silent, 1),
             response_seconds=self._response_seconds.get(member),
             lag=lag,
-            alarms=tuple([_name(each.alarm) for each in alarms if each.memberID == member]),
+            alarms=tuple([alarm_name(each.alarm) for each in alarms if each.memberID == member]),
             clock_seconds=0.0 if member == self._view.member_id else self._clocks.get(member),
             learner_seconds=round(now - since, 1) if row.isLearner and not row.isReplica else None,
             series=msgspec.structs.replace(health.series, lag=lags),
@@ -246,11 +249,6 @@ class ClusterHealthCollector:
 
 def _by_name(member: Member) -> tuple[bool, str, int]:
     return not member.name, member.name, int(member.ID)
-
-
-def _name(alarm: int) -> str:
-    """Return an alarm's name. A manually raised alarm may have an undefined type."""
-    return AlarmType(alarm).name if alarm in set(AlarmType) else "UNKNOWN"
 
 
 def _leader(reports: Iterable[HealthReport]) -> str:

@@ -51,11 +51,7 @@ class LastUse:
             }
             then()
 
-        others = self._view.others
-        if others:
-            self._peers.call_each(others, _METHOD, b"", PEER_SECONDS_MAX, responded)
-        else:
-            responded({})
+        self._peers.call_each(self._view.others, _METHOD, b"", PEER_SECONDS_MAX, responded)
 
     def _tick(self, now: float) -> None:
         is_needed = self._view.machine.auth.services.tokens and not self._view.is_leaderless
