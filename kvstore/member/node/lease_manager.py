@@ -25,7 +25,7 @@ from kvstore.member.node.replication.reads import Reads
 from kvstore.member.node.revocations import Revocations
 from kvstore.member.node.sliced_task import SlicedTask, deliver
 from kvstore.member.node.status import NodeStatus
-from kvstore.member.node.transport.peers import CallReply, Peers
+from kvstore.member.node.transport.peers import CallHandler, CallReply, Peers
 from kvstore.store.apply import CommandOutcome
 from kvstore.store.auth.authorize import (
     ANONYMOUS,
@@ -148,10 +148,14 @@ class LeaseManager:
         self.renewed_total = 0
         view.on_tick(self._tick)
         view.on_role(self._on_role)
-        peers.serve("lease.keep_alive", self._on_keep_alive)
-        peers.serve("lease.keep_alive_strict", self._on_strict_keep_alive)
-        peers.serve("lease.time_to_live", self._on_time_to_live)
-        peers.serve("lease.leases", self._on_leases)
+        self._handlers: dict[str, CallHandler] = {
+            "lease.keep_alive": self._on_keep_alive,
+            "lease.keep_alive_strict": partial(self._on_keep_alive, is_strict=True),
+            "lease.time_to_live": self._on_time_to_live,
+            "lease.leases": self._on_leases,
+        }
+        for method, handler in self._handlers.items():
+            peers.serve(method, handler)
 
     def new_id(self) -> int:
         """Return an unused lease ID."""
@@ -396,7 +400,7 @@ class LeaseManager:
             if number not in self._pending:
                 return
             if self._view.leads:
-                self._local_handlers[method](self, body, settle)
+                self._handlers[method](body, settle)
             elif leader == NO_NODE:
                 settle(ErrorKind.NO_LEADER.error())
             else:
@@ -447,9 +451,6 @@ class LeaseManager:
 
         identity = Identity(user, revision)
         self._keep_alive_here(LeaseId(number), identity, renewed, is_strict=is_strict)
-
-    def _on_strict_keep_alive(self, body: bytes, reply: CallReply) -> None:
-        self._on_keep_alive(body, reply, is_strict=True)
 
     def _keep_alive_here(
         self,
@@ -630,10 +631,3 @@ class LeaseManager:
         if machine.auth.enabled:
             yield from authorize_lease_list(machine.auth, identity, machine.lessor, budget)
         return (yield from self._lessor.by_expiry(self._loop.time(), budget))
-
-    _local_handlers = {  # noqa: RUF012 - a constant table of methods
-        "lease.keep_alive": _on_keep_alive,
-        "lease.keep_alive_strict": _on_strict_keep_alive,
-        "lease.time_to_live": _on_time_to_live,
-        "lease.leases": _on_leases,
-    }

@@ -3,6 +3,7 @@
 import asyncio
 import logging
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
@@ -138,6 +139,14 @@ async def run_sliced(
         return await future
     finally:
         task.cancel()
+
+
+async def cancel_task(task: asyncio.Task[None] | None) -> None:
+    """Cancel a task, if there is one, and wait until it has ended."""
+    if task is not None:
+        task.cancel()
+        with suppress(asyncio.CancelledError):
+            await task
 
 
 def _settle(future: "asyncio.Future[T]", result: T | BaseException) -> None:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable
+from functools import cache
 from typing import Any, Final, TypeAlias
 
 import msgspec
@@ -203,13 +204,9 @@ def candidates(keys: Iterable[Key], key_id: str, algorithm: str) -> list[Key]:
     return [key for key in usable if key.id == key_id] or [key for key in usable if not key.id]
 
 
-_loaded: dict[str, Any] = {}
-
-
+@cache
 def _algorithm(name: str) -> Any:
-    if not _loaded:
-        # Imported lazily: it takes about 100 ms, and many gateways never see a token.
-        from jwt.algorithms import get_default_algorithms
+    # Imported lazily: it takes about 100 ms, and many gateways never see a token.
+    from jwt.algorithms import get_default_algorithms
 
-        _loaded.update(get_default_algorithms())
-    return _loaded[name]
+    return get_default_algorithms()[name]

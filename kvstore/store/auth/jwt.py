@@ -16,6 +16,7 @@ from jwt.warnings import InsecureKeyLengthWarning
 from kvstore.errors import Code, ConfigError, ErrorKind, KvError
 from kvstore.store.auth.identity import Identity
 from kvstore.store.auth.token_config import FLAG, JwtSetting
+from kvstore.store.auth.tokens import NoTokens
 from kvstore.util import jws
 
 VERIFIED_MAX: Final = 10_000
@@ -27,8 +28,11 @@ SESSION_CLAIM: Final = "kvstore_session"
 VERIFY_ONLY: Final = "auth: token signing attempted with verify-only key"
 
 
-class JwtTokens:
+class JwtTokens(NoTokens):
     """Signs and verifies JWTs.
+
+    It ignores the state machine's token changes, because JWTs are stateless, and a new auth
+    revision invalidates a user's tokens.
 
     Args:
         setting: The signing method, key files and token lifetime.
@@ -163,17 +167,6 @@ class JwtTokens:
         return claims
 
     def outlive(self, index: int) -> None:
-        """Do nothing, because JWTs are stateless."""
-
-    # --- called by the state machine --------------------------------------------------------------
-
-    def assign(self, user: str, token: str) -> None:
-        """Do nothing, because JWTs are stateless."""
-
-    def forget_user(self, user: str) -> None:
-        """Do nothing, because the new auth revision invalidates the user's tokens."""
-
-    def clear(self) -> None:
         """Do nothing, because JWTs are stateless."""
 
 

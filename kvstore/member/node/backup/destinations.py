@@ -9,7 +9,7 @@ import logging
 import os
 import re
 from collections.abc import Iterator, Sequence
-from contextlib import AbstractContextManager, contextmanager, suppress
+from contextlib import AbstractContextManager, closing, contextmanager, suppress
 from functools import partial
 from typing import Any, Final, Protocol
 
@@ -65,7 +65,7 @@ class BackupDirectory:
     def write(self, name: str, fetch: Fetch) -> None:
         """Write a new file that only the current user can read."""
         self._disk.make_directory(self._path)
-        file = self._disk.create(self._path_of(name))
+        file = self._disk.create(self.location(name))
         offset = 0
 
         def write(chunk: bytes) -> None:
@@ -73,39 +73,31 @@ class BackupDirectory:
             file.write((chunk,), offset)
             offset += len(chunk)
 
-        try:
+        with closing(file):
             fetch(write)
             file.sync()
-        finally:
-            file.close()
 
     def open(self, name: str) -> AbstractContextManager[Read]:
         """Open a backup for reading."""
-        return open_backup(self._disk, self._path_of(name))
+        return open_backup(self._disk, self.location(name))
 
     def location(self, name: str) -> str:
         """Return a file's path."""
-        return self._path_of(name)
+        return os.path.join(self._path, name)
 
     def size_bytes(self, name: str) -> int:
         """Return the size of a file."""
-        file = self._disk.open_to_read(self._path_of(name))
-        try:
+        with closing(self._disk.open_to_read(self.location(name))) as file:
             return file.size()
-        finally:
-            file.close()
 
     def rename(self, source: str, target: str) -> None:
         """Rename a file durably."""
-        self._disk.rename(self._path_of(source), self._path_of(target))
+        self._disk.rename(self.location(source), self.location(target))
         self._disk.sync_directory(self._path)
 
     def remove(self, name: str) -> None:
         """Remove a file."""
-        self._disk.remove(self._path_of(name))
-
-    def _path_of(self, name: str) -> str:
-        return os.path.join(self._path, name)
+        self._disk.remove(self.location(name))
 
 
 class ObjectStore:

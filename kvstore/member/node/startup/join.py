@@ -64,7 +64,7 @@ class ClusterView(msgspec.Struct, frozen=True):
     root_hash: str = ""
 
 
-_encode = msgspec.json.Encoder().encode
+encode_view = msgspec.json.Encoder().encode
 decode_view = msgspec.json.Decoder(ClusterView).decode
 
 
@@ -106,11 +106,6 @@ def view_for(view: ClusterView, certificate: Mapping[str, Any] | None) -> Cluste
     if urls or view.root_hash in ("", LOCKED_ROOT):
         return view
     return msgspec.structs.replace(view, root_hash=WITHHELD)
-
-
-def encode_view(view: ClusterView) -> bytes:
-    """Encode a view as JSON."""
-    return _encode(view)
 
 
 class NotListedError(ConfigError):

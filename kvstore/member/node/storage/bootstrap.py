@@ -11,6 +11,7 @@ import logging
 import os
 import random
 from collections.abc import Callable
+from contextlib import closing
 
 import msgspec
 
@@ -327,10 +328,7 @@ def _check_owner(
 
 
 def _load(disk: Disk, file: SnapshotFile, loader: SnapshotLoader, keys: Keyring) -> StateMachine:
-    reader = SnapshotReader(disk, file, keys)
-    try:
+    with closing(SnapshotReader(disk, file, keys)) as reader:
         for chunk in reader.chunks():
             loader.feed(chunk)
-    finally:
-        reader.close()
     return finish(loader.finish(), loader.budget)

@@ -8,13 +8,12 @@ overhead to writes.
 import asyncio
 import logging
 from collections.abc import Callable
-from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
 from kvstore.errors import KvError
-from kvstore.member.node.sliced_task import in_lane
+from kvstore.member.node.sliced_task import cancel_task, in_lane
 from kvstore.member.node.snapshots.manager import SnapshotManager
 from kvstore.member.node.storage.bootstrap import Layout
 from kvstore.member.node.storage.rebuild import Rebuild
@@ -59,10 +58,7 @@ class DirectoryWatch:
 
     async def stop(self) -> None:
         """Stop checking."""
-        if self._task is not None:
-            self._task.cancel()
-            with suppress(asyncio.CancelledError):
-                await self._task
+        await cancel_task(self._task)
 
     async def _run(self, on_no_descriptors: Callable[[], None]) -> None:
         logged = ""

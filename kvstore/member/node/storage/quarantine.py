@@ -8,6 +8,7 @@ member removes the file along with the directory.
 
 import logging
 import os
+from contextlib import closing
 from typing import Final
 
 from kvstore.errors import DivergedError
@@ -27,12 +28,9 @@ def write_marker(disk: Disk, directory: str, reason: str) -> None:
     try:
         if os.path.basename(temporary) in disk.list(directory):
             disk.remove(temporary)
-        file = disk.create(temporary)
-        try:
+        with closing(disk.create(temporary)) as file:
             file.write([reason.encode()[:REASON_BYTES_MAX]], 0)
             file.sync()
-        finally:
-            file.close()
         disk.rename(temporary, path)
         disk.sync_directory(directory)
     except OSError as error:

@@ -7,12 +7,12 @@ is recorded: after a restart, the files themselves show what is left to do.
 import asyncio
 import logging
 import os
-from contextlib import closing, suppress
+from contextlib import closing
 from dataclasses import dataclass
 from typing import Final
 
 from kvstore.errors import KvError
-from kvstore.member.node.sliced_task import in_lane
+from kvstore.member.node.sliced_task import cancel_task, in_lane
 from kvstore.member.node.snapshots.manager import SnapshotManager
 from kvstore.member.node.storage.archive import kept
 from kvstore.member.node.storage.bootstrap import layout, layout_of
@@ -85,10 +85,7 @@ class Reencryption:
 
     async def stop(self) -> None:
         """Stop the work in progress."""
-        if self._task is not None:
-            self._task.cancel()
-            with suppress(asyncio.CancelledError):
-                await self._task
+        await cancel_task(self._task)
 
     async def _run(self) -> None:
         loop, retry_at = asyncio.get_running_loop(), 0.0

@@ -9,12 +9,11 @@ segment.
 import asyncio
 import logging
 from collections.abc import Callable, Iterator
-from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 
 from kvstore.errors import KvError
-from kvstore.member.node.sliced_task import in_lane
+from kvstore.member.node.sliced_task import cancel_task, in_lane
 from kvstore.member.node.snapshots.manager import SnapshotManager
 from kvstore.member.node.storage.bootstrap import Layout
 from kvstore.member.node.storage.rebuild import Rebuild
@@ -73,10 +72,7 @@ class Scrub:
 
     async def stop(self) -> None:
         """Stop scrubbing."""
-        if self._task is not None:
-            self._task.cancel()
-            with suppress(asyncio.CancelledError):
-                await self._task
+        await cancel_task(self._task)
 
     async def _run(self) -> None:
         while True:

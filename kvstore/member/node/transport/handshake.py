@@ -129,10 +129,10 @@ class Handshake(asyncio.Protocol):
                 self.rest = data[upgrade.args[0] :]
                 self._settle()
         except httptools.HttpParserError as error:
-            self._lose(f"not HTTP: {error}")
+            self.abort(f"not HTTP: {error}")
         else:
             if self._received_bytes > HEAD_BYTES_MAX + BODY_BYTES_MAX:
-                self._lose("the head is too large")
+                self.abort("the head is too large")
 
     def _keep(self, data: bytes) -> None:
         """Buffer data for the next protocol, or drop it if the connection was not upgraded."""
@@ -182,16 +182,11 @@ class Handshake(asyncio.Protocol):
         self._settled = True
         self._parser = None
 
-    def _lose(self, reason: str) -> None:
-        if not self._settled:
-            self._stop_parsing()
-            if self.transport is not None:
-                self.transport.abort()
-            self._on_lost(self, reason)
-
     def abort(self, reason: str) -> None:
         """Abort the handshake, for example after a timeout."""
-        self._lose(reason)
+        if not self._settled:
+            self.drop()
+            self._on_lost(self, reason)
 
     def drop(self) -> None:
         """Close the connection without calling ``on_lost``."""
@@ -203,7 +198,7 @@ class Handshake(asyncio.Protocol):
         """Fail the handshake if it is still in progress."""
         self._ended = True
         self.is_cut_off = not self._settled and (exc is None or isinstance(exc, ConnectionError))
-        self._lose(str(exc) if exc else "the connection was closed")
+        self.abort(str(exc) if exc else "the connection was closed")
 
     def take_over(self, protocol: asyncio.Protocol) -> None:
         """Hand the connection and any buffered data to the next protocol."""

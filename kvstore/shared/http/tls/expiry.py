@@ -81,7 +81,6 @@ def _certificates(path: str) -> list[x509.Certificate]:
     # The import takes tens of milliseconds, which only members with TLS should pay.
     from cryptography import x509
 
-    with warnings.catch_warnings():
-        # The library warns about empty or overlong names.
-        warnings.simplefilter("ignore")
+    # The library warns about empty or overlong names.
+    with warnings.catch_warnings(action="ignore"):
         return x509.load_pem_x509_certificates(Path(path).read_bytes())

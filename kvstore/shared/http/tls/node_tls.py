@@ -126,9 +126,8 @@ def _log_certificates(settings: TlsSettings) -> None:
         if not path:
             continue
         try:
-            with warnings.catch_warnings():
-                # The library warns about empty or overlong names, which are logged anyway.
-                warnings.simplefilter("ignore")
+            # The library warns about empty or overlong names, which are logged anyway.
+            with warnings.catch_warnings(action="ignore"):
                 describe(path, Path(path).read_bytes(), now, soon=not settings.self_signed)
         except (OSError, ValueError, TypeError) as error:
             # OpenSSL accepted the file, but cryptography rejects the names that some older CAs

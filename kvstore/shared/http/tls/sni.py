@@ -27,8 +27,7 @@ def coverage_of(path: str, data: bytes) -> Coverage:
     from cryptography import x509
 
     try:
-        with warnings.catch_warnings():
-            warnings.simplefilter("ignore")
+        with warnings.catch_warnings(action="ignore"):
             certificate = x509.load_pem_x509_certificate(data)
             names = [
                 name
