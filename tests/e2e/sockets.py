@@ -6,6 +6,7 @@ Tests that use them are marked ``both_loops``; ``tests/e2e/conftest.py`` supplie
 import asyncio
 import contextlib
 import json
+import socket
 import time
 from collections.abc import AsyncIterator
 from contextlib import AbstractAsyncContextManager
@@ -71,6 +72,12 @@ class Rig:
         self.port = 0
         self.connections = []
 
+    @property
+    def addresses(self):
+        """The host and port of each TCP socket that the server listens on."""
+        sockets = [each for listener in self.server._listeners for each in listener.sockets]
+        return [each.getsockname()[:2] for each in sockets if each.family != socket.AF_UNIX]
+
     async def connect(self):
         streams = await asyncio.open_connection("127.0.0.1", self.port)
         self.connections.append(self.new_connection(*streams))
@@ -90,7 +97,7 @@ async def serving(access=NO_RULES, grpc=None, version="1.1", **limits):
     """Run a server and check that no connections remain afterward."""
     rig = Rig(access, grpc, limits, version)
     await rig.server.start(["http://localhost:0"])
-    ((_, rig.port),) = rig.server.addresses
+    ((_, rig.port),) = rig.addresses
     try:
         async with asyncio.timeout(TEST_SECONDS):
             yield rig

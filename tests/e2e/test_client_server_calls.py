@@ -221,7 +221,7 @@ async def test_openapi_document_is_served():
 async def test_metrics_urls_serve_only_metrics_and_health():
     async with serving() as rig:
         await rig.server.start([], ["http://localhost:0"])
-        rig.port = rig.server.addresses[1][1]
+        rig.port = rig.addresses[1][1]
         for path in ("/metrics", "/health", "/livez", "/readyz", "/readyz/data_corruption"):
             assert (await rig.fetch(request("GET", path))).status == 200
         for raw in (PUT, request("GET", "/version"), request("GET", "/openapi.json")):
@@ -232,7 +232,7 @@ async def test_metrics_urls_serve_only_metrics_and_health():
 async def test_server_bug_is_counted_on_metrics_urls(caplog):
     async with serving() as rig:
         await rig.server.start([], ["http://localhost:0"])
-        rig.port = rig.server.addresses[1][1]
+        rig.port = rig.addresses[1][1]
         rig.service.failing = None
         with caplog.at_level(logging.CRITICAL, "kvstore.api"):
             response = await rig.fetch(request("GET", "/livez"))

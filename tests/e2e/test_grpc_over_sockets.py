@@ -175,7 +175,7 @@ async def test_unix_socket_serves_http1_and_http2(tmp_path, monkeypatch):
 async def test_http_only_urls_leave_other_urls_to_grpc():
     async with served() as (rig, _):
         await rig.server.start(["http://localhost:0"], (), ["http://localhost:0"])
-        (_, both), (_, grpc_port), (_, http_port) = rig.server.addresses
+        (_, both), (_, grpc_port), (_, http_port) = rig.addresses
         rig.port = grpc_port
         async with stub(rig) as client:
             assert await client.unary("/a.B/Echo", b"hello") == b"hello"

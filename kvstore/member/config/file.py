@@ -18,28 +18,20 @@ from kvstore.util import yaml_reader
 from kvstore.util.text_encoding import decode_text
 from kvstore.util.yaml_reader import Node, Scalar, Sequence, YamlError
 
+_TLS_KEYS: Final = (
+    *("cert-file", "key-file", "client-cert-file", "client-key-file"),
+    *("ca-file", "client-cert-auth", "trusted-ca-file"),
+)
 SECTIONS: Final = {
     "client-transport-security": {
-        "cert-file": "cert-file",
-        "key-file": "key-file",
-        "client-cert-file": "client-cert-file",
-        "client-key-file": "client-key-file",
-        "ca-file": "ca-file",
-        "client-cert-auth": "client-cert-auth",
-        "trusted-ca-file": "trusted-ca-file",
+        **{key: key for key in _TLS_KEYS},
         "crl-file": "client-crl-file",
         "allowed-hostname": "client-cert-allowed-hostname",
         "auto-tls": "auto-tls",
         "skip-client-san-verification": "peer-skip-client-san-verification",
     },
     "peer-transport-security": {
-        "cert-file": "peer-cert-file",
-        "key-file": "peer-key-file",
-        "client-cert-file": "peer-client-cert-file",
-        "client-key-file": "peer-client-key-file",
-        "ca-file": "peer-ca-file",
-        "client-cert-auth": "peer-client-cert-auth",
-        "trusted-ca-file": "peer-trusted-ca-file",
+        **{key: f"peer-{key}" for key in _TLS_KEYS},
         "crl-file": "peer-crl-file",
         "allowed-cn": "peer-cert-allowed-cn",
         "allowed-hostname": "peer-cert-allowed-hostname",

@@ -111,6 +111,7 @@ class LeaseManager:
 
     Attributes:
         pause_seconds: A longer gap between ticks restarts the leases, as an election would have.
+        served_term: The term in which this member runs the lease clock as the leader, or 0.
     """
 
     def __init__(
@@ -135,7 +136,7 @@ class LeaseManager:
         self.pause_seconds = extend_seconds
         self._last_tick = 0.0
         self._elected_at_index: int | None = None
-        self._served_term = 0
+        self.served_term = 0
         self._next_checkpoints = 0.0
         self._horizon = ExpiryHorizon(view.timeout_seconds)
         self._expiries_in_flight = 0
@@ -179,14 +180,14 @@ class LeaseManager:
 
     @property
     def _serving(self) -> bool:
-        return self._served_term != 0
+        return self.served_term != 0
 
     # --- expiry -----------------------------------------------------------------------------------
 
     def _on_role(self, change: RoleChange) -> None:
         self._elected_at_index = self._view.raft.last_index
-        if self._serving and (change.role != Role.LEADER or change.term != self._served_term):
-            self._served_term = 0
+        if self._serving and (change.role != Role.LEADER or change.term != self.served_term):
+            self.served_term = 0
             self._lessor.demote()
 
     def _tick(self, now: float) -> None:
@@ -204,7 +205,7 @@ class LeaseManager:
             # its own term.
             if view.machine.applied_term != view.raft.term:
                 return
-            self._served_term = view.raft.term
+            self.served_term = view.raft.term
             self._lessor.promote(now, self._extend_seconds, self._elected_at_index)
         extra = 0 if view.is_applying else self._expiries_in_flight + EXPIRIES_PER_TICK
         self._expire(min(max(extra, EXPIRIES_IN_FLIGHT), EXPIRIES_IN_FLIGHT_MAX))
@@ -220,7 +221,7 @@ class LeaseManager:
             if ids:
                 self.expired_total += len(ids)
                 self._expiries_in_flight += 1
-                body = LeaseExpire(self._served_term, list(ids), self._grants(ids))
+                body = LeaseExpire(self.served_term, list(ids), self._grants(ids))
                 self._propose(Kind.LEASE_EXPIRE, body, self._expiry_ended)
             if len(due) < EXPIRED_MAX:
                 return
@@ -235,7 +236,7 @@ class LeaseManager:
         if due:
             leases = [lease for lease, _ in due]
             remaining = [seconds for _, seconds in due]
-            body = LeaseCheckpoint(self._served_term, list(leases), remaining, self._grants(leases))
+            body = LeaseCheckpoint(self.served_term, list(leases), remaining, self._grants(leases))
             # If resent after a renewal, the checkpoint would be stale.
             self._propose(Kind.LEASE_CHECKPOINT, body, once=True)
 
@@ -299,11 +300,6 @@ class LeaseManager:
         else:
             forward()
 
-    @property
-    def served_term(self) -> int:
-        """The term in which this member runs the lease clock as the leader, or 0."""
-        return self._served_term
-
     def renew_after_read(self, lease: int, term: int, identity: Identity) -> bool:
         """Renew a lease without another round, in the callback of a linearizable read.
 
@@ -318,7 +314,7 @@ class LeaseManager:
             Whether the lease was renewed. If not, ``keep_alive`` decides the outcome.
         """
         view, lease_id = self._view, LeaseId(lease)
-        if not (term == self._served_term == view.raft.term and view.leads):
+        if not (term == self.served_term == view.raft.term and view.leads):
             return False
         machine = view.machine
         if (
@@ -573,7 +569,7 @@ class LeaseManager:
             else:
                 self._confirmed(request.reply, partial(self._renew, lease, request))
 
-        body = LeaseCheckpoint(self._served_term, [lease], [0], self._grants([lease]))
+        body = LeaseCheckpoint(self.served_term, [lease], [0], self._grants([lease]))
         self._proposals.submit(
             Kind.LEASE_CHECKPOINT, body, cleared, request.deadline, internal=True
         )

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeAlias
 
 from kvstore import types as t
 from kvstore.errors import Code, ErrorKind, KvError
@@ -42,11 +42,23 @@ REVOKING_KINDS = frozenset(
 """Commands that can reduce permissions. They are acknowledged only after reaching all members."""
 
 
-def _change(kind: Kind) -> Callable[["AuthHandlers", Any, CallContext, Reply[Any]], None]:
+_Handler: TypeAlias = Callable[["AuthHandlers", Any, CallContext, Reply[Any]], None]
+
+
+def _change(kind: Kind) -> _Handler:
     """Create a handler that proposes its request unchanged."""
 
     def call(self: "AuthHandlers", request: Any, caller: CallContext, reply: Reply[Any]) -> None:
         self.change_users(kind, request, caller, reply)
+
+    return call
+
+
+def _query(response: Callable[[AuthStore, Any], t.Record]) -> _Handler:
+    """Create a handler that builds its response from the current users and its request."""
+
+    def call(self: "AuthHandlers", request: Any, caller: CallContext, reply: Reply[Any]) -> None:
+        self.read(request, caller, reply, lambda auth: response(auth, request))
 
     return call
 
@@ -69,15 +81,8 @@ class AuthHandlers:
     auth_disable = _change(Kind.AUTH_DISABLE)
     """Disable authentication."""
 
-    def auth_status(
-        self, request: t.AuthStatusRequest, caller: CallContext, reply: Reply[t.AuthStatusResponse]
-    ) -> None:
-        """Report whether authentication is enabled, and the auth revision."""
-
-        def response(auth: AuthStore) -> t.AuthStatusResponse:
-            return t.AuthStatusResponse(None, auth.enabled, auth.revision)
-
-        self.read(request, caller, reply, response)
+    auth_status = _query(lambda auth, _: t.AuthStatusResponse(None, auth.enabled, auth.revision))
+    """Report whether authentication is enabled, and the auth revision."""
 
     # --- logging in -------------------------------------------------------------------------------
 
@@ -334,16 +339,8 @@ class AuthHandlers:
 
         self.read(request, caller, reply, response)
 
-    def user_list(
-        self,
-        request: t.AuthUserListRequest,
-        caller: CallContext,
-        reply: Reply[t.AuthUserListResponse],
-    ) -> None:
-        """List all users."""
-        self.read(
-            request, caller, reply, lambda auth: t.AuthUserListResponse(None, auth.user_names())
-        )
+    user_list = _query(lambda auth, _: t.AuthUserListResponse(None, auth.user_names()))
+    """List all users."""
 
     user_delete = _change(Kind.USER_DELETE)
     """Delete a user, which invalidates the user's tokens."""
@@ -359,30 +356,11 @@ class AuthHandlers:
     role_add = _change(Kind.ROLE_ADD)
     """Add a role without permissions."""
 
-    def role_get(
-        self,
-        request: t.AuthRoleGetRequest,
-        caller: CallContext,
-        reply: Reply[t.AuthRoleGetResponse],
-    ) -> None:
-        """Get a role's permissions, sorted by key."""
-        self.read(
-            request,
-            caller,
-            reply,
-            lambda auth: t.AuthRoleGetResponse(None, auth.permissions(request.role)),
-        )
+    role_get = _query(lambda auth, get: t.AuthRoleGetResponse(None, auth.permissions(get.role)))
+    """Get a role's permissions, sorted by key."""
 
-    def role_list(
-        self,
-        request: t.AuthRoleListRequest,
-        caller: CallContext,
-        reply: Reply[t.AuthRoleListResponse],
-    ) -> None:
-        """List all roles."""
-        self.read(
-            request, caller, reply, lambda auth: t.AuthRoleListResponse(None, auth.role_names())
-        )
+    role_list = _query(lambda auth, _: t.AuthRoleListResponse(None, auth.role_names()))
+    """List all roles."""
 
     role_delete = _change(Kind.ROLE_DELETE)
     """Delete a role, and revoke it from all users."""

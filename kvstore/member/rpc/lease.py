@@ -39,25 +39,18 @@ class LeaseHandlers:
         A zero ID and a TTL below the minimum are replaced before proposing, so that all members
         grant the same lease.
         """
-        self._backend.admit(
-            request, caller, reply, lambda user: self._grant(request, caller, reply, user)
-        )
 
-    def _grant(
-        self,
-        request: t.LeaseGrantRequest,
-        caller: CallContext,
-        reply: Reply[t.LeaseGrantResponse],
-        identity: Identity,
-    ) -> None:
-        if self._backend.machine.would_exceed(request_cost(request)):
-            self._alarms.raise_own(t.AlarmType.NOSPACE)
-            reply(ErrorKind.NO_SPACE.error())
-            return
-        lease = request.ID or self.manager.new_id()
-        seconds = max(request.TTL, self.manager.seconds_min)
-        body = t.LeaseGrantRequest(seconds, lease)
-        self._backend.propose(Kind.LEASE_GRANT, body, caller, reply, identity=identity)
+        def admitted(identity: Identity) -> None:
+            if self._backend.machine.would_exceed(request_cost(request)):
+                self._alarms.raise_own(t.AlarmType.NOSPACE)
+                reply(ErrorKind.NO_SPACE.error())
+                return
+            lease = request.ID or self.manager.new_id()
+            seconds = max(request.TTL, self.manager.seconds_min)
+            body = t.LeaseGrantRequest(seconds, lease)
+            self._backend.propose(Kind.LEASE_GRANT, body, caller, reply, identity=identity)
+
+        self._backend.admit(request, caller, reply, admitted)
 
     def lease_revoke(
         self,

@@ -7,7 +7,6 @@ either version, go to ``fast_path.py``.
 
 import asyncio
 import logging
-import socket
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
@@ -131,16 +130,6 @@ class ClientServer:
         self._servers: list[Server] = []
         self._listeners: list[Listener] = []
         self._tls = tls
-
-    @property
-    def addresses(self) -> list[tuple[str, int]]:
-        """The host and port of each listening TCP socket."""
-        return [
-            each.getsockname()[:2]
-            for listener in self._listeners
-            for each in listener.sockets
-            if each.family != socket.AF_UNIX
-        ]
 
     def counted(self) -> Clients:
         """Return the client counters for ``/metrics``."""

@@ -212,11 +212,6 @@ class Lessor:
 
     # --- local: on the leader only ---------------------------------------------------------------
 
-    @property
-    def primary(self) -> bool:
-        """Whether this member tracks lease deadlines."""
-        return self._clock is not None
-
     def promote(self, now: float, extend_seconds: float, last_index: int | None = None) -> None:
         """Start the lease clock once this member is leader and has applied an entry from its term.
 

@@ -26,9 +26,9 @@ from kvstore.errors import StateError
 from kvstore.member.node.backup import encryption
 from kvstore.member.node.backup.streams import ForwardFile, Read
 from kvstore.member.node.storage.data_dir import check_not_foreign, how_to_import
-from kvstore.store.apply import SnapshotLoader, StateLimits, StateMachine
+from kvstore.member.node.storage.state_factory import StateFactory
+from kvstore.store.apply import SnapshotLoader, StateMachine
 from kvstore.store.auth.tokens import NoTokens
-from kvstore.store.lease.lessor import Lessor
 from kvstore.types import KeyValue, Member
 from kvstore.util.time_slicing import CountedBudget, finish
 from wal.encryption import NO_KEYS, Keyring
@@ -88,27 +88,18 @@ def padded(size_bytes: int) -> int:
     return -(-size_bytes // SECTOR_BYTES) * SECTOR_BYTES
 
 
+def _offline_states() -> StateFactory:
+    return StateFactory(_NoWatchers(), NoTokens(), 0, CountedBudget(1))
+
+
 def new_loader() -> SnapshotLoader:
     """Return a snapshot loader for offline use."""
-    return SnapshotLoader(
-        _NoWatchers(),
-        Lessor(min_ttl_seconds=1),
-        StateLimits(quota_bytes=0),
-        CountedBudget(1),
-        NoTokens(),
-    )
+    return _offline_states().loader()
 
 
-def new_machine(founders: Sequence[Member]) -> StateMachine:
-    """Return an empty state machine for offline use."""
-    return StateMachine(
-        list(founders),
-        _NoWatchers(),
-        Lessor(min_ttl_seconds=1),
-        StateLimits(quota_bytes=0),
-        CountedBudget(1),
-        NoTokens(),
-    )
+def new_machine(founders: Sequence[Member], root_hash: str = "") -> StateMachine:
+    """Return the state before the first entry, for offline use."""
+    return _offline_states().empty(tuple(founders), root_hash)
 
 
 def read_backup(

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from datetime import UTC, datetime
 from typing import Any
 
 import msgspec
@@ -15,6 +14,7 @@ from kvstore.member.node.backup.quorum_recovery import member_directory, read_lo
 from kvstore.member.node.backup.replay import ReplayBound, replay, state_digest
 from kvstore.member.node.identity import BootstrapInfo
 from kvstore.member.node.storage.bootstrap import layout_of
+from kvstore.shared.runtime.json_log import timestamp
 from kvstore.store.apply import StateMachine
 from kvstore.types import MemberId
 from wal.encryption import NO_KEYS, Keyring
@@ -76,14 +76,14 @@ class PointInTimeReader:
             raise ConfigError(f"{path} has no timestamp; use --revision")
         if until.time and store.time > until.time:
             raise ConfigError(
-                f"{path} has changes from {time_text(store.time)}, after --time: {_USE_EARLIER}"
+                f"{path} has changes from {timestamp(store.time)}, after --time: {_USE_EARLIER}"
             )
 
     def _add_notes(self, machine: StateMachine, path: str, *, reached: bool) -> None:
         store = machine.store
         end = f"revision {store.revision}"
         if store.time:
-            end += f", written at {time_text(store.time)}"
+            end += f", written at {timestamp(store.time)}"
         source = f"the log of {self._log_of}" if self._log_of else path
         if reached:
             self.notes.append(f"restored to {end}")
@@ -91,12 +91,6 @@ class PointInTimeReader:
         self.notes.append(f"{source} ends at {end}; later writes are not in the new cluster")
         if not self._log_of:
             self.notes.append("to recover later writes, pass a member's data directory to --log")
-
-
-def time_text(milliseconds: int) -> str:
-    """Format a Unix time in milliseconds as ISO 8601 in UTC."""
-    time = datetime.fromtimestamp(milliseconds / 1000, UTC)
-    return time.isoformat(timespec="milliseconds").replace("+00:00", "Z")
 
 
 def _read_following_log(

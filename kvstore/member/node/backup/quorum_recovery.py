@@ -17,7 +17,6 @@ from kvstore.member.node.storage.bootstrap import Layout, layout_of
 from kvstore.member.node.storage.data_dir import check_not_foreign
 from kvstore.member.node.storage.rebuild import choose_start
 from kvstore.store.apply import StateMachine
-from kvstore.store.apply.new_cluster import enable_initial_auth
 from kvstore.types import Member, MemberId
 from raft.types import Configuration, Index, NodeId, SnapshotMeta, Term
 from wal.encryption import NO_KEYS, Keyring
@@ -133,8 +132,7 @@ def recover_state(disk: Disk, survivor: Survivor, keys: Keyring = NO_KEYS) -> Ba
                 f"{survivor.data_dir}: the log is corrupt and there is no valid snapshot; "
                 "restore a backup"
             )
-        machine = new_machine(founders)
-        enable_initial_auth(machine, survivor.bootstrap_info.root_hash)
+        machine = new_machine(founders, survivor.bootstrap_info.root_hash)
     else:
         machine = read_backup(disk, start.file.path, keys=keys).machine
     replay(machine, start.entries, ReplayBound())

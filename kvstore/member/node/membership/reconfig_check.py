@@ -79,12 +79,8 @@ class ReconfigCheck:
             KvError: The change is unsafe or invalid.
         """
         ready = True
-        member_id, urls, is_learner, replaces = (
-            request.member_id,
-            request.peer_urls,
-            request.is_learner,
-            0,
-        )
+        member_id, urls = request.member_id, request.peer_urls
+        is_learner, replaces = request.is_learner, 0
         match request.action:
             case MembershipAction.ADD:
                 ready = self._admit_addition(request)

@@ -2,9 +2,9 @@
 
 from kvstore.store.apply import SnapshotLoader, StateLimits, StateMachine
 from kvstore.store.apply.new_cluster import enable_initial_auth
+from kvstore.store.apply.publisher import Publisher
 from kvstore.store.auth.tokens import TokenSink
 from kvstore.store.lease.lessor import Lessor
-from kvstore.store.watch.hub import WatchHub
 from kvstore.types import Member
 from kvstore.util.time_slicing import Budget
 
@@ -17,7 +17,7 @@ class StateFactory:
         budget: The time budget for one slice of a huge command or of loading.
     """
 
-    def __init__(self, hub: WatchHub, tokens: TokenSink, quota_bytes: int, budget: Budget) -> None:
+    def __init__(self, hub: Publisher, tokens: TokenSink, quota_bytes: int, budget: Budget) -> None:
         self._hub = hub
         self._tokens = tokens
         self._limits = StateLimits(quota_bytes=quota_bytes)

@@ -21,6 +21,11 @@ RAFT_PROTOCOL = "kvstore-raft/1"
 SNAPSHOT_PROTOCOL = "kvstore-snapshot/1"
 
 
+def encode_head(*lines: str) -> bytes:
+    """Encode the start line and the headers of a request or response."""
+    return "\r\n".join(lines).encode("latin-1") + b"\r\n\r\n"
+
+
 def introduction_headers(introduction: Introduction) -> tuple[str, ...]:
     """Encode an introduction as request or response headers."""
     blank = ("Kvstore-Blank: 1",) if introduction.blank else ()
@@ -217,25 +222,18 @@ class Handshake(asyncio.Protocol):
 
     def respond(self, status: str, body: bytes = b"", headers: tuple[str, ...] = ()) -> None:
         """Send a response and close the connection."""
-        lines = [
-            f"HTTP/1.1 {status}",
+        own = (
             "Content-Type: application/json",
             f"Content-Length: {len(body)}",
             "Connection: close",
-            *headers,
-        ]
-        self.write("\r\n".join(lines).encode("latin-1") + b"\r\n\r\n" + body)
+        )
+        self.write(encode_head(f"HTTP/1.1 {status}", *own, *headers) + body)
         self.transport.close()
 
     def switch(self, protocol_name: str, headers: tuple[str, ...] = ()) -> None:
         """Send a 101 response that switches to the given protocol."""
-        lines = [
-            "HTTP/1.1 101 Switching Protocols",
-            "Connection: Upgrade",
-            f"Upgrade: {protocol_name}",
-            *headers,
-        ]
-        self.write("\r\n".join(lines).encode("latin-1") + b"\r\n\r\n")
+        own = ("Connection: Upgrade", f"Upgrade: {protocol_name}")
+        self.write(encode_head("HTTP/1.1 101 Switching Protocols", *own, *headers))
 
     def write(self, data: bytes) -> None:
         """Send data unless the connection is closed."""

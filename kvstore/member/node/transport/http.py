@@ -43,6 +43,7 @@ from kvstore.member.node.transport.handshake import (
     RAFT_PROTOCOL,
     SNAPSHOT_PROTOCOL,
     Handshake,
+    encode_head,
     introduction_headers,
     removed_header,
 )
@@ -359,8 +360,7 @@ class HttpNetwork:
         handshake = Handshake(client=True, on_head=settle, on_lost=settle)
         try:
             host = urlsplit(url).netloc or "localhost"
-            lines = (f"GET {path} HTTP/1.1", f"Host: {host}", *headers)
-            head = "\r\n".join(lines).encode("latin-1") + b"\r\n\r\n"
+            head = encode_head(f"GET {path} HTTP/1.1", f"Host: {host}", *headers)
             await resolve(url, timeout_seconds)
             async with asyncio.timeout(timeout_seconds):
                 await connect(handshake, url, self._tls)

@@ -225,7 +225,7 @@ def test_renewal_fails_for_unknown_or_expired_leases_and_on_followers():
     assert lessor.exists(ONE)
     assert lessor.remaining(ONE, 6.0) == 0.0
     lessor.demote()
-    assert not lessor.primary
+    assert lessor._clock is None
     assert lessor.renew(ONE, 0.0) is None
     assert lessor.expired(99.0, 10) == []
     assert lessor.due_checkpoints(9999.0, 10) == []
@@ -492,4 +492,4 @@ def test_lessor_is_freed_incrementally():
         assert before - held() <= FREE_STEP
         before = held()
     assert held() == 0
-    assert not lessor.primary
+    assert lessor._clock is None

@@ -9,9 +9,10 @@ from typing import Any
 import pytest
 
 from kvstore.errors import ConfigError, StateError
-from kvstore.member.node.backup.point_in_time import PointInTimeReader, time_text
+from kvstore.member.node.backup.point_in_time import PointInTimeReader
 from kvstore.member.node.backup.replay import ReplayBound, replay
 from kvstore.member.node.backup.restore import restore
+from kvstore.shared.runtime.json_log import timestamp
 from kvstore.store.apply import StateMachine
 from kvstore.store.commands import LeaseExpire, encode_run
 from kvstore.types import DeleteRangeRequest, LeaseGrantRequest, LeaseId, PutRequest
@@ -189,4 +190,4 @@ def test_time_bound_rejects_entries_without_a_timestamp() -> None:
 
 
 def test_times_are_formatted_in_utc() -> None:
-    assert time_text(1_797_894_000_123) == "2026-12-21T23:00:00.123Z"
+    assert timestamp(1_797_894_000_123) == "2026-12-21T23:00:00.123Z"
