@@ -205,10 +205,7 @@ class MaintenanceHandlers:
         yield t.SnapshotResponse(None, 0, digest.digest(), version)
 
     def _admit_learners(
-        self,
-        request: t.SnapshotRequest,
-        caller: CallContext,
-        reply: Callable[[KvError | None], None],
+        self, request: t.SnapshotRequest, caller: CallContext, reply: Reply[None]
     ) -> None:
         """Reply with None if the caller is authorized. Learners serve this too."""
         if not self._backend.reject_if_unavailable(caller, reply, learners_may=True):
@@ -259,9 +256,7 @@ class MaintenanceHandlers:
 
         def admitted(identity: Identity) -> None:
             if request.action == t.DowngradeAction.CANCEL:
-                self._backend.read(
-                    caller, reply, lambda: self._cancel_downgrade(identity, caller, reply)
-                )
+                self._backend.read(caller, reply, lambda: cancel(identity))
             elif request.action not in (t.DowngradeAction.VALIDATE, t.DowngradeAction.ENABLE):
                 reply(ErrorKind.UNKNOWN_METHOD.error())
             elif (target := _target_version(request.version)) is None:
@@ -287,8 +282,23 @@ class MaintenanceHandlers:
             elif request.action == t.DowngradeAction.VALIDATE:
                 reply(self._downgrade_response())
             else:
-                body = Downgrade(enabled=True, target_version=f"{target[0]}.{target[1]}.0")
-                self._propose_downgrade(body, identity, caller, reply)
+                version = f"{target[0]}.{target[1]}.0"
+                propose(identity, Downgrade(enabled=True, target_version=version))
+
+        def cancel(identity: Identity) -> None:
+            if self._backend.machine.downgrade.enabled:
+                propose(identity, Downgrade(enabled=False))
+            else:
+                # As in etcd, canceling without a downgrade in progress succeeds.
+                reply(self._downgrade_response())
+
+        def propose(identity: Identity, body: Downgrade) -> None:
+            proposals, deadline = self._backend.proposals, self._backend.deadline(caller)
+            proposals.submit(Kind.DOWNGRADE, body, decided, deadline, identity=identity)
+
+        def decided(outcome: CommandOutcome | KvError) -> None:
+            result = outcome if isinstance(outcome, KvError) else outcome.response
+            reply(result if isinstance(result, KvError) else self._downgrade_response())
 
         self._backend.admit(request, caller, reply, admitted)
 
@@ -297,29 +307,6 @@ class MaintenanceHandlers:
         if target != (int(major), int(minor) - 1):
             return ErrorKind.INVALID_DOWNGRADE_TARGET_VERSION
         return ErrorKind.DOWNGRADE_IN_PROCESS if self._backend.machine.downgrade.enabled else None
-
-    def _cancel_downgrade(
-        self, identity: Identity, caller: CallContext, reply: Reply[t.DowngradeResponse]
-    ) -> None:
-        if self._backend.machine.downgrade.enabled:
-            self._propose_downgrade(Downgrade(enabled=False), identity, caller, reply)
-        else:
-            # As in etcd, canceling without a downgrade in progress succeeds.
-            reply(self._downgrade_response())
-
-    def _propose_downgrade(
-        self,
-        body: Downgrade,
-        identity: Identity,
-        caller: CallContext,
-        reply: Reply[t.DowngradeResponse],
-    ) -> None:
-        def decided(outcome: CommandOutcome | KvError) -> None:
-            result = outcome if isinstance(outcome, KvError) else outcome.response
-            reply(result if isinstance(result, KvError) else self._downgrade_response())
-
-        deadline = self._backend.deadline(caller)
-        self._backend.proposals.submit(Kind.DOWNGRADE, body, decided, deadline, identity=identity)
 
     def _downgrade_response(self) -> t.DowngradeResponse:
         version = self._backend.machine.cluster_version.rpartition(".")[0]

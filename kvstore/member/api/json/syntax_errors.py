@@ -4,11 +4,11 @@ This runs only on input that a parser has already rejected. It scans once, witho
 """
 
 import re
+from string import digits, hexdigits
 from typing import Final, NoReturn
 
 _SPACE: Final = re.compile(r"[ \t\n\r]*")
 _PLAIN: Final = re.compile(r'[^"\\\x00-\x1f]*')
-_HEX: Final = re.compile(r"[0-9a-fA-F]*")
 _DIGITS: Final = re.compile(r"[0-9]*")
 _ESCAPED: Final = {
     "'": "\\'",
@@ -90,20 +90,15 @@ class _Scanner:
             if in_object:
                 self._key()
             return True
-        if char != ("}" if in_object else "]"):
-            after = "object key:value pair" if in_object else "array element"
-            self._fail(char, f"after {after}")
+        after = "object key:value pair" if in_object else "array element"
+        self._expect(char, "}" if in_object else "]", f"after {after}")
         open_brackets.pop()
         return False
 
     def _key(self) -> None:
-        char = self._next()
-        if char != '"':
-            self._fail(char, "looking for beginning of object key string")
+        self._expect(self._next(), '"', "looking for beginning of object key string")
         self._string()
-        char = self._next()
-        if char != ":":
-            self._fail(char, "after object key")
+        self._expect(self._next(), ":", "after object key")
 
     def _string(self) -> None:
         while True:
@@ -111,47 +106,30 @@ class _Scanner:
             char = self._take()
             if char == '"':
                 return
-            if char != "\\":
-                self._fail(char, "in string literal")
-            escape = self._take()
-            if escape == "u":
-                self._hex()
-            elif escape not in '"\\/bfnrt':
-                self._fail(escape, "in string escape code")
-
-    def _hex(self) -> None:
-        for _ in range(4):
-            char = self._take()
-            if not _HEX.fullmatch(char):
-                self._fail(char, "in \\u hexadecimal character escape")
+            self._expect(char, "\\", "in string literal")
+            if self._expect(self._take(), '"\\/bfnrtu', "in string escape code") == "u":
+                for _ in range(4):
+                    self._expect(self._take(), hexdigits, "in \\u hexadecimal character escape")
 
     def _number(self, char: str) -> None:
         if char == "-":
-            char = self._digit("in numeric literal")
+            char = self._expect(self._take(), digits, "in numeric literal")
         if char != "0":
             self._skip(_DIGITS)
         if self._peek() == ".":
             self._at += 1
-            self._digit("after decimal point in numeric literal")
+            self._expect(self._take(), digits, "after decimal point in numeric literal")
             self._skip(_DIGITS)
         if self._peek() in ("e", "E"):
             self._at += 1
             if self._peek() in ("+", "-"):
                 self._at += 1
-            self._digit("in exponent of numeric literal")
+            self._expect(self._take(), digits, "in exponent of numeric literal")
             self._skip(_DIGITS)
-
-    def _digit(self, where: str) -> str:
-        char = self._take()
-        if char not in "0123456789":
-            self._fail(char, where)
-        return char
 
     def _literal(self, word: str) -> None:
         for wanted in word[1:]:
-            char = self._take()
-            if char != wanted:
-                self._fail(char, f"in literal {word} (expecting '{wanted}')")
+            self._expect(self._take(), wanted, f"in literal {word} (expecting '{wanted}')")
 
     def _next(self) -> str:
         self._skip(_SPACE)
@@ -170,6 +148,11 @@ class _Scanner:
             raise _ScanError(TRUNCATED)
         char = self._text[self._at]
         self._at += 1
+        return char
+
+    def _expect(self, char: str, allowed: str, where: str) -> str:
+        if char not in allowed:
+            self._fail(char, where)
         return char
 
     def _fail(self, char: str, where: str) -> NoReturn:

@@ -199,14 +199,15 @@ def _recover(
                 machine = states.empty(identity.members, identity.root_hash)
             else:
                 machine = _load(disk, start.file, states.loader(), keys)
+        recovery = Recovery(identity, bootstrap_info, wal, recovered, start, machine)
         if _is_unnamed_restore(bootstrap_info, machine):
-            _adopt_restore(config, identity, bootstrap_info, recovered)
+            _adopt_restore(config, recovery)
         else:
-            _check_owner(config, identity, bootstrap_info, machine)
+            _check_owner(config, recovery)
     except (ConfigError, StateError):
         wal.close(lambda _: None)
         raise
-    return Recovery(identity, bootstrap_info, wal, recovered, start, machine)
+    return recovery
 
 
 def _read_identity(recovered: Recovered) -> tuple[BootstrapInfo, MemberIdentity]:
@@ -272,18 +273,14 @@ def _is_unnamed_restore(bootstrap_info: BootstrapInfo, machine: StateMachine) ->
     ]
 
 
-def _adopt_restore(
-    config: ServerConfig,
-    identity: MemberIdentity,
-    bootstrap_info: BootstrapInfo,
-    recovered: Recovered,
-) -> None:
+def _adopt_restore(config: ServerConfig, recovery: Recovery) -> None:
     """Accept any name and peer URL, as etcd does: Kubernetes' restore procedure relies on it.
 
     Raises:
         ConfigError: The flags list several members, each of which would form its own cluster.
     """
-    if recovered.last_index > bootstrap_info.restored[0]:
+    bootstrap_info = recovery.bootstrap_info
+    if recovery.recovered.last_index > bootstrap_info.restored[0]:
         return
     if len(config.initial_cluster) > 1:
         raise ConfigError(
@@ -297,23 +294,19 @@ def _adopt_restore(
             "the backup was restored with the peer URL %s. Before adding members, run "
             "'kvstore member update %x --peer-urls=%s' %s",
             ",".join(bootstrap_info.peer_urls),
-            identity.member_id,
+            recovery.identity.member_id,
             ",".join(config.initial_advertise_peer_urls),
             AS_ROOT,
         )
 
 
-def _check_owner(
-    config: ServerConfig,
-    identity: MemberIdentity,
-    bootstrap_info: BootstrapInfo,
-    machine: StateMachine,
-) -> None:
+def _check_owner(config: ServerConfig, recovery: Recovery) -> None:
     """Reject another member's directory.
 
     The other initial cluster flags are ignored, because the membership may have changed.
     """
-    member = machine.roster.members.get(MemberId(identity.member_id))
+    identity, bootstrap_info = recovery.identity, recovery.bootstrap_info
+    member = recovery.machine.roster.members.get(MemberId(identity.member_id))
     names = {bootstrap_info.name, member.name if member else ""}
     urls = {*bootstrap_info.peer_urls, *(member.peerURLs if member else ())}
     if config.name in names or have_common_url(urls, config.own_peer_urls):

@@ -100,10 +100,20 @@ def _newest_valid_start(
     skipped: list[WalError],
     keys: Keyring,
 ) -> Start | None:
+    def report(error: WalError) -> None:
+        skipped.append(error)
+        _report(error)
+
+    def marked_file(mark: SnapshotMeta) -> SnapshotFile | None:
+        position = mark.index, mark.term
+        return newest_valid(
+            disk, directory, lambda meta: (meta.index, meta.term) == position, report, keys
+        )
+
     mark, entries = recovered.snapshot_mark, recovered.entries
     if mark is None:
         return Start(origin, None, entries, Index(0))
-    file = _marked_file(disk, directory, mark, skipped, keys)
+    file = marked_file(mark)
     if file is not None:
         return Start(mark, file, entries, Index(0))
     fallback = recovered.fallback
@@ -114,7 +124,7 @@ def _newest_valid_start(
     if mark is None:
         log.warning("no valid snapshot; replaying the whole log instead")
         return Start(origin, None, entries, Index(0))
-    file = _marked_file(disk, directory, mark, skipped, keys)
+    file = marked_file(mark)
     if file is None:
         return None
     log.warning("falling back to the previous snapshot at index %d", mark.index)
@@ -139,22 +149,6 @@ def _mute(
     )
     file = newest_valid(disk, directory, lambda meta: meta.index < required, _report, keys)
     return Start(origin if file is None else file.meta, file, [], required)
-
-
-def _marked_file(
-    disk: Disk, directory: str, mark: SnapshotMeta, skipped: list[WalError], keys: Keyring
-) -> SnapshotFile | None:
-    def report(error: WalError) -> None:
-        skipped.append(error)
-        _report(error)
-
-    return newest_valid(
-        disk,
-        directory,
-        lambda meta: (meta.index, meta.term) == (mark.index, mark.term),
-        report,
-        keys,
-    )
 
 
 def _report(error: WalError) -> None:

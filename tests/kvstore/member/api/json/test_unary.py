@@ -10,7 +10,7 @@ from kvstore.member.api.error_map import HTTP_STATUS, error_body, reason, stream
 from kvstore.member.api.json.decode import Malformed
 from kvstore.member.api.json.encode import SLICE_RECORDS, encode
 from kvstore.member.api.json.unary import unary_calls
-from kvstore.member.api.response import JSON_HEAD, V3_HEAD, HttpStatusError, error_response
+from kvstore.member.api.response import V3_HEAD, HttpStatusError, error_response
 from kvstore.member.rpc.context import ANONYMOUS_CALLER, CallContext
 from kvstore.types import (
     AlarmAction,
@@ -283,7 +283,5 @@ def test_www_authenticate_has_the_reason_without_header_injection():
 
 
 def test_http_status_error_sets_status_and_headers():
-    response = error_response(
-        HttpStatusError(405, Code.UNIMPLEMENTED, "no", b"Allow: GET\r\n"), JSON_HEAD
-    )
-    assert (response.status, response.head) == (405, JSON_HEAD + b"Allow: GET\r\n")
+    response = error_response(HttpStatusError(405, Code.UNIMPLEMENTED, "no", b"Allow: GET\r\n"))
+    assert (response.status, response.head) == (405, V3_HEAD + b"Allow: GET\r\n")
