@@ -135,7 +135,7 @@ def late_acknowledgement_goes_to_the_new_leader(original: Original, self: Driver
 @mutant("time", VoterClocks.now, "leases")
 def leader_trusts_its_own_clock(_: Original, self: VoterClocks) -> float:
     """The leader dates commands by its own wall clock, without comparing it with the voters'."""
-    return self._wall_clock()
+    return self.wall_clock()
 
 
 @mutant("time", SteadyClock.expiry_time, "policies")
