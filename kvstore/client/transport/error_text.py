@@ -40,6 +40,8 @@ def describe_error(error: Any) -> str:
         # For example TLSV13_ALERT_CERTIFICATE_REQUIRED, sent by the server.
         return f"{_TLS_ERROR}: {error.reason.lower().replace('_', ' ')}"
     message = getattr(error, "strerror", None) or str(error) or type(error).__name__
+    if isinstance(error, TimeoutError) and "handshake" in message:
+        return "no response to the TLS handshake (the server is frozen, or does not use TLS)"
     without_location = _SOURCE_LOCATION.sub("", message)
     # Python includes its source location when a handshake fails without a reason.
     return message if without_location == message else f"{_TLS_ERROR}: {without_location}"

@@ -151,18 +151,15 @@ def test_server_that_never_responded_gets_a_tls_hint(client, script, http_respon
     assert "https://" not in str(caught.value)
 
 
-@pytest.mark.parametrize(
-    ("error", "words"),
-    [
-        (TimeoutError("_ssl.c:975: The handshake operation timed out"), "handshake"),
-        (ssl.SSLZeroReturnError(6, "TLS/SSL connection has been closed (EOF) (_ssl.c:992)"), "EOF"),
-    ],
-)
-def test_server_without_tls_is_reported(error, words):
-    found = describe_error(error)
-    assert is_tls_error(found)
-    assert words in found
-    assert "_ssl.c" not in found
+def test_server_without_tls_is_reported():
+    error = ssl.SSLZeroReturnError(6, "TLS/SSL connection has been closed (EOF) (_ssl.c:992)")
+    assert describe_error(error) == "TLS error: TLS/SSL connection has been closed (EOF)"
+
+
+def test_handshake_timeout_gets_no_advice_about_certificates():
+    message = describe_error(TimeoutError("_ssl.c:975: The handshake operation timed out"))
+    assert message == "no response to the TLS handshake (the server is frozen, or does not use TLS)"
+    assert not is_tls_error(message)
 
 
 def test_read_without_a_response_fails_over(client, script, http_response):
