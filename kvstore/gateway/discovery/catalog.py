@@ -94,6 +94,11 @@ class KnownServices:
         """Return whether a service exists and all of its instances have the protocol ``tcp``."""
         return service in self.by_name and self.by_name[service].is_tcp_only
 
+    def is_draining(self, service: str) -> bool:
+        """Return whether a service has valid instances, none of which the proxy may use."""
+        entries = self.by_name[service].entries.values() if service in self.by_name else ()
+        return not self.instances(service) and ServiceInstance in map(type, entries)
+
     def all_instances(self) -> Iterator[ServiceInstance]:
         """Yield every instance, available or not."""
         for service in self.by_name.values():

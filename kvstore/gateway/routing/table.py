@@ -271,6 +271,11 @@ class RoutingTable:
                 "The gateway does not proxy to instances with the protocol tcp. Look up their "
                 "addresses in DNS (--listen-dns), or register them with http, h2c or grpc."
             )
+        elif draining := next(filter(self.services.is_draining, names), ""):
+            detail = (
+                f"Its instances are draining or have weight 0 (kvstore service list {draining}). "
+                "Resume one with 'kvstore service drain --undo', or make its agent's checks pass."
+            )
         return GatewayError(503, title, detail, service=service, route=route)
 
 

@@ -56,8 +56,13 @@ def test_service_is_routed_by_name(host: str, target: str, service: str, sent: b
         ("db", "/a", 503, "Service db has only TCP instances"),
         # The service is down, and the call must not fall through to shop by its path.
         ("other.internal", "/shop/a", 503, "other"),
-        ("localhost", "/leaving/a", 503, "leaving"),
-        ("localhost", "/broken/a", 503, "broken"),
+        (
+            "localhost",
+            "/leaving/a",
+            503,
+            "are draining or have weight 0 (kvstore service list leaving)",
+        ),
+        ("localhost", "/broken/a", 503, "Start an instance and register it under services/broken/"),
         ("idle", "/a", 503, "idle"),
     ],
 )
