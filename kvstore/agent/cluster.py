@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import ssl
 from collections.abc import AsyncIterator, Mapping, Sequence
+from functools import partial
 from typing import Final, NamedTuple
 
 import aiohttp
@@ -14,19 +15,16 @@ from kvstore.client import AsyncStore, aconnect, prefix_end
 from kvstore.client.lowlevel import Lookup
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.shared.http.aiohttp_connector import tcp_connector
-from kvstore.types import (
-    KeyValue,
-    MemberListRequest,
-    RangeRequest,
-    StatusRequest,
-    calls,
-)
+from kvstore.types import KeyValue, MemberListRequest, RangeRequest, StatusRequest, calls
 from kvstore.types.browsing import ChildrenRequest, ChildrenResponse
 
+SERVICES: Final = b"services/"
 ANONYMOUS: Final = "anonymous"
 """Sent for callers without a token, so that they never get credentials from the environment."""
 CLIENTS_MAX: Final = 256
 """The number of tokens whose connections are kept open."""
+PREFIXES_MAX: Final = 1_000
+"""The number of permitted prefixes that are remembered for each of those tokens."""
 PAGE_KEYS: Final = 1_000
 QUORUM_SECONDS: Final = 2.0
 """How long a request that can proceed without a quorum waits for one."""
@@ -42,6 +40,11 @@ class Range(NamedTuple):
 def under(prefix: bytes) -> Range:
     """Return the range of the keys with a prefix."""
     return Range(prefix or b"\0", prefix_end(prefix))
+
+
+def is_hidden(error: KvError, token: str) -> bool:
+    """Return whether a list omits what the error denies. An invalid token fails the request."""
+    return error.code == Code.PERMISSION_DENIED or (token == ANONYMOUS and is_denied(error))
 
 
 class Snapshot(NamedTuple):
@@ -62,7 +65,11 @@ class Snapshot(NamedTuple):
 
 
 class Cluster:
-    """One client per token. The agent has no credentials of its own."""
+    """One client per token. The agent has no credentials of its own.
+
+    Attributes:
+        permitted: By token, the prefixes of instances that it has read, and not been denied since.
+    """
 
     def __init__(self, urls: Sequence[str], tls: ssl.SSLContext | None, timeout: float) -> None:
         self._urls = urls
@@ -70,6 +77,7 @@ class Cluster:
         self._timeout = timeout
         self._stores: dict[str, AsyncStore] = {}
         self._closing: set[asyncio.Task[None]] = set()
+        self.permitted: dict[str, set[bytes]] = {}
 
     def store(self, token: str) -> AsyncStore:
         """Return the client for a token.
@@ -88,7 +96,8 @@ class Cluster:
         self._stores[token] = store
         if len(self._stores) > CLIENTS_MAX:
             # A closed client still completes its requests and watches.
-            task = asyncio.create_task(self._stores.pop(next(iter(self._stores))).close())
+            self.permitted.pop(oldest := next(iter(self._stores)), None)
+            task = asyncio.create_task(self._stores.pop(oldest).close())
             self._closing.add(task)
             task.add_done_callback(self._closing.discard)
         return store
@@ -108,7 +117,7 @@ class Cluster:
         seconds: float | None = None,
     ) -> Snapshot:
         """Read a range in pages."""
-        transport = self.store(token).transport
+        transport, permitted = self.store(token).transport, self.permitted.setdefault(token, set())
         request = RangeRequest(
             *keys, PAGE_KEYS, revision, keys_only=keys_only, serializable=serializable
         )
@@ -117,6 +126,9 @@ class Cluster:
             try:
                 page = await transport.invoke(calls.RANGE, request, seconds=seconds)
             except KvError as error:
+                if is_denied(error):
+                    is_valid = error.code == Code.PERMISSION_DENIED
+                    permitted -= {p for p in permitted if keys.start.startswith(p) or not is_valid}
                 if error != ErrorKind.RESPONSE_TOO_LARGE.error() or request.limit == 1:
                     raise
                 request.limit //= 10
@@ -125,6 +137,8 @@ class Cluster:
             items += page.kvs
             request.revision = request.revision or page.header.revision
             if not page.more:
+                if keys.end and keys.start.startswith(SERVICES) and len(permitted) < PREFIXES_MAX:
+                    permitted.add(keys.start)
                 return Snapshot(items, request.revision, page.header.cluster_id)
             request.key = items[-1].key + b"\0"
 
@@ -173,6 +187,7 @@ class Cluster:
             KvError: The caller may read nothing under the prefix, or the cluster is unavailable.
         """
         items: list[KeyValue] = []
+        read = partial(self.read, keys_only=keys_only, serializable=serializable, seconds=seconds)
         levels, revision, cluster_id = [prefix], 0, 0
         while levels:
             level = levels.pop()
@@ -183,16 +198,9 @@ class Cluster:
                 for child in page.children:
                     if only and level == prefix and child.name.lower() != only.lower():
                         continue
+                    keys = under(child.name) if child.keys else Range(child.name)
                     try:
-                        snapshot = await self.read(
-                            token,
-                            under(child.name) if child.keys else Range(child.name),
-                            keys_only=keys_only,
-                            serializable=serializable,
-                            revision=revision,
-                            seconds=seconds,
-                        )
-                        items += snapshot.items
+                        items += (await read(token, keys, revision=revision)).items
                     except KvError as error:
                         if error.code != Code.PERMISSION_DENIED or not child.keys:
                             raise

@@ -36,6 +36,7 @@ class SavedService(msgspec.Struct):
     token: str
     lease: int
     node: str = ""
+    is_drained: bool = False
 
 
 class DataDirectory:

@@ -13,6 +13,7 @@ from urllib.parse import quote
 
 import msgspec
 
+from kvstore.agent.cluster import SERVICES
 from kvstore.agent.definitions import CheckStatus, ServiceDefinition, ServiceWeights
 from kvstore.agent.errors import AgentError
 from kvstore.types import KeyValue
@@ -25,15 +26,16 @@ from kvstore.types.service_instance import (
     PROTOCOLS,
     ServiceInstance,
     parse_instance,
+    stored_instance,
 )
 
-SERVICES: Final = b"services/"
 _RESERVED: Final = frozenset(
     {"address", "port", "weight", "tags", "draining", "protocol", "health", HEALTH_CHECK, *OPTIONS}
 ) | {AGENT_STATE, MARK}
 """Metadata names that gateways would interpret, and that are therefore kept in the extension."""
 _PLACEHOLDER_PORT: Final = 1
 """Stored with weight 0 for a service without a port, since every registration needs one."""
+_DRAINED: Final = "The instance is draining or has weight 0."
 _NODE_INDEXES: Final = {"CreateIndex": 1, "ModifyIndex": 1}
 """A node has no key, and therefore no revisions, but typed clients require the fields."""
 
@@ -78,7 +80,7 @@ _NODE_CHECK: Final = CheckState(
 """Consul's check of every node. Here, the instances of a dead node expire instead."""
 
 
-def maintenance_check(service_id: str, reason: str) -> CheckState:
+def maintenance_check(service_id: str, reason: str = _DRAINED) -> CheckState:
     """Return the check of an instance in maintenance, which load balancers recognize by its ID."""
     check_id = f"_service_maintenance:{service_id}"
     return CheckState(check_id, "Service Maintenance Mode", "critical", "maintenance", notes=reason)
@@ -206,43 +208,22 @@ def encode_instance(instance: Instance, *, is_drained: bool = False) -> bytes:
     return value
 
 
-def has_manual_drain(stored: bytes) -> bool:
-    """Return whether an operator drained the instance that has this value."""
-    try:
-        record = parse_instance("", "", stored.decode())
-    except (ValueError, RecursionError):
-        return False
-    return record.draining and MARK in record.metadata
+def has_manual_drain(key: bytes, value: bytes) -> bool:
+    """Return whether an operator drained the instance that has this key and value."""
+    record = stored_instance(key, value)
+    return record is not None and record.draining and MARK in record.metadata
 
 
-def updated_value(instance: Instance, stored: bytes, *, has_changed: bool) -> bytes:
-    """Return the value that an instance's existing key must have.
-
-    An operator's drain stays until it is undone, and any other edit until the instance changes.
-    No edit can give traffic to a critical instance.
-
-    Args:
-        instance: The current state.
-        stored: The key's value.
-        has_changed: Whether the instance changed since the key was last written or confirmed.
-    """
-    try:
-        record = parse_instance(instance.service.Name, instance.service.ID, stored.decode())
-    except (ValueError, RecursionError):
-        return encode_instance(instance)
-    if not has_changed and (record.draining or instance.status != "critical"):
-        return stored
-    return encode_instance(instance, is_drained=has_manual_drain(stored))
+def accepts_edit(instance: Instance, item: KeyValue) -> bool:
+    """Return whether a stored value may stay. No edit can give traffic to a critical instance."""
+    record = stored_instance(item.key, item.value)
+    return record is not None and (record.draining or instance.status != "critical")
 
 
 def decode_instance(item: KeyValue) -> Instance | None:
     """Parse a key under ``services/``, or return None if gateways ignore it too."""
-    try:
-        name, _, instance = item.key.removeprefix(SERVICES).decode().partition("/")
-        record = parse_instance(name, instance, item.value.decode("utf-8-sig"))
-    except (ValueError, RecursionError):
-        return None
-    if not name or not instance:
+    record = stored_instance(item.key, item.value)
+    if record is None:
         return None
     host, _, port = record.address.rpartition(":")
     metadata = {name: value for name, value in record.metadata.items() if name != MARK}
@@ -251,7 +232,7 @@ def decode_instance(item: KeyValue) -> Instance | None:
     except (ValueError, msgspec.DecodeError, RecursionError):
         extension = _without_agent(record, host.strip("[]"))
     service = extension.service
-    service.Name, service.Tags = name, list(record.tags)
+    service.Name, service.Tags = record.service, list(record.tags)
     service.Port = int(port) if extension.has_port else 0
     service.Meta = metadata | service.Meta
     result = Instance(
@@ -260,7 +241,7 @@ def decode_instance(item: KeyValue) -> Instance | None:
     # A critical check also sets ``draining``, and a missing port weight 0.
     is_drained = record.draining and (MARK in record.metadata or result.status != "critical")
     if is_drained or (not record.weight and service.Port and result.status == "passing"):
-        drain = maintenance_check(service.ID, "The instance is draining or has weight 0.")
+        drain = maintenance_check(service.ID)
         if all(check.id != drain.id for check in result.checks):
             result.checks = [*result.checks, drain]
     return result

@@ -11,9 +11,8 @@ import msgspec
 from aiohttp import web
 
 from kvstore.agent import queries
-from kvstore.agent.cluster import Cluster, Range, Snapshot, under
+from kvstore.agent.cluster import SERVICES, Cluster, Range, Snapshot, under
 from kvstore.agent.errors import AgentError, requiring, unsupported
-from kvstore.agent.instances import SERVICES
 from kvstore.agent.queries import Queries, Query
 from kvstore.agent.request import Call, Route, json_response
 from kvstore.client import ConflictError, attributed, op

@@ -8,7 +8,7 @@ from typing import Any, Final
 import msgspec
 from aiohttp import web
 
-from kvstore.agent.cluster import ANONYMOUS, Cluster, Range, under
+from kvstore.agent.cluster import QUORUM_SECONDS, Cluster, is_hidden, under
 from kvstore.agent.definitions import (
     CheckDefinition,
     CheckStatus,
@@ -17,13 +17,14 @@ from kvstore.agent.definitions import (
     parse_check,
     parse_service,
 )
-from kvstore.agent.errors import AgentError, is_denied, requiring
+from kvstore.agent.errors import AgentError, requiring
 from kvstore.agent.indexes import digest
-from kvstore.agent.instances import Instance, Node, decode_instance, maintenance_check, prefix_of
+from kvstore.agent.instances import Instance, Node, maintenance_check
 from kvstore.agent.registry import LocalService, Registry
 from kvstore.agent.request import SELECTORS, Call, Route, json_response
-from kvstore.errors import Code, KvError
-from kvstore.types import RangeRequest, calls
+from kvstore.client import is_transient
+from kvstore.errors import KvError
+from kvstore.types import KeyValue
 from kvstore.version import KVSTORE_VERSION
 
 API_VERSION: Final = "1.7.3"
@@ -122,74 +123,70 @@ class LocalEndpoints:
         """List only this agent, since agents do not gossip."""
         return json_response([] if call.flag("wan") else [self._member()])
 
-    async def _instance(self, token: str, service: LocalService) -> Instance:
-        """Return a service with its latest outputs, and with an operator's drain."""
-        with requiring("read", service.prefix):
-            snapshot = await self._cluster.read(token, Range(service.key), serializable=True)
-        checks = {
-            name: msgspec.structs.replace(check.state, output=check.output)
-            for name, check in service.checks.items()
-        }
-        for stored in filter(None, map(decode_instance, snapshot.items)):
-            checks = {
-                each.id: each for each in stored.checks if each.kind == "maintenance"
-            } | checks
-        return Instance(self._node, service.definition, list(checks.values()))
+    async def _instances(
+        self, token: str, services: list[LocalService], *, may_omit: bool = False
+    ) -> list[Instance]:
+        """Describe services to a caller that may read them. With ``may_omit``, skip the others.
+
+        During an outage, a caller may read what it registered or was last permitted to read.
+        """
+        stored: dict[bytes, dict[bytes, KeyValue] | KvError] = {}
+        instances, outage, permitted = [], None, tuple(self._cluster.permitted.get(token, ()))
+        for service in services:
+            own = service.prefix + f"{self._node.name}:".encode()
+            if own not in stored and outage is None:
+                try:
+                    snapshot = await self._cluster.read(
+                        token, under(own), serializable=True, seconds=QUORUM_SECONDS
+                    )
+                    stored[own] = {item.key: item for item in snapshot.items}
+                except KvError as error:
+                    stored[own], outage = error, error if is_transient(error) else None
+            result = stored.get(own, outage)
+            if isinstance(result, dict):
+                instances.append(service.described(result.get(service.key)))
+            elif result is outage and (own.startswith(permitted) or service.trusts(token)):
+                instances.append(service.described(None))
+            elif result and not (may_omit and (result is outage or is_hidden(result, token))):
+                with requiring("read", service.prefix):
+                    raise result
+        if outage is not None and not instances:
+            raise outage
+        return instances
 
     async def _health_by_id(self, call: Call) -> web.Response:
-        instance = await self._instance(call.token, self._registry.service(call.name("service ID")))
-        return _health_response(call, [instance], _health_document(instance))
+        service = self._registry.service(call.name("service ID"))
+        instances = await self._instances(call.token, [service])
+        return _health_response(call, instances, _health_document(instances[0]))
 
     async def _health_by_name(self, call: Call) -> web.Response:
         name = call.name("service name")
         services = [s for s in self._registry.services.values() if s.definition.Name == name]
         if not services:
             raise AgentError(f"Unknown service name {name!r} on this agent", 404)
-        instances = [await self._instance(call.token, service) for service in services]
+        instances = await self._instances(call.token, services)
         return _health_response(call, instances, list(map(_health_document, instances)))
 
-    async def _require_read(self, token: str, name: str) -> None:
-        request = RangeRequest(*under(prefix_of(name)), count_only=True, serializable=True)
-        await self._cluster.store(token).transport.invoke(calls.RANGE, request)
-
-    async def _readable(self, token: str) -> tuple[list[LocalService], dict[str, str]]:
+    async def _readable(self, token: str) -> tuple[list[Instance], dict[str, str]]:
         """Return the services that the caller may read, and a header if there are others."""
         services = list(self._registry.services.values())
-        hidden = set()
-        for name in dict.fromkeys(service.definition.Name for service in services):
-            try:
-                await self._require_read(token, name)
-            except KvError as error:
-                is_anonymous = token == ANONYMOUS and is_denied(error)
-                if error.code != Code.PERMISSION_DENIED and not is_anonymous:
-                    raise
-                hidden.add(name)
-        headers = {"X-Consul-Results-Filtered-By-ACLs": "true"} if hidden else {}
-        return [each for each in services if each.definition.Name not in hidden], headers
+        instances = await self._instances(token, services, may_omit=True)
+        is_filtered = len(instances) < len(services)
+        return instances, {"X-Consul-Results-Filtered-By-ACLs": "true"} if is_filtered else {}
 
     async def _services(self, call: Call) -> web.Response:
-        services, headers = await self._readable(call.token)
-        documents = {each.definition.ID: each.instance().service_document() for each in services}
-        return json_response(documents, headers)
+        instances, headers = await self._readable(call.token)
+        return json_response({i.service.ID: i.service_document() for i in instances}, headers)
 
     async def _service(self, call: Call) -> web.Response:
         service = self._registry.service(call.name("service ID"))
-        with requiring("read", service.prefix):
-            await self._require_read(call.token, service.definition.Name)
-        document = service.instance().service_document()
+        document = (await self._instances(call.token, [service]))[0].service_document()
         content_hash = digest(msgspec.json.encode(document)).hex()[:16]
         return json_response(document | {"ContentHash": content_hash})
 
     async def _checks(self, call: Call) -> web.Response:
-        services, headers = await self._readable(call.token)
-        documents = {
-            name: service.instance().check_document(
-                msgspec.structs.replace(check.state, output=check.output)
-            )
-            | service.instance().indexes
-            for service in services
-            for name, check in service.checks.items()
-        }
+        instances, headers = await self._readable(call.token)
+        documents = {c.id: i.check_document(c) | i.indexes for i in instances for c in i.checks}
         return json_response(documents, headers)
 
     async def _register(self, call: Call) -> web.Response:

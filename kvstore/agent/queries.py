@@ -5,19 +5,17 @@ from __future__ import annotations
 import asyncio
 import random
 from collections.abc import Callable
-from functools import partial
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from aiohttp import web
 
-from kvstore.agent.cluster import ANONYMOUS, QUORUM_SECONDS, Cluster, Range, Snapshot
+from kvstore.agent.cluster import QUORUM_SECONDS, SERVICES, Cluster, Range, Snapshot, is_hidden
 from kvstore.agent.errors import AgentError, is_denied
 from kvstore.agent.indexes import Indexes, digest
-from kvstore.agent.instances import SERVICES
 from kvstore.agent.request import Call
 from kvstore.agent.watches import Watches
 from kvstore.client import is_transient
-from kvstore.errors import Code, KvError
+from kvstore.errors import KvError
 from kvstore.types.service_health import UNCHECKED, registered_status
 
 PARAMETERS: Final = ("index", "wait", "stale", "consistent", "cached", "max_stale")
@@ -109,7 +107,11 @@ class Queries:
         while first == result.consul_index <= index and now() < deadline and not self._is_closing:
             await self._block(call.token, query, result, deadline)
             result = await self._read(call.token, query, stale=stale)
-        headers = index_headers(result.consul_index, has_quorum=result.has_quorum)
+        headers = {
+            "X-Consul-Index": str(result.consul_index),
+            "X-Consul-KnownLeader": "true" if result.has_quorum else "false",
+            "X-Consul-LastContact": "0",
+        }
         if result.is_filtered:
             headers["X-Consul-Results-Filtered-By-ACLs"] = "true"
         if result.body is None:
@@ -193,38 +195,22 @@ class Queries:
     async def _snapshot(
         self, token: str, query: Query, *, serializable: bool = False, seconds: float | None = None
     ) -> Snapshot:
-        read_permitted = partial(
-            self._cluster.read_permitted, token, serializable=serializable, seconds=seconds
-        )
+        cluster, options = self._cluster, dict[str, Any](serializable=serializable, seconds=seconds)
         try:
-            snapshot = await self._cluster.read(
-                token,
-                query.keys,
-                keys_only=query.keys_only,
-                serializable=serializable,
-                seconds=seconds,
-            )
+            snapshot = await cluster.read(token, query.keys, keys_only=query.keys_only, **options)
         except KvError as error:
             if query.prefix is None or not is_denied(error):
                 raise
         else:
             if snapshot.items or not query.is_catalog or query.prefix is not None:
                 return snapshot
-            others = await read_permitted(SERVICES, only=query.keys.start)
+            others = await cluster.read_permitted(token, SERVICES, only=query.keys.start, **options)
             return others._replace(is_filtered=False, is_polled=True)
         try:
-            return await read_permitted(query.prefix, keys_only=query.keys_only)
+            return await cluster.read_permitted(
+                token, query.prefix, keys_only=query.keys_only, **options
+            )
         except KvError as error:
-            is_anonymous = token == ANONYMOUS and is_denied(error)
-            if not (query.is_catalog and (is_anonymous or error.code == Code.PERMISSION_DENIED)):
+            if not (query.is_catalog and is_hidden(error, token)):
                 raise
         return Snapshot([], 1, 0, is_filtered=True)
-
-
-def index_headers(index: int, *, has_quorum: bool = True) -> dict[str, str]:
-    """Return the headers that clients parse in the response to a query."""
-    return {
-        "X-Consul-Index": str(index),
-        "X-Consul-KnownLeader": "true" if has_quorum else "false",
-        "X-Consul-LastContact": "0",
-    }

@@ -11,31 +11,30 @@ from collections.abc import Iterable
 from typing import Final
 from weakref import WeakValueDictionary
 
+from msgspec.structs import replace
+
 from kvstore.agent.checks import Check, Prober
 from kvstore.agent.cluster import QUORUM_SECONDS, Cluster, Range
 from kvstore.agent.data_directory import DataDirectory, SavedCheck, SavedService
 from kvstore.agent.definitions import CHECKS_MAX, CheckDefinition, CheckUpdate, ServiceDefinition
 from kvstore.agent.errors import AgentError, requiring
 from kvstore.agent.instances import (
+    CheckState,
     Instance,
     Node,
+    accepts_edit,
+    decode_instance,
     encode_instance,
     has_manual_drain,
     key_of,
+    maintenance_check,
     prefix_of,
-    updated_value,
 )
 from kvstore.client import is_transient, op
 from kvstore.client.lowlevel import keep_alive
+from kvstore.client.recipes.drain import deregister, last_version, revoke
 from kvstore.errors import ErrorKind, KvError
-from kvstore.types import (
-    LeaseGrantRequest,
-    LeaseRevokeRequest,
-    PutRequest,
-    RequestOp,
-    TxnRequest,
-    calls,
-)
+from kvstore.types import KeyValue, LeaseGrantRequest, PutRequest, RequestOp, TxnRequest, calls
 
 log: Final = logging.getLogger("kvstore.agent")
 
@@ -61,6 +60,10 @@ class LocalService:
         published: The value that was last written or confirmed, or empty if that is uncertain.
         is_restored: Whether the service was read from its file and is not yet published.
         is_drained: Whether the key last had an operator's drain, which must outlast its expiry.
+        is_resuming: Whether the next write ends that drain.
+        revision: A revision up to which the key's changes are known, or 0 if it is new.
+        problem: Why the last attempt to maintain the service failed, or empty.
+        rejection: Why the cluster rejects the registration, or empty.
     """
 
     def __init__(self, node: Node, definition: ServiceDefinition, token: str, lease: int) -> None:
@@ -74,13 +77,29 @@ class LocalService:
         self.changed = asyncio.Event()
         self.saved: SavedService | None = None
         self.published = b""
-        self.is_restored = False
-        self.is_drained = False
+        self.is_restored = self.is_drained = self.is_resuming = False
+        self.revision = 0
+        self.problem = self.rejection = ""
         self.task: asyncio.Task[None] | None = None
 
     def instance(self) -> Instance:
         """Return the current state."""
         return Instance(self.node, self.definition, [each.state for each in self.checks.values()])
+
+    def described(self, item: KeyValue | None) -> Instance:
+        """Return the state with the latest outputs, any drain, and any rejection, given the key."""
+        name, stored = self.definition.ID, item and decode_instance(item)
+        extra = stored.checks if stored else [maintenance_check(name)] * self.is_drained
+        checks = {each.id: each for each in extra if each.kind == "maintenance"}
+        checks |= {n: replace(c.state, output=c.output) for n, c in self.checks.items()}
+        if self.rejection:
+            output = f"{self.rejection}; fix that, or register again with another token"
+            checks[""] = CheckState(f"registration:{name}", "Registration", "critical", "", output)
+        return Instance(self.node, self.definition, list(checks.values()))
+
+    def trusts(self, token: str) -> bool:
+        """Return whether a token is the registrant's."""
+        return hmac.compare_digest(token.encode(errors="replace"), self.token.encode())
 
     def record(self) -> SavedService:
         """Return the state to save."""
@@ -88,7 +107,8 @@ class LocalService:
             SavedCheck(each.definition, each.state.status, each.state.output)
             for each in self.checks.values()
         ]
-        return SavedService(1, self.definition, checks, self.token, self.lease, self.node.name)
+        fields = self.token, self.lease, self.node.name, self.is_drained
+        return SavedService(1, self.definition, checks, *fields)
 
 
 class Registry:
@@ -100,13 +120,13 @@ class Registry:
         self._directory = directory
         self._prober = Prober()
         self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
-        self._revocations: set[asyncio.Task[None]] = set()
         self.services: dict[str, LocalService] = {}
         for saved in directory.services():
             # The key of a former node name must expire with its lease.
             lease = saved.lease if saved.node == node.name else _new_lease_id()
             service = LocalService(node, saved.service, saved.token, lease)
             service.saved, service.is_restored = saved, True
+            service.is_drained, service.revision = saved.is_drained, 1
             for each in saved.checks:
                 service.checks[each.definition.CheckID] = self._check(saved.service.ID, each)
             self._start(service, service.checks.values())
@@ -116,9 +136,7 @@ class Registry:
         tasks = [service.task for service in self.services.values() if service.task]
         for service in self.services.values():
             self._stop(service)
-        for task in self._revocations:
-            task.cancel()
-        await asyncio.gather(*tasks, *self._revocations, return_exceptions=True)
+        await asyncio.gather(*tasks, return_exceptions=True)
 
     def service(self, service_id: str) -> LocalService:
         """Return a service, or raise ``AgentError``."""
@@ -135,7 +153,7 @@ class Registry:
 
     async def _authorize(self, token: str, service: LocalService) -> None:
         """Require write permission on a service's key. Its registrant needs no quorum for that."""
-        is_registrant = hmac.compare_digest(token.encode(errors="replace"), service.token.encode())
+        is_registrant = service.trusts(token)
         try:
             async with asyncio.timeout(QUORUM_SECONDS if is_registrant else None):
                 store = self._cluster.store(token)
@@ -182,12 +200,13 @@ class Registry:
     async def change_checks(
         self, token: str, service_id: str, add: list[CheckDefinition], remove: str = ""
     ) -> None:
-        """Add, replace or remove checks of a service."""
+        """Add, replace or remove checks of a service. Ending maintenance also ends a drain."""
         async with self._lock(service_id):
             old = self.service(service_id)
             await self._authorize(token, old)
             new = LocalService(self._node, old.definition, old.token, old.lease)
             new.checks = {name: check for name, check in old.checks.items() if name != remove}
+            new.is_resuming = not add and remove == maintenance_check(service_id).id
             await self._install(old, new, add)
 
     async def deregister(self, token: str, service_id: str) -> None:
@@ -229,7 +248,8 @@ class Registry:
     ) -> None:
         """Publish and save a service, and only then let it take the place of the old one."""
         service_id = new.definition.ID
-        new.is_drained = old is not None and old.key == new.key and old.is_drained
+        if old is not None and old.key == new.key:
+            new.is_drained, new.revision = old.is_drained, old.revision
         others = {name for s in self.services.values() if s is not old for name in s.checks}
         for definition in added:
             name = definition.CheckID
@@ -251,8 +271,9 @@ class Registry:
                 old.published = b""
                 old.changed.set()
             if old is None or old.lease != new.lease:
+                transport = self._cluster.store(new.token).transport
                 with contextlib.suppress(KvError):
-                    await self._try_revoke(new.token, new.lease)
+                    await revoke(transport, new.lease, RENEWAL_SECONDS)
             raise
         if old is not None:
             self._stop(old, keep=new.checks.values())
@@ -282,39 +303,13 @@ class Registry:
         A new leader restarts every lease, so waiting for expiry would keep sending traffic to a
         stopped instance.
         """
-
-        async def retry() -> None:
-            with contextlib.suppress(KvError):
-                while True:
-                    await asyncio.sleep(RETRY_SECONDS)
-                    if await self._try_revoke(token, service.lease):
-                        return
-
-        if (
-            not await self._try_revoke(token, service.lease)
-            and len(self._revocations) < SERVICES_MAX
-        ):
-            task = asyncio.create_task(retry())
-            self._revocations.add(task)
-            task.add_done_callback(self._revocations.discard)
-
-    async def _try_revoke(self, token: str, lease: int) -> bool:
-        """Revoke a lease, and return False if the cluster is unavailable."""
-        transport, request = self._cluster.store(token).transport, LeaseRevokeRequest(lease)
-        try:
-            await transport.invoke(
-                calls.LEASE_REVOKE, request, idempotent=True, seconds=RENEWAL_SECONDS
-            )
-        except KvError as error:
-            if is_transient(error):
-                return False
-            if error != ErrorKind.LEASE_NOT_FOUND.error():
-                raise
-        return True
+        transport, value = self._cluster.store(token).transport, encode_instance(service.instance())
+        key, is_lost = service.key, bool(service.problem)
+        await deregister(transport, key, value, service.lease, RENEWAL_SECONDS, is_lost=is_lost)
 
     async def _maintain(self, service: LocalService) -> None:
         """Renew the lease and publish changes until the service is replaced or removed."""
-        service_id, problem = service.definition.ID, ""
+        service_id = service.definition.ID
         while self.services.get(service_id) is service:
             service.changed.clear()
             try:
@@ -325,15 +320,17 @@ class Registry:
                         return
                     await self._publish(service, RENEWAL_SECONDS)
                     await self._save(service)
-                if problem:
+                if service.problem:
                     log.info("service %r is up to date again", service_id)
-                problem = ""
+                service.problem = service.rejection = ""
             except (KvError, OSError, AgentError) as error:
-                if problem != str(error):
+                if service.problem != str(error):
                     log.warning("cannot maintain service %r: %s", service_id, error)
-                problem = str(error)
+                service.problem = str(error)
+                if isinstance(error, KvError) and not is_transient(error):
+                    service.rejection = str(error)
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(RETRY_SECONDS if problem else RENEWAL_SECONDS):
+                async with asyncio.timeout(RETRY_SECONDS if service.problem else RENEWAL_SECONDS):
                     await service.changed.wait()
 
     async def _save(self, service: LocalService) -> None:
@@ -371,17 +368,23 @@ class Registry:
 
     async def _write(self, service: LocalService, seconds: float | None) -> bool:
         """Update the key, or return False if it changed after it was read, as by a drain."""
-        items = (await self._cluster.read(service.token, Range(service.key), seconds=seconds)).items
+        transport = self._cluster.store(service.token).transport
+        snapshot = await self._cluster.read(service.token, Range(service.key), seconds=seconds)
+        items = snapshot.items
+        if items:
+            service.is_drained = has_manual_drain(service.key, items[0].value)
+        elif service.revision:
+            last = await last_version(transport, service.key, service.revision)
+            if last and last.lease == service.lease:
+                service.is_drained = has_manual_drain(service.key, last.value)
+        service.is_drained &= not service.is_resuming
         instance = service.instance()
         value = encode_instance(instance)
-        if items:
-            service.is_drained = has_manual_drain(items[0].value)
+        required = encode_instance(instance, is_drained=True) if service.is_drained else value
         is_own = bool(items) and items[0].lease == service.lease
-        if is_own:
-            has_changed = value != service.published
-            required = updated_value(instance, items[0].value, has_changed=has_changed)
-        else:
-            required = encode_instance(instance, is_drained=True) if service.is_drained else value
+        # A drain stays until it is undone, and any other edit until the instance changes.
+        if is_own and value == service.published and accepts_edit(instance, items[0]):
+            required = items[0].value
         if not is_own or required != items[0].value:
             if items and not is_own and service.published:
                 key = service.key.decode()
@@ -391,11 +394,11 @@ class Registry:
                 [op.at_revision(service.key, items[0].mod_revision if items else 0)],
                 [RequestOp(request_put=PutRequest(service.key, required, service.lease))],
             )
-            transport = self._cluster.store(service.token).transport
             result = await transport.invoke(calls.TXN, request, idempotent=True, seconds=seconds)
             if not result.succeeded:
                 return False
-        service.published, service.is_restored = value, False
+        service.published, service.revision = value, snapshot.revision
+        service.is_restored = service.is_resuming = False
         return True
 
     def _distrust(self, service: LocalService) -> None:

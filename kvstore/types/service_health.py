@@ -4,7 +4,7 @@ from collections.abc import Iterable, Sequence
 from functools import lru_cache
 from typing import Final, TypeVar
 
-from kvstore.types.service_instance import parse_instance
+from kvstore.types.service_instance import stored_instance
 
 T = TypeVar("T")
 
@@ -31,12 +31,8 @@ def registered_status(key: bytes, value: bytes) -> str:
 
 
 def _status(key: bytes, value: bytes) -> str:
-    try:
-        _, service, name = key.decode().split("/", 2)
-        instance = parse_instance(service, name, value.decode("utf-8-sig"))
-    except (ValueError, RecursionError):
-        return INVALID
-    if not service or not name:
+    instance = stored_instance(key, value)
+    if instance is None:
         return INVALID
     if instance.draining or not instance.weight:
         return DRAINING

@@ -100,6 +100,16 @@ def parse_instance(service: str, name: str, text: str) -> ServiceInstance:
     return _instance(service, name, _object(text) if text[:1] in ("{", '"') else {"address": text})
 
 
+def stored_instance(key: bytes, value: bytes) -> ServiceInstance | None:
+    """Parse a key under ``services/`` and its value, or return None if gateways ignore it."""
+    try:
+        _, service, name = key.decode().split("/", 2)
+        instance = parse_instance(service, name, value.decode("utf-8-sig"))
+    except (ValueError, RecursionError):
+        return None
+    return instance if service and name else None
+
+
 def _object(text: str) -> dict[str, Any]:
     """Parse a JSON value and lowercase its field names, because Go writes ``Addr``."""
     try:

@@ -21,8 +21,8 @@ from kvstore.agent import checks, cluster, queries, registry, server, watches
 from kvstore.agent.definitions import CHECKS_MAX, DEFINITION_BYTES_MAX
 from kvstore.client import Client, prefix_end
 from kvstore.errors import ConfigError
-from kvstore.member.api.rest.drain import clear_draining, mark_draining
 from kvstore.types import PermissionType, Policy
+from kvstore.types.service_drain import clear_draining, mark_draining
 from tests.e2e.agent import SECONDS, ConsulApi, agent_thread, finish
 from tests.e2e.cluster import Cluster, free_ports
 from tests.e2e.conftest import ClusterMaker, add_users
@@ -358,6 +358,10 @@ def test_registration_expires_when_its_token_is_revoked(
     root.token_revoke("brief")
     wait_for("expiry", lambda: not root.get("services/brief/host1:brief").kvs, SECONDS)
     wait_for("a warning", lambda: "cannot maintain service 'brief'" in caplog.text, SECONDS)
+    reader = ConsulApi(anonymous.port, token_for(root, "brief-reader", read="services/"))
+    assert reader.get("agent/health/service/id/brief").status == 503
+    check = reader.get("agent/checks").json()["registration:brief"]
+    assert (check["Status"], "invalid auth token" in check["Output"]) == ("critical", True)
 
 
 def test_prefix_lists_the_permitted_keys(anonymous: ConsulApi, root: Client):
@@ -483,18 +487,51 @@ def test_drain_and_maintenance_outlast_the_lease(api: ConsulApi, db: kvstore.Sto
         assert api.get(f"agent/health/service/id/{name}").status == 503
 
 
+@pytest.mark.parametrize("source", ["history", "file"])
+def test_drain_outlasts_a_restart_after_expiry(
+    store: Cluster, db: kvstore.Store, tmp_path: Path, source: str
+):
+    with agent_thread(tmp_path, store.urls) as api:
+        api.register(Name="web", Port=80)
+        if source == "file":
+            edit_instance(store, mark_draining)
+            api.register(Name="web", Port=80)
+    if source == "history":
+        edit_instance(store, mark_draining)
+    with store.client() as client:
+        client.lease_revoke(client.get("services/web/host1:web").kvs[0].lease)
+        if source == "file":
+            client.compact(db.put("unrelated", "x"))
+    with agent_thread(tmp_path, store.urls) as api:
+        assert wait_for("the key is back", lambda: db.instances("web"), SECONDS)[0].draining
+        api.put("agent/service/deregister/web")
+        api.register(Name="web", Port=80)
+        assert not db.instances("web")[0].draining
+
+
+def test_maintenance_shows_and_ends_a_drain(api: ConsulApi, db: kvstore.Store, store: Cluster):
+    api.register(Name="web", Port=80)
+    edit_instance(store, mark_draining)
+    assert api.get("agent/checks").json()["_service_maintenance:web"]["Status"] == "critical"
+    api.put("agent/service/maintenance/web?enable=false")
+    assert (api.get("agent/checks").json(), db.instances("web")[0].draining) == ({}, False)
+    api.put("agent/service/maintenance/web?enable=true")
+    edit_instance(store, lambda value: clear_draining(mark_draining(value)))
+    assert db.instances("web")[0].draining
+
+
 def test_service_without_a_port_is_passing_but_gets_no_traffic(api: ConsulApi, db: kvstore.Store):
     api.register(Name="worker")
     (entry,) = api.get("health/service/WORKER?passing&near=_agent").json()
     assert (entry["Service"]["Port"], db.instances("worker")[0].weight) == (0, 0)
 
 
-def test_undoing_a_drain_does_not_revive_a_critical_instance(
+def test_edit_does_not_revive_a_critical_instance(
     api: ConsulApi, db: kvstore.Store, store: Cluster, monkeypatch
 ):
     monkeypatch.setattr(registry, "RENEWAL_SECONDS", 0.5)
     api.register(Name="web", Port=80, Check={"TTL": "1h"})
-    edit_instance(store, clear_draining)
+    edit_instance(store, lambda value: value.replace(b'"draining":true,', b""))
     wait_for("the instance drains again", lambda: db.instances("web")[0].draining, SECONDS)
 
 

@@ -111,6 +111,41 @@ def test_service_token_lists_and_deregisters_without_a_quorum(
         wait_for("the key is deleted", lambda: api.get("catalog/services").body == b"{}", SECONDS)
 
 
+def test_local_endpoints_respond_without_the_cluster(
+    new_cluster: ClusterMaker, tmp_path: Path, monkeypatch
+):
+    cluster = new_cluster(size=1, flags=["--bcrypt-cost=4"])
+    with cluster.client() as client:
+        add_users(client)
+    with (
+        Client(cluster.urls, SECONDS, user="root", password="root-secret") as root,
+        agent_thread(tmp_path, cluster.urls) as anonymous,
+    ):
+        web, mail = (
+            ConsulApi(anonymous.port, token_for(root, name, write=f"services/{name}/"))
+            for name in ("web", "mail")
+        )
+        reader, revoked, unknown = (
+            ConsulApi(anonymous.port, token_for(root, name, read="services/"))
+            for name in ("reader", "revoked", "unknown")
+        )
+        web.register(Name="web", Port=80, Check=PASSING)
+        mail.register(Name="mail", Port=25)
+        for caller in (reader, revoked):
+            caller.get("health/service/web")
+        root.token_revoke("revoked")
+        assert revoked.get("agent/services").status == 403
+        cluster.members[0].kill()
+        monkeypatch.setattr("kvstore.agent.local.QUORUM_SECONDS", 0.05)
+        for caller in (web, reader):
+            assert list(caller.get("agent/services").json()) == ["web"]
+            assert list(caller.get("agent/checks").json()) == ["service:web"]
+        for path in ("service/web", "health/service/id/web", "health/service/name/web"):
+            callers = web, reader, mail, revoked, unknown, anonymous
+            assert [each.get(f"agent/{path}").status for each in callers] == [200] * 2 + [500] * 4
+        assert unknown.get("agent/services").status == 500
+
+
 def test_gateway_routes_only_to_a_passing_instance(agent: Agent, cluster: Cluster, tmp_path: Path):
     (port,) = free_ports(1)
     command = [*KVSTORE, "gateway", "--workers=1", f"--listen=127.0.0.1:{port}"]

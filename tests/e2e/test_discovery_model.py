@@ -1,15 +1,17 @@
 """A seeded model of one service, on whose instances all callers must converge.
 
 The store is a process. The gateway, the agent and the registrations run in the test's process, and
-reach the store over links that an outage cuts until all leases have expired.
+reach the store over links that an outage cuts until all leases have expired. Each program registers
+with the Python client, with REST heartbeats or at an agent.
 """
 
 from __future__ import annotations
 
 import asyncio
+import itertools
 import json
 import random
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack, suppress
 from pathlib import Path
 from typing import Any
@@ -21,10 +23,12 @@ import dns.message
 import pytest
 
 from kvstore import aconnect
+from kvstore.agent import registry as agent_registry
 from kvstore.agent.cluster import Cluster as AgentCluster
 from kvstore.agent.instances import Node
 from kvstore.agent.server import AgentSettings, running_agent
-from kvstore.client.recipes import registry
+from kvstore.client.lease import BaseLease
+from kvstore.client.recipes import drain, registry
 from kvstore.gateway.discovery.dns_server import open_dns_sockets
 from kvstore.gateway.discovery.expired import ExpiredInstances
 from kvstore.gateway.discovery.health import HealthResults
@@ -36,7 +40,11 @@ pytestmark = pytest.mark.long
 
 TTL_SECONDS = 2
 CONVERGE_SECONDS = 40.0
-STEPS = ("register", "drain", "undo", "fail", "recover", "expire", "leave", "restart", "outage")
+STEPS = (
+    *("register", "drain", "undo", "fail", "recover", "expire", "leave", "return", "maintain"),
+    *("restart", "leave in an outage"),
+)
+KINDS = ("python", "rest", "agent")
 
 
 class Link:
@@ -81,9 +89,20 @@ class Program:
 
     registration: Any
 
-    def __init__(self) -> None:
-        self.is_healthy, self.is_drained = True, False
+    def __init__(self, kind: str) -> None:
+        self.kind = kind
+        self.is_healthy, self.is_drained, self.is_in_maintenance = True, False, False
         self.server = FakeInstance(self._respond)
+
+    @property
+    def key(self) -> str:
+        return f"services/web/{'owner' if self.kind == 'agent' else '127.0.0.1'}:{self.server.port}"
+
+    @property
+    def is_available(self) -> bool:
+        """Whether the registration allows traffic. An agent drains an instance that fails."""
+        is_critical = self.is_in_maintenance or (self.kind == "agent" and not self.is_healthy)
+        return not (self.is_drained or is_critical)
 
     async def _respond(self, head: bytes, _: object, writer: asyncio.StreamWriter) -> None:
         status = 200 if self.is_healthy or b"/health" not in head else 503
@@ -96,8 +115,8 @@ class World:
 
     gateway: RunningWorker
 
-    def __init__(self, url: str, rng: random.Random) -> None:
-        self._url, self._rng = url, rng
+    def __init__(self, url: str, rng: random.Random, kinds: Sequence[str]) -> None:
+        self._url, self._rng, self._kinds = url, rng, itertools.cycle(kinds)
         self._links = Link(url), Link(url)
         self._watched: set[int] = set()
         self.programs: list[Program] = []
@@ -105,22 +124,33 @@ class World:
     async def open(self, stack: AsyncExitStack, directory: Path) -> None:
         self._stack, enter = stack, stack.enter_async_context
         callers, owners = [await link.open(stack) for link in self._links]
+        self._owners, self._directory = owners, directory
         self._http = await enter(aiohttp.ClientSession())
         self._operator = await enter(aconnect(self._url))
         self._owner = await enter(aconnect(owners, timeout=1))
         self._gateways = Gateways(await enter(aconnect(callers, timeout=1)))
-        settings = AgentSettings(
-            host="127.0.0.1",
-            port=0,
-            node=Node("n", "127.0.0.1"),
-            datacenter="dc1",
-            data_dir=directory,
-        )
-        self._agent = await enter(running_agent(settings, AgentCluster([callers], None, 1.0)))
+        self._agent = await enter(self._new_agent("caller", callers))
+        self._restartable = await enter(AsyncExitStack())
+        await self._restart_agent()
         await self._start_gateway()
         stack.push_async_callback(lambda: self.gateway.stop())
         stream = await enter(self._http.get(f"{self._url}/v1/services/web?watch&passing"))
         stack.callback(asyncio.create_task(self._watch(stream)).cancel)
+
+    def _new_agent(self, name: str, url: str) -> Any:
+        settings = AgentSettings(
+            host="127.0.0.1",
+            port=0,
+            node=Node(name, "127.0.0.1"),
+            datacenter="dc1",
+            data_dir=self._directory / name,
+        )
+        return running_agent(settings, AgentCluster([url], None, 1.0))
+
+    async def _restart_agent(self) -> None:
+        await self._restartable.aclose()
+        port = await self._restartable.enter_async_context(self._new_agent("owner", self._owners))
+        self._services = f"http://127.0.0.1:{port}/v1/agent/service"
 
     async def _start_gateway(self) -> None:
         sockets = open_dns_sockets(["127.0.0.1:0"])
@@ -138,51 +168,108 @@ class World:
 
     @property
     def expected(self) -> set[int]:
-        return {it.server.port for it in self.programs if it.is_healthy and not it.is_drained}
+        return {it.server.port for it in self.programs if it.is_healthy and it.is_available}
 
     async def step(self, name: str) -> None:
         if name == "register" or not self.programs:
-            self.programs.append(program := Program())
+            program = Program(next(self._kinds))
             self._stack.push_async_callback((await program.server.start()).stop)
-            address = f"127.0.0.1:{program.server.port}"
-            program.registration = self._owner.register(
-                "web", address, ttl=TTL_SECONDS, health="/health", health_interval=0.5
-            )
-            await self._stack.enter_async_context(program.registration)
+            await self._register(program)
             return
-        needed = [
-            it for it in self.programs if (it.is_drained if name == "undo" else not it.is_healthy)
-        ]
-        program = self._rng.choice((name in ("undo", "recover") and needed) or self.programs)
+        is_maintained = any(it.is_in_maintenance for it in self.programs)
+        is_needed: Callable[[Program], bool] = {
+            "undo": lambda it: it.is_drained and (it.is_in_maintenance or not is_maintained),
+            "return": lambda it: it.is_drained,
+            "recover": lambda it: not it.is_healthy,
+            "maintain": lambda it: it.kind == "agent",
+        }.get(name, lambda _: True)
+        program = self._rng.choice(list(filter(is_needed, self.programs)) or self.programs)
         if name in ("drain", "undo"):
             await self._drain(program, is_drained=name == "drain")
         elif name in ("fail", "recover"):
             program.is_healthy = name == "recover"
+        elif name == "maintain" and program.kind == "agent":
+            await self._send("PUT", f"{self._services}/maintenance/{program.server.port}?enable=1")
+            program.is_in_maintenance = True
         elif name in ("expire", "leave"):
-            self.programs.remove(program)
             await program.server.stop()
-            if name == "expire":
-                program.registration.id = 0  # A killed program revokes nothing.
-            await program.registration.__aexit__(None, None, None)
+            await self._deregister(program, is_killed=name == "expire")
+        elif name == "return":
+            await self._deregister(program)
+            await self._register(program)
         elif name == "restart":
             await self.gateway.stop()
             await self._start_gateway()
+        elif name == "drain all":
+            for each in self.programs:
+                await self._drain(each, is_drained=True)
+        elif name.endswith("outage"):
+            await self._outage(None if name == "outage" else program)
+
+    async def _send(self, method: str, url: str, body: object = None) -> None:
+        """Repeat a request until it succeeds. A deletion also succeeds if the key is missing."""
+
+        async def succeeds() -> bool:
+            with suppress(aiohttp.ClientError):
+                async with self._http.request(method, url, json=body) as response:
+                    return response.ok or (method == "DELETE" and response.status == 404)
+            return False
+
+        await _eventually(succeeds)
+
+    async def _register(self, program: Program) -> None:
+        port, address = program.server.port, f"127.0.0.1:{program.server.port}"
+        details: dict[str, Any] = {"health": "/health", "health_interval": 0.5}
+        program.is_drained = program.is_in_maintenance = False
+        self.programs.append(program)
+
+        async def beat() -> None:
+            while True:
+                url = f"{self._owners}/v1/{program.key}?ttl={TTL_SECONDS}"
+                await self._send("PUT", url, details | {"address": address})
+                await asyncio.sleep(TTL_SECONDS / 5)
+
+        if program.kind == "python":
+            program.registration = self._owner.register("web", address, ttl=TTL_SECONDS, **details)
+            await self._stack.enter_async_context(program.registration)
+        elif program.kind == "rest":
+            program.registration = asyncio.create_task(beat())
+            self._stack.callback(program.registration.cancel)
         else:
-            await self._outage()
+            check = {"HTTP": f"http://{address}/health", "Interval": "200ms"}
+            service = {"ID": str(port), "Name": "web", "Port": port, "Check": check}
+            await self._send("PUT", f"{self._services}/register", service)
+
+    async def _deregister(self, program: Program, *, is_killed: bool = False) -> None:
+        self.programs.remove(program)
+        if program.kind == "python":
+            if is_killed:
+                program.registration.id = program.registration._lease_seen = 0
+            await program.registration.__aexit__(None, None, None)
+        elif program.kind == "rest":
+            program.registration.cancel()
+            if not is_killed:
+                url = f"{self._owners}/v1/{program.key}"
+                self._stack.callback(
+                    (task := asyncio.create_task(self._send("DELETE", url))).cancel
+                )
+                if self._links[1].is_up:
+                    await task
+        else:
+            await self._send("PUT", f"{self._services}/deregister/{program.server.port}")
 
     async def _drain(self, program: Program, *, is_drained: bool) -> None:
-        url = f"{self._url}/v1/{program.registration.key}?draining={int(is_drained)}"
-
-        async def is_written() -> bool:
-            async with self._http.put(url) as response:
-                return response.ok
-
-        await _eventually(is_written)
+        await self._send("PUT", f"{self._url}/v1/{program.key}?draining={int(is_drained)}")
         program.is_drained = is_drained
-        await until(lambda: bool(program.registration._drained) == is_drained)
+        if is_drained or program.is_in_maintenance:
+            passing = await self._operator.instances("web", passing=True)
+            assert program.server.port not in {_port(it.address) for it in passing}, "still passing"
 
-    async def _outage(self) -> None:
-        """Let all leases expire, and reconnect the gateway before the programs."""
+    async def _outage(self, leaving: Program | None) -> None:
+        """Let all leases expire, and reconnect the gateway before the programs.
+
+        In the meantime, a program deregisters but keeps running, or else the agent restarts.
+        """
 
         async def have_expired() -> bool:
             return not await self._operator.instances("web")
@@ -190,6 +277,7 @@ class World:
         for link in self._links:
             link.cut()
         await _eventually(have_expired)
+        await (self._deregister(leaving) if leaving else self._restart_agent())
         revision = await self._operator.put("services/other/1", "127.0.0.1:1")
         await until(self.gateway.worker._why_stale)
         self._links[0].is_up = True
@@ -199,6 +287,11 @@ class World:
             assert served >= self.expected, f"after the outage, the proxy uses only {served}"
         finally:
             self._links[1].is_up = True
+
+        async def have_returned() -> bool:
+            return len(await self._operator.instances("web")) >= len(self.programs)
+
+        await _eventually(have_returned)
 
     async def _proxy(self) -> set[int]:
         ports = set()
@@ -227,7 +320,7 @@ class World:
         }
         wrong: dict[str, object] = {k: view for k, view in views.items() if view != self.expected}
         # If all instances fail their checks, the proxy still tries them.
-        tried = self.expected or {it.server.port for it in self.programs if not it.is_drained}
+        tried = self.expected or {it.server.port for it in self.programs if it.is_available}
         if not wrong and (served := await self._proxy()) != tried:
             wrong["proxy"] = served
         return wrong
@@ -249,12 +342,18 @@ def url(new_cluster: ClusterMaker, monkeypatch: pytest.MonkeyPatch) -> str:
     monkeypatch.setattr("kvstore.gateway.worker.IDLE_GRACE_SECONDS", 0.01)
     monkeypatch.setattr("kvstore.gateway.registration.POLL_SECONDS", 0.1)
     monkeypatch.setattr("kvstore.gateway.proxy.health_checks.POLL_SECONDS", 0.1)
+    monkeypatch.setattr("kvstore.agent.checks.INTERVAL_SECONDS_MIN", 0.1)
+    monkeypatch.setattr(agent_registry, "LEASE_SECONDS", TTL_SECONDS)
+    monkeypatch.setattr(agent_registry, "RENEWAL_SECONDS", TTL_SECONDS / 4)
+    monkeypatch.setattr(drain, "RETRY_SECONDS", 0.1)
     return str(new_cluster(size=1).members[0].client_url)
 
 
-async def play(url: str, directory: Path, seed: int, steps: list[str], seconds: float) -> None:
+async def play(
+    url: str, directory: Path, seed: int, steps: list[str], seconds: float, kinds: Sequence[str]
+) -> None:
     """Apply the steps. The callers have ``seconds`` to converge after the last one."""
-    world, wrong = World(url, random.Random(seed)), {}
+    world, wrong = World(url, random.Random(seed), kinds), {}
 
     async def have_converged() -> bool:
         nonlocal wrong
@@ -278,8 +377,9 @@ async def play(url: str, directory: Path, seed: int, steps: list[str], seconds: 
     "seed", [1, *(pytest.param(n, marks=pytest.mark.search) for n in range(2, 8))]
 )
 async def test_all_callers_converge_on_the_model(url: str, tmp_path: Path, seed: int) -> None:
-    steps = ["register"] * 3 + random.Random(seed).sample(STEPS, len(STEPS)) + ["drain", "outage"]
-    await play(url, tmp_path, seed, steps, CONVERGE_SECONDS)
+    steps = ["register"] * 3 + random.Random(seed).sample(STEPS, len(STEPS))
+    steps += [*["register"] * 3, "maintain", "drain all", "outage", "undo", "return"]
+    await play(url, tmp_path, seed, steps, CONVERGE_SECONDS, KINDS)
 
 
 PLANTED = {
@@ -309,4 +409,12 @@ async def test_planted_bug_is_found(
     owner, name, replacement, steps, message = PLANTED[bug]
     monkeypatch.setattr(owner, name, replacement)
     with pytest.raises(AssertionError, match=message):
-        await play(url, tmp_path, 1, ["register", "register", *steps], 5.0)
+        await play(url, tmp_path, 1, ["register", "register", *steps], 5.0, ["python"])
+
+
+async def test_deregistration_that_only_revokes_is_found(
+    url: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(registry.BaseRegistration, "_revoke", BaseLease._revoke)
+    with pytest.raises(AssertionError, match="DNS"):
+        await play(url, tmp_path, 1, ["register", "leave in an outage"], 1.0, ["python"])

@@ -139,9 +139,6 @@ def described(item: Item, status: str) -> dict[str, Any]:
     """Describe an instance as ``/v1/services`` does. An unparsable value becomes the address."""
     key = item.key_bytes.decode(errors="replace")
     service, _, instance = key.removeprefix(SERVICES).partition("/")
-    try:
-        fields = msgspec.to_builtins(Instance.of(item, PASSING))
-    except (ValueError, RecursionError):
-        fields = {"address": item.value.decode(errors="replace")}
+    fields = msgspec.to_builtins(Instance.of(item, PASSING))
     fields.pop("name", None)
     return {"service": service, "instance": instance, **fields, "status": status}

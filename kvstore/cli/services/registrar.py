@@ -13,7 +13,7 @@ import click
 import msgspec
 
 from kvstore.cli.common.readiness import Readiness
-from kvstore.cli.services.registration import parse_address, report_busy, without_wildcard
+from kvstore.cli.services.registration import report_busy, without_wildcard
 from kvstore.client import Client, Registration, Store
 from kvstore.errors import Code, KvError
 from kvstore.shared.runtime import sd_notify
@@ -61,11 +61,10 @@ class Registrar:
         notifies: bool = True,
         **details: Any,
     ) -> None:
-        self._client = client
+        self._transport = client.transport
         self._service = service
         self._address = address
-        self._instance = instance
-        self._ttl = ttl
+        self._options: dict[str, Any] = {"instance": instance, "ttl": ttl, "on_lost": self._warn}
         self._log = log
         self._ready_file = ready_file
         self._notifies = notifies
@@ -105,15 +104,12 @@ class Registrar:
         Raises:
             click.UsageError: The address has no port, which ``option`` requires.
         """
-        address = self._address
-        try:
-            host, port = parse_address(
-                address if self._is_resolved else f"localhost:{address.rpartition(':')[2]}"
-            )
-        except ValueError as error:
-            message = f"{option} requires an address with a port, not {address!r}"
-            raise click.UsageError(message) from error
-        return f"tcp://[{host}]:{port}" if ":" in host else f"tcp://{host}:{port}"
+        host, _, port = self._address.rpartition("//")[2].partition("/")[0].rpartition(":")
+        host = host if self._is_resolved else "localhost"
+        if not host or not port.isdecimal():
+            message = f"{option} requires an address with a port, not {self._address!r}"
+            raise click.UsageError(message)
+        return f"tcp://{host}:{port}"
 
     def readiness(self, option: str) -> Readiness:
         """Return the instance's HTTP/1 health check, or else a check that its port is open.
@@ -208,19 +204,13 @@ class Registrar:
                 self._log(f"the instance may still have requests in flight: {error.message}")
 
     def _new_registration(self) -> Registration:
-        transport, details = self._client.transport, self._details
+        transport, details = self._transport, self._details
         self._address, details["health"] = without_wildcard(
             transport, self._address, details["health"]
         )
         self._is_resolved = True
-        registration = Store(transport).register(
-            self._service,
-            self._address,
-            instance=self._instance,
-            ttl=self._ttl,
-            on_lost=self._warn,
-            **{name: value for name, value in details.items() if value or value == 0},
-        )
+        given = self._options | {name: each for name, each in details.items() if each or each == 0}
+        registration = Store(transport).register(self._service, self._address, **given)
         self.name = registration.key.partition("/")[2]
         return registration
 

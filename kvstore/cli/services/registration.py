@@ -26,18 +26,6 @@ def report_busy(pending: Sequence[str]) -> None:
         print_status("DNS caches may still have the instance's address; raise --drain-timeout")
 
 
-def parse_address(address: str) -> tuple[str, int]:
-    """Return the host and port of an instance address, which may be a URL.
-
-    Raises:
-        ValueError: The address has no port.
-    """
-    host, _, port = address.rpartition("//")[2].partition("/")[0].rpartition(":")
-    if not host or not port.isdecimal():
-        raise ValueError(f"the address {address!r} has no port")
-    return host.strip("[]"), int(port)
-
-
 def without_wildcard(
     transport: Failover[Any], address: str, health: str | None
 ) -> tuple[str, str | None]:

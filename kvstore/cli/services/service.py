@@ -26,13 +26,14 @@ from kvstore.cli.services.registration import report_busy
 from kvstore.client import Client, KvError, Resynced, Store
 from kvstore.client.lowlevel import run
 from kvstore.client.models import range_of
-from kvstore.client.recipes.registry import SERVICES, Lookup, draining, wait_drained
-from kvstore.member.api.rest.drain import clear_draining, mark_draining
+from kvstore.client.recipes.drain import wait_drained
+from kvstore.client.recipes.registry import SERVICES, Lookup
 from kvstore.shared.runtime.queued_stderr import queue_stderr
 from kvstore.tools.common.consequences import KeyChanges
 from kvstore.tools.common.permissions import check_writable
 from kvstore.tools.common.retry import may_repeat, print_status, with_retries
-from kvstore.types.service_health import select_passing
+from kvstore.types.service_drain import clear_draining, draining, mark_draining
+from kvstore.types.service_health import DRAINING, registered_status, select_passing
 
 START_SECONDS: Final = 60.0
 """How long ``register`` waits for a store that is still starting."""
@@ -160,14 +161,20 @@ def drain(
 ) -> int:
     """Drain an instance until --undo.
 
-    This waits like 'leave', but the instance stays drained when its program registers again. The
-    drain is forgotten if the registration ends, except that a program that is still running under
-    'service register' or the Python client restores it.
+    This waits like 'leave', but the instance stays drained when its program registers again, also
+    after an outage. Deregistering ends the drain. --undo does not end an agent's maintenance mode.
     """
     key = _prefix(name) + encoded(instance)
     if not undo:
         return _drain(client, key, mark_draining, drain_timeout, dry_run)
-    _change(client, key, clear_draining, dry_run=dry_run)
+
+    def resume(value: bytes) -> bytes:
+        value = clear_draining(value)
+        if registered_status(key, value) == DRAINING:
+            print_status("still draining: it is in maintenance, fails a check or has weight 0")
+        return value
+
+    _change(client, key, resume, dry_run=dry_run)
     if dry_run:
         write_lines(f"would resume gateway requests to {escape_bytes(key)}")
     return 0

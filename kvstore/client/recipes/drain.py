@@ -1,16 +1,21 @@
-"""The wait for a draining instance: until nothing sends it requests or hands out its address."""
+"""How an instance leaves: the wait for its drain, and a deregistration that outlasts an outage."""
 
 from __future__ import annotations
 
 import math
+from functools import partial
 from typing import Any, Final
 
+from kvstore import types as t
+from kvstore.client import op
+from kvstore.client.models import Item
 from kvstore.client.recipes.gateway_status import GATEWAYS, Gateway, gateways
-from kvstore.client.transport.base import Failover
+from kvstore.client.transport.base import Failover, Rest
 from kvstore.client.transport.retry import is_transient
 from kvstore.client.watch.status import log
-from kvstore.errors import Code, KvError
-from kvstore.types import DrainStatusRequest, calls
+from kvstore.errors import Code, ErrorKind, KvError
+from kvstore.types import calls
+from kvstore.types.service_drain import OUTAGE_SECONDS_MAX, draining
 
 POLL_SECONDS: Final = 0.1
 DNS_MARGIN_SECONDS: Final = 2.0
@@ -18,6 +23,79 @@ DNS_MARGIN_SECONDS: Final = 2.0
 DNS_CACHES: Final = "DNS caches"
 UNKNOWN_GATEWAYS: Final = "unknown gateways"
 """Stands for all gateways if their status cannot be read."""
+RETRY_SECONDS: Final = 1.0
+HISTORY_PAGES_MAX: Final = 10
+
+
+async def last_version(transport: Failover[Any], key: bytes, after: int = 0) -> Item | None:
+    """Return a key's last write after a revision, or None if its history is unavailable.
+
+    It shows a drain that the caller missed, because the key has expired since.
+    """
+    last: Item | None = None
+    for _ in range(HISTORY_PAGES_MAX):
+        try:
+            page = await transport.invoke(calls.HISTORY, t.HistoryRequest(key, after, reveal=True))
+        except KvError as error:
+            if is_transient(error):
+                raise
+            break
+        for each in page.versions:
+            after = each.revision
+            last = last if each.deleted else Item(key, each.value, after, 0, 0, each.lease)
+        if not page.more:
+            return last
+    return None
+
+
+async def revoke(transport: Failover[Any], lease: int, seconds: float) -> bool:
+    """Revoke a lease, and return whether it existed."""
+    request = t.LeaseRevokeRequest(lease)
+    try:
+        await transport.invoke(calls.LEASE_REVOKE, request, idempotent=True, seconds=seconds)
+    except KvError as error:
+        if error != ErrorKind.LEASE_NOT_FOUND.error():
+            raise
+        return False
+    return True
+
+
+async def deregister(
+    transport: Failover[Any], key: bytes, value: bytes, lease: int, seconds: float, *, is_lost: bool
+) -> None:
+    """Revoke an instance's lease, in the background if the store is unavailable.
+
+    Gateways take a deletion around an outage for an expiry, and may keep the instance. So if the
+    lease is or may be lost, the key is written once more, as draining, and deleted again.
+    """
+    invoke = partial(transport.invoke, idempotent=True, seconds=seconds)
+
+    async def attempt(*, is_lost: bool) -> bool:
+        try:
+            if not await revoke(transport, lease, seconds) or is_lost:
+                last = (await invoke(calls.LEASE_GRANT, t.LeaseGrantRequest(math.ceil(seconds)))).ID
+                put = t.RequestOp(request_put=t.PutRequest(key, draining(value), last))
+                await invoke(calls.TXN, t.TxnRequest([op.missing(key)], [put]))
+                await revoke(transport, last, seconds)
+        except KvError as error:
+            if is_transient(error):
+                return False
+            log.warning("cannot deregister %s: %s", key.decode(), error)
+        return True
+
+    async def retry(rest: Rest) -> None:
+        until = transport.clock() + OUTAGE_SECONDS_MAX
+        while await rest(RETRY_SECONDS) and transport.clock() < until:
+            if await attempt(is_lost=True):
+                return
+
+    if not await attempt(is_lost=is_lost):
+        log.warning(
+            "cannot deregister %s yet; if this process exits first, gateways may use the instance "
+            "for a minute after the outage, unless you stop it or send DELETE /v1/%s",
+            *[key.decode()] * 2,
+        )
+        transport.start(retry)
 
 
 async def wait_drained(
@@ -87,10 +165,8 @@ class _StatusReader:
         return (await gateways(self._transport))[0]
 
     async def _from_member(self) -> list[Gateway]:
-        key = self._instance
-        response = await self._transport.invoke(
-            calls.DRAIN_STATUS, DrainStatusRequest(key.encode())
-        )
+        key, request = self._instance, t.DrainStatusRequest(self._instance.encode())
+        response = await self._transport.invoke(calls.DRAIN_STATUS, request)
         return [
             Gateway(
                 each.name,

@@ -11,24 +11,15 @@ import msgspec
 from kvstore.client import op
 from kvstore.client.kv import KeyOperations
 from kvstore.client.models import Item, Pages, range_of
-from kvstore.client.recipes.drain import wait_drained as wait_drained
+from kvstore.client.recipes.drain import deregister, last_version, wait_drained
 from kvstore.client.recipes.ephemeral_key import BaseEphemeralKey
 from kvstore.client.transport.base import Failover
 from kvstore.client.transport.json_codec import as_bytes
 from kvstore.client.transport.sync_bridge import AsyncScope, BlockingScope, run
 from kvstore.errors import Code, ErrorKind, KvError
-from kvstore.types import (
-    Compare,
-    CompareResult,
-    CompareTarget,
-    LookupRequest,
-    PutRequest,
-    RangeRequest,
-    RangeResponse,
-    RequestOp,
-    calls,
-)
+from kvstore.types import LookupRequest, PutRequest, RangeRequest, RangeResponse, RequestOp, calls
 from kvstore.types.health_check import as_stored, from_stored
+from kvstore.types.service_drain import draining
 from kvstore.types.service_health import PASSING, registered_status, select_passing
 from kvstore.types.service_instance import MARK, parse_instance
 from kvstore.types.service_instance import TCP as TCP
@@ -166,7 +157,7 @@ class BaseRegistration(BaseEphemeralKey):
     _drained: bytes | None = None
     """The key's last known value, if someone else has drained the instance."""
     _lease_seen = 0
-    """The lease with which this registration last wrote the key."""
+    """The lease with which this registration last wrote the key, or 0 once it has ended."""
 
     def __init__(
         self,
@@ -219,18 +210,23 @@ class BaseRegistration(BaseEphemeralKey):
                 if error.code != Code.PERMISSION_DENIED:
                     raise
                 return await self._write()
+            known = stored or await last_version(self._transport, key.encode())
             own = self.value
-            put = RequestOp(request_put=PutRequest(key.encode(), self._restored(stored), self.id))
-            same = Compare(
-                CompareResult.EQUAL,
-                CompareTarget.MOD,
-                key.encode(),
-                mod_revision=stored.revision if stored else 0,
-            )
+            put = RequestOp(request_put=PutRequest(key.encode(), self._restored(known), self.id))
+            same = op.at_revision(key, stored.revision if stored else 0)
             result = await keys.txn([same], [put], idempotent=True)
             if result and own == self.value:
                 return result.revision
         raise KvError(Code.ABORTED, "too many concurrent updates to the instance", retryable=True)
+
+    async def _revoke(self) -> None:
+        if not self._lease_seen or self._forks != self._transport.forks:
+            await super()._revoke()
+            return
+        transport, key, value = self._transport, self.key.encode(), self._drained or self.value
+        is_lost = transport.clock() >= self._expires_at or self.id != self._lease_seen
+        seconds, self._lease_seen = min(self.ttl, transport.timeout_seconds), 0
+        await deregister(transport, key, value, self.id, seconds, is_lost=is_lost)
 
     async def _leave(self, seconds: float) -> list[str]:
         if self._stop is None:
@@ -250,22 +246,6 @@ class BaseRegistration(BaseEphemeralKey):
                 if remaining <= 0 or error != ErrorKind.LEASE_NOT_FOUND.error():
                     raise
             await self._transport.pause(PAUSE_SECONDS)
-
-
-def draining(value: bytes) -> bytes:
-    """Return an instance's value with ``draining`` set.
-
-    Raises:
-        ValueError: The value is neither an address nor a JSON object.
-    """
-    text = value.decode(errors="surrogateescape").strip()
-    if text.startswith('"'):
-        text = msgspec.json.decode(text, type=str)
-    fields: dict[str, Any] = {"address": text}
-    if text.startswith("{"):
-        fields = msgspec.json.decode(text, type=dict[str, Any])
-    others = {name: field for name, field in fields.items() if name.lower() != "draining"}
-    return msgspec.json.encode(others | {"draining": True})
 
 
 class Registration(BaseRegistration, BlockingScope):

@@ -2,6 +2,7 @@
 
 The store's events do not tell an expiry from a deregistration. A deletion counts as an expiry if it
 arrives as the gateway catches up after an outage, and the key had a lease that no longer exists.
+A registrant that deregisters around an outage therefore writes its key once more, as draining.
 """
 
 from __future__ import annotations
@@ -13,11 +14,13 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 
 from kvstore.client import KvError
+from kvstore.client.recipes.drain import last_version
 from kvstore.gateway.discovery.instances import (
     SERVICES,
     InvalidInstance,
     ServiceInstance,
     is_available,
+    read_instance,
 )
 from kvstore.shared.http.probes import probe_tcp
 from kvstore.types import LeaseTimeToLiveRequest, calls
@@ -42,6 +45,8 @@ class _Expired(NamedTuple):
     instance: ServiceInstance
     lease: int | None
     """None if the instance was loaded from the cache file."""
+    revision: int
+    """The gateway has seen the key's changes up to this revision."""
 
 
 class ExpiredInstances:
@@ -68,11 +73,12 @@ class ExpiredInstances:
         """The instances that were removed in this recovery, by service."""
         self._written: set[bytes] = set()
         """The keys written in this recovery, whose owners can therefore reach the store."""
-        self._outage = 0
+        self._outage = self._revision = 0
         self.kept: dict[bytes, asyncio.Task[None]] = {}
 
     def adjust(self, entries: Entries, services: KnownServices, cache: PrefixCache) -> Entries:
         """Return the changes to apply in place of those from the store."""
+        known, self._revision = self._revision, cache.revision
         if self._outage != cache.outages:
             self._outage, self._expired, self._written = cache.outages, {}, set()
         for key in entries.keys() & self.kept.keys():
@@ -87,7 +93,8 @@ class ExpiredInstances:
                 self._written.add(key)
                 self._expired.get(name, {}).pop(key, None)
             elif is_available(old) and cache.leases.get(key) != 0 and key not in self._written:
-                self._expired.setdefault(name, {})[key] = _Expired(old, cache.leases.get(key))
+                expired = _Expired(old, cache.leases.get(key), known)
+                self._expired.setdefault(name, {})[key] = expired
                 affected[name] = None
         after, adjusted = services.changed(entries) if affected else services, dict(entries)
         for name in affected:
@@ -118,19 +125,21 @@ class ExpiredInstances:
         reason = "it has not registered again"
         with suppress(TimeoutError):
             async with asyncio.timeout(KEEP_SECONDS):
-                reason = await self._until_gone(expired)
+                reason = await self._until_gone(key, expired)
         log.warning("no longer keeping %s: %s", key.decode(), reason)
         del self.kept[key]
         self._apply({key: None})
 
-    async def _until_gone(self, expired: _Expired) -> str:
+    async def _until_gone(self, key: bytes, expired: _Expired) -> str:
         """Wait for a reason to remove an instance."""
-        instance, lease = expired
-        if lease:
-            with suppress(KvError):
-                request = LeaseTimeToLiveRequest(ID=lease)
-                if (await self._db.transport.invoke(calls.LEASE_TIME_TO_LIVE, request)).TTL > 0:
-                    return "it was deregistered"
+        instance, lease, revision = expired
+        with suppress(KvError):
+            transport, request = self._db.transport, LeaseTimeToLiveRequest(lease or 0)
+            if lease and (await transport.invoke(calls.LEASE_TIME_TO_LIVE, request)).TTL > 0:
+                return "it was deregistered"
+            last = await last_version(transport, key, revision)
+            if last and not is_available(read_instance(key, last.value)):
+                return "it was drained or deregistered"
         host, _, port = instance.address.rpartition(":")
         while not self._is_unhealthy(instance):
             # Running out of file descriptors is not the instance's fault.

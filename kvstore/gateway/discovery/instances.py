@@ -9,22 +9,10 @@ from typing import Final, TypeAlias, TypeGuard
 import msgspec
 
 from kvstore.errors import ConfigError
-from kvstore.types.service_instance import TCP, WEIGHT_MAX, ServiceInstance, parse_instance
+from kvstore.types.service_instance import TCP, parse_instance
+from kvstore.types.service_instance import WEIGHT_MAX as WEIGHT_MAX
+from kvstore.types.service_instance import ServiceInstance as ServiceInstance
 from kvstore.util.text_encoding import decode_text
-
-__all__ = [
-    "SERVICES",
-    "WEIGHT_MAX",
-    "InstanceId",
-    "InvalidInstance",
-    "ServiceInstance",
-    "accepts_requests",
-    "instance_id",
-    "is_available",
-    "names_of",
-    "read_instance",
-    "sticky_distance",
-]
 
 SERVICES: Final = b"services/"
 

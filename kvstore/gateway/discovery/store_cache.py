@@ -198,7 +198,8 @@ class PrefixCache:
         self.leases.update((item.key_bytes, item.lease) for item in snapshot.items)
         # The follower does not know the revision of a state that was restored from disk.
         if snapshot.cluster_changed or snapshot.revision < self.revision:
-            self._log_replaced(snapshot.revision)
+            message = "the cluster was replaced or restored; reloaded %s at revision %d (was %d)"
+            log.warning(message, self.prefix, snapshot.revision, self.revision)
             self._recovered_at = 0.0
         self.revision = snapshot.revision
         self._replace_all({item.key_bytes: item.value for item in snapshot.items})
@@ -207,10 +208,6 @@ class PrefixCache:
         self.confirm(self._sent_at)
         self.begun.set()
         self.known.set()
-
-    def _log_replaced(self, revision: int) -> None:
-        message = "the cluster was replaced or restored; reloaded %s at revision %d (was %d)"
-        log.warning(message, self.prefix, revision, self.revision)
 
     def _replace_all(self, values: dict[bytes, bytes]) -> None:
         deleted = dict.fromkeys(self._values.keys() - values.keys())

@@ -8,10 +8,9 @@ from kvstore import types as t
 from kvstore.errors import ErrorKind, KvError
 from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.context import CallContext, Reply
+from kvstore.member.rpc.gateway_reports import GATEWAYS
 from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.util.time_slicing import Budget, Sliced
-
-_GATEWAYS: Final = b"gateway/members/"
 
 _Count: TypeAlias = Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)]
 
@@ -59,7 +58,7 @@ class DrainHandlers:
 
     def _report(self, key: str, budget: Budget) -> Sliced[t.DrainStatusResponse]:
         backend = self._backend
-        request = t.RangeRequest(_GATEWAYS, prefix_end(_GATEWAYS))
+        request = t.RangeRequest(GATEWAYS, prefix_end(GATEWAYS))
         bytes_max = backend.config.response_bytes_max
         records = yield from backend.machine.store.range(request, budget, bytes_max)
         gateways = []
@@ -71,7 +70,7 @@ class DrainHandlers:
             except (ValueError, RecursionError):
                 continue
             applied = (each for prefix, each in status.revisions.items() if key.startswith(prefix))
-            name = item.key.removeprefix(_GATEWAYS).decode(errors="replace")
+            name = item.key.removeprefix(GATEWAYS).decode(errors="replace")
             requests = status.requests.get(key, 0)
             gateways.append(t.GatewayDrain(name, max(applied, default=0), requests, status.dns_ttl))
         return t.DrainStatusResponse(backend.header(), gateways)

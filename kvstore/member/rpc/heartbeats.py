@@ -10,7 +10,8 @@ from kvstore.member.rpc.context import CallContext, Reply
 from kvstore.member.rpc.interceptor import GetHandler
 from kvstore.member.rpc.ttl import is_lease_of
 from kvstore.store.auth.authorize import ANONYMOUS, Identity, authorize_get
-from kvstore.types import LeaseKeepAliveRequest, LeaseKeepAliveResponse, RangeResponse
+from kvstore.types import KeyValue, LeaseKeepAliveRequest, LeaseKeepAliveResponse, RangeResponse
+from kvstore.types.service_drain import OUTAGE_SECONDS_MAX
 
 SWEEP_SECONDS: Final = 0.125
 """A request is delayed if two consecutive sweeps find it waiting."""
@@ -75,6 +76,11 @@ class Heartbeats:
     def close(self, heartbeat: "Heartbeat") -> None:
         """Stop renewing for a request."""
         del self._due[heartbeat]
+
+    def ended(self, key: bytes, revision: int) -> KeyValue | None:
+        """Return the last record of a key that is gone, unless that predates any outage."""
+        since = int(1000 * (self.backend.authorizer.wall_clock() - OUTAGE_SECONDS_MAX))
+        return self.backend.machine.store.get_deleted(key, revision, since)
 
     def _schedule(self) -> None:
         self._is_sweeping = True

@@ -139,6 +139,15 @@ class Store:
         """Return a key's record including unpublished writes, or None."""
         return self._index.at(key, self.revision + 1)
 
+    def get_deleted(self, key: bytes, revision: int, time: int) -> KeyValue | None:
+        """Return the last record of a key that is gone at a revision, if deleted after a time."""
+        versions = self._index.versions(key)
+        last = None if versions is None else self._index.last_at(versions, revision)
+        if last is None or last.version or last.mod_revision <= self.compacted_revision:
+            return None
+        is_recent = self.time_of(last.mod_revision) > time
+        return self._index.at(key, last.mod_revision - 1) if is_recent else None
+
     def readable(self, revision: int) -> Revision:
         """Validate a requested revision, resolving 0 or less to the current one.
 

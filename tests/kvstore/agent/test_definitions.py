@@ -13,6 +13,7 @@ from kvstore.agent.definitions import ServiceDefinition, parse_service
 from kvstore.agent.errors import AgentError
 from kvstore.agent.instances import CheckState, Instance, Node, decode_instance, encode_instance
 from kvstore.types import KeyValue
+from kvstore.types.service_drain import clear_draining, mark_draining
 from kvstore.types.service_instance import parse_instance
 
 NODE = Node("host1", "::1")
@@ -79,6 +80,14 @@ def test_stored_value_is_stable():
     }
 
 
+@pytest.mark.parametrize("status", ["passing", "critical"])
+def test_undoing_a_drain_restores_what_the_agent_wrote(status):
+    service, _ = parsed(Meta={"status": "critical", "consul": '"status":"critical"'})
+    checks = [CheckState("c", "n", status, output='"status":"critical"')]
+    value = encode_instance(Instance(NODE, service, checks))
+    assert json.loads(clear_draining(mark_draining(value))) == json.loads(value)
+
+
 def test_saved_registration_is_stable(tmp_path: Path):
     service, (check,) = parsed(Check={"TTL": "1m", "CheckID": "c", "Name": "n"})
     saved = SavedService(1, service, [SavedCheck(check, "passing")], "secret", 7, "host1")
@@ -89,5 +98,5 @@ def test_saved_registration_is_stable(tmp_path: Path):
         b'{"format":1,"service":{"ID":"web","Name":"web","Port":80,'
         b'"Weights":{"Passing":1,"Warning":1}},"checks":[{"definition":'
         b'{"CheckID":"c","Name":"n","TTL":"1m"},"status":"passing","output":""}],'
-        b'"token":"secret","lease":7,"node":"host1"}'
+        b'"token":"secret","lease":7,"node":"host1","is_drained":false}'
     ]

@@ -16,8 +16,8 @@ from kvstore.cli.services import registrar, service
 from kvstore.cli.services.output import ChangePrinter, write_list
 from kvstore.client import Item, Registration, UnreachableError
 from kvstore.errors import Code, KvError
-from kvstore.member.api.rest.drain import merge_registration
 from kvstore.tools.common import retry
+from kvstore.types.service_drain import merge_registration
 from tests.e2e.processes import wait_for
 
 pytest_plugins = ["kvstore.testing.fixtures"]

@@ -3,13 +3,19 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 from typing import Any
+from unittest.mock import AsyncMock, Mock
 
 import msgspec
 import pytest
 
+from kvstore.client.recipes import drain
+from kvstore.client.recipes.ephemeral_key import BaseEphemeralKey
 from kvstore.client.recipes.gateway_status import GATEWAYS
-from kvstore.client.recipes.registry import draining
+from kvstore.errors import Code, KvError
+from kvstore.types import PutRequest, calls
+from kvstore.types.service_drain import draining, mark_draining
 from tests.support.async_adapter import AsyncAdapter
 
 pytest_plugins = ["kvstore.testing.fixtures"]
@@ -66,3 +72,33 @@ def test_every_value_format_can_be_marked_as_draining(value, expected):
 def test_invalid_instance_value_is_not_rewritten(value):
     with pytest.raises(ValueError, match=r"."):
         draining(value)
+
+
+async def test_drain_that_the_program_missed_is_restored(kvstore_server, monkeypatch):
+    monkeypatch.setattr(BaseEphemeralKey, "_restore", AsyncMock())
+    async with kvstore_server.aconnect() as db, db.register("web", "a:1", ttl=600) as instance:
+        put = PutRequest(KEY.encode(), mark_draining(b"a:1"), instance.id)
+        await db.transport.invoke(calls.PUT, put)
+        await drain.revoke(db.transport, instance.id, 30)
+        monkeypatch.setattr(drain, "HISTORY_PAGES_MAX", 0)
+        assert await drain.last_version(db.transport, KEY.encode()) is None
+        monkeypatch.setattr(drain, "HISTORY_PAGES_MAX", 1)
+        await instance._establish()
+        assert [each.draining for each in await db.instances("web")] == [True]
+
+
+async def test_late_deregistration_leaves_a_successor_alone(kvstore_server):
+    async with kvstore_server.aconnect() as db, db.register("web", "a:1"):
+        before = await db.get(KEY)
+        await drain.deregister(db.transport, KEY.encode(), b"a:1", 7, 30, is_lost=True)
+        assert await db.get(KEY) == before
+
+
+async def test_deregistration_is_retried_for_a_bounded_time(monkeypatch, caplog):
+    monkeypatch.setattr(drain, "OUTAGE_SECONDS_MAX", 3)
+    invoke = AsyncMock(side_effect=KvError(Code.UNAVAILABLE, "cut off"))
+    transport = Mock(invoke=invoke, clock=itertools.count().__next__)
+    await drain.deregister(transport, KEY.encode(), b"a:1", 7, 1, is_lost=False)
+    await transport.start.call_args.args[0](AsyncMock(return_value=True))
+    assert invoke.call_count == 3
+    assert f"send DELETE /v1/{KEY}" in caplog.text

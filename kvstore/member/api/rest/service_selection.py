@@ -8,7 +8,7 @@ from kvstore.member.api.rest.serialize import slices
 from kvstore.member.rpc.gateway_reports import Verdicts
 from kvstore.types import KeyValue
 from kvstore.types.service_health import passing_statuses
-from kvstore.types.service_instance import parse_instance, selectable_values
+from kvstore.types.service_instance import selectable_values, stored_instance
 
 
 class Filter(msgspec.Struct, frozen=True, cache_hash=True):
@@ -71,8 +71,7 @@ class Selection(msgspec.Struct, frozen=True):
 
 def is_selected(item: KeyValue, conditions: Iterable[tuple[str, str]]) -> bool:
     """Return whether a key holds a valid instance that meets all conditions."""
-    try:
-        instance = parse_instance("", "", item.value.decode("utf-8-sig"))
-    except (ValueError, RecursionError):
-        return False
-    return all(value in selectable_values(instance, field) for field, value in conditions)
+    instance = stored_instance(item.key, item.value)
+    return instance is not None and all(
+        value in selectable_values(instance, field) for field, value in conditions
+    )

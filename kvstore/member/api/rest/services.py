@@ -6,29 +6,24 @@ The key is ``services/<service>/<instance>``. Its value is an address, or a JSON
 import re
 from collections import Counter
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from functools import lru_cache, partial
 from operator import attrgetter
 from typing import Annotated, Any, Final, Literal
 
 import msgspec
 
+from kvstore import types as t
 from kvstore.errors import Code, KvError
 from kvstore.member.api.await_reply import await_response, response_to
 from kvstore.member.api.caller_headers import check_deadline
 from kvstore.member.api.event_cache import SharedEvents
 from kvstore.member.api.response import HttpResponse, HttpStatusError
 from kvstore.member.api.rest.body_cache import BodyCache, measure_records
-from kvstore.member.api.rest.drain import clear_draining, mark_draining, merge_registration
 from kvstore.member.api.rest.errors import JSON_HEAD
 from kvstore.member.api.rest.keys import delete, renewed, stored
 from kvstore.member.api.rest.query import Flag, Number, Query, Seconds, Syntax, Wait, Watch
-from kvstore.member.api.rest.request import (
-    Range,
-    RestRequest,
-    bad_request,
-    below,
-    decode_key,
-)
+from kvstore.member.api.rest.request import Range, RestRequest, bad_request, below, decode_key
 from kvstore.member.api.rest.route import (
     JSON,
     REVISION,
@@ -49,22 +44,10 @@ from kvstore.member.api.rest.ttl import put_for
 from kvstore.member.api.rest.watch import EVENTS, RestWatches, after_revision, unchanged
 from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.service import Service
-from kvstore.types import (
-    Compare,
-    CompareResult,
-    CompareTarget,
-    Event,
-    KeyValue,
-    PutRequest,
-    RangeRequest,
-    RangeResponse,
-    RequestOp,
-    TxnRequest,
-    TxnResponse,
-)
 from kvstore.types.health_check import as_stored, from_stored
 from kvstore.types.rows import Rest
-from kvstore.types.service_instance import SELECTORS, parse_instance
+from kvstore.types.service_drain import clear_draining, draining, mark_draining, merge_registration
+from kvstore.types.service_instance import MARK, SELECTORS, parse_instance
 
 PATH: Final = "/v1/services"
 ROOT: Final = b"services/"
@@ -239,8 +222,8 @@ class RestServices(Handlers):
                 return unchanged(after)
         elif after is not None:
             raise bad_request("parameter 'revision' requires 'watch' or 'wait'")
-        read = RangeRequest(*watched, keys_only=not lists_instances)
-        response: RangeResponse = await response_to(self._service.range, read, caller)
+        read = t.RangeRequest(*watched, keys_only=not lists_instances)
+        response: t.RangeResponse = await response_to(self._service.range, read, caller)
         revision = revision_of(response)
         if not lists_instances:
             start = opening(Services(revision, []))
@@ -263,7 +246,7 @@ class RestServices(Handlers):
         body = _instance(response.kvs[0], verdicts.status_of(response.kvs[0]))
         return HttpResponse(body + b"\n", None, 200, JSON_HEAD + as_of(revision))
 
-    def _encode_event(self, change: Event, status: str | None) -> bytes:
+    def _encode_event(self, change: t.Event, status: str | None) -> bytes:
         if status not in self._shared:
             self._shared[status] = SharedEvents(partial(_event, status=status))
         return self._shared[status].encode(change)
@@ -297,8 +280,8 @@ class RestServices(Handlers):
     ) -> HttpResponse:
         """Apply a function to an instance's value, keeping its lease."""
         for _ in range(ATTEMPTS_MAX):
-            response: RangeResponse = await response_to(
-                self._service.range, RangeRequest(key), caller
+            response: t.RangeResponse = await response_to(
+                self._service.range, t.RangeRequest(key), caller
             )
             if not response.kvs:
                 raise HttpStatusError(404, Code.NOT_FOUND, "there is no such instance")
@@ -309,12 +292,10 @@ class RestServices(Handlers):
                 raise bad_request(f"the stored value is not a valid instance: {error}") from None
             if value == item.value:
                 return renewed(response)
-            same = Compare(
-                CompareResult.EQUAL, CompareTarget.MOD, key, mod_revision=item.mod_revision
-            )
-            put = RequestOp(request_put=PutRequest(key, value, ignore_lease=True))
-            result: TxnResponse = await response_to(
-                self._service.txn, TxnRequest([same], [put]), caller
+            same = t.Compare(target=t.CompareTarget.MOD, key=key, mod_revision=item.mod_revision)
+            put = t.RequestOp(request_put=t.PutRequest(key, value, ignore_lease=True))
+            result: t.TxnResponse = await response_to(
+                self._service.txn, t.TxnRequest([same], [put]), caller
             )
             if result.succeeded:
                 return stored(revision_of(result), is_new=False)
@@ -329,9 +310,22 @@ class RestServices(Handlers):
         self, request: RestRequest, _: Query, caller: CallContext
     ) -> Response:
         """Deregister an instance."""
-        pending = delete(self._service, _as_key(request, b""), caller)
+        service, key = self._service, _instance_key(request.path)
+        pending = delete(service, _as_key(request, b""), caller)
         check_deadline(caller)
-        return await await_response(pending)
+        response = await await_response(pending)
+        last = service.heartbeats.ended(key, service.machine.store.revision)
+        if last and last.lease and response.status != 412:
+            # History does not tell a deletion from an expiry. A last value that is draining without
+            # the mark keeps heartbeats from restoring the drain, and gateways from keeping the key.
+            with suppress(ValueError, RecursionError):
+                value = draining(clear_draining(last.value))
+                is_expired = not service.machine.lessor.exists(t.LeaseId(last.lease))
+                if value != last.value and (is_expired or MARK.encode() in last.value):
+                    grant = await response_to(service.lease_grant, t.LeaseGrantRequest(10), caller)
+                    await response_to(service.put, t.PutRequest(key, value, grant.ID), caller)
+                    await response_to(service.lease_revoke, t.LeaseRevokeRequest(grant.ID), caller)
+        return response
 
 
 def _names(path: str) -> tuple[bytes, bytes]:
@@ -419,7 +413,7 @@ def _registration(value: bytes) -> Registration:
     return from_stored(record) if record.metadata else record
 
 
-def _instance(item: KeyValue, status: str | None) -> bytes:
+def _instance(item: t.KeyValue, status: str | None) -> bytes:
     """Encode an ``Instance``. A value written directly to the key can be anything."""
     service, _, instance = item.key.removeprefix(ROOT).decode("utf-8", "replace").partition("/")
     fields: dict[str, Any] = {"service": service, "instance": instance}
@@ -433,14 +427,14 @@ def _instance(item: KeyValue, status: str | None) -> bytes:
     return _json(fields)
 
 
-def _encode_services(items: list[KeyValue]) -> Iterator[bytes]:
+def _encode_services(items: list[t.KeyValue]) -> Iterator[bytes]:
     counts = Counter(item.key.removeprefix(ROOT).partition(b"/")[0] for item in items)
     return closing(
         _json(_Service(name.decode("utf-8", "replace"), count)) for name, count in counts.items()
     )
 
 
-def _target(item: KeyValue, _: str) -> bytes:
+def _target(item: t.KeyValue, _: str) -> bytes:
     # Imported lazily, like the registry, so that nodes start without the gateway.
     from kvstore.member.api.rest.prometheus_targets import target_group
 
@@ -449,7 +443,7 @@ def _target(item: KeyValue, _: str) -> bytes:
     return b"" if group is None else _json(TargetGroup(*group))
 
 
-def _event(change: Event, status: str | None) -> bytes:
+def _event(change: t.Event, status: str | None) -> bytes:
     assert change.kv is not None, "an event has a key"
     # An instance may also have left the selection, as when a primary becomes a replica.
     return b"event: %b\ndata: %b\n" % (

@@ -15,8 +15,8 @@ from kvstore.member.api.rest.request import RestRequest, required_key
 from kvstore.member.api.rest.serialize import revision_of
 from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.service import Service
-from kvstore.member.rpc.ttl import new_lease
-from kvstore.types import LeaseGrantRequest, LeaseRevokeRequest, RangeResponse
+from kvstore.member.rpc.ttl import is_lease_of, new_lease
+from kvstore.types import LeaseGrantRequest, LeaseId, LeaseRevokeRequest, RangeResponse
 
 _NO_LEASE: Final = ErrorKind.LEASE_NOT_FOUND.error()
 
@@ -33,7 +33,7 @@ async def put_for(
     Repeating the same value and TTL only renews the lease, with no disk write and no watch event.
 
     ``merge`` computes the value to write from the stored and submitted values, also for a caller
-    that may not read the key.
+    that may not read the key. It also applies to a value that expired recently.
 
     Raises:
         KvError: The write failed.
@@ -54,6 +54,11 @@ async def put_for(
         item = current.kvs[0] if current.kvs else None
         if passes and heartbeat.is_readable and not passes(item.mod_revision if item else 0):
             return precondition_failed(revision_of(current), current.kvs)
+        if item is None and merge is not None and current.header is not None:
+            last = service.heartbeats.ended(key, current.header.revision)
+            # If the lease still exists, the key was deleted.
+            if last and is_lease_of(last.lease, key, seconds):
+                item = None if service.machine.lessor.exists(LeaseId(last.lease)) else last
         if item is not None:
             value = request.body if merge is None else merge(item.value, request.body)
             if heartbeat.lease and item.value == value:

@@ -5,15 +5,18 @@ from __future__ import annotations
 import asyncio
 import json
 
+import pytest
+
 from kvstore.member.api.json.encode import SLICE_RECORDS
 from kvstore.member.api.openapi import document
 from kvstore.member.api.rest.service_selection import Filter, Selection
+from kvstore.member.rpc import heartbeats
 from kvstore.member.rpc.gateway_reports import Verdicts
-from kvstore.types import KeyValue
+from kvstore.types import CompactionRequest, KeyValue
 from tests.kvstore.member.api.json_schema import faults
 from tests.kvstore.member.api.rest_client import RestClient
 from tests.support.cluster import Cluster
-from tests.support.scenario import scenario
+from tests.support.scenario import run_scenario, scenario
 
 DOCUMENT = document("3.7.1")
 WEB = "/v1/services/web"
@@ -123,6 +126,51 @@ async def test_drained_instance_stays_drained_and_keeps_its_lease(
     assert "draining" not in (await operator("GET", f"{WEB}/1")).json
     await asyncio.sleep(10)
     assert (await operator("PUT", f"{WEB}/1?draining")).status == 404
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    "case",
+    ["expired", "deregistered", "deregistered late", "deleted", "undone", "too long", "compacted"],
+)
+def test_drain_outlasts_the_lease_of_a_heartbeat(case: str, monkeypatch) -> None:
+    monkeypatch.setattr(heartbeats, "OUTAGE_SECONDS_MAX", 6)
+
+    async def work(cluster: Cluster) -> None:
+        program, operator = RestClient(cluster[0]), RestClient(cluster[1])
+        await program("PUT", f"{WEB}/1?ttl=3s", b"10.0.0.7:80")
+        await operator("PUT", f"{WEB}/1?draining")
+        if case == "deregistered":
+            assert (await program("DELETE", f"{WEB}/1")).status == 204
+        elif case == "undone":
+            await operator("PUT", f"{WEB}/1?draining=false")
+        if case == "deleted":
+            await operator("DELETE", "/v1/kv/services/web/1")
+        else:
+            await asyncio.sleep(12 if case == "too long" else 6)
+        if case == "deregistered late":
+            assert (await program("DELETE", f"{WEB}/1")).status == 404
+        elif case == "compacted":
+            await cluster[2].call("compact", CompactionRequest(cluster[2].machine.store.revision))
+        assert (await operator("GET", f"{WEB}/1")).status == 404
+        for status in (201, 200):
+            put = await RestClient(cluster[2])("PUT", f"{WEB}/1?ttl=3s", b"10.0.0.7:80")
+            instance = (await operator("GET", f"{WEB}/1")).json
+            assert (put.status, instance["status"] == "draining") == (status, case == "expired")
+
+    run_scenario(work, 1)
+
+
+@scenario(size=1)
+async def test_only_an_expired_instance_is_deregistered_with_a_last_write(cluster: Cluster) -> None:
+    client, store = RestClient(cluster[0]), cluster[0].machine.store
+    for name, seconds, count in ((b"live", 0, 1), (b"expired", 10, 2)):
+        await client("PUT", f"{WEB}/{name.decode()}?ttl=3s", b"a:1")
+        await asyncio.sleep(seconds)
+        for _ in range(2):
+            await client("DELETE", f"{WEB}/{name.decode()}")
+        values = [each.value for each in store.history(b"services/web/" + name, 0)]
+        assert values == [b"a:1", b"", b'{"address":"a:1","draining":true}', b""][: 2 * count]
 
 
 @scenario(size=1)

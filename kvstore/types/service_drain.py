@@ -1,4 +1,4 @@
-"""Manual draining of service instances: ``PUT /v1/services/…?draining``.
+"""The changes to an instance's value that drain it, or undo that.
 
 A program that registers with curl rewrites its value periodically, which would undo the drain. So a
 manual drain also sets a mark in ``metadata``, and re-registration preserves it. An instance that
@@ -13,12 +13,27 @@ from typing import Final
 
 import msgspec
 
-from kvstore.types.service_instance import MANUAL, MARK
+from kvstore.types.service_instance import AGENT_STATE, MANUAL, MARK
+
+OUTAGE_SECONDS_MAX: Final = 3600
+"""The longest outage that a heartbeat's drain, or a pending deregistration, outlasts."""
 
 _MARK_BYTES: Final = MARK.encode()
+_CRITICAL: Final = rb"\"status\":\"critical\""
+"""A critical check in the agent's JSON text. Inside a string, the quotes would be escaped twice."""
 _TRUE: Final = msgspec.Raw(b"true")
 _decode_fields: Final = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 _encode: Final = msgspec.json.Encoder().encode
+
+
+def draining(value: bytes) -> bytes:
+    """Return an instance's value, draining until it registers again.
+
+    Raises:
+        ValueError: The value is neither an address nor a JSON object.
+    """
+    others = {name: raw for name, raw in _read(value).items() if name.lower() != "draining"}
+    return _encode(others | {"draining": _TRUE})
 
 
 def mark_draining(value: bytes) -> bytes:
@@ -37,13 +52,15 @@ def mark_draining(value: bytes) -> bytes:
 
 
 def clear_draining(value: bytes) -> bytes:
-    """Return an instance's value with draining cleared.
+    """Return an instance's value with draining cleared, unless its agent reports it as critical.
 
     Raises:
         ValueError: The value is neither an address nor a JSON object.
     """
     fields = _read(value)
-    after = _encode(_without_mark(fields))
+    state = (_metadata(fields.get("metadata")) or {}).get(AGENT_STATE, b"")
+    kept = {"draining": _TRUE} if _CRITICAL in bytes(state) else {}
+    after = _encode(_without_mark(fields) | kept)
     return value if after == _encode(fields) else after
 
 

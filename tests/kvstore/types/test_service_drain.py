@@ -7,7 +7,7 @@ import json
 import pytest
 
 from kvstore.gateway.discovery.instances import ServiceInstance, read_instance
-from kvstore.member.api.rest.drain import clear_draining, mark_draining, merge_registration
+from kvstore.types.service_drain import clear_draining, mark_draining, merge_registration
 
 VALUES = [
     b"10.0.0.7:80",
