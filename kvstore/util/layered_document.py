@@ -9,6 +9,7 @@ from decimal import Decimal
 from typing import Any, Final
 
 from kvstore.util.schema_shape import Shape, is_folder_marker, type_name
+from kvstore.util.type_markers import kinds_of
 from kvstore.util.values import (
     DEPTH_MAX,
     ParseError,
@@ -29,23 +30,24 @@ def merge_layers(
     layers: Iterable[tuple[bytes, Mapping[bytes, bytes]]],
     shape: Shape,
     tick: Callable[[], None] = lambda: None,
-    kinds: Sequence[Mapping[bytes, str]] = (),
 ) -> Any:
     """Parse each layer into an object, and merge later objects into earlier ones.
 
     Args:
         layers: Each layer's prefix, and its values by relative key.
-        shape: Decides the type of each value, and which dots in a key nest.
+        shape: Decides which dots in a key nest, and the type of each value before its marker does.
         tick: Called for each step of the work. It may raise to stop the merge.
-        kinds: Each layer's type markers, which apply where no schema names a type.
 
     Raises:
         ValueError: A value cannot be parsed. The message names its key.
     """
     document: Any = {}
-    for position, (prefix, layer) in enumerate(layers):
-        marked = kinds[position] if kinds else {}
-        document = _merged(document, _layer_document(prefix, layer, marked, shape, tick), tick)
+    kinds: dict[bytes, str] = {}
+    for prefix, layer in layers:
+        # An override has the type of the value that it replaces, unless it has its own.
+        kinds = {key: kind for key, kind in kinds.items() if kind != "null"}
+        kinds |= kinds_of(layer.items())
+        document = _merged(document, _layer_document(prefix, layer, kinds, shape, tick), tick)
     return document
 
 
@@ -118,12 +120,18 @@ class _Tree:
                 child = parent[name] = dict(child) if isinstance(child, dict) else {}
                 self._own[id(child)] = child
             parent, name, shape = child, following, shape.child(following)
-        if kind and not shape.names_type:
+        # Where a schema allows both, "007" stays a string.
+        is_text = kind == "string" and kind in (shape.types or ()) and _is_scalar(data)
+        if kind and (is_text or not shape.names_type):
             # The value may have been replaced by one of another type.
             with suppress(ValueError):
                 parent[name] = typed_value(data.decode(), kind, self._tick)
                 return
         parent[name] = _parse(data, shape.types, self._tick)
+
+
+def _is_scalar(data: bytes) -> bool:
+    return isinstance(parse_scalar(data.decode(errors="replace")), int | float)
 
 
 def _parse(data: bytes, types: frozenset[str] | None, tick: Callable[[], None]) -> Any:

@@ -11,11 +11,13 @@ Every reader of layers skips an empty key that ends with a slash, as one of Cons
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
 DOTTED: Final = "dotted"
 """The kind of the marker for a whole properties file, whose dots separate levels."""
+RETYPED_MAX: Final = 256
+"""How many unchanged keys can get their first marker in the transaction of a change."""
 
 _MARKER: Final = re.compile(
     rb"(.*)\.types/([^/]*)=(boolean|dotted|json|null|number|string)/", re.DOTALL
@@ -51,3 +53,9 @@ def marker_of(key: bytes, value: bytes = b"") -> TypeMarker | None:
 def kinds_of(items: Iterable[tuple[bytes, bytes]]) -> dict[bytes, str]:
     """Return the kind of each key that has a marker among some keys and values."""
     return dict(filter(None, (marker_of(key, value) for key, value in items if not value)))
+
+
+def counted_keys(keys: Sequence[bytes]) -> int:
+    """Count keys for ``--max-txn-ops``. Each has room to replace its marker, plus RETYPED_MAX."""
+    markers = len(list(filter(marker_of, keys)))
+    return max(len(keys) - markers, (markers - RETYPED_MAX + 1) // 2)

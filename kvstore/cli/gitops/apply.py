@@ -131,7 +131,7 @@ def _apply_once(client: Client, location: Path, options: dict[str, Any]) -> int:
         raise click.UsageError("--write-out=json cannot prompt: pass --yes or --dry-run")
     store = Store(client.transport)
     source = read_source(location, options)
-    plan = plan_for(store, source, prune=options["prune"])
+    plan = plan_for(store, source, prune=options["prune"], force=options["force"])
     display = {"keys_only": options["keys_only"], "reveal": options["reveal"]}
     if not as_json:
         show_plan(plan, **display)

@@ -35,7 +35,9 @@ keys_only_option: Final = click.option(
     "--keys-only", is_flag=True, help="Show keys but not their values, which may be secret."
 )
 force_option: Final = click.option(
-    "--force", is_flag=True, help="Overwrite keys that changed after DIR was exported."
+    "--force",
+    is_flag=True,
+    help="Overwrite changes made after an export, and record missing types.",
 )
 
 
@@ -74,7 +76,7 @@ def read_source(location: Path, options: Mapping[str, Any]) -> SourceKeys:
 def show_plan(plan: Plan, *, keys_only: bool, reveal: bool = False) -> None:
     """Print the changes, in color on a terminal. Secrets are masked unless ``reveal`` is set."""
     colors = sys.stdout.isatty() and not os.environ.get("NO_COLOR")
-    for change in (each for each in plan.changes if not each.marker):
+    for change in plan.value_changes:
         lines = [f"{change.kind} {escape_bytes(change.key)}{_lease_note(change)}"]
         if not keys_only:
             before = None if change.before is None else change.before.value
@@ -136,10 +138,12 @@ def show_json(plan: Plan, *, keys_only: bool, reveal: bool = False, **result: An
     """Print the changes and their result as one JSON object, with the REST API's field names."""
     changes = [
         _to_object(
-            change, keys_only=keys_only, masked=not reveal and plan.policies.is_secret(change.key)
+            each, keys_only=keys_only, masked=not reveal and plan.policies.is_secret(each.key)
         )
-        for change in plan.changes
+        for each in plan.value_changes
     ]
+    for key, kind in plan.retyped().items():
+        changes.append({"change": "retyped", **named("key", key), "type": kind})
     fields = named("prefix", plan.prefix) | {"revision": plan.revision, "changes": changes}
     if plan.rollouts:
         fields["rollouts"] = [named("prefix", r.prefix) | r.described() for r in plan.rollouts]

@@ -114,7 +114,7 @@ def start(client: Client, location: Path, **options: Any) -> int:
     """
     _settings(options)
     source = read_source(location, options)
-    plan = plan_for(Store(client.transport), source, prune=options["prune"])
+    plan = plan_for(Store(client.transport), source, prune=options["prune"], force=options["force"])
     show_plan(plan, keys_only=options["keys_only"])
     show_notices(plan, location)
     if not plan.changes:

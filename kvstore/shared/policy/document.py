@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from itertools import pairwise
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 
 from msgspec.structs import replace
@@ -14,7 +13,7 @@ from kvstore.types import Policy, Violation
 from kvstore.util.document_formats import encode_document
 from kvstore.util.layered_document import EXTENSIONS, merge_layers
 from kvstore.util.schema_shape import Shape
-from kvstore.util.type_markers import DOTTED, kinds_of
+from kvstore.util.type_markers import DOTTED, TypeMarker, kinds_of
 
 if TYPE_CHECKING:
     from kvstore.shared.policy.validator import PolicyValidator
@@ -91,14 +90,10 @@ def build_document(
     shapes = [(each.path, validator_of(each.policy).shape_at(each.prefix)) for each in mounts]
     shape = _DocumentShape([], shapes[::-1])
     shape.types = frozenset({"object"})
-    kinds = [kinds_of(values.items()) for _, values in layers]
-    if len(layers) > 1:
-        if format_name in _FLAT_FORMATS or any(DOTTED in each.values() for each in kinds):
-            layers = _with_one_spelling(layers, kinds, limit)
-        for earlier, later in pairwise(kinds):
-            # An override has the type of the value that it replaces, unless it has its own.
-            later |= {key: kind for key, kind in earlier.items() if kind != "null"} | later
-    document = merge_layers(layers, shape, limit.tick, kinds)
+    kinds = (kind for _, values in layers for kind in kinds_of(values.items()).values())
+    if len(layers) > 1 and (format_name in _FLAT_FORMATS or DOTTED in kinds):
+        layers = _with_one_spelling(layers, limit)
+    document = merge_layers(layers, shape, limit.tick)
     if not isinstance(document, dict):
         raise ValueError("the key that equals a prefix must hold a JSON or YAML object")  # noqa: TRY004
     violations = []
@@ -113,22 +108,22 @@ def build_document(
     return encode_document(document, format_name, limit.tick)
 
 
-def _with_one_spelling(layers: Layers, kinds: list[dict[bytes, str]], limit: TimeLimit) -> Layers:
+def _with_one_spelling(layers: Layers, limit: TimeLimit) -> Layers:
     """Let ``a.b`` and ``a/b`` override each other, and likewise a list and its items ``a[0]``.
 
-    A later key takes the earlier spelling, in the result and in ``kinds``.
+    A later key takes the earlier spelling, and so does its type marker.
     """
     result: list[tuple[bytes, dict[bytes, bytes]]] = []
     spellings: dict[bytes, bytes] = {}
-    for (prefix, values), marked in zip(layers, kinds, strict=True):
-        layer = {}
+    for prefix, values in layers:
+        layer, kinds = {}, kinds_of(values.items())
         for key, value in values.items():
             limit.tick()
             name = spellings.get(key.replace(b"/", b"."), key)
             name = key if name in values or name in layer else name
             layer[name] = value
-            if key in marked:
-                marked[name] = marked[key]
+            if key in kinds:
+                layer[TypeMarker(name, kinds[key]).key] = b""
         own = {key.replace(b"/", b"."): key for key in layer}
         lists = {_INDEX.split(name)[0] for name in own if _INDEX.search(name)}
         for _, earlier in result:

@@ -25,6 +25,7 @@ from kvstore.types import (
     SortTarget,
     TxnRequest,
 )
+from kvstore.util.type_markers import counted_keys
 
 TXN_DEPTH_MAX: Final = 64
 """Deeper nesting is rejected as TOO_MANY_OPS. Otherwise a raised operation limit could overflow the
@@ -104,6 +105,11 @@ def check_txn(request: TxnRequest, ops_max: int) -> int:
 def _check_shape(request: TxnRequest, ops_max: int, depth: int) -> tuple[int, bool]:
     """Run every check except for duplicate keys. Return the size and whether it writes."""
     ops = max(len(request.compare), len(request.success), len(request.failure))
+    if ops > ops_max:
+        branches = (list(map(_key_of, each)) for each in (request.success, request.failure))
+        ops = max(
+            counted_keys([each.key for each in request.compare]), *map(counted_keys, branches)
+        )
     if ops > ops_max or not depth:
         raise ErrorKind.TOO_MANY_OPS.error()
     # The overhead exceeds what any encoding adds to a compare or operation.
@@ -130,6 +136,11 @@ def _check_shape(request: TxnRequest, ops_max: int, depth: int) -> tuple[int, bo
         else:
             raise ErrorKind.KEY_NOT_FOUND.error()
     return size, writes
+
+
+def _key_of(operation: RequestOp) -> bytes:
+    request = operation.request_put or operation.request_delete_range or operation.request_range
+    return b"" if request is None else request.key
 
 
 def _check_branch(branch: list[RequestOp]) -> tuple[set[bytes], KeyRanges]:

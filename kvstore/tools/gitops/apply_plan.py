@@ -49,6 +49,11 @@ class PlannedChange(NamedTuple):
         """The type marker that the change adds or deletes, if it is one."""
         return marker_of(self.key, self.value or (self.before.value if self.before else b""))
 
+    @property
+    def subject(self) -> bytes:
+        """The key whose value or type changes."""
+        return marker.subject if (marker := self.marker) else self.key
+
     def is_done(self, item: Item | None) -> bool:
         """Check whether the key has the desired value, regardless of who wrote it."""
         return self.value == (None if item is None else item.value)
@@ -68,10 +73,6 @@ class PlannedChange(NamedTuple):
             return RequestOp(request_delete_range=DeleteRangeRequest(self.key))
         keeps_lease = self.before is not None
         return RequestOp(request_put=PutRequest(self.key, self.value, ignore_lease=keeps_lease))
-
-    def size_bytes(self) -> int:
-        """Return an upper bound on the change's size in a request."""
-        return 2 * len(self.key) + len(self.value or b"") + OPERATION_BYTES
 
 
 def values_by_key(document: Document) -> dict[bytes, bytes]:
@@ -99,23 +100,30 @@ def changes_of(wanted: Mapping[bytes, bytes], stored: Mapping[bytes, Item]) -> l
 def in_batches(
     changes: Iterable[PlannedChange], operations_max: int, bytes_max: int
 ) -> list[Sequence[PlannedChange]]:
-    """Split changes into transactions, with deletions last.
+    """Split changes into transactions, with deletions last. A key's markers stay with it.
 
     Args:
         changes: At least one change.
-        operations_max: The maximum number of operations per transaction.
+        operations_max: The maximum number of keys per transaction.
         bytes_max: The maximum request size. A larger change gets its own transaction.
     """
-    batches: list[list[PlannedChange]] = [[]]
-    size = 0
+    groups: dict[bytes, list[PlannedChange]] = {}
     for change in sorted(changes, key=lambda change: change.value is None):
-        change_size = change.size_bytes()
-        if batches[-1] and (len(batches[-1]) == operations_max or size + change_size > bytes_max):
+        groups.setdefault(change.subject, []).append(change)
+    batches: list[list[PlannedChange]] = [[]]
+    size = count = 0
+    for group in groups.values():
+        if count and (count == operations_max or size + size_of(group) > bytes_max):
             batches.append([])
-            size = 0
-        batches[-1].append(change)
-        size += change_size
+            size = count = 0
+        batches[-1] += group
+        size, count = size + size_of(group), count + 1
     return list(batches)
+
+
+def size_of(changes: Iterable[PlannedChange]) -> int:
+    """Return an upper bound on the size of some changes in a request."""
+    return sum(2 * len(key) + len(value or b"") + OPERATION_BYTES for key, _, value in changes)
 
 
 def always_false(key: bytes) -> Compare:

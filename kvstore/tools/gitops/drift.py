@@ -64,7 +64,8 @@ def find_drift(
             warnings.append(_describe(change, "in an emergency", version))
     if rest := sum(each.before is not None for each in changes[LOOKUPS_MAX:]):
         warnings.append(f"not checking who last changed {counted(rest, 'more key')}")
-    return Drift(warnings, [each.key for each in changes] if is_export else [])
+    stale_keys = [*dict.fromkeys(each.subject for each in changes if is_export)]
+    return Drift([*dict.fromkeys(warnings)], stale_keys)
 
 
 def _last_version(store: Store, change: PlannedChange) -> t.KeyVersion | None:
@@ -83,7 +84,8 @@ def _last_version(store: Store, change: PlannedChange) -> t.KeyVersion | None:
 
 
 def _describe(change: PlannedChange, when: str, version: t.KeyVersion | None) -> str:
-    text = f"{escape_bytes(change.key)} was {'changed' if change.before else 'deleted'} {when}"
+    action = "retyped" if change.marker else "changed" if change.before else "deleted"
+    text = f"{escape_bytes(change.subject)} was {action} {when}"
     if version is not None:
         text += f" by {escape_text(version.user)}" if version.user else ""
         text += f" at revision {version.revision}"

@@ -39,7 +39,7 @@ def read_listing(store: Store, prefix: bytes, at: int | datetime = 0) -> Listing
         try:
             state = run(read_state(store.transport, prefix, at, reveal=True))
         except KvError as error:
-            if _is_unknown_call(error):
+            if is_unknown_call(error):
                 raise compacted from None
             raise
     return Listing(state.revision, _by_key(state.items), state.warnings)
@@ -51,7 +51,7 @@ def requiring_prefix_history() -> Iterator[None]:
     try:
         yield
     except KvError as error:
-        if not _is_unknown_call(error):
+        if not is_unknown_call(error):
             raise
         raise KvError(
             Code.UNIMPLEMENTED,
@@ -60,7 +60,8 @@ def requiring_prefix_history() -> Iterator[None]:
         ) from error
 
 
-def _is_unknown_call(error: KvError) -> bool:
+def is_unknown_call(error: KvError) -> bool:
+    """Check whether the server lacks a call, as etcd and older members may."""
     return error.code in (Code.NOT_FOUND, Code.UNIMPLEMENTED)
 
 

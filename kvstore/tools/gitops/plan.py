@@ -20,9 +20,10 @@ from kvstore.tools.gitops.formats.syntax import syntax_warnings
 from kvstore.tools.gitops.past import Listing, read_listing
 from kvstore.tools.gitops.safeguards import SPARSE, beyond_prefix, joins_words, protected_keys
 from kvstore.tools.gitops.sources import SourceKeys
+from kvstore.tools.gitops.type_plan import marker_changes, unsupported_markers
 from kvstore.tools.gitops.yaml_file import Document
 from kvstore.types import MASK, SYSTEM_PREFIX, InstanceReport, Rollout
-from kvstore.util.type_markers import DOTTED, kinds_of, marker_of
+from kvstore.util.type_markers import DOTTED, RETYPED_MAX, marker_of
 
 SUBJECT_LENGTH_MAX: Final = 200
 """Longer commit subjects are truncated, to stay within the server's limit for a message."""
@@ -40,7 +41,7 @@ class Plan(NamedTuple):
     Attributes:
         prefix: The prefix of all keys.
         revision: The store revision that the source was compared with.
-        changes: The changes to make.
+        changes: The changes to make, including those to type markers.
         kept_keys: Keys that are not in the source but are kept.
         is_emptying: Whether all keys would be deleted, and nothing written.
         notices: Skipped files, protected keys and warnings, one per line.
@@ -101,26 +102,38 @@ class Plan(NamedTuple):
         """Raise a ``KvError`` if a policy requires a rollout for one of the changes."""
         self.policies.check_direct((change.key for change in self.changes), advice)
 
+    @property
+    def value_changes(self) -> list[PlannedChange]:
+        """The changes to keys other than type markers."""
+        return [change for change in self.changes if not change.marker]
+
     def retyped(self) -> dict[bytes, str]:
         """Return the new type of each key whose type changes although its value does not."""
-        written = {change.key for change in self.changes}
+        written = {change.key for change in self.value_changes}
         kinds: dict[bytes, str] = {}
         for change in self.changes:
             if (marker := change.marker) and marker.subject not in written:
                 kind = kinds.get(marker.subject, "untyped") if change.value is None else marker.kind
-                if marker.kind != DOTTED or all(each.marker for each in self.changes):
+                if marker.kind != DOTTED or not written:
                     kinds[marker.subject] = kind
         return kinds
 
     def counts(self) -> str:
         """Summarize the changes: ``2 added, 1 changed``."""
-        kinds = [change.kind for change in self.changes if not change.marker]
+        kinds = [change.kind for change in self.value_changes]
         counts = {kind: kinds.count(kind) for kind in ("added", "changed", "deleted")}
         counts["retyped"] = len(self.retyped())
         return ", ".join(f"{count} {kind}" for kind, count in counts.items() if count)
 
 
-def plan_for(store: Store, source: SourceKeys, *, prune: bool, past: Listing | None = None) -> Plan:
+def plan_for(
+    store: Store,
+    source: SourceKeys,
+    *,
+    prune: bool,
+    past: Listing | None = None,
+    force: bool = False,
+) -> Plan:
     """Compare the keys of a source with the store, at one revision.
 
     Masked values and the reserved namespace are neither written nor pruned.
@@ -130,33 +143,39 @@ def plan_for(store: Store, source: SourceKeys, *, prune: bool, past: Listing | N
         source: The desired keys.
         prune: Delete the other keys under the prefix, unless their files were skipped.
         past: An earlier state of the prefix, to compare with instead of the current one.
+        force: Record a file's types even if its values are already stored.
 
     Raises:
         ConfigError: A key is empty, or keys would be pruned because the prefix lacks its slash.
     """
     prefix = source.prefix
-    source = source._replace(values=_without_orphans(source.values))
-    wanted = values_by_key(Document(prefix, source.values))
+    values = {name: value for name, value in source.values.items() if not marker_of(name, value)}
+    wanted = values_by_key(Document(prefix, values))
     # Read first, so that a rollout that commits in the meantime is in one of the two results.
     activity = PrefixActivity() if past else PrefixActivity.read(store.transport, prefix)
     listing = past or read_listing(store, prefix)
     policies = Policies.read(store.transport, prefix)
-    stored, scope_notices = _managed_items(source, wanted, listing, prune=prune)
+    stored, scope_notices = _managed_items(source._replace(values=values), listing, prune=prune)
     notices = [*_source_notices(source), *(f"warning: {each}" for each in listing.warnings)]
     notices += scope_notices
     reserved, masked = _unwritable_keys(source, wanted, policies)
     notices += _omission_notices(reserved, masked, stored)
     omitted = {*reserved, *masked}
     changes = [change for change in changes_of(wanted, stored) if change.key not in omitted]
-    notices += _syntax_warnings(changes)
-    planned, kept_keys = (changes, []) if prune else _without_pruning(changes, source, wanted)
+    written = {key: value for key, _, value in changes if value is not None}
+    notices += [f"warning: {each}" for each in syntax_warnings(written)]
+    planned = [change for change in changes if prune or change.value is not None]
+    kept_keys = [] if prune else [change for change in changes if change.value is None]
     notices += [] if past else consequences_of(store, planned)
     is_emptying = prune and len(wanted) == len(reserved) and bool(stored)
     rolled_out = {change.key for rollout in activity.rollouts for change in rollout.changes}
     unmanaged = rolled_out & omitted if prune else rolled_out - (wanted.keys() - omitted)
     plan = Plan(prefix, listing.revision, planned, kept_keys, is_emptying, notices, policies)
+    typed = wanted.keys() - (omitted if source.has_types else reserved)
+    markers = marker_changes(source, typed, listing.items, planned, prune=prune)
+    plan = _with_types(store, plan, *markers, force=force)
     plan = plan._replace(unmanaged=frozenset(unmanaged)).accounting_for(activity)
-    if past or not planned:
+    if past or not plan.changes:
         return plan
     plan = _with_drift(store, plan, source)
     # Filling an empty prefix is a restore.
@@ -173,43 +192,52 @@ def default_message(store: Store, source: SourceKeys) -> str:
     return subject
 
 
-def _without_orphans(values: Mapping[bytes, bytes]) -> dict[bytes, bytes]:
-    """Omit the type markers of keys that the source lacks, so that they are pruned together."""
-    return {
-        key: value
-        for key, value in values.items()
-        if not (marker := marker_of(key, value))
-        or marker.subject in values
-        or marker.kind == DOTTED
-    }
+def _with_types(
+    store: Store,
+    plan: Plan,
+    markers: list[PlannedChange],
+    missing: list[PlannedChange],
+    *,
+    force: bool,
+) -> Plan:
+    """Add the result of ``marker_changes`` to a plan, and warn about the types that it omits.
 
-
-def _without_pruning(
-    changes: Sequence[PlannedChange], source: SourceKeys, wanted: Mapping[bytes, bytes]
-) -> tuple[list[PlannedChange], list[PlannedChange]]:
-    """Return the changes to make, which delete only outdated type markers, and the kept keys."""
-    typed = wanted if source.has_types else kinds_of(wanted.items())
-    planned, kept = [], []
-    for change in changes:
-        if change.value is not None or (change.marker and change.marker.subject in typed):
-            planned.append(change)
-        elif not change.marker:
-            kept.append(change)
-    return planned, kept
+    A pipeline that applies an unchanged file must not start to write, or to change its document.
+    """
+    if force or (plan.changes and len(missing) <= RETYPED_MAX):
+        # A rollout needs a canary for each key that requires one, and these may have none.
+        rule = plan.policies.rollout_policy
+        markers += [c for c in missing if force or c.subject == plan.prefix or not rule(c.key)]
+    included = {change.key for change in markers}
+    omitted = [change for change in missing if change.key not in included]
+    unsupported, fix = unsupported_markers(
+        store, [c for c in markers if not c.before] + omitted, plan.policies
+    )
+    excluded = {change.key for change in unsupported}
+    omitted = [change for change in omitted if change.key not in excluded]
+    warnings = [
+        f"warning: not recording the types of {some_of([escape_bytes(c.subject) for c in changes])}"
+        f", so /v1/config returns strings unless a schema applies: {advice}"
+        for changes, advice in ((unsupported, fix), (omitted, "apply with --force to record them"))
+        if changes and advice
+    ]
+    markers = [change for change in markers if change.key not in excluded]
+    return plan._replace(changes=[*plan.changes, *markers], notices=[*plan.notices, *warnings])
 
 
 def _with_drift(store: Store, plan: Plan, source: SourceKeys) -> Plan:
     baseline = source.baseline
     if baseline is not None and not baseline.describes(store, plan.prefix):
         baseline = None
-    changes = [change for change in plan.changes if not change.marker]
+    retyped = plan.retyped()
+    changes = [each for each in plan.changes if not each.marker or each.subject in retyped]
     drift = find_drift(store, changes, plan.policies, baseline, is_in_git=bool(source.commit))
     notices = [*plan.notices, *(f"warning: {each}" for each in drift.warnings)]
     return plan._replace(notices=notices, baseline=baseline, stale_keys=drift.stale_keys)
 
 
 def _managed_items(
-    source: SourceKeys, wanted: Mapping[bytes, bytes], listing: Listing, *, prune: bool
+    source: SourceKeys, listing: Listing, *, prune: bool
 ) -> tuple[dict[bytes, Item], list[str]]:
     """Return the stored keys that the source is responsible for, and notices about the others.
 
@@ -218,14 +246,15 @@ def _managed_items(
     Raises:
         ConfigError: Pruning is unsafe, because the prefix is inferred or lacks its slash.
     """
-    prefix, stored = source.prefix, dict(listing.items)
+    prefix = source.prefix
+    stored = {key: item for key, item in listing.items.items() if not marker_of(key, item.value)}
     if source.is_prefix_inferred:
         if prune:
             raise ConfigError(
                 "an export of Consul or etcdctl does not say which prefix it covers: "
                 "omit --prune, or pass --prefix to move its keys under one"
             )
-        stored = {key: item for key, item in stored.items() if key in wanted}
+        stored = {key: item for key, item in stored.items() if key[len(prefix) :] in source.values}
     names = {key[len(prefix) :] for key in stored}
     notices = []
     protected = protected_keys(names - source.values.keys(), source.skipped, source.ignored)
@@ -309,11 +338,6 @@ def _check_prefix(
     return []
 
 
-def _syntax_warnings(changes: Sequence[PlannedChange]) -> list[str]:
-    values = {change.key: change.value for change in changes if change.value is not None}
-    return [f"warning: {warning}" for warning in syntax_warnings(values)]
-
-
 class EmptySourceError(KvstoreError):
     """The source has no keys, so pruning would delete everything under its prefix."""
 
@@ -326,6 +350,6 @@ def check_not_emptying(plan: Plan) -> None:
     """
     if plan.is_emptying:
         raise EmptySourceError(
-            f"there are no keys to apply, and --prune would delete all {len(plan.changes)}: "
+            f"there are no keys to apply, and --prune would delete all {len(plan.value_changes)}: "
             f"use 'kvstore del --prefix {escape_bytes(plan.prefix)}' if that is intended"
         )

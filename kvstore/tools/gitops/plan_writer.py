@@ -9,7 +9,7 @@ from kvstore.client import Item, Outcome, Store, op
 from kvstore.errors import ErrorKind, KvError, KvstoreError
 from kvstore.tools.common.permissions import check_writable
 from kvstore.tools.common.quoting import escape_bytes
-from kvstore.tools.gitops.apply_plan import PlannedChange, always_false, in_batches
+from kvstore.tools.gitops.apply_plan import PlannedChange, always_false, in_batches, size_of
 
 OPERATIONS_MAX: Final = 128
 BYTES_MAX: Final = 1024 * 1024
@@ -61,16 +61,16 @@ class PlanWriter:
         operations_max, bytes_max = OPERATIONS_MAX, BYTES_MAX
         while True:
             batches = in_batches(changes, operations_max, bytes_max)
-            for batch in (max(batches, key=_size), max(batches, key=len)):
+            for batch in (max(batches, key=size_of), max(batches, key=len)):
                 rejection = self._size_error(batch)
-                if rejection is not None and len(batch) == 1:
+                if rejection is not None and batch[0].subject == batch[-1].subject:
                     rejection.hint = f"{escape_bytes(batch[0].key)} is too large: {rejection.hint}"
                     raise rejection
                 if rejection is not None:
                     break
             else:
                 return batches
-            operations_max, bytes_max = operations_max // 2, bytes_max // 2
+            operations_max, bytes_max = max(operations_max // 2, 1), bytes_max // 2
 
     def write(self, batches: Sequence[Sequence[PlannedChange]]) -> Iterator[int]:
         """Run the transactions in order, and yield the revision of each.
@@ -120,7 +120,3 @@ class PlanWriter:
 def is_too_large(error: KvError) -> bool:
     """Check whether a request was rejected for its size or its number of operations."""
     return error.message in _TOO_LARGE or error.message.startswith(_TOO_LARGE_TO_READ)
-
-
-def _size(batch: Sequence[PlannedChange]) -> int:
-    return sum(change.size_bytes() for change in batch)

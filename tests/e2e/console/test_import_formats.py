@@ -35,9 +35,8 @@ def test_file_is_split_under_the_target(
     page.keyboard.press("Enter")
     markers = {b"db/port": [b"db/.types/port=number/"], b"db.port": [b".types/=dotted/"]}
     expected = {key: b"80"} | dict.fromkeys(markers.get(key, ()), b"")
-    count = "2 keys" if len(expected) == 2 else "1 key"
-    confirm_action(page, f"Import {count}")
-    expect(page.get_by_text(f"Done: {count}")).to_be_visible()
+    confirm_action(page, "Import 1 key")
+    expect(page.get_by_text("Done: 1 key")).to_be_visible()
     assert values(db, "copy/shop/") == expected
 
 
@@ -45,10 +44,23 @@ def test_import_replaces_the_type_of_a_key(page: Page, db: Store) -> None:
     db.put("copy/port", "80")
     db.put("copy/.types/port=number/", "")
     go(page, "bulk/copy/?do=import")
-    choose_file(page, "app.yaml", "port: http\n")
-    confirm_action(page, "Import 1 key and delete 1 key")
-    expect(page.get_by_text("Done: 2 keys")).to_be_visible()
-    assert values(db, "copy/") == {b"port": b"http"}
+    choose_file(page, "app.yaml", "port: '80'\n")
+    expect(page.get_by_text("only its type changes")).to_be_visible()
+    confirm_action(page, "Import 1 key")
+    expect(page.get_by_text("Done: 1 key")).to_be_visible()
+    assert values(db, "copy/") == {b"port": b"80", b".types/port=string/": b""}
+
+
+def test_types_fit_in_the_transaction_of_their_keys(page: Page, db: Store) -> None:
+    db.put("copy/old", "80")
+    db.put("copy/.types/old=number/", "")
+    go(page, "bulk/copy/?do=import")
+    choose_file(page, "app.yaml", "".join(f"k{number}: 1\n" for number in range(127)))
+    page.get_by_label("Delete other keys").check()
+    confirm_action(page, "Import 127 keys and delete 1 key")
+    expect(page.get_by_text("Done: 128 keys")).to_be_visible()
+    items = db.items("copy/")
+    assert (len(items), len({item.revision for item in items})) == (2 * 127, 1)
 
 
 @pytest.mark.parametrize(("place", "key"), [("", b"bulk/db/port"), ("copy/", b"copy/bulk/db/port")])

@@ -4,21 +4,29 @@ from __future__ import annotations
 
 import io
 import json
+import threading
 import tomllib
 from typing import Any
 
 import dotenv
 import javaproperties
+import msgspec
 import pytest
 import yaml
-from hypothesis import given, settings
+from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from kvstore.cli.programs.feed import merged_keys
-from kvstore.client.recipes.config_feed import ConfigView
+from kvstore.client import Client, op
+from kvstore.client.lowlevel import run as finish
+from kvstore.client.recipes.config_feed import BaseConfigFeed, ConfigView
+from kvstore.client.settings.model import Model
 from kvstore.errors import ConfigError, KvError
 from kvstore.tools.gitops.formats.reader import read_file
 from kvstore.tools.gitops.formats.syntax import syntax_warnings
+from kvstore.tools.rollout.api import RolloutApi
+from kvstore.types import UpgradeResponse
+from kvstore.util.type_markers import RETYPED_MAX
 from tests.kvstore.cli.test_safe_changes import set_policy
 from tests.kvstore.shared.policy.test_document import built, check_flat, numbers, sourced, strings
 
@@ -100,6 +108,10 @@ def test_each_input_format_reaches_each_output_format(suffix, data):
         name.upper().replace(".", "_").replace("-", "_"): value
         for name, value in leaves(expected, in_lists=False)
     }
+    check_variables(layers, variables)
+
+
+def check_variables(layers: dict[str, dict[str, str]], variables: dict[str, Any]) -> None:
     check_flat(sourced(built(layers, {}, "env")), variables)
     try:
         stream = io.StringIO(built(layers, {}, "dotenv").decode())
@@ -112,15 +124,14 @@ def test_each_input_format_reaches_each_output_format(suffix, data):
 
 @settings(max_examples=15)
 @given(st.dictionaries(st.sampled_from(["A", "B_C"]), strings, min_size=1))
+@example({"A": "one line\n"})
 def test_flat_files_reach_each_output_format(values):
-    # The final newline of a one-line value is not part of it.
-    values = {name: value + "." for name, value in values.items()}
     env = "".join(f'{name}="{escaped(value)}"\n' for name, value in values.items())
     for name, text in (("a.properties", javaproperties.dumps(values)), ("a.env", env)):
         layers = {"app/": layer_of(name, text)}
         assert json.loads(built(layers, {})) == yaml.safe_load(built(layers, {}, "yaml")) == values
         assert javaproperties.loads(built(layers, {}, "properties").decode()) == values
-        assert sourced(built(layers, {}, "env")) == values
+        check_variables(layers, values)
 
 
 def escaped(value: str) -> str:
@@ -191,6 +202,162 @@ def test_schema_wins_and_does_not_see_markers(db, apply):
         db.put("app/.types/port=number/", "not a marker")
 
 
+def test_file_decides_where_a_schema_or_model_allows_several_types():
+    class Shop(msgspec.Struct):
+        pin: int | str
+        port: int | str
+        extra: dict[str, Any]
+
+    text = "pin: '007'\nport: 80\nextra: {a: '1', b: '[1]', c: [1], d: 'null'}\n"
+    layer, model = layer_of("a.yaml", text), Model(Shop)
+    view = ConfigView(1, ({key.encode(): value.encode() for key, value in layer.items()},))
+    assert json.loads(model.encode(view, [b"app/"])) == yaml.safe_load(text)
+    body = built({"app/": layer}, {"app/": msgspec.json.schema(Shop)})
+    assert json.loads(body) == yaml.safe_load(text)
+
+
+def test_property_with_the_name_of_a_file_stays_text():
+    layers = {"app/": layer_of("a.properties", 'a.json={"b": 1}\nc.yml=010\n')}
+    assert json.loads(built(layers, {})) == {"a.json": '{"b": 1}', "c.yml": "010"}
+
+
+def store_untyped(db, text: str) -> None:
+    """Store a file as version 0.3.0 does."""
+    for key, value in read_file(text.encode(), "a.yaml", prefix=b"app/").document.values.items():
+        db.put(b"app/" + key, value)
+
+
+def numbered(count: int, value: object) -> str:
+    return "".join(f"k{number}: {value}\n" for number in range(count))
+
+
+@pytest.mark.parametrize("rules", [{}, {"require_message": True}, {"require_rollout": True}])
+def test_unchanged_file_of_an_earlier_version_writes_nothing(run, db, tmp_path, rules):
+    store_untyped(db, SHOP)
+    set_policy(db, secret=True, **rules)
+    (file := tmp_path / "app.yaml").write_text(SHOP)
+    before = stored(db)
+    for command in (("apply", "-y", "--prune"), ("rollout",), ("diff",)):
+        code, _, errors = run(*command, "--prefix=app/", str(file))
+        assert (code, "apply with --force" in errors) == (0, True), errors
+    assert stored(db) == before
+
+
+@pytest.mark.parametrize(("addition", "options"), [("", ["--force"]), ("name: shop\n", [])])
+def test_missing_types_are_recorded_with_a_change_or_on_request(db, apply, addition, options):
+    store_untyped(db, SHOP)
+    assert "5 retyped" in apply(SHOP + addition, *options)
+    assert document(db) == yaml.safe_load(SHOP + addition)
+
+
+@pytest.mark.long
+def test_one_change_to_a_large_untyped_file_stays_small(db, apply):
+    store_untyped(db, text := numbered(RETYPED_MAX + 1, 1))
+    assert "1 added, revision" in apply(text + "port: 80\n")
+    assert (document(db)["port"], document(db)["k0"]) == (80, "1")
+
+
+def test_markers_do_not_count_toward_the_operation_limit(run, db, apply):
+    apply(numbered(128, 1))
+    apply(numbered(128, "true"))
+    (revision,) = {item.revision for item in db.items("app/")}
+    assert run("revert", str(revision))[1].endswith(b"128 changed, revision %d\n" % (revision + 1))
+    assert document(db) == yaml.safe_load(numbered(128, 1))
+    markers = [op.put(f"b/.types/{n}=null/", "") for n in range(2 * 128 + RETYPED_MAX + 1)]
+    assert db.txn(then=markers[1:])
+    for operations in (markers, [markers[0], *(op.put(f"b/{n}", "") for n in range(129))]):
+        with pytest.raises(KvError, match="too many operations"):
+            db.txn(then=operations)
+
+
+@pytest.mark.long
+def test_each_transaction_has_the_markers_of_its_keys(db, apply):
+    apply(numbered(129, 1))
+    revisions = {item.key: item.revision for item in db.items("app/")}
+    assert len(set(revisions.values())) == 2
+    assert all(revisions[f"app/k{n}"] == revisions[f"app/.types/k{n}=number/"] for n in range(129))
+
+
+@pytest.mark.long
+def test_only_canaries_see_the_types_of_a_full_rollout(run, db, apply, tmp_path):
+    apply(numbered(128, 1))
+    (file := tmp_path / "app.yaml").write_text(numbered(128, "'1'"))
+    feed, seen = BaseConfigFeed(db.transport, ["app/"], instance="a"), []
+    finish(feed.open())
+
+    def follow():
+        while view := finish(feed.next()):
+            if view.rollout:
+                layer = {key.decode(): value.decode() for key, value in view.layers[0].items()}
+                seen.append((json.loads(built({"app/": layer}, {}))["k0"], document(db)["k0"]))
+            finish(feed.applied(view))
+
+    (thread := threading.Thread(target=follow)).start()
+    try:
+        api = RolloutApi(db.transport)
+        while not any(each.revision for each in finish(api.status(b"")).instances):
+            finish(db.transport.pause(0.005))
+        assert run("rollout", "--prefix=app/", "--steps=100%", "--bake=0", str(file))[0] == 0
+    finally:
+        finish(feed.close())
+        thread.join()
+    assert (seen[0], document(db)["k0"]) == (("1", 1), "1")
+
+
+@pytest.mark.parametrize(
+    ("status", "port", "fix"),
+    [
+        (UpgradeResponse(None, 5, 5), "80", "once every member runs"),
+        (UpgradeResponse(None, 5, 6, ["b supports only state format 5"]), "80", "once every"),
+        (UpgradeResponse(None, 5, 6), 80, "upgrade finalize"),
+    ],
+)
+def test_markers_wait_for_members_that_accept_them(
+    run, db, tmp_path, monkeypatch, status, port, fix
+):
+    monkeypatch.setattr(Client, "upgrade", lambda _: status)
+    set_policy(db, prefix=b"app/db/", schema='{"type": "object"}')
+    (file := tmp_path / "app.yaml").write_text("port: 80\ndb: {size: 1}\n")
+    code, _, errors = run("apply", "-y", "--prefix=app/", str(file))
+    assert (code, fix in errors) == (0, True)
+    assert document(db) == {"port": port, "db": {"size": "1"}}
+    assert run("diff", "--prefix=app/", str(file))[:2] == (0, b"")
+
+
+def test_marker_of_a_deleted_key_is_no_difference(run, db, apply, tmp_path):
+    apply(SHOP)
+    db.delete("app/debug")
+    run("export", "app/", folder := str(tmp_path / "out"))
+    assert run("diff", folder)[:2] == (0, b"")
+    apply("name: shop\n", "--prune")
+    assert stored(db) == {"name": "shop"}
+
+
+def test_prune_keeps_the_type_of_a_skipped_key(run, db, apply, tmp_path):
+    apply("a: 1\nb: 2\n.c: 3\n")
+    run("export", "app/", str(folder := tmp_path / "out"))
+    (folder / "b").unlink()
+    (folder / "%2Ec").rename(folder / ".c")
+    assert run("apply", "-y", "--prune", str(folder))[1].endswith(b"1 deleted, revision 3\n")
+    assert stored(db) == layer_of("a.yaml", "a: 1\n.c: 3\n")
+
+
+def test_export_does_not_undo_a_later_change_of_type(run, apply, tmp_path):
+    apply("port: 80\n")
+    run("export", "app/", folder := str(tmp_path / "out"))
+    apply("port: '80'\n")
+    code, _, errors = run("apply", "-y", folder)
+    assert (code, "app/port was retyped after the export" in errors) == (1, True)
+    changes = json.loads(run("diff", "-w", "json", folder)[1])["changes"]
+    assert changes == [{"change": "retyped", "key": "app/port", "type": "number"}]
+
+
+def test_gateway_documents_get_no_markers(run, db, tmp_path):
+    (file := tmp_path / "a.yaml").write_text("""shop: {a: '{"address": "127.0.0.1:1"}'}""")
+    assert run("apply", "-y", "--prefix=services/", str(file))[0] == 0
+    assert list(stored(db, "services/")) == ["shop/a"]
+
+
 def test_programs_do_not_see_markers():
     layer = {key.encode(): value.encode() for key, value in layer_of("a.yaml", SHOP).items()}
     keys = merged_keys(ConfigView(1, (layer,)))
@@ -219,6 +386,9 @@ def test_properties_and_yaml_layers_override_each_other():
         ("a.yaml", "a: .inf", "a: infinity"),
         ("a.yaml", "a: !!binary /w==", "a: a document cannot hold binary"),
         ("a.json", '{"a": 1e999}', "a: too large"),
+        ("a.yaml", "a: 2026-01-01\nb: 2026-01-01 10:00:00", "a, b: YAML parsers"),
+        ("a.yaml", "a: {404: x, '405': x}\non: x\nb: [{1: x}]", "on, b, a/404: names"),
+        ("a.properties", "a/b=1", "a/b: a slash"),
         ("a.toml", "a = 2026-01-01", "a: dates"),
     ],
 )

@@ -28,6 +28,7 @@ from kvstore.member.rpc.rollouts.views import SharedResult
 from kvstore.member.rpc.service import Service
 from kvstore.util.document_formats import DOCUMENT_BYTES_MAX
 from kvstore.util.schema_shape import completed_prefix
+from kvstore.util.type_markers import marker_of
 
 CACHE_BYTES_MAX: Final = 3 * DOCUMENT_BYTES_MAX
 KEEP_ALIVE_SECONDS: Final = 15.0
@@ -106,7 +107,10 @@ class RestDocuments:
 
         head = as_of(view.revision) + b"Cache-Control: private, no-cache\r\n"
         for layer in view.layers:
-            if not layer.items:
+            items = layer.items
+            if not (items and items[-1].value) and all(
+                marker_of(i.key, i.value) for i in items[::-1]
+            ):
                 head += b"X-Kvstore-Empty-Prefix: %b\r\n" % quote(layer.prefix).encode()
         if view.rollout:
             head += b"X-Kvstore-Rollout: %b\r\n" % view.rollout.encode()

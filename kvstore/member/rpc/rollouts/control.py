@@ -38,6 +38,7 @@ from kvstore.store.auth.authorize import authorize
 from kvstore.store.auth.identity import SYSTEM, Identity, delegated
 from kvstore.store.commands import Kind
 from kvstore.store.mvcc.validation import check_txn, request_cost
+from kvstore.util.type_markers import counted_keys
 
 ATTEMPTS_MAX: Final = 8
 """How often to read the record again after a concurrent update."""
@@ -485,11 +486,11 @@ class RolloutControl:
         """Check that the change would be accepted as one ordinary transaction."""
         txn = transactions.plain(rollout.changes)
         ops_max = self._access.backend.config.max_txn_ops
-        if len(txn.success) > ops_max:
+        if (count := counted_keys([each.key for each in rollout.changes])) > ops_max:
             error = ErrorKind.TOO_MANY_OPS.error()
             error.hint = (
                 f"a rollout is one transaction, and --max-txn-ops allows {ops_max} keys, not "
-                f"{len(txn.success)}; roll the change out in parts"
+                f"{count}; roll the change out in parts"
             )
             raise error
         check_txn(txn, ops_max)

@@ -26,6 +26,7 @@ from kvstore.store.auth.authorize import Identity, read_coverage
 from kvstore.store.auth.ranges import Coverage
 from kvstore.store.mvcc.keyrange import prefix_area, prefix_end
 from kvstore.util.time_slicing import Budget, Sliced
+from kvstore.util.type_markers import counted_keys
 
 HIDDEN: Final = "(hidden: it needs read permission on all prefixes involved)"
 _STEP: Final = 32
@@ -47,7 +48,7 @@ class StatusReader:
     async def status(self, request: t.RolloutStatusRequest) -> t.RolloutStatusResponse:
         """List the instances and rollouts under a prefix, at one revision."""
         access = self._access
-        if len(request.keys) > access.backend.config.max_txn_ops:
+        if counted_keys(request.keys) > access.backend.config.max_txn_ops:
             raise KvError(Code.INVALID_ARGUMENT, "more keys than --max-txn-ops allows")
         keys = await self._index.keys(request.prefix)
         revision = access.store.revision

@@ -34,11 +34,12 @@ class Scalar(NamedTuple):
 
 
 class Entry(NamedTuple):
-    """A name and its value. ``line`` is 0 if the parser does not report lines."""
+    """A name and its value. ``line`` is 0 if unknown, and ``caveat`` concerns the name."""
 
     name: bytes
     value: Node
     line: int = 0
+    caveat: str = ""
 
 
 class Table(NamedTuple):
@@ -98,7 +99,7 @@ def flatten(root: Table) -> dict[bytes, bytes]:
     pending = [(b"", root, 1)]
     while pending:
         parent, table, depth = pending.pop()
-        for name, value, line in _unique(table, parent):
+        for name, value, line, _ in _unique(table, parent):
             key = parent + name
             size += len(key)
             if size > KEY_BYTES_MAX:
@@ -141,7 +142,7 @@ def _json(node: Node, key: bytes, depth: int) -> str:
         return f"[{', '.join(_json(item, key, depth + 1) for item in node)}]"
     members = (
         f"{_json_string(name, key)}: {_json(value, key, depth + 1)}"
-        for name, value, _ in _unique(node, key + b"/")
+        for name, value, *_ in _unique(node, key + b"/")
     )
     return f"{{{', '.join(members)}}}"
 

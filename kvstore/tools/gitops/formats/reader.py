@@ -18,6 +18,7 @@ from kvstore.tools.gitops.formats.store_exports import read_export
 from kvstore.tools.gitops.formats.yaml_tree import read_yaml
 from kvstore.tools.gitops.tree import placeholder_problem
 from kvstore.tools.gitops.yaml_file import FIELDS, Document, read_document
+from kvstore.util.schema_shape import completed_prefix
 from kvstore.util.text_encoding import decode_text
 from kvstore.util.type_markers import DOTTED, TypeMarker
 from kvstore.util.yaml_reader import yaml_events
@@ -94,11 +95,11 @@ def read_file(
         raise MissingPrefixError(
             f"{source} does not name a prefix for its keys: pass one, such as --prefix config/app/"
         )
-    kinds = {} if chosen in ("env", "properties") else file_types(table, values, warnings.append)
+    kinds = file_types(table, values, warnings.append, is_flat=chosen in ("env", "properties"))
     if chosen == "properties" and any(b"." in key for key in values):
         kinds[b""] = DOTTED
     markers = [TypeMarker(*each).key for each in kinds.items()]
-    return ConvertedFile(Document(_with_separator(prefix), values), warnings, markers=markers)
+    return ConvertedFile(Document(completed_prefix(prefix), values), warnings, markers=markers)
 
 
 def _format_of(name: str) -> str:
@@ -182,14 +183,8 @@ def _place_export(
         common = common[: common.rfind(b"/", 0, size) + 1]
         relative = {key[len(common) :]: value for key, value in values.items()}
         return ConvertedFile(Document(common, relative), warnings, is_prefix_inferred=True)
-    prefix = _with_separator(prefix)
+    prefix = completed_prefix(prefix)
     if prefix and values and all(key.startswith(prefix) for key in values):
         example = escape_bytes(prefix + min(values))
         warnings.append(f"the keys are named like {example}: omit the prefix to keep their names")
     return ConvertedFile(Document(prefix, values), warnings)
-
-
-def _with_separator(prefix: bytes) -> bytes:
-    """Add a slash to a prefix that ends in a letter or digit."""
-    last = prefix[-1:]
-    return prefix + b"/" if last.isalnum() or not last.isascii() else prefix

@@ -1,4 +1,4 @@
-"""Finds the types that a nested file's keys need, and the parts that cannot be read back."""
+"""Finds the types that a file's keys need, and the parts that cannot be read back."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import Final
 
 from kvstore.tools.common.quoting import escape_bytes, some_of
-from kvstore.tools.gitops.formats.nested import Node, Scalar, Table
+from kvstore.tools.gitops.formats.nested import Entry, Node, Scalar, Table
 from kvstore.util.layered_document import EXTENSIONS, typed_value
 from kvstore.util.values import parse_scalar, without_newline
 
@@ -19,7 +19,7 @@ _TOO_LARGE: Final = "too large to read back with its type: quote the number, or 
 
 
 def file_types(
-    root: Table, values: Mapping[bytes, bytes], warn: Callable[[str], None]
+    root: Table, values: Mapping[bytes, bytes], warn: Callable[[str], None], *, is_flat: bool
 ) -> dict[bytes, str]:
     """Return the kind of each key that would not read back without a type marker.
 
@@ -27,13 +27,16 @@ def file_types(
         root: The parsed file.
         values: The result of ``flatten``.
         warn: Called once for each reason why the document would differ from the file.
+        is_flat: Whether the format has only text, which takes the type of what it overrides.
     """
     kinds = {}
     problems: defaultdict[str, dict[bytes, None]] = defaultdict(dict)
     pending = [(b"", root)]
     for parent, table in pending:
-        for name, node, _ in table.entries:
+        for name, node, _, caveat in table.entries:
             key = parent + name
+            if caveat:
+                problems[caveat][key] = None
             if not name or b"/" in name:
                 problems[_SLASH if name else _EMPTY_NAME][key] = None
             if isinstance(node, Table) and node.entries:
@@ -42,7 +45,7 @@ def file_types(
             for caveat in _caveats(node):
                 problems[caveat][key] = None
             try:
-                if kind := _kind(key, node):
+                if kind := _kind(key, node, is_flat=is_flat):
                     typed_value(values[key].decode(), kind)
                     kinds[key] = kind
             except UnicodeDecodeError:
@@ -54,18 +57,15 @@ def file_types(
     return kinds
 
 
-def _kind(key: bytes, node: Node) -> str:
+def _kind(key: bytes, node: Node, *, is_flat: bool) -> str:
     if not isinstance(node, Scalar):
         return "json"
     if node.literal:
         return {"true": "boolean", "false": "boolean", "null": "null"}.get(node.literal, "number")
     text = node.text.decode()
-    is_ambiguous = (
-        parse_scalar(text) != without_newline(text)
-        or text.lstrip().startswith(("[", "{"))
-        or key.decode().lower().endswith(EXTENSIONS)
-    )
-    return "string" if is_ambiguous else ""
+    is_altered = text != without_newline(text) or key.decode().lower().endswith(EXTENSIONS)
+    looks_typed = parse_scalar(text) != text or text.lstrip()[:1] in ("", "[", "{")
+    return "string" if is_altered or (looks_typed and not is_flat) else ""
 
 
 def _caveats(node: Node) -> Iterator[str]:
@@ -73,5 +73,7 @@ def _caveats(node: Node) -> Iterator[str]:
         if node.caveat:
             yield node.caveat
         return
-    for child in node if isinstance(node, list) else (entry.value for entry in node.entries):
-        yield from _caveats(child)
+    for child in node if isinstance(node, list) else node.entries:
+        if isinstance(child, Entry):
+            yield from filter(None, [child.caveat])
+        yield from _caveats(child.value if isinstance(child, Entry) else child)

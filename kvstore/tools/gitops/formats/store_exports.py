@@ -8,6 +8,7 @@ from contextlib import suppress
 
 from kvstore.tools.common.quoting import escape_bytes, some_of
 from kvstore.tools.gitops.formats.nested import Entry, FormatError, Node, Scalar, Table
+from kvstore.util.type_markers import marker_of
 
 
 def read_export(root: Node, warn: Callable[[str], None]) -> Table | None:
@@ -41,7 +42,7 @@ def _consul(records: list[Node], warn: Callable[[str], None]) -> Table:
             )
         key = fields[b"key"]
         value = _base64(fields[b"value"], f"the value of {escape_bytes(key)}")
-        if key.endswith(b"/") and not value:
+        if key.endswith(b"/") and not value and not marker_of(key):
             folders.append(escape_bytes(key))
             continue
         if key.startswith(b"services/"):
@@ -90,7 +91,7 @@ def _fields(record: Node) -> dict[bytes, bytes]:
         return {}
     return {
         name.lower(): b"" if value.literal == "null" else value.text
-        for name, value, _ in record.entries
+        for name, value, *_ in record.entries
         if isinstance(value, Scalar)
     }
 

@@ -28,7 +28,9 @@ _DECIMAL: Final = re.compile(
 )
 """It excludes leading zeros, which are octal in YAML 1.1 and decimal in YAML 1.2."""
 _TYPED_IN_YAML_1_1: Final = re.compile(
-    r"""yes|Yes|YES|no|No|NO|on|On|ON|off|Off|OFF | [-+]?(?:
+    r"""yes|Yes|YES|no|No|NO|on|On|ON|off|Off|OFF
+    | [0-9]{4}-[0-9]{2}-[0-9]{2} | [0-9]{4}-[0-9]{1,2}-[0-9]{1,2}[Tt\ ]+[0-9]+:[0-9]+:[0-9].*
+    | [-+]?(?:
         0[0-9]+(?:\.[0-9]*)?(?:[eE][-+]?[0-9]+)? | 0b[01_]+ | 0x[0-9a-fA-F_]+
         | (?=.*_)[0-9][0-9_]*(?:\.[0-9_]*(?:[eE][-+][0-9]+)?)?
         | [1-9][0-9_]*(?::[0-5]?[0-9])+(?:\.[0-9_]*)?
@@ -36,9 +38,10 @@ _TYPED_IN_YAML_1_1: Final = re.compile(
     re.VERBOSE,
 )
 _AMBIGUOUS: Final = (
-    "YAML parsers disagree on values such as no, on, 010 and 1_000, which read back as strings: "
-    "quote them, or write true, false or a plain number"
+    "YAML parsers disagree on values such as no, on, 010, 1_000 and dates, which read back as "
+    "strings: quote them, or write true, false or a plain number"
 )
+_TYPED_NAME: Final = "names such as 404, true and on read back as strings: quote them"
 
 
 def read_yaml(text: str) -> Node:
@@ -64,7 +67,8 @@ def read_yaml(text: str) -> Node:
 
 
 def _converted(node: yaml_reader.Node) -> Node:
-    _check_tag(node)
+    if node.tag not in ("", "!") and node.tag not in _TYPED | _UNTYPED:
+        raise node.error("unsupported tag: quote a value that starts with !")
     if isinstance(node, yaml_reader.Sequence):
         return [_converted(item) for item in node.items]
     if isinstance(node, yaml_reader.Mapping):
@@ -98,10 +102,6 @@ def _typed(node: yaml_reader.Scalar) -> Scalar:
 def _entry(key: yaml_reader.Scalar, value: yaml_reader.Node) -> Entry:
     if key.text.startswith("\u00a0"):
         raise key.error("indent with regular spaces, not no-break spaces")
-    _check_tag(key)
-    return Entry(scalar_bytes(key), _converted(value), key.line)
-
-
-def _check_tag(node: yaml_reader.Node) -> None:
-    if node.tag not in ("", "!") and node.tag not in _TYPED | _UNTYPED:
-        raise node.error("unsupported tag: quote a value that starts with !")
+    name = _converted(key)
+    caveat = _TYPED_NAME if isinstance(name, Scalar) and (name.literal or name.caveat) else ""
+    return Entry(scalar_bytes(key), _converted(value), key.line, caveat)

@@ -8,7 +8,13 @@ from hypothesis import strategies as st
 
 from kvstore.client.models import Item
 from kvstore.errors import ConfigError
-from kvstore.tools.gitops.apply_plan import PlannedChange, changes_of, in_batches, values_by_key
+from kvstore.tools.gitops.apply_plan import (
+    PlannedChange,
+    changes_of,
+    in_batches,
+    size_of,
+    values_by_key,
+)
 from kvstore.tools.gitops.yaml_file import Document
 
 KEYS = st.sampled_from([b"a", b"b", b"c", b"d", b"e"])
@@ -31,7 +37,7 @@ def test_batches_together_reach_the_desired_state(wanted, there, most, bytes_max
     deleted = False
     for batch in in_batches(changes, most, bytes_max):
         assert 0 < len(batch) <= most
-        assert len(batch) == 1 or sum(change.size_bytes() for change in batch) <= bytes_max
+        assert len(batch) == 1 or size_of(batch) <= bytes_max
         for change in batch:
             operation = change.operation()
             assert change.condition().mod_revision == (7 if change.key in there else 0)

@@ -2,7 +2,8 @@
 //
 // A plan entry is {key, before, after}. `before` is the key's mod {revision}, or null if the key does not exist.
 // `after` is null for a deletion, {value}, or {source} with the key and revision to copy from; `keepsLease` copies the
-// lease too. `removes` is a {key, revision} to delete in the same transaction, as in a rename.
+// lease too. `removes` is a {key, revision} to delete in the same transaction, as in a rename. `markers` are the entries
+// for the key's type markers, which do not count toward the limit on operations.
 
 import { call } from "./http.js";
 import { leaseOf, write } from "./guarded_write.js";
@@ -15,11 +16,14 @@ const PART_BYTES = 64;
 /** Classify an entry as "new", "changed" or "deleted". */
 export const kindOf = ({ before, after }) => (after === null ? "deleted" : before ? "changed" : "new");
 
+/** List entries together with their type markers. */
+export const withMarkers = (entries) => [...entries, ...entries.flatMap(({ markers = [] }) => markers)];
+
 const operationsOf = ({ removes }) => (removes ? 2 : 1);
 
 /** Return an upper bound on an entry's size in a request. */
-function bytesOf({ key, after, removes }) {
-  const value = after?.value?.length ?? after?.bytes ?? 0;
+function bytesOf({ key, after, removes, markers = [] }) {
+  const value = markers.reduce((sum, marker) => sum + bytesOf(marker), after?.value?.length ?? after?.bytes ?? 0);
   return 2 * (key.length + PART_BYTES) + value + (removes ? 2 * (removes.key.length + PART_BYTES) : 0);
 }
 
@@ -62,7 +66,7 @@ export async function executePlan(entries, { signal, progress, whole, message, e
       // With its values loaded, the batch may exceed the size limit.
       for (const part of whole ? [ready] : transactions(ready)) {
         signal.throwIfAborted();
-        Object.assign(result, await write(...transactionOf(part), { message, emergency }));
+        Object.assign(result, await write(...transactionOf(withMarkers(part)), { message, emergency }));
         if (result.conflicts.length) return result;
         result.done += part.length;
         progress(result.done);

@@ -3,7 +3,7 @@
 import { bytesField, bytesOf, equal, hex, pathOf, printable } from "./bytes.js";
 import { ApiError, attemptOnce, fetchJson } from "./http.js";
 import { pathTo } from "./level.js";
-import { withValues } from "./plan.js";
+import { withMarkers, withValues } from "./plan.js";
 import { separator } from "./session.js";
 import { encoded } from "./store.js";
 
@@ -67,7 +67,7 @@ export async function startRollout(prefix, entries, settings, { message, signal 
   const ready = await withValues(entries, signal);
   const leased = ready.find(({ before, after }) => !before && after?.lease);
   if (leased) throw new ApiError(400, { title: `${printable(leased.key)} needs a lease, which a rollout cannot attach`, detail: "Deselect the key, or write it directly." });
-  const changes = ready.flatMap(({ key, before, after, removes }) => [
+  const changes = withMarkers(ready).flatMap(({ key, before, after, removes }) => [
     { key: encoded(key), revision: before?.revision ?? 0, ...(after ? { value: encoded(after.value) } : { deleted: true }) },
     ...(removes ? [{ key: encoded(removes.key), revision: removes.revision, deleted: true }] : []),
   ]);

@@ -74,6 +74,8 @@ def test_response_names_a_prefix_without_keys() -> None:
         await put(host, base_a="1")
         response = await client("GET", LAYERS)
         assert (response.status, response.headers["X-Kvstore-Empty-Prefix"]) == (200, "shop/")
+        await client("PUT", "/v1/kv/shop/.types/a=number/")
+        assert (await client("GET", LAYERS)).headers["X-Kvstore-Empty-Prefix"] == "shop/"
         await put(host, shop_a="2")
         assert "X-Kvstore-Empty-Prefix" not in (await client("GET", LAYERS)).headers
 

@@ -33,7 +33,8 @@ export async function exportKeys({ view, prefix, signal, query }) {
   const revision = Number(query.get("revision")) || undefined;
   const listing = await listUserKeys(prefix, { revision, signal });
   const policies = await readPolicies(prefix, signal);
-  const secrets = Array.from(listing.keys.values()).filter(({ key }) => policies.isSecret(key)).length;
+  const stored = Array.from(listing.keys.values()).filter(({ key }) => subjectOf(key) === null);
+  const secrets = stored.filter(({ key }) => policies.isSecret(key)).length;
   const reveal = h("input", { type: "checkbox", name: "reveal" });
   const revealField = secrets ? h("label.inline", {}, reveal, `Reveal ${plural(secrets, "secret")}`) : null;
   const outcome = h("div", { "aria-live": "polite" });
@@ -57,7 +58,7 @@ export async function exportKeys({ view, prefix, signal, query }) {
   showNames();
   fill(
     view,
-    h("p", {}, `${plural(listing.keys.size, "key")} at revision ${listing.revision}. Load the exported file with `, h("code", {}, "kvstore apply"), " or the Import tab."),
+    h("p", {}, `${plural(stored.length, "key")} at revision ${listing.revision}. Load the exported file with `, h("code", {}, "kvstore apply"), " or the Import tab."),
     h("form.line-form", { on: { submit } }, h("label", {}, "Format", form), revealField, h("button.primary", { disabled: !listing.keys.size }, "Save")),
     outcome,
     copyAs(snippets(prefix, revision)),

@@ -17,6 +17,7 @@ import { attempt } from "../notice.js";
 import { planForm } from "../plan_form.js";
 import { tally } from "../plan_view.js";
 import { previewForm, skippedList, slashWarning } from "./preview.js";
+import { withTypes } from "./types.js";
 
 const PROGRESS_INTERVAL = 500;
 const NAMED_KEYS = 5;
@@ -79,7 +80,9 @@ function firstTarget(read, prefix) {
 }
 
 /** Show the parsed files and a form for the target prefix. */
-function showRead(container, read, start, signal) {
+function showRead(container, parsed, start, signal) {
+  const { markers = [], items = [] } = Object.groupBy(parsed.items, ({ name, value }) => (!value.length && subjectOf(name) !== null ? "markers" : "items"));
+  const read = { ...parsed, items, markers };
   const below = prefixField(start, "Target prefix");
   const prune = h("input", { type: "checkbox", name: "prune" });
   // An export of another store does not say which prefix it covers.
@@ -90,15 +93,16 @@ function showRead(container, read, start, signal) {
     const policies = await readPolicies(target, signal);
     const { files, masked, reserved } = classify(read, target, policies);
     const { writes, missing } = await plannedWrites(files, masked, progress);
-    const { deletes, kept } = prunes ? await plannedDeletes(read, target, progress.signal) : { deletes: await outdatedTypes(read, files, target, progress.signal), kept: [] };
-    const entries = [...writes, ...deletes];
+    const { deletes, kept } = prunes ? await plannedDeletes(read, target, progress.signal) : { deletes: [], kept: [] };
+    const { entries, warning } = await withTypes([...writes, ...deletes], { read, files, target, prunes, policies, signal: progress.signal });
     const about = (chosen) => h("p", {}, "Under ", h("strong.mono", {}, printable(target) || "all prefixes"), `: ${tally(chosen)}.`);
     return [
+      warning ? h("div.problem.warning", {}, h("strong", {}, "Some types are not recorded"), h("p", {}, warning)) : null,
       slashWarning(target, writes.filter(({ before }) => !before).map(({ key }) => key.subarray(target.length))),
       skippedList(`${plural(kept.length, "key")} not deleted because the file was skipped`, kept.map((key) => printable(key))),
       skippedList(`${plural(reserved.length, "reserved key")} skipped`, reserved.map(({ key }) => printable(key))),
       skippedList(`${plural(masked.length, "masked secret")} skipped`, masked.map((file) => `${printable(file.key)} (${missing.has(file) ? "not created: enter its real value" : "keeps its stored value"})`)),
-      summary(entries, files.length - writes.length),
+      summary(entries, files.length - entries.length + deletes.length),
       entries.length ? planForm(entries, { signal, verb: "Import", prefix: target, about, refresh, policies }) : null,
     ];
   });
@@ -110,7 +114,7 @@ function showRead(container, read, start, signal) {
     skippedList(`Skipped ${plural(skipped.length, "file or folder", "files or folders")}`, skipped.sort()),
     read.skipped.some(({ path }) => /(^|\/)\.git(ignore|\/)$/.test(path)) ? gitWarning() : null,
     form,
-    !read.prefix || equal(start, read.prefix) ? null : exportedFrom(read.prefix, () => showRead(container, read, read.prefix, signal)),
+    !read.prefix || equal(start, read.prefix) ? null : exportedFrom(read.prefix, () => showRead(container, parsed, read.prefix, signal)),
     preview,
   );
   return refresh();
@@ -159,7 +163,7 @@ async function plannedWrites(files, masked, { signal, report }) {
  * @throws {ApiError} the deletion is evidently a mistake
  */
 async function plannedDeletes({ items, skipped }, target, signal) {
-  const stored = Array.from((await listUserKeys(target, { signal })).keys.values(), (item) => ({ ...item, name: item.key.subarray(target.length) }));
+  const stored = Array.from((await listUserKeys(target, { signal })).keys.values(), (item) => ({ ...item, name: item.key.subarray(target.length) })).filter(({ key }) => subjectOf(key) === null);
   const requested = new Set(items.map(({ name }) => nameOf(name)));
   const { kept, beyond } = await checkPruning(target, items.map(({ name }) => name), stored.map(({ name }) => name), skipped, signal);
   const keptNames = new Set(kept.map((name) => nameOf(name)));
@@ -181,16 +185,6 @@ async function plannedDeletes({ items, skipped }, target, signal) {
     });
   }
   return { deletes, kept: others.filter(({ name }) => isProtected(name)).map(({ key }) => key) };
-}
-
-/** Plan the deletion of the type markers that the files contradict, as `kvstore apply` does. */
-async function outdatedTypes({ hasTypes }, files, target, signal) {
-  const names = new Set(files.map(({ key }) => nameOf(key)));
-  const typed = hasTypes ? names : new Set(files.map(({ key }) => subjectOf(key)).filter((subject) => subject !== null));
-  if (!typed.size) return [];
-  const stored = Array.from((await listUserKeys(target, { signal })).keys.values());
-  const outdated = stored.filter(({ key }) => typed.has(subjectOf(key)) && !names.has(nameOf(key)));
-  return outdated.map(({ key, revision }) => ({ key, before: { revision }, after: null }));
 }
 
 function summary(entries, unchanged) {
