@@ -20,10 +20,10 @@ from kvstore.tools.gitops.formats.syntax import syntax_warnings
 from kvstore.tools.gitops.past import Listing, read_listing
 from kvstore.tools.gitops.safeguards import SPARSE, beyond_prefix, joins_words, protected_keys
 from kvstore.tools.gitops.sources import SourceKeys
-from kvstore.tools.gitops.type_plan import marker_changes, unsupported_markers
+from kvstore.tools.gitops.type_plan import plan_types
 from kvstore.tools.gitops.yaml_file import Document
 from kvstore.types import MASK, SYSTEM_PREFIX, InstanceReport, Rollout
-from kvstore.util.type_markers import DOTTED, RETYPED_MAX, marker_of
+from kvstore.util.type_markers import DOTTED, marker_of
 
 SUBJECT_LENGTH_MAX: Final = 200
 """Longer commit subjects are truncated, to stay within the server's limit for a message."""
@@ -163,19 +163,21 @@ def plan_for(
     omitted = {*reserved, *masked}
     changes = [change for change in changes_of(wanted, stored) if change.key not in omitted]
     written = {key: value for key, _, value in changes if value is not None}
-    notices += [f"warning: {each}" for each in syntax_warnings(written)]
     planned = [change for change in changes if prune or change.value is not None]
     kept_keys = [] if prune else [change for change in changes if change.value is None]
+    typed = wanted.keys() - (omitted if source.has_types else reserved)
+    markers, warnings = plan_types(
+        store, source, typed, listing.items, planned, policies, prune=prune, force=force
+    )
+    notices += [f"warning: {each}" for each in (*syntax_warnings(written), *warnings)]
     notices += [] if past else consequences_of(store, planned)
+    planned += markers
     is_emptying = prune and len(wanted) == len(reserved) and bool(stored)
     rolled_out = {change.key for rollout in activity.rollouts for change in rollout.changes}
     unmanaged = rolled_out & omitted if prune else rolled_out - (wanted.keys() - omitted)
     plan = Plan(prefix, listing.revision, planned, kept_keys, is_emptying, notices, policies)
-    typed = wanted.keys() - (omitted if source.has_types else reserved)
-    markers = marker_changes(source, typed, listing.items, planned, prune=prune)
-    plan = _with_types(store, plan, *markers, force=force)
     plan = plan._replace(unmanaged=frozenset(unmanaged)).accounting_for(activity)
-    if past or not plan.changes:
+    if past or not planned:
         return plan
     plan = _with_drift(store, plan, source)
     # Filling an empty prefix is a restore.
@@ -190,39 +192,6 @@ def default_message(store: Store, source: SourceKeys) -> str:
         if subject and Client.of(store.transport).upgrade().state_format < FORMAT_WITH_MESSAGES:
             return ""
     return subject
-
-
-def _with_types(
-    store: Store,
-    plan: Plan,
-    markers: list[PlannedChange],
-    missing: list[PlannedChange],
-    *,
-    force: bool,
-) -> Plan:
-    """Add the result of ``marker_changes`` to a plan, and warn about the types that it omits.
-
-    A pipeline that applies an unchanged file must not start to write, or to change its document.
-    """
-    if force or (plan.changes and len(missing) <= RETYPED_MAX):
-        # A rollout needs a canary for each key that requires one, and these may have none.
-        rule = plan.policies.rollout_policy
-        markers += [c for c in missing if force or c.subject == plan.prefix or not rule(c.key)]
-    included = {change.key for change in markers}
-    omitted = [change for change in missing if change.key not in included]
-    unsupported, fix = unsupported_markers(
-        store, [c for c in markers if not c.before] + omitted, plan.policies
-    )
-    excluded = {change.key for change in unsupported}
-    omitted = [change for change in omitted if change.key not in excluded]
-    warnings = [
-        f"warning: not recording the types of {some_of([escape_bytes(c.subject) for c in changes])}"
-        f", so /v1/config returns strings unless a schema applies: {advice}"
-        for changes, advice in ((unsupported, fix), (omitted, "apply with --force to record them"))
-        if changes and advice
-    ]
-    markers = [change for change in markers if change.key not in excluded]
-    return plan._replace(changes=[*plan.changes, *markers], notices=[*plan.notices, *warnings])
 
 
 def _with_drift(store: Store, plan: Plan, source: SourceKeys) -> Plan:

@@ -59,7 +59,7 @@ def test_types_fit_in_the_transaction_of_their_keys(page: Page, db: Store) -> No
     page.get_by_label("Delete other keys").check()
     confirm_action(page, "Import 127 keys and delete 1 key")
     expect(page.get_by_text("Done: 128 keys")).to_be_visible()
-    items = db.items("copy/")
+    items = list(db.items("copy/"))
     assert (len(items), len({item.revision for item in items})) == (2 * 127, 1)
 
 

@@ -208,7 +208,7 @@ def test_file_decides_where_a_schema_or_model_allows_several_types():
         port: int | str
         extra: dict[str, Any]
 
-    text = "pin: '007'\nport: 80\nextra: {a: '1', b: '[1]', c: [1], d: 'null'}\n"
+    text = "pin: '007'\nport: 80\nextra: {a: '1', b: '[1]', c: [1], d: 'e: f'}\n"
     layer, model = layer_of("a.yaml", text), Model(Shop)
     view = ConfigView(1, ({key.encode(): value.encode() for key, value in layer.items()},))
     assert json.loads(model.encode(view, [b"app/"])) == yaml.safe_load(text)

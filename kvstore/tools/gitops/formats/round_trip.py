@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping
 from typing import Final
@@ -16,6 +17,8 @@ _SLASH: Final = f"a slash in a name reads back as nesting: {_AS_ONE_VALUE}"
 _EMPTY_NAME: Final = f"an empty name does not read back: {_AS_ONE_VALUE}"
 _BINARY: Final = "a document cannot hold binary data: remove !!binary to store the base64 text"
 _TOO_LARGE: Final = "too large to read back with its type: quote the number, or split the list"
+_LIKE_DOCUMENT: Final = re.compile(r"\A\s*\Z|^[ \t]*[-[{?!&]|:(?:\s|\Z)", re.MULTILINE)
+"""Text that a schema's arbitrary value could read as null, a list or an object."""
 
 
 def file_types(
@@ -64,16 +67,13 @@ def _kind(key: bytes, node: Node, *, is_flat: bool) -> str:
         return {"true": "boolean", "false": "boolean", "null": "null"}.get(node.literal, "number")
     text = node.text.decode()
     is_altered = text != without_newline(text) or key.decode().lower().endswith(EXTENSIONS)
-    looks_typed = parse_scalar(text) != text or text.lstrip()[:1] in ("", "[", "{")
+    looks_typed = parse_scalar(text) != text or _LIKE_DOCUMENT.search(text)
     return "string" if is_altered or (looks_typed and not is_flat) else ""
 
 
-def _caveats(node: Node) -> Iterator[str]:
-    if isinstance(node, Scalar):
-        if node.caveat:
-            yield node.caveat
-        return
-    for child in node if isinstance(node, list) else node.entries:
-        if isinstance(child, Entry):
-            yield from filter(None, [child.caveat])
-        yield from _caveats(child.value if isinstance(child, Entry) else child)
+def _caveats(node: Node | Entry) -> Iterator[str]:
+    if isinstance(node, Scalar | Entry) and node.caveat:
+        yield node.caveat
+    children = node.entries if isinstance(node, Table) else node if isinstance(node, list) else ()
+    for child in [node.value] if isinstance(node, Entry) else children:
+        yield from _caveats(child)
