@@ -6,6 +6,7 @@ import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from decimal import Decimal
+from itertools import accumulate
 from typing import Any, Final
 
 from kvstore.util.schema_shape import Shape, is_folder_marker, type_name
@@ -21,6 +22,9 @@ from kvstore.util.values import (
 
 EXTENSIONS: Final = (".json", ".yaml", ".yml")
 """Without a schema or a type marker, a key with one of these endings holds a document."""
+UNCHECKED: Final = object()
+"""A value that is present and satisfies every rule. It stands for one that is checked elsewhere."""
+NOT_AN_OBJECT: Final = "a key above this one holds a value that is not an object"
 
 _LEADING_ZERO: Final = re.compile(r"\s*[-+]?0[0-9]")
 _CONTAINERS: Final = frozenset({"object", "array"})
@@ -47,7 +51,7 @@ def merge_layers(
         # An override has the type of the value that it replaces, unless it has its own.
         kinds = {key: kind for key, kind in kinds.items() if kind != "null"}
         kinds |= kinds_of(layer.items())
-        document = _merged(document, _layer_document(prefix, layer, kinds, shape, tick), tick)
+        document = merged(document, _layer_document(prefix, layer, kinds, shape, tick), tick)
     return document
 
 
@@ -76,7 +80,7 @@ def _layer_document(
     shape: Shape,
     tick: Callable[[], None],
 ) -> Any:
-    tree = _Tree(shape, tick)
+    tree = Tree()
     entries = []
     for key, data in layer.items():
         tick()
@@ -86,52 +90,57 @@ def _layer_document(
     for path, key, data in sorted(entries):
         tick()
         try:
-            tree.add(path, data, kinds.get(key))
+            if len(path) > DEPTH_MAX:
+                raise ValueError(f"the key has more than {DEPTH_MAX} levels")  # noqa: TRY301
+            *above, own = accumulate(path, lambda parent, name: parent.child(name), initial=shape)
+            if not tree.add(path, _value(data, kinds.get(key), own, tick), above):
+                raise ValueError(NOT_AN_OBJECT)  # noqa: TRY301
         except ValueError as error:
             name = (prefix + key).decode(errors="backslashreplace")
             raise ValueError(f"{name!r}: {error}") from None
     return tree.holder[""]
 
 
-class _Tree:
+class Tree:
     """The object that one layer's keys form.
 
     Attributes:
         holder: Holds the object under the empty name, so that a key can replace it.
     """
 
-    def __init__(self, shape: Shape, tick: Callable[[], None]) -> None:
-        self._shape = shape
-        self._tick = tick
+    def __init__(self) -> None:
         self.holder: dict[str, Any] = {"": {}}
         self._own: dict[int, dict[str, Any]] = {}
 
-    def add(self, path: Sequence[str], data: bytes, kind: str | None) -> None:
-        """Parse and add a value, after the keys above it."""
-        if len(path) > DEPTH_MAX:
-            raise ValueError(f"the key has more than {DEPTH_MAX} levels")
-        parent, name, shape = self.holder, "", self._shape
-        for following in path:
+    def add(self, path: Sequence[str], value: Any, shapes: Sequence[Shape] = ()) -> bool:
+        """Add a key after those above it, and return False if one of them is not an object.
+
+        Such a value is replaced instead if its level's entry in ``shapes`` names no type.
+        """
+        parent, name = self.holder, ""
+        for depth, following in enumerate(path):
             child = parent.get(name, {})
-            if not isinstance(child, dict) and shape.types is not None:
-                raise ValueError("a key above this one holds a value that is not an object")
+            if not isinstance(child, dict) and (not shapes or shapes[depth].types is not None):
+                return child is UNCHECKED
             if id(child) not in self._own:
                 # Parsed values share objects through YAML aliases.
                 child = parent[name] = dict(child) if isinstance(child, dict) else {}
                 self._own[id(child)] = child
-            parent, name, shape = child, following, shape.child(following)
+            parent, name = child, following
+        parent[name] = value
+        return True
+
+
+def _value(data: bytes, kind: str | None, shape: Shape, tick: Callable[[], None]) -> Any:
+    # The value may have been replaced by one of another type.
+    with suppress(ValueError):
+        if kind and not shape.names_type:
+            return typed_value(data.decode(), kind, tick)
         # Where a schema allows both, "007" stays a string.
-        is_text = kind == "string" and kind in (shape.types or ()) and _is_scalar(data)
-        if kind and (is_text or not shape.names_type):
-            # The value may have been replaced by one of another type.
-            with suppress(ValueError):
-                parent[name] = typed_value(data.decode(), kind, self._tick)
-                return
-        parent[name] = _parse(data, shape.types, self._tick)
-
-
-def _is_scalar(data: bytes) -> bool:
-    return isinstance(parse_scalar(data.decode(errors="replace")), int | float)
+        is_text = kind == "string" and kind in (shape.types or ())
+        if is_text and isinstance(parse_scalar(text := data.decode()), int | float):
+            return text
+    return _parse(data, shape.types, tick)
 
 
 def _parse(data: bytes, types: frozenset[str] | None, tick: Callable[[], None]) -> Any:
@@ -163,8 +172,10 @@ def _parse(data: bytes, types: frozenset[str] | None, tick: Callable[[], None]) 
     return None if not plain and "null" in types else plain
 
 
-def _merged(base: Any, override: Any, tick: Callable[[], None]) -> Any:
+def merged(base: Any, override: Any, tick: Callable[[], None]) -> Any:
+    """Merge objects by property, and replace any other value."""
     tick()
     if not isinstance(base, dict) or not isinstance(override, dict):
-        return override
-    return base | {name: _merged(base.get(name), value, tick) for name, value in override.items()}
+        # An unchecked value may be an object that has the remaining properties.
+        return base if base is UNCHECKED and isinstance(override, dict) else override
+    return base | {name: merged(base.get(name), value, tick) for name, value in override.items()}

@@ -80,7 +80,7 @@ def parse_document(text: str, tick: Callable[[], None] = lambda: None) -> Any:
     """
     text = text.removeprefix("\ufeff")
     try:
-        document = _parse_json(text, tick)
+        return parse_json(text, tick)
     except json.JSONDecodeError as error:
         if _LOOKS_LIKE_JSON.match(text):
             reason = error.msg.removesuffix(" at").removesuffix(" starting")
@@ -88,14 +88,7 @@ def parse_document(text: str, tick: Callable[[], None] = lambda: None) -> Any:
             raise ParseError(
                 f"invalid JSON at {position}: {reason[0].lower()}{reason[1:]}"
             ) from None
-        document = _parse_yaml(text, tick)
-    _check_size(document, tick)
-    return document
-
-
-def parse_json(text: str, tick: Callable[[], None]) -> Any:
-    """Parse JSON with the limits of ``parse_document``. Raises ``ValueError`` if it is invalid."""
-    document = _parse_json(text, tick)
+    document = _parse_yaml(text, tick)
     _check_size(document, tick)
     return document
 
@@ -104,7 +97,9 @@ def _too_deep() -> ParseError:
     return ParseError(f"the value is nested more than {DEPTH_MAX} levels deep")
 
 
-def _parse_json(text: str, tick: Callable[[], None]) -> Any:
+def parse_json(text: str, tick: Callable[[], None]) -> Any:
+    """Parse JSON with the limits of ``parse_document``. Raises ``ValueError`` if it is invalid."""
+
     def mapping(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
         tick()
         result = dict(pairs)
@@ -120,7 +115,7 @@ def _parse_json(text: str, tick: Callable[[], None]) -> Any:
         return value
 
     try:
-        return json.loads(
+        document = json.loads(
             text,
             object_pairs_hook=mapping,
             parse_int=number,
@@ -129,6 +124,8 @@ def _parse_json(text: str, tick: Callable[[], None]) -> Any:
         )
     except RecursionError:
         raise _too_deep() from None
+    _check_size(document, tick)
+    return document
 
 
 def _check_size(document: Any, tick: Callable[[], None]) -> None:

@@ -92,7 +92,10 @@ class Converter:
         # A running conversion keeps its slot even if the browser disconnects.
         future.add_done_callback(lambda _: self._slots.release())
         head = b"Content-Type: %b\r\nCache-Control: no-store\r\n%b" % (media_type, GUARDS)
-        return HttpResponse(await asyncio.wrap_future(future), None, 200, head)
+        try:
+            return HttpResponse(await asyncio.wrap_future(future), None, 200, head)
+        except ConfigError as error:
+            raise bad_request(str(error)) from None
 
 
 def _parse(body: bytes, name: str, query: Mapping[str, str]) -> bytes:
@@ -109,22 +112,20 @@ def _parse(body: bytes, name: str, query: Mapping[str, str]) -> bytes:
     )
     read = partial(read_file, body, name, file_format=file_format)
     try:
-        try:
-            document, warnings, is_inferred, markers = read(prefix=prefix)
-        except MissingPrefixError:
-            if default is None:
-                raise
-            document, warnings, is_inferred, markers = read(prefix=default)
-    except ConfigError as error:
-        raise bad_request(str(error)) from None
+        file = read(prefix=prefix)
+    except MissingPrefixError:
+        if default is None:
+            raise
+        file = read(prefix=default)
+    document = file.document
     keys = _ParsedKeys(
         prefix=document.prefix,
-        keys=[*document.values.items(), *((name, b"") for name in markers or ())],
+        keys=list(file.values.items()),
         exact=document.is_exact,
         masked=document.has_masks,
-        warnings=[*warnings, *syntax_warnings(document.values)],
-        prefix_inferred=is_inferred,
-        has_types=markers is not None,
+        warnings=[*file.warnings, *syntax_warnings(document.values)],
+        prefix_inferred=file.is_prefix_inferred,
+        has_types=file.markers is not None,
     )
     return msgspec.json.encode(keys)
 
@@ -137,7 +138,7 @@ def _apply_rule(name: str, body: bytes) -> bytes:
     request_type, rule = RULES[name]
     try:
         return msgspec.json.encode(rule(msgspec.json.decode(body, type=request_type)))
-    except (ConfigError, ValueError) as error:
+    except ValueError as error:
         raise bad_request(str(error)) from None
 
 

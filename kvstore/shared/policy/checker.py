@@ -97,9 +97,8 @@ class Checker:
         def review(limit: TimeLimit) -> list[str]:
             return self._compile(policy, limit, check_schema=True).review()
 
-        steps: list[Step[list[str]]] = [review]
         try:
-            return (await self._workers.advance(client, steps, PREFIX_SECONDS))[0]
+            return await self.run(client, review, PREFIX_SECONDS)
         except TimeLimitExceeded:
             raise ErrorKind.INVALID_POLICY.detailed("the schema is too complex") from None
 
@@ -142,14 +141,13 @@ class Checker:
             ]
             return self.validator(policy, limit).check_layers(parsed_layers, limit)
 
-        whole: list[Step[list[Violation]]] = [check]
         try:
-            return (await self._workers.advance(client, whole, PREFIX_SECONDS))[0]
+            return await self.run(client, check, PREFIX_SECONDS)
         except TimeLimitExceeded:
             return [_too_slow(policy.prefix, PREFIX_SECONDS)]
 
     async def run(self, client: Hashable, step: Step[T], seconds: float) -> T:
-        """Run other work that needs validators.
+        """Run work that needs validators.
 
         Raises:
             TimeLimitExceeded: It took more CPU time than ``seconds``.

@@ -14,16 +14,16 @@ from jsonschema import ValidationError
 from kvstore.shared.policy.formats import FORMATS
 from kvstore.shared.policy.schema import Node, Schema
 from kvstore.shared.policy.time_limit import TimeLimit, TimeLimitExceeded
+from kvstore.util.layered_document import UNCHECKED
 
 ERRORS_MAX: Final = 100
 """The maximum number of errors collected for a value, or for one alternative of a union."""
 
-UNCHECKED: Final = object()
-"""A value that is present and satisfies every rule. It stands for one that is checked elsewhere."""
-
 _UNCACHED_STEPS_MAX: Final = 8
 """A result that took at most this many steps is recomputed, which keeps the cache small."""
 
+_SIZED: Final = (("Items", list), ("Length", str), ("Properties", dict))
+_BOUNDS: Final = ("minimum", "maximum", "exclusiveMinimum", "exclusiveMaximum")
 _LIBRARY: Final = jsonschema.Draft202012Validator(True)
 
 
@@ -392,23 +392,11 @@ KEYWORDS: Final[dict[str, _Keyword]] = {
     "anyOf": _union("anyOf"),
     "const": _const,
     "contains": _contains,
-    "dependentRequired": _from_library("dependentRequired"),
     "dependentSchemas": _dependent_schemas,
     "enum": _enum,
-    "exclusiveMaximum": _from_library("exclusiveMaximum"),
-    "exclusiveMinimum": _from_library("exclusiveMinimum"),
     "format": _format,
     "if": _if,
     "items": _items,
-    "maxItems": _size("maxItems", list),
-    "maxLength": _size("maxLength", str),
-    "maxProperties": _size("maxProperties", dict),
-    "maximum": _from_library("maximum"),
-    "minItems": _size("minItems", list),
-    "minLength": _size("minLength", str),
-    "minProperties": _size("minProperties", dict),
-    "minimum": _from_library("minimum"),
-    "multipleOf": _from_library("multipleOf"),
     "not": _not,
     "oneOf": _union("oneOf"),
     "pattern": _pattern,
@@ -421,4 +409,6 @@ KEYWORDS: Final[dict[str, _Keyword]] = {
     "unevaluatedItems": _unevaluated("unevaluatedItems", list),
     "unevaluatedProperties": _unevaluated("unevaluatedProperties", dict),
     "uniqueItems": _unique_items,
+    **{name: _size(name, kind) for part, kind in _SIZED for name in (f"min{part}", f"max{part}")},
+    **{name: _from_library(name) for name in (*_BOUNDS, "multipleOf", "dependentRequired")},
 }

@@ -6,17 +6,11 @@ from typing import Any, Final
 from kvstore.shared.policy.formats import FORMATS
 from kvstore.shared.policy.keywords import KEYWORDS
 from kvstore.shared.policy.messages import printable
-from kvstore.shared.policy.schema import Node, Schema
+from kvstore.shared.policy.schema import WITH_SUBSCHEMAS, Node, Schema
 
 _NAMES_MAX: Final = 5
 _NO_RULES: Final[tuple[tuple[str, object], ...]] = (("type", "object"), ("required", []))
-_PARENTS: Final = frozenset(
-    (
-        *("additionalProperties", "allOf", "anyOf", "dependentSchemas", "else", "if", "items"),
-        *("patternProperties", "prefixItems", "properties", "propertyNames", "then"),
-        *("unevaluatedItems", "unevaluatedProperties"),
-    )
-)
+_PARENTS: Final = WITH_SUBSCHEMAS - {"contains", "not", "oneOf"}
 """The keywords that reject a value only if one of their subschemas does."""
 
 
@@ -57,6 +51,6 @@ def _subschemas(schema: Schema) -> Iterator[Schema]:
         seen.add(id(node))
         yield node
         for name, rule in node.items() if isinstance(node, Node) else ():
-            if name in _PARENTS or name in ("contains", "not", "oneOf"):
+            if name in WITH_SUBSCHEMAS:
                 children: Any = [rule] if isinstance(rule, Node | bool) else rule
                 pending += children.values() if isinstance(children, dict) else children

@@ -25,6 +25,8 @@ _LISTS: Final = frozenset(("allOf", "anyOf", "oneOf", "prefixItems", "items"))
 _MAPS: Final = frozenset(
     ("$defs", "definitions", "dependencies", "dependentSchemas", "patternProperties", "properties")
 )
+WITH_SUBSCHEMAS: Final = (_SINGLE | _LISTS | _MAPS) - {"additionalItems"}
+"""The keywords that can hold subschemas and have an effect."""
 _RESOLVED: Final = frozenset(("$schema", "$id", "id", "$ref", "$defs", "definitions"))
 """Keywords that only the compiler needs."""
 _DRAFTS: Final[tuple[Any, ...]] = (

@@ -38,11 +38,11 @@ class Navigator:
             parts = self._own(node, name)
             parts += [self._child(each, name, known) for each in node.get("allOf", ())]
             parts += [
-                _any_of([self._child(each, name, known) for each in node[keyword]])
+                _combined("anyOf", [self._child(each, name, known) for each in node[keyword]])
                 for keyword in ("anyOf", "oneOf")
                 if keyword in node
             ]
-            known[id(node)] = _all_of(parts)
+            known[id(node)] = _combined("allOf", parts)
         return known[id(node)]
 
     def _own(self, node: Node, name: str) -> list[Schema]:
@@ -116,15 +116,10 @@ def _declared_types(node: Node) -> frozenset[str] | None:
     return frozenset("number" if name == "integer" else name for name in names)
 
 
-def _all_of(schemas: Iterable[Schema]) -> Schema:
-    rest = list({id(schema): schema for schema in schemas if schema is not True}.values())
-    if any(schema is False for schema in rest):
-        return False
-    return Node(allOf=rest) if len(rest) > 1 else rest[0] if rest else True
-
-
-def _any_of(schemas: Iterable[Schema]) -> Schema:
-    rest = list({id(schema): schema for schema in schemas if schema is not False}.values())
-    if any(schema is True for schema in rest):
-        return True
-    return Node(anyOf=rest) if len(rest) > 1 else rest[0] if rest else False
+def _combined(keyword: str, schemas: Iterable[Schema]) -> Schema:
+    """Return the simplest schema that equals an ``allOf`` or an ``anyOf``."""
+    neutral = keyword == "allOf"
+    rest = list({id(schema): schema for schema in schemas if schema is not neutral}.values())
+    if any(isinstance(schema, bool) for schema in rest):
+        return not neutral
+    return Node({keyword: rest}) if len(rest) > 1 else rest[0] if rest else neutral

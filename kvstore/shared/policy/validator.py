@@ -8,7 +8,7 @@ from typing import Any, Final, TypeAlias
 
 from jsonschema import ValidationError
 
-from kvstore.shared.policy.keywords import UNCHECKED, find_errors
+from kvstore.shared.policy.keywords import find_errors
 from kvstore.shared.policy.messages import describe, pointer, printable
 from kvstore.shared.policy.review import review_schema
 from kvstore.shared.policy.schema import Schema, compile_schema
@@ -16,6 +16,7 @@ from kvstore.shared.policy.scope import ParsedLayer
 from kvstore.shared.policy.subschemas import Navigator
 from kvstore.shared.policy.time_limit import TimeLimit
 from kvstore.types import Policy, Violation
+from kvstore.util.layered_document import NOT_AN_OBJECT, UNCHECKED, Tree, merged
 from kvstore.util.schema_shape import Shape, type_name
 from kvstore.util.type_markers import marker_of
 from kvstore.util.values import DEPTH_MAX, ParseError, parse_document, parse_scalar, without_newline
@@ -88,10 +89,11 @@ class PolicyValidator:
 
     def check_layers(self, layers: Sequence[ParsedLayer], limit: TimeLimit) -> list[Violation]:
         """Like ``check_prefix``, for the object that results from merging layers in order."""
-        tree = _Tree()
+        document: Any = {}
+        keys: dict[tuple[str | int, ...], bytes] = {}
         violations = []
         for values, nested, is_inherited in layers:
-            layer = _Tree()
+            layer = Tree()
             entries = {**values, **{name.removesuffix(b"/"): UNCHECKED for name in nested}}
             for key in sorted(sorted(entries), key=self._path):
                 limit.tick()
@@ -100,14 +102,17 @@ class PolicyValidator:
                 # Other programs may share that layer, and read keys that this schema forbids.
                 if is_inherited and entries[key] is UNCHECKED and not self._allows(key, limit):
                     continue
-                if not layer.add(self._path(key), key, entries[key]) and not is_inherited:
-                    message = "a key above this one holds a value that is not an object"
-                    violations.append(Violation(key, "", "type", message))
-            tree.merge(layer, limit)
-        for error in self._errors(self._schema, tree.root[""], limit):
-            path = list(error.absolute_path)
-            key, depth = tree.key_at(path) or (self._key(path), len(path))
-            violations.append(self._violation(key, path[depth:], error))
+                if layer.add((names := self._path(key))[:DEPTH_MAX], entries[key]):
+                    keys[tuple(names)] = key
+                elif not is_inherited:
+                    violations.append(Violation(key, "", "type", NOT_AN_OBJECT))
+            document = merged(document, layer.holder[""], limit.tick)
+        for error in self._errors(self._schema, document, limit):
+            path = tuple(error.absolute_path)
+            # The innermost key whose value contains the error.
+            depth = max((end for end in range(len(path) + 1) if path[:end] in keys), default=None)
+            key = self._key(path) if depth is None else keys[path[:depth]]
+            violations.append(self._violation(key, [] if depth is None else path[depth:], error))
         return violations
 
     def shape_at(self, prefix: bytes) -> Shape:
@@ -180,7 +185,7 @@ class PolicyValidator:
             errors = self._errors(schema, value, limit)
             if not errors:
                 return value, []
-            failures.append([self._violation(key, list(e.absolute_path), e) for e in errors])
+            failures.append([self._violation(key, e.absolute_path, e) for e in errors])
         return None, failures[0]
 
     def _errors(self, schema: Schema, value: Any, limit: TimeLimit) -> list[ValidationError]:
@@ -192,7 +197,9 @@ class PolicyValidator:
             # Only multipleOf calculates, and fails for numbers beyond the range of a float.
             return [ValidationError("", validator="range", instance=value)]
 
-    def _violation(self, key: bytes, path: list[str | int], error: ValidationError) -> Violation:
+    def _violation(
+        self, key: bytes, path: Sequence[str | int], error: ValidationError
+    ) -> Violation:
         is_secret = self.policy.secret
         if is_secret:
             path = [part if self._is_public(part) else "*" for part in path]
@@ -235,56 +242,3 @@ def _readings(text: str, types: frozenset[str] | None, limit: TimeLimit) -> Iter
     if not plain and types is not None and "null" in types:
         yield None
     yield plain
-
-
-class _Tree:
-    """The object that the keys under a prefix form.
-
-    Attributes:
-        root: Holds the object under the empty name, so that a key can replace it.
-        keys: The key at each path.
-    """
-
-    def __init__(self) -> None:
-        self.root: dict[str, Any] = {"": {}}
-        self.keys: dict[tuple[str | int, ...], bytes] = {}
-        self._own = {id(self.root[""])}
-
-    def add(self, path: list[str], key: bytes, value: Any) -> bool:
-        """Add a key after those above it, and return False if one of them is not an object."""
-        parent, name = self.root, ""
-        for following in path[:DEPTH_MAX]:
-            child = parent.get(name, {})
-            if not isinstance(child, dict):
-                return child is UNCHECKED
-            if id(child) not in self._own:
-                # Parsed values share objects through YAML aliases.
-                child = parent[name] = dict(child)
-                self._own.add(id(child))
-            parent, name = child, following
-        parent[name] = value
-        self.keys[tuple(path)] = key
-        return True
-
-    def merge(self, later: "_Tree", limit: TimeLimit) -> None:
-        """Override this tree with a later layer. No keys may be added afterward."""
-        self.root = _merged(self.root, later.root, limit)
-        self.keys |= later.keys
-
-    def key_at(self, path: list[str | int]) -> tuple[bytes, int] | None:
-        """Return the key whose value contains a path, and the length of that key's own path."""
-        for depth in range(len(path), -1, -1):
-            key = self.keys.get(tuple(path[:depth]))
-            if key is not None:
-                return key, depth
-        return None
-
-
-def _merged(base: Any, override: Any, limit: TimeLimit) -> Any:
-    limit.tick()
-    if not isinstance(override, dict):
-        return override
-    if not isinstance(base, dict):
-        # An unchecked value may be an object that has the remaining properties.
-        return base if base is UNCHECKED else override
-    return base | {name: _merged(base.get(name), value, limit) for name, value in override.items()}

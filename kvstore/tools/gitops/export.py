@@ -6,14 +6,13 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from kvstore.tools.common.quoting import escape_bytes
+from kvstore.tools.common.quoting import counted, escape_bytes
 from kvstore.tools.gitops.directory import KeyFolder
 from kvstore.tools.gitops.escaping import VALUE, printable
-from kvstore.tools.gitops.export_plan import plan_export, replacing, with_masks
+from kvstore.tools.gitops.export_plan import only_in, plan_export, replacing, with_masks
 from kvstore.tools.gitops.tree import keys_of
 from kvstore.tools.gitops.work_tree import WorkTree
 from kvstore.tools.gitops.yaml_file import Document, read_document, write_document
-from kvstore.util.type_markers import marker_of
 
 ATTRIBUTES: Final = ".gitattributes"
 KEEP_EVERY_BYTE: Final = b"# These files are values: Git must not convert line endings.\n* -text\n"
@@ -74,8 +73,7 @@ def export_files(
         if not folder.has(ATTRIBUTES):
             folder.write(ATTRIBUTES, KEEP_EVERY_BYTE)
         ignored = list(map(printable, _excluded(location, plan.written)))
-    count = len(plan.written)
-    summary = f"{count:,} file{'' if count == 1 else 's'} written, {len(plan.removed)} removed"
+    summary = f"{counted(len(plan.written), 'file')} written, {len(plan.removed)} removed"
     hint = _PRUNE_HINT
     if plan.is_new:
         hint = "they predate the export, and 'kvstore apply' will treat them as keys"
@@ -97,9 +95,7 @@ def export_yaml(
     if target.exists():
         existing = read_document(target.read_bytes(), str(location))
     document = with_masks(replacing(existing, str(location), document), secrets, existing.values)
-    others = {
-        k: v for k, v in existing.values.items() if k not in document.values and not marker_of(k, v)
-    }
+    others = only_in(existing, document)
     kept = {} if prune else others
     document = document._replace(values={**document.values, **kept}, is_exact=False)
     if not dry_run:

@@ -59,11 +59,7 @@ def plan_export(
         previous = read_document(existing[SETTINGS], f"{source}/{SETTINGS}")
         document = replacing(previous, source, document)
         if not prune:
-            stale = {
-                key: val
-                for key, val in previous.values.items()
-                if key not in document.values and not marker_of(key, val)
-            }
+            stale = only_in(previous, document)
             document = document._replace(values={**document.values, **stale})
     others = [path for path in existing if path != SETTINGS]
     keys = keys_of(others)
@@ -89,6 +85,13 @@ def plan_export(
     remaining = [moved.get(path, path) for path in kept]
     remaining += [key.decode("utf-8", "surrogateescape") for key in stale]
     return ExportPlan(removed, written, sorted(remaining), is_new)
+
+
+def only_in(existing: Document, document: Document) -> dict[bytes, bytes]:
+    """Return the values that an earlier export has and a new one lacks, without type markers."""
+    return {
+        k: v for k, v in existing.values.items() if not (k in document.values or marker_of(k, v))
+    }
 
 
 def with_masks(

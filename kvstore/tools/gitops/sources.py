@@ -105,17 +105,12 @@ class _Snapshot(NamedTuple):
     def keys(self, name: str, options: ReadOptions) -> SourceKeys:
         prefix, file_format = options
         if isinstance(self.content, bytes):
-            document, warnings, is_inferred, markers = read_file(
+            file = read_file(
                 self.content, name, prefix=prefix, file_format=file_format, source=self.label
             )
-            values = {**document.values, **dict.fromkeys(markers or (), b"")}
-            keys = SourceKeys(
-                document.prefix,
-                values,
-                is_prefix_inferred=is_inferred,
-                has_types=markers is not None,
-            )
-            return keys._replace(warnings=warnings, has_masks=document.has_masks)
+            keys = SourceKeys(file.document.prefix, file.values, has_masks=file.document.has_masks)
+            keys = keys._replace(warnings=file.warnings, has_types=file.markers is not None)
+            return keys._replace(is_prefix_inferred=file.is_prefix_inferred)
         if file_format:
             raise ConfigError(f"--format applies to a single file, but {self.label} is a folder")
         document = read_tree(self.content.files, self.label, prefix)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from typing import Final
 
 from kvstore.errors import ConfigError
@@ -121,8 +122,6 @@ def keys_of(paths: Iterable[str]) -> dict[str, bytes]:
     """Return the key for each path, omitting invalid names."""
     keys = {}
     for path in paths:
-        try:
+        with suppress(ValueError):
             keys[path] = key_of(path)[0]
-        except ValueError:
-            continue
     return keys

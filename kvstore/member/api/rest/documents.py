@@ -37,9 +37,7 @@ INVALID_STATUS: Final = 409
 _MEDIA_TYPES: Final = {
     "json": b"application/json",
     "yaml": b"application/yaml",
-    "properties": b"text/plain; charset=utf-8",
-    "env": b"text/plain; charset=utf-8",
-    "dotenv": b"text/plain; charset=utf-8",
+    **dict.fromkeys(("properties", "env", "dotenv"), b"text/plain; charset=utf-8"),
 }
 _PROBLEM_BYTES: Final = 64 * 1024
 """An estimate of the memory of an error with the most violations."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os.path
 import re
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
@@ -54,6 +55,11 @@ class ConvertedFile(NamedTuple):
     warnings: Sequence[str] = ()
     is_prefix_inferred: bool = False
     markers: Sequence[bytes] | None = None
+
+    @property
+    def values(self) -> dict[bytes, bytes]:
+        """The values and markers, by key without the prefix."""
+        return {**self.document.values, **dict.fromkeys(self.markers or (), b"")}
 
 
 def read_file(
@@ -178,9 +184,8 @@ def _place_export(
 ) -> ConvertedFile:
     """Put the keys of an export under a prefix, or else keep their names."""
     if prefix is None:
-        common, last = min(values, default=b""), max(values, default=b"")
-        size = next((i for i, (a, b) in enumerate(zip(common, last, strict=False)) if a != b), None)
-        common = common[: common.rfind(b"/", 0, size) + 1]
+        common = os.path.commonprefix(list(values)) or b""  # noqa: RUF071 # keys, not paths
+        common = common[: common.rfind(b"/") + 1]
         relative = {key[len(common) :]: value for key, value in values.items()}
         return ConvertedFile(Document(common, relative), warnings, is_prefix_inferred=True)
     prefix = completed_prefix(prefix)
