@@ -34,6 +34,8 @@ def merge_layers(
     layers: Iterable[tuple[bytes, Mapping[bytes, bytes]]],
     shape: Shape,
     tick: Callable[[], None] = lambda: None,
+    *,
+    is_flat: bool = False,
 ) -> Any:
     """Parse each layer into an object, and merge later objects into earlier ones.
 
@@ -41,6 +43,7 @@ def merge_layers(
         layers: Each layer's prefix, and its values by relative key.
         shape: Decides which dots in a key nest, and the type of each value before its marker does.
         tick: Called for each step of the work. It may raise to stop the merge.
+        is_flat: Whether the result becomes text, in which a number keeps its digits, as in 1.10.
 
     Raises:
         ValueError: A value cannot be parsed. The message names its key.
@@ -50,7 +53,8 @@ def merge_layers(
     for prefix, layer in layers:
         # An override has the type of the value that it replaces, unless it has its own.
         kinds = {key: kind for key, kind in kinds.items() if kind != "null"}
-        kinds |= kinds_of(layer.items())
+        for key, kind in kinds_of(layer.items()).items():
+            kinds[key] = "" if is_flat and kind == "number" else kind
         document = merged(document, _layer_document(prefix, layer, kinds, shape, tick), tick)
     return document
 

@@ -24,6 +24,7 @@ from kvstore.tools.common.consequences import KeyChanges
 from kvstore.tools.common.retry import print_status
 from kvstore.tools.gitops.past import requiring_prefix_history
 from kvstore.types import MASK
+from kvstore.util.type_markers import DOTTED, marker_of
 
 VALUE_WIDTH: Final = 60
 _FULL_HASH: Final = re.compile(r"\A([0-9a-f]{12})[0-9a-f]{28,}")
@@ -119,7 +120,7 @@ def _show_prefix(
     store: Store, prefix: bytes, limit: int, *, differences: bool | None, reveal: bool
 ) -> None:
     with requiring_prefix_history():
-        changes = store.prefix_history(prefix, limit=limit, reveal=reveal)
+        changes = _latest_changes(store, prefix, limit, reveal=reveal)
     oldest = store.revisions().oldest
     if oldest.revision > 1 and (not changes or changes[0].written.revision <= oldest.revision):
         print_status(
@@ -147,6 +148,27 @@ def _show_prefix(
                 value = "" if item is None else f"  {escape_truncated(item.value, VALUE_WIDTH)}"
                 write_lines(f"{kind} {name}{value}")
         write_lines("")
+
+
+def _latest_changes(store: Store, prefix: bytes, limit: int, *, reveal: bool) -> list[PrefixChange]:
+    """Read a prefix's history, with type markers only where nothing but a type changed."""
+    count = limit
+    while True:
+        changes = store.prefix_history(prefix, limit=count, reveal=reveal)
+        written = {(each.written.revision, each.key_bytes) for each in changes}
+        markers = [(each, marker_of(each.key_bytes)) for each in changes]
+        shown = [
+            c
+            for c, m in markers
+            if not m or (m.kind != DOTTED and (c.written.revision, m.subject) not in written)
+        ][-limit:]
+        # The oldest revision may be incomplete, and lack the keys of its markers.
+        is_enough = (
+            len(shown) == limit > 0 and shown[0].written.revision > changes[0].written.revision
+        )
+        if not 0 < count <= len(changes) or is_enough or not any(m for _, m in markers):
+            return shown
+        count *= 4
 
 
 def _diff_of(change: PrefixChange) -> list[str]:

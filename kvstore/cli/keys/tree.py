@@ -132,6 +132,8 @@ def grow(root: Branch, ask: Ask, room: int, depth: int | None) -> None:
         for branch, children, more in level:
             branch.open(children, more=more)
         closed = [child for branch, *_ in level for child in branch.children if child.keys]
+        # Type markers are only counted.
+        closed = [child for child in closed if not child.name.endswith(b"/.types/")]
         if not closed:
             return
 

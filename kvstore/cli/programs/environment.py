@@ -6,8 +6,13 @@ import os
 from collections.abc import Collection, Mapping
 from typing import Final
 
-from kvstore.cli.programs.feed import Rejected
+from msgspec.structs import replace
+
+from kvstore.cli.programs.feed import Rejected, merged_keys
 from kvstore.client.models import quote_key
+from kvstore.client.recipes.config_feed import ConfigView
+from kvstore.util.dotted_keys import with_one_spelling
+from kvstore.util.type_markers import kinds_of
 from kvstore.util.values import without_newline
 from kvstore.util.variable_names import is_protected, is_variable_name, variable_name
 
@@ -15,6 +20,15 @@ VARIABLE_BYTES_MAX: Final = 128 * 1024 - 1
 """Linux limits ``NAME=value`` and its terminator to 128 KiB (MAX_ARG_STRLEN, execve(2))."""
 TOTAL_BYTES_MAX: Final = 1024 * 1024
 """Half of Linux's usual limit for the arguments and the environment together."""
+
+
+def flat_keys(view: ConfigView) -> dict[bytes, bytes]:
+    """Merge a view as ``format=env`` does, where a file's null is empty. Raises ``Rejected``."""
+    layers = []
+    for layer in with_one_spelling(view.layers, is_flat=True):
+        nulls = (key for key, kind in kinds_of(layer.items()).items() if kind == "null")
+        layers.append({**layer, **{key: b"" for key in nulls if layer.get(key) == b"null"}})
+    return merged_keys(replace(view, layers=tuple(layers)))
 
 
 def variables_of(

@@ -18,13 +18,12 @@ from kvstore.cli.common.child_process import ChildProcess
 from kvstore.cli.common.global_options import ClientCommand, client_command
 from kvstore.cli.common.readiness import Readiness
 from kvstore.cli.common.startup_files import watch_files
-from kvstore.cli.programs.environment import variables_of
+from kvstore.cli.programs.environment import flat_keys, variables_of
 from kvstore.cli.programs.feed import (
     SECONDS,
     feed_options,
     instance_name,
     log,
-    merged_keys,
     open_feed,
 )
 from kvstore.cli.programs.supervisor import RunOptions, Supervisor
@@ -160,7 +159,7 @@ def run(
     watch_files()
 
     def convert(view: ConfigView) -> dict[str, str]:
-        return variables_of(merged_keys(view), env_prefix, allow)
+        return variables_of(flat_keys(view), env_prefix, allow)
 
     options = RunOptions(
         **{field.name: settings.pop(field.name) for field in dataclasses.fields(RunOptions)}

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 
@@ -11,9 +10,9 @@ from msgspec.structs import replace
 from kvstore.shared.policy.time_limit import TimeLimit
 from kvstore.types import Policy, Violation
 from kvstore.util.document_formats import encode_document
+from kvstore.util.dotted_keys import with_one_spelling
 from kvstore.util.layered_document import EXTENSIONS, merge_layers
 from kvstore.util.schema_shape import Shape
-from kvstore.util.type_markers import DOTTED, TypeMarker, kinds_of
 
 if TYPE_CHECKING:
     from kvstore.shared.policy.validator import PolicyValidator
@@ -27,7 +26,6 @@ Layers: TypeAlias = Sequence[tuple[bytes, Mapping[bytes, bytes]]]
 
 _FLAT_FORMATS: Final = ("properties", "env", "dotenv")
 _UNKNOWN_KEY_RULES: Final = ("additionalProperties", "unevaluatedProperties")
-_INDEX: Final = re.compile(rb"\[[0-9]+\]")
 _MISSING: Final = object()
 
 
@@ -90,10 +88,10 @@ def build_document(
     shapes = [(each.path, validator_of(each.policy).shape_at(each.prefix)) for each in mounts]
     shape = _DocumentShape([], shapes[::-1])
     shape.types = frozenset({"object"})
-    kinds = (kind for _, values in layers for kind in kinds_of(values.items()).values())
-    if len(layers) > 1 and (format_name in _FLAT_FORMATS or DOTTED in kinds):
-        layers = _with_one_spelling(layers, limit)
-    document = merge_layers(layers, shape, limit.tick)
+    is_flat = format_name in _FLAT_FORMATS
+    spelled = with_one_spelling([values for _, values in layers], is_flat=is_flat, tick=limit.tick)
+    prefixes = (prefix for prefix, _ in layers)
+    document = merge_layers(zip(prefixes, spelled, strict=True), shape, limit.tick, is_flat=is_flat)
     if not isinstance(document, dict):
         raise ValueError("the key that equals a prefix must hold a JSON or YAML object")  # noqa: TRY004
     violations = []
@@ -106,35 +104,6 @@ def build_document(
     if violations := [each for each in violations if each.rule not in _UNKNOWN_KEY_RULES]:
         raise InvalidDocument(violations)
     return encode_document(document, format_name, limit.tick)
-
-
-def _with_one_spelling(layers: Layers, limit: TimeLimit) -> Layers:
-    """Let ``a.b`` and ``a/b`` override each other, and likewise a list and its items ``a[0]``.
-
-    A later key takes the earlier spelling, and so does its type marker.
-    """
-    result: list[tuple[bytes, dict[bytes, bytes]]] = []
-    spellings: dict[bytes, bytes] = {}
-    for prefix, values in layers:
-        layer, kinds = {}, kinds_of(values.items())
-        for key, value in values.items():
-            limit.tick()
-            name = spellings.get(key.replace(b"/", b"."), key)
-            name = key if name in values or name in layer else name
-            layer[name] = value
-            if key in kinds:
-                layer[TypeMarker(name, kinds[key]).key] = b""
-        own = {key.replace(b"/", b"."): key for key in layer}
-        lists = {_INDEX.split(name)[0] for name in own if _INDEX.search(name)}
-        for _, earlier in result:
-            for key in list(earlier):
-                limit.tick()
-                name, *item = _INDEX.split(key.replace(b"/", b"."))
-                if name in (own if item else lists):
-                    del earlier[key]
-        spellings = own | spellings
-        result.append((prefix, layer))
-    return result
 
 
 def _mounts(

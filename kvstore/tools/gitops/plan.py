@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
+from itertools import accumulate
 from typing import Final, NamedTuple
 
 from kvstore.client import Client, Item, Store
@@ -16,6 +17,7 @@ from kvstore.tools.gitops.apply_plan import PlannedChange, changes_of, values_by
 from kvstore.tools.gitops.baseline import Baseline
 from kvstore.tools.gitops.drift import find_drift
 from kvstore.tools.gitops.escaping import printable
+from kvstore.tools.gitops.formats.nested import DEPTH_MAX
 from kvstore.tools.gitops.formats.syntax import syntax_warnings
 from kvstore.tools.gitops.past import Listing, read_listing
 from kvstore.tools.gitops.safeguards import SPARSE, beyond_prefix, joins_words, protected_keys
@@ -169,6 +171,7 @@ def plan_for(
     markers, warnings = plan_types(
         store, source, typed, listing.items, planned, policies, prune=prune, force=force
     )
+    warnings += _nesting_warnings(wanted, kept_keys) if source.has_types else []
     notices += [f"warning: {each}" for each in (*syntax_warnings(written), *warnings)]
     notices += [] if past else consequences_of(store, planned)
     planned += markers
@@ -192,6 +195,20 @@ def default_message(store: Store, source: SourceKeys) -> str:
         if subject and Client.of(store.transport).upgrade().state_format < FORMAT_WITH_MESSAGES:
             return ""
     return subject
+
+
+def _nesting_warnings(
+    wanted: Mapping[bytes, bytes], kept: Sequence[PlannedChange]
+) -> Iterator[str]:
+    """Warn if a kept key is above or below one of the file's plain values, or the reverse."""
+    values = {change.key: change.before.value for change in kept if change.before} | dict(wanted)
+    for key in values:
+        for parent in accumulate(key.split(b"/", DEPTH_MAX)[:-1], lambda a, b: a + b"/" + b):
+            if not values.get(parent, b"{").startswith(b"{") and (key in wanted) != (
+                parent in wanted
+            ):
+                names = f"{escape_bytes(key)} is below the value {escape_bytes(parent)}"
+                yield f"{names}, so /v1/config fails: use --prune, or delete the old key"
 
 
 def _with_drift(store: Store, plan: Plan, source: SourceKeys) -> Plan:

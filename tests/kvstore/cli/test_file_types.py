@@ -16,6 +16,7 @@ import yaml
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
+from kvstore.cli.programs.environment import flat_keys, variables_of
 from kvstore.cli.programs.feed import merged_keys
 from kvstore.client import Client, op
 from kvstore.client.lowlevel import run as finish
@@ -28,7 +29,14 @@ from kvstore.tools.rollout.api import RolloutApi
 from kvstore.types import UpgradeResponse
 from kvstore.util.type_markers import RETYPED_MAX
 from tests.kvstore.cli.test_safe_changes import set_policy
-from tests.kvstore.shared.policy.test_document import built, check_flat, numbers, sourced, strings
+from tests.kvstore.shared.policy.test_document import (
+    as_bytes,
+    built,
+    check_flat,
+    numbers,
+    sourced,
+    strings,
+)
 
 pytest_plugins = ["kvstore.testing.fixtures"]
 
@@ -69,6 +77,10 @@ def layer_of(name: str, text: str) -> dict[str, str]:
     document, _, _, markers = read_file(text.encode(), name, prefix=b"app/")
     values = {**document.values, **dict.fromkeys(markers or (), b"")}
     return {key.decode(): value.decode() for key, value in values.items()}
+
+
+def view_of(*layers: dict[str, str]) -> ConfigView:
+    return ConfigView(1, tuple(map(as_bytes, layers)))
 
 
 def canonical(document: Any) -> str:
@@ -210,8 +222,7 @@ def test_file_decides_where_a_schema_or_model_allows_several_types():
 
     text = "pin: '007'\nport: 80\nextra: {a: '1', b: '[1]', c: [1], d: 'e: f'}\n"
     layer, model = layer_of("a.yaml", text), Model(Shop)
-    view = ConfigView(1, ({key.encode(): value.encode() for key, value in layer.items()},))
-    assert json.loads(model.encode(view, [b"app/"])) == yaml.safe_load(text)
+    assert json.loads(model.encode(view_of(layer), [b"app/"])) == yaml.safe_load(text)
     body = built({"app/": layer}, {"app/": msgspec.json.schema(Shop)})
     assert json.loads(body) == yaml.safe_load(text)
 
@@ -358,20 +369,60 @@ def test_gateway_documents_get_no_markers(run, db, tmp_path):
     assert list(stored(db, "services/")) == ["shop/a"]
 
 
+@pytest.mark.parametrize("texts", [("db: {pool: 5}", "db: 5"), ("db: 5", "db: {pool: 5}")])
+def test_change_of_shape_without_pruning_is_reported(run, apply, tmp_path, texts):
+    apply(texts[0])
+    (file := tmp_path / "b.yaml").write_text(texts[1])
+    command, warning = ("apply", "--dry-run", "--prefix=app/", str(file)), "app/db/pool is below"
+    assert (warning in run(*command)[2], warning in run(*command, "--prune")[2]) == (True, False)
+
+
+def test_history_and_tree_put_values_first(run, apply):
+    apply("a: 1\nb: 2\n")
+    apply("a: 'x'\nb: true\n")
+    apply("a: 'x'\nb: 'true'\n")
+    lines = run("history", "--prefix", "app/", "--limit=4", "-w", "json")[1].splitlines()
+    keys = [json.loads(line)["key"] for line in lines]
+    assert sorted(keys[:2]) == ["app/a", "app/b"]
+    assert sorted(keys[2:]) == ["app/.types/b=boolean/", "app/.types/b=string/"]
+    assert b"=string" not in run("tree", "app/")[1]
+
+
+def test_file_with_a_slash_in_a_name_can_be_stored_whole():
+    text = '{"dependencies": {"@types/node": "1"}, "private": true}'
+    assert json.loads(built({"app/": {"": text}}, {})) == json.loads(text)
+
+
 def test_programs_do_not_see_markers():
-    layer = {key.encode(): value.encode() for key, value in layer_of("a.yaml", SHOP).items()}
-    keys = merged_keys(ConfigView(1, (layer,)))
+    keys = merged_keys(view_of(layer_of("a.yaml", SHOP)))
     assert list(keys) == [b"db/pin", b"db/port", b"debug", b"proxy", b"regions"]
 
 
 def test_properties_and_yaml_layers_override_each_other():
-    nested = layer_of("a.yaml", "server: {port: 80}\nregions: [eu, us]\n")
-    flat = layer_of("a.properties", "server.port=81\nregions[0]=ap\n")
+    nested = layer_of("a.yaml", "server: {port: 80}\nzones: [eu, us]\nver: 1.5\nproxy: ~\n")
+    text = "server.port=81\nserver.name=n\nzones[0].id=ap\nzones[0].tags[0]=x\nver=1.10\n"
+    flat = layer_of("a.properties", text)
     layers = {"base/": nested, "app/": flat}
-    assert built(layers, {}, "properties") == b"server.port=81\nregions[0]=ap\n"
-    assert json.loads(built(layers, {}))["server"] == {"port": 81}
-    lines = built({"base/": flat, "app/": nested}, {}, "properties").split()
-    assert sorted(lines) == [b"regions[0]=eu", b"regions[1]=us", b"server.port=80"]
+    properties = javaproperties.loads(built(layers, {}, "properties").decode())
+    assert properties == javaproperties.loads(text) | {"proxy": ""}
+    zones = [{"id": "ap", "tags": ["x"]}]
+    expected = {"server": {"port": 81, "name": "n"}, "zones": zones, "ver": 1.1, "proxy": None}
+    assert json.loads(built(layers, {})) == expected
+    expected |= {"server": {"port": 80, "name": "n"}, "zones": ["eu", "us"], "ver": 1.5}
+    assert json.loads(built({"base/": flat, "app/": nested}, {})) == expected
+    variables, shell = (
+        variables_of(flat_keys(view_of(nested, flat))),
+        sourced(built(layers, {}, "env")),
+    )
+    assert json.loads(variables.pop("ZONES")) == json.loads(shell.pop("ZONES")) == zones
+    assert (
+        variables == shell == {"PROXY": "", "SERVER_NAME": "n", "SERVER_PORT": "81", "VER": "1.10"}
+    )
+    lists = {
+        "base/": layer_of("a.properties", "a[0]=1\na[1]=2"),
+        "app/": layer_of("b.properties", "a[0]=3"),
+    }
+    assert built(lists, {}, "properties") == b"a[0]=3\n"
     plain = {"base/": {"a/b": "1"}, "app/": {"a.b": "2"}}
     assert built(plain, {}, "env") == b"A_B='2'\n"
     assert json.loads(built(plain, {})) == {"a": {"b": "1"}, "a.b": "2"}
@@ -383,6 +434,7 @@ def test_properties_and_yaml_layers_override_each_other():
         ("a.yaml", "a: {/api: 1}", "a//api: a slash"),
         ("a.json", '{"a": {"": ""}}', "a/: an empty name"),
         ("a.yaml", "a: [no]\nb: 010\nc: 1_000\nd: 12:30\ne: 'no'", "a, b, c, d: YAML parsers"),
+        ("a.yaml", "a: 1e3\nb: 0o17\nc: 1.0e+3\nd: 0x1F", "a, b: 1e3"),
         ("a.yaml", "a: .inf", "a: infinity"),
         ("a.yaml", "a: !!binary /w==", "a: a document cannot hold binary"),
         ("a.json", '{"a": 1e999}', "a: too large"),

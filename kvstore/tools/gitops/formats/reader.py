@@ -102,7 +102,7 @@ def read_file(
             f"{source} does not name a prefix for its keys: pass one, such as --prefix config/app/"
         )
     kinds = file_types(table, values, warnings.append, is_flat=chosen in ("env", "properties"))
-    if chosen == "properties" and any(b"." in key for key in values):
+    if chosen == "properties" and any(b"." in key or b"[" in key for key in values):
         kinds[b""] = DOTTED
     markers = [TypeMarker(*each).key for each in kinds.items()]
     return ConvertedFile(Document(completed_prefix(prefix), values), warnings, markers=markers)

@@ -12,7 +12,9 @@ from kvstore.tools.gitops.formats.nested import Entry, Node, Scalar, Table
 from kvstore.util.layered_document import EXTENSIONS, typed_value
 from kvstore.util.values import parse_scalar, without_newline
 
-_AS_ONE_VALUE: Final = "rename it, or write its mapping as a JSON string and give it a schema"
+_AS_ONE_VALUE: Final = (
+    "rename it, or store a JSON or YAML file whole with 'kvstore put PREFIX/ < FILE'"
+)
 _SLASH: Final = f"a slash in a name reads back as nesting: {_AS_ONE_VALUE}"
 _EMPTY_NAME: Final = f"an empty name does not read back: {_AS_ONE_VALUE}"
 _BINARY: Final = "a document cannot hold binary data: remove !!binary to store the base64 text"

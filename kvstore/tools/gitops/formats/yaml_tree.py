@@ -41,6 +41,7 @@ _AMBIGUOUS: Final = (
     "YAML parsers disagree on values such as no, on, 010, 1_000 and dates, which read back as "
     "strings: quote them, or write true, false or a plain number"
 )
+_NEW_NUMBER: Final = "1e3 and 0o17 read back as numbers, unlike in YAML 1.1: quote or respell them"
 _TYPED_NAME: Final = "names such as 404, true and on read back as strings: quote them"
 
 
@@ -86,7 +87,7 @@ def _typed(node: yaml_reader.Scalar) -> Scalar:
         # An empty value is already null where a reader allows that, and an empty string elsewhere.
         return Scalar(b"null" if text else b"", "null")
     if _BASED_INTEGER.fullmatch(text):
-        return unquoted(str(int(text, 0)))
+        return unquoted(str(int(text, 0)))._replace(caveat=_NEW_NUMBER if "o" in text else "")
     if _NOT_FINITE.fullmatch(text):
         return Scalar(text.lower().replace(".", "").removeprefix("+").encode(), caveat=NOT_FINITE)
     if _TYPED_IN_YAML_1_1.fullmatch(text):
@@ -94,7 +95,8 @@ def _typed(node: yaml_reader.Scalar) -> Scalar:
     if number := _DECIMAL.fullmatch(text):
         sign, whole, fraction, exponent = number.groups("")
         literal = f"{sign}{whole or 0}{'.0' if fraction == '.' else fraction}{exponent}"
-        return Scalar(text.encode(), literal)
+        is_new = exponent and not (fraction and exponent[1] in "+-")
+        return Scalar(text.encode(), literal, _NEW_NUMBER if is_new else "")
     scalar = unquoted(text)
     return Scalar(scalar.text, _BOOLEANS.get(text, scalar.literal))
 
