@@ -1,4 +1,4 @@
-"""Runs the driver in the leader, for the rollouts that no command drives."""
+"""Drives the leader's rollouts, and rolls back a paused one whose canary fails."""
 
 from __future__ import annotations
 
@@ -13,17 +13,28 @@ import kvstore.types as t
 from kvstore.client import is_transient
 from kvstore.errors import ErrorKind, KvError
 from kvstore.member.node.node import Node
-from kvstore.member.rpc.rollout_records import DRIVERS, ROLLOUTS, logged_reason, rollout_in, text_of
+from kvstore.member.rpc.rollout_records import (
+    DRIVERS,
+    ROLLOUTS,
+    StoredRollout,
+    logged_reason,
+    rollout_in,
+    text_of,
+)
 from kvstore.member.rpc.rollouts.control import RolloutControl
 from kvstore.member.rpc.service import Service
 from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.tools.rollout.api import POLL_SECONDS
-from kvstore.tools.rollout.driver import Driver
+from kvstore.tools.rollout.driver import Driver, scope_of
+from kvstore.tools.rollout.health import findings
+from kvstore.tools.rollout.session import RECOVERY_SECONDS
 
 log = logging.getLogger("kvstore.server")
 
 RESTART_SECONDS: Final = 1.0
 """The pause before a driver that failed is replaced."""
+GUARD_SECONDS: Final = 1.0
+"""How often the canaries of a paused rollout are judged."""
 IDLE_FACTOR: Final = 10
 """A driver pauses this many times longer than it took to list the instances, up to a limit."""
 IDLE_SECONDS_MAX: Final = 5.0
@@ -92,6 +103,8 @@ class LeaderRollouts:
             if stored is not None and stored.rollout.is_for_leader:
                 if not self._lacks_check(stored.rollout):
                     self._start(record.key, partial(self._drive, stored.rollout))
+            elif stored is not None and stored.rollout.canaries and not stored.rollout.no_health:
+                self._start(record.key, partial(self._guard, stored))
             else:
                 self._idle[record.key] = record.mod_revision
 
@@ -99,6 +112,20 @@ class LeaderRollouts:
         """Return whether the first canary would get a change whose check nobody can run."""
         is_attached = self._access.store.get(DRIVERS + rollout.prefix) is not None
         return rollout.has_check and not rollout.step and not is_attached
+
+    async def _guard(self, stored: StoredRollout) -> None:
+        """Judge a command's canaries while it is gone, until the rollout's record changes."""
+        rollout, access = stored.rollout, self._access
+        api = _MemberApi(self._control, rollout)
+        warm_at = api.clock() + RECOVERY_SECONDS + rollout.timeout_ms / 1000
+        while stored.is_current(access.store):
+            await api.pause(GUARD_SECONDS)
+            if access.store.get(DRIVERS + rollout.prefix) is not None:
+                continue
+            passed = frozenset(each.id for each in rollout.canaries if api.clock() >= warm_at)
+            instances = (await api.status(scope_of(rollout))).instances
+            if failed := [e for e in findings(rollout, instances, passed) if not e.may_pass]:
+                await api.roll_back(f"{failed[0].reason}, while the rollout was paused")
 
     async def _drive(self, rollout: t.Rollout) -> None:
         def say(line: str) -> None:
@@ -112,12 +139,8 @@ class LeaderRollouts:
             if not is_transient(error) and error not in _RESTARTS:
                 # Nobody is watching, so a rollout must not stay on its canaries unnoticed.
                 reason = f"the leader could not continue: {error.message}"
-                request = t.RolloutUpdateRequest(
-                    rollout.prefix, rollout.id, t.RolloutAction.ROLL_BACK, reason=reason
-                )
-                say(reason)
                 with contextlib.suppress(KvError):
-                    await api.update(request)
+                    await api.roll_back(reason)
             await asyncio.sleep(RESTART_SECONDS)
         else:
             say(": ".join(filter(None, (ended.state_name.replace("_", " "), logged_reason(ended)))))
@@ -149,6 +172,11 @@ class _MemberApi:
             raise ErrorKind.ROLLOUT_DRIVEN.error()
         self._rollout = rollout
         return rollout
+
+    async def roll_back(self, reason: str) -> None:
+        prefix, action = self._rollout.prefix, t.RolloutAction.ROLL_BACK
+        log.info("rollout of %s: %s", text_of(prefix), reason)
+        await self.update(t.RolloutUpdateRequest(prefix, self._rollout.id, action, reason=reason))
 
 
 class _AttachedCheck:

@@ -269,6 +269,11 @@ class InstanceReport(StoredRecord):
         """The name of the service that it is registered in, or an empty string."""
         return self.registration.partition("/")[2].partition("/")[0]
 
+    @property
+    def label(self) -> str:
+        """Its name in the reason for a rollback, which another rollout may have caused."""
+        return self.name + " (also a canary of another rollout)" * ("," in self.rollout)
+
     def has(self, rollout_id: str) -> bool:
         """Return whether this report is about a rollout's candidates."""
         return rollout_id in self.rollout.split(",")
@@ -288,11 +293,13 @@ class InstanceReport(StoredRecord):
         return self.turn == TURN_WAITING
 
     def notes(self) -> list[str]:
-        """Describe its workers and its turn, for a listing."""
+        """Describe its workers, its health and its turn, for a listing."""
+        health = self.health or InstanceHealth()
         notes = [
             f"{len(self.workers)} processes" if len(self.workers) > 1 else "",
             "not ready" if self.unready else "",
-            self.health.state if self.health and self.health.is_failing else "",
+            health.state if health.is_failing else "",
+            f"{health.failures} of {health.requests} requests failed" if health.failures else "",
             "its workers have exited" if self.recycling else "",
             _TURN_NOTES.get(self.turn, "") if self.reload else "not paced",
         ]

@@ -173,6 +173,11 @@ def roll_out(client: Client, plan: Plan, options: Mapping[str, Any], commit: str
     affected = sum(instance.affected for instance in instances)
     if not affected and record.steps != [t.NO_STEPS]:
         raise no_instances(plan.prefix, len(instances))
+    if busy := [escape_text(each.name) for each in instances if each.affected and each.rollout]:
+        print_status(
+            f"warning: another rollout's candidates are on {some_of(busy)}; a canary of two "
+            "rollouts rolls both back if it fails"
+        )
     if options["dry_run"]:
         print(f"dry run: {plan.counts()}, affecting {affected} of {len(instances)} instances")
         if preview is not None and preview.needs_approval:
@@ -288,7 +293,7 @@ def abort(client: Client, prefix: bytes, now: bool, reason: str) -> None:
     current = _select(listing.rollouts, prefix)
     if not (current.in_progress or any(is_returning(each, current) for each in listing.instances)):
         raise click.ClickException(f"{_NONE_IN_PROGRESS}; {outcome_of(current)}")
-    reason = reason.strip() or "'kvstore rollout abort' was run"
+    reason = reason.strip() or "no reason was given"
     request = t.RolloutUpdateRequest(
         current.prefix, current.id, t.RolloutAction.ABORT, reason=reason, immediate=now
     )

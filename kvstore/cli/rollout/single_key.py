@@ -27,6 +27,7 @@ from kvstore.client import Client, Item, Store
     help="Roll the value out in steps, as 'kvstore rollout'. The options below imply it.",
 )
 @rollout_options
+@click.option("--dry-run", is_flag=True, help="With --rollout, only make its initial checks.")
 def _options() -> None:
     """Hold the options that both commands gain."""
 
@@ -38,6 +39,8 @@ def _with_rollout(command: click.Command, alternative: Callable[..., Any]) -> cl
     def callback(**options: Any) -> Any:
         if wants_rollout():
             return alternative(**options)
+        if options["dry_run"]:
+            raise click.UsageError("--dry-run requires --rollout")
         assert direct is not None, "the command has no callback"
         return direct(**{name: value for name, value in options.items() if name not in added})
 
@@ -83,7 +86,7 @@ def _roll_out(
         return
     folder, changes = key[: key.rfind(b"/") + 1] or key, [PlannedChange(key, before, value)]
     plan = Plan(folder, 0, changes, [], is_emptying=False, notices=[])
-    roll_out(client, plan, options | {"dry_run": False})
+    roll_out(client, plan, options)
 
 
 put: Final = _with_rollout(kv.put, _put)

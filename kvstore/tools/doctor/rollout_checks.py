@@ -49,7 +49,7 @@ def _rolled_back(rollout: Rollout) -> Problem:
     prefix = rollout.prefix.decode(errors="backslashreplace")
     return Problem(
         id="rollout-rolled-back",
-        severity="warning",
+        severity="info",
         title=f"The last rollout of '{prefix}' was rolled back",
         advice=f"The stored values did not change. Fix the change, and roll it out again. The "
         f"reason was: {rollout.reason}",

@@ -121,7 +121,7 @@ def judge(
     reports = {report.id: report for report in reports_of(rollout, status.instances)}
     _check_exits(after, rollout, status.exits)
     if rejections := [each for each in reports.values() if each.error and each.has(rollout.id)]:
-        names = some_of([report.name for report in rejections])
+        names = some_of([report.label for report in rejections])
         raise RollBack(f"{names} rejected the change", rejections[0])
     if not is_recovering:
         _check_processes(memory._replace(stopping=after.stopping), reports, status.exits)
@@ -176,7 +176,7 @@ def _check_exits(memory: Memory, rollout: t.Rollout, exits: Sequence[t.InstanceR
         is_new = report.error and report.processes[0] not in (memory.earlier_failures or ())
         if is_new and report.id in canaries:
             what = "crashed" if report.crashed else "rejected the change"
-            raise RollBack(f"{report.name} {what}", report)
+            raise RollBack(f"{report.label} {what}", report)
 
 
 def _check_processes(
@@ -188,7 +188,7 @@ def _check_processes(
         lost = set(memory.processes.get(report.id, ())) - {*report.processes} - exited
         # A main process may kill its workers when it shuts down.
         if lost and report.id not in memory.stopping:
-            raise RollBack(f"a process of {report.name} died")
+            raise RollBack(f"a process of {report.label} died")
 
 
 def _check_missing(

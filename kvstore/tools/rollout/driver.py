@@ -50,8 +50,7 @@ class Driver(Session):
         super().__init__(api, rollout, check, say)
         self._keys = [change.key for change in rollout.changes]
         self._term = 0
-        self._scope = os.path.commonprefix(self._keys) or rollout.prefix  # noqa: RUF071 # not paths
-        """The rollout's own prefix may cover many services that it does not affect."""
+        self._scope = scope_of(rollout)
         self._memory = Memory()
         self._warming: dict[str, float] = {}
         """Since when each canary has been waiting to pass its health check."""
@@ -257,3 +256,8 @@ class Driver(Session):
                 # Another command advanced it while this one was frozen or cut off.
                 raise ErrorKind.ROLLOUT_DRIVEN.error()
         return status
+
+
+def scope_of(rollout: t.Rollout) -> bytes:
+    """Return the prefix to list. A rollout's own may cover many unaffected services."""
+    return os.path.commonprefix([each.key for each in rollout.changes]) or rollout.prefix  # noqa: RUF071

@@ -56,18 +56,18 @@ def findings(
         before, leftover = canary.before or _NO_HEALTH, canary.leftover or _NO_HEALTH
         health = _since(each.health or _NO_HEALTH, leftover)
         if each.unready:
-            yield Finding(canary, f"{each.name} is no longer ready: {each.unready}")
+            yield Finding(canary, f"{each.label} is no longer ready: {each.unready}")
         elif reason := _errors(health, before, stable.get(each.service, ErrorCount())):
-            yield Finding(canary, f"{each.name}: {reason}")
+            yield Finding(canary, f"{each.label}: {reason}")
         elif before.is_failing:
             continue
         elif health.state == t.HEALTH_FAILING:
-            yield Finding(canary, f"{each.name} fails its health check", each.id not in passed)
+            yield Finding(canary, f"{each.label} fails its health check", each.id not in passed)
         elif health.state == t.HEALTH_EJECTED and each.service not in ejected:
-            reason = f"gateways ejected {each.name} after consecutive failed requests"
+            reason = f"gateways ejected {each.label} after consecutive failed requests"
             yield Finding(canary, reason, leftover.is_failing and each.id not in passed)
         elif health.state == t.HEALTH_STARTING and each.id not in passed:
-            yield Finding(canary, f"{each.name} has not passed its health check", may_pass=True)
+            yield Finding(canary, f"{each.label} has not passed its health check", may_pass=True)
 
 
 def unjudged(rollout: t.Rollout, canaries: Sequence[t.InstanceReport]) -> str:

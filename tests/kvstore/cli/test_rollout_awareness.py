@@ -227,6 +227,8 @@ def test_commands_work_while_instances_still_take_turns(db, run, paused, tmp_pat
     (file := tmp_path / "shop.yaml").write_text("prefix: shop/\nkeys:\n  rps: '3'\n")
     undo = ["revert", str(ended.revision)] if is_committed else ["put", "shop/rps", "4"]
     for command in (["rollout", str(file)], ["put", "shop/rps", "3"], undo):
-        assert run(*command, "--detach")[0] == run("rollout", "abort")[0] == 0, command
+        code, _, errors = run(*command, "--detach")
+        assert (code, "another rollout's candidates are on a, b;" in errors) == (0, True), command
+        assert run("rollout", "abort")[1].endswith(b"was aborted: no reason was given\n")
     assert run("diff", str(file))[0] == 1
     assert run("apply", str(file), "--yes")[0] == run("diff", str(file))[0] == 0

@@ -101,6 +101,8 @@ def test_put_and_edit_start_rollouts_that_are_listed(db, run, monkeypatch) -> No
     PolicyMethods(db.transport).call(calls.CONFIG_REPORT, report)
     assert run("put", "shop/rps", "1", "--rollout")[:2] == (0, b"nothing to change\n")
     assert run("put", "shop/rps", "2", "--rollout", "--lease", "1")[0] == 2
+    assert run("put", "shop/rps", "2", "--dry-run")[0] == 2
+    assert run("put", "shop/rps", "2", "--rollout", "--dry-run")[1].startswith(b"dry run: 1 chan")
     assert "at least 60s" in run("put", "shop/rps", "2", "--bake", "1s")[2]
     assert "at least 60s" in run("revert", str(revision), "--bake", "1s")[2]
     assert "requires a canary step" in run("revert", str(revision), "--steps", "100%")[2]

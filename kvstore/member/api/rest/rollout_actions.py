@@ -71,7 +71,7 @@ def parse_action(prefix: bytes, body: bytes) -> t.RolloutUpdateRequest:
         prefix,
         given.id,
         t.RolloutAction[given.action.upper()],
-        reason=given.reason or "an abort was requested",
+        reason=given.reason or "no reason was given",
         digest=given.digest,
         no_check=given.no_check,
         immediate=given.now,

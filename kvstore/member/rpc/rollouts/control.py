@@ -322,10 +322,15 @@ class RolloutControl:
     ) -> bool:
         """Perform the leader's action, and return False if the record changed in the meantime."""
         action = request.action
-        if stored.record.mod_revision != revision or not stored.rollout.is_for_leader:
+        # The leader may also roll back a command's rollout, while that command is gone.
+        driver, guards = DRIVERS + request.prefix, []
+        is_paused = not stored.rollout.by_leader and self._access.store.get(driver) is None
+        if is_paused and action in _WITHDRAWALS:
+            guards = [transactions.unchanged(driver, 0)]
+        if stored.record.mod_revision != revision or not (stored.rollout.is_for_leader or guards):
             raise ErrorKind.ROLLOUT_DRIVEN.error()
         if action in _WITHDRAWALS:
-            return await self._end(stored, request, [], SYSTEM)
+            return await self._end(stored, request, guards, SYSTEM)
         if action == t.RolloutAction.COMMIT:
             author = self._author(stored.rollout)
             if untried := await self._untried(stored.rollout, only_canaries=True):

@@ -165,6 +165,7 @@ async def test_request_and_rollback_are_reported_until_resolved(cluster: Cluster
     assert await findings() == (["rollout-awaiting-approval"], 1, 0)
     await update(host, Action.ROLL_BACK, root, id=rollout.id)
     assert await findings() == (["rollout-rolled-back"], 0, 1)
+    assert [each.severity for each in check_rollouts(await status(host, b"", root))] == ["info"]
     assert await findings(3601) == ([], 0, 0)
     await update(host, Action.ABORT, root, id=(await propose(host, root)).id)
     assert await findings() == ([], 0, 0)

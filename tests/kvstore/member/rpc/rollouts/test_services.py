@@ -16,11 +16,13 @@ from kvstore.member.rpc.rollout_records import report_in
 from kvstore.member.rpc.rollouts import status as listing
 from tests.kvstore.member.rpc.keyring import READ, READWRITE, add_user, enable, log_in
 from tests.kvstore.member.rpc.rollouts.support import (
+    ID,
     ended,
     planned,
     report,
     start,
     status,
+    target_all,
     update,
     upgraded,
 )
@@ -109,3 +111,29 @@ async def test_health_needs_only_the_instances_own_permission(cluster: Cluster) 
         t.InstanceHealth("failing", True, 0, 50, 48, 9, 0),
         None,
     ]
+
+
+@scenario(1)
+async def test_leader_rolls_back_a_paused_rollout_whose_canary_fails(cluster: Cluster) -> None:
+    host, key = await upgraded(cluster), "services/shop/a"
+    await host.put(key.encode(), b"host:80")
+    record = msgspec.json.encode(Gateway(errors={key: (50, 48, 90, 0)}, counts_errors=True))
+    await host.put(b"gateway/members/g/1", record, lease=(await host.grant(300)).ID)
+    await report(host, service="shop", revision=1, rollout=f"{ID},0123abcd", ttl=300)
+    assert "48 of 50 requests failed" in (await status(host)).instances[0].notes()
+
+    await start(host, planned(host, {b"shop/a": b"1"}, no_health=True))
+    await target_all(host)
+    await asyncio.sleep(3)
+    assert (await update(host, t.RolloutAction.ABORT)).state_name == "aborted"
+
+    await start(host, planned(host, {b"shop/a": b"1"}))
+    await update(host, t.RolloutAction.DRIVE)
+    await target_all(host)
+    await asyncio.sleep(3)
+    assert (await status(host)).rollouts[0].state_name == "running"
+    host.kill()
+    assert (await ended(await cluster.wait_leader())).reason == (
+        "a (also a canary of another rollout): 48 of 50 requests failed, against 0 of 90 before "
+        "the change, while the rollout was paused"
+    )
