@@ -38,7 +38,7 @@ _INTEGER: Final = re.compile(r"[-+]?[0-9]{1,400}")
 _FLOAT: Final = re.compile(
     r"[-+]?(?:\.[0-9]{1,400}|[0-9]{1,400}(?:\.[0-9]{0,400})?)(?:[eE][-+]?[0-9]{1,4})?"
 )
-_BASED_INTEGER: Final = re.compile(r"0x[0-9a-fA-F]{1,300}|0o[0-7]{1,300}")
+BASED_INTEGER: Final = re.compile(r"0x[0-9a-fA-F]{1,300}|0o[0-7]{1,300}")
 _LOOKS_LIKE_JSON: Final = re.compile(r'(?:\s*+[\[{]){1,64}\s*+"')
 _STRING_TAGS: Final = ("!", TAG + "str")
 _CORE_TAGS: Final = frozenset(TAG + name for name in ("int", "float", "bool", "null", "map", "seq"))
@@ -186,4 +186,4 @@ def _value(node: Node, tick: Callable[[], None]) -> Any:
 def _plain_scalar(text: str) -> Any:
     if text in ("", "~"):
         return None
-    return int(text, 0) if _BASED_INTEGER.fullmatch(text) else parse_scalar(text)
+    return int(text, 0) if BASED_INTEGER.fullmatch(text) else parse_scalar(text)

@@ -7,6 +7,7 @@ second thread, so slow values delay only other slow values. Clients take turns o
 import asyncio
 from collections import deque
 from collections.abc import Callable, Hashable, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar
 
@@ -108,10 +109,8 @@ class Workers:
     def _run_quickly(self, steps: Sequence[Step[T]]) -> list[T]:
         limit = TimeLimit(QUICK_SECONDS, self._clock)
         results: list[T] = []
-        try:
+        with suppress(TimeLimitExceeded):
             for step in steps:
                 limit.tick()
                 results.append(step(limit))
-        except TimeLimitExceeded:
-            pass
         return results

@@ -9,10 +9,11 @@ from collections.abc import Callable
 from dataclasses import KW_ONLY, dataclass
 from typing import Final, TypeVar
 
-from kvstore.client import Client, Store, attributed
+from kvstore.client import Store, attributed
 from kvstore.errors import KvstoreError
 from kvstore.tools.common.hints import describe_error
 from kvstore.tools.common.retry import with_retries
+from kvstore.tools.gitops.baseline import read_header
 from kvstore.tools.gitops.plan import Plan, check_not_emptying, default_message, plan_for
 from kvstore.tools.gitops.plan_writer import PlanWriter
 from kvstore.tools.gitops.sources import SourcePoller, State
@@ -122,10 +123,7 @@ class ApplyLoop:
 
     def _check_cluster(self) -> None:
         """Make a linearizable read, and forget the applied state if the cluster was replaced."""
-        client = Client.of(self.store.transport)
-        # The user may read only keys under the prefix.
-        header = self._retry(lambda: client.get(self._prefix or b"\0", count_only=True)).header
-        assert header is not None
+        header = self._retry(lambda: read_header(self.store, self._prefix))
         is_same = header.cluster_id == self._cluster_id and header.revision >= self._revision
         if self._applied is not None and not is_same:
             log.warning(

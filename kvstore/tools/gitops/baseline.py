@@ -18,6 +18,7 @@ from kvstore.errors import ConfigError
 from kvstore.tools.gitops.apply_plan import PlannedChange
 from kvstore.tools.gitops.directory import KeyFolder
 from kvstore.tools.gitops.past import Listing
+from kvstore.types import ResponseHeader
 
 FOLDER: Final = ".kvstore"
 
@@ -42,11 +43,11 @@ class Baseline(msgspec.Struct):
     def of(cls, store: Store, prefix: bytes, listing: Listing) -> Baseline:
         """Return the baseline of a new export."""
         revisions = {key: item.revision for key, item in listing.items.items()}
-        return cls(_cluster_id(store, prefix), prefix, revisions)
+        return cls(read_header(store, prefix).cluster_id, prefix, revisions)
 
     def describes(self, store: Store, prefix: bytes) -> bool:
         """Check whether the files are applied to the place that they were exported from."""
-        return prefix == self.prefix and self.cluster_id == _cluster_id(store, prefix)
+        return prefix == self.prefix and self.cluster_id == read_header(store, prefix).cluster_id
 
     def has_seen(self, change: PlannedChange) -> bool:
         """Check whether the version that a change replaces was exported, or came from the files."""
@@ -101,8 +102,8 @@ def _digest(value: bytes | None) -> str:
     return "" if value is None else hashlib.sha256(value).hexdigest()
 
 
-def _cluster_id(store: Store, prefix: bytes) -> int:
-    # The user may read only keys under the prefix.
+def read_header(store: Store, prefix: bytes) -> ResponseHeader:
+    """Return the header of a linearizable read, for a user who may read only this prefix."""
     header = Client.of(store.transport).get(prefix or b"\0", count_only=True).header
     assert header is not None, "response has no header"
-    return header.cluster_id
+    return header

@@ -18,6 +18,7 @@ ATTRIBUTES: Final = ".gitattributes"
 KEEP_EVERY_BYTE: Final = b"# These files are values: Git must not convert line endings.\n* -text\n"
 
 _PRUNE_HINT: Final = "not in the store; --prune removes them"
+_PREDATE_HINT: Final = "they predate the export, and 'kvstore apply' will treat them as keys"
 
 
 class ExportResult(NamedTuple):
@@ -74,9 +75,7 @@ def export_files(
             folder.write(ATTRIBUTES, KEEP_EVERY_BYTE)
         ignored = list(map(printable, _excluded(location, plan.written)))
     summary = f"{counted(len(plan.written), 'file')} written, {len(plan.removed)} removed"
-    hint = _PRUNE_HINT
-    if plan.is_new:
-        hint = "they predate the export, and 'kvstore apply' will treat them as keys"
+    hint = _PREDATE_HINT if plan.is_new else _PRUNE_HINT
     return ExportResult(summary, removed, list(map(printable, plan.kept)), hint, ignored)
 
 

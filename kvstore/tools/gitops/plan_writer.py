@@ -62,14 +62,13 @@ class PlanWriter:
         while True:
             batches = in_batches(changes, operations_max, bytes_max)
             for batch in (max(batches, key=size_of), max(batches, key=len)):
-                rejection = self._size_error(batch)
-                if rejection is not None and batch[0].subject == batch[-1].subject:
-                    rejection.hint = f"{escape_bytes(batch[0].key)} is too large: {rejection.hint}"
-                    raise rejection
-                if rejection is not None:
+                if rejection := self._size_error(batch):
                     break
             else:
                 return batches
+            if batch[0].subject == batch[-1].subject:
+                rejection.hint = f"{escape_bytes(batch[0].key)} is too large: {rejection.hint}"
+                raise rejection
             operations_max, bytes_max = max(operations_max // 2, 1), bytes_max // 2
 
     def write(self, batches: Sequence[Sequence[PlannedChange]]) -> Iterator[int]:

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
-from kvstore.client import Client, Store, op
+from kvstore.client import Client, Outcome, Store, op
 from kvstore.errors import ErrorKind, KvError, KvstoreError
 from kvstore.tools.common.permissions import check_writable
 from kvstore.tools.common.policies import Policies
@@ -46,12 +46,7 @@ def plan_revert(client: Client, revision: int) -> Revert:
     """
     history = _changes_of(client, revision)
     keys = [change.key for change in history]
-    try:
-        current = Store(client.transport).txn(then=[op.get(key) for key in keys])
-    except KvError as error:
-        if is_too_large(error):
-            raise _too_large(revision) from error
-        raise
+    current = _txn(client, revision, then=[op.get(key) for key in keys])
     pairs = list(zip(history, current.items, strict=True))
     conflicts = [
         change.key
@@ -83,20 +78,21 @@ def write_revert(client: Client, revert: Revert) -> int:
         else RequestOp(request_put=PutRequest(key, value, revert.leases.get(key, 0)))
         for key, _, value in changes
     ]
-    try:
-        result = Store(client.transport).txn(
-            when=[change.condition() for change in changes],
-            then=writes,
-            otherwise=[op.get(change.key) for change in changes],
-        )
-    except KvError as error:
-        if is_too_large(error):
-            raise _too_large(revert.revision) from error
-        raise
+    when, reads = [change.condition() for change in changes], [op.get(c.key) for c in changes]
+    result = _txn(client, revert.revision, when=when, then=writes, otherwise=reads)
     if not result:
         pairs = zip(changes, result.items, strict=True)
         raise _conflict(revert.revision, [c.key for c, item in pairs if not c.is_current(item)])
     return result.revision
+
+
+def _txn(client: Client, revision: int, **parts: Any) -> Outcome:
+    try:
+        return Store(client.transport).txn(**parts)
+    except KvError as error:
+        if is_too_large(error):
+            raise _too_large(revision) from error
+        raise
 
 
 def _changes_of(client: Client, revision: int) -> list[KeyChange]:

@@ -107,7 +107,7 @@ class RestDocuments:
         for layer in view.layers:
             items = layer.items
             if not (items and items[-1].value) and all(
-                marker_of(i.key, i.value) for i in items[::-1]
+                marker_of(i.key, i.value) for i in reversed(items)
             ):
                 head += b"X-Kvstore-Empty-Prefix: %b\r\n" % quote(layer.prefix).encode()
         if view.rollout:

@@ -7,7 +7,6 @@ import re
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple, TypeAlias
 
-from kvstore.errors import ConfigError
 from kvstore.tools.common.quoting import escape_bytes
 
 DEPTH_MAX: Final = 64
@@ -61,12 +60,6 @@ class FormatError(Exception):
     def __init__(self, problem: str, line: int = 0) -> None:
         super().__init__(problem)
         self.line = line
-
-    def in_file(self, source: str) -> ConfigError:
-        """Return the error for the user, which names the file."""
-        return ConfigError(
-            f"{source}, line {self.line}: {self}" if self.line else f"{source}: {self}"
-        )
 
 
 def too_deep(line: int = 0) -> FormatError:

@@ -22,7 +22,7 @@ from kvstore.tools.gitops.yaml_file import FIELDS, Document, read_document
 from kvstore.util.schema_shape import completed_prefix
 from kvstore.util.text_encoding import decode_text
 from kvstore.util.type_markers import DOTTED, TypeMarker
-from kvstore.util.yaml_reader import yaml_events
+from kvstore.util.yaml_reader import YamlError, yaml_events
 
 FORMATS: Final = ("yaml", "json", "toml", "env", "properties")
 SMALL_FILE_BYTES_MAX: Final = 4 * 1024 * 1024
@@ -93,8 +93,9 @@ def read_file(
             return _place_export(flatten(export), prefix, warnings)
         table = _mapping(root)
         values = flatten(table)
-    except FormatError as error:
-        raise error.in_file(source) from None
+    except (FormatError, YamlError) as error:
+        where = f"{source}, line {error.line}" if error.line else source
+        raise ConfigError(f"{where}: {error}") from None
     if not values:
         warnings.append("the file has no keys")
     if prefix is None:

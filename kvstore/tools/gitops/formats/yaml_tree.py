@@ -16,12 +16,12 @@ from kvstore.tools.gitops.formats.nested import (
 )
 from kvstore.tools.gitops.yaml_file import scalar_bytes
 from kvstore.util import yaml_reader
+from kvstore.util.values import BASED_INTEGER
 from kvstore.util.yaml_reader import TAG, YamlError
 
 _TYPED: Final = frozenset(TAG + name for name in ("int", "float", "bool", "null"))
 _UNTYPED: Final = frozenset(TAG + name for name in ("str", "binary", "timestamp", "map", "seq"))
 _BOOLEANS: Final = {"True": "true", "TRUE": "true", "False": "false", "FALSE": "false"}
-_BASED_INTEGER: Final = re.compile(r"0x[0-9a-fA-F]{1,300}|0o[0-7]{1,300}")
 _NOT_FINITE: Final = re.compile(r"[-+]?\.(?:inf|Inf|INF)|\.(?:nan|NaN|NAN)")
 _DECIMAL: Final = re.compile(
     r"(?:\+|(-))?(?=\.?[0-9])(0|[1-9][0-9]*)?(\.[0-9]*)?([eE][-+]?[0-9]+)?"
@@ -49,7 +49,8 @@ def read_yaml(text: str) -> Node:
     """Parse a file with one YAML document that is not empty.
 
     Raises:
-        FormatError: The syntax is invalid, or the document cannot be converted to keys.
+        FormatError: The syntax is invalid.
+        YamlError: The document cannot be converted to keys.
     """
     try:
         documents = yaml_reader.read_yaml(text)
@@ -61,10 +62,7 @@ def read_yaml(text: str) -> Node:
     if len(filled) > 1:
         message = "multiple documents (---) are not supported: put each in its own file"
         raise FormatError(message, filled[1].line)
-    try:
-        return _converted(filled[0])
-    except YamlError as error:
-        raise FormatError(str(error), error.line) from None
+    return _converted(filled[0])
 
 
 def _converted(node: yaml_reader.Node) -> Node:
@@ -86,7 +84,7 @@ def _typed(node: yaml_reader.Scalar) -> Scalar:
     if node.is_null:
         # An empty value is already null where a reader allows that, and an empty string elsewhere.
         return Scalar(b"null" if text else b"", "null")
-    if _BASED_INTEGER.fullmatch(text):
+    if BASED_INTEGER.fullmatch(text):
         return unquoted(str(int(text, 0)))._replace(caveat=_NEW_NUMBER if "o" in text else "")
     if _NOT_FINITE.fullmatch(text):
         return Scalar(text.lower().replace(".", "").removeprefix("+").encode(), caveat=NOT_FINITE)
