@@ -24,6 +24,7 @@ CLIENT_FILES: Final = (
     "kvstore/util/durations.py",
     "kvstore/util/layered_document.py",
     "kvstore/util/schema_shape.py",
+    "kvstore/util/type_markers.py",
     "kvstore/util/values.py",
     "kvstore/util/yaml_reader.py",
     "kvstore/version.py",
