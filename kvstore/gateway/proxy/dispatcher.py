@@ -23,7 +23,8 @@ from kvstore.gateway.routing.policy import Decision
 from kvstore.gateway.telemetry.instance_errors import InstanceErrors
 from kvstore.gateway.telemetry.metrics import increase
 from kvstore.gateway.telemetry.recorder import Recorder
-from kvstore.gateway.telemetry.request_record import RequestOutcome, is_failure
+from kvstore.gateway.telemetry.request_record import RequestOutcome
+from kvstore.gateway.telemetry.waits import Waits
 from kvstore.shared.http.bodies import NO_BODY
 from kvstore.shared.http.head_parser import Request
 from kvstore.shared.http.interfaces import Exchange
@@ -49,6 +50,9 @@ class InFlightRequest(Protocol):
     @property
     def stream_kind(self) -> str:
         """The kind of long-lived stream, or an empty string."""
+
+    def wait(self, now: float) -> tuple[str, str, float] | None:
+        """Return the service and instance that owe a response, and for how many seconds."""
 
     def is_overdue(self, now: float) -> bool:
         """Return whether the request has timed out."""
@@ -78,6 +82,7 @@ class Dispatcher:
         self._records = records
         self.balancer = LoadBalancer()
         self.errors = InstanceErrors()
+        self._waits = Waits(self.errors)
         self.now = loop.time
         self.clock = time.perf_counter
         """More precise than the loop's clock, which has millisecond resolution on uvloop."""
@@ -166,9 +171,7 @@ class Dispatcher:
         """Stop tracking a request and record its outcome."""
         self._in_flight.discard(request)
         self._records.end(outcome)
-        if outcome.instance and outcome.status:
-            has_failed = is_failure(outcome.status, outcome.grpc_status)
-            self.errors.count(outcome.service, outcome.instance, has_failed)
+        self._waits.on_ended(request, outcome)
 
     def close(self) -> None:
         """Stop the timer, cancel all tasks and close the connections to instances."""
@@ -180,6 +183,10 @@ class Dispatcher:
     def _tick(self) -> None:
         self._timer = self._loop.call_later(TICK_SECONDS, self._tick)
         now = self.now()
+        self._waits.on_tick(now)
+        for each in self._in_flight:
+            if wait := each.wait(now):
+                self._waits.on_waiting(each, *wait)
         timed_out = [each for each in self._in_flight if each.is_overdue(now)]
         for each in timed_out:
             each.expire()

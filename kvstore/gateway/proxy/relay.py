@@ -399,6 +399,15 @@ class Relay:
             return "websocket" if isinstance(self._stream, Frames) else "events"
         return "grpc" if self.status and self.request.is_grpc else ""
 
+    def wait(self, now: float) -> tuple[str, str, float] | None:
+        """Return the service and instance that owe a response, and for how many seconds."""
+        if self.status or self._server is None or self.client.is_awaited:
+            return None
+        if self.request.is_grpc and not self.request.head.first(b"grpc-timeout"):
+            # A stream without a deadline may be silent for a long time.
+            return None
+        return self.service, self._attempts.instance, now - self.last_activity
+
     def is_overdue(self, now: float) -> bool:
         """Return whether the request has timed out, or is a stream that must end for draining."""
         if self._decision is None:

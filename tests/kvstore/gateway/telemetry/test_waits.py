@@ -1,0 +1,66 @@
+"""Tests for counting the requests that get no response."""
+
+from __future__ import annotations
+
+import asyncio
+from unittest import mock
+
+import pytest
+
+from kvstore.gateway.telemetry.instance_errors import IDLE_SECONDS
+from kvstore.gateway.telemetry.waits import Waits
+from tests.kvstore.gateway.outcomes import outcome
+from tests.kvstore.gateway.support import FakeInstance, Reader, Writer, gateway
+
+
+def failures(errors: mock.Mock) -> list[int]:
+    return [each.args[2] for each in errors.count.call_args_list]
+
+
+def send(waits: Waits, seconds: float, status: int) -> None:
+    for waited in (seconds / 2, seconds):
+        waits.on_waiting("request", "web", "web-1", waited)
+    waits.on_ended("request", outcome(status=status))
+
+
+@pytest.mark.parametrize(
+    ("seconds", "status", "expected"),
+    [
+        pytest.param(0.1, 0, [], id="client leaves at once"),
+        pytest.param(3, 0, [1], id="client gives up"),
+        pytest.param(3, 200, [0], id="slow"),
+        pytest.param(30, 504, [1], id="hangs until the timeout"),
+        pytest.param(0.1, 500, [1], id="error"),
+    ],
+)
+def test_request_counts_at_most_once(seconds: float, status: int, expected: list[int]) -> None:
+    send(Waits(errors := mock.Mock()), seconds, status)
+    assert failures(errors) == expected
+
+
+def test_wait_is_no_failure_while_the_service_is_usually_as_slow() -> None:
+    waits = Waits(errors := mock.Mock())
+    for number, seconds in enumerate((30, 29, 28, 1, 1, 20)):
+        waits.on_tick(number * 0.6 * IDLE_SECONDS)
+        send(waits, seconds, 200)
+    assert failures(errors) == [1, 0, 0, 0, 0, 1]
+
+
+async def test_hanging_request_is_counted_before_it_ends() -> None:
+    received = asyncio.Event()
+
+    async def hang(_: bytes, reader: Reader, __: Writer) -> None:
+        received.set()
+        await reader.read()
+
+    async with gateway(await FakeInstance(hang).start()) as front:
+        _, writer = await front.open()
+        writer.write(b"GET /web/ HTTP/1.1\r\nHost: x\r\n\r\n")
+        await received.wait()
+        dispatcher, later = front.dispatcher, front.dispatcher.now() + 6
+        dispatcher.now = lambda: later
+        with mock.patch.object(dispatcher.errors, "count") as count:
+            dispatcher._timer.cancel()
+            dispatcher._tick()
+        count.assert_called_once_with("web", "0", 1)
+        writer.close()
