@@ -165,7 +165,13 @@ async def revert(transport: Failover[Any], prefix: Data, to: int | datetime) -> 
 
 
 async def start_revert(
-    transport: Failover[Any], prefix: Data, to: int | datetime, steps: Sequence[str], bake: float
+    transport: Failover[Any],
+    prefix: Data,
+    to: int | datetime,
+    steps: Sequence[str],
+    bake: float,
+    *,
+    no_health: bool,
 ) -> str | None:
     """Implement ``Store.start_revert``."""
     keys = await _keys_to_revert(transport, prefix, to)
@@ -173,6 +179,7 @@ async def start_revert(
         return None
     name, rollout_id = as_bytes("prefix", prefix), secrets.token_hex(8)
     rollout = t.reverting_rollout(name, keys, rollout_id, list(steps), round(bake * 1000))
+    rollout.no_health = no_health
     # During an upgrade, an old member would store it for a driver that never comes.
     preview = await transport.invoke(
         calls.ROLLOUT_START, t.RolloutStartRequest(rollout, dry_run=True)

@@ -285,6 +285,7 @@ class Store(BlockingScope):
         *,
         steps: Sequence[str] = DEFAULT_STEPS,
         bake: float = 60.0,
+        no_health: bool = False,
         message: str = "",
     ) -> str | None:
         """Start a revert as a rollout that the leader drives, and return its ID.
@@ -296,10 +297,11 @@ class Store(BlockingScope):
             to: A revision, or a timezone-aware time.
             steps: Counts or percentages of instances.
             bake: The seconds for which the instances of each step must stay alive.
+            no_health: Do not judge canaries by their health checks, readiness or traffic.
             message: The reason for the change.
         """
         with attributed(message):
-            return run(start_revert(self._transport, prefix, to, steps, bake))
+            return run(start_revert(self._transport, prefix, to, steps, bake, no_health=no_health))
 
     def revisions(self, time: datetime | None = None) -> Revisions:
         """Return the current revision and the oldest readable one.

@@ -150,7 +150,7 @@ def rollout_required(policy: Policy, advice: str = "") -> KvError:
     """
     prefix = _quoted(policy.prefix)
     command = f"kvstore rollout PATH --prefix {shlex.quote(prefix[1:-1])}"
-    advice = advice or f"run `{command}`"
+    advice = advice or f"run `{command}` (or add --rollout to put or edit)"
     approval = " and have another user approve it" * policy.require_approval
     return ErrorKind.ROLLOUT_REQUIRED.detailed(
         f"keys under {prefix} cannot be changed directly; {advice}{approval}, "

@@ -189,6 +189,10 @@ def test_python_client_starts_a_revert_that_the_leader_drives(db):
     (rollout,) = finish(RolloutApi(db.transport).review(b"shop/", reveal=True))
     assert (rollout.id, rollout.by_leader, rollout.message) == (started, True, "back")
     assert (rollout.changes[0].value, db.get("shop/rps").text) == (b"1", "2")
+    assert not rollout.no_health
+    act(db, rollout, t.RolloutAction.ABORT)
+    db.start_revert("shop/", then, no_health=True)
+    assert Client.of(db.transport).rollout_list()[0].no_health
 
 
 def act(db, rollout, action):

@@ -50,6 +50,7 @@ class _StateQuery(_PointQuery, frozen=True):
 class _RevertQuery(_PointQuery, frozen=True):
     steps: Annotated[Bytes, "start a rollout with these steps (comma-separated) instead"] = b""
     bake: Annotated[Seconds, "with 'steps', the bake time of each step"] = 60.0
+    no_health: Annotated[Flag, "with 'steps', ignore the canaries' health and traffic"] = False
 
 
 class PrefixHistory(msgspec.Struct, kw_only=True):
@@ -143,8 +144,9 @@ class RestPrefixHistory(Handlers):
         """Restore the keys that a prefix had at a revision or time, directly or as a rollout."""
         if not (query.revision or query.time):
             raise bad_request("parameter 'revision' or 'time' is missing")
-        if "bake" in query.given and "steps" not in query.given:
-            raise bad_request("parameter 'bake' requires 'steps'")
+        for name in ("bake", "no_health"):
+            if name in query.given and "steps" not in query.given:
+                raise bad_request(f"parameter {name!r} requires 'steps'")
         read = _state_request(request, query)
         read.changes = read.reveal = True
         page = await response_to(self._service.prefix_state, read, caller)
@@ -164,6 +166,7 @@ class RestPrefixHistory(Handlers):
             steps, bake_ms = query.steps.decode(errors="replace").split(","), query.bake * 1000
             body.rollout = secrets.token_hex(8)
             rollout = t.reverting_rollout(read.prefix, keys, body.rollout, steps, round(bake_ms))
+            rollout.no_health = query.no_health
             start = t.RolloutStartRequest(rollout)
             response = await response_to(self._service.rollout_start, start, caller)
         else:

@@ -69,7 +69,7 @@ async def test_every_direct_write_is_rejected(cluster: Cluster) -> None:
         error = await rejection(host, method, request)
         assert ErrorKind.ROLLOUT_REQUIRED.message in error.message, method
     error = await rejection(host, "put", t.PutRequest(b"shop/db", b"2"))
-    assert "run `kvstore rollout PATH --prefix shop/`" in error.message
+    assert "run `kvstore rollout PATH --prefix shop/` (or add --rollout to put" in error.message
 
     rest = RestClient(host)
     for response in (

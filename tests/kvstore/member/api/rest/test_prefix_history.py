@@ -37,7 +37,10 @@ async def test_prefix_is_read_and_reverted_after_compaction(cluster: Cluster) ->
 
     report = t.ConfigReportRequest(t.Reporter([b"a/"], "instance", "1"), 7)
     await host.call("config_report", report)
-    result = (await client("POST", "/v1/revert/a/?revision=6&steps=1,100%25&bake=2m")).json
+    path = "/v1/revert/a/?revision=6&no_health"
+    assert "requires 'steps'" in str((await client("POST", path)).json)
+    result = (await client("POST", f"{path}&steps=1,100%25&bake=2m")).json
     (rollout,) = (await client("GET", "/v1/rollouts/a/")).json["rollouts"]
     assert (rollout["id"], rollout["steps"]) == (result["rollout"], ["1", "100%"])
+    assert rollout["no_health"]
     assert "is in progress" in str((await client("POST", "/v1/revert/a/?revision=7")).json)
