@@ -10,6 +10,7 @@ import kvstore.types as t
 from kvstore.cli.common.escaping import write_lines
 from kvstore.cli.keys.diff import difference
 from kvstore.tools.common.quoting import escape_bytes, escape_text
+from kvstore.util.type_markers import marker_of
 
 
 def show_review(rollout: t.Rollout) -> None:
@@ -31,6 +32,10 @@ def show_review(rollout: t.Rollout) -> None:
 def show_changes(rollout: t.Rollout) -> None:
     """Print the diff of each key."""
     for change in rollout.changes:
+        if marker := marker_of(change.key, change.value or change.old_value):
+            label = "old" if change.deleted else "new"
+            write_lines(f"{label} type of {escape_bytes(marker.subject)}: {marker.kind}")
+            continue
         before = change.old_value if change.base_revision else None
         after = None if change.deleted else change.value
         kind = "deleted" if after is None else "added" if before is None else "changed"

@@ -13,6 +13,7 @@ from kvstore.cli.rollout.approve import show_changes
 from kvstore.shared.runtime.json_log import timestamp
 from kvstore.tools.common.quoting import escape_bytes, escape_text, some_of
 from kvstore.tools.common.rollouts import next_steps, state_of
+from kvstore.util.type_markers import marker_of
 
 
 def outcome_of(rollout: t.Rollout) -> str:
@@ -86,7 +87,8 @@ def _state_of(instance: t.InstanceReport) -> str:
 
 
 def _lines_of(rollout: t.Rollout) -> list[str]:
-    keys = some_of([escape_bytes(change.key) for change in rollout.changes])
+    names = (m.subject if (m := marker_of(each.key)) else each.key for each in rollout.changes)
+    keys = some_of(list(map(escape_bytes, dict.fromkeys(names))))
     details = {
         "keys": keys,
         "user": escape_text(rollout.user),

@@ -313,6 +313,8 @@ def test_only_canaries_see_the_types_of_a_full_rollout(run, db, apply, tmp_path)
         finish(feed.close())
         thread.join()
     assert (seen[0], document(db)["k0"]) == (("1", 1), "1")
+    listed = run("rollout", "list")[1].decode()
+    assert ("old type of app/k0: number" in listed, ".types" in listed) == (True, False)
 
 
 @pytest.mark.parametrize(
