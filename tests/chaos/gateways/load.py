@@ -17,6 +17,8 @@ from tests.chaos.members import hold
 METHODS: Final = ("GET", "GET", "GET", "HEAD", "DELETE", "PUT", "POST", "POST", "POST")
 WITH_BODY: Final = frozenset({"PUT", "POST"})
 BODY_BYTES: Final = (0, 10, 3_000, 300_000)
+REPLAY_BYTES: Final = 64 * 1024
+"""The longest body with which the gateway retries an idempotent request."""
 ABANDONED_SHARE: Final = 0.05
 """Requests that the client abandons partway through the body."""
 LEAVE_SHARE: Final = 0.05
@@ -60,7 +62,7 @@ class Call(msgspec.Struct):
     @property
     def is_repeatable(self) -> bool:
         """Whether the gateway may retry the request."""
-        return self.method != "POST" and not self.size
+        return self.method != "POST" and self.size <= REPLAY_BYTES
 
 
 def call_until(

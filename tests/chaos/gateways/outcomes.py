@@ -3,7 +3,7 @@
 The guarantees of ``docs/reference/gateway.md``, in terms of faults:
 
 - Every call succeeds as long as no process is killed.
-- An idempotent request without a body fails only if two backends are down.
+- An idempotent request with a body of at most 64 KiB fails only if two backends are down.
 - Any other request also fails if its backend is killed while handling it.
 - A response is truncated if its backend or gateway is killed, and never appears complete.
 - No POST is delivered twice, and no partial request appears complete.

@@ -6,6 +6,7 @@ from collections import Counter
 
 import pytest
 
+from kvstore.gateway.proxy.retries import REPLAY_BYTES_MAX
 from tests.chaos.gateways.backend import ARRIVED, WHOLE
 from tests.chaos.gateways.load import Call, Outcome
 from tests.chaos.gateways.outcomes import Outage, check_arrivals, has_cause
@@ -70,6 +71,15 @@ def test_retries_allowed_by_the_method_are_accepted(
     method: str, outcome: Outcome, arrived: int, whole: int
 ) -> None:
     check_arrivals([call(method, outcome)], seen(arrived, whole))
+
+
+def test_only_a_short_put_may_arrive_twice() -> None:
+    put = call("PUT", "ok")
+    put.size = REPLAY_BYTES_MAX
+    check_arrivals([put], seen(2, 2))
+    put.size += 1
+    with pytest.raises(AssertionError, match="arrived 2 times"):
+        check_arrivals([put], seen(2, 2))
 
 
 def seen(arrived: int, whole: int) -> Counter[tuple[str, str]]:
