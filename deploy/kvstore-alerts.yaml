@@ -110,7 +110,7 @@ groups:
   - alert: KvstoreMembersDisconnected
     expr: kvstore_peer_url_unreachable == 1
     for: 5m
-    labels: {severity: warning}
+    labels: {severity: warning, cause: peer-url}
     annotations:
       summary: Peers cannot reach member {{ $labels.instance }} at its registered peer URL.
       description: >-

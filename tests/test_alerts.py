@@ -89,6 +89,8 @@ def test_runbook_links_resolve(path: Path) -> None:
 def _check(*command: str | Path) -> None:
     result = subprocess.run(command, capture_output=True, text=True, check=False)
     assert result.returncode == 0, result.stdout + result.stderr
+    # promtool reports duplicate rules without failing.
+    assert "FAILED" not in result.stdout + result.stderr
 
 
 def test_promtool_accepts_rules_and_every_alert_fires(tmp_path: Path) -> None:

@@ -295,13 +295,15 @@ class InstanceReport(StoredRecord):
     def notes(self) -> list[str]:
         """Describe its workers, its health and its turn, for a listing."""
         health = self.health or InstanceHealth()
+        # The first start takes a turn too, but is not a restart.
+        turn = "" if self.turn == TURN_DOWN and not self.revision else self.turn
         notes = [
             f"{len(self.workers)} processes" if len(self.workers) > 1 else "",
             "not ready" if self.unready else "",
             health.state if health.is_failing else "",
             f"{health.failures} of {health.requests} requests failed" if health.failures else "",
             "its workers have exited" if self.recycling else "",
-            _TURN_NOTES.get(self.turn, "") if self.reload else "not paced",
+            _TURN_NOTES.get(turn, "") if self.reload else "not paced",
         ]
         return [note for note in notes if note]
 

@@ -7,8 +7,9 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.cluster import free_ports
-from tests.e2e.commands import Foreground, kvstore
+from tests.e2e.commands import KVSTORE, Foreground, kvstore
 from tests.e2e.processes import READY_LINE
+from tests.e2e.terminal import Terminal
 
 
 @pytest.mark.long
@@ -36,5 +37,9 @@ def test_member_stays_locked_until_the_file_exists_and_uses_it_once(tmp_path: Pa
         member.wait_output(READY_LINE.decode())
         assert "authentication failed" in error_of("get", "a", "--user=root:first")
         assert error_of("get", "a", "--user=root:second") == ""
+        command = [*KVSTORE, f"--endpoints={client}", "user", "passwd", "--user=root"]
+        with Terminal(command, {}) as terminal:
+            terminal.wait("Password of root")
+            terminal.type("second\n", "Enter the new password")
     finally:
         member.discard()

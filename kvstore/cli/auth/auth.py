@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import sys
+
 import click
 
 from kvstore import types as t
@@ -169,6 +171,9 @@ def user_passwd(
             "name a user, or log in with --user to change your own password; a token has none"
         )
     name = own if name is None else name
+    if name == own and sys.stdin.isatty():
+        # The prompt, which is etcdctl's, looks like the one for logging in.
+        click.echo("Enter the new password.", err=True)
     secret = new_password(name, from_stdin=password_stdin or not interactive)
     response: t.AuthUserChangePasswordResponse | t.OwnPasswordResponse
     # Root uses etcd's call, which older members have too.

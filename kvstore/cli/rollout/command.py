@@ -254,7 +254,7 @@ def approve(client: Client, prefix: bytes, digest: str, **options: bool) -> None
     api = RolloutApi(client.transport)
     rollouts = run(api.review(prefix, reveal=options["reveal"]))
     waiting = [each for each in rollouts if each.awaits_approval and changes(each, prefix)]
-    current = _select(waiting or rollouts, prefix)
+    current = _select(waiting or rollouts, prefix, latest=True)
     if not current.in_progress:
         raise click.ClickException(f"{_NONE_IN_PROGRESS}; {outcome_of(current)}")
     if not current.awaits_approval:
@@ -290,7 +290,7 @@ def abort(client: Client, prefix: bytes, now: bool, reason: str) -> None:
     """
     api = RolloutApi(client.transport)
     listing = run(api.status(prefix))
-    current = _select(listing.rollouts, prefix)
+    current = _select(listing.rollouts, prefix, latest=True)
     if not (current.in_progress or any(is_returning(each, current) for each in listing.instances)):
         raise click.ClickException(f"{_NONE_IN_PROGRESS}; {outcome_of(current)}")
     reason = reason.strip() or "no reason was given"
@@ -332,17 +332,20 @@ def _settings(options: Mapping[str, Any]) -> t.Rollout:
     )
 
 
-def _select(rollouts: Sequence[t.Rollout], prefix: bytes) -> t.Rollout:
+def _select(rollouts: Sequence[t.Rollout], prefix: bytes, *, latest: bool = False) -> t.Rollout:
     """Return the rollout in progress that changes keys under a prefix, or else the last one.
+
+    Of finished rollouts, one with exactly this prefix is preferred, unless ``latest`` is set.
 
     Raises:
         click.ClickException: There is none, or several are in progress and none has this prefix.
     """
     matches = [each for each in rollouts if changes(each, prefix)]
     matches = [each for each in matches if each.in_progress] or matches
-    matches = [each for each in matches if each.prefix == prefix] or matches
     if not matches:
         raise click.ClickException(_NONE_IN_PROGRESS)
+    if matches[0].in_progress or not latest:
+        matches = [each for each in matches if each.prefix == prefix] or matches
     if len(matches) > 1 and matches[0].in_progress:
         names = some_of([f"'{escape_bytes(each.prefix)}'" for each in matches])
         raise click.ClickException(f"several rollouts are in progress; name one of {names}")

@@ -45,7 +45,7 @@ def write_status(status: t.RolloutStatusResponse) -> None:
     if current_options().write_out == "json":
         write_line(msgspec.json.encode(_to_object(status)))
         return
-    for rollout in status.rollouts:
+    for rollout in sorted(status.rollouts, key=lambda each: (not each.in_progress, -each.revision)):
         print(*_lines_of(rollout), "", sep="\n")
     if not status.instances:
         print("no instance reports")

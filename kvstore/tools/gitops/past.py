@@ -47,10 +47,12 @@ def read_listing(store: Store, prefix: bytes, at: int | datetime = 0) -> Listing
 
 @contextmanager
 def requiring_prefix_history() -> Iterator[None]:
-    """Explain the error of a server that lacks the history of prefixes."""
+    """Explain the error of a server that lacks the history of prefixes, or the revision."""
     try:
         yield
     except KvError as error:
+        if ErrorKind.FUTURE_REVISION.matches(error):
+            error.hint = "'kvstore history --prefix PREFIX' lists the revisions that exist"
         if not is_unknown_call(error):
             raise
         raise KvError(

@@ -78,3 +78,4 @@ def test_empty_future_and_large_revisions_are_rejected(run, db):
     for revision, reason in ((1, "no keys"), (9, "does not exist yet"), (4, "one transaction")):
         code, _, err = run("revert", str(revision))
         assert (code, reason in err) == (1, True), err
+    assert "lists the revisions that exist" in run("revert", "--prefix=k/", "--to=9")[2]

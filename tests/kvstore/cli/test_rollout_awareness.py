@@ -200,6 +200,22 @@ def act(db, rollout, action):
     return finish(RolloutApi(db.transport).update(request))
 
 
+def test_finished_rollouts_are_reported_newest_first(db, run, paused):
+    run("rollout", "abort", "shop/")
+    change = t.RolloutChange(b"shop/db/port", value=b"1")
+    newer = t.Rollout(b"shop/db/", "4567abcd", [change], ["1"], 0, 1000)
+    act(db, finish(RolloutApi(db.transport).start(newer)).rollout, t.RolloutAction.ABORT)
+    assert "the rollout of 'shop/db/'" in run("rollout", "abort", "shop/")[2]
+    assert run("rollout", "status", "shop/")[1].startswith(b"the rollout of 'shop/db/'")
+    # A pipeline that resumes its own rollout gets that one's result.
+    assert "the rollout of 'shop/' " in run("rollout", "resume", "shop/")[2]
+
+
+@pytest.mark.parametrize(("revision", "notes"), [(0, []), (2, ["restarting"])])
+def test_first_start_is_not_a_restart(revision, notes):
+    assert t.InstanceReport(revision=revision, reload="restart", turn=t.TURN_DOWN).notes() == notes
+
+
 def test_abort_of_another_key_does_not_describe_a_neighbor(run, paused):
     assert run("rollout", "abort", "shop/other")[2] == "Error: no rollout is in progress\n"
 

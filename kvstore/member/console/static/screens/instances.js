@@ -111,8 +111,9 @@ function pacingSummary(instances) {
   return turns + (unpaced ? note : "");
 }
 
-function pacingOf({ reload, turn }) {
+function pacingOf({ reload, turn, state }) {
   if (!reload) return h("span.warning", {}, "not paced");
+  if (turn === "down" && state === "starting") return h("strong", {}, "starting");
   if (turn) return h(turn === "overdue" ? "span.bad" : "strong", {}, TURNS[turn] ?? turn);
   return h("span.quiet", {}, reload === "live" ? "reloads live" : "takes turns");
 }
