@@ -60,7 +60,7 @@ def merge_layers(
 
 
 def typed_value(text: str, kind: str, tick: Callable[[], None] = lambda: None) -> Any:
-    """Read a value as its type marker says.
+    """Read a value as its type marker specifies.
 
     Raises:
         ValueError: The text is not of that kind.

@@ -109,8 +109,8 @@ FILES: dict[str, Any] = {
 @settings(max_examples=25)
 @given(data=st.data())
 def test_each_input_format_reaches_each_output_format(suffix, data):
-    texts, parse = FILES[suffix]
-    text = data.draw(texts)
+    sources, parse = FILES[suffix]
+    text = data.draw(sources)
     expected, layers = parse(text), {"app/": layer_of(f"app.{suffix}", text)}
     assert canonical(json.loads(built(layers, {}, "json"))) == canonical(expected)
     assert canonical(yaml.safe_load(built(layers, {}, "yaml"))) == canonical(expected)
@@ -371,10 +371,10 @@ def test_gateway_documents_get_no_markers(run, db, tmp_path):
     assert list(stored(db, "services/")) == ["shop/a"]
 
 
-@pytest.mark.parametrize("texts", [("db: {pool: 5}", "db: 5"), ("db: 5", "db: {pool: 5}")])
-def test_change_of_shape_without_pruning_is_reported(run, apply, tmp_path, texts):
-    apply(texts[0])
-    (file := tmp_path / "b.yaml").write_text(texts[1])
+@pytest.mark.parametrize("sources", [("db: {pool: 5}", "db: 5"), ("db: 5", "db: {pool: 5}")])
+def test_change_of_shape_without_pruning_is_reported(run, apply, tmp_path, sources):
+    apply(sources[0])
+    (file := tmp_path / "b.yaml").write_text(sources[1])
     command, warning = ("apply", "--dry-run", "--prefix=app/", str(file)), "app/db/pool is below"
     assert (warning in run(*command)[2], warning in run(*command, "--prune")[2]) == (True, False)
 

@@ -26,7 +26,7 @@ def send(waits: Waits, seconds: float, status: int) -> None:
 @pytest.mark.parametrize(
     ("seconds", "status", "expected"),
     [
-        pytest.param(0.1, 0, [], id="client leaves at once"),
+        pytest.param(0.1, 0, [], id="client leaves immediately"),
         pytest.param(3, 0, [1], id="client gives up"),
         pytest.param(3, 200, [0], id="slow"),
         pytest.param(30, 504, [1], id="hangs until the timeout"),

@@ -31,7 +31,7 @@ def test_only_instance_is_compared_with_its_past(counts: tuple[int, ...], is_bla
         pytest.param(t.HEALTH_PASSING, (50, 48), [], id="only the leftover"),
         pytest.param(t.HEALTH_PASSING, (100, 49), [], id="recovered"),
         pytest.param(t.HEALTH_PASSING, (100, 96), [False], id="fails again"),
-        pytest.param(t.HEALTH_PASSING, (30, 30), [False], id="counted anew"),
+        pytest.param(t.HEALTH_PASSING, (30, 30), [False], id="counts were reset"),
         pytest.param(t.HEALTH_EJECTED, (50, 48), [True], id="still ejected"),
     ],
 )
