@@ -41,7 +41,7 @@ SECTIONS: Final = {
         "watch": "kvstore.cli.keys.watch:watch",
         "tree": "kvstore.cli.keys.tree:tree",
         "search": "kvstore.cli.keys.search:search",
-        "edit": "kvstore.cli.rollout.single_key:edit",
+        "edit": "kvstore.cli.rollout.edit:edit",
         "history": "kvstore.cli.keys.history:history",
         "revert": "kvstore.cli.revert:revert",
     },

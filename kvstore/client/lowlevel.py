@@ -16,7 +16,7 @@ from kvstore.client.rpc.lease import keep_alive
 from kvstore.client.transport.attribution import is_emergency
 from kvstore.client.transport.base import Failover
 from kvstore.client.transport.error_text import describe_error
-from kvstore.client.transport.retry import error_from_response, is_stale_token
+from kvstore.client.transport.retry import error_from_response, is_stale_token, is_unknown_call
 from kvstore.client.transport.sync import Transport
 from kvstore.client.transport.sync_bridge import run
 from kvstore.client.transport.token import Bearer
@@ -36,6 +36,7 @@ __all__ = [
     "error_from_response",
     "is_emergency",
     "is_stale_token",
+    "is_unknown_call",
     "keep_alive",
     "run",
 ]

@@ -27,8 +27,10 @@ def with_one_spelling(
     The other keys of a dotted layer move into the folders that exist. Its items ``a[0]`` replace
     the whole list of an earlier layer, as in Spring.
     """
+    if len(layers) < 2:
+        return layers
     kinds = [kinds_of(layer.items()) for layer in layers]
-    if len(layers) < 2 or not (is_flat or any(DOTTED in each.values() for each in kinds)):
+    if not (is_flat or any(DOTTED in each.values() for each in kinds)):
         return layers
     spellings: dict[bytes, bytes] = {}
     for key in sorted((key for each in layers for key in each), key=lambda key: key.count(b"/")):

@@ -17,7 +17,8 @@ from kvstore.cli.common.global_options import FORMS, ClientCommand, ClientGroup,
 from kvstore.cli.common.output import duration_text, show_lines
 from kvstore.cli.common.param_types import MEMBER_ID, cluster_option, target_client
 from kvstore.client import Client
-from kvstore.errors import Code, ErrorKind, KvError
+from kvstore.client.lowlevel import is_unknown_call
+from kvstore.errors import ErrorKind, KvError
 from kvstore.tools.doctor.formatting import format_duration
 from kvstore.types import CompactionRequest, DowngradeAction
 
@@ -113,7 +114,7 @@ def requiring_upgraded_member() -> Iterator[None]:
     try:
         yield
     except KvError as error:
-        if error.code not in (Code.NOT_FOUND, Code.UNIMPLEMENTED):
+        if not is_unknown_call(error):
             raise
         raise click.ClickException(
             "the member that responded runs an earlier version; upgrade all members first"

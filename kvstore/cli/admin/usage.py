@@ -10,6 +10,7 @@ import msgspec
 
 from kvstore.cli.common.escaping import escape_bytes, escape_text
 from kvstore.cli.common.output import size_text
+from kvstore.client.lowlevel import is_unknown_call
 from kvstore.errors import Code, KvError
 from kvstore.types import ClientUsage, PrefixUsage, TopRequest, TopResponse, calls
 
@@ -113,7 +114,7 @@ class UsageReader:
 def _reason(error: KvError) -> str:
     if error.code == Code.PERMISSION_DENIED:
         return "this requires the root role"
-    if error.code in (Code.NOT_FOUND, Code.UNIMPLEMENTED):
+    if is_unknown_call(error):
         return "this version does not report usage; upgrade the member"
     return error.message
 

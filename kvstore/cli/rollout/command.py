@@ -6,7 +6,6 @@ import math
 import os
 import secrets
 import shlex
-import signal
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final
@@ -27,6 +26,7 @@ from kvstore.cli.gitops.common import (
     show_plan,
     source_options,
 )
+from kvstore.cli.keys.lock import terminable
 from kvstore.cli.rollout.approve import confirm_review, show_review
 from kvstore.cli.rollout.options import check_option, detach_option, rollout_options
 from kvstore.cli.rollout.output import (
@@ -374,18 +374,16 @@ def _drive(api: RolloutApi, stored: t.Rollout, check: str) -> int:
     """
     kind = Follower if stored.by_leader else Driver
     driver = kind(api, stored, ShellCheck(check) if check else None, _say)
-    previous = signal.signal(signal.SIGTERM, signal.default_int_handler)
-    try:
-        ended = run(driver.drive())
-    except (KeyboardInterrupt, KvError) as error:
-        if stored.by_leader and not check:
-            print_status(f"the rollout continues unless it has ended; {_follow_hint(stored)}")
-        elif error != ErrorKind.ROLLOUT_DRIVEN.error():
-            print_status(f"the rollout is paused unless it has ended; {resume_hint(stored)}")
-            run(driver.pause())
-        raise
-    finally:
-        signal.signal(signal.SIGTERM, previous)
+    with terminable():
+        try:
+            ended = run(driver.drive())
+        except (KeyboardInterrupt, KvError) as error:
+            if stored.by_leader and not check:
+                print_status(f"the rollout continues unless it has ended; {_follow_hint(stored)}")
+            elif error != ErrorKind.ROLLOUT_DRIVEN.error():
+                print_status(f"the rollout is paused unless it has ended; {resume_hint(stored)}")
+                run(driver.pause())
+            raise
     return _concluded(ended)
 
 

@@ -2,17 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Any, Final, TypeVar
+from typing import Final
 
 import click
 from click.core import ParameterSource
 
 import kvstore.types as t
 from kvstore.cli.common.global_options import DurationType, current_options
-from kvstore.cli.common.param_types import with_options
-
-F = TypeVar("F", bound=Callable[..., Any])
+from kvstore.cli.common.param_types import option_group
 
 _NAMES: Final = ("rollout", "steps", "bake", "timeout", "check", "no_health", "detach")
 
@@ -25,39 +22,35 @@ check_option: Final = click.option(
 detach_option: Final = click.option(
     "--detach", is_flag=True, help="Let the leader drive the rollout, and return immediately."
 )
-
-
-def rollout_options(command: F) -> F:
-    """Add the options that ``roll_out`` reads, except for the message and ``--dry-run``."""
-    options = [
-        click.option(
-            "--steps",
-            default=",".join(t.DEFAULT_STEPS),
-            show_default=True,
-            help="How many of the affected instances have the change after each step, or 'none' "
-            "to commit an approved change without canaries.",
-        ),
-        click.option(
-            "--bake",
-            type=DurationType(),
-            default=60.0,
-            help="How long the instances of each step must stay alive.  [default: 1m]",
-        ),
-        click.option(
-            "--timeout",
-            type=DurationType(),
-            default=60.0,
-            help="How long to wait for confirmations, and for --check.  [default: 1m]",
-        ),
-        check_option,
-        click.option(
-            "--no-health",
-            is_flag=True,
-            help="Do not judge canaries by their health checks, --ready probes and 5xx responses.",
-        ),
-        detach_option,
-    ]
-    return with_options(command, options)
+rollout_options: Final = option_group(
+    click.option(
+        "--steps",
+        default=",".join(t.DEFAULT_STEPS),
+        show_default=True,
+        help="How many of the affected instances have the change after each step, or 'none' "
+        "to commit an approved change without canaries.",
+    ),
+    click.option(
+        "--bake",
+        type=DurationType(),
+        default=60.0,
+        help="How long the instances of each step must stay alive.  [default: 1m]",
+    ),
+    click.option(
+        "--timeout",
+        type=DurationType(),
+        default=60.0,
+        help="How long to wait for confirmations, and for --check.  [default: 1m]",
+    ),
+    check_option,
+    click.option(
+        "--no-health",
+        is_flag=True,
+        help="Do not judge canaries by their health checks, --ready probes and 5xx responses.",
+    ),
+    detach_option,
+)
+"""The options that ``roll_out`` reads, except for the message and ``--dry-run``."""
 
 
 def wants_rollout() -> bool:

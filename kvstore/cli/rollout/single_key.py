@@ -1,20 +1,18 @@
-"""``put`` and ``edit`` with ``--rollout``. Without it, they are the commands of ``cli/keys``."""
+"""The rollout of a single key, and ``put`` with ``--rollout``."""
 
 from __future__ import annotations
 
 import copy
 import sys
 from collections.abc import Callable
-from functools import partial
 from typing import Any, Final
 
 import click
 
-from kvstore.cli.common.global_options import client_command, current_options
+from kvstore.cli.common.global_options import client_command
 from kvstore.cli.common.message import message_option
 from kvstore.cli.common.param_types import encoded
 from kvstore.cli.common.stdin import announce_input
-from kvstore.cli.keys import edit as editing
 from kvstore.cli.keys import kv
 from kvstore.cli.rollout.options import rollout_options, wants_rollout
 from kvstore.client import Client, Item, Store
@@ -32,7 +30,7 @@ def _options() -> None:
     """Hold the options that both commands gain."""
 
 
-def _with_rollout(command: click.Command, alternative: Callable[..., Any]) -> click.Command:
+def with_rollout(command: click.Command, alternative: Callable[..., Any]) -> click.Command:
     """Return a command with the options of a rollout, which select another callback."""
     direct, added = command.callback, {each.name for each in _options.params}
 
@@ -58,20 +56,13 @@ def _put(client: Client, **options: Any) -> None:
     if from_stdin:
         announce_input("the value")
     value = sys.stdin.buffer.read() if from_stdin else encoded(options["value"])
-    _roll_out(client, options, key, Store(client.transport).get(key), value)
+    roll_out_key(client, options, key, Store(client.transport).get(key), value)
 
 
-@message_option
-@client_command
-def _edit(client: Client, **options: Any) -> None:
-    store, key = Store(client.transport), encoded(options["key"])
-    display = {"as_hex": current_options().hex, "reveal": options["reveal"]}
-    editing.Editing(store, key, **display, roll_out=partial(_roll_out, client, options, key)).run()
-
-
-def _roll_out(
+def roll_out_key(
     client: Client, options: dict[str, Any], key: bytes, before: Item | None, value: bytes
 ) -> None:
+    """Roll out a key's new value, unless it is already stored."""
     # An ordinary put must not pay for these imports.
     from kvstore.cli.rollout.command import roll_out
     from kvstore.tools.common.rollouts import PrefixActivity, describe
@@ -89,5 +80,4 @@ def _roll_out(
     roll_out(client, plan, options)
 
 
-put: Final = _with_rollout(kv.put, _put)
-edit: Final = _with_rollout(editing.edit, _edit)
+put: Final = with_rollout(kv.put, _put)

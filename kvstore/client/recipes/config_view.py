@@ -15,6 +15,7 @@ from kvstore.client.models import Pages, range_of
 from kvstore.client.transport import json_codec
 from kvstore.client.transport.base import Connection, Failover, Rest, headers
 from kvstore.client.transport.error_text import names_certificate_alert
+from kvstore.client.transport.retry import is_unknown_call
 from kvstore.client.watch.status import FollowStatus
 from kvstore.client.watch.wait import first_event
 from kvstore.client.watch.watcher import ResumingWatch
@@ -68,7 +69,7 @@ class ConfigView(msgspec.Struct, frozen=True):
 
 def is_unsupported(error: KvError) -> bool:
     """Return whether the cluster lacks views and reports: it is etcd, or not fully upgraded."""
-    is_unknown_path = error.code in (Code.NOT_FOUND, Code.UNIMPLEMENTED)
+    is_unknown_path = is_unknown_call(error)
     return is_unknown_path or ErrorKind.UPGRADE_REQUIRED.matches(error)
 
 

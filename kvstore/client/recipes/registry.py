@@ -15,6 +15,7 @@ from kvstore.client.recipes.drain import deregister, last_version, wait_drained
 from kvstore.client.recipes.ephemeral_key import BaseEphemeralKey
 from kvstore.client.transport.base import Failover
 from kvstore.client.transport.json_codec import as_bytes
+from kvstore.client.transport.retry import is_unknown_call
 from kvstore.client.transport.sync_bridge import AsyncScope, BlockingScope, run
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.types import LookupRequest, PutRequest, RangeRequest, RangeResponse, RequestOp, calls
@@ -130,7 +131,7 @@ class Lookup(Pages):
             response = await self._transport.invoke(calls.LOOKUP, lookup)
         except KvError as error:
             # etcd and members before version 0.4.0 do not know Lookup.
-            if error.code not in (Code.NOT_FOUND, Code.UNIMPLEMENTED):
+            if not is_unknown_call(error):
                 raise
             page = await super()._read(request)
             statuses = [registered_status(each.key, each.value) for each in page.kvs]

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 import kvstore.types as t
 from kvstore.client.base import ClientMethods, record
 from kvstore.client.transport.json_codec import Data, as_bytes
+from kvstore.client.transport.retry import is_unknown_call
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.types import calls
 
@@ -135,8 +136,7 @@ class PolicyMethods(ClientMethods):
         try:
             return self.call(calls.POLICY_CHANGE, request)
         except KvError as error:
-            is_unknown_call = error.code in (Code.NOT_FOUND, Code.UNIMPLEMENTED)
-            if not is_unknown_call or ErrorKind.POLICY_NOT_FOUND.matches(error):
+            if not is_unknown_call(error) or ErrorKind.POLICY_NOT_FOUND.matches(error):
                 raise
         if newer:
             raise _too_old(newer)

@@ -38,6 +38,7 @@ from kvstore.client.transport.retry import (
     is_from_learner,
     is_repeatable,
     is_stale_token,
+    is_unknown_call,
 )
 from kvstore.client.transport.tls import TlsOption, context_of
 from kvstore.client.transport.token import Bearer, Login
@@ -482,7 +483,7 @@ class Failover(ABC, Generic[A]):
         try:
             await self._attempt(endpoint, *POLICY_PROBE, token, PROBE_SECONDS, safe=True)
         except KvError as error:
-            if error.code in (Code.NOT_FOUND, Code.UNIMPLEMENTED):
+            if is_unknown_call(error):
                 logging.getLogger("kvstore.client").warning(
                     "the write succeeded, but its message was not recorded: %s is etcd or an "
                     "older version of kvstore",

@@ -121,6 +121,11 @@ def is_repeatable(row: Row, request: Any) -> bool:
     return retry is Retry.SAFE or (retry is Retry.IF_READ_ONLY and request.is_read_only)
 
 
+def is_unknown_call(error: KvError) -> bool:
+    """Check whether the server lacks a call, as etcd and older members may."""
+    return error.code in (Code.NOT_FOUND, Code.UNIMPLEMENTED)
+
+
 def is_transient(error: KvError) -> bool:
     """Return whether the error means that a member or the quorum is temporarily unavailable."""
     return error.retryable or error.code in (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED)

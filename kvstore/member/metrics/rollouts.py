@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from typing import Final
 
-from kvstore.member.metrics.definition import Metric
+from kvstore.member.metrics.definition import Metric, gauge
 from kvstore.member.rpc.rollout_records import REPORTS, RESULTS, ROLLOUTS, report_in, rollout_in
 from kvstore.shared.http.tls.server import wall_clock
 from kvstore.store.mvcc.keyrange import prefix_end
@@ -82,30 +82,26 @@ def _is_rejection(record: KeyValue) -> bool:
 
 
 METRICS: Final[tuple[Metric[Census], ...]] = (
-    Metric(
+    gauge(
         "kvstore_rollouts_paused",
-        "gauge",
         "Rollouts whose command has stopped, so that their canaries keep uncommitted values",
         Census.paused,
         alert="any for 15 minutes",
     ),
-    Metric(
+    gauge(
         "kvstore_rollouts_awaiting_approval",
-        "gauge",
         "Rollouts that wait for another user's approval",
         Census.awaiting_approval,
         alert="any for 1 minute",
     ),
-    Metric(
+    gauge(
         "kvstore_rollouts_rolled_back",
-        "gauge",
         "Prefixes whose last finished rollout was rolled back within the last hour",
         Census.rolled_back,
         alert="any",
     ),
-    Metric(
+    gauge(
         "kvstore_instances_rejecting",
-        "gauge",
         "Reporting processes that rejected their latest configuration",
         Census.rejecting,
         alert="any for 5 minutes",

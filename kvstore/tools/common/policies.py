@@ -7,8 +7,8 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING
 
 from kvstore.client import Client
-from kvstore.client.lowlevel import is_emergency
-from kvstore.errors import Code, ErrorKind, KvError
+from kvstore.client.lowlevel import is_emergency, is_unknown_call
+from kvstore.errors import ErrorKind, KvError
 from kvstore.tools.common.quoting import escape_bytes
 from kvstore.types import (
     SYSTEM_PREFIX,
@@ -38,7 +38,7 @@ class Policies:
         try:
             return cls(Client.of(transport).policy_list(real_key(prefix)).policies)
         except KvError as error:
-            if error.code in (Code.NOT_FOUND, Code.UNIMPLEMENTED):
+            if is_unknown_call(error):
                 return cls()
             raise
 

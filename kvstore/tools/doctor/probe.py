@@ -11,8 +11,13 @@ from typing import Final, NamedTuple
 import msgspec
 
 from kvstore.client import Client, Endpoint
-from kvstore.client.lowlevel import describe_error, error_from_response, is_stale_token
-from kvstore.errors import Code, KvError
+from kvstore.client.lowlevel import (
+    describe_error,
+    error_from_response,
+    is_stale_token,
+    is_unknown_call,
+)
+from kvstore.errors import KvError
 from kvstore.tools.doctor.models import ClusterHealth, EndpointStatus, MemberHealth
 from kvstore.types import StatusResponse
 
@@ -102,7 +107,7 @@ class _HealthRequest:
         try:
             return self._get(token)
         except KvError as error:
-            if error.code in (Code.NOT_FOUND, Code.UNIMPLEMENTED):
+            if is_unknown_call(error):
                 # An older version, or etcd.
                 return _from_status(self._client, self._client.status(self._endpoint))
             if login is None or not is_stale_token(error):

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from kvstore.tools.doctor.formatting import listed
-from kvstore.tools.doctor.models import Problem
+from kvstore.tools.doctor.models import Problem, warning
 from kvstore.types import (
     RECENT_ROLLBACK_SECONDS,
     InstanceReport,
@@ -34,9 +34,8 @@ def check_rollouts(status: RolloutStatusResponse, unix_seconds: float = 0.0) -> 
 
 def _awaiting_approval(rollout: Rollout) -> Problem:
     prefix = rollout.prefix.decode(errors="backslashreplace")
-    return Problem(
+    return warning(
         id="rollout-awaiting-approval",
-        severity="warning",
         title=f"The rollout of '{prefix}' by {rollout.user} is awaiting approval",
         advice="No other rollout of these keys can start. Have a different user approve it, or "
         "decline it with 'kvstore rollout abort'.",
@@ -60,9 +59,8 @@ def _rolled_back(rollout: Rollout) -> Problem:
 
 def _paused(rollout: Rollout) -> Problem:
     prefix = rollout.prefix.decode(errors="backslashreplace")
-    return Problem(
+    return warning(
         id="rollout-paused",
-        severity="warning",
         title=f"The rollout of '{prefix}' is paused at step {rollout.step} of {len(rollout.steps)}",
         advice="Its command has stopped. Its canaries keep running values that are not in the "
         "store, and no other rollout of these keys can start. Continue it with 'kvstore rollout "
@@ -75,9 +73,8 @@ def _paused(rollout: Rollout) -> Problem:
 def _rejecting(instances: list[InstanceReport]) -> Problem:
     names, first = [each.name for each in instances[:NAMED_MAX]], instances[0]
     names += [f"{len(instances) - NAMED_MAX} more"] if instances[NAMED_MAX:] else []
-    return Problem(
+    return warning(
         id="instances-rejecting",
-        severity="warning",
         title=f"The configuration was rejected by {listed(names)}",
         advice="An instance that rejects a change keeps its previous values, and may be unable to "
         f"restart. Fix or revert the change. {first.name} reports: {first.error}",

@@ -113,11 +113,12 @@ def in_batches(
     batches: list[list[PlannedChange]] = [[]]
     size = count = 0
     for group in groups.values():
-        if count and (count == operations_max or size + size_of(group) > bytes_max):
+        group_size = size_of(group)
+        if count and (count == operations_max or size + group_size > bytes_max):
             batches.append([])
             size = count = 0
         batches[-1] += group
-        size, count = size + size_of(group), count + 1
+        size, count = size + group_size, count + 1
     return list(batches)
 
 

@@ -8,7 +8,7 @@ from datetime import datetime
 from typing import NamedTuple
 
 from kvstore.client import Client, Item, Store
-from kvstore.client.lowlevel import run
+from kvstore.client.lowlevel import is_unknown_call, run
 from kvstore.client.prefix_history import read_state
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.types import SYSTEM_PREFIX
@@ -60,11 +60,6 @@ def requiring_prefix_history() -> Iterator[None]:
             "this server has no history for a prefix: it is etcd or an old kvstore",
             hint="upgrade it, or use 'kvstore export --rev' and 'kvstore apply --prune'",
         ) from error
-
-
-def is_unknown_call(error: KvError) -> bool:
-    """Check whether the server lacks a call, as etcd and older members may."""
-    return error.code in (Code.NOT_FOUND, Code.UNIMPLEMENTED)
 
 
 def _revision(store: Store, at: int | datetime) -> int:

@@ -4,11 +4,11 @@ from collections.abc import Collection, Mapping, Sequence
 from typing import Final
 
 from kvstore.client import Client, Item, Store
+from kvstore.client.lowlevel import is_unknown_call
 from kvstore.errors import KvError
 from kvstore.tools.common.policies import Policies
 from kvstore.tools.common.quoting import escape_bytes, some_of
 from kvstore.tools.gitops.apply_plan import PlannedChange, changes_of
-from kvstore.tools.gitops.past import is_unknown_call
 from kvstore.tools.gitops.sources import SourceKeys
 from kvstore.util.type_markers import DOTTED, RETYPED_MAX, TypeMarker, kinds_of, marker_of
 

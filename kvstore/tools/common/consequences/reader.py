@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from kvstore import types as t
 from kvstore.client import UnreachableError, prefix_end
-from kvstore.client.lowlevel import run
+from kvstore.client.lowlevel import is_unknown_call, run
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.tools.common.quoting import escape_text
 from kvstore.types.calls import CALLS
@@ -63,7 +63,7 @@ class Reader:
         try:
             return self.read(request, response)
         except KvError as error:
-            if error.code in (Code.NOT_FOUND, Code.UNIMPLEMENTED):
+            if is_unknown_call(error):
                 return response()
             raise
 
