@@ -104,7 +104,7 @@ def test_screen_fits_a_phone(open_page: OpenPage, shared_cluster: Cluster) -> No
     expect(page.locator("section.card").first).to_be_visible()
     assert page.evaluate("document.documentElement.scrollWidth <= innerWidth")
     screens = page.get_by_role("navigation", name="Screens").get_by_role("link").all()
-    assert len(screens) == 13
+    assert len(screens) == 14
     for box in [screen.bounding_box() for screen in screens]:
         assert box is not None
         assert 0 <= box["x"] < box["x"] + box["width"] <= 360
