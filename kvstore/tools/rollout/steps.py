@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import re
 from collections import Counter
 from collections.abc import Sequence
 from typing import Final
@@ -103,8 +104,9 @@ def _canary(
     canary, health = t.Canary(instance.id, instance.name, service=service), instance.health
     if health is not None and (health.is_failing or health.failures):
         recent = (each for each in status.rollouts if rollout.time - each.time < LEFTOVER_MS)
+        name = re.compile(rf"(?<!\S){re.escape(instance.name)}[,:]?(?!\S)")
         # Failures under the candidates of another rollout excuse nothing.
-        if instance.rollout or any(instance.name in each.reason for each in recent):
+        if instance.rollout or any(name.search(each.reason) for each in recent):
             canary.leftover = health
         else:
             canary.before = health
