@@ -13,12 +13,12 @@ import click
 from kvstore.cli.common.global_options import ClientGroup, client_command
 from kvstore.cli.common.output import cell, show, show_lines, size_text, write_table
 from kvstore.cli.common.param_types import encoded
+from kvstore.cli.common.stdin import read_text
 from kvstore.client import Client
-from kvstore.errors import ConfigError, ErrorKind, KvError
+from kvstore.errors import ErrorKind, KvError
 from kvstore.types import Policy, PolicyLoss, PolicySetResponse, history_limit_text
 from kvstore.util.durations import whole_seconds
 from kvstore.util.sizes import size_bytes
-from kvstore.util.text_encoding import decode_text
 
 _COUNT: Final = re.compile(r"[0-9]{1,12}")
 _FORMS: Final = ("simple", "json")
@@ -244,12 +244,10 @@ def _switch(name: str, *, on: bool | None, off: bool) -> bool | None:
 
 
 def _read_schema(file: BinaryIO) -> str:
+    text = read_text(file, "--schema")
     try:
-        text = decode_text(file.read(), file.name)
         # Whitespace would count toward the size limit.
         return json.dumps(json.loads(text), separators=(",", ":"))
-    except ConfigError as error:
-        raise click.ClickException(str(error)) from None
     except (ValueError, RecursionError) as error:
         raise click.ClickException(f"{file.name} is not valid JSON: {error}") from None
 

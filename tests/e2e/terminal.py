@@ -9,6 +9,7 @@ import re
 import subprocess
 import termios
 from collections.abc import Mapping, Sequence
+from pathlib import Path
 from typing import Final, Self
 
 from tests.e2e.processes import environment, wait_for
@@ -75,6 +76,11 @@ class Terminal:
         except AssertionError as error:
             raise AssertionError(f"{error}; the output is {self.text()[begin:]!r}") from error
         return self.text()[begin:]
+
+    def wait_until_asleep(self) -> None:
+        """Wait until the program blocks. Python misses a signal that comes just before a read."""
+        status = Path(f"/proc/{self.process.pid}/status")
+        wait_for("the program blocks", lambda: "(sleeping)" in status.read_text(), SECONDS)
 
     def end(self) -> int:
         """Wait for exit, check that the terminal settings were restored, and return the

@@ -34,8 +34,17 @@ def test_put_announces_only_a_typed_value(environ: dict[str, str]) -> None:
 def test_notice_names_the_input(environ: dict[str, str], line: str, subject: str) -> None:
     with Terminal([*KVSTORE, *line.split()], environ) as terminal:
         terminal.wait(f"Reading {subject} from standard input; press Ctrl-D to finish")
+        terminal.wait_until_asleep()
         terminal.type(CTRL_C, "^C")
         assert terminal.end() == 130
+
+
+def test_notice_follows_the_password_prompt(environ: dict[str, str]) -> None:
+    """The notice is printed when the command reads, and not while it still starts."""
+    line = "policy set typed/ --schema - --user nobody"
+    with Terminal([*KVSTORE, *line.split()], environ) as terminal:
+        assert "Reading" not in terminal.wait("Password of nobody")
+        terminal.type("sesame\n", "Reading --schema from standard input")
 
 
 def test_typed_password_is_prompted_for_and_hidden(environ: dict[str, str]) -> None:

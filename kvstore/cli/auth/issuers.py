@@ -12,8 +12,9 @@ from kvstore.cli.common.consequences import warn_about
 from kvstore.cli.common.dry_run import dry_run_option, review_access_change
 from kvstore.cli.common.global_options import ClientGroup, client_command
 from kvstore.cli.common.output import cell, show, show_lines, write_table
+from kvstore.cli.common.stdin import read_text
 from kvstore.client import Client
-from kvstore.errors import ConfigError, ErrorKind
+from kvstore.errors import ErrorKind
 from kvstore.types import (
     ClaimMatch,
     IssuerDeleteRequest,
@@ -23,7 +24,6 @@ from kvstore.types import (
     SignIn,
     TrustedIssuer,
 )
-from kvstore.util.text_encoding import decode_text
 
 _FORMS: Final = ("simple", "json")
 _UNSETTABLE: Final = ("keys", "keys-ca", "subject-claim", "client-id", "client-secret", "scope")
@@ -104,17 +104,17 @@ def set_(
     if old is None and not (iss and (audiences or client_id)):
         raise click.UsageError("a new issuer needs --issuer, and --audience or --client-id")
     new = _without(old or TrustedIssuer(name, audiences=[client_id or ""]), unset)
-    keys = _read(keys_file)
+    keys = _read(keys_file, "--keys-file")
     if has_new_keys := keys_url is not None or keys is not None:
         new = replace(new, keys_url=keys_url or "", keys=keys or "")
     new = _with(
         new,
         issuer=iss,
         audiences=list(audiences) or None,
-        ca=_read(keys_ca),
+        ca=_read(keys_ca, "--keys-ca"),
         subject_claim=subject_claim,
     )
-    secret = _read(client_secret_file)
+    secret = _read(client_secret_file, "--client-secret-file")
     if client_id is not None or secret or scopes:
         sign_in = _with(
             new.sign_in or SignIn(),
@@ -292,13 +292,10 @@ def _key_source(stored: TrustedIssuer) -> str:
     return "stored" if stored.keys else stored.keys_url or "discovered"
 
 
-def _read(file: BinaryIO | None) -> str | None:
+def _read(file: BinaryIO | None, option: str) -> str | None:
     if file is None:
         return None
-    try:
-        text = decode_text(file.read(), file.name)
-    except ConfigError as error:
-        raise click.ClickException(str(error)) from None
+    text = read_text(file, option)
     if not text.strip():
         raise click.ClickException(f"{file.name} is empty")
     return text

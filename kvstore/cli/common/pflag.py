@@ -16,7 +16,6 @@ from typing import Any, Final
 import click
 
 from kvstore.cli.common.platforms import check_supported
-from kvstore.cli.common.stdin import announce_input
 
 _BOOLEANS: Final = {"1": True, "0": False, "t": True, "f": False, "true": True, "false": False}
 _TYPOGRAPHIC_DASHES: Final = ("–", "—")
@@ -83,8 +82,6 @@ class FlagsCommand(click.Command):
                 elif is_switch(option):
                     normalized.append(f"{long_name}={_boolean(name, value)}")
                 else:
-                    if value == "-" and isinstance(option.type, click.File):
-                        announce_input(long_name)
                     normalized.append(f"{long_name}={value}")
         return [*normalized, *(name for name, on in switches.items() if on), "--", *positional]
 
