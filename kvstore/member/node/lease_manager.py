@@ -9,6 +9,7 @@ A keep-alive does not wait for committed entries to be applied, unless they conc
 its permissions (``lease_backlog.py``). While it waits, it *holds* the lease, which cannot expire.
 """
 
+import asyncio
 import logging
 import math
 import random
@@ -370,9 +371,16 @@ class LeaseManager:
         timeout_kind = (
             ErrorKind.DEADLINE_EXCEEDED if seconds == timeout_seconds else ErrorKind.TIMEOUT
         )
+        # A call to a peer has its own timer, and a second one would cost 5% of a heartbeat.
+        timer: asyncio.TimerHandle | None = None
+
+        def start_timer() -> None:
+            nonlocal timer
+            timer = timer or self._loop.call_at(deadline, settle, TIMED_OUT)
 
         def settle(result: bytes | KvError) -> None:
             if isinstance(result, KvError) and result in (NO_LEADER, CONNECTION_LOST):
+                start_timer()
                 if self._loop.time() + RETRY_SECONDS < deadline:
                     self._loop.call_later(RETRY_SECONDS, attempt)
                 # Otherwise the timer reports the timeout.
@@ -382,7 +390,8 @@ class LeaseManager:
             # Decode first: a malformed response closes the link, and the request stays pending.
             final = result if isinstance(result, KvError) else decode(result)
             if self._pending.pop(number, None) is not None:
-                timer.cancel()
+                if timer is not None:
+                    timer.cancel()
                 deliver(reply, final)
 
         def attempt() -> None:
@@ -390,6 +399,8 @@ class LeaseManager:
             if number not in self._pending:
                 return
             if self.view.leads:
+                # The handler enforces only the server's limit, not the caller's.
+                start_timer()
                 self._handlers[method](body, settle)
             elif leader == NO_NODE:
                 settle(ErrorKind.NO_LEADER.error())
@@ -397,8 +408,6 @@ class LeaseManager:
                 seconds_left = deadline - self._loop.time()
                 self.peers.call(leader, method, body, seconds_left, settle)
 
-        # The leader enforces only the server's limit, not the caller's.
-        timer = self._loop.call_at(deadline, settle, TIMED_OUT)
         attempt()
 
     def fail_all(self, kind: ErrorKind) -> None:
