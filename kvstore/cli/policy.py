@@ -130,7 +130,7 @@ def set_(
     response = _run_change(change, dry_run=dry_run)
     if not prefix.endswith("/") and prefix:
         click.echo(
-            f"Warning: the policy covers every key that starts with {cell(prefix)}", err=True
+            f"warning: the policy covers every key that starts with {cell(prefix)}", err=True
         )
     show_lines(response, "No existing value violates it" if dry_run else "Policy set")
 
@@ -312,7 +312,7 @@ def _run_change(change: Callable[..., PolicySetResponse], *, dry_run: bool) -> P
     _print_violations(response)
     _print_losses(response.losses)
     for warning in response.warnings:
-        click.echo(f"Warning: {cell(warning)}", err=True)
+        click.echo(f"warning: {cell(warning)}", err=True)
     if dry_run and response.violations:
         raise click.ClickException("existing values violate the policy")
     return response
@@ -320,7 +320,7 @@ def _run_change(change: Callable[..., PolicySetResponse], *, dry_run: bool) -> P
 
 def _print_losses(losses: list[PolicyLoss]) -> None:
     for loss in losses:
-        click.echo(f"Warning: {cell(loss.message)}", err=True)
+        click.echo(f"warning: {cell(loss.message)}", err=True)
 
 
 def _print_violations(response: PolicySetResponse) -> None:

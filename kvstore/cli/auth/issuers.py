@@ -262,7 +262,7 @@ def _store(client: Client, new: TrustedIssuer, message: str) -> None:
     warn_about(client.transport, IssuerSetRequest(new))
     response = client.issuer_set(new)
     if response.warning:
-        click.echo(f"Warning: {cell(response.warning)}", err=True)
+        click.echo(f"warning: {cell(response.warning)}", err=True)
     wants_sign_in = new.sign_in is not None and new.sign_in.client_id
     if wants_sign_in and _find(client.issuer_list(), new.name).sign_in is None:
         raise click.ClickException(

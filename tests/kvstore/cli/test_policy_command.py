@@ -64,7 +64,7 @@ def lost(result) -> list[str]:
     """Return the first word of each rule that a successful command warns about."""
     code, _, errors = result
     assert code == 0, errors
-    return re.findall(r"^Warning: Keys under .* lose (?:part of )?the (\w+)", errors, re.MULTILINE)
+    return re.findall(r"^warning: Keys under .* lose (?:part of )?the (\w+)", errors, re.MULTILINE)
 
 
 @pytest.fixture
