@@ -29,6 +29,8 @@ SLOW_SYNC_SECONDS: Final = 0.1
 The thresholds are high because a few milliseconds of delay may come from the GIL or a busy loop.
 The thread would do worse then, since it needs the GIL twice per sync.
 """
+IDLE_SECONDS: Final = 0.01
+"""The first batch after a longer pause uses the thread, in case the disk has stopped meanwhile."""
 
 
 class OsLane:
@@ -47,6 +49,7 @@ class OsLane:
         "_jobs",
         "_kernel_sync",
         "_new_kernel_sync",
+        "_synced_at",
         "_thread",
         "_unreported",
     )
@@ -64,6 +67,7 @@ class OsLane:
         self._deferred: list[Job] = []
         self._unreported = 0
         self._is_slow = False
+        self._synced_at = monotonic()
         self._closing = False
         self._jobs: SimpleQueue[Job | None] = SimpleQueue()
         # A daemon thread cannot block exit after an error. Acknowledged data is already synced.
@@ -89,15 +93,15 @@ class OsLane:
 
         A buffered write runs on the loop and can block on a page read, the journal or another
         program's dirty pages. (RWF_NOWAIT would detect this, but ext4 and tmpfs reject it for these
-        files.) The loop is therefore used only if the disk was fast last time and no job is in
-        flight. A hung disk stalls the loop for at most one write, and not at all if it hangs in a
-        sync.
+        files.) The loop is therefore used only if the disk was fast a moment ago and no job is in
+        flight. A disk that hangs stalls the loop only if it does so between back-to-back batches.
         """
         kernel_sync = self._available_kernel_sync()
         if (
             kernel_sync is None
             or not isinstance(file, OsFile)
             or sum(map(len, parts)) > INLINE_WRITE_BYTES_MAX
+            or monotonic() - self._synced_at > IDLE_SECONDS
         ):
             self.submit(partial(self._write_and_sync, file, parts, offset), done)
             return
@@ -177,7 +181,8 @@ class OsLane:
         done: Callable[[BaseException | None], None],
         error: OSError | None,
     ) -> None:
-        self._is_slow = self._is_slow or monotonic() - started > SLOW_SYNC_SECONDS
+        self._synced_at = monotonic()
+        self._is_slow = self._is_slow or self._synced_at - started > SLOW_SYNC_SECONDS
         # Do this before ``done`` can submit more jobs.
         self._run_deferred()
         if self._closing:
@@ -196,7 +201,8 @@ class OsLane:
         """Run on the thread."""
         started = monotonic()
         write_and_sync(file, parts, offset)
-        self._is_slow = monotonic() - started > SLOW_SYNC_SECONDS
+        self._synced_at = monotonic()
+        self._is_slow = self._synced_at - started > SLOW_SYNC_SECONDS
 
     def _report(self, done: Callable[[Any], None], result: object) -> None:
         self._unreported -= 1

@@ -18,7 +18,12 @@ from wal.aio import KernelSync, SystemCalls
 from wal.disk import OsDisk
 from wal.errors import DiskError
 from wal.interfaces import Lane
-from wal.io_thread import INLINE_WRITE_BYTES_MAX, SLOW_SYNC_SECONDS, SLOW_WRITE_SECONDS
+from wal.io_thread import (
+    IDLE_SECONDS,
+    INLINE_WRITE_BYTES_MAX,
+    SLOW_SYNC_SECONDS,
+    SLOW_WRITE_SECONDS,
+)
 from wal.options import WalOptions
 from wal.wal import Wal
 
@@ -342,6 +347,28 @@ def test_slow_disk_uses_the_thread_until_it_recovers(
     bench.write(b"5")
     bench.wait(5)
     assert (len(bench.calls.asked), bench.synced_by_thread) == (3, 2)
+
+
+def test_disk_that_froze_during_a_pause_does_not_block_the_loop(
+    bench: _Bench, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    bench.write(b"1")
+    bench.calls.end()
+    bench.wait(1)
+    bench.now += 2 * IDLE_SECONDS
+    thawed, pwritev = threading.Event(), os.pwritev
+
+    def write_once_thawed(descriptor: int, parts: list[bytes], offset: int) -> int:
+        assert thawed.is_set() or threading.current_thread() is not threading.main_thread()
+        thawed.wait()
+        return pwritev(descriptor, parts, offset)
+
+    monkeypatch.setattr(os, "pwritev", write_once_thawed)
+    bench.write(b"2")
+    thawed.set()
+    bench.wait(2)
+    bench.write(b"3")
+    assert (len(bench.calls.asked), bench.synced_by_thread) == (2, 1)
 
 
 def test_close_waits_for_the_sync_and_queued_jobs(bench: _Bench) -> None:
