@@ -7,7 +7,7 @@ continue until no member can dial any other.
 To detect this, the member asks its linked peers to connect back. One success is enough. A peer that
 is down or predates this call reports nothing, and a single failure may be that peer's own fault. If
 the result is inconclusive, the member also dials its own URLs. A DNS outage proves nothing
-about a URL, but a name that does not exist does.
+about a URL, but a name that does not exist does, unless the peer's own name is missing too.
 """
 
 import asyncio
@@ -26,6 +26,7 @@ from kvstore.member.node.transport.interfaces import (
     PROBE_SECONDS_MAX,
     Network,
     NetworkError,
+    UnknownHostError,
     UnresolvedError,
 )
 from kvstore.member.node.transport.peers import CallReply, Peers
@@ -194,6 +195,18 @@ class Reachability:
             await self._network.probe(member, urls)
         except UnresolvedError:
             return None
+        except UnknownHostError as error:
+            is_outage = member != self._view.member_id and await self._lacks_own_name()
+            return None if is_outage else f"{error}; check its DNS record"
         except NetworkError as error:
             return str(error)
         return ""
+
+    async def _lacks_own_name(self) -> bool:
+        """Return whether DNS also fails for this member, as when it has lost a whole zone."""
+        own = self._view.member_id
+        try:
+            await self._network.probe(own, self._urls_of(own))
+        except NetworkError as error:
+            return isinstance(error, UnknownHostError | UnresolvedError)
+        return False

@@ -32,6 +32,7 @@ import asyncio
 import json
 import logging
 import random
+import socket
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
@@ -55,6 +56,7 @@ from kvstore.member.node.transport.interfaces import (
     NetworkError,
     NetworkReceiver,
     SnapshotOffer,
+    UnknownHostError,
     UnresolvedError,
 )
 from kvstore.member.node.transport.misdirected import error_body, explanation
@@ -312,7 +314,7 @@ class HttpNetwork:
 
         Raises:
             NetworkError: The member is unreachable at every URL; ``UnresolvedError`` if DNS kept
-                one of them from being tried.
+                one of them from being tried, or else ``UnknownHostError`` if a host is missing.
         """
 
         def check(handshake: Handshake, failure: str) -> None:
@@ -327,7 +329,8 @@ class HttpNetwork:
                 (await self._request(url, "/version", (), check, seconds)).drop()
             except NetworkError as error:
                 failures.append(str(error))
-                kind = UnresolvedError if isinstance(error, UnresolvedError) else kind
+                is_dns = isinstance(error, UnresolvedError | UnknownHostError)
+                kind = type(error) if is_dns and kind is not UnresolvedError else kind
             else:
                 return
         raise kind("; ".join(dict.fromkeys(failures)))
@@ -367,6 +370,8 @@ class HttpNetwork:
                 raise NetworkError("no response in time") from error
             if isinstance(error, DnsUnavailableError):
                 raise UnresolvedError(reason(error)) from error
+            if isinstance(error, socket.gaierror):
+                raise UnknownHostError(reason(error)) from error
             if isinstance(error, ConnectionResetError | ConnectionAbortedError) or (
                 isinstance(error, NetworkError) and handshake.is_cut_off
             ):

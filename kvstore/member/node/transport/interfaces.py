@@ -176,5 +176,9 @@ class UnresolvedError(NetworkError):
     """DNS is unavailable, so it is unknown whether a URL works."""
 
 
+class UnknownHostError(NetworkError):
+    """DNS reports that a URL's host does not exist."""
+
+
 class FrameError(NetworkError):
     """A peer sent a malformed frame."""

@@ -123,23 +123,28 @@ async def test_leader_is_not_ready_while_writes_cannot_commit(cluster: Cluster) 
 
 
 @pytest.mark.parametrize(
-    ("kind", "failed"), [(DnsUnavailableError, []), (socket.gaierror, ["peer_url"])]
+    ("kind", "missing", "unready"),
+    [(DnsUnavailableError, 3, 0), (socket.gaierror, 3, 0), (socket.gaierror, 1, 1)],
 )
 def test_dns_outage_leaves_members_ready_but_a_missing_name_does_not(
-    monkeypatch, kind, failed
+    monkeypatch, kind, missing, unready
 ) -> None:
-    async def fail(host: str, *_: object) -> list[str]:
-        raise kind(0, f"cannot resolve {host}")
-
     async def body(cluster: Cluster) -> None:
+        async def fail(host: str, *_: object) -> list[str]:
+            if host in [each.config.name for each in cluster.hosts[:missing]]:
+                raise kind(0, f"cannot resolve {host}")
+            return [host]
+
         leader = await cluster.wait_leader()
         await cluster.wait_equal()
         await asyncio.sleep(SETTLE_SECONDS)
         monkeypatch.setattr(RESOLVER, "resolve_async", fail)
         await asyncio.sleep(SETTLE_SECONDS)
         await leader.put(b"k", b"v")
-        for host in cluster.hosts:
-            assert list(await failed_checks(host)) == failed
+        for host in cluster.hosts[:unready]:
+            assert "check its DNS record" in (await failed_checks(host))["peer_url"]
+        for host in cluster.hosts[unready:]:
+            assert await failed_checks(host) == {}
 
     run_scenario(body, 1)
 
