@@ -166,9 +166,7 @@ def create_handlers(node: Node, formats: Formats) -> ServiceHandlers:
             backend, node.maintenance.alarms, node.storage.exports, node.coordination.transfer
         ),
         UpgradeHandlers(backend, node.coordination.version_negotiator),
-        TimeHandlers(
-            backend, node.replication.internal_proposals, node.replication.voter_clocks.now
-        ),
+        TimeHandlers(backend, node.replication.internal_proposals, node.replication.voter_clocks),
         auth,
         CredentialHandlers(backend, auth),
         LockHandlers(backend, kv, waiters),

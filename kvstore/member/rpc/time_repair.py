@@ -6,13 +6,13 @@ retention. Only an operator therefore starts a repair.
 """
 
 import logging
-from collections.abc import Callable
 from typing import Final
 
 from kvstore import types as t
-from kvstore.errors import ErrorKind
+from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.member.node.formatting import duration
 from kvstore.member.node.internal_proposals import InternalProposals
+from kvstore.member.node.replication.voter_clocks import VoterClocks
 from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.context import CallContext, Reply, forward_errors
 from kvstore.store.commands import FORMAT_WITH_REWINDS, Kind, RewindTime
@@ -21,21 +21,17 @@ log = logging.getLogger("kvstore.server")
 
 AHEAD_MILLISECONDS_MAX: Final = 5000
 """A store that is ahead by less is left for the clocks to catch up with."""
+CLOCK_GAP_SECONDS_MAX: Final = 60.0
+"""If one clock is further ahead of the median, it may be the only correct one."""
 
 
 class TimeHandlers:
-    """Handlers for the Times service.
+    """Handlers for the Times service."""
 
-    Args:
-        now: Returns the cluster's Unix time.
-    """
-
-    def __init__(
-        self, backend: Backend, proposals: InternalProposals, now: Callable[[], float]
-    ) -> None:
+    def __init__(self, backend: Backend, proposals: InternalProposals, clocks: VoterClocks) -> None:
         self._backend = backend
         self._proposals = proposals
-        self._now = now
+        self._clocks = clocks
 
     def repair_times(
         self,
@@ -47,7 +43,7 @@ class TimeHandlers:
         backend = self._backend
 
         def admitted(_: object) -> None:
-            now = int(self._now() * 1000)
+            now = int(self._clocks.now() * 1000)
             ahead = backend.machine.store.time - now
 
             def rewound(_: object) -> None:
@@ -56,6 +52,12 @@ class TimeHandlers:
 
             if ahead <= AHEAD_MILLISECONDS_MAX:
                 reply(t.RepairTimesResponse(backend.header(), now))
+            elif (gap := self._clocks.latest() - now / 1000) > CLOCK_GAP_SECONDS_MAX:
+                message = (
+                    f"kvstore: the members' clocks differ by {duration(gap)}, so a repair could "
+                    "make retained history expire early; correct the clocks first"
+                )
+                reply(KvError(Code.FAILED_PRECONDITION, message))
             elif backend.machine.state_format < FORMAT_WITH_REWINDS:
                 reply(ErrorKind.UPGRADE_REQUIRED.detailed("run 'kvstore upgrade finalize' first"))
             elif request.dry_run:

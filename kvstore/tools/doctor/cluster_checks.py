@@ -5,7 +5,6 @@ waits for minutes before it fires, a problem is reported as soon as it is seen.
 """
 
 from collections.abc import Iterator, Sequence
-from statistics import median_high
 from typing import Final
 
 from kvstore.tools.doctor.client_checks import check_client
@@ -195,7 +194,8 @@ def rollback_range(state_format: int) -> str:
 def _future_times(cluster: ClusterHealth) -> Iterator[Problem]:
     voters = [member for member in cluster.members if member.votes]
     offsets = [member.clock_seconds for member in voters if member.clock_seconds is not None]
-    now = cluster.unix_seconds + median_high(offsets or [0.0])
+    # If any clock agrees with the revision times, the others may be behind.
+    now = cluster.unix_seconds + max(offsets, default=0.0)
     if (seconds := cluster.revision_unix_seconds - now) > FUTURE_SECONDS_MAX:
         yield warning(
             id="times-in-future",

@@ -109,7 +109,7 @@ class CommandTimes:
             steady.record_writes(monotonic, first / 1000, store.time / 1000)
         leap = steady.follow(monotonic, now)
         if store.time < self._stored_time:
-            steady.accept_rewind()
+            steady.accept_rewind(monotonic)
         self._stored_time, self._revision = store.time, store.revision
         if abs(leap) > DELAY_SECONDS_MAX and monotonic >= self._next_leap_warning:
             self._next_leap_warning = monotonic + WARNING_SECONDS
@@ -131,7 +131,7 @@ class CommandTimes:
             # The state machine reports malformed commands.
             return [proposal]
         if command.kind == _REWIND:
-            steady.accept_rewind()
+            steady.accept_rewind(self._clocks.clock())
         time = latest = int((now + steady.rewound_seconds) * 1000)
         if command.kind in _EXPIRING_KINDS:
             retention = max(

@@ -71,6 +71,11 @@ class SteadyClock:
         is_held = monotonic < self._corrected_at + retention_seconds
         return monotonic + min(self._earliest, self._corrected if is_held else math.inf)
 
-    def accept_rewind(self) -> None:
-        """Credit a backward leap immediately, because an operator has confirmed it."""
+    def accept_rewind(self, monotonic: float) -> None:
+        """Credit a backward leap immediately, because an operator has confirmed it.
+
+        The clocks may be behind after all, so the new times count as writes during a probation.
+        """
         self._leaps = max(self._leaps, 0.0)
+        self._probation_end = monotonic + PROBATION_SECONDS
+        self._written = min(self._written, self._offset)

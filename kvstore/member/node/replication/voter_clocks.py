@@ -83,6 +83,10 @@ class VoterClocks:
             return monotonic + low.offset
         return local
 
+    def latest(self) -> float:
+        """Return the Unix time of the clock that is furthest ahead, including the local one."""
+        return max([self.wall_clock(), *(self.clock() + each.offset for each in self._of_voters())])
+
     def for_credentials(self) -> float:
         """Return the Unix time by which credentials are issued and expire.
 

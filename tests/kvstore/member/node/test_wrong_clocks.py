@@ -338,6 +338,50 @@ def test_only_an_operator_rewinds_the_store(monkeypatch: pytest.MonkeyPatch) -> 
     run_scenario(run, seed=1)
 
 
+@pytest.mark.parametrize("dry_run", [False, True])
+def test_repair_is_rejected_while_one_clock_is_far_ahead_of_the_others(dry_run: bool) -> None:
+    async def run(cluster: Cluster) -> None:
+        await retain_two_versions(cluster[0])
+        earlier = history(cluster[0])
+        cluster[0].wall_offset_seconds = cluster[1].wall_offset_seconds = -WRONG
+        await asyncio.sleep(2)
+        for host in cluster.hosts:
+            with pytest.raises(KvError, match=r"clocks differ by 400\.0 days"):
+                await host.call("repair_times", t.RepairTimesRequest(dry_run=dry_run))
+        assert history(cluster[0]) == earlier
+
+    run_scenario(run, seed=1)
+
+
+@pytest.mark.parametrize("seconds_behind", [2, 9])
+def test_repair_by_clocks_that_are_behind_does_not_shorten_retention(
+    seconds_behind: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The repair comes during or after the leap's probation, and another member leads afterward."""
+
+    async def run(cluster: Cluster) -> None:
+        leader = await cluster.wait_leader()
+        await leader.call("policy_set", t.PolicySetRequest(t.Policy(KEY, keep_seconds=30)))
+        for value in (b"1", b"2"):
+            await leader.put(KEY, value)
+        set_clocks(cluster, -WRONG)
+        await asyncio.sleep(seconds_behind)
+        await leader.call("repair_times", t.RepairTimesRequest())
+        await asyncio.sleep(1)
+        set_clocks(cluster, 0)
+        host = (await cluster.followers())[0]
+        await leader.call("move_leader", t.MoveLeaderRequest(host.member_id))
+        await asyncio.sleep(15)
+        await compact(host)
+        assert values(host) == [b"1", b"2"]
+        await asyncio.sleep(18)
+        await host.call("policy_set", OTHER_POLICY)
+        assert values(host) == [b"2"]
+
+    monkeypatch.setattr(steady_clock, "PROBATION_SECONDS", 6)
+    run_scenario(run, seed=1)
+
+
 @pytest.mark.parametrize("size", [1, 3])
 def test_cluster_that_is_dated_ahead_is_repaired_once_its_upgrade_is_finalized(size: int) -> None:
     async def run(cluster: Cluster) -> None:

@@ -214,6 +214,14 @@ CASES: dict[str, tuple[ClusterHealth, list[tuple[str, str, str]]]] = {
         msgspec.structs.replace(a_cluster(), unix_seconds=DAY, revision_unix_seconds=2 * DAY),
         [("times-in-future", "warning", "")],
     ),
+    "revision times that agree with one clock": (
+        msgspec.structs.replace(
+            a_cluster(a_member(2, clock_seconds=DAY)),
+            unix_seconds=DAY,
+            revision_unix_seconds=2 * DAY,
+        ),
+        [("clocks-differ", "warning", "n2")],
+    ),
     "an upgrade that was left half done": (
         a_cluster(a_member(2, version="0.2.0")),
         [("versions-differ", "warning", "")],
