@@ -283,7 +283,11 @@ class Authorizer:
             try:
                 identity = self.authorize(request, caller)
             except KvError as final:
-                reply(final)
+                if is_diagnostic and final in UNKNOWN_USER and self.view.commit_error:
+                    # A login would have to commit.
+                    self._admit_by_password(final, request, caller, reply, then)
+                else:
+                    reply(final)
                 return
             then(identity)
 
@@ -321,7 +325,7 @@ class Authorizer:
                     raise is_valid
                 if not is_valid:
                     failed = ErrorKind.AUTH_FAILED.error()
-                    failed.hint = "This member has no leader, and uses its last known passwords."
+                    failed.hint = "This member cannot commit, and uses its last known passwords."
                     raise failed
                 if machine.auth.revision != revision:
                     raise ErrorKind.AUTH_OLD_REVISION.error()

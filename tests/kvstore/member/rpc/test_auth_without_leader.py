@@ -19,7 +19,7 @@ from tests.kvstore.member.rpc.keyring import enable, log_in, password_of
 from tests.kvstore.member.rpc.test_auth_matrix import ROWS, WAITING, message
 from tests.support.cluster import Cluster
 from tests.support.host import Host
-from tests.support.scenario import scenario
+from tests.support.scenario import run_scenario, scenario
 from tests.support.virtual_loop import VirtualLoop, run_virtual
 
 DIAGNOSTIC = {"status", "member_list", "lease_leases"}
@@ -147,6 +147,31 @@ async def test_credentials_are_verified_without_a_leader(cluster: Cluster) -> No
     with pytest.raises(KvError) as raised:
         await host.call("status", t.StatusRequest())
     assert raised.value.hint == NO_LOGIN_HINT
+
+
+@pytest.mark.parametrize("root_hash", [HASH, ""], ids=["from the start", "enabled later"])
+def test_password_serves_diagnostics_while_hung_disks_prevent_logins(root_hash: str) -> None:
+    async def work(cluster: Cluster) -> None:
+        leader = await cluster.wait_leader()
+        if not root_hash:
+            await enable(leader)
+        await cluster.wait_equal()
+        resumes = [each.disk.hang("wal") for each in await cluster.followers()]
+        with pytest.raises(KvError, match="timed out"):
+            await log_in(leader, "root")
+        for host in cluster.hosts:
+            with pytest.raises(KvError) as raised:
+                await host.call("cluster_health", t.StatusRequest())
+            assert raised.value.hint == NO_LOGIN_HINT
+            wrong = with_password("root", "wrong")
+            failed = ErrorKind.AUTH_FAILED.message
+            assert await message(host, "cluster_health", t.StatusRequest(), wrong) == failed
+            assert await message(host, "cluster_health", t.StatusRequest(), ROOT) == ""
+            assert await message(host, "range", t.RangeRequest(b"k"), ROOT) in REJECTIONS
+        for resume in resumes:
+            resume()
+
+    run_scenario(work, 1, initial_root_password_hash=root_hash)
 
 
 @scenario(1)
