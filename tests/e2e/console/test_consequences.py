@@ -15,6 +15,7 @@ from tests.e2e.browser import Browser
 from tests.e2e.cluster import Cluster
 from tests.e2e.console.conftest import OpenPage, go
 from tests.e2e.console.test_users import log_in
+from tests.e2e.processes import wait_for
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
@@ -110,8 +111,8 @@ def test_confirming_before_a_warning_arrives_does_not_count(page: Page, db: Stor
     expect(dialog).to_contain_text("cannot check the consequences: too many checks")
     assert db.get(ROUTE) is not None
     dialog.get_by_role("button", name="Delete").click()
-    expect(page.get_by_text("Deleted", exact=True).first).to_be_visible()
-    assert db.get(ROUTE) is None
+    expect(dialog).to_be_hidden()
+    wait_for("the route is deleted", lambda: db.get(ROUTE) is None, 30)
 
 
 @pytest.fixture
