@@ -291,6 +291,11 @@ class Host:
         """Prevent the remains of the process from touching the disk."""
         self.disk.steps_left = 0
 
+    @property
+    def is_stopping(self) -> bool:
+        """Whether the running node has begun a graceful shutdown."""
+        return self._leaving is not None and self._leaving[0] is self.node
+
     async def stop(self) -> None:
         """Stop the process gracefully. Concurrent calls wait for the same shutdown."""
         self._stop_requested = process = self.running

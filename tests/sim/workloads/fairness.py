@@ -57,7 +57,8 @@ async def noisy(world: World, client: Client) -> None:
 
 
 def _leadership(host: Host) -> tuple[object, ...] | None:
-    if not (host.up and host.node.view.raft.leader):
+    # A member that is shutting down starts all queued calls at once.
+    if not (host.up and host.node.view.raft.leader) or host.is_stopping:
         return None
     return host.process, host.node.view.raft.term, host.node.proposals.resent_total
 
