@@ -91,10 +91,10 @@ def command(directory: Path, sync_delay_us: int = 0, *, by_thread: bool = False)
     requests the tracing, which works even if the kernel forbids attaching to other processes.
     """
     directory.mkdir(parents=True, exist_ok=True)
-    prefix = [*COMMAND.split(), f"--output={directory / 'calls'}"]
+    late = ["env", f"PYTHONPATH={LATE}:{ROOT}", f"LATE_SYNCS_SECONDS={sync_delay_us / 1e6}"]
+    prefix = [*late, *COMMAND.split(), f"--output={directory / 'calls'}"]
     if sync_delay_us:
-        late = ["env", f"PYTHONPATH={LATE}:{ROOT}", f"LATE_SYNCS_SECONDS={sync_delay_us / 1e6}"]
-        prefix = [*late, *prefix, f"--inject=fdatasync:delay_enter={sync_delay_us}"]
+        prefix.append(f"--inject=fdatasync:delay_enter={sync_delay_us}")
     if by_thread:
         prefix.append("--inject=io_submit:error=EAGAIN")
     return prefix

@@ -26,7 +26,8 @@ def _late(syncs: aio.KernelSync) -> None:
     asyncio.get_running_loop().call_later(_seconds, deliver)
 
 
-aio.KernelSync._on_signal = _late  # type: ignore[method-assign,assignment]
+if _seconds:
+    aio.KernelSync._on_signal = _late  # type: ignore[method-assign,assignment]
 # Otherwise the member would hand slow syncs, and those after a pause, to the thread.
 io_thread.IDLE_SECONDS = float("inf")  # type: ignore[misc]
-io_thread.SLOW_SYNC_SECONDS = 10 * _seconds  # type: ignore[misc]
+io_thread.SLOW_SYNC_SECONDS = float("inf")  # type: ignore[misc]
