@@ -319,6 +319,11 @@ class World:
             "agent": None if agent is None else {each["Service"]["Port"] for each in agent},
         }
         wrong: dict[str, object] = {k: view for k, view in views.items() if view != self.expected}
+        # An instance that lost its drain is not passing until its first health check.
+        stored = (await self._json(f"{self._url}/v1/services/web"))["instances"]
+        undrained = {_port(each["address"]) for each in stored if not each.get("draining")}
+        if lost := undrained & {it.server.port for it in self.programs if it.is_drained}:
+            wrong["REST without a drain"] = lost
         # If all instances fail their checks, the proxy still tries them.
         tried = self.expected or {it.server.port for it in self.programs if it.is_available}
         if not wrong and (served := await self._proxy()) != tried:

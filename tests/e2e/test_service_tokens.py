@@ -114,6 +114,9 @@ def test_token_works_over_every_protocol_until_it_is_revoked(
         "authentication failed"
         in etcdctl(third, f"web:{secret}", "get", "a/k").communicate(timeout=30)[0]
     )
+    # The audit log is written in batches, and flushed at shutdown.
+    for member in cluster.members:
+        assert member.stop() == 0
     audit = "".join(file.read_text() for file in tmp_path.glob("*.audit"))
     assert '"user":"web"' in audit
     assert secret not in audit + "".join(text for _, text in cluster.logs())

@@ -62,6 +62,10 @@ class FakeInstance:
 
     async def stop(self) -> None:
         """Stop accepting connections."""
+        # asyncio leaks a socket that it has accepted if the server closes in the same iteration.
+        for each in self._server.sockets or ():
+            asyncio.get_running_loop().remove_reader(each.fileno())
+        await asyncio.sleep(0)
         self._server.close()
 
     async def _serve(self, reader: Reader, writer: Writer) -> None:
