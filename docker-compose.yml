@@ -16,7 +16,7 @@
 
 x-node: &node
   build: .
-  image: kvstore:0.4.0 # the Dockerfile defines the health check
+  image: kvstore:0.5.0 # the Dockerfile defines the health check
   restart: unless-stopped
   init: true
   read_only: true

@@ -33,7 +33,7 @@ spec:
                 command: [sleep, "10"]
         # Not an init container with `restartPolicy: Always`, which would get SIGTERM after `web`.
         - name: register
-          image: kvstore:0.4.0
+          image: kvstore:0.5.0
           command: [kvstore, service, register]
           args: [--name=web, --address=$(POD_IP):80, --health=/, --when-ready, --ready-file=/dev/shm/registered]
           # The pod is ready only once it is registered, so a wrong token stops the rollout.
