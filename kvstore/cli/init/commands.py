@@ -13,7 +13,13 @@ import click
 from kvstore.cli.common import global_options, passwords, pflag
 from kvstore.cli.init import files, rotation
 from kvstore.cli.init.addresses import SYNTAX, check_name, parse_members, parse_names
-from kvstore.cli.init.authority import (
+from kvstore.client import Client
+from kvstore.client import config as client_config
+from kvstore.errors import ConfigError, UnknownOutcomeError
+from kvstore.member.config.urls import have_common_url
+from kvstore.store.auth.passwords import SALT_BYTES, check_password_length, hash_password
+from kvstore.store.auth.store import ROOT
+from kvstore.tools.authority import (
     CA_DAYS,
     CA_FILE,
     CA_KEY_FILE,
@@ -22,12 +28,6 @@ from kvstore.cli.init.authority import (
     SERVER_NAME,
     Authority,
 )
-from kvstore.client import Client
-from kvstore.client import config as client_config
-from kvstore.errors import ConfigError, UnknownOutcomeError
-from kvstore.member.config.urls import have_common_url
-from kvstore.store.auth.passwords import SALT_BYTES, check_password_length, hash_password
-from kvstore.store.auth.store import ROOT
 from kvstore.tools.doctor.models import MemberHealth
 from kvstore.util.durations import whole_seconds
 

@@ -14,10 +14,10 @@ import yaml
 
 from kvstore.atomic_file import replace_file
 from kvstore.cli.init.addresses import MemberAddress
-from kvstore.cli.init.authority import CA_FILE, PEER_NAME, SERVER_NAME, Authority
 from kvstore.errors import ConfigError
 from kvstore.member.config.sources import RELATIVE_PATHS
 from kvstore.shared.runtime.portable import set_mode
+from kvstore.tools.authority import CA_FILE, PEER_NAME, SERVER_NAME, Authority
 from wal.durability import sync_directory, sync_file
 from wal.encryption import KEY_BYTES
 

@@ -10,7 +10,8 @@ from pathlib import Path
 from typing import Final
 
 from kvstore.cli.init import files
-from kvstore.cli.init.authority import (
+from kvstore.errors import ConfigError
+from kvstore.tools.authority import (
     CA_FILE,
     CA_KEY_FILE,
     NEXT_CA_FILE,
@@ -18,7 +19,6 @@ from kvstore.cli.init.authority import (
     SERVER_NAME,
     Authority,
 )
-from kvstore.errors import ConfigError
 from kvstore.tools.doctor.formatting import listed
 from kvstore.tools.doctor.models import MemberHealth
 

@@ -13,8 +13,8 @@ from typing import Final, Self
 
 import click
 
-from kvstore.cli.common.child_process import ChildProcess
 from kvstore.shared.runtime.portable import is_posix
+from kvstore.tools.processes.child_process import ChildProcess
 
 EDITORS: Final = ("VISUAL", "EDITOR")
 WAITING: Final = {

@@ -13,9 +13,9 @@ from kvstore.cli.common.dry_run import dry_run_option, preview_revocation
 from kvstore.cli.common.global_options import ClientGroup, TtlType, client_command
 from kvstore.cli.common.output import show_lines
 from kvstore.cli.common.param_types import LEASE_ID
-from kvstore.cli.keys.following import StatusReporter
 from kvstore.client import Client, ClusterChangedError
 from kvstore.errors import Code, KvError
+from kvstore.tools.common.following import StatusReporter
 from kvstore.tools.common.retry import print_status
 from kvstore.types import LeaseRevokeRequest, ResponseHeader
 

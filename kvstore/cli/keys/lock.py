@@ -15,14 +15,14 @@ from typing import Final
 
 import click
 
-from kvstore.cli.common.child_process import ChildProcess
 from kvstore.cli.common.global_options import FORMS, ClientCommand, TtlType, client_command
 from kvstore.cli.common.output import write_pair
 from kvstore.cli.common.param_types import encoded
-from kvstore.cli.common.signals import POLL_SECONDS
-from kvstore.cli.keys.following import StatusReporter, client_log_on_stderr
 from kvstore.client import Client, Store, WatchCanceledError, prefix_end
+from kvstore.tools.common.following import StatusReporter, client_log_on_stderr
 from kvstore.tools.common.retry import print_status
+from kvstore.tools.processes.child_process import ChildProcess
+from kvstore.tools.processes.signals import POLL_SECONDS
 from kvstore.types import Event, EventType, KeyValue, ResponseHeader
 
 GRACE_SECONDS: Final = 5.0

@@ -11,17 +11,17 @@ from typing import Any, Final
 
 import click
 
-from kvstore.cli.common.child_process import start
 from kvstore.cli.common.global_options import ClientCommand, client_command, current_options
 from kvstore.cli.common.output import show, write_line, write_pair
 from kvstore.cli.common.param_types import key_range, range_options
 from kvstore.cli.common.pflag import FlagsCommand
 from kvstore.cli.common.stdin import announce_input
-from kvstore.cli.keys.following import StatusReporter
 from kvstore.cli.keys.txn_parser import words as words_of
 from kvstore.client import Client, ClusterChangedError, Watch
 from kvstore.errors import KvstoreError
+from kvstore.tools.common.following import StatusReporter
 from kvstore.tools.common.quoting import quoted
+from kvstore.tools.processes.child_process import start
 from kvstore.types import Event, EventType, WatchResponse
 from kvstore.util.text_encoding import decode_text
 

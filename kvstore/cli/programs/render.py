@@ -12,22 +12,9 @@ from typing import Any
 
 import click
 
-from kvstore.cli.common.child_process import ChildProcess
 from kvstore.cli.common.global_options import ClientCommand, client_command
 from kvstore.cli.common.startup_files import watch_files
-from kvstore.cli.programs.destination import Destination
-from kvstore.cli.programs.feed import (
-    SECONDS,
-    START_SECONDS,
-    Rejected,
-    feed_options,
-    instance_name,
-    log,
-    merged_keys,
-    open_feed,
-)
-from kvstore.cli.programs.files import file_errors
-from kvstore.cli.programs.renderer import Renderer
+from kvstore.cli.programs.options import SECONDS, feed_options, instance_name
 from kvstore.client import Client
 from kvstore.client.recipes.config_cache import ConfigCache
 from kvstore.client.recipes.config_feed import ConfigView
@@ -35,6 +22,11 @@ from kvstore.client.recipes.registry import SERVICES
 from kvstore.errors import ConfigError
 from kvstore.shared.runtime.file_checks import rereadable
 from kvstore.shared.runtime.queued_stderr import queue_stderr
+from kvstore.tools.processes.child_process import ChildProcess
+from kvstore.tools.programs.destination import Destination
+from kvstore.tools.programs.feed import START_SECONDS, Rejected, log, merged_keys, open_feed
+from kvstore.tools.programs.files import file_errors
+from kvstore.tools.programs.renderer import Renderer
 from kvstore.types import INSTANCE_PREFIXES_MAX
 from kvstore.util.document_formats import FORMATS
 
@@ -105,8 +97,8 @@ def render(
     Example: kvstore render app.conf.j2 app.conf --prefix config/shop/ --reload 'app reload'
     """
     # Imported lazily for `kvstore --help`.
-    from kvstore.cli.programs.document import DocumentWriter
-    from kvstore.cli.programs.template import Template, with_checksum
+    from kvstore.tools.programs.document import DocumentWriter
+    from kvstore.tools.programs.template import Template, with_checksum
 
     queue_stderr()
     if len(paths) != (1 if format_name else 2):
@@ -173,7 +165,7 @@ def _record(
 
 
 def _check_template(source: Path) -> None:
-    from kvstore.cli.programs.template import Template
+    from kvstore.tools.programs.template import Template
 
     try:
         Template(Path(rereadable(str(source))))

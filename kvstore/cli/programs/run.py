@@ -14,26 +14,21 @@ from typing import Any
 import click
 from click.core import ParameterSource
 
-from kvstore.cli.common.child_process import ChildProcess
 from kvstore.cli.common.global_options import ClientCommand, client_command
-from kvstore.cli.common.readiness import Readiness
 from kvstore.cli.common.startup_files import watch_files
-from kvstore.cli.programs.environment import flat_keys, variables_of
-from kvstore.cli.programs.feed import (
-    SECONDS,
-    feed_options,
-    instance_name,
-    log,
-    open_feed,
-)
-from kvstore.cli.programs.supervisor import RunOptions, Supervisor
+from kvstore.cli.programs.options import SECONDS, feed_options, instance_name
 from kvstore.cli.services.instance_options import TEXT, instance_options
-from kvstore.cli.services.registrar import Registrar
 from kvstore.client import Client
 from kvstore.client.recipes.config_feed import ConfigView
 from kvstore.client.recipes.turns import Turns
 from kvstore.shared.runtime.portable import is_posix
 from kvstore.shared.runtime.queued_stderr import queue_stderr
+from kvstore.tools.processes.child_process import ChildProcess
+from kvstore.tools.processes.readiness import Readiness
+from kvstore.tools.programs.environment import flat_keys, variables_of
+from kvstore.tools.programs.feed import log, open_feed
+from kvstore.tools.programs.registrar import Registrar
+from kvstore.tools.programs.supervisor import RunOptions, Supervisor
 
 
 class _SignalType(click.ParamType[int]):

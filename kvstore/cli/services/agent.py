@@ -17,10 +17,10 @@ import click
 from kvstore.cli.common import logs
 from kvstore.cli.common.global_options import ClientCommand, connect, current_options
 from kvstore.cli.common.startup_files import watch_files
-from kvstore.cli.services.registration import local_host
 from kvstore.shared.http.addresses import is_loopback
 from kvstore.shared.runtime import sd_notify
 from kvstore.shared.runtime.fd_limits import raise_fd_limit, relayed_connections_max
+from kvstore.tools.programs.registration import local_host
 from kvstore.types.service_instance import parse_instance
 
 if TYPE_CHECKING:

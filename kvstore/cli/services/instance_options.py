@@ -9,7 +9,7 @@ from typing import Any, Final, TypeVar
 import click
 
 from kvstore.cli.common.global_options import DurationType, TtlType
-from kvstore.cli.services.registration import DRAIN_SECONDS
+from kvstore.tools.programs.registration import DRAIN_SECONDS
 from kvstore.types.health_check import INTERVAL_SECONDS, TIMEOUT_SECONDS
 
 F = TypeVar("F", bound=Callable[..., Any])

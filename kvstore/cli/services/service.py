@@ -10,7 +10,6 @@ from typing import Any, Final
 
 import click
 
-from kvstore.cli.common.child_process import ChildProcess
 from kvstore.cli.common.consequences import warn_about
 from kvstore.cli.common.dry_run import dry_run_option
 from kvstore.cli.common.escaping import escape_bytes, write_lines
@@ -21,8 +20,6 @@ from kvstore.cli.common.startup_files import watch_files
 from kvstore.cli.keys.compare_and_swap import save
 from kvstore.cli.services.instance_options import TEXT, instance_options
 from kvstore.cli.services.output import ChangePrinter, write_list, write_services
-from kvstore.cli.services.registrar import Registrar
-from kvstore.cli.services.registration import report_busy
 from kvstore.client import Client, KvError, Resynced, Store
 from kvstore.client.lowlevel import run
 from kvstore.client.models import range_of
@@ -32,6 +29,9 @@ from kvstore.shared.runtime.queued_stderr import queue_stderr
 from kvstore.tools.common.consequences import KeyChanges
 from kvstore.tools.common.permissions import check_writable
 from kvstore.tools.common.retry import may_repeat, print_status, with_retries
+from kvstore.tools.processes.child_process import ChildProcess
+from kvstore.tools.programs.registrar import Registrar
+from kvstore.tools.programs.registration import report_busy
 from kvstore.types.service_drain import clear_draining, draining, mark_draining
 from kvstore.types.service_health import DRAINING, registered_status, select_passing
 

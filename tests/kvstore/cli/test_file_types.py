@@ -16,8 +16,6 @@ import yaml
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from kvstore.cli.programs.environment import flat_keys, variables_of
-from kvstore.cli.programs.feed import merged_keys
 from kvstore.client import Client, op
 from kvstore.client.lowlevel import run as finish
 from kvstore.client.recipes.config_feed import BaseConfigFeed, ConfigView
@@ -25,6 +23,8 @@ from kvstore.client.settings.model import Model
 from kvstore.errors import ConfigError, KvError
 from kvstore.tools.gitops.formats.reader import read_file
 from kvstore.tools.gitops.formats.syntax import syntax_warnings
+from kvstore.tools.programs.environment import flat_keys, variables_of
+from kvstore.tools.programs.feed import merged_keys
 from kvstore.tools.rollout.api import RolloutApi
 from kvstore.types import UpgradeResponse
 from kvstore.util.type_markers import RETYPED_MAX

@@ -11,12 +11,13 @@ from unittest.mock import Mock
 
 import pytest
 
-from kvstore.cli.common import child_process
-from kvstore.cli.services import registrar, service
+from kvstore.cli.services import service
 from kvstore.cli.services.output import ChangePrinter, write_list
 from kvstore.client import Item, Registration, UnreachableError
 from kvstore.errors import Code, KvError
 from kvstore.tools.common import retry
+from kvstore.tools.processes import child_process
+from kvstore.tools.programs import registrar
 from kvstore.types.service_drain import merge_registration
 from tests.e2e.processes import wait_for
 
@@ -333,7 +334,7 @@ def test_instance_is_started_only_once_it_is_registered(run, db, monkeypatch, tm
         states.append(url.geturl())
         return ""
 
-    monkeypatch.setattr("kvstore.cli.common.readiness._problem_of", check)
+    monkeypatch.setattr("kvstore.tools.processes.readiness._problem_of", check)
 
     def notify(state):
         states.append(state)

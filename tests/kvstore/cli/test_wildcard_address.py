@@ -8,8 +8,8 @@ from unittest.mock import Mock
 import pytest
 
 from kvstore import connect
-from kvstore.cli.services.registration import without_wildcard
 from kvstore.client import KvError, is_transient
+from kvstore.tools.programs.registration import without_wildcard
 
 
 @pytest.mark.parametrize(

@@ -15,12 +15,12 @@ from typing import TYPE_CHECKING, Any
 import greenlet  # type: ignore[import-untyped]
 
 from kvstore import types as t
-from kvstore.cli.common.readiness import Readiness
-from kvstore.cli.programs.feed import Feed, Rejected, merged_keys
-from kvstore.cli.programs.supervisor import RunOptions, Supervisor
 from kvstore.client.recipes.config_feed import ConfigView
 from kvstore.client.recipes.turns import Turns
 from kvstore.errors import KvError
+from kvstore.tools.processes.readiness import Readiness
+from kvstore.tools.programs.feed import Feed, Rejected, merged_keys
+from kvstore.tools.programs.supervisor import RunOptions, Supervisor
 from tests.sim.fleet.transport import DirectFeed, DirectTransport
 
 if TYPE_CHECKING:

@@ -9,9 +9,9 @@ import pytest
 from msgspec.structs import replace
 
 from kvstore import types as t
-from kvstore.cli.programs.supervisor import Supervisor
 from kvstore.member.rpc.rollouts import transactions
 from kvstore.member.rpc.rollouts.turns import TurnKeeper
+from kvstore.tools.programs.supervisor import Supervisor
 from kvstore.tools.rollout import health
 from kvstore.util.error_counts import ErrorCount
 from tests.sim.fleet.world import run

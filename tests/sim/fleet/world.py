@@ -14,14 +14,14 @@ from unittest import mock
 from msgspec.structs import replace
 
 from kvstore import types as t
-from kvstore.cli.common import readiness
-from kvstore.cli.programs import feed
 from kvstore.client.recipes import config_reporter, turns
 from kvstore.errors import KvError
 from kvstore.gateway.telemetry.instance_errors import InstanceErrors
 from kvstore.member.rpc.context import CallContext
 from kvstore.store.apply.snapshot_format import FORMAT
 from kvstore.store.mvcc.keyrange import prefix_end
+from kvstore.tools.processes import readiness
+from kvstore.tools.programs import feed
 from kvstore.tools.rollout.api import RolloutApi, through_outage
 from kvstore.tools.rollout.driver import Driver
 from kvstore.tools.rollout.follower import Follower

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from kvstore.cli.programs import template
-from kvstore.cli.programs.feed import Rejected
+from kvstore.tools.programs import template
+from kvstore.tools.programs.feed import Rejected
 
 KEYS = {b"a/x": b"1\n", b"a/y": "{{ größe }}".encode(), b"doc": b"items: [1, 2]"}
 INSTANCES = {

@@ -12,8 +12,8 @@ from collections.abc import Mapping
 from typing import Final
 from urllib.parse import SplitResult, quote, urlsplit
 
-from kvstore.cli.common.shell_command import ShellCommand
 from kvstore.shared.http.blocking_client import BlockingHttpConnection
+from kvstore.tools.processes.shell_command import ShellCommand
 
 ATTEMPT_SECONDS: Final = 10.0
 PAUSE_SECONDS: Final = 0.25

@@ -13,13 +13,13 @@ from typing import Final
 
 import click
 
-from kvstore.cli.common.child_process import ChildProcess
-from kvstore.cli.common.readiness import Readiness
-from kvstore.cli.common.signals import QUIT
-from kvstore.cli.programs.feed import Feed, Rejected, describe, log
-from kvstore.cli.programs.files import replace_file
-from kvstore.cli.services.registrar import Registrar
 from kvstore.client.recipes.config_feed import ConfigView
+from kvstore.tools.processes.child_process import ChildProcess
+from kvstore.tools.processes.readiness import Readiness
+from kvstore.tools.processes.signals import QUIT
+from kvstore.tools.programs.feed import Feed, Rejected, describe, log
+from kvstore.tools.programs.files import replace_file
+from kvstore.tools.programs.registrar import Registrar
 
 ENV_FILE_VARIABLE: Final = "KVSTORE_ENV_FILE"
 

@@ -10,8 +10,8 @@ from functools import partial
 from pathlib import Path
 
 from kvstore import atomic_file
-from kvstore.cli.programs.feed import Rejected
 from kvstore.shared.runtime.portable import set_mode
+from kvstore.tools.programs.feed import Rejected
 
 
 @contextlib.contextmanager

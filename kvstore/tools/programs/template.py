@@ -15,10 +15,10 @@ from jinja2 import nodes
 from jinja2.runtime import Context
 from jinja2.sandbox import ImmutableSandboxedEnvironment
 
-from kvstore.cli.programs.feed import Rejected, log
 from kvstore.client import Instance, Item
 from kvstore.client.models import quote_key
 from kvstore.client.recipes.registry import SERVICES
+from kvstore.tools.programs.feed import Rejected, log
 from kvstore.util.values import parse_document, without_newline
 
 OUTPUT_BYTES_MAX: Final = 16 * 1024 * 1024

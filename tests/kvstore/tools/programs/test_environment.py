@@ -6,8 +6,8 @@ import os
 
 import pytest
 
-from kvstore.cli.programs.environment import VARIABLE_BYTES_MAX, variables_of
-from kvstore.cli.programs.feed import Rejected
+from kvstore.tools.programs.environment import VARIABLE_BYTES_MAX, variables_of
+from kvstore.tools.programs.feed import Rejected
 
 
 def test_names_are_uppercased_and_values_are_kept():

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from kvstore.cli.programs.destination import Destination, ProgramDown, ReloadFailed
-from kvstore.cli.programs.feed import Rejected
+from kvstore.tools.programs.destination import Destination, ProgramDown, ReloadFailed
+from kvstore.tools.programs.feed import Rejected
 
 RELOAD = "cat app.conf >> reloads"
 
@@ -69,7 +69,7 @@ def test_verify_is_repeated_until_the_program_has_the_checksum(path):
 
 
 def test_failed_verify_restores_and_reloads_the_old_file(path, monkeypatch):
-    monkeypatch.setattr("kvstore.cli.programs.destination.VERIFY_SECONDS", 0)
+    monkeypatch.setattr("kvstore.tools.programs.destination.VERIFY_SECONDS", 0)
     with pytest.raises(ReloadFailed, match="the verify command exited with code 1"):
         Destination(path, reload=RELOAD, verify="false").update(b"new;")
     assert files() == {"app.conf": "old;", "reloads": "new;old;"}

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from functools import cache, partial
 
-from kvstore.cli.programs.feed import Rejected, log
 from kvstore.client import Client
 from kvstore.client.recipes.config_feed import ConfigView
 from kvstore.errors import KvError
@@ -18,6 +17,7 @@ from kvstore.shared.policy.document import (
 )
 from kvstore.shared.policy.time_limit import TimeLimit, TimeLimitExceeded
 from kvstore.tools.common.policies import Policies
+from kvstore.tools.programs.feed import Rejected, log
 from kvstore.types import Policy
 
 

@@ -13,8 +13,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from kvstore.cli.common import process_tree
-from kvstore.cli.common.child_process import ChildProcess
+from kvstore.tools.processes import process_tree
+from kvstore.tools.processes.child_process import ChildProcess
 
 WAIT_SECONDS = 60.0
 LINUX = pytest.mark.skipif(sys.platform != "linux", reason="needs to adopt orphans")

@@ -10,10 +10,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from kvstore.cli.common.shell_command import ShellCommand
-from kvstore.cli.programs.feed import Rejected
-from kvstore.cli.programs.files import file_errors, replace_file
 from kvstore.shared.runtime.portable import is_posix
+from kvstore.tools.processes.shell_command import ShellCommand
+from kvstore.tools.programs.feed import Rejected
+from kvstore.tools.programs.files import file_errors, replace_file
 
 PLACEHOLDER: Final = "{}"
 VERIFY_SECONDS: Final = 5.0

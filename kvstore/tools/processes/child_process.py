@@ -16,10 +16,10 @@ from typing import Any, Final, Self
 
 import click
 
-from kvstore.cli.common import signals
-from kvstore.cli.common.process_tree import ProcessId, ProcessTree, adopting_orphans
 from kvstore.shared.runtime.portable import is_posix, kill_group
 from kvstore.tools.common.retry import print_status
+from kvstore.tools.processes import signals
+from kvstore.tools.processes.process_tree import ProcessId, ProcessTree, adopting_orphans
 
 STOP_SECONDS: Final = 30.0
 KILL_SECONDS: Final = 5.0

@@ -10,11 +10,11 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from kvstore.cli.programs import renderer
-from kvstore.cli.programs.destination import ProgramDown, ReloadFailed
-from kvstore.cli.programs.feed import Rejected
 from kvstore.client.recipes.config_cache import ConfigCache
 from kvstore.client.recipes.config_feed import ConfigView
+from kvstore.tools.programs import renderer
+from kvstore.tools.programs.destination import ProgramDown, ReloadFailed
+from kvstore.tools.programs.feed import Rejected
 
 
 class Scene:

@@ -7,8 +7,8 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 
 import pytest
 
-from kvstore.cli.common import readiness
-from kvstore.cli.common.readiness import Readiness
+from kvstore.tools.processes import readiness
+from kvstore.tools.processes.readiness import Readiness
 from tests.e2e.processes import wait_for
 
 

@@ -11,8 +11,8 @@ from typing import Final
 
 import click
 
-from kvstore.cli.common import child_process
 from kvstore.shared.runtime.portable import kill_group
+from kvstore.tools.processes import child_process
 
 OUTPUT_BYTES_MAX: Final = 4096
 """How much of a failed command's output is reported."""

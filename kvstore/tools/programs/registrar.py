@@ -12,12 +12,12 @@ from typing import Any, Final
 import click
 import msgspec
 
-from kvstore.cli.common.readiness import Readiness
-from kvstore.cli.services.registration import report_busy, without_wildcard
 from kvstore.client import Client, Registration, Store
 from kvstore.errors import Code, KvError
 from kvstore.shared.runtime import sd_notify
 from kvstore.tools.common.retry import may_repeat, print_status
+from kvstore.tools.processes.readiness import Readiness
+from kvstore.tools.programs.registration import report_busy, without_wildcard
 from kvstore.types.service_instance import parse_instance
 
 DEREGISTER_SECONDS: Final = 3.0

@@ -8,9 +8,9 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from kvstore.cli.programs.feed import Rejected, merged_keys
 from kvstore.client.models import quote_key
 from kvstore.client.recipes.config_feed import ConfigView
+from kvstore.tools.programs.feed import Rejected, merged_keys
 from kvstore.util.dotted_keys import with_one_spelling
 from kvstore.util.type_markers import kinds_of
 from kvstore.util.values import without_newline

@@ -8,12 +8,12 @@ from typing import Any
 import click
 import pytest
 
-from kvstore.cli.common import child_process, signals
-from kvstore.cli.common.child_process import ChildProcess
-from kvstore.cli.programs import supervisor
-from kvstore.cli.programs.environment import variables_of
-from kvstore.cli.programs.feed import merged_keys
 from kvstore.client.recipes.config_feed import ConfigView
+from kvstore.tools.processes import child_process, signals
+from kvstore.tools.processes.child_process import ChildProcess
+from kvstore.tools.programs import supervisor
+from kvstore.tools.programs.environment import variables_of
+from kvstore.tools.programs.feed import merged_keys
 
 TERM, HUP, KILL = signal.SIGTERM, signal.SIGHUP, signal.SIGKILL
 TERMINATED = 128 + TERM

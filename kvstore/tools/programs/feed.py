@@ -1,27 +1,22 @@
-"""The options and the configuration feed that ``run`` and ``render`` share."""
+"""The configuration feed that ``run`` and ``render`` share."""
 
 from __future__ import annotations
 
 import contextlib
 import logging
-import os
-import socket
-from collections.abc import Callable, Iterator, Sequence
-from typing import Any, Final, TypeVar
+from collections.abc import Iterator, Sequence
+from typing import Final
 
 import click
 
-from kvstore.cli.common.escaping import escape_bytes
-from kvstore.cli.common.global_options import DurationType
-from kvstore.cli.keys.following import client_log_on_stderr
 from kvstore.client import Client
 from kvstore.client.lowlevel import run
 from kvstore.client.recipes.config_feed import BaseConfigFeed, ConfigView
 from kvstore.client.recipes.turns import Turns
-from kvstore.client.settings.layers import describe_violations, is_folder_marker, layer_prefix
+from kvstore.client.settings.layers import describe_violations, is_folder_marker
+from kvstore.tools.common.following import client_log_on_stderr
+from kvstore.tools.common.quoting import escape_bytes
 from kvstore.tools.common.retry import print_status, with_retries
-
-F = TypeVar("F", bound=Callable[..., Any])
 
 START_SECONDS: Final = 60.0
 """How long to wait for a store that is still starting."""
@@ -29,48 +24,6 @@ START_SECONDS: Final = 60.0
 
 class Rejected(click.ClickException):
     """The values cannot be used. This ends the command at startup, and rejects a later change."""
-
-
-class _SecondsType(DurationType):
-    """A duration between zero and one day."""
-
-    def convert(
-        self, value: Any, param: click.Parameter | None, ctx: click.Context | None
-    ) -> float:
-        """Parse a duration into seconds."""
-        seconds = super().convert(value, param, ctx)
-        if not 0 <= seconds <= 24 * 3600:
-            self.fail(f"must be between 0s and 24h, not {value!r}", param, ctx)
-        return seconds
-
-
-SECONDS: Final = _SecondsType()
-
-
-def feed_options(command: F) -> F:
-    """Add ``--prefix``, ``--instance`` and ``--no-report`` to a command."""
-    command = click.option(
-        "--no-report", is_flag=True, help="Do not report results or take part in rollouts."
-    )(command)
-    command = click.option(
-        "--instance", metavar="NAME", help="Unique name in reports.  [default: HOST-PID]"
-    )(command)
-    return click.option(
-        "--prefix",
-        "prefixes",
-        multiple=True,
-        required=True,
-        metavar="PREFIX",
-        callback=lambda _, __, given: [layer_prefix(os.fsencode(each)) for each in given],
-        help="Prefix to read. Repeatable: later prefixes override earlier ones.",
-    )(command)
-
-
-def instance_name(instance: str | None, *, no_report: bool) -> str | None:
-    """Return the name to report under, or None to send no reports."""
-    if no_report:
-        return None
-    return f"{socket.gethostname()[:100]}-{os.getpid()}" if instance is None else instance
 
 
 class Feed:

@@ -11,12 +11,12 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from kvstore.cli.common.signals import POLL_SECONDS
-from kvstore.cli.programs.destination import ProgramDown, ReloadFailed
-from kvstore.cli.programs.feed import Feed, Rejected, describe, log
 from kvstore.client.models import quote_key
 from kvstore.client.recipes.config_cache import ConfigCache
 from kvstore.client.recipes.config_feed import ConfigView
+from kvstore.tools.processes.signals import POLL_SECONDS
+from kvstore.tools.programs.destination import ProgramDown, ReloadFailed
+from kvstore.tools.programs.feed import Feed, Rejected, describe, log
 
 RETRY_SECONDS_MIN: Final = 2.0
 """Also the constant pause while the program is stopped, since it will start with the old file."""

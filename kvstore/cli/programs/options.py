@@ -1,0 +1,57 @@
+"""The options that ``run`` and ``render`` share."""
+
+from __future__ import annotations
+
+import os
+import socket
+from collections.abc import Callable
+from typing import Any, Final, TypeVar
+
+import click
+
+from kvstore.cli.common.global_options import DurationType
+from kvstore.client.settings.layers import layer_prefix
+
+F = TypeVar("F", bound=Callable[..., Any])
+
+
+class _SecondsType(DurationType):
+    """A duration between zero and one day."""
+
+    def convert(
+        self, value: Any, param: click.Parameter | None, ctx: click.Context | None
+    ) -> float:
+        """Parse a duration into seconds."""
+        seconds = super().convert(value, param, ctx)
+        if not 0 <= seconds <= 24 * 3600:
+            self.fail(f"must be between 0s and 24h, not {value!r}", param, ctx)
+        return seconds
+
+
+SECONDS: Final = _SecondsType()
+
+
+def feed_options(command: F) -> F:
+    """Add ``--prefix``, ``--instance`` and ``--no-report`` to a command."""
+    command = click.option(
+        "--no-report", is_flag=True, help="Do not report results or take part in rollouts."
+    )(command)
+    command = click.option(
+        "--instance", metavar="NAME", help="Unique name in reports.  [default: HOST-PID]"
+    )(command)
+    return click.option(
+        "--prefix",
+        "prefixes",
+        multiple=True,
+        required=True,
+        metavar="PREFIX",
+        callback=lambda _, __, given: [layer_prefix(os.fsencode(each)) for each in given],
+        help="Prefix to read. Repeatable: later prefixes override earlier ones.",
+    )(command)
+
+
+def instance_name(instance: str | None, *, no_report: bool) -> str | None:
+    """Return the name to report under, or None to send no reports."""
+    if no_report:
+        return None
+    return f"{socket.gethostname()[:100]}-{os.getpid()}" if instance is None else instance

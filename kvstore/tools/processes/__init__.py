@@ -1,0 +1,1 @@
+"""Child processes: starting, probing, signaling and stopping them."""

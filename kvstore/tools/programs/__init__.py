@@ -1,0 +1,1 @@
+"""The logic of ``kvstore run``, ``render`` and ``service register``."""
