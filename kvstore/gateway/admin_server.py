@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 import msgspec
@@ -35,18 +34,22 @@ _encode: Final = msgspec.msgpack.Encoder().encode
 _decode: Final = msgspec.msgpack.Decoder(Counts).decode
 
 
-@dataclass(eq=False, repr=False)
 class AdminServer:
     """Publishes this worker's counters and serves the metrics of all workers."""
 
-    buffers: Sequence[SharedBuffer]
-    own: int
-    measure: Callable[[], Counts]
-    table: Callable[[], RoutingTable]
-    why_not_ready: Callable[[], str]
-
-    def __post_init__(self) -> None:
-        self._own = self.buffers[self.own]
+    def __init__(
+        self,
+        buffers: Sequence[SharedBuffer],
+        own: int,
+        measure: Callable[[], Counts],
+        table: Callable[[], RoutingTable],
+        why_not_ready: Callable[[], str],
+    ) -> None:
+        self._buffers = buffers
+        self._own = buffers[own]
+        self._measure = measure
+        self._table = table
+        self._why_not_ready = why_not_ready
         self._is_published = True
         self._tasks: set[asyncio.Task[None]] = set()
 
@@ -58,7 +61,7 @@ class AdminServer:
 
     def publish(self) -> None:
         """Publish the current counters."""
-        is_published = self._own.write(_encode(self.measure()))
+        is_published = self._own.write(_encode(self._measure()))
         if not is_published and self._is_published:
             log.warning("cannot update /metrics: too many service, method and status combinations")
         self._is_published = is_published
@@ -79,7 +82,7 @@ class AdminServer:
         elif path == b"/livez":
             _respond(exchange, b"200 OK", "ok", is_head=is_head)
         elif path == b"/readyz":
-            reason = self.why_not_ready()
+            reason = self._why_not_ready()
             status = b"503 Service Unavailable" if reason else b"200 OK"
             _respond(exchange, status, reason or "ok", is_head=is_head)
         else:
@@ -93,7 +96,7 @@ class AdminServer:
     async def _serve_metrics(self, exchange: Exchange, *, is_head: bool) -> None:
         self.publish()
         # Rendering thousands of lines would block the event loop.
-        body = await asyncio.to_thread(_all_metrics, self.buffers, self.table())
+        body = await asyncio.to_thread(_all_metrics, self._buffers, self._table())
         _respond(exchange, b"200 OK", body, _METRICS, is_head=is_head)
 
 

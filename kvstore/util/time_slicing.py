@@ -7,7 +7,6 @@ production and a seeded step count in simulation, so pure packages depend on nei
 
 from collections import deque
 from collections.abc import Callable, Generator
-from dataclasses import dataclass, field
 from typing import Final, Protocol, TypeAlias, TypeVar
 
 T = TypeVar("T")
@@ -95,7 +94,6 @@ SLICES_PER_TURN: Final = 8
 """Slices of client work per event loop iteration, a few milliseconds in total."""
 
 
-@dataclass(slots=True, eq=False, repr=False)
 class RoundRobin:
     """A round-robin scheduler for the slices of long-running tasks.
 
@@ -109,37 +107,53 @@ class RoundRobin:
         slice_seconds: The length of a slice.
     """
 
-    soon: Callable[[Callable[[], None]], object]
-    clock: Callable[[], float]
-    slices_per_turn: int = SLICES_PER_TURN
-    slice_seconds: float = SLICE_SECONDS
-    _waiting: deque[Callable[[], None]] = field(default_factory=deque)
-    _is_scheduled: bool = False
+    __slots__ = (
+        "_is_scheduled",
+        "_slice_seconds",
+        "_slices_per_turn",
+        "_soon",
+        "_waiting",
+        "clock",
+    )
+
+    def __init__(
+        self,
+        soon: Callable[[Callable[[], None]], object],
+        clock: Callable[[], float],
+        slices_per_turn: int = SLICES_PER_TURN,
+        slice_seconds: float = SLICE_SECONDS,
+    ) -> None:
+        self._soon = soon
+        self.clock = clock
+        self._slices_per_turn = slices_per_turn
+        self._slice_seconds = slice_seconds
+        self._waiting: deque[Callable[[], None]] = deque()
+        self._is_scheduled = False
 
     @property
     def is_busy(self) -> bool:
         """Whether the backlog fills at least one iteration."""
-        return len(self._waiting) >= self.slices_per_turn
+        return len(self._waiting) >= self._slices_per_turn
 
     def new_budget(self) -> ClockBudget:
         """Return a budget for new work, with a minimal first slice if the scheduler is busy."""
-        return ClockBudget(self.clock, self.slice_seconds, is_spent=self.is_busy)
+        return ClockBudget(self.clock, self._slice_seconds, is_spent=self.is_busy)
 
     def call_soon(self, work: Callable[[], None]) -> None:
         """Queue a slice behind those already waiting."""
         self._waiting.append(work)
         if not self._is_scheduled:
             self._is_scheduled = True
-            self.soon(self._run_batch)
+            self._soon(self._run_batch)
 
     def _run_batch(self) -> None:
         waiting = self._waiting
         try:
-            for _ in range(min(len(waiting), self.slices_per_turn)):
+            for _ in range(min(len(waiting), self._slices_per_turn)):
                 waiting.popleft()()
         finally:
             # A failing slice must not stall the others.
             if waiting:
-                self.soon(self._run_batch)
+                self._soon(self._run_batch)
             else:
                 self._is_scheduled = False

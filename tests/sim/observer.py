@@ -62,7 +62,7 @@ class Observer:
         self._watch(host, node.peers, "_on_message", "on_receive")
         log: Any = Proxy(node.wal, persist=node.wal.persist)
         self._watch(host, log, "persist", "on_persist")
-        driver._wal = snapshots.wal = log
+        driver._wal = snapshots._wal = log
         self._notifier("on_start")(host)
 
     def _notifier(self, event: str) -> Callable[..., None]:

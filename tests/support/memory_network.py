@@ -76,7 +76,7 @@ class MemoryNetwork(HttpNetwork):
         del is_batched
         self.frames_total += 1
         link = self._links.get(member)
-        faults = self._wire.frame_faults.get((self.member_id, member))
+        faults = self._wire.frame_faults.get((self._member_id, member))
         if link is None or faults is None:
             return super().send(member, frame)
         for delay in faults.delays():

@@ -11,7 +11,6 @@ from __future__ import annotations
 import shlex
 import time
 from collections.abc import Callable, Sequence
-from dataclasses import KW_ONLY, dataclass
 from typing import Final
 
 import click
@@ -52,7 +51,6 @@ def start_instructions(name: str, member: Member, members: Sequence[Member]) -> 
     )
 
 
-@dataclass(eq=False, repr=False)
 class Replacement:
     """The replacement of one member.
 
@@ -66,23 +64,29 @@ class Replacement:
         is_replica: Whether the old member was a replica, in case it is no longer listed.
     """
 
-    client: Client
-    member: str
-    peer_urls: Sequence[str]
-    wait_seconds: float
-    sleep: Callable[[float], None] = time.sleep
-    clock: Callable[[], float] = time.monotonic
-    _: KW_ONLY
-    is_replica: bool = False
-
-    def __post_init__(self) -> None:
-        self._peer_urls = tuple(sorted(self.peer_urls))
-        self._deadline = self.clock() + self.wait_seconds
+    def __init__(
+        self,
+        client: Client,
+        member: str,
+        peer_urls: Sequence[str],
+        wait_seconds: float,
+        sleep: Callable[[float], None] = time.sleep,
+        clock: Callable[[], float] = time.monotonic,
+        *,
+        is_replica: bool = False,
+    ) -> None:
+        self._is_replica = is_replica
+        self._client = client
+        self._member = member
+        self._peer_urls = tuple(sorted(peer_urls))
+        self._sleep = sleep
+        self._clock = clock
+        self._deadline = clock() + wait_seconds
         self._last_message = ""
         self._added_id = 0
         self._new_member_id = 0
         self._removed: set[int] = set()
-        self.name = self.member
+        self.name = member
 
     def run(self) -> None:
         """Perform the remaining steps.
@@ -92,18 +96,18 @@ class Replacement:
             KvError: The cluster rejected a step.
         """
         while True:
-            members = self.client.member_list(linearizable=True).members
+            members = self._client.member_list(linearizable=True).members
             try:
                 if self._step(members):
                     return
             except UnknownOutcomeError as error:
                 self._report(f"checking the outcome: {error.message}")
-            if self.clock() >= self._deadline:
+            if self._clock() >= self._deadline:
                 raise click.ClickException(
                     "the new member did not catch up in time (is it running?): to keep waiting, "
                     f"run {self._resume_command(self._peer_urls)}"
                 )
-            self.sleep(POLL_SECONDS)
+            self._sleep(POLL_SECONDS)
 
     def preview(self) -> None:
         """Print what ``run`` would do, without doing it.
@@ -111,11 +115,11 @@ class Replacement:
         Raises:
             click.ClickException: The replacement is impossible.
         """
-        members = self.client.member_list(linearizable=True).members
+        members = self._client.member_list(linearizable=True).members
         new, old = self._find_new(members), self._find_old(members)
         self._note_role(new or old)
         if new is not None:
-            promotion = "" if self.is_replica else ", and promote it"
+            promotion = "" if self._is_replica else ", and promote it"
             self._report(f"would wait for member {new.ID:x} to catch up{promotion}")
             return
         if old is not None:
@@ -125,22 +129,22 @@ class Replacement:
             raise self._unknown_member(members)
         urls = self._peer_urls or (old.peerURLs if old is not None else ())
         self._report(f"would add a {self._role} with the peer URLs {','.join(urls)}")
-        promotion = "" if self.is_replica else ", and promote it once it has caught up"
+        promotion = "" if self._is_replica else ", and promote it once it has caught up"
         self._report(f"would wait for you to start it{promotion}")
 
     @property
     def _role(self) -> str:
-        return "replica" if self.is_replica else "learner"
+        return "replica" if self._is_replica else "learner"
 
     def _note_role(self, member: Member | None) -> None:
         """Adopt the role of the old or the new member."""
         if member is None:
             return
-        if self.is_replica and not member.isReplica:
+        if self._is_replica and not member.isReplica:
             raise click.ClickException(
                 f"member {member.ID:x} ({member.name}) is not a replica: omit --replica"
             )
-        self.is_replica = member.isReplica
+        self._is_replica = member.isReplica
 
     def _report(self, message: str) -> None:
         if message != self._last_message:
@@ -155,7 +159,7 @@ class Replacement:
             return self._promote(new, members)
         if old is not None:
             self._remove(old)
-            if self.is_replica:
+            if self._is_replica:
                 # Do not pause: until the addition, only this process knows the role.
                 self._add()
         elif self._peer_urls:
@@ -165,7 +169,7 @@ class Replacement:
         return False
 
     def _add(self) -> None:
-        added = self.client.member_add(self._peer_urls, learner=True, replica=self.is_replica)
+        added = self._client.member_add(self._peer_urls, learner=True, replica=self._is_replica)
         if added.member is not None:
             self._added_id = added.member.ID
             self._report(f"added member {added.member.ID:x} as a {self._role}")
@@ -173,7 +177,7 @@ class Replacement:
     def _resume_command(self, peer_urls: Sequence[str]) -> str:
         member = shlex.quote(self.name)
         urls = ",".join(peer_urls) or "http://HOST:2380"
-        flag = " --replica" if self.is_replica else ""
+        flag = " --replica" if self._is_replica else ""
         return f"kvstore member replace {member} --peer-urls={urls}{flag}"
 
     def _unknown_member(self, members: list[Member]) -> click.ClickException:
@@ -183,14 +187,14 @@ class Replacement:
         ]
         urls = [url for row in members if row.isLearner and not row.name for url in row.peerURLs]
         return click.ClickException(
-            f"no member {self.member}; the members are {', '.join(rows)}. Nothing was changed. "
+            f"no member {self._member}; the members are {', '.join(rows)}. Nothing was changed. "
             "If an interrupted replacement already removed it, pass the new peer URLs (and "
             "--replica if it was a replica): " + self._resume_command(urls)
         )
 
     def _find_old(self, members: list[Member]) -> Member | None:
         for row in members:
-            if row.ID not in self._removed and self.member in (row.name, f"{row.ID:x}"):
+            if row.ID not in self._removed and self._member in (row.name, f"{row.ID:x}"):
                 return row
         return None
 
@@ -215,10 +219,10 @@ class Replacement:
                 row for row in members if row.peerURLs == self._peer_urls and self._is_known(row)
             ]
             return promoted[0] if promoted else None
-        if any(self.member in (row.name, f"{row.ID:x}") for row in members if not row.isLearner):
+        if any(self._member in (row.name, f"{row.ID:x}") for row in members if not row.isLearner):
             return None
         for row in learners:
-            if self.member == (row.name or f"{row.ID:x}"):
+            if self._member == (row.name or f"{row.ID:x}"):
                 return row
         return None
 
@@ -229,15 +233,15 @@ class Replacement:
     def _remove(self, old: Member) -> None:
         if not self._peer_urls:
             self._peer_urls = tuple(sorted(old.peerURLs))
-        self.name = old.name or self.member
+        self.name = old.name or self._member
         self._check_not_alive(old)
         self._report(
             f"removing member {old.ID:x} ({old.name}), which had the peer URLs "
             f"{','.join(old.peerURLs)}"
         )
-        if self.is_replica:
+        if self._is_replica:
             self._report(f"if interrupted, resume with: {self._resume_command(self._peer_urls)}")
-        self.client.member_remove(old.ID)
+        self._client.member_remove(old.ID)
         self._removed.add(old.ID)
         if any(url.startswith("https:") for url in old.peerURLs):
             self._report(f"warning: {CERTIFICATE_STAYS_VALID}")
@@ -253,7 +257,7 @@ class Replacement:
     def _is_alive(self, old: Member) -> bool:
         if not old.clientURLs:
             return False
-        with self.client.clone(list(old.clientURLs)) as member_client:
+        with self._client.clone(list(old.clientURLs)) as member_client:
             try:
                 status = member_client.status()
             except KvError:
@@ -286,7 +290,7 @@ class Replacement:
             )
         self._new_member_id = new.ID
         try:
-            self.client.member_promote(new.ID)
+            self._client.member_promote(new.ID)
         except UnknownOutcomeError:
             raise
         except KvError as error:
@@ -299,8 +303,8 @@ class Replacement:
 
     def _progress(self, new: Member) -> str:
         try:
-            goal = self.client.status().raftIndex
-            with self.client.clone(list(new.clientURLs)) as member_client:
+            goal = self._client.status().raftIndex
+            with self._client.clone(list(new.clientURLs)) as member_client:
                 applied = member_client.status().raftAppliedIndex
         except KvError:
             return ""
@@ -326,5 +330,5 @@ class Addition(Replacement):
         raise click.ClickException(
             f"member {old.ID:x} ({old.name}) already has this name, with the peer URLs "
             f"{','.join(old.peerURLs)}: nothing was changed. If it lost its data, run "
-            f"'kvstore member replace {shlex.quote(self.member)}'"
+            f"'kvstore member replace {shlex.quote(self._member)}'"
         )

@@ -5,7 +5,6 @@ from __future__ import annotations
 import shlex
 import sys
 from collections.abc import Callable
-from dataclasses import KW_ONLY, dataclass
 from typing import Final
 
 import click
@@ -49,24 +48,29 @@ def edit(client: Client, key: str, *, reveal: bool) -> None:
     Editing(store, encoded(key), as_hex=current_options().hex, reveal=reveal).run()
 
 
-@dataclass(eq=False, repr=False)
 class Editing:
     """An editing session for one key, optionally in hexadecimal.
 
     If ``roll_out`` is given, it receives the stored item and the new value instead of the store.
     """
 
-    store: Store
-    key: bytes
-    _: KW_ONLY
-    as_hex: bool
-    reveal: bool = False
-    roll_out: Callable[[Item | None, bytes], None] | None = None
-
-    def __post_init__(self) -> None:
-        self._name = escape_bytes(self.key)
-        self._item = self.store.get(self.key)
+    def __init__(
+        self,
+        store: Store,
+        key: bytes,
+        *,
+        as_hex: bool,
+        reveal: bool = False,
+        roll_out: Callable[[Item | None, bytes], None] | None = None,
+    ) -> None:
+        self._roll_out = roll_out
+        self._store = store
+        self._key = key
+        self._name = escape_bytes(key)
+        self._as_hex = as_hex
+        self._item = store.get(key)
         self._has_marks = False
+        self._reveal = reveal
         self._prompted_message = ""
 
     def run(self) -> None:
@@ -79,7 +83,7 @@ class Editing:
         if self._item is None:
             _report(f"{self._name} is a new key")
         text = self._text_of(_value(self._item))
-        with Draft(self.key.decode(errors="replace").rpartition("/")[2], text) as draft:
+        with Draft(self._key.decode(errors="replace").rpartition("/")[2], text) as draft:
             try:
                 while not self._is_done(draft):
                     pass
@@ -105,10 +109,10 @@ class Editing:
                     "closed, such as EDITOR='code --wait'"
                 )
             return True
-        if self.roll_out is not None:
-            self.roll_out(self._item, value)
+        if self._roll_out is not None:
+            self._roll_out(self._item, value)
             return True
-        warn_about(self.store.transport, KeyChanges.of([(self.key, value)]))
+        warn_about(self._store.transport, KeyChanges.of([(self._key, value)]))
         try:
             revision, newer = self._save_with_message(value)
         except KvError as error:
@@ -146,7 +150,7 @@ class Editing:
     def _save(self, value: bytes) -> Saved:
         """Store a value, unless the key's value changed during the edit."""
         while True:
-            saved = save(self.store, self.key, value, self._item)
+            saved = save(self._store, self._key, value, self._item)
             old, newer = self._item, saved.newer
             if newer is None or old is None or newer.value != old.value:
                 return saved
@@ -156,8 +160,8 @@ class Editing:
     def _show_both(self, value: bytes, newer: Item | None) -> None:
         what = f"changed at revision {newer.revision}" if newer is not None else "deleted"
         old = self._item.value if self._item is not None else None
-        masked = not self.reveal and Policies.read(self.store.transport, self.key).is_secret(
-            self.key
+        masked = not self._reveal and Policies.read(self._store.transport, self._key).is_secret(
+            self._key
         )
         theirs = difference(old, newer.value if newer is not None else None, masked=masked)
         _report(
@@ -186,7 +190,7 @@ class Editing:
         Raises:
             click.ClickException: The value is binary, and --hex is not set.
         """
-        if self.as_hex:
+        if self._as_hex:
             starts = range(0, len(value), _HEX_LINE_BYTES)
             return b"".join(
                 b"%s\n" % value[start : start + _HEX_LINE_BYTES].hex(" ").encode()
@@ -207,7 +211,7 @@ class Editing:
         """
         if self._has_marks and is_marked(text):
             raise ValueError(f"the text still has conflict markers such as {YOURS.decode()}")
-        if self.as_hex:
+        if self._as_hex:
             return _bytes_of(text)
         if not is_text(text):
             raise ValueError("the text is not UTF-8: use 'kvstore put KEY < FILE' for binary data")

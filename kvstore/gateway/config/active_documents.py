@@ -10,7 +10,6 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 import msgspec
@@ -41,7 +40,6 @@ class _ValidVersion(msgspec.Struct, frozen=True, gc=False):
 _decode: Final = msgspec.msgpack.Decoder(dict[bytes, _ValidVersion]).decode
 
 
-@dataclass(eq=False, repr=False)
 class ActiveDocuments:
     """Applies changed documents to the proxy and the consumer registry.
 
@@ -50,15 +48,21 @@ class ActiveDocuments:
         is_resolved: Set while no last valid version is being looked up.
     """
 
-    db: Versions
-    proxy: Proxy
-    registry: ConsumerRegistry
-    buffers: Sequence[SharedBuffer]
-    process: int
-    on_applied: Callable[[], None]
-
-    def __post_init__(self) -> None:
-        self._own_buffer = self.buffers[self.process]
+    def __init__(
+        self,
+        db: Versions,
+        proxy: Proxy,
+        registry: ConsumerRegistry,
+        buffers: Sequence[SharedBuffer],
+        process: int,
+        on_applied: Callable[[], None],
+    ) -> None:
+        self._db = db
+        self._proxy = proxy
+        self._registry = registry
+        self._buffers = buffers
+        self._own_buffer = buffers[process]
+        self._on_applied = on_applied
         self._inherited = self._own_buffer.read()
         """The fallbacks of the worker that this one replaces."""
         self._valid: dict[bytes, _ValidVersion] = {}
@@ -117,7 +121,7 @@ class ActiveDocuments:
 
     async def _resolve(self, key: bytes, revision: int) -> None:
         value = None
-        if (item := await search_history(self.db, key)) is not None:
+        if (item := await search_history(self._db, key)) is not None:
             value = self._remembered(key, item) if validation_error(key, item.value) else item.value
         if self._unresolved.get(key) != revision:
             return
@@ -146,27 +150,27 @@ class ActiveDocuments:
         if oldest.version == 1:
             return None
         since = oldest.created if oldest.version == 2 else oldest.revision - 1
-        shared = [self._inherited, *(buffer.read() for buffer in self.buffers)]
+        shared = [self._inherited, *(buffer.read() for buffer in self._buffers)]
         known = [self._valid, *(_decode(data) for data in shared if data)]
         versions = [each[key] for each in known if key in each and each[key].revision >= since]
         return max(versions, key=lambda version: version.revision).value if versions else None
 
     def _install(self, changes: Mapping[bytes, bytes | None]) -> set[bytes]:
         """Put the valid documents into effect, and return the keys of the invalid ones."""
-        self.registry.apply(changes)
-        rejected = changes.keys() & self.registry.problems.keys()
+        self._registry.apply(changes)
+        rejected = changes.keys() & self._registry.problems.keys()
         routes, problems = changed_routes(changes)
         for problem in problems:
             log.warning("%s", problem)
-        table = self.proxy.table.with_routes(routes) if routes else self.proxy.table
+        table = self._proxy.table.with_routes(routes) if routes else self._proxy.table
         for key, value in changes.items():
             name = key.decode(errors="replace").removeprefix(ROUTES)
             if value is not None and key.startswith(ROUTES.encode()) and name not in routes:
                 rejected.add(key)
                 if name not in table.routes.by_name:
                     table = table.with_invalid(name, scan_route(value))
-        if table is not self.proxy.table:
-            self.proxy.table = table
+        if table is not self._proxy.table:
+            self._proxy.table = table
         return rejected
 
     def _publish(self) -> None:
@@ -176,4 +180,4 @@ class ActiveDocuments:
             self.fallbacks.update({key: version.value for key, version in versions.items()})
             if not self._own_buffer.write(msgspec.msgpack.encode(versions)):
                 log.warning("too many invalid documents to share their last valid versions")
-        self.on_applied()
+        self._on_applied()

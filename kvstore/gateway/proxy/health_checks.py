@@ -11,7 +11,6 @@ import asyncio
 import logging
 import math
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass
 from heapq import heappop, heappush
 from itertools import count
 from typing import Final
@@ -73,7 +72,6 @@ class HealthState(msgspec.Struct):
         return True
 
 
-@dataclass(eq=False, repr=False)
 class HealthChecks:
     """Checks instances and publishes the results to all workers.
 
@@ -85,15 +83,20 @@ class HealthChecks:
         connections_max: The number of file descriptors that are reserved for checks in flight.
     """
 
-    buffer: SharedBuffer
-    balancer: LoadBalancer
-    instances: Callable[[], Iterable[ServiceInstance]]
-    on_ejected: Callable[[ServiceInstance], None]
-    connections_max: int = CONCURRENT_CHECKS_MAX
-
-    def __post_init__(self) -> None:
-        self._tasks_max = min(self.connections_max, CONCURRENT_CHECKS_MAX)
-        self._published = _decode(self.buffer.read())
+    def __init__(
+        self,
+        buffer: SharedBuffer,
+        balancer: LoadBalancer,
+        instances: Callable[[], Iterable[ServiceInstance]],
+        on_ejected: Callable[[ServiceInstance], None],
+        connections_max: int = CONCURRENT_CHECKS_MAX,
+    ) -> None:
+        self._tasks_max = min(connections_max, CONCURRENT_CHECKS_MAX)
+        self._buffer = buffer
+        self._balancer = balancer
+        self._instances = instances
+        self._on_ejected = on_ejected
+        self._published = _decode(buffer.read())
         self._states: dict[InstanceId, HealthState] = {}
         self._checked: dict[InstanceId, ServiceInstance] = {}
         self._queue: list[tuple[float, int, InstanceId, HealthState]] = []
@@ -104,7 +107,7 @@ class HealthChecks:
         self._now = asyncio.get_running_loop().time
         self._has_changed = False
         self._warned_at = -math.inf
-        self.balancer.set_health(self._published)
+        balancer.set_health(self._published)
 
     async def run(self) -> None:
         """Run checks until canceled."""
@@ -127,7 +130,7 @@ class HealthChecks:
         """Schedule new instances first, and forget those that are gone."""
         checked = {
             instance_id(each): each
-            for each in self.instances()
+            for each in self._instances()
             if each.health and is_available(each)
         }
         before, self._checked = self._checked, checked
@@ -180,7 +183,7 @@ class HealthChecks:
             heappush(self._queue, (due, next(self._order), instance_id(instance), state))
 
     async def _check(self, instance: ServiceInstance, state: HealthState) -> None:
-        instance_state = self.balancer.current_state(instance)
+        instance_state = self._balancer.current_state(instance)
         if instance_state is None:
             return
         try:
@@ -191,9 +194,9 @@ class HealthChecks:
         was_new = state.is_new
         has_flipped = state.record(is_healthy=not fault)
         self._has_changed |= has_flipped or was_new != state.is_new
-        if has_flipped and fault and self.balancer.current_state(instance) is instance_state:
+        if has_flipped and fault and self._balancer.current_state(instance) is instance_state:
             instance_state.fault = fault
-            self.on_ejected(instance_state.instance)
+            self._on_ejected(instance_state.instance)
 
     def _publish(self) -> None:
         states = self._states.items()
@@ -202,9 +205,9 @@ class HealthChecks:
             passed=frozenset(identity for identity, state in states if not state.is_new),
             unhealthy=frozenset(identity for identity, state in states if not state.is_healthy),
         )
-        if not self.buffer.write(msgspec.msgpack.encode(self._published)):
+        if not self._buffer.write(msgspec.msgpack.encode(self._published)):
             self._warn("too many health check results to share; other workers use older ones")
-        self.balancer.set_health(self._published)
+        self._balancer.set_health(self._published)
 
     def _warn(self, message: str) -> None:
         if self._now() >= self._warned_at + INTERVAL_SECONDS:

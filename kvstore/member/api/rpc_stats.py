@@ -6,7 +6,6 @@ JSON calls count under their gRPC method, as in etcd, whose gateway translates t
 from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Callable
-from dataclasses import dataclass, field
 from math import inf
 from typing import Final, NamedTuple, Protocol, TypeAlias
 
@@ -52,29 +51,42 @@ class CallDetails(CallSummary, Protocol):
         """Decode the request again, or raise KvError. Only slow calls pay for this."""
 
 
-@dataclass(slots=True, eq=False, repr=False)
 class CallCounts:
     """The counters of one method on one protocol (gRPC or JSON)."""
 
-    in_flight: int = 0
-    """Long-lived calls in flight. Short calls are counted only when they end."""
-    handled: list[int] = field(default_factory=lambda: [0] * len(Code))
-    """Finished calls, indexed by gRPC code."""
-    seconds: float = 0.0
-    """The total duration of finished calls."""
-    slow: list[int] = field(default_factory=lambda: [0] * (len(SECONDS_BOUNDS) + 1))
-    """Calls slower than the first bound, indexed by latency bucket."""
-    received: int = 0
-    """Stream messages received."""
-    sent: int = 0
-    """Stream messages sent."""
-    received_bytes: int = 0
-    """JSON request body bytes."""
-    sent_bytes: int = 0
-    """JSON response body bytes."""
-    limit_seconds: float = inf
-    """The threshold for calling ``on_slow``."""
-    on_slow: Callable[[int, float, CallDetails | None], None] | None = None
+    __slots__ = (
+        "handled",
+        "in_flight",
+        "limit_seconds",
+        "on_slow",
+        "received",
+        "received_bytes",
+        "seconds",
+        "sent",
+        "sent_bytes",
+        "slow",
+    )
+
+    def __init__(self) -> None:
+        self.in_flight = 0
+        """Long-lived calls in flight. Short calls are counted only when they end."""
+        self.handled = [0] * len(Code)
+        """Finished calls, indexed by gRPC code."""
+        self.seconds = 0.0
+        """The total duration of finished calls."""
+        self.slow = [0] * (len(SECONDS_BOUNDS) + 1)
+        """Calls slower than the first bound, indexed by latency bucket."""
+        self.received = 0
+        """Stream messages received."""
+        self.sent = 0
+        """Stream messages sent."""
+        self.received_bytes = 0
+        """JSON request body bytes."""
+        self.sent_bytes = 0
+        """JSON response body bytes."""
+        self.limit_seconds = inf
+        """The threshold for calling ``on_slow``."""
+        self.on_slow: Callable[[int, float, CallDetails | None], None] | None = None
 
     def end(self, code: int, seconds: float, call: CallDetails | None = None) -> None:
         """Record a finished call with its gRPC code and duration."""

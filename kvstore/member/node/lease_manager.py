@@ -14,7 +14,6 @@ import logging
 import math
 import random
 from collections.abc import Callable
-from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
@@ -103,7 +102,6 @@ def _ignore(_: KvError) -> None:
     pass
 
 
-@dataclass(eq=False, repr=False)
 class LeaseManager:
     """Serves lease requests, and expires leases while this member is the leader.
 
@@ -117,23 +115,31 @@ class LeaseManager:
         served_term: The term in which this member runs the lease clock as the leader, or 0.
     """
 
-    view: NodeStatus
-    peers: Peers
-    proposals: Proposals
-    reads: Reads
-    revocations: Revocations
-    rng: random.Random
-    extend_seconds: float
-
-    def __post_init__(self) -> None:
-        self._loop = self.view.loop
-        self._backlog = LeaseBacklog(self.view)
-        self.pause_seconds = self.extend_seconds
+    def __init__(
+        self,
+        view: NodeStatus,
+        peers: Peers,
+        proposals: Proposals,
+        reads: Reads,
+        revocations: Revocations,
+        rng: random.Random,
+        extend_seconds: float,
+    ) -> None:
+        self._view = view
+        self._peers = peers
+        self._loop = view.loop
+        self._proposals = proposals
+        self._reads = reads
+        self._revocations = revocations
+        self._backlog = LeaseBacklog(view)
+        self._rng = rng
+        self._extend_seconds = extend_seconds
+        self.pause_seconds = extend_seconds
         self._last_tick = 0.0
         self._elected_at_index: int | None = None
         self.served_term = 0
         self._next_checkpoints = 0.0
-        self._horizon = ExpiryHorizon(self.view.timeout_seconds)
+        self._horizon = ExpiryHorizon(view.timeout_seconds)
         self._expiries_in_flight = 0
         self._held: dict[LeaseId, int] = {}
         """The number of waiting keep-alives per lease. No expiry is in flight for these leases."""
@@ -142,8 +148,8 @@ class LeaseManager:
         self._last_request = 0
         self.expired_total = 0
         self.renewed_total = 0
-        self.view.on_tick(self._tick)
-        self.view.on_role(self._on_role)
+        view.on_tick(self._tick)
+        view.on_role(self._on_role)
         self._handlers: dict[str, CallHandler] = {
             "lease.keep_alive": self._on_keep_alive,
             "lease.keep_alive_strict": partial(self._on_keep_alive, is_strict=True),
@@ -151,13 +157,13 @@ class LeaseManager:
             "lease.leases": self._on_leases,
         }
         for method, handler in self._handlers.items():
-            self.peers.serve(method, handler)
+            peers.serve(method, handler)
 
     def new_id(self) -> int:
         """Return an unused lease ID."""
         lease = 0
         while not lease or self._lessor.exists(LeaseId(lease)):
-            lease = self.rng.getrandbits(63)
+            lease = self._rng.getrandbits(63)
         return lease
 
     @property
@@ -167,11 +173,11 @@ class LeaseManager:
         It is applied before proposing; otherwise members with different flags would grant different
         TTLs.
         """
-        return max(1, math.ceil(TTL_ELECTIONS * self.extend_seconds))
+        return max(1, math.ceil(TTL_ELECTIONS * self._extend_seconds))
 
     @property
     def _lessor(self) -> Lessor:
-        return self.view.machine.lessor
+        return self._view.machine.lessor
 
     @property
     def _serving(self) -> bool:
@@ -180,15 +186,15 @@ class LeaseManager:
     # --- expiry -----------------------------------------------------------------------------------
 
     def _on_role(self, change: RoleChange) -> None:
-        self._elected_at_index = self.view.raft.last_index
+        self._elected_at_index = self._view.raft.last_index
         if self._serving and (change.role != Role.LEADER or change.term != self.served_term):
             self.served_term = 0
             self._lessor.demote()
 
     def _tick(self, now: float) -> None:
-        view = self.view
+        view = self._view
         if now - self._last_tick > self.pause_seconds:
-            self._lessor.restart(now, self.extend_seconds, self._horizon.time)
+            self._lessor.restart(now, self._extend_seconds, self._horizon.time)
         self._last_tick = now
         applied = view.machine.applied_index
         # Earlier stalls do not matter to a new leader, which restarts every lease.
@@ -201,7 +207,7 @@ class LeaseManager:
             if view.machine.applied_term != view.raft.term:
                 return
             self.served_term = view.raft.term
-            self._lessor.promote(now, self.extend_seconds, self._elected_at_index)
+            self._lessor.promote(now, self._extend_seconds, self._elected_at_index)
         extra = 0 if view.is_applying else self._expiries_in_flight + EXPIRIES_PER_TICK
         self._expire(min(max(extra, EXPIRIES_IN_FLIGHT), EXPIRIES_IN_FLIGHT_MAX))
         if now >= self._next_checkpoints:
@@ -254,8 +260,8 @@ class LeaseManager:
             if then is not None:
                 then(not isinstance(result, KvError) and result.response is None)
 
-        deadline = self._loop.time() + self.view.timeout_seconds
-        self.proposals.submit(kind, body, done, deadline, internal=True, once=once)
+        deadline = self._loop.time() + self._view.timeout_seconds
+        self._proposals.submit(kind, body, done, deadline, internal=True, once=once)
 
     # --- requests ---------------------------------------------------------------------------------
 
@@ -289,7 +295,7 @@ class LeaseManager:
             else:
                 reply(result)
 
-        if timeout_seconds is None and self.view.leads:
+        if timeout_seconds is None and self._view.leads:
             # This needs no timer, because the read round has one.
             self._keep_alive_here(LeaseId(lease), identity, settle, is_strict=is_strict)
         else:
@@ -308,7 +314,7 @@ class LeaseManager:
         Returns:
             Whether the lease was renewed. If not, ``keep_alive`` decides the outcome.
         """
-        view, lease_id = self.view, LeaseId(lease)
+        view, lease_id = self._view, LeaseId(lease)
         if not (term == self.served_term == view.raft.term and view.leads):
             return False
         machine = view.machine
@@ -364,7 +370,7 @@ class LeaseManager:
             return
         self._last_request = number = self._last_request + 1
         self._pending[number] = reply
-        limit = self.view.timeout_seconds
+        limit = self._view.timeout_seconds
         seconds = limit if timeout_seconds is None else min(limit, timeout_seconds)
         deadline = self._loop.time() + seconds
         # DeadlineExceeded is reserved for the caller's own deadline.
@@ -395,10 +401,10 @@ class LeaseManager:
                 deliver(reply, final)
 
         def attempt() -> None:
-            leader = self.view.leader
+            leader = self._view.leader
             if number not in self._pending:
                 return
-            if self.view.leads:
+            if self._view.leads:
                 # The handler enforces only the server's limit, not the caller's.
                 start_timer()
                 self._handlers[method](body, settle)
@@ -406,7 +412,7 @@ class LeaseManager:
                 settle(ErrorKind.NO_LEADER.error())
             else:
                 seconds_left = deadline - self._loop.time()
-                self.peers.call(leader, method, body, seconds_left, settle)
+                self._peers.call(leader, method, body, seconds_left, settle)
 
         attempt()
 
@@ -423,7 +429,7 @@ class LeaseManager:
 
         Unless ``early`` is set, everything committed until now is applied by then.
         """
-        view = self.view
+        view = self._view
         term = view.raft.term
 
         def confirmed(error: KvError | None) -> None:
@@ -437,7 +443,7 @@ class LeaseManager:
         if not view.leads:
             reply(ErrorKind.NO_LEADER.error())
             return
-        submit = self.reads.submit_early if early else self.reads.submit
+        submit = self._reads.submit_early if early else self._reads.submit
         submit(confirmed, self._loop.time() + view.timeout_seconds)
 
     # --- keep-alives on the leader ----------------------------------------------------------------
@@ -473,13 +479,13 @@ class LeaseManager:
                 self._release(lease)
             reply(result)
 
-        deadline = self._loop.time() + self.view.timeout_seconds
-        request = _KeepAlive(identity, is_strict, done, deadline, self.view.raft.term)
+        deadline = self._loop.time() + self._view.timeout_seconds
+        request = _KeepAlive(identity, is_strict, done, deadline, self._view.raft.term)
         self._confirmed(done, partial(self._renew_early, lease, request), early=True)
 
     def _hold(self, lease: LeaseId, identity: Identity) -> bool:
         """Keep a lease from expiring, unless it is too late or the user may not renew it."""
-        machine = self.view.machine
+        machine = self._view.machine
         count = self._held.get(lease, 0)
         if not count and machine.lessor.remaining(lease, self._horizon.time) == 0:
             return False
@@ -503,7 +509,7 @@ class LeaseManager:
         if not backlog.refresh() or not (
             backlog.concerns(lease)
             # Without a pending revocation, no change to permissions has been acknowledged.
-            or (backlog.changes_auth and self.revocations.pending)
+            or (backlog.changes_auth and self._revocations.pending)
             or not self._may_renew(lease, request, _ignore)
         ):
             self._renew(lease, request)
@@ -513,7 +519,7 @@ class LeaseManager:
     def _may_renew(
         self, lease: LeaseId, request: _KeepAlive, reply: Callable[[KvError], None]
     ) -> bool:
-        auth = self.view.machine.auth
+        auth = self._view.machine.auth
         if not auth.enabled:
             return True
         if request.is_strict and request.identity.revision != auth.revision:
@@ -525,7 +531,7 @@ class LeaseManager:
         self, identity: Identity, request: Record, reply: Callable[[KvError], None]
     ) -> bool:
         """Return whether the request is permitted; if not, pass the error to ``reply``."""
-        machine = self.view.machine
+        machine = self._view.machine
         if machine.auth.enabled:
             try:
                 authorize(machine.auth, identity, request, machine.lessor)
@@ -544,12 +550,12 @@ class LeaseManager:
         is_held = lease in self._held
         if record is None:
             reply(0)
-        elif now >= request.deadline or self.view.raft.term != request.term:
+        elif now >= request.deadline or self._view.raft.term != request.term:
             reply(ErrorKind.NO_LEADER.error())
         elif not self._serving:
             # This term's clock has yet to start, and will give the lease its full TTL unless the
             # lease has a checkpoint.
-            is_safe = self.view.leads and not record.remaining_seconds
+            is_safe = self._view.leads and not record.remaining_seconds
             reply(record.ttl_seconds if is_safe else ErrorKind.NO_LEADER.error())
         elif not is_held and lessor.remaining(lease, now) <= 0:
             # Expired but not yet revoked: wait for the outcome of the revocation.
@@ -573,7 +579,9 @@ class LeaseManager:
                 self._confirmed(request.reply, partial(self._renew, lease, request))
 
         body = LeaseCheckpoint(self.served_term, [lease], [0], self._grants([lease]))
-        self.proposals.submit(Kind.LEASE_CHECKPOINT, body, cleared, request.deadline, internal=True)
+        self._proposals.submit(
+            Kind.LEASE_CHECKPOINT, body, cleared, request.deadline, internal=True
+        )
 
     # --- queries on the leader --------------------------------------------------------------------
 
@@ -624,7 +632,7 @@ class LeaseManager:
         SlicedTask(self._loop, self._permitted_leases(identity, budget), budget, done)
 
     def _permitted_leases(self, identity: Identity, budget: Budget) -> Sliced[list[LeaseId]]:
-        machine = self.view.machine
+        machine = self._view.machine
         if machine.auth.enabled:
             yield from authorize_lease_list(machine.auth, identity, machine.lessor, budget)
         return (yield from self._lessor.by_expiry(self._loop.time(), budget))

@@ -19,7 +19,6 @@ There is no overhead while nothing is being revoked.
 import logging
 import math
 from collections.abc import Callable
-from dataclasses import dataclass
 from functools import partial
 from typing import Final, TypeAlias
 
@@ -54,7 +53,6 @@ _NO: Final = _encode(0)
 _Waiting: TypeAlias = tuple[Callable[[KvError | None], None], float]
 
 
-@dataclass(eq=False, repr=False)
 class Revocations:
     """Tracks whether this member has applied all acknowledged revocations.
 
@@ -67,13 +65,19 @@ class Revocations:
         on_settled: Callbacks that run whenever ``pending`` becomes false.
     """
 
-    view: NodeStatus
-    peers: Peers
-    reads: Reads
-    rebuild: Rebuild
-    timeout_seconds: float
-
-    def __post_init__(self) -> None:
+    def __init__(
+        self,
+        view: NodeStatus,
+        peers: Peers,
+        reads: Reads,
+        rebuild: Rebuild,
+        timeout_seconds: float,
+    ) -> None:
+        self._view = view
+        self._peers = peers
+        self._reads = reads
+        self._rebuild = rebuild
+        self._timeout_seconds = timeout_seconds
         self._revoked_index = 0
         self._round = 0
         self._is_syncing = False
@@ -81,39 +85,39 @@ class Revocations:
         self._waiting: list[_Waiting] = []
         self.pending = True
         self.on_settled: list[Callable[[], None]] = []
-        self.view.on_tick(self._tick)
-        self.view.on_role(self._on_role)
-        self.peers.serve(_IS_ENABLED, self._on_is_enabled)
-        self.peers.serve(_BROADCAST, self._on_broadcast)
-        self.peers.serve(_REVOKED, self._on_revoked)
+        view.on_tick(self._tick)
+        view.on_role(self._on_role)
+        peers.serve(_IS_ENABLED, self._on_is_enabled)
+        peers.serve(_BROADCAST, self._on_broadcast)
+        peers.serve(_REVOKED, self._on_revoked)
 
     def start(self) -> None:
         """Start the grace period in which a leader is expected to make contact."""
-        self._alone_at = self.view.now() + self.timeout_seconds
+        self._alone_at = self._view.now() + self._timeout_seconds
 
     # --- holding requests -------------------------------------------------------------------------
 
     @property
     def is_missing(self) -> bool:
         """Whether this member was notified of a revocation that it has not applied."""
-        return self.view.machine.applied_index < self._revoked_index
+        return self._view.machine.applied_index < self._revoked_index
 
     @property
     def _is_alone(self) -> bool:
-        return self.view.is_leaderless and self.view.now() >= self._alone_at
+        return self._view.is_leaderless and self._view.now() >= self._alone_at
 
     def wait(self, then: Callable[[KvError | None], None], deadline: float) -> None:
         """Call ``then`` once the applied permissions are safe to use.
 
         It receives an error if a possible revocation cannot be applied in time.
         """
-        now = self.view.now()
+        now = self._view.now()
         if self._is_alone or not self.pending:
             then(ErrorKind.RIGHTS_UNKNOWN.error() if self.is_missing else None)
         elif len(self._waiting) >= WAITING_MAX:
             then(ErrorKind.TOO_MANY_REQUESTS.error())
         else:
-            self._waiting.append((then, min(deadline, now + self.timeout_seconds)))
+            self._waiting.append((then, min(deadline, now + self._timeout_seconds)))
 
     # --- catching up ------------------------------------------------------------------------------
 
@@ -123,7 +127,7 @@ class Revocations:
 
     def note(self, index: int) -> None:
         """Hold requests until the revocation at ``index`` is applied."""
-        if index > self.view.machine.applied_index:
+        if index > self._view.machine.applied_index:
             self._revoked_index = max(self._revoked_index, index)
             self._sync()
 
@@ -133,12 +137,12 @@ class Revocations:
 
     def on_link(self, member: int, *, up: bool) -> None:
         """Catch up after reconnecting to the leader, because notifications may have been lost."""
-        if up and member == self.view.leader:
+        if up and member == self._view.leader:
             self._sync()
 
     def _sync(self) -> None:
         """Hold requests until a new read round completes."""
-        view = self.view
+        view = self._view
         self.pending = self._is_syncing = True
         self._round = number = self._round + 1
         if view.machine.auth.enabled or self.is_missing or view.leads:
@@ -154,15 +158,15 @@ class Revocations:
                 # Authentication is enabled, or the leader is slow or predates this call.
                 self._catch_up(number)
 
-        self.peers.call(view.leader, _IS_ENABLED, b"", self.timeout_seconds, on_response)
+        self._peers.call(view.leader, _IS_ENABLED, b"", self._timeout_seconds, on_response)
 
     def _on_is_enabled(self, _: bytes, reply: CallReply) -> None:
         """Tell a peer whether authentication is enabled."""
 
         def current(error: KvError | None) -> None:
-            reply(error or _encode(int(self.view.machine.auth.enabled)))
+            reply(error or _encode(int(self._view.machine.auth.enabled)))
 
-        self.reads.submit(current, self.view.now() + self.timeout_seconds)
+        self._reads.submit(current, self._view.now() + self._timeout_seconds)
 
     def _catch_up(self, number: int) -> None:
         def current(error: KvError | None) -> None:
@@ -173,7 +177,7 @@ class Revocations:
                 self._settle()
 
         # On a slow link, a read takes longer than an election timeout.
-        self.reads.submit(current, self.view.now() + self.view.timeout_seconds)
+        self._reads.submit(current, self._view.now() + self._view.timeout_seconds)
 
     def _settle(self) -> None:
         self.pending = self._is_syncing = False
@@ -190,22 +194,22 @@ class Revocations:
         if late:
             self._waiting = [waiting for waiting in self._waiting if waiting[1] > now]
             deliver_all([(then, ErrorKind.RIGHTS_UNKNOWN.error()) for then in late])
-        if self.rebuild.active or self.view.is_out_of_space:
+        if self._rebuild.active or self._view.is_out_of_space:
             return
         if self._is_alone and not self.is_missing:
             self._settle()
-        elif not self._is_syncing and self.view.leader != NO_NODE:
+        elif not self._is_syncing and self._view.leader != NO_NODE:
             self._sync()
 
     # --- notifying all members --------------------------------------------------------------------
 
     def broadcast(self, then: Callable[[], None]) -> None:
         """Send this applied index to every member that the leader can reach, then call ``then``."""
-        index = self.view.machine.applied_index
-        self._broadcast(index, then, self.view.now() + 2 * self.timeout_seconds)
+        index = self._view.machine.applied_index
+        self._broadcast(index, then, self._view.now() + 2 * self._timeout_seconds)
 
     def _broadcast(self, index: int, then: Callable[[], None], deadline: float) -> None:
-        view = self.view
+        view = self._view
         remaining = deadline - view.now()
 
         def on_response(result: bytes | KvError) -> None:
@@ -219,37 +223,37 @@ class Revocations:
         elif view.leader == NO_NODE:
             on_response(ErrorKind.NO_LEADER.error())
         else:
-            self.peers.call(view.leader, _BROADCAST, _encode(index), remaining, on_response)
+            self._peers.call(view.leader, _BROADCAST, _encode(index), remaining, on_response)
 
     def _on_broadcast(self, body: bytes, reply: CallReply) -> None:
         """Broadcast a revocation that a follower is about to acknowledge."""
         index = _decode(body)
         self.note(index)
-        if self.view.leads:
+        if self._view.leads:
             self._notify_each(index, lambda: reply(b""))
         else:
             reply(ErrorKind.NO_LEADER.error())
 
     def _notify_each(self, index: int, then: Callable[[], None]) -> None:
-        waiting = {*self.view.raft.configuration.members()} - {self.view.member_id}
-        deadline = self.view.now() + self.timeout_seconds
+        waiting = {*self._view.raft.configuration.members()} - {self._view.member_id}
+        deadline = self._view.now() + self._timeout_seconds
         body = _encode(index)
 
         def notify(member: int) -> None:
-            remaining = deadline - self.view.now()
-            self.peers.call(member, _REVOKED, body, remaining, partial(on_response, member))
+            remaining = deadline - self._view.now()
+            self._peers.call(member, _REVOKED, body, remaining, partial(on_response, member))
 
         def on_response(member: int, result: bytes | KvError) -> None:
             # An unlinked member has no leader, or soon will have none.
-            is_linked = self.view.is_linked(member)
-            if result in _RETRYABLE and is_linked and self.view.now() + RETRY_SECONDS < deadline:
-                self.view.loop.call_later(RETRY_SECONDS, notify, member)
+            is_linked = self._view.is_linked(member)
+            if result in _RETRYABLE and is_linked and self._view.now() + RETRY_SECONDS < deadline:
+                self._view.loop.call_later(RETRY_SECONDS, notify, member)
                 return
             if result == ErrorKind.TIMEOUT.error():
                 log.warning(
                     "%s is not responding and may still honor revoked permissions; check that it "
                     "is running, or remove it",
-                    self.view.named(member),
+                    self._view.named(member),
                 )
             waiting.discard(member)
             if not waiting:

@@ -10,7 +10,6 @@ import logging
 import random
 from collections import deque
 from collections.abc import Callable
-from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
@@ -80,7 +79,6 @@ class _Entry(msgspec.Struct, frozen=True):
     until: float
 
 
-@dataclass(eq=False, repr=False)
 class Traces:
     """Builds one member's spans.
 
@@ -91,17 +89,26 @@ class Traces:
         rng: The source of trace and span IDs.
     """
 
-    view: NodeStatus
-    peers: Peers
-    times: EntryTimes
-    name: str
-    sampler: Sampler
-    add: Callable[[Span], None]
-    rng: random.Random
-    wall_clock: Callable[[], float]
-
-    def __post_init__(self) -> None:
-        self.now = self.times.clock
+    def __init__(
+        self,
+        view: NodeStatus,
+        peers: Peers,
+        times: EntryTimes,
+        name: str,
+        sampler: Sampler,
+        add: Callable[[Span], None],
+        rng: random.Random,
+        wall_clock: Callable[[], float],
+    ) -> None:
+        self._view = view
+        self._peers = peers
+        self._times = times
+        self._name = name
+        self._sampler = sampler
+        self._add = add
+        self._rng = rng
+        self._wall_clock = wall_clock
+        self.now = times.clock
         self._epoch = 0.0
         """The Unix time at which ``now`` was 0."""
         self._new_entries: list[_Entry] = []
@@ -109,19 +116,19 @@ class Traces:
         self._unsent: dict[int, list[_Entry]] = {}
         """Entries that could not be sent to a peer because it was not linked."""
         self._silent_until: dict[int, float] = {}
-        self.view.on_tick(self._on_tick)
-        self.peers.serve(_CALL, self._on_request)
+        view.on_tick(self._on_tick)
+        peers.serve(_CALL, self._on_request)
 
     @property
     def responding_index(self) -> int:
         """The entry whose responses are being sent, or 0."""
-        return self.times.responding_index
+        return self._times.responding_index
 
     def begin(self, caller: CallerTrace | None) -> Context | None:
         """Return the span context for a request, or None if it is not sampled."""
-        if caller is None and not self.sampler.below:
+        if caller is None and not self._sampler.below:
             return None
-        context = continued(caller, b"%048x" % self.rng.getrandbits(192), self.sampler)
+        context = continued(caller, b"%048x" % self._rng.getrandbits(192), self._sampler)
         return context if context.is_sampled else None
 
     def end(self, request: TracedRequest) -> None:
@@ -130,8 +137,8 @@ class Traces:
             until = self.now() + WAIT_SECONDS_MAX
             self._new_entries.append(_Entry(request.index, request.context, request, until))
         else:
-            self._epoch = self.wall_clock() - self.now()
-            self.add(self._request_span(request))
+            self._epoch = self._wall_clock() - self.now()
+            self._add(self._request_span(request))
 
     # --- Other members ----------------------------------------------------------------------------
 
@@ -139,7 +146,7 @@ class Traces:
         if not (self._new_entries or self._unsent or self._waiting):
             return
         try:
-            self._epoch = self.wall_clock() - self.now()
+            self._epoch = self._wall_clock() - self.now()
             new_entries, self._new_entries = self._new_entries, []
             self._notify_peers(new_entries)
             self._waiting.extend(new_entries)
@@ -152,7 +159,7 @@ class Traces:
     def _notify_peers(self, entries: list[_Entry]) -> None:
         unsent, self._unsent = self._unsent, {}
         now = self.now()
-        for member in self.view.others:
+        for member in self._view.others:
             if self._silent_until.get(member, 0.0) > now:
                 continue
             known = [each for each in (*unsent.get(member, ()), *entries) if each.until > now]
@@ -160,7 +167,7 @@ class Traces:
             if known:
                 rows = [(it.index, it.context.trace_id, it.context.span_id) for it in known]
                 on_response = partial(self._on_response, member, known)
-                self.peers.call(member, _CALL, _encode(rows), CALL_SECONDS_MAX, on_response)
+                self._peers.call(member, _CALL, _encode(rows), CALL_SECONDS_MAX, on_response)
 
     def _on_response(self, member: int, entries: list[_Entry], response: bytes | KvError) -> None:
         if isinstance(response, KvError):
@@ -184,40 +191,40 @@ class Traces:
 
     def _emit_completed(self) -> None:
         """Build the spans of the entries whose timestamps are complete."""
-        now, applied = self.now(), self.view.machine.applied_index
+        now, applied = self.now(), self._view.machine.applied_index
         for _ in range(len(self._waiting)):
             entry = self._waiting.popleft()
             is_late = now >= entry.until
-            write = self.times.written_with(entry.index) if entry.index <= applied else None
-            if write is not None and (is_late or self.times.synced_at(write) is not None):
+            write = self._times.written_with(entry.index) if entry.index <= applied else None
+            if write is not None and (is_late or self._times.synced_at(write) is not None):
                 self._add_spans(entry, write)
             elif not is_late:
                 self._waiting.append(entry)
             elif entry.request is not None:
-                self.add(self._request_span(entry.request))
+                self._add(self._request_span(entry.request))
 
     def _add_spans(self, entry: _Entry, write: LogWrite) -> None:
-        times, request = self.times, entry.request
+        times, request = self._times, entry.request
         synced = times.synced_at(write)
         committed = times.committed_at(entry.index)
         applied = times.applied_at(entry.index)
         if request is not None:
             parent = entry.context
-            self.add(self._request_span(request))
+            self._add(self._request_span(request))
             self._add_part(parent, "batch", request.began, write.at)
             self._add_part(parent, "answer", applied, request.ended)
         else:
             parent = self._child(entry.context, parent_id=b"")
             ended = max(at for at in (write.at, synced, committed, applied) if at is not None)
-            role = "leader" if self.view.leads else "follower"
-            self.add(
+            role = "leader" if self._view.leads else "follower"
+            self._add(
                 Span(
                     parent,
                     f"{role}: entry",
                     KIND_INTERNAL,
                     self._wall_ns(write.at),
                     self._wall_ns(ended),
-                    {"kvstore.member": self.name, "kvstore.index": entry.index},
+                    {"kvstore.member": self._name, "kvstore.index": entry.index},
                     follows=entry.context.span_id,
                 )
             )
@@ -230,7 +237,7 @@ class Traces:
             "rpc.system.name": "grpc",
             "rpc.method": request.call,
             "rpc.response.status_code": request.code.name,
-            "kvstore.member": self.name,
+            "kvstore.member": self._name,
         }
         if request.index:
             attributes["kvstore.index"] = request.index
@@ -250,7 +257,7 @@ class Traces:
         """Add a child span if both of its times are known."""
         if began is not None and ended is not None:
             context = self._child(parent, parent_id=parent.span_id)
-            self.add(
+            self._add(
                 Span(
                     context,
                     name,
@@ -261,7 +268,7 @@ class Traces:
             )
 
     def _child(self, context: Context, parent_id: bytes) -> Context:
-        span_id = b"%016x" % self.rng.getrandbits(64)
+        span_id = b"%016x" % self._rng.getrandbits(64)
         return Context(context.trace_id, span_id, is_sampled=True, parent_id=parent_id)
 
     def _wall_ns(self, at: float) -> int:

@@ -1,7 +1,6 @@
 """Authentication and authorization of callers."""
 
 from collections.abc import Callable
-from dataclasses import KW_ONLY, dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
@@ -64,7 +63,6 @@ def _as_user(identity: Identity) -> Identity:
     return identity
 
 
-@dataclass(eq=False, repr=False)
 class Authorizer:
     """Checks callers against this member's applied users, roles and permissions.
 
@@ -78,28 +76,38 @@ class Authorizer:
         client_cert_auth: Whether ``--client-cert-auth`` is set.
     """
 
-    view: NodeStatus
-    reads: Reads
-    revocations: Revocations
-    tokens: "SimpleTokens | JwtTokens"
-    service_tokens: ServiceTokens
-    issuers: IssuerVerifier
-    worker: AuthWorker
-    wall_clock: Callable[[], float]
-    _: KW_ONLY
-    client_cert_auth: bool
-
-    def __post_init__(self) -> None:
-        self.failed_logins = FailedLogins(self.view.loop)
+    def __init__(
+        self,
+        view: NodeStatus,
+        reads: Reads,
+        revocations: Revocations,
+        tokens: "SimpleTokens | JwtTokens",
+        service_tokens: ServiceTokens,
+        issuers: IssuerVerifier,
+        worker: AuthWorker,
+        wall_clock: Callable[[], float],
+        *,
+        client_cert_auth: bool,
+    ) -> None:
+        self._view = view
+        self._reads = reads
+        self._worker = worker
+        self._client_cert_auth = client_cert_auth
+        self.revocations = revocations
+        self.tokens = tokens
+        self.service_tokens = service_tokens
+        self.issuers = issuers
+        self.wall_clock = wall_clock
+        self.failed_logins = FailedLogins(view.loop)
         self.issuers.on_sign_in_rejected.append(
             lambda name, caller, _: self.failed_logins.record(name, caller.address)
         )
-        self.sessions = self.issuers.sessions
+        self.sessions = issuers.sessions
 
     @property
     def is_active(self) -> bool:
         """Whether authentication is enabled, or may just have been."""
-        return self.view.machine.auth.enabled or self.revocations.pending
+        return self._view.machine.auth.enabled or self.revocations.pending
 
     def identify(self, caller: CallContext, revision: int) -> Identity:
         """Identify a caller by token or, without one, by client certificate.
@@ -115,7 +123,7 @@ class Authorizer:
         """
         token = caller.token
         if token is not None:
-            auth = self.view.machine.auth
+            auth = self._view.machine.auth
             if auth.services.tokens and token.startswith(PREFIX):
                 return self.service_tokens.identify(token, auth.services, revision)
             if auth.services.issuers and (identity := self.issuers.cached(token, revision)):
@@ -136,7 +144,7 @@ class Authorizer:
                 if not auth.services.issuers or token.count(".") != 2 or error == _OUTDATED:
                     raise
             return self.issuers.identify(token, revision)
-        if caller.common_name and self.client_cert_auth:
+        if caller.common_name and self._client_cert_auth:
             return _as_user(Identity(caller.common_name, revision))
         if type(caller) is AuthorContext:
             return Identity(caller.principal, revision)
@@ -162,12 +170,12 @@ class Authorizer:
         """
         if identity.is_service:
             return partial(self.identify, caller, 0)
-        token, account = caller.token, self.view.machine.auth.user(identity.user)
+        token, account = caller.token, self._view.machine.auth.user(identity.user)
         if token is None or account is None:
             return nothing
 
         def check() -> None:
-            auth = self.view.machine.auth
+            auth = self._view.machine.auth
             current = auth.user(account.name)
             if current is None or current.hashed_password != account.hashed_password:
                 raise invalid("The user was deleted, or their password has changed.")
@@ -185,7 +193,7 @@ class Authorizer:
         check_credential = self.credential_check(caller, identity)
 
         def check() -> None:
-            machine = self.view.machine
+            machine = self._view.machine
             if machine.auth.enabled:
                 check_credential()
                 current = Identity(identity.user, machine.auth.revision)
@@ -201,7 +209,7 @@ class Authorizer:
         Raises:
             KvError: The caller is unauthenticated or lacks permission.
         """
-        machine = self.view.machine
+        machine = self._view.machine
         auth = machine.auth
         if not auth.enabled:
             return ANONYMOUS
@@ -258,12 +266,12 @@ class Authorizer:
         linearizable read and check again. If that fails, the rejection stands.
         """
         is_diagnostic = isinstance(request, DIAGNOSTIC)
-        recheck_deadline = self.view.now() + RECHECK_SECONDS_MAX if is_diagnostic else deadline
+        recheck_deadline = self._view.now() + RECHECK_SECONDS_MAX if is_diagnostic else deadline
 
         def conclude() -> None:
             if rejection not in UNKNOWN_USER or not is_diagnostic:
                 reply(rejection)
-            elif self.view.identity.root_hash:
+            elif self._view.identity.root_hash:
                 self._admit_by_password(rejection, request, caller, reply, then)
             else:
                 then(ANONYMOUS)
@@ -274,7 +282,7 @@ class Authorizer:
             elif error is not None:
                 # A caller must not make the leader look lost with a short timeout or a flood.
                 reply(rejection)
-            elif self.view.machine.auth.services.issuers:
+            elif self._view.machine.auth.services.issuers:
                 self.when_verifiable(caller.token, decide)
             else:
                 decide()
@@ -283,7 +291,7 @@ class Authorizer:
             try:
                 identity = self.authorize(request, caller)
             except KvError as final:
-                if is_diagnostic and final in UNKNOWN_USER and self.view.commit_error:
+                if is_diagnostic and final in UNKNOWN_USER and self._view.commit_error:
                     # A login would have to commit.
                     self._admit_by_password(final, request, caller, reply, then)
                 else:
@@ -291,12 +299,12 @@ class Authorizer:
                 return
             then(identity)
 
-        if isinstance(rejection, KeysUnavailableError) and self.view.is_leaderless:
+        if isinstance(rejection, KeysUnavailableError) and self._view.is_leaderless:
             self.issuers.wait_for_keys(rejection.issuer, decide)
-        elif self.view.is_leaderless:
+        elif self._view.is_leaderless:
             conclude()
         else:
-            self.reads.submit(current, min(recheck_deadline, deadline))
+            self._reads.submit(current, min(recheck_deadline, deadline))
 
     def _admit_by_password(
         self,
@@ -314,12 +322,12 @@ class Authorizer:
             return
         if is_token(login.password):
             service = CallContext(login.password)
-            self._admit_settled(request, service, self.view.now(), reply, then, None)
+            self._admit_settled(request, service, self._view.now(), reply, then, None)
             return
-        revision = self.view.machine.auth.revision
+        revision = self._view.machine.auth.revision
 
         def checked(is_valid: bool | KvError) -> None:
-            machine, identity = self.view.machine, Identity(login.name, revision)
+            machine, identity = self._view.machine, Identity(login.name, revision)
             try:
                 if isinstance(is_valid, KvError):
                     raise is_valid
@@ -348,19 +356,19 @@ class Authorizer:
             else:
                 reply(is_valid)
 
-        user = self.view.machine.auth.user(name)
+        user = self._view.machine.auth.user(name)
         hashed = None if user is None else user.hashed_password
         # Not the caller's deadline: a short one would cycle guesses through the queue for free.
-        deadline = self.view.now() + self.view.timeout_seconds
-        self.worker.check(Login(caller.address, name, password, hashed, deadline, checked))
+        deadline = self._view.now() + self._view.timeout_seconds
+        self._worker.check(Login(caller.address, name, password, hashed, deadline, checked))
 
     def token_expiries(self) -> list[TokenExpiry]:
         """Return the service tokens that are in use and have an expiry, soonest first."""
-        return self.service_tokens.expiries(self.view.machine.auth.services)
+        return self.service_tokens.expiries(self._view.machine.auth.services)
 
     def stale_error(self, identity: Identity) -> KvError | None:
         """Return an error if auth changed during a long read, so its result must be withheld."""
-        auth = self.view.machine.auth
+        auth = self._view.machine.auth
         if auth.enabled and (identity.revision != auth.revision or self.revocations.is_missing):
             return ErrorKind.AUTH_OLD_REVISION.error()
         if identity.expires_at and identity.expires_at <= self.wall_clock():
@@ -369,7 +377,7 @@ class Authorizer:
 
     def is_stale(self, identity: Identity, rejection: KvError) -> bool:
         """Return whether apply rejected an identity only because it was outdated."""
-        auth = self.view.machine.auth
+        auth = self._view.machine.auth
         return (
             auth.enabled
             and identity.revision < auth.revision

@@ -2,7 +2,6 @@
 
 import logging
 from collections.abc import Callable
-from dataclasses import dataclass
 from typing import Any, Final, TypeAlias
 
 import msgspec
@@ -112,28 +111,37 @@ class PendingProposal(msgspec.Struct):
         reply(response)
 
 
-@dataclass(eq=False, repr=False)
 class Backend:
     """The handlers' shared access to the node: admission, proposals and reads.
 
     It reads the driver and the applier directly, to save a property call per request.
     """
 
-    config: ServerConfig
-    view: NodeStatus
-    driver: Driver
-    applier: Applier
-    proposals: Proposals
-    reads: Reads
-    authorizer: Authorizer
-    rebuild: Rebuild
-    round_robin: RoundRobin
-
-    def __post_init__(self) -> None:
-        self.cluster_id = self.view.identity.cluster_id
-        self.member_id = self.view.member_id
-        self.loop = self.view.loop
-        self.raft = self.view.raft
+    def __init__(
+        self,
+        config: ServerConfig,
+        view: NodeStatus,
+        driver: Driver,
+        applier: Applier,
+        proposals: Proposals,
+        reads: Reads,
+        authorizer: Authorizer,
+        rebuild: Rebuild,
+        round_robin: RoundRobin,
+    ) -> None:
+        self.cluster_id = view.identity.cluster_id
+        self.member_id = view.member_id
+        self.config = config
+        self.view = view
+        self.loop = view.loop
+        self.raft = view.raft
+        self.driver = driver
+        self.applier = applier
+        self.proposals = proposals
+        self.reads = reads
+        self.authorizer = authorizer
+        self.rebuild = rebuild
+        self.round_robin = round_robin
         self.on_policy_changed: Callable[[PendingProposal], None] | None = None
         """Validates and proposes a write again. The ``WriteGuard`` sets it."""
 

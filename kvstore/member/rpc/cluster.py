@@ -1,7 +1,6 @@
 """The Cluster service: listing and changing members."""
 
 from collections.abc import Callable
-from dataclasses import dataclass
 from typing import Any
 
 from kvstore import types as t
@@ -20,13 +19,18 @@ URLS_MAX = 64
 """Maximum peer URLs per member."""
 
 
-@dataclass(eq=False, repr=False)
 class ClusterHandlers:
     """Handlers for the Cluster service. Any member accepts a change; the leader validates it."""
 
-    backend: Backend
-    membership_changes: MembershipChanges
-    health_collector: ClusterHealthCollector
+    def __init__(
+        self,
+        backend: Backend,
+        membership_changes: MembershipChanges,
+        health_collector: ClusterHealthCollector,
+    ) -> None:
+        self._backend = backend
+        self._membership_changes = membership_changes
+        self._health_collector = health_collector
 
     def member_list(
         self, request: t.MemberListRequest, caller: CallContext, reply: Reply[t.MemberListResponse]
@@ -35,16 +39,16 @@ class ClusterHandlers:
 
         def here() -> None:
             reply(
-                t.MemberListResponse(self.backend.header(0), self.backend.machine.roster.listed())
+                t.MemberListResponse(self._backend.header(0), self._backend.machine.roster.listed())
             )
 
         def admitted(_: Identity) -> None:
             if request.linearizable:
-                self.backend.read(caller, reply, here)
+                self._backend.read(caller, reply, here)
             else:
                 here()
 
-        self.backend.admit(request, caller, reply, admitted)
+        self._backend.admit(request, caller, reply, admitted)
 
     def cluster_health(
         self, request: t.StatusRequest, caller: CallContext, reply: Reply[ClusterHealth]
@@ -52,7 +56,7 @@ class ClusterHandlers:
         """Report the health of all members. Like Status, it works on learners and without a leader,
         and requires the same permission.
         """
-        self.backend.admit(request, caller, reply, lambda _: self.health_collector.ask(reply))
+        self._backend.admit(request, caller, reply, lambda _: self._health_collector.ask(reply))
 
     def member_add(
         self, request: t.MemberAddRequest, caller: CallContext, reply: Reply[t.MemberAddResponse]
@@ -107,7 +111,7 @@ class ClusterHandlers:
         response_type: Callable[..., t.Record],
     ) -> None:
         def changed(result: ChangeResult) -> None:
-            response = response_type(header=self.backend.header(0), members=result.members)
+            response = response_type(header=self._backend.header(0), members=result.members)
             if isinstance(response, t.MemberAddResponse):
                 response.member = next(
                     (row for row in result.members if result.member_id == row.ID), None
@@ -115,12 +119,12 @@ class ClusterHandlers:
             reply(response)
 
         def admitted(identity: Identity) -> None:
-            if not self.backend.reject_if_unavailable(caller, reply):
-                self.membership_changes.change(
-                    change, forward_errors(changed, reply), self.backend.deadline(caller), identity
+            if not self._backend.reject_if_unavailable(caller, reply):
+                self._membership_changes.change(
+                    change, forward_errors(changed, reply), self._backend.deadline(caller), identity
                 )
 
-        self.backend.admit(request, caller, reply, admitted)
+        self._backend.admit(request, caller, reply, admitted)
 
 
 def _valid_urls(urls: list[str]) -> list[str]:

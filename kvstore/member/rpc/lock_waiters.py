@@ -16,7 +16,6 @@ permission on the keys.
 
 import asyncio
 from collections.abc import Callable
-from dataclasses import dataclass
 from typing import Any, Final
 
 import msgspec
@@ -340,19 +339,24 @@ def _kvs_of(response: t.TxnResponse, index: int) -> list[t.KeyValue]:
     return ranged.kvs
 
 
-@dataclass(eq=False, repr=False)
 class LockWaiters:
     """The registry of all lock and election waiters on this member."""
 
-    backend: Backend
-    kv: KvHandlers
-    lease: LeaseHandlers
-    watch: WatchHandlers
-    proposals: InternalProposals
-
-    def __post_init__(self) -> None:
-        self.loop = self.backend.loop
-        self._failed = self.backend.view.failed
+    def __init__(
+        self,
+        backend: Backend,
+        kv: KvHandlers,
+        lease: LeaseHandlers,
+        watch: WatchHandlers,
+        proposals: InternalProposals,
+    ) -> None:
+        self.backend = backend
+        self.loop = backend.loop
+        self.kv = kv
+        self.lease = lease
+        self.watch = watch
+        self.proposals = proposals
+        self._failed = backend.view.failed
         self.stopped = False
         self.closed = False
         """Whether this member has stopped proposing."""

@@ -5,7 +5,6 @@ import logging
 import re
 from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing
-from dataclasses import dataclass
 from typing import Any, Final
 
 from kvstore import types as t
@@ -42,16 +41,20 @@ VERSION_SECONDS: Final = 0.05
 _VERSION: Final = re.compile(r"(\d{1,9})\.(\d{1,9})(?:\.\d{1,9}(?:-[^+]*)?(?:\+.*)?)?", re.ASCII)
 
 
-@dataclass(eq=False, repr=False)
 class MaintenanceHandlers:
     """Handlers for the Maintenance service."""
 
-    backend: Backend
-    alarms: Alarms
-    exports: SnapshotExports
-    transfer: LeadershipTransfer
-
-    def __post_init__(self) -> None:
+    def __init__(
+        self,
+        backend: Backend,
+        alarms: Alarms,
+        exports: SnapshotExports,
+        transfer: LeadershipTransfer,
+    ) -> None:
+        self._backend = backend
+        self._alarms = alarms
+        self._exports = exports
+        self._transfer = transfer
         self._hashing = 0
 
     # --- alarms and status ------------------------------------------------------------------------
@@ -63,67 +66,69 @@ class MaintenanceHandlers:
 
         def admitted(identity: Identity) -> None:
             if request.action == t.AlarmAction.GET:
-                self.backend.read(caller, reply, here)
+                self._backend.read(caller, reply, here)
             else:
-                self.backend.propose(Kind.ALARM, request, caller, reply, identity=identity)
+                self._backend.propose(Kind.ALARM, request, caller, reply, identity=identity)
 
         def here() -> None:
             every = request.alarm == t.AlarmType.NONE
-            alarms = self.backend.machine.alarms
+            alarms = self._backend.machine.alarms
             listed = [raised for raised in alarms if every or raised.alarm == request.alarm]
-            reply(t.AlarmResponse(self.backend.header(), listed))
+            reply(t.AlarmResponse(self._backend.header(), listed))
 
-        self.backend.admit(request, caller, reply, admitted)
+        self._backend.admit(request, caller, reply, admitted)
 
     def status(
         self, request: t.StatusRequest, caller: CallContext, reply: Reply[t.StatusResponse]
     ) -> None:
         """Report this member's own status, without contacting other members."""
-        self.backend.admit(request, caller, reply, lambda _: reply(self._status()))
+        self._backend.admit(request, caller, reply, lambda _: reply(self._status()))
 
     def _status(self) -> t.StatusResponse:
-        machine = self.backend.machine
+        machine = self._backend.machine
         size_bytes = max(machine.store.used_bytes, DB_BYTES_MIN)
-        errors = ["etcdserver: no leader"] if self.backend.driver.is_leaderless else []
-        if self.backend.rebuild.active:
+        errors = ["etcdserver: no leader"] if self._backend.driver.is_leaderless else []
+        if self._backend.rebuild.active:
             errors.append(ErrorKind.REBUILDING.error().message)
-        if self.backend.driver.is_out_of_space:
-            errors.append(f"kvstore: this member's disk is full: {self.alarms.describe_no_space()}")
-        if self.backend.view.is_stale:
+        if self._backend.driver.is_out_of_space:
+            errors.append(
+                f"kvstore: this member's disk is full: {self._alarms.describe_no_space()}"
+            )
+        if self._backend.view.is_stale:
             errors.append(ErrorKind.NOT_CAUGHT_UP.error().message)
-        view = self.backend.view
+        view = self._backend.view
         errors += filter(None, [view.peer_url_error, view.memory_error, view.commit_error])
         for raised in machine.alarms:
             member = f"memberID:{raised.memberID} " if raised.memberID else ""
             errors.append(f"{member}alarm:{alarm_name(raised.alarm)}")
-            if raised == t.AlarmMember(self.backend.member_id, t.AlarmType.NOSPACE):
+            if raised == t.AlarmMember(self._backend.member_id, t.AlarmType.NOSPACE):
                 # A separate entry, because programs match on etcd's exact message.
-                errors += filter(None, [self.alarms.describe_no_space()])
+                errors += filter(None, [self._alarms.describe_no_space()])
         return t.StatusResponse(
-            header=self.backend.header(),
+            header=self._backend.header(),
             version=VERSION,
             dbSize=size_bytes,
-            leader=self.backend.driver.leader,
-            raftIndex=self.backend.raft.commit_index,
-            raftTerm=self.backend.raft.term,
+            leader=self._backend.driver.leader,
+            raftIndex=self._backend.raft.commit_index,
+            raftTerm=self._backend.raft.term,
             raftAppliedIndex=machine.applied_index,
             errors=errors,
             dbSizeInUse=size_bytes,
-            isLearner=self.backend.member_id in self.backend.raft.configuration.learners,
+            isLearner=self._backend.member_id in self._backend.raft.configuration.learners,
             storageVersion=machine.cluster_version,
-            dbSizeQuota=self.backend.config.quota_backend_bytes or QUOTA_DEFAULT_BYTES,
+            dbSizeQuota=self._backend.config.quota_backend_bytes or QUOTA_DEFAULT_BYTES,
             downgradeInfo=t.DowngradeInfo(
                 machine.downgrade.enabled, machine.downgrade.target_version
             ),
-            isReplica=self.backend.view.is_replica,
-            isEncrypted=self.backend.view.is_encrypted,
+            isReplica=self._backend.view.is_replica,
+            isEncrypted=self._backend.view.is_encrypted,
         )
 
     def defragment(
         self, request: t.DefragmentRequest, caller: CallContext, reply: Reply[t.DefragmentResponse]
     ) -> None:
         """Do nothing: compaction already frees the memory."""
-        self.backend.admit(request, caller, reply, lambda _: reply(t.DefragmentResponse()))
+        self._backend.admit(request, caller, reply, lambda _: reply(t.DefragmentResponse()))
 
     # --- hashes -----------------------------------------------------------------------------------
 
@@ -133,13 +138,13 @@ class MaintenanceHandlers:
         """Hash this member's whole state. Members at the same applied index agree."""
 
         def work(budget: Budget) -> Sliced[t.HashResponse]:
-            while self.backend.applier.busy:
+            while self._backend.applier.busy:
                 # A large command is partly applied; let its slices run.
                 yield
-            value = yield from hash_state(self.backend.machine.capture(), budget)
+            value = yield from hash_state(self._backend.machine.capture(), budget)
             return t.HashResponse(hash=value)
 
-        self.backend.admit(request, caller, reply, lambda user: self._hash(work, reply, user))
+        self._backend.admit(request, caller, reply, lambda user: self._hash(work, reply, user))
 
     def hash_kv(
         self, request: t.HashKVRequest, caller: CallContext, reply: Reply[t.HashKVResponse]
@@ -149,14 +154,14 @@ class MaintenanceHandlers:
         """
 
         def work(budget: Budget) -> Sliced[t.HashKVResponse]:
-            store = self.backend.machine.store
+            store = self._backend.machine.store
             revision = request.revision or store.revision
             compacted = store.compacted_revision
             store.readable(revision)
             value = yield from hash_versions(store, revision, budget)
             return t.HashKVResponse(None, value, compacted, revision)
 
-        self.backend.admit(request, caller, reply, lambda user: self._hash(work, reply, user))
+        self._backend.admit(request, caller, reply, lambda user: self._hash(work, reply, user))
 
     def _hash(
         self, work: Callable[[Budget], Sliced[Any]], reply: Reply[Any], identity: Identity
@@ -170,10 +175,10 @@ class MaintenanceHandlers:
             self._hashing -= 1
             reply(result)
 
-        budget = self.backend.round_robin.new_budget()
+        budget = self._backend.round_robin.new_budget()
         # Root access ignores the auth revision, so fail only on changes made during the hash.
-        current = Identity(identity.user, self.backend.machine.auth.revision)
-        self.backend.run_sliced(work(budget), budget, done, current)
+        current = Identity(identity.user, self._backend.machine.auth.revision)
+        self._backend.run_sliced(work(budget), budget, done, current)
 
     # --- backups ----------------------------------------------------------------------------------
 
@@ -186,10 +191,10 @@ class MaintenanceHandlers:
             KvError: The request was rejected, or the export failed.
         """
         await call_async(self._admit_learners, request, caller)
-        version = self.backend.machine.cluster_version
-        check_access = self.backend.authorizer.stream_check(request, caller)
+        version = self._backend.machine.cluster_version
+        check_access = self._backend.authorizer.stream_check(request, caller)
         digest = hashlib.sha256()
-        async with aclosing(self.exports.stream()) as chunks:
+        async with aclosing(self._exports.stream()) as chunks:
             async for part, after in chunks:
                 digest.update(part)
                 for start in range(0, len(part), SNAPSHOT_CHUNK_BYTES):
@@ -203,8 +208,8 @@ class MaintenanceHandlers:
         self, request: t.SnapshotRequest, caller: CallContext, reply: Reply[None]
     ) -> None:
         """Reply with None if the caller is authorized. Learners serve this too."""
-        if not self.backend.reject_if_unavailable(caller, reply, learners_may=True):
-            self.backend.admit(request, caller, reply, lambda _: reply(None))
+        if not self._backend.reject_if_unavailable(caller, reply, learners_may=True):
+            self._backend.admit(request, caller, reply, lambda _: reply(None))
 
     # --- the log ----------------------------------------------------------------------------------
 
@@ -223,9 +228,9 @@ class MaintenanceHandlers:
                 return
             if log_level() != before:
                 log.warning("changed the log level from %s to %s", before, log_level())
-            reply(t.LogLevelResponse(self.backend.header(), log_level()))
+            reply(t.LogLevelResponse(self._backend.header(), log_level()))
 
-        self.backend.admit(request, caller, reply, admitted)
+        self._backend.admit(request, caller, reply, admitted)
 
     # --- leadership -------------------------------------------------------------------------------
 
@@ -238,9 +243,9 @@ class MaintenanceHandlers:
             reply(t.MoveLeaderResponse() if error is None else error)
 
         def admitted(_: Identity) -> None:
-            self.transfer.move(request.targetID, moved, caller.timeout_seconds)
+            self._transfer.move(request.targetID, moved, caller.timeout_seconds)
 
-        self.backend.admit(request, caller, reply, admitted)
+        self._backend.admit(request, caller, reply, admitted)
 
     # --- downgrade --------------------------------------------------------------------------------
 
@@ -251,19 +256,19 @@ class MaintenanceHandlers:
 
         def admitted(identity: Identity) -> None:
             if request.action == t.DowngradeAction.CANCEL:
-                self.backend.read(caller, reply, lambda: cancel(identity))
+                self._backend.read(caller, reply, lambda: cancel(identity))
             elif request.action not in (t.DowngradeAction.VALIDATE, t.DowngradeAction.ENABLE):
                 reply(ErrorKind.UNKNOWN_METHOD.error())
             elif (target := _target_version(request.version)) is None:
                 reply(ErrorKind.WRONG_DOWNGRADE_VERSION_FORMAT.error())
             else:
-                deadline = self.backend.deadline(caller)
-                self.backend.read(caller, reply, lambda: versioned(identity, target, deadline))
+                deadline = self._backend.deadline(caller)
+                self._backend.read(caller, reply, lambda: versioned(identity, target, deadline))
 
         def versioned(identity: Identity, target: tuple[int, int], deadline: float) -> None:
             """Wait for the cluster version, which the first leader sets just after its election."""
-            loop = self.backend.loop
-            if self.backend.machine.cluster_version:
+            loop = self._backend.loop
+            if self._backend.machine.cluster_version:
                 validated(identity, target)
             elif loop.time() + VERSION_SECONDS < deadline:
                 loop.call_later(VERSION_SECONDS, versioned, identity, target, deadline)
@@ -281,31 +286,31 @@ class MaintenanceHandlers:
                 propose(identity, Downgrade(enabled=True, target_version=version))
 
         def cancel(identity: Identity) -> None:
-            if self.backend.machine.downgrade.enabled:
+            if self._backend.machine.downgrade.enabled:
                 propose(identity, Downgrade(enabled=False))
             else:
                 # As in etcd, canceling without a downgrade in progress succeeds.
                 reply(self._downgrade_response())
 
         def propose(identity: Identity, body: Downgrade) -> None:
-            proposals, deadline = self.backend.proposals, self.backend.deadline(caller)
+            proposals, deadline = self._backend.proposals, self._backend.deadline(caller)
             proposals.submit(Kind.DOWNGRADE, body, decided, deadline, identity=identity)
 
         def decided(outcome: CommandOutcome | KvError) -> None:
             result = outcome if isinstance(outcome, KvError) else outcome.response
             reply(result if isinstance(result, KvError) else self._downgrade_response())
 
-        self.backend.admit(request, caller, reply, admitted)
+        self._backend.admit(request, caller, reply, admitted)
 
     def _why_no_downgrade(self, target: tuple[int, int]) -> ErrorKind | None:
-        major, minor, _ = self.backend.machine.cluster_version.split(".")
+        major, minor, _ = self._backend.machine.cluster_version.split(".")
         if target != (int(major), int(minor) - 1):
             return ErrorKind.INVALID_DOWNGRADE_TARGET_VERSION
-        return ErrorKind.DOWNGRADE_IN_PROCESS if self.backend.machine.downgrade.enabled else None
+        return ErrorKind.DOWNGRADE_IN_PROCESS if self._backend.machine.downgrade.enabled else None
 
     def _downgrade_response(self) -> t.DowngradeResponse:
-        version = self.backend.machine.cluster_version.rpartition(".")[0]
-        return t.DowngradeResponse(self.backend.header(), version)
+        version = self._backend.machine.cluster_version.rpartition(".")[0]
+        return t.DowngradeResponse(self._backend.header(), version)
 
 
 def _target_version(text: str) -> tuple[int, int] | None:

@@ -2,7 +2,6 @@
 
 import asyncio
 from collections.abc import AsyncGenerator, Callable, Hashable, Iterable, Sequence
-from dataclasses import KW_ONLY, dataclass
 from typing import Final, TypeAlias
 
 from msgspec.structs import replace
@@ -64,7 +63,6 @@ def distinct(violations: Iterable[t.Violation]) -> list[t.Violation]:
     return list({(v.key, v.location, v.rule, v.message): v for v in violations}.values())
 
 
-@dataclass(eq=False, repr=False)
 class SpanningCheck:
     """Checks one revision of the local state, with some writes applied. It does not authorize.
 
@@ -77,20 +75,27 @@ class SpanningCheck:
         may_quote: Returns whether a violation may quote a key of another layer.
     """
 
-    backend: Backend
-    checker: Checker
-    client: Hashable
-    _: KW_ONLY
-    puts: Sequence[t.PutRequest] = ()
-    deletes: Sequence[t.DeleteRangeRequest] = ()
-    revision: int = 0
-    may_quote: Callable[[bytes], bool] = lambda _: True
-
-    def __post_init__(self) -> None:
+    def __init__(
+        self,
+        backend: Backend,
+        checker: Checker,
+        client: Hashable,
+        *,
+        puts: Sequence[t.PutRequest] = (),
+        deletes: Sequence[t.DeleteRangeRequest] = (),
+        revision: int = 0,
+        may_quote: Callable[[bytes], bool] = lambda _: True,
+    ) -> None:
+        self._backend = backend
+        self._checker = checker
+        self._client = client
+        self._puts = puts
+        self._deletes = deletes
         self._deleted = KeyRanges()
-        for delete in self.deletes:
+        for delete in deletes:
             self._deleted.add(delete.key, upper_bound(delete.key, delete.range_end) or b"\xff" * 64)
-        self.revision = self.revision or self.backend.machine.store.revision
+        self._revision = revision or backend.machine.store.revision
+        self._may_quote = may_quote
         self._values: dict[bytes, dict[bytes, bytes] | None] = {}
         self._results: dict[Hashable, list[t.Violation]] = {}
 
@@ -103,17 +108,17 @@ class SpanningCheck:
 
     async def of_writes(self) -> list[t.Violation]:
         """Return the violations under the written keys' policies, and new ones in other layers."""
-        if not any(policy.schema for policy in self.backend.machine.policies):
+        if not any(policy.schema for policy in self._backend.machine.policies):
             return []
-        ranges = [(put.key, b"") for put in self.puts]
-        own = self._policies(ranges + [(each.key, each.range_end) for each in self.deletes])
-        lists = await reported_layers(self.backend)
+        ranges = [(put.key, b"") for put in self._puts]
+        own = self._policies(ranges + [(each.key, each.range_end) for each in self._deletes])
+        lists = await reported_layers(self._backend)
         before = SpanningCheck(
-            self.backend,
-            self.checker,
-            self.client,
-            revision=self.revision,
-            may_quote=self.may_quote,
+            self._backend,
+            self._checker,
+            self._client,
+            revision=self._revision,
+            may_quote=self._may_quote,
         )
         violations = []
         for policy in own:
@@ -171,7 +176,7 @@ class SpanningCheck:
     async def _merged(
         self, policy: t.Policy, target: bytes, sources: dict[bytes, dict[bytes, bytes]]
     ) -> list[t.Violation]:
-        policies = self.backend.machine.policies
+        policies = self._backend.machine.policies
         scopes, is_masked = [], False
         for source, values in sources.items():
             scope = PrefixValues(policy, is_inherited=source != target)
@@ -179,7 +184,7 @@ class SpanningCheck:
                 name = key
                 if scope.is_inherited:
                     name = target + key[len(source) :]
-                    is_masked = is_masked or policies.is_secret(key) or not self.may_quote(key)
+                    is_masked = is_masked or policies.is_secret(key) or not self._may_quote(key)
                 match = policies.match(name)
                 is_nested = match is not None and len(match.prefix) > len(policy.prefix)
                 scope.add(name, value, match if is_nested else policy)
@@ -187,7 +192,7 @@ class SpanningCheck:
                     await asyncio.sleep(0)
             scopes.append(scope)
         checked = replace(policy, secret=True) if is_masked else policy
-        violations = await self.checker.check_layers(self.client, checked, scopes)
+        violations = await self._checker.check_layers(self._client, checked, scopes)
         if target == policy.prefix:
             return violations
         return [each for each in violations if (each.key + b"/").startswith(target)]
@@ -199,14 +204,14 @@ class SpanningCheck:
         self._values[prefix] = None
         values: dict[bytes, bytes] = {}
         size = 0
-        async for records in chunks(self.backend, prefix, self.revision):
+        async for records in chunks(self._backend, prefix, self._revision):
             values.update(
                 (each.key, each.value) for each in records if each.key not in self._deleted
             )
             size += sum(len(each.value) for each in records)
             if len(values) > PREFIX_KEYS_MAX or size > PREFIX_BYTES_MAX:
                 return None
-        for put in self.puts:
+        for put in self._puts:
             if put.key.startswith(prefix) and not (put.ignore_value and put.key in values):
                 values[put.key] = put.value
         if t.SYSTEM_PREFIX.startswith(prefix) or prefix.startswith(t.SYSTEM_PREFIX):
@@ -218,20 +223,20 @@ class SpanningCheck:
         """Return whether a layer stores a level above a path as one value."""
         ends = [0, *(position for position, byte in enumerate(path) if byte == ord("/"))]
         for key in (layer + path[:end] for end in ends if path):
-            record = self.backend.machine.store.get(key, self.revision)
+            record = self._backend.machine.store.get(key, self._revision)
             is_stored = record is not None and bool(record.value) and key not in self._deleted
-            if is_stored or any(put.key == key for put in self.puts):
+            if is_stored or any(put.key == key for put in self._puts):
                 return True
         return False
 
     def _is_written(self, prefix: bytes) -> bool:
         keys = ChangedKeys([prefix])
-        return any(put.key.startswith(prefix) for put in self.puts) or any(
-            keys.overlaps(each.key, each.range_end) for each in self.deletes
+        return any(put.key.startswith(prefix) for put in self._puts) or any(
+            keys.overlaps(each.key, each.range_end) for each in self._deletes
         )
 
     def _policies(self, ranges: Iterable[tuple[bytes, bytes]]) -> list[t.Policy]:
         """Return the policies with a schema that apply to a key in some ranges."""
-        overlapping = self.backend.machine.policies.overlapping
+        overlapping = self._backend.machine.policies.overlapping
         policies = {each.prefix: each for keys in ranges for each in overlapping(*keys)}
         return [policies[prefix] for prefix in sorted(policies) if policies[prefix].schema]

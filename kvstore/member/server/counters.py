@@ -4,7 +4,6 @@ import asyncio
 from collections import defaultdict
 from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass, field
 
 from kvstore.errors import Code, KvError
 from kvstore.member.api.rpc_stats import CallCounts, CallDetails, CountedCalls, MethodTotals, totals
@@ -79,35 +78,51 @@ class CheckCount:
         """Whether the last one succeeded."""
 
 
-@dataclass(slots=True, eq=False, repr=False)
 class Counters:
     """The client server's counters, which ``client_metrics.py`` exports."""
 
-    responses: dict[int, int] = field(default_factory=lambda: defaultdict(int))
-    """Non-streaming responses by HTTP status."""
-    checks: dict[tuple[str, str], CheckCount] = field(
-        default_factory=lambda: defaultdict(CheckCount)
+    __slots__ = (
+        "checks",
+        "connections_accepted",
+        "healthy",
+        "http2",
+        "internal_errors",
+        "json_calls",
+        "late_heads",
+        "limit_log",
+        "malformed",
+        "relayed",
+        "requests",
+        "responses",
+        "rest_reads",
+        "streams_open",
+        "unhealthy",
     )
-    """Check results by type (``livez`` or ``readyz``) and name."""
-    connections_accepted: int = 0
-    healthy: int = 0
-    """Successful /health checks."""
-    http2: Http2Counters = field(default_factory=Http2Counters)
-    json_calls: CountedCalls = field(default_factory=lambda: defaultdict(CallCounts))
-    """JSON calls by gRPC path."""
-    late_heads: int = 0
-    limit_log: LimitLog = field(default_factory=LimitLog)
-    malformed: int = 0
-    """Malformed HTTP requests."""
-    relayed: int = 0
-    """Requests that aiohttp has served."""
-    requests: int = 0
-    rest_reads: int = 0
-    """Key reads through the REST API."""
-    streams_open: int = 0
-    internal_errors: int = 0
-    unhealthy: int = 0
-    """Failed /health checks."""
+
+    def __init__(self) -> None:
+        self.responses: dict[int, int] = defaultdict(int)
+        """Non-streaming responses by HTTP status."""
+        self.checks: dict[tuple[str, str], CheckCount] = defaultdict(CheckCount)
+        """Check results by type (``livez`` or ``readyz``) and name."""
+        self.connections_accepted = 0
+        self.healthy = 0
+        """Successful /health checks."""
+        self.http2 = Http2Counters()
+        self.json_calls: CountedCalls = defaultdict(CallCounts)
+        """JSON calls by gRPC path."""
+        self.late_heads = 0
+        self.limit_log = LimitLog()
+        self.malformed = 0
+        """Malformed HTTP requests."""
+        self.relayed = 0
+        """Requests that aiohttp has served."""
+        self.requests = 0
+        self.rest_reads = 0
+        """Key reads through the REST API."""
+        self.streams_open = 0
+        self.internal_errors = 0
+        self.unhealthy = 0
+        """Failed /health checks."""
 
     def note_check(self, kind: str, name: str, is_healthy: bool) -> None:
         """Record the result of a ``livez`` or ``readyz`` check."""

@@ -7,7 +7,6 @@ import logging
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Coroutine, Iterator, Mapping
 from contextvars import copy_context
-from dataclasses import dataclass
 from email.utils import formatdate
 from typing import Any, Generic, TypeAlias, TypeVar
 
@@ -90,21 +89,27 @@ class Plan(Request, kw_only=True, gc=False):
     trace_fields: tuple[tuple[bytes, bytes], ...] = ()
 
 
-@dataclass(eq=False, repr=False)
 class Shared:
     """The objects that all HTTP requests of a server use. Create it on its event loop."""
 
-    service: Service
-    limits: ApiLimits
-    counters: Counters
-    access: AccessRules
-    slow_requests: SlowRequests
-    streams: Mapping[str, Stream]
-    """The handlers of the v3 streams, keyed by path."""
-
-    def __post_init__(self) -> None:
-        self.callers = RequestCallers(self.service, self.access.browsers)
-        self.running = InflightRequests(self.counters)
+    def __init__(
+        self,
+        service: Service,
+        limits: ApiLimits,
+        counters: Counters,
+        access: AccessRules,
+        slow_requests: SlowRequests,
+        streams: Mapping[str, Stream],
+    ) -> None:
+        self.service = service
+        self.limits = limits
+        self.counters = counters
+        self.access = access
+        self.slow_requests = slow_requests
+        self.streams = streams
+        """The handlers of the v3 streams, keyed by path."""
+        self.callers = RequestCallers(service, access.browsers)
+        self.running = InflightRequests(counters)
         self.now = asyncio.get_running_loop().time
         self.new_context = copy_context().copy
         """Creates a request's context. The current one may be another request's."""

@@ -10,7 +10,6 @@ frame.
 import asyncio
 import struct
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import dataclass
 from inspect import signature
 from typing import Any, Final
 
@@ -72,7 +71,6 @@ class _Socket(web.WebSocketResponse):
         return await super().close(code=code, **options)
 
 
-@dataclass(eq=False, repr=False)
 class Websockets:
     """The WebSocket handler for all v3 paths.
 
@@ -87,14 +85,25 @@ class Websockets:
         note_limit: Logs a request's error if a limit caused it.
     """
 
-    unary: Mapping[str, UnaryCall]
-    streams: Mapping[str, Stream]
-    limits: ApiLimits
-    running: InflightRequests
-    caller_of: Callable[[web.BaseRequest], CallContext]
-    slow_requests: SlowRequests
-    sending: Sending
-    note_limit: Callable[[web.Request, KvError], None]
+    def __init__(
+        self,
+        unary: Mapping[str, UnaryCall],
+        streams: Mapping[str, Stream],
+        limits: ApiLimits,
+        running: InflightRequests,
+        caller_of: Callable[[web.BaseRequest], CallContext],
+        slow_requests: SlowRequests,
+        sending: Sending,
+        note_limit: Callable[[web.Request, KvError], None],
+    ) -> None:
+        self._note_limit = note_limit
+        self._slow_requests = slow_requests
+        self._sending = sending
+        self._caller_of = caller_of
+        self._unary = unary
+        self._streams = streams
+        self._limits = limits
+        self._running = running
 
     async def serve(self, request: web.Request) -> web.StreamResponse:
         """Accept a WebSocket and serve the RPC for the request's path.
@@ -104,27 +113,27 @@ class Websockets:
             web.HTTPException: The handshake is invalid.
             ConnectionError: The client disconnected.
         """
-        caller = websocket_caller(request.headers, self.caller_of(request))
+        caller = websocket_caller(request.headers, self._caller_of(request))
         offered = request.headers.get("Sec-WebSocket-Protocol", "").split(",")
         socket = _Socket(
             # Like etcd, silently ignore other subprotocols.
             protocols=(_BEARER,) if offered[0].strip() == _BEARER else (),
             compress=False,
             # aiohttp's bound is exclusive.
-            max_msg_size=self.limits.json_body_bytes_max + 1,
-            timeout=self.limits.linger_seconds,
+            max_msg_size=self._limits.json_body_bytes_max + 1,
+            timeout=self._limits.linger_seconds,
             **_UNDECODED,
         )
         await socket.prepare(request)
-        exchange = SocketExchange(socket, is_stream=request.path in self.streams)
+        exchange = SocketExchange(socket, is_stream=request.path in self._streams)
         work = self._converse(exchange, request, caller)
-        conversation = asyncio.ensure_future(self.running.guarded(work))
+        conversation = asyncio.ensure_future(self._running.guarded(work))
         reading = asyncio.ensure_future(exchange.read())
         try:
             await asyncio.wait([conversation, reading], return_when=asyncio.FIRST_COMPLETED)
         finally:
             if socket.is_too_large:
-                self.note_limit(request, message_exceeds(self.limits.json_body_bytes_max))
+                self._note_limit(request, message_exceeds(self._limits.json_body_bytes_max))
             for task in (conversation, reading):
                 task.cancel()
             await asyncio.gather(conversation, reading, return_exceptions=True)
@@ -137,29 +146,29 @@ class Websockets:
         self, exchange: "SocketExchange", request: web.Request, caller: CallContext
     ) -> None:
         path = request.path
-        stream = self.streams.get(path)
-        call = self.unary.get(path)
+        stream = self._streams.get(path)
+        call = self._unary.get(path)
         if stream is None and call is None:
             await exchange.send([error_body(Code.NOT_FOUND, "Not Found")])
             return
         try:
             if stream is not None:
-                await self.running.stream(stream(exchange, caller), caller.timeout_seconds)
+                await self._running.stream(stream(exchange, caller), caller.timeout_seconds)
             elif call is not None:
-                details = self.slow_requests.begin()
+                details = self._slow_requests.begin()
                 details.caller, details.body = caller, await exchange.receive()
                 with timed(call.counts, details):
-                    response = await self.running.call(call, details.body, caller)
+                    response = await self._running.call(call, details.body, caller)
                 if response.slices is None:
                     await exchange.send([response.body])
                     return
-                release = self.sending(caller, details.outcome)
+                release = self._sending(caller, details.outcome)
                 try:
                     await _send_fragments(request, response.slices)
                 finally:
                     release()
         except KvError as error:
-            self.note_limit(request, error)
+            self._note_limit(request, error)
             if exchange.is_within_message:
                 return
             if stream is None or (isinstance(error, Malformed) and not exchange.is_open):

@@ -13,7 +13,6 @@ import socket
 import ssl
 import time
 from collections.abc import Callable
-from dataclasses import KW_ONLY, dataclass
 from typing import Any, Final
 
 from kvstore.shared.http.connection_limit import ConnectionLimit
@@ -37,7 +36,6 @@ _TLS_HANDSHAKE: Final = b"\x16"
 _UNTRUSTED: Final = "this port requires the PROXY protocol from an address in --trusted-proxies"
 
 
-@dataclass(eq=False, repr=False)
 class IncomingConnection(asyncio.Protocol):
     """An accepted socket during the PROXY header, protocol detection and the TLS handshake.
 
@@ -53,17 +51,25 @@ class IncomingConnection(asyncio.Protocol):
 
     _next_warning = 0.0
 
-    new_protocol: Callable[[], asyncio.Protocol]
-    connection_limit: ConnectionLimit
-    tls: IncomingTls | None
-    accepted: socket.socket
-    address: str
-    _: KW_ONLY
-    has_plain: bool
-    proxy_from: Callable[[str], bool] | None = None
-
-    def __post_init__(self) -> None:
+    def __init__(
+        self,
+        new_protocol: Callable[[], asyncio.Protocol],
+        connection_limit: ConnectionLimit,
+        tls: IncomingTls | None,
+        accepted: socket.socket,
+        address: str,
+        *,
+        has_plain: bool,
+        proxy_from: Callable[[str], bool] | None = None,
+    ) -> None:
+        self._new_protocol = new_protocol
+        self._connection_limit = connection_limit
+        self._tls = tls
+        self._has_plain = has_plain
+        self._proxy_from = proxy_from
         self._header: ProxyHeader | None = None
+        self._accepted = accepted
+        self._address = address
         self._has_begun = False
         self._is_taken_over = False
         self._rejected: asyncio.Transport | None = None
@@ -72,25 +78,25 @@ class IncomingConnection(asyncio.Protocol):
     async def open(self) -> None:
         """Wait until the protocol has taken over or the connection has closed."""
         self._has_begun = True
-        self.accepted.setblocking(False)
+        self._accepted.setblocking(False)
         try:
-            if self.proxy_from is not None or (self.tls is not None and self.has_plain):
+            if self._proxy_from is not None or (self._tls is not None and self._has_plain):
                 await self._read_preface()
-            if self.tls is None:
+            if self._tls is None:
                 await self._connect(self)
             else:
-                await self._handshake(self.tls)
+                await self._handshake(self._tls)
         except ProxyHeaderError as error:
             if time.monotonic() >= IncomingConnection._next_warning:
                 IncomingConnection._next_warning = time.monotonic() + WARNING_INTERVAL_SECONDS
-                log.warning("rejected a connection from %s: %s", self.address, error)
+                log.warning("rejected a connection from %s: %s", self._address, error)
         except OSError as error:
             is_tls = isinstance(error, ssl.SSLError) and not isinstance(error, ssl.SSLEOFError)
-            self.connection_limit.count_failure(self.address, reason(error), is_tls=is_tls)
+            self._connection_limit.count_failure(self._address, reason(error), is_tls=is_tls)
             forget_stack(error)
         finally:
             if not self._is_taken_over:
-                self.connection_limit.release()
+                self._connection_limit.release()
 
     async def _read_preface(self) -> None:
         """Read the PROXY header and detect TLS, as the listener requires.
@@ -100,52 +106,52 @@ class IncomingConnection(asyncio.Protocol):
         """
         try:
             async with asyncio.timeout(HANDSHAKE_SECONDS_MAX):
-                if self.proxy_from is not None:
-                    await self._read_proxy_header(self.proxy_from)
-                is_either = self.tls is not None and self.has_plain
+                if self._proxy_from is not None:
+                    await self._read_proxy_header(self._proxy_from)
+                is_either = self._tls is not None and self._has_plain
                 if is_either and await self._peek(1) != _TLS_HANDSHAKE:
-                    self.tls = None
+                    self._tls = None
         except BaseException:
             # There is no transport yet to close the socket.
-            self.accepted.close()
+            self._accepted.close()
             raise
 
     async def _read_proxy_header(self, is_trusted: Callable[[str], bool]) -> None:
         """Consume exactly the header, and leave the data behind it in the socket."""
-        if not is_trusted(self.address):
+        if not is_trusted(self._address):
             raise ProxyHeaderError(_UNTRUSTED)
         consumed = b""
         while data := await self._peek(HEADER_BYTES_MAX):
             header = parse_header(consumed + data)
-            consumed += self.accepted.recv(header.size - len(consumed) if header else len(data))
+            consumed += self._accepted.recv(header.size - len(consumed) if header else len(data))
             if header is not None:
                 self._header = header
-                self.address = header.client[0] if header.client else self.address
+                self._address = header.client[0] if header.client else self._address
                 return
         raise ConnectionResetError("the connection was closed before the end of the PROXY header")
 
     async def _peek(self, size: int) -> bytes:
         loop = asyncio.get_running_loop()
         readable = asyncio.Event()
-        loop.add_reader(self.accepted, readable.set)
+        loop.add_reader(self._accepted, readable.set)
         try:
             await readable.wait()
         finally:
-            loop.remove_reader(self.accepted)
-        return self.accepted.recv(size, socket.MSG_PEEK)
+            loop.remove_reader(self._accepted)
+        return self._accepted.recv(size, socket.MSG_PEEK)
 
     async def _connect(self, protocol: asyncio.Protocol) -> None:
-        await asyncio.get_running_loop().connect_accepted_socket(lambda: protocol, self.accepted)
+        await asyncio.get_running_loop().connect_accepted_socket(lambda: protocol, self._accepted)
 
     async def _handshake(self, tls: IncomingTls) -> None:
-        self.connection_limit.handshakes_open += 1
+        self._connection_limit.handshakes_open += 1
         try:
             await TlsTransport(self, tls.context(), None).establish(self._connect)
             if self._rejected is not None:
                 # The connection counts until its TLS shutdown completes.
                 await self._closed.wait()
         finally:
-            self.connection_limit.handshakes_open -= 1
+            self._connection_limit.handshakes_open -= 1
             if self._rejected is not None:
                 self._rejected.abort()
                 self._rejected = None
@@ -153,21 +159,21 @@ class IncomingConnection(asyncio.Protocol):
     def abandon(self, _: object) -> None:
         """Close the socket if the listener closed before ``open`` started."""
         if not self._has_begun:
-            self.accepted.close()
-            self.connection_limit.release()
+            self._accepted.close()
+            self._connection_limit.release()
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Check the client's certificate, and hand over to the real protocol."""
         # uvloop's transports are not subclasses of asyncio's, so this cannot be checked.
         stream: Any = transport
-        problem = "" if self.tls is None else self.tls.rejection_reason(stream)
+        problem = "" if self._tls is None else self._tls.rejection_reason(stream)
         if problem:
             self._rejected = stream
-            self.connection_limit.count_failure(self.address, problem, is_tls=True)
+            self._connection_limit.count_failure(self._address, problem, is_tls=True)
             stream.close()
             return
         self._is_taken_over = True
-        successor = self.new_protocol()
+        successor = self._new_protocol()
         stream.set_protocol(successor)
         if self._header is not None:
             stream = ProxiedTransport(stream, self._header)

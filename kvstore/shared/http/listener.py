@@ -12,7 +12,6 @@ import errno
 import logging
 import socket
 from collections.abc import Awaitable, Callable, Iterable, Sequence
-from dataclasses import KW_ONLY, dataclass
 from typing import Final, Protocol
 
 from kvstore.shared.http.addresses import Address, by_address, is_https
@@ -86,7 +85,6 @@ async def open_listeners(
     return opened
 
 
-@dataclass(eq=False, repr=False)
 class Listener:
     """A listener on one address. It must be opened and closed on the event loop.
 
@@ -99,14 +97,20 @@ class Listener:
             address that this function accepts.
     """
 
-    new_protocol: Callable[[], asyncio.Protocol]
-    connection_limit: ConnectionLimit
-    tls: IncomingTls | None = None
-    _: KW_ONLY
-    has_plain: bool = True
-    proxy_from: Callable[[str], bool] | None = None
-
-    def __post_init__(self) -> None:
+    def __init__(
+        self,
+        new_protocol: Callable[[], asyncio.Protocol],
+        connection_limit: ConnectionLimit,
+        tls: IncomingTls | None = None,
+        *,
+        has_plain: bool = True,
+        proxy_from: Callable[[str], bool] | None = None,
+    ) -> None:
+        self.new_protocol = new_protocol
+        self.connection_limit = connection_limit
+        self.tls = tls
+        self.has_plain = has_plain
+        self.proxy_from = proxy_from
         self._loop = asyncio.get_running_loop()
         self._tasks: set[asyncio.Task[None]] = set()
         self._file: SocketFile | None = None

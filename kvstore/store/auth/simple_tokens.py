@@ -7,7 +7,6 @@ unique. Tokens are not replicated state; each member expires them by its own clo
 import string
 from collections import OrderedDict
 from collections.abc import Callable
-from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 
 import msgspec
@@ -41,7 +40,6 @@ class _UserTokens(msgspec.Struct):
         return len(self.new) + len(self.reused)
 
 
-@dataclass(slots=True, eq=False, repr=False)
 class SimpleTokens:
     """A table of tokens that expire after ``ttl_seconds`` without use.
 
@@ -55,22 +53,40 @@ class SimpleTokens:
     revive expired tokens.
     """
 
-    clock: Callable[[], float]
-    ttl_seconds: float
-    rng: "random.Random"
-    count_max: int = TOKENS_MAX
-    # Ordered by last use, and therefore by deadline, since all tokens have the same TTL.
-    _tokens: OrderedDict[str, _Token] = field(default_factory=OrderedDict)
-    _by_user: dict[str, _UserTokens] = field(default_factory=dict)
-    dropped_total: int = 0
-    _replayed_index: int = 0
+    __slots__ = (
+        "_by_user",
+        "_clock",
+        "_count_max",
+        "_replayed_index",
+        "_rng",
+        "_tokens",
+        "_ttl_seconds",
+        "dropped_total",
+    )
+
+    def __init__(
+        self,
+        clock: Callable[[], float],
+        ttl_seconds: float,
+        rng: "random.Random",
+        count_max: int = TOKENS_MAX,
+    ) -> None:
+        self._clock = clock
+        self._ttl_seconds = ttl_seconds
+        self._rng = rng
+        self._count_max = count_max
+        # Ordered by last use, and therefore by deadline, since all tokens have the same TTL.
+        self._tokens: OrderedDict[str, _Token] = OrderedDict()
+        self._by_user: dict[str, _UserTokens] = {}
+        self.dropped_total = 0
+        self._replayed_index = 0
 
     def __len__(self) -> int:
         return len(self._tokens)
 
     def new_prefix(self) -> str:
         """Return the random part of a new token."""
-        return "".join(self.rng.choices(string.ascii_letters, k=PREFIX_LETTERS))
+        return "".join(self._rng.choices(string.ascii_letters, k=PREFIX_LETTERS))
 
     def identify(self, token: str, auth_revision: int) -> Identity:
         """Return the token's user and reset its TTL.
@@ -78,12 +94,12 @@ class SimpleTokens:
         Raises:
             KvError: INVALID_AUTH_TOKEN if the token is unknown or expired.
         """
-        now = self.clock()
+        now = self._clock()
         record = self._tokens.get(token)
         if record is None or record.deadline <= now:
             self._remove_expired()
             raise ErrorKind.INVALID_AUTH_TOKEN.error()
-        record.deadline = now + self.ttl_seconds
+        record.deadline = now + self._ttl_seconds
         self._tokens.move_to_end(token)
         owned = self._by_user[record.user]
         if token in owned.reused:
@@ -104,12 +120,12 @@ class SimpleTokens:
         if int(index) <= self._replayed_index:
             return
         self._remove_expired()
-        if len(self._tokens) >= self.count_max:
+        if len(self._tokens) >= self._count_max:
             self.dropped_total += 1
             heaviest = max(self._by_user.values(), key=len)
             self._remove(next(iter(heaviest.new or heaviest.reused)))
-        now = self.clock()
-        self._tokens[token] = _Token(user, now, now + self.ttl_seconds)
+        now = self._clock()
+        self._tokens[token] = _Token(user, now, now + self._ttl_seconds)
         self._by_user.setdefault(user, _UserTokens()).new[token] = None
 
     def forget_user(self, user: str) -> None:
@@ -124,7 +140,7 @@ class SimpleTokens:
         self._by_user.clear()
 
     def _remove_expired(self) -> None:
-        now = self.clock()
+        now = self._clock()
         while self._tokens:
             token = next(iter(self._tokens))
             if self._tokens[token].deadline > now:

@@ -6,7 +6,6 @@ precedence of errors follow etcd.
 
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass, field
 from typing import Final, TypeAlias, assert_never
 
 import msgspec
@@ -129,7 +128,6 @@ class Access:
 _NO_ACCESS: Final = Access([])
 
 
-@dataclass(slots=True, eq=False, repr=False)
 class AuthStore:
     """All users and roles.
 
@@ -141,17 +139,31 @@ class AuthStore:
         services: The service tokens and trusted issuers.
     """
 
-    enabled: bool = False
-    revision: int = 1
-    _users: dict[str, User] = field(default_factory=dict)
-    _roles: dict[str, RoleRecord] = field(default_factory=dict)
-    services: ServiceAccounts = field(default_factory=ServiceAccounts)
-    # Computed on demand and cleared on every change, since changes are rare.
-    _access: dict[str, Access] = field(default_factory=dict)
-    _access_by_roles: dict[tuple[str, ...], Access] = field(default_factory=dict)
-    _principals: dict[str, User] = field(default_factory=dict)
-    _added: dict[str, int] = field(default_factory=dict)
-    _password_set: dict[str, int] = field(default_factory=dict)
+    __slots__ = (
+        "_access",
+        "_access_by_roles",
+        "_added",
+        "_password_set",
+        "_principals",
+        "_roles",
+        "_users",
+        "enabled",
+        "revision",
+        "services",
+    )
+
+    def __init__(self) -> None:
+        self.enabled = False
+        self.revision = 1
+        self._users: dict[str, User] = {}
+        self._roles: dict[str, RoleRecord] = {}
+        self.services = ServiceAccounts()
+        # Computed on demand and cleared on every change, since changes are rare.
+        self._access: dict[str, Access] = {}
+        self._access_by_roles: dict[tuple[str, ...], Access] = {}
+        self._principals: dict[str, User] = {}
+        self._added: dict[str, int] = {}
+        self._password_set: dict[str, int] = {}
 
     # --- queries ----------------------------------------------------------------------------------
 

@@ -6,7 +6,6 @@ is applied.
 """
 
 from collections.abc import Collection, Iterable, Iterator, Sequence
-from dataclasses import KW_ONLY, dataclass, field
 from heapq import merge
 from itertools import islice
 from typing import Final, TypeAlias
@@ -37,7 +36,6 @@ _MERGE_STEP: Final = 64
 _AttachedKeys: TypeAlias = bytes | set[bytes] | SortedSet[bytes]
 
 
-@dataclass(slots=True, eq=False, repr=False)
 class Lessor:
     """The set of all leases in a store.
 
@@ -54,17 +52,34 @@ class Lessor:
         revoked_total: The number of leases revoked since the state was loaded.
     """
 
-    min_ttl_seconds: int
-    _: KW_ONLY
-    checkpoint_interval_seconds: float = CHECKPOINT_INTERVAL_SECONDS
-    expire_retry_seconds: float = EXPIRE_RETRY_SECONDS
-    leases: dict[LeaseId, Lease] = field(init=False, default_factory=dict)
-    # Most leases have one key, which is stored directly. A container per lease would add work
-    # for the garbage collector.
-    _keys: dict[LeaseId, _AttachedKeys] = field(init=False, default_factory=dict)
-    _clock: LeaseClock | None = field(init=False, default=None)
-    granted: Histogram = field(init=False, default_factory=lambda: Histogram(TTL_BOUNDS))
-    revoked_total: int = field(init=False, default=0)
+    __slots__ = (
+        "_checkpoint_interval_seconds",
+        "_clock",
+        "_expire_retry_seconds",
+        "_keys",
+        "_min_ttl_seconds",
+        "granted",
+        "leases",
+        "revoked_total",
+    )
+
+    def __init__(
+        self,
+        min_ttl_seconds: int,
+        *,
+        checkpoint_interval_seconds: float = CHECKPOINT_INTERVAL_SECONDS,
+        expire_retry_seconds: float = EXPIRE_RETRY_SECONDS,
+    ) -> None:
+        self._min_ttl_seconds = min_ttl_seconds
+        self._checkpoint_interval_seconds = checkpoint_interval_seconds
+        self._expire_retry_seconds = expire_retry_seconds
+        self.leases: dict[LeaseId, Lease] = {}
+        # Most leases have one key, which is stored directly. A container per lease would add work
+        # for the garbage collector.
+        self._keys: dict[LeaseId, _AttachedKeys] = {}
+        self._clock: LeaseClock | None = None
+        self.granted = Histogram(TTL_BOUNDS)
+        self.revoked_total = 0
 
     def __len__(self) -> int:
         return len(self.leases)
@@ -89,7 +104,7 @@ class Lessor:
             raise ErrorKind.LEASE_TTL_TOO_LARGE.error()
         if lease_id in self.leases:
             raise ErrorKind.LEASE_EXIST.error()
-        lease = Lease(lease_id, max(ttl_seconds, self.min_ttl_seconds), 0, index)
+        lease = Lease(lease_id, max(ttl_seconds, self._min_ttl_seconds), 0, index)
         self.leases[lease_id] = lease
         self.granted.add(lease.ttl_seconds)
         if self._clock is not None:
@@ -225,8 +240,8 @@ class Lessor:
             self.leases,
             now,
             extend_seconds,
-            self.checkpoint_interval_seconds,
-            self.expire_retry_seconds,
+            self._checkpoint_interval_seconds,
+            self._expire_retry_seconds,
         )
         for lease in reversed(self.leases.values()):
             if last_index is None or lease.granted_index <= last_index:

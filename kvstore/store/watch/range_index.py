@@ -9,7 +9,6 @@ Watchers of the same range share a group, which takes a single entry.
 """
 
 from bisect import bisect_right, insort
-from dataclasses import dataclass, field
 from typing import Final, TypeAlias, TypeVar
 
 from kvstore.store.mvcc.keyrange import prefix_end
@@ -28,18 +27,29 @@ client cannot slow down all writes.
 """
 
 
-@dataclass(slots=True, eq=False, repr=False)
 class RangeIndex:
     """Watchers, indexed by key range."""
 
-    _exact: dict[bytes, Group] = field(default_factory=dict)
-    _prefixes: dict[bytes, Group] = field(default_factory=dict)
-    _lengths: list[int] = field(default_factory=list)
-    _length_counts: dict[int, int] = field(default_factory=dict)
-    _open: dict[bytes, Group] = field(default_factory=dict)
-    _open_starts: list[bytes] = field(default_factory=list)
-    _others: dict[tuple[bytes, bytes], Group] = field(default_factory=dict)
-    _tree: IntervalTree[Group] = field(default_factory=IntervalTree)
+    __slots__ = (
+        "_exact",
+        "_length_counts",
+        "_lengths",
+        "_open",
+        "_open_starts",
+        "_others",
+        "_prefixes",
+        "_tree",
+    )
+
+    def __init__(self) -> None:
+        self._exact: dict[bytes, Group] = {}
+        self._prefixes: dict[bytes, Group] = {}
+        self._lengths: list[int] = []
+        self._length_counts: dict[int, int] = {}
+        self._open: dict[bytes, Group] = {}
+        self._open_starts: list[bytes] = []
+        self._others: dict[tuple[bytes, bytes], Group] = {}
+        self._tree: IntervalTree[Group] = IntervalTree()
 
     def add(self, watcher: Watcher) -> None:
         """Start matching a watcher's keys."""

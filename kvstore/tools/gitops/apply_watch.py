@@ -6,7 +6,6 @@ import logging
 import math
 import time
 from collections.abc import Callable
-from dataclasses import KW_ONLY, dataclass
 from typing import Final, TypeVar
 
 from kvstore.client import Store, attributed
@@ -29,7 +28,6 @@ POLL_SHARE_MAX: Final = 0.1
 """The maximum fraction of time spent polling. Large folders are polled less often."""
 
 
-@dataclass(eq=False, repr=False)
 class ApplyLoop:
     """Applies each new state of a source to a store.
 
@@ -42,15 +40,22 @@ class ApplyLoop:
         clock: A monotonic clock.
     """
 
-    store: Store
-    states: SourcePoller
-    _: KW_ONLY
-    prune: bool
-    message: str = ""
-    pause: Callable[[float], None] = time.sleep
-    clock: Callable[[], float] = time.monotonic
-
-    def __post_init__(self) -> None:
+    def __init__(
+        self,
+        store: Store,
+        states: SourcePoller,
+        *,
+        prune: bool,
+        message: str = "",
+        pause: Callable[[float], None] = time.sleep,
+        clock: Callable[[], float] = time.monotonic,
+    ) -> None:
+        self._store = store
+        self._states = states
+        self._prune = prune
+        self._message = message
+        self._pause = pause
+        self._clock = clock
         self._applied: object = None
         self._last_error = ""
         self._notices: object = None
@@ -63,7 +68,7 @@ class ApplyLoop:
         """Poll at the given interval until interrupted."""
         try:
             while True:
-                self.pause(max(seconds, self.poll() / POLL_SHARE_MAX))
+                self._pause(max(seconds, self.poll() / POLL_SHARE_MAX))
         except KeyboardInterrupt:
             log.info("stopped by a signal")
 
@@ -74,13 +79,13 @@ class ApplyLoop:
                 self._check_cluster()
             except KvstoreError as error:
                 self._stall(describe_error(error))
-        started = self.clock()
+        started = self._clock()
         state = None
         try:
-            state = self.states.poll()
+            state = self._states.poll()
         except KvstoreError as error:
             self._log_error("the next state", error)
-        elapsed = self.clock() - started
+        elapsed = self._clock() - started
         if state is not None and state.token != self._applied:
             try:
                 log.info("%s: %s", state.name, self._apply(state))
@@ -97,20 +102,20 @@ class ApplyLoop:
         source = state.read()
         self._prefix = source.prefix
         self._check_cluster()
-        plan = self._retry(lambda: plan_for(self.store, source, prune=self.prune))
+        plan = self._retry(lambda: plan_for(self._store, source, prune=self._prune))
         self._log_notices(state, list(plan.notices))
         plan.check_rollouts(any_key=False)
         if not plan.changes:
             return f"nothing to change at revision {plan.revision}"
         check_not_emptying(plan)
-        self._retry(lambda: check_plan(self.store, plan))
-        self._write(plan, self.message or default_message(self.store, source), source.commit)
+        self._retry(lambda: check_plan(self._store, plan))
+        self._write(plan, self._message or default_message(self._store, source), source.commit)
         return f"{plan.counts()}, revision {self._revision}"
 
     def _write(self, plan: Plan, message: str, commit: str) -> None:
         plan.check_direct()
         plan.check_message(message)
-        writer = PlanWriter(self.store, self._retry)
+        writer = PlanWriter(self._store, self._retry)
         with attributed(message, commit):
             *_, self._revision = writer.write(writer.split(plan.changes))
 
@@ -123,7 +128,7 @@ class ApplyLoop:
 
     def _check_cluster(self) -> None:
         """Make a linearizable read, and forget the applied state if the cluster was replaced."""
-        header = self._retry(lambda: read_header(self.store, self._prefix))
+        header = self._retry(lambda: read_header(self._store, self._prefix))
         is_same = header.cluster_id == self._cluster_id and header.revision >= self._revision
         if self._applied is not None and not is_same:
             log.warning(
@@ -137,7 +142,7 @@ class ApplyLoop:
 
     def _retry(self, call: Callable[[], T]) -> T:
         """Retry a call until the store responds, and log when the outage begins and ends."""
-        result = with_retries(call, on_wait=self._stall, pause=self.pause, seconds=math.inf)
+        result = with_retries(call, on_wait=self._stall, pause=self._pause, seconds=math.inf)
         if self._is_stalled:
             self._is_stalled = False
             log.info("resumed: the store is available again")

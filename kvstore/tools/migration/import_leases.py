@@ -11,7 +11,6 @@ import math
 import threading
 import time
 from collections.abc import Callable
-from dataclasses import dataclass
 from typing import Final
 
 import msgspec
@@ -39,7 +38,6 @@ class _TrackedLease(msgspec.Struct):
     expires_at: float
 
 
-@dataclass(eq=False, repr=False)
 class ImportedLeases:
     """Copies leases to the destination and keeps them alive.
 
@@ -50,12 +48,17 @@ class ImportedLeases:
         clock: A monotonic clock.
     """
 
-    source: Client
-    destination: Client
-    report: Callable[[str], None]
-    clock: Callable[[], float] = time.monotonic
-
-    def __post_init__(self) -> None:
+    def __init__(
+        self,
+        source: Client,
+        destination: Client,
+        report: Callable[[str], None],
+        clock: Callable[[], float] = time.monotonic,
+    ) -> None:
+        self._source = source
+        self._destination = destination
+        self._report = report
+        self._clock = clock
         self._tracked: dict[int, _TrackedLease] = {}
         self._expired: set[int] = set()
         self._list_at = 0.0
@@ -68,17 +71,17 @@ class ImportedLeases:
         """
         if lease in self._tracked:
             return True
-        remaining = self.source.lease_time_to_live(lease)
+        remaining = self._source.lease_time_to_live(lease)
         if remaining.TTL < 0:
             return False
         try:
-            self.destination.lease_grant(remaining.grantedTTL, lease)
+            self._destination.lease_grant(remaining.grantedTTL, lease)
         except KvError as error:
             # An earlier import or a snapshot already created it.
             if error != ErrorKind.LEASE_EXIST.error():
                 raise
-            self.destination.lease_keep_alive(lease)
-        now = self.clock()
+            self._destination.lease_keep_alive(lease)
+        now = self._clock()
         check_at = now + remaining.grantedTTL / CHECKS_PER_TTL
         self._expired.discard(lease)
         self._tracked[lease] = _TrackedLease(remaining.grantedTTL, check_at, now + remaining.TTL)
@@ -91,7 +94,7 @@ class ImportedLeases:
             KvError: The request failed.
         """
         # Cache the result, because all of the lease's keys are deleted together.
-        if lease not in self._expired and self.source.lease_time_to_live(lease).TTL < 0:
+        if lease not in self._expired and self._source.lease_time_to_live(lease).TTL < 0:
             self._expired.add(lease)
         return lease in self._expired
 
@@ -106,7 +109,7 @@ class ImportedLeases:
 
     def poll(self) -> None:
         """Check the leases that are due."""
-        now = self.clock()
+        now = self._clock()
         if now >= self._list_at:
             self._list_at = now + LIST_SECONDS
             self._import_listed()
@@ -117,16 +120,16 @@ class ImportedLeases:
 
     def _import_listed(self) -> None:
         try:
-            for status in self.source.lease_list().leases:
+            for status in self._source.lease_list().leases:
                 self.ensure(status.ID)
         except KvError as error:
             if not is_transient(error):
                 self._list_at = math.inf
-                self.report(f"leases without keys are not imported: {error.message}")
+                self._report(f"leases without keys are not imported: {error.message}")
 
     def _check(self, lease: int, tracked: _TrackedLease) -> None:
         try:
-            remaining = self.source.lease_time_to_live(lease)
+            remaining = self._source.lease_time_to_live(lease)
         except KvError:
             # Keep the lease alive while the source is unavailable.
             pass
@@ -137,16 +140,16 @@ class ImportedLeases:
             if remaining.TTL == 0 and tracked.ttl_seconds > 2 * ROUNDED_SECONDS:
                 # An overdue lease reports 0 until it is revoked, which is not a renewal.
                 return
-            expires_at = self.clock() + remaining.TTL
+            expires_at = self._clock() + remaining.TTL
             # Scale the margin down for a short lease, which could expire before a renewal is
             # certain.
             if expires_at <= tracked.expires_at + min(ROUNDED_SECONDS, tracked.ttl_seconds / 10):
                 return
             tracked.expires_at = expires_at
         try:
-            exists = self.destination.lease_keep_alive(lease).TTL > 0
+            exists = self._destination.lease_keep_alive(lease).TTL > 0
         except KvError as error:
             exists = error != ErrorKind.LEASE_NOT_FOUND.error()
         if not exists:
             self._tracked.pop(lease, None)
-            self.report(f"lease {lease:x} expired at the destination: restart the import")
+            self._report(f"lease {lease:x} expired at the destination: restart the import")

@@ -11,7 +11,6 @@ the source are ignored.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
-from dataclasses import dataclass
 from functools import partial
 from typing import NamedTuple, TypeVar
 
@@ -59,7 +58,6 @@ class KeyImport(NamedTuple):
     lease_before: int = 0
 
 
-@dataclass(eq=False, repr=False)
 class ImportWriter:
     """Writes an import's changes to the destination.
 
@@ -78,13 +76,19 @@ class ImportWriter:
         revision: The destination's revision.
     """
 
-    destination: Client
-    clients: ClientWrites
-    leases: ImportedLeases
-    report: Callable[[str], None]
-    pause: Callable[[float], None]
-
-    def __post_init__(self) -> None:
+    def __init__(
+        self,
+        destination: Client,
+        clients: ClientWrites,
+        leases: ImportedLeases,
+        report: Callable[[str], None],
+        pause: Callable[[float], None],
+    ) -> None:
+        self._destination = destination
+        self._clients = clients
+        self._leases = leases
+        self._report = report
+        self._pause = pause
         self._progress_revision = 0
         # The mod revision at which the import left each key; 0 if it is absent.
         self._written_at: dict[bytes, int] = {}
@@ -92,13 +96,13 @@ class ImportWriter:
         self._leased: set[bytes] = set()
         self.started_empty = False
         self.own_until = 0
-        self.client_keys = self.clients.keys
+        self.client_keys = clients.keys
         self.total = 0
-        self.revision = DestinationRevision(self.destination, self.report, self.pause)
+        self.revision = DestinationRevision(destination, report, pause)
 
     def progress(self) -> tuple[bytes | None, int]:
         """Return the stored progress record and the destination's current revision."""
-        response = self.destination.get(PROGRESS_KEY)
+        response = self._destination.get(PROGRESS_KEY)
         assert response.header is not None, "a range response has a header"
         record = response.kvs[0] if response.kvs else None
         self._progress_revision = record.mod_revision if record else 0
@@ -107,11 +111,11 @@ class ImportWriter:
 
     def watch_clients(self) -> None:
         """Start tracking what clients have written since the import last wrote."""
-        self.clients.begin((self._progress_revision or self.revision.known) + 1)
+        self._clients.begin((self._progress_revision or self.revision.known) + 1)
 
     def has_keys(self) -> bool:
         """Check whether the destination has any keys."""
-        pairs = self.destination.get(b"\0", b"\0", limit=2, keys_only=True).kvs
+        pairs = self._destination.get(b"\0", b"\0", limit=2, keys_only=True).kvs
         return any(pair.key != SCRATCH_KEY for pair in pairs)
 
     def missing(self, changes: Sequence[KeyImport]) -> list[KeyImport]:
@@ -125,7 +129,7 @@ class ImportWriter:
         end = last + b"\0"  # On its own, a NUL byte means no upper bound.
         start = after + b"\0"
         while True:
-            page = self._retry(partial(self.destination.get, start, end, limit=PAGE_KEYS))
+            page = self._retry(partial(self._destination.get, start, end, limit=PAGE_KEYS))
             pairs |= {pair.key: pair for pair in page.kvs}
             if not page.more:
                 return pairs
@@ -179,11 +183,11 @@ class ImportWriter:
             for key in expected
         ]
         try:
-            response = self._retry(lambda: self.destination.txn(conditions, writes, reads))
+            response = self._retry(lambda: self._destination.txn(conditions, writes, reads))
         except KvError as error:
             if error != ErrorKind.LEASE_NOT_FOUND.error():
                 raise
-            self.leases.forget()
+            self._leases.forget()
             return 0
         if response.succeeded:
             assert response.header is not None, "a txn response has a header"
@@ -246,7 +250,7 @@ class ImportWriter:
             for revision in revisions
         ]
         try:
-            reply = self._retry(lambda: self.destination.txn([], reads))
+            reply = self._retry(lambda: self._destination.txn([], reads))
         except KvError as error:
             if error != ErrorKind.COMPACTED.error():
                 raise
@@ -261,7 +265,7 @@ class ImportWriter:
 
     def _look_up(self, keys: Iterable[bytes]) -> dict[bytes, KeyValue]:
         reads = [RequestOp(request_range=RangeRequest(key)) for key in keys]
-        return _pairs(self._retry(lambda: self.destination.txn([], reads)))
+        return _pairs(self._retry(lambda: self._destination.txn([], reads)))
 
     # --- leases -----------------------------------------------------------------------------------
 
@@ -272,19 +276,19 @@ class ImportWriter:
         lease = change.lease_before
         if change.value is not None or not lease:
             return False
-        return self._retry(lambda: self.leases.has_ended(lease))
+        return self._retry(lambda: self._leases.has_ended(lease))
 
     def _with_lease(self, change: KeyImport) -> KeyImport:
         """Ensure that the change's lease exists, or turn the change into a deletion if it has
         expired.
         """
         lease = change.lease
-        if not lease or self._retry(lambda: self.leases.ensure(lease)):
+        if not lease or self._retry(lambda: self._leases.ensure(lease)):
             return change
         return change._replace(value=None, lease=0)
 
     def _retry(self, call: Callable[[], T]) -> T:
-        return with_retries(call, self.report, self.pause)
+        return with_retries(call, self._report, self._pause)
 
 
 def _operation(change: KeyImport) -> RequestOp:

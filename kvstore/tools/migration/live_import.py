@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import itertools
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass
 from typing import Any, Final
 
 import msgspec
@@ -45,7 +44,6 @@ class ImportProgress(msgspec.Struct, frozen=True, omit_defaults=True):
     step: int = 0
 
 
-@dataclass(eq=False, repr=False)
 class LiveImport:
     """Copies the keys of a running etcd and follows its changes.
 
@@ -59,12 +57,17 @@ class LiveImport:
         progress: The current progress record.
     """
 
-    source: SourcePrefix
-    writer: ImportWriter
-    report: Callable[[str], None]
-    changes_max: int = CHANGES_MAX
-
-    def __post_init__(self) -> None:
+    def __init__(
+        self,
+        source: SourcePrefix,
+        writer: ImportWriter,
+        report: Callable[[str], None],
+        changes_max: int = CHANGES_MAX,
+    ) -> None:
+        self._source = source
+        self._writer = writer
+        self._report = report
+        self._changes_max = changes_max
         # Whether the destination was empty, so that its whole content is known.
         self._is_new = False
         self._has_started = False
@@ -83,7 +86,7 @@ class LiveImport:
             ImportConflictError: The destination has keys that are not from this import.
             RevisionGapError: The destination's revision is too far behind.
         """
-        record, present_revision = self.writer.progress()
+        record, present_revision = self._writer.progress()
         if record is not None:
             self.progress = msgspec.json.decode(record, type=ImportProgress)
             if self.progress.source != source_id:
@@ -93,16 +96,16 @@ class LiveImport:
                 )
         elif revision:
             self.progress = ImportProgress(source_id, revision, own_until=present_revision)
-        elif self.writer.has_keys():
+        elif self._writer.has_keys():
             raise ImportConflictError(
                 "the destination already has keys: use an empty cluster. If it was restored from "
                 "a snapshot of this etcd, pass the first missing revision as --rev"
             )
         else:
-            self.writer.started_empty = self._is_new = True
-            self.progress = ImportProgress(source_id, self.source.revision() + 1, b"")
-        self.writer.own_until = self.progress.own_until
-        self.writer.revision.check_gap(self.progress.next_revision)
+            self._writer.started_empty = self._is_new = True
+            self.progress = ImportProgress(source_id, self._source.revision() + 1, b"")
+        self._writer.own_until = self.progress.own_until
+        self._writer.revision.check_gap(self.progress.next_revision)
 
     def run(self) -> None:
         """Copy the missing keys, then replay changes until an error occurs.
@@ -120,37 +123,37 @@ class LiveImport:
                 else:
                     self._copy(self.progress.copied)
                 start = self.progress.next_revision
-                for events, next_revision in self.source.changes(start, prev_kv=True):
+                for events, next_revision in self._source.changes(start, prev_kv=True):
                     self._replay(events, next_revision)
                 return
             except KvError as error:
                 if not _is_compacted(error):
                     raise
-            self.report("etcd compacted changes before they were imported: comparing all keys")
+            self._report("etcd compacted changes before they were imported: comparing all keys")
             self._is_new = False
-            revision = with_retries(self.source.revision, self.report)
+            revision = with_retries(self._source.revision, self._report)
             self.progress = msgspec.structs.replace(
                 self.progress, next_revision=revision + 1, copied=b"", changes=0
             )
 
     def _start(self) -> None:
         if self._is_new:
-            self.writer.revision.start_at(self.progress.next_revision)
-        self.writer.watch_clients()
+            self._writer.revision.start_at(self.progress.next_revision)
+        self._writer.watch_clients()
         # After --rev, an idle source sends no change that would raise the revision.
-        self.writer.revision.advance(self.progress.next_revision - 1)
+        self._writer.revision.advance(self.progress.next_revision - 1)
         self._has_started = True
 
     def has_reached(self, revision: int) -> bool:
         """Check whether the destination has imported and reached a source revision."""
-        return self.progress.next_revision > revision and self.writer.revision.known >= revision
+        return self.progress.next_revision > revision and self._writer.revision.known >= revision
 
     def state(self) -> str:
         """Describe the progress for display."""
-        revision = self.writer.revision
+        revision = self._writer.revision
         if revision.target and self.progress.copied is not None:
             return f"raising the revision to match etcd: {revision.known} of {revision.target}"
-        client_keys = len(self.writer.client_keys)
+        client_keys = len(self._writer.client_keys)
         if self.progress.copied is not None:
             count = f": {self._copied_count} of {self._key_count}" if self._key_count else ""
             return f"copying all keys{count}"
@@ -165,8 +168,8 @@ class LiveImport:
         """Make the destination match the source at one revision, except for clients' keys."""
         revision = self.progress.next_revision - 1
         self._copied_count = 0
-        self._key_count = with_retries(lambda: self.source.count(revision, copied), self.report)
-        for page in self.source.pages(revision, copied):
+        self._key_count = with_retries(lambda: self._source.count(revision, copied), self._report)
+        for page in self._source.pages(revision, copied):
             if page:
                 self._sync_range(page, copied, page[-1].key)
                 copied = page[-1].key
@@ -178,7 +181,7 @@ class LiveImport:
         """Make the range (after, last] hold exactly these keys. An empty ``last`` means no
         bound.
         """
-        existing = {} if self._is_new else self.writer.present(after, last)
+        existing = {} if self._is_new else self._writer.present(after, last)
         changes = []
         for pair in pairs:
             current = existing.pop(pair.key, None)
@@ -190,10 +193,10 @@ class LiveImport:
 
     def _restore_leased(self) -> None:
         """Restore keys whose leases expired only at the destination while no import was running."""
-        for page in self.source.pages(self.progress.next_revision - 1):
+        for page in self._source.pages(self.progress.next_revision - 1):
             leased = [KeyImport(pair.key, pair.value, pair.lease) for pair in page if pair.lease]
             for batch in self._batches(leased):
-                missing = self.writer.missing(batch)
+                missing = self._writer.missing(batch)
                 if missing:
                     self._write(missing)
 
@@ -216,7 +219,7 @@ class LiveImport:
             self._write(batch, next_revision=next_revision, changes=0)
         else:
             # There are no changes, so the progress record need not be written.
-            self.writer.revision.advance(next_revision - 1)
+            self._writer.revision.advance(next_revision - 1)
             self.progress = msgspec.structs.replace(self.progress, next_revision=next_revision)
 
     def _write(self, batch: list[KeyImport], **progress: Any) -> None:
@@ -225,14 +228,14 @@ class LiveImport:
         # No change may get a lower revision than it had at the source: a watch that resumes here
         # would miss it. The write itself adds one revision.
         newest = updated.next_revision if updated.changes else updated.next_revision - 1
-        self.writer.revision.advance(newest - 1)
-        self.writer.write(batch, msgspec.json.encode(updated))
+        self._writer.revision.advance(newest - 1)
+        self._writer.write(batch, msgspec.json.encode(updated))
         self.progress = updated
 
     def _fits(self, changes: list[KeyImport]) -> bool:
         """Check whether changes fit in one transaction, which cannot change a key twice."""
         return (
-            len(changes) <= self.changes_max
+            len(changes) <= self._changes_max
             and len({change.key for change in changes}) == len(changes)
             and sum(map(_size, changes)) <= BATCH_BYTES
         )
@@ -244,7 +247,7 @@ class LiveImport:
         size = 0
         for change in changes:
             size += _size(change)
-            is_full = len(batch) == self.changes_max or size > BATCH_BYTES
+            is_full = len(batch) == self._changes_max or size > BATCH_BYTES
             if batch and (is_full or change.key in keys):
                 yield batch
                 batch, keys, size = [], set(), _size(change)

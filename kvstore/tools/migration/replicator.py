@@ -12,7 +12,6 @@ import heapq
 import itertools
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from dataclasses import dataclass
 from functools import partial
 from operator import itemgetter
 from typing import Final
@@ -58,7 +57,6 @@ class ClusterReplacedError(KvError):
         )
 
 
-@dataclass(eq=False, repr=False)
 class SourcePrefix:
     """Reads and watches the keys under a prefix, except those in the reserved namespace.
 
@@ -73,21 +71,27 @@ class SourcePrefix:
         error: Why ``changes`` is not following the cluster; None while it is.
     """
 
-    client: Client
-    prefix: bytes
-    report: Callable[[str], None]
-    pause: Callable[[float], None] = time.sleep
-    side: str = "source"
-
-    def __post_init__(self) -> None:
+    def __init__(
+        self,
+        client: Client,
+        prefix: bytes,
+        report: Callable[[str], None],
+        pause: Callable[[float], None] = time.sleep,
+        side: str = "source",
+    ) -> None:
+        self._client = client
+        self._side = side
         self._cluster_id = 0
         self.error: KvError | None = None
-        self._start = self.prefix or b"\0"
-        self._end = prefix_end(self.prefix)
+        self._prefix = prefix
+        self._start = prefix or b"\0"
+        self._end = prefix_end(prefix)
+        self._report = report
+        self._pause = pause
 
     def revision(self) -> int:
         """Return the current revision."""
-        header = self.client.get(self._start, self._end, limit=1, keys_only=True).header
+        header = self._client.get(self._start, self._end, limit=1, keys_only=True).header
         assert header is not None, "a range response has a header"
         self._check_cluster(header)
         return header.revision
@@ -97,19 +101,19 @@ class SourcePrefix:
             return
         self._cluster_id = self._cluster_id or header.cluster_id
         if header.cluster_id != self._cluster_id:
-            raise ClusterReplacedError(self.side)
+            raise ClusterReplacedError(self._side)
 
     def _on_status(self, error: KvError | None) -> None:
         if error is not None and self.error is None:
-            self.report(f"not following the {self.side}: {error.message}")
+            self._report(f"not following the {self._side}: {error.message}")
         elif error is None and self.error is not None:
-            self.report(f"following the {self.side} again")
+            self._report(f"following the {self._side} again")
         self.error = error
 
     def count(self, revision: int, after: bytes) -> int:
         """Count the keys after a given key at a revision."""
         start = after + b"\0" if after else self._start
-        return self.client.get(start, self._end, revision=revision, count_only=True).count
+        return self._client.get(start, self._end, revision=revision, count_only=True).count
 
     def pages(
         self, revision: int, after: bytes = b"", *, keys_only: bool = False
@@ -121,9 +125,9 @@ class SourcePrefix:
         """
         start = after + b"\0" if after else self._start
         limit = PAGE_NAMES if keys_only else PAGE_KEYS
-        get = partial(self.client.get, revision=revision, limit=limit, keys_only=keys_only)
+        get = partial(self._client.get, revision=revision, limit=limit, keys_only=keys_only)
         while True:
-            page = with_retries(partial(get, start, self._end), self.report, self.pause)
+            page = with_retries(partial(get, start, self._end), self._report, self._pause)
             self._check_cluster(page.header)
             yield [pair for pair in page.kvs if not pair.key.startswith(SYSTEM_PREFIX)]
             if not page.more:
@@ -137,7 +141,7 @@ class SourcePrefix:
             KvError: The source rejected the request.
         """
         for page in self.pages(self.revision(), keys_only=True):
-            yield from (pair.key.removeprefix(self.prefix) for pair in page)
+            yield from (pair.key.removeprefix(self._prefix) for pair in page)
 
     def changes(
         self, revision: int, *, prev_kv: bool = False
@@ -149,7 +153,7 @@ class SourcePrefix:
             ClusterReplacedError: The source was replaced or restored from a backup.
         """
         try:
-            with self.client.watch(
+            with self._client.watch(
                 self._start,
                 self._end,
                 start_revision=revision,
@@ -161,12 +165,12 @@ class SourcePrefix:
             ) as watch:
                 # After an error, a new iterator resumes where the watch stopped.
                 while response := with_retries(
-                    lambda: next(iter(watch), None), self.report, self.pause
+                    lambda: next(iter(watch), None), self._report, self._pause
                 ):
                     self._check_cluster(response.header)
                     yield list(filter(_is_copied, response.events)), watch.next_revision
         except ClusterChangedError as error:
-            raise ClusterReplacedError(self.side) from error
+            raise ClusterReplacedError(self._side) from error
 
 
 def compare_keys(

@@ -6,7 +6,6 @@ import math
 import random
 import time
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
 from typing import Final
 
 from msgspec.structs import replace
@@ -28,7 +27,6 @@ SINGLE_INSTANCES_MAX: Final = 20
 Instances = Mapping[bytes, bytes]
 
 
-@dataclass(eq=False, repr=False)
 class Renderer:
     """Writes each view, and keeps the services current while it retries a rejected one.
 
@@ -44,15 +42,23 @@ class Renderer:
             then one layer of instances.
     """
 
-    name: str
-    feed: Feed
-    key_layers: int
-    instances_of: Callable[[ConfigView], Instances]
-    write: Callable[[ConfigView, Instances], bool]
-    sleep: Callable[[float], bool]
-    record: ConfigCache | None
-
-    def __post_init__(self) -> None:
+    def __init__(
+        self,
+        name: str,
+        feed: Feed,
+        key_layers: int,
+        instances_of: Callable[[ConfigView], Instances],
+        write: Callable[[ConfigView, Instances], bool],
+        sleep: Callable[[float], bool],
+        record: ConfigCache | None,
+    ) -> None:
+        self._name = name
+        self._feed = feed
+        self._key_layers = key_layers
+        self._instances_of = instances_of
+        self._write = write
+        self._sleep = sleep
+        self._record = record
         self._view = self._good = ConfigView(0, ())
         self._installed: Instances = {}
         self._skipped: set[tuple[bytes, bytes]] = set()
@@ -73,15 +79,15 @@ class Renderer:
         except Rejected as error:
             if not may_retry:
                 raise
-            self.feed.rejected(view, error.message)
+            self._feed.rejected(view, error.message)
             self._recover(error)
 
     def follow(self, splay_seconds: float) -> None:
         """Write each change, until this process is asked to exit."""
-        while self.sleep(POLL_SECONDS):
-            if (view := self.feed.poll()) is not None:
-                if self.sleep(random.Random().random() * splay_seconds):
-                    self._change(self.feed.poll() or view)
+        while self._sleep(POLL_SECONDS):
+            if (view := self._feed.poll()) is not None:
+                if self._sleep(random.Random().random() * splay_seconds):
+                    self._change(self._feed.poll() or view)
             elif time.monotonic() >= self._retry_at:
                 if not self._has_untried:
                     self._skipped.clear()
@@ -90,14 +96,14 @@ class Renderer:
     def _change(self, view: ConfigView) -> None:
         previous, self._view = self._view, view
         keys, previous_keys, good_keys = (
-            each.layers[: self.key_layers] for each in (view, previous, self._good)
+            each.layers[: self._key_layers] for each in (view, previous, self._good)
         )
         if keys != previous_keys:
             self._pause_seconds = 0.0
         elif keys != good_keys and isinstance(self._failure, ReloadFailed):
             # These keys disturb the program, so only the timer tries them again.
             self._follow_services()
-            self.feed.rejected(view, self._failure.message)
+            self._feed.rejected(view, self._failure.message)
             return
         self._try(is_retry=False)
 
@@ -107,7 +113,7 @@ class Renderer:
         except Rejected as error:
             # The message of a retry may differ in a time or a file name, which is not news.
             if not is_retry or type(error) is not type(self._failure):
-                self.feed.rejected(self._view, error.message)
+                self._feed.rejected(self._view, error.message)
             self._recover(error)
 
     def _recover(self, failure: Rejected) -> None:
@@ -121,20 +127,20 @@ class Renderer:
 
     def _apply(self) -> None:
         view = self._view
-        instances = self.instances_of(view)
-        if self.write(view, instances):
-            log(f"rendered {self.name} from {describe(view)}")
+        instances = self._instances_of(view)
+        if self._write(view, instances):
+            log(f"rendered {self._name} from {describe(view)}")
         self._good = view
         self._remember(instances)
         self._failure, self._pause_seconds, self._retry_at = None, 0.0, math.inf
         self._skipped.clear()
-        self.feed.applied(view)
+        self._feed.applied(view)
 
     def _follow_services(self) -> None:
         """Install the last good keys with as many of the current instances as are accepted."""
         if not self._good.layers and not self._recall():
             return
-        current = self.instances_of(self._view)
+        current = self._instances_of(self._view)
         self._skipped.intersection_update(current.items())
         changed = [
             item
@@ -152,7 +158,7 @@ class Renderer:
         self._has_untried = len(changed) > SINGLE_INSTANCES_MAX
         install([])
         for item in changed[:SINGLE_INSTANCES_MAX]:
-            if not self.sleep(0):
+            if not self._sleep(0):
                 return
             if len(changed) == 1 or not install([item]):
                 log(f"skipping the rejected change to the instance {quote_key(item[0])}")
@@ -160,9 +166,9 @@ class Renderer:
 
     def _install(self, instances: Instances) -> bool:
         try:
-            if instances != self._installed and self.write(self._good, instances):
+            if instances != self._installed and self._write(self._good, instances):
                 log(
-                    f"rendered {self.name} from the keys of {describe(self._good)} "
+                    f"rendered {self._name} from the keys of {describe(self._good)} "
                     f"and the services of revision {self._view.revision}"
                 )
         except Rejected:
@@ -172,15 +178,15 @@ class Renderer:
 
     def _remember(self, instances: Instances) -> None:
         self._installed = instances
-        if self.record is not None:
-            layers = (*self._good.layers[: self.key_layers], dict(instances))
+        if self._record is not None:
+            layers = (*self._good.layers[: self._key_layers], dict(instances))
             # The record describes the file, so it includes a rollout's candidates.
             view = replace(self._good, layers=layers, rollout="", is_cached=False)
-            self.record.save(view, view.revision)
+            self._record.save(view, view.revision)
 
     def _recall(self) -> bool:
         """Load what an earlier process rendered the file from, and return whether that is known."""
-        saved = None if self.record is None else self.record.load()
+        saved = None if self._record is None else self._record.load()
         if saved is None or saved.view.cluster_id != self._view.cluster_id:
             return False
         self._good, self._installed = saved.view, saved.view.layers[-1]

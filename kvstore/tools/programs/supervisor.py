@@ -7,7 +7,7 @@ import random
 import shlex
 import signal
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import KW_ONLY, dataclass
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
@@ -37,7 +37,6 @@ class RunOptions:
     ready_seconds: float
 
 
-@dataclass(eq=False, repr=False)
 class Supervisor:
     """Runs a command, and restarts or signals it when its variables change.
 
@@ -51,16 +50,24 @@ class Supervisor:
         registrar: Registers the command while it is ready.
     """
 
-    options: RunOptions
-    feed: Feed
-    convert: Callable[[ConfigView], dict[str, str]]
-    child: ChildProcess
-    _: KW_ONLY
-    env_file: Path | None = None
-    readiness: Readiness | None = None
-    registrar: Registrar | None = None
-
-    def __post_init__(self) -> None:
+    def __init__(
+        self,
+        options: RunOptions,
+        feed: Feed,
+        convert: Callable[[ConfigView], dict[str, str]],
+        child: ChildProcess,
+        *,
+        env_file: Path | None = None,
+        readiness: Readiness | None = None,
+        registrar: Registrar | None = None,
+    ) -> None:
+        self._options = options
+        self._feed = feed
+        self._convert = convert
+        self._child = child
+        self._env_file = env_file
+        self._readiness = readiness
+        self._registrar = registrar
         self._view = ConfigView(0, ())
         """The newest view."""
         self._converted: tuple[ConfigView, Mapping[str, str] | None] = self._view, None
@@ -72,8 +79,8 @@ class Supervisor:
         self._is_ready = False
         self._unready = ""
         """Why a canary is no longer ready. It is kept until the rollout ends for this instance."""
-        self.child.enforces_sigterm = True
-        self.child.before_stop = self._before_stop
+        child.enforces_sigterm = True
+        child.before_stop = self._before_stop
 
     def run(self, view: ConfigView) -> int:
         """Run the command until it exits for a reason other than a change, and return its code.
@@ -81,7 +88,7 @@ class Supervisor:
         Raises:
             click.ClickException: The first values are invalid, or the command cannot be started.
         """
-        child = self.child
+        child = self._child
         self._view = view
         try:
             self._begin(view)
@@ -89,32 +96,32 @@ class Supervisor:
                 self._change()
         finally:
             self._forget_readiness()
-            if self.registrar is not None:
-                self.registrar.deregister()
+            if self._registrar is not None:
+                self._registrar.deregister()
         if code := child.finish():
             if not child.is_ending:
-                self.feed.failure = f"{self.options.command[0]} exited with code {code}"
+                self._feed.failure = f"{self._options.command[0]} exited with code {code}"
             child.stop()
         return code
 
     def _begin(self, view: ConfigView) -> None:
         """Start the command for the first time, from the cache if it rejects the view."""
         try:
-            self._good = self.convert(view)
+            self._good = self._convert(view)
             self._start(self._good)
-            if self._comes_up(self.options.min_uptime_seconds, "of starting"):
-                self.feed.applied(view)
-                self.feed.turns.release()
+            if self._comes_up(self._options.min_uptime_seconds, "of starting"):
+                self._feed.applied(view)
+                self._feed.turns.release()
             elif self._has_succeeded():
-                self.feed.applied(view)
+                self._feed.applied(view)
         except Rejected as error:
-            cached = self.feed.source.fall_back(view)
+            cached = self._feed.source.fall_back(view)
             if cached is None and self._current is None:
                 raise
-            if cached is not None or self.child.is_running:
-                self.feed.rejected(view, error.message)
+            if cached is not None or self._child.is_running:
+                self._feed.rejected(view, error.message)
             if cached is not None:
-                self._good = self.convert(cached)
+                self._good = self._convert(cached)
                 self._recover()
 
     def _change(self) -> None:
@@ -122,23 +129,23 @@ class Supervisor:
             return
         view, self._is_pending = self._view, False
         try:
-            variables = self.convert(view)
+            variables = self._convert(view)
             if variables != self._current and not self._try(view, variables):
                 return
             if self._is_ready:
                 self._good = variables
-                self.feed.applied(view)
+                self._feed.applied(view)
         except Rejected as error:
-            self.feed.rejected(view, error.message)
-            if self._current != self._good or not self.child.is_running:
+            self._feed.rejected(view, error.message)
+            if self._current != self._good or not self._child.is_running:
                 log("restarting with the last good values")
                 self._recover()
         if self._is_ready:
-            self.feed.turns.release()
+            self._feed.turns.release()
 
     def _await_turn(self) -> bool:
         """Wait until the newest view may be applied, and return False if this process must exit."""
-        child, feed = self.child, self.feed
+        child, feed = self._child, self._feed
 
         def is_needless() -> bool:
             self._has_change()
@@ -148,7 +155,7 @@ class Supervisor:
             lambda: is_needless() or feed.turns.request(failing=not self._is_ready)
         )
         if is_due and not feed.turns.is_paced:
-            self._idle_until(is_needless, random.Random().random() * self.options.splay_seconds)
+            self._idle_until(is_needless, random.Random().random() * self._options.splay_seconds)
         if child.is_running or child.is_ending:
             return not child.is_ending
         # A program that crashed needs no turn, and the change may be its fix.
@@ -160,23 +167,23 @@ class Supervisor:
         Raises:
             Rejected: The command did not start, failed soon after the change, or is unregistered.
         """
-        options = self.options
+        options = self._options
         uptime_seconds = options.min_uptime_seconds
-        if options.reload_signal is None or not self.child.is_running:
+        if options.reload_signal is None or not self._child.is_running:
             log(f"restarting for {describe(view)}")
             self._start(variables)
         else:
             log(f"sending {signal.Signals(options.reload_signal).name} for {describe(view)}")
             self._write_env_file(variables)
             self._current = variables
-            self.child.send(options.reload_signal)
+            self._child.send(options.reload_signal)
             # Until the command has reloaded, its old values would pass the check.
-            self.child.survives(uptime_seconds)
+            self._child.survives(uptime_seconds)
             self._forget_readiness()
             uptime_seconds = 0.0
         is_up = self._comes_up(uptime_seconds, "of the change")
         # Otherwise a rollout would succeed while it takes every instance out of service.
-        if is_up and self.registrar is not None and (reason := self.registrar.rejection):
+        if is_up and self._registrar is not None and (reason := self._registrar.rejection):
             raise Rejected(f"cannot register the instance: {reason}")
         return is_up
 
@@ -184,8 +191,8 @@ class Supervisor:
         """Restart the command with the last good values. If they fail too, nothing else is left."""
         self._start(self._good)
         try:
-            if self._comes_up(self.options.min_uptime_seconds, "of starting"):
-                self.feed.turns.release()
+            if self._comes_up(self._options.min_uptime_seconds, "of starting"):
+                self._feed.turns.release()
         except Rejected as error:
             log(error.message)
 
@@ -199,7 +206,7 @@ class Supervisor:
         Raises:
             Rejected: The command failed, or did not become ready.
         """
-        child, options, name = self.child, self.options, self.options.command[0]
+        child, options, name = self._child, self._options, self._options.command[0]
 
         def is_undone() -> bool:
             is_trial = self._current != self._good
@@ -209,13 +216,13 @@ class Supervisor:
             lambda: self._has_ended() or self._poll_readiness() or is_undone(),
             options.ready_seconds,
         ):
-            assert self.readiness is not None, "without a check, a command is always ready"
+            assert self._readiness is not None, "without a check, a command is always ready"
             raise Rejected(
                 f"{name} was not ready within {options.ready_seconds:g}s (--ready-timeout): "
-                f"{self.readiness.problem}"
+                f"{self._readiness.problem}"
             )
         if self._is_ready and child.survives(uptime_seconds):
-            if (registrar := self.registrar) is not None:
+            if (registrar := self._registrar) is not None:
                 child.wait(
                     lambda: self._has_ended() or registrar.is_registered or bool(registrar.error)
                 )
@@ -224,7 +231,7 @@ class Supervisor:
         if child.is_ending or child.is_running or child.exit_code == 0:
             return False
         when = f"within {options.min_uptime_seconds:g}s {since}"
-        if self.readiness is not None:
+        if self._readiness is not None:
             when = "soon after it was ready" if self._is_ready else "before it was ready"
         raise Rejected(f"{name} exited with code {child.exit_code} {when}")
 
@@ -235,39 +242,39 @@ class Supervisor:
             if self._has_ended():
                 return True
             if not self._is_ready and self._poll_readiness():
-                log(f"{self.options.command[0]} is ready")
+                log(f"{self._options.command[0]} is ready")
                 self._is_pending |= self._variables() == self._current
-                self.feed.turns.release()
+                self._feed.turns.release()
             self._monitor()
             return condition()
 
-        self.child.survives_quit = self.options.stop_signal not in QUIT
-        self.child.wait(is_done, seconds)
-        self.child.survives_quit = False
+        self._child.survives_quit = self._options.stop_signal not in QUIT
+        self._child.wait(is_done, seconds)
+        self._child.survives_quit = False
         return not self._has_ended()
 
     def _monitor(self) -> None:
         """Keep checking a canary's readiness, and report it with the registration."""
-        if not self.feed.source.has_candidates:
+        if not self._feed.source.has_candidates:
             self._unready = ""
-        elif self._is_ready and self.readiness is not None and not self._unready:
+        elif self._is_ready and self._readiness is not None and not self._unready:
             # The values in effect are the candidates only once they have been applied.
             is_applied = not self._is_pending and self._variables() == self._current
-            if is_applied and (problem := self.readiness.monitor(self._current or {})):
-                log(f"{self.options.command[0]} is no longer ready: {problem}")
+            if is_applied and (problem := self._readiness.monitor(self._current or {})):
+                log(f"{self._options.command[0]} is no longer ready: {problem}")
                 self._unready = problem
-        self.feed.source.describe(self.registrar.name if self.registrar else "", self._unready)
+        self._feed.source.describe(self._registrar.name if self._registrar else "", self._unready)
 
     def _has_succeeded(self) -> bool:
         """Return whether the command was a job that finished, and so has accepted its values."""
-        child, was_ready = self.child, self._is_ready or self.readiness is None
+        child, was_ready = self._child, self._is_ready or self._readiness is None
         return was_ready and not (child.is_running or child.is_ending) and child.exit_code == 0
 
     def _has_ended(self) -> bool:
-        return self.child.is_ending or not self.child.is_running
+        return self._child.is_ending or not self._child.is_running
 
     def _has_change(self) -> bool:
-        if (view := self.feed.poll()) is not None:
+        if (view := self._feed.poll()) is not None:
             self._view, self._is_pending = view, True
         return self._is_pending
 
@@ -275,26 +282,26 @@ class Supervisor:
         """Return the variables of the newest view, or None if it is invalid."""
         if self._converted[0] is not self._view:
             try:
-                self._converted = self._view, self.convert(self._view)
+                self._converted = self._view, self._convert(self._view)
             except Rejected:
                 self._converted = self._view, None
         return self._converted[1]
 
     def _poll_readiness(self) -> bool:
         if not self._is_ready:
-            self._is_ready = self.readiness is None or self.readiness.poll(self._current or {})
-            if self._is_ready and self.registrar is not None:
-                self.registrar.register()
+            self._is_ready = self._readiness is None or self._readiness.poll(self._current or {})
+            if self._is_ready and self._registrar is not None:
+                self._registrar.register()
         return self._is_ready
 
     def _forget_readiness(self) -> None:
         self._is_ready, self._unready = False, ""
-        if self.readiness is not None:
-            self.readiness.reset()
+        if self._readiness is not None:
+            self._readiness.reset()
 
     def _before_stop(self) -> None:
-        if self.registrar is not None:
-            self.registrar.drain()
+        if self._registrar is not None:
+            self._registrar.drain()
 
     def _start(self, variables: Mapping[str, str]) -> None:
         """Stop the command and whatever it left running, and start it with these variables.
@@ -302,22 +309,22 @@ class Supervisor:
         Raises:
             Rejected: The command cannot be started.
         """
-        self.feed.turns.take()
+        self._feed.turns.take()
         self._forget_readiness()
-        if self.registrar is not None and not self.child.is_running:
-            self.registrar.deregister()
-        self.child.stop()
+        if self._registrar is not None and not self._child.is_running:
+            self._registrar.deregister()
+        self._child.stop()
         extra = {}
-        if self.env_file is not None:
+        if self._env_file is not None:
             self._write_env_file(variables)
-            extra[ENV_FILE_VARIABLE] = str(self.env_file)
+            extra[ENV_FILE_VARIABLE] = str(self._env_file)
         try:
-            self.child.start(self.options.command, {**variables, **extra})
+            self._child.start(self._options.command, {**variables, **extra})
         except click.ClickException as error:
             raise Rejected(error.message) from error
         self._current = variables
 
     def _write_env_file(self, variables: Mapping[str, str]) -> None:
-        assert self.env_file is not None, "the command is restarted instead"
+        assert self._env_file is not None, "the command is restarted instead"
         lines = [f"{name}={shlex.quote(value)}\n" for name, value in variables.items()]
-        replace_file(self.env_file, os.fsencode("".join(lines)), is_private=True)
+        replace_file(self._env_file, os.fsencode("".join(lines)), is_private=True)

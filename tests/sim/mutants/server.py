@@ -100,7 +100,7 @@ async def forgotten_ids_of_others(
     sessions of all clients are part of the state).
     """
     machine: StateMachine = await original(self, file)
-    own = [row for row in machine.origins.rows() if row[0] == self.view.member_id]
+    own = [row for row in machine.origins.rows() if row[0] == self._view.member_id]
     machine.origins = DedupTable()
     for row in own:
         machine.origins.restore(row)
@@ -135,7 +135,7 @@ def late_acknowledgement_goes_to_the_new_leader(original: Original, self: Driver
 @mutant("time", VoterClocks.now, "leases")
 def leader_trusts_its_own_clock(_: Original, self: VoterClocks) -> float:
     """The leader dates commands by its own wall clock, without comparing it with the voters'."""
-    return self.wall_clock()
+    return self._wall_clock()
 
 
 @mutant("time", SteadyClock.expiry_time, "policies")

@@ -124,7 +124,7 @@ def stale_leader_renews_leases(
     """A leader with several pending reads renews a lease without confirming its leadership (etcd
     issue 15247: a deposed leader keeps renewing leases).
     """
-    if self._serving and len(self.reads) > 1:
+    if self._serving and len(self._reads) > 1:
         then()
     else:
         original(self, reply, then, **options)

@@ -160,5 +160,5 @@ async def received_snapshot_is_not_synced(original: Original, self: ReceivedSnap
     """
     await original(self)
     new = self._receiver._new
-    if self.offer.meta.index > AGED:
+    if self._offer.meta.index > AGED:
         new.file = Proxy(new.file, sync=lambda: None)

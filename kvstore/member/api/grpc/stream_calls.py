@@ -7,7 +7,6 @@ import asyncio
 import contextlib
 from collections import deque
 from collections.abc import AsyncGenerator, Callable, Coroutine
-from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final, TypeVar
 
@@ -50,7 +49,6 @@ RESPONSE_BYTES: Final = 64 * 1024
 _Failure = KvError | ConnectionError
 
 
-@dataclass(eq=False, repr=False)
 class StreamHandlers:
     """The streaming RPC handlers for a ``Service``.
 
@@ -60,9 +58,15 @@ class StreamHandlers:
         new_budget: Creates a time-slice budget.
     """
 
-    service: Service
-    watch_bytes_max: int
-    new_budget: Callable[[], Budget]
+    def __init__(
+        self,
+        service: Service,
+        watch_bytes_max: int,
+        new_budget: Callable[[], Budget],
+    ) -> None:
+        self._service = service
+        self._watch_bytes_max = watch_bytes_max
+        self._new_budget = new_budget
 
     def by_path(self) -> dict[str, Streaming]:
         """Return the handlers, keyed by path."""
@@ -83,14 +87,14 @@ class StreamHandlers:
     async def watch(self, stream: MessageStream, caller: CallContext) -> None:
         """Relay watch requests and responses until the call ends."""
         ready = asyncio.Event()
-        feed = self.service.open_watch(caller, ready.set)
+        feed = self._service.open_watch(caller, ready.set)
         reader = asyncio.create_task(_read_watch_requests(stream, feed, ready))
         reader.add_done_callback(lambda _: ready.set())
         try:
-            budget = self.new_budget()
+            budget = self._new_budget()
             while True:
                 # Events that the client cannot accept yet stay in the shared feed.
-                size = await stream.claim(self.watch_bytes_max)
+                size = await stream.claim(self._watch_bytes_max)
                 ready.clear()
                 budget.renew()
                 responses = feed.take(budget, size)
@@ -160,7 +164,7 @@ class StreamHandlers:
             while (data := await stream.receive()) is not None:
                 request = decode(LeaseKeepAliveRequest, data)
                 await queue.wait_for_room()
-                self.service.lease_keep_alive(request, caller, queue.place())
+                self._service.lease_keep_alive(request, caller, queue.place())
         except BadMessage as error:
             return _as_received(error)
         except (KvError, ConnectionError) as error:
@@ -188,7 +192,9 @@ class StreamHandlers:
     async def _send_responses(self, row: Row, stream: MessageStream, caller: CallContext) -> None:
         """Send every response to a single request."""
         request = await only_request(row.request, stream)
-        responses: AsyncGenerator[Record, None] = getattr(self.service, row.method)(request, caller)
+        responses: AsyncGenerator[Record, None] = getattr(self._service, row.method)(
+            request, caller
+        )
         async with contextlib.aclosing(responses):
             while True:
                 # The next response may take a long time, so reserve nothing while waiting.
@@ -207,7 +213,7 @@ class StreamHandlers:
         short = encode_short(response)
         if short is not None:
             return [short] if short else []
-        budget = self.new_budget()
+        budget = self._new_budget()
         work = encode_sliced(response, budget)
         while True:
             budget.renew()
@@ -236,7 +242,7 @@ class StreamHandlers:
                 lost.set_result(error)
 
         task: asyncio.Future[Any] = asyncio.ensure_future(conversation)
-        leave = self.service.when_leaderless(lose)
+        leave = self._service.when_leaderless(lose)
         try:
             await asyncio.wait({task, lost}, return_when=asyncio.FIRST_COMPLETED)
             if not task.done():

@@ -1,7 +1,6 @@
 """An incremental splitter for a stream of JSON objects."""
 
 import re
-from dataclasses import dataclass, field
 from typing import Final
 
 _STRUCTURE: Final = re.compile(rb'["{}\[\]]')
@@ -9,7 +8,6 @@ _STRING_STOP: Final = re.compile(rb'["\\]')
 _SPACE: Final = re.compile(rb"[ \t\r\n]*")
 
 
-@dataclass(slots=True, eq=False, repr=False)
 class JsonSequence:
     """Splits a byte stream into JSON objects, scanning each byte once however it is chunked.
 
@@ -20,13 +18,23 @@ class JsonSequence:
     input is dropped. ``is_too_large`` distinguishes the two.
     """
 
-    object_bytes_max: int
-    _buffer: bytearray = field(default_factory=bytearray)
-    _scanned: int = 0
-    _depth: int = 0
-    _in_string: bool = False
-    is_broken: bool = False
-    is_too_large: bool = False
+    __slots__ = (
+        "_buffer",
+        "_depth",
+        "_in_string",
+        "_object_bytes_max",
+        "_scanned",
+        "is_broken",
+        "is_too_large",
+    )
+
+    def __init__(self, object_bytes_max: int) -> None:
+        self._object_bytes_max = object_bytes_max
+        self._buffer = bytearray()
+        self._scanned = 0
+        self._depth = 0
+        self._in_string = False
+        self.is_broken = self.is_too_large = False
 
     def feed(self, data: bytes) -> list[bytes]:
         """Add bytes, and return the objects that they complete."""
@@ -34,11 +42,11 @@ class JsonSequence:
         if self.is_broken:
             return objects
         self._buffer += data
-        while (end := self._scan()) is not None and end <= self.object_bytes_max:
+        while (end := self._scan()) is not None and end <= self._object_bytes_max:
             objects.append(bytes(self._buffer[:end]))
             del self._buffer[:end]
             self._scanned = 0
-        if self._buffer.startswith(b"{") and len(self._buffer) > self.object_bytes_max:
+        if self._buffer.startswith(b"{") and len(self._buffer) > self._object_bytes_max:
             self.is_broken = self.is_too_large = True
         if self.is_broken:
             self._buffer.clear()

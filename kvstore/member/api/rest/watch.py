@@ -8,7 +8,6 @@ import asyncio
 from collections import deque
 from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Iterator
 from contextlib import AbstractAsyncContextManager
-from dataclasses import dataclass
 from functools import partial
 from itertools import groupby
 from typing import Any, Final, NamedTuple, TypeAlias
@@ -68,17 +67,22 @@ class Streaming(NamedTuple):
     """Whether ``first`` is sent with status 200 even if the server stops before it is sent."""
 
 
-@dataclass(eq=False, repr=False)
 class RestWatches:
     """REST handlers for event streams and long polls."""
 
-    service: Service
-    run: Run
-    idle_timeout: IdleTimeout
-    new_budget: Callable[[], Budget]
-    bytes_max: int
-
-    def __post_init__(self) -> None:
+    def __init__(
+        self,
+        service: Service,
+        run: Run,
+        idle_timeout: IdleTimeout,
+        new_budget: Callable[[], Budget],
+        bytes_max: int,
+    ) -> None:
+        self._service = service
+        self._run = run
+        self._idle_timeout = idle_timeout
+        self._new_budget = new_budget
+        self._bytes_max = bytes_max
         self._shared = SharedEvents(_encode)
         self._wakeups = Wakeups()
 
@@ -111,10 +115,10 @@ class RestWatches:
             None if reconnecting cannot help, so the error keeps its status.
         """
         if error == ErrorKind.FUTURE_REVISION.error() and request.header("Last-Event-ID"):
-            chunk = _reset(self.service.machine.store.revision)
+            chunk = _reset(self._service.machine.store.revision)
         elif status_of(error) in _TRANSIENT_STATUSES:
             # Without an id, the reconnect would skip the changes made in the meantime.
-            position = self.service.machine.store.revision if after is None else after
+            position = self._service.machine.store.revision if after is None else after
             chunk = b"id: %d\n\n" % position + end_event(error)
         else:
             return None
@@ -138,7 +142,7 @@ class RestWatches:
         if caller.timeout_seconds is not None:
             seconds = min(seconds, caller.timeout_seconds)
         try:
-            await self.run(self._until_changed(watched, after, caller, service), seconds)
+            await self._run(self._until_changed(watched, after, caller, service), seconds)
         except KvError as error:
             if error != ErrorKind.DEADLINE_EXCEEDED.error():
                 raise
@@ -167,7 +171,7 @@ class RestWatches:
         # Nothing can change without a leader, so fail and let the client try another member.
         stream_caller = msgspec.structs.replace(caller, timeout_seconds=None, has_leader=True)
         changes = ChangeReader(
-            self.service, stream_caller, self.new_budget(), self.bytes_max, self._wakeups
+            self._service, stream_caller, self._new_budget(), self._bytes_max, self._wakeups
         )
         try:
             await self._begin(changes, watched, after, stream_caller)
@@ -193,7 +197,7 @@ class RestWatches:
             # This member may just be behind. If not, the revision is from another cluster or
             # predates a restore, and the watch would silently miss changes.
             probe = RangeRequest(*watched, limit=1, keys_only=True)
-            if after > revision_of(await response_to(self.service.range, probe, caller)):
+            if after > revision_of(await response_to(self._service.range, probe, caller)):
                 raise ErrorKind.FUTURE_REVISION.error()
 
     async def _events(
@@ -205,7 +209,7 @@ class RestWatches:
             yield b": changes follow\nid: %d\n\n" % (changes.revision if after is None else after)
             while True:
                 try:
-                    async with self.idle_timeout():
+                    async with self._idle_timeout():
                         response = await changes.next()
                 except TimeoutError:
                     changes.request_progress()

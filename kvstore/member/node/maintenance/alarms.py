@@ -13,7 +13,6 @@ full (``disk_space.py``): the leader clears that member's NOSPACE.
 
 import asyncio
 import logging
-from dataclasses import dataclass
 from typing import Final
 
 from kvstore.member.node.formatting import history_advice, mib, named
@@ -35,7 +34,6 @@ CLEAR_SECONDS: Final = 5.0
 """How long space must stay available before NOSPACE is cleared."""
 
 
-@dataclass(eq=False, repr=False)
 class Alarms:
     """Raises and clears a member's alarms through the log.
 
@@ -48,14 +46,21 @@ class Alarms:
         warning: Whether usage reached ``WARN_FRACTION`` and has stayed above ``REARM_FRACTION``.
     """
 
-    quota_bytes: int | None
-    view: NodeStatus
-    wal: Wal
-    proposals: InternalProposals
-    ready: asyncio.Event
-    memory_limit: MemoryLimit | None = None
-
-    def __post_init__(self) -> None:
+    def __init__(
+        self,
+        quota_bytes: int | None,
+        view: NodeStatus,
+        wal: Wal,
+        proposals: InternalProposals,
+        ready: asyncio.Event,
+        memory_limit: MemoryLimit | None = None,
+    ) -> None:
+        self._memory_limit = memory_limit
+        self._view = view
+        self._quota_bytes = quota_bytes
+        self._wal = wal
+        self._proposals = proposals
+        self._ready = ready
         self._proposing: set[AlarmType] = set()
         self._requested = False
         self._was_raised = False
@@ -68,7 +73,7 @@ class Alarms:
         self.cleared_total = 0
         self._known: tuple[AlarmMember, ...] = ()
         self._last_logged = ""
-        self.view.on_tick(self._tick)
+        view.on_tick(self._tick)
 
     def _tick(self, now: float) -> None:
         self._warn()
@@ -81,20 +86,20 @@ class Alarms:
 
     @property
     def _machine(self) -> StateMachine:
-        return self.view.machine
+        return self._view.machine
 
     def _named(self, member_id: int) -> str:
         return named(self._machine.roster, member_id) if member_id else "all members"
 
     def _used(self, fraction: float) -> bool:
-        quota = self.quota_bytes
+        quota = self._quota_bytes
         if quota is not None and self._machine.size_bytes >= fraction * quota:
             return True
         return self._memory_used(fraction)
 
     def _memory_used(self, fraction: float) -> bool:
         """Check the memory limit, which also counts what the quota does not, such as tombstones."""
-        capacity = self.view.memory_capacity_bytes
+        capacity = self._view.memory_capacity_bytes
         return capacity is not None and self._machine.memory_bytes >= fraction * capacity
 
     def _warn(self) -> None:
@@ -108,7 +113,7 @@ class Alarms:
                 "%s of the %s quota is used; at the quota, writes that grow the store are "
                 "rejected. Delete keys and compact, or raise %s%s",
                 mib(machine.memory_bytes if is_memory else machine.size_bytes),
-                mib((self.view.memory_capacity_bytes if is_memory else self.quota_bytes) or 0),
+                mib((self._view.memory_capacity_bytes if is_memory else self._quota_bytes) or 0),
                 "the memory limit" if is_memory else "--quota-backend-bytes",
                 history_advice(machine.store),
             )
@@ -127,7 +132,7 @@ class Alarms:
 
     def describe_no_space(self) -> str:
         """Describe the space shortage and how to fix it, or return "" if there is none."""
-        full, history = self.wal.spares.full, history_advice(self._machine.store)
+        full, history = self._wal.spares.full, history_advice(self._machine.store)
         if full is not None:
             return (
                 f"{full}. Free space on that volume or enlarge it, but do not delete files in the "
@@ -137,15 +142,15 @@ class Alarms:
         if not self._used(CLEAR_FRACTION):
             return ""
         if self._memory_used(CLEAR_FRACTION):
-            limit = self.memory_limit
+            limit = self._memory_limit
             source = "" if limit is None else f" of {mib(limit.size_bytes)} ({limit.source})"
             return (
                 f"{mib(self._machine.memory_bytes)} is used of the "
-                f"{mib(self.view.memory_capacity_bytes or 0)} that fit the memory limit{source}. "
+                f"{mib(self._view.memory_capacity_bytes or 0)} that fit the memory limit{source}. "
                 f"Delete keys and compact, or raise the limit and restart{history}"
             )
         return (
-            f"{mib(self._machine.size_bytes)} of the {mib(self.quota_bytes or 0)} quota "
+            f"{mib(self._machine.size_bytes)} of the {mib(self._quota_bytes or 0)} quota "
             "(--quota-backend-bytes) is used. Delete keys and compact, or raise the quota on every "
             f"member{history}"
         )
@@ -159,10 +164,10 @@ class Alarms:
         all others.
         """
         if alarm == AlarmType.NOSPACE:
-            if not (self._used(CLEAR_FRACTION) or self.wal.disk_full):
+            if not (self._used(CLEAR_FRACTION) or self._wal.disk_full):
                 return
             self._requested = True
-        self.raise_for(self.view.member_id, alarm)
+        self.raise_for(self._view.member_id, alarm)
 
     def raise_for(self, member_id: int, alarm: AlarmType) -> None:
         """Raise an alarm for a member, or for the whole cluster if ``member_id`` is 0."""
@@ -188,7 +193,7 @@ class Alarms:
         kind = AlarmType(alarm.alarm)
         self._proposing.add(kind)
         body = AlarmRequest(action, alarm.memberID, kind)
-        self.proposals.submit(Kind.ALARM, body, lambda _: self._proposing.discard(kind))
+        self._proposals.submit(Kind.ALARM, body, lambda _: self._proposing.discard(kind))
 
     # --- clearing ---------------------------------------------------------------------------------
 
@@ -202,7 +207,7 @@ class Alarms:
 
     def _clear_for_removed(self) -> None:
         """Clear the alarms of removed members, which can no longer clear their own."""
-        if not self.view.leads:
+        if not self._view.leads:
             return
         for alarm in self._machine.alarms:
             if (
@@ -213,7 +218,7 @@ class Alarms:
                 self._propose(AlarmAction.DEACTIVATE, alarm)
 
     def _clear_if_resolved(self, now: float) -> None:
-        alarm = AlarmMember(self.view.member_id, AlarmType.NOSPACE)
+        alarm = AlarmMember(self._view.member_id, AlarmType.NOSPACE)
         raised = alarm in self._machine.alarms
         if raised and not self._was_raised:
             # An alarm that was active at startup was raised by an earlier process.
@@ -222,8 +227,8 @@ class Alarms:
             self._requested = False
             self._last_logged = ""
         self._was_raised = raised
-        self._settled = self.ready.is_set()
-        over = raised and self._own and not self.wal.disk_full
+        self._settled = self._ready.is_set()
+        over = raised and self._own and not self._wal.disk_full
         if not over or self._used(CLEAR_FRACTION):
             self._free_since = None
         elif self._free_since is None:

@@ -18,7 +18,6 @@ majority's hash.
 import logging
 from collections import Counter
 from collections.abc import Callable
-from dataclasses import KW_ONLY, dataclass
 from functools import partial
 from typing import Final
 
@@ -87,7 +86,6 @@ def judge(notes: dict[int, dict[int, int]], members_total: int) -> HashVerdict:
     return HashVerdict(index, value, differing)
 
 
-@dataclass(eq=False, repr=False)
 class CorruptionCheck:
     """Compares the members' state hashes while this member is the leader.
 
@@ -96,31 +94,38 @@ class CorruptionCheck:
         quarantine: Prevents this member from restarting, and records the reason.
     """
 
-    config: ServerConfig
-    view: NodeStatus
-    peers: Peers
-    state_hashes: StateHashes
-    _: KW_ONLY
-    raise_alarm: Callable[[int, AlarmType], None]
-    quarantine: Callable[[str], None]
-    fail: Callable[[BaseException], None]
-
-    def __post_init__(self) -> None:
-        self._name = self.config.name
-        self._seconds = self.config.corrupt_check_time_ms / 1000
-        self._next_check = self.view.now() + self._seconds
+    def __init__(
+        self,
+        config: ServerConfig,
+        view: NodeStatus,
+        peers: Peers,
+        state_hashes: StateHashes,
+        *,
+        raise_alarm: Callable[[int, AlarmType], None],
+        quarantine: Callable[[str], None],
+        fail: Callable[[BaseException], None],
+    ) -> None:
+        self._view = view
+        self._peers = peers
+        self._state_hashes = state_hashes
+        self._name = config.name
+        self._raise_alarm = raise_alarm
+        self._quarantine = quarantine
+        self._fail = fail
+        self._seconds = config.corrupt_check_time_ms / 1000
+        self._next_check = view.now() + self._seconds
         self._is_collecting = False
         self.checks_total = 0
         self.compared_total = 0
         self.differences_total = 0
-        self.peers.serve(_NOTES, self._on_notes)
-        self.peers.serve(_JUDGE, self._on_judge)
+        peers.serve(_NOTES, self._on_notes)
+        peers.serve(_JUDGE, self._on_judge)
         if self._seconds:
-            self.view.on_tick(self._tick)
+            view.on_tick(self._tick)
 
     @property
     def _notes(self) -> dict[int, int]:
-        return dict(self.state_hashes.notes)
+        return dict(self._state_hashes.notes)
 
     # --- the leader -------------------------------------------------------------------------------
 
@@ -128,28 +133,28 @@ class CorruptionCheck:
         if now < self._next_check or self._is_collecting:
             return
         self._next_check = now + self._seconds
-        if self.view.leads:
+        if self._view.leads:
             self._collect()
 
     def _collect(self) -> None:
         self.checks_total += 1
         self._is_collecting = True
         on_responses = partial(self._conclude, self._notes)
-        self.peers.call_each(self.view.others, _NOTES, b"", CALL_SECONDS_MAX, on_responses)
+        self._peers.call_each(self._view.others, _NOTES, b"", CALL_SECONDS_MAX, on_responses)
 
     def _conclude(self, own_notes: dict[int, int], responses: PeerResponses) -> None:
         self._is_collecting = False
-        notes = {self.view.member_id: own_notes}
+        notes = {self._view.member_id: own_notes}
         for member, response in responses.items():
             if not isinstance(response, KvError):
                 try:
                     notes[member] = _decode_notes(response)
                 except msgspec.DecodeError as error:
-                    name = self.view.named(member)
+                    name = self._view.named(member)
                     log.warning("%s sent malformed state hashes: %s", name, error)
-        if not self.view.leads:
+        if not self._view.leads:
             return
-        roster = self.view.roster
+        roster = self._view.roster
         replicas = {each: notes.pop(each) for each in sorted(notes) if roster.is_replica(each)}
         members_total = sum(not member.isReplica for member in roster.members.values())
         verdict = judge(notes, members_total)
@@ -177,19 +182,19 @@ class CorruptionCheck:
                 "is unknown",
                 verdict.index,
             )
-            self.raise_alarm(0, AlarmType.CORRUPT)
+            self._raise_alarm(0, AlarmType.CORRUPT)
             return
         assert verdict.majority_hash is not None, "a decided verdict has a hash"
         for member in verdict.differing:
             self.differences_total += 1
             log.critical(
-                "%s differs from the majority at index %d", self.view.named(member), verdict.index
+                "%s differs from the majority at index %d", self._view.named(member), verdict.index
             )
-            if member == self.view.member_id:
+            if member == self._view.member_id:
                 self._check_own_hash(verdict.index, verdict.majority_hash)
             else:
                 body = _encode((verdict.index, verdict.majority_hash))
-                self.peers.call(member, _JUDGE, body, CALL_SECONDS_MAX, lambda _: None)
+                self._peers.call(member, _JUDGE, body, CALL_SECONDS_MAX, lambda _: None)
 
     # --- every member -----------------------------------------------------------------------------
 
@@ -214,5 +219,5 @@ class CorruptionCheck:
             "data directory"
         )
         # Stop first, because writing the quarantine file blocks.
-        self.fail(DivergedError(reason))
-        self.quarantine(reason)
+        self._fail(DivergedError(reason))
+        self._quarantine(reason)

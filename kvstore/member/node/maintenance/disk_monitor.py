@@ -2,7 +2,6 @@
 
 import logging
 from collections.abc import Callable
-from dataclasses import dataclass
 from typing import Final
 
 from kvstore.member.config.server import ServerConfig
@@ -46,7 +45,6 @@ def warn_of_small_volume(config: ServerConfig, disk: Disk, wal: Wal, snapshot_by
     )
 
 
-@dataclass(eq=False, repr=False)
 class DiskMonitor:
     """Rejects writes while the disk is backlogged, and transfers leadership when it stalls.
 
@@ -58,26 +56,32 @@ class DiskMonitor:
         clock: The clock that the log uses.
     """
 
-    config: ServerConfig
-    view: NodeStatus
-    wal: Wal
-    proposals: Proposals
-    transfer: LeadershipTransfer
-    clock: Callable[[], float]
-
-    def __post_init__(self) -> None:
-        self._data_dir = self.config.data_dir
-        self._stall_seconds = self.config.election_timeout_ms / 1000
+    def __init__(
+        self,
+        config: ServerConfig,
+        view: NodeStatus,
+        wal: Wal,
+        proposals: Proposals,
+        transfer: LeadershipTransfer,
+        clock: Callable[[], float],
+    ) -> None:
+        self._view = view
+        self._data_dir = config.data_dir
+        self._stall_seconds = config.election_timeout_ms / 1000
+        self._wal = wal
+        self._proposals = proposals
+        self._transfer = transfer
+        self._clock = clock
         self._next_transfer = 0.0
         self.slow_disks_total = 0
         self._commit_index = 0
         self._stalled_ticks = 0
-        self.view.on_tick(self._tick)
-        self.view.on_tick(self._check_commits)
+        view.on_tick(self._tick)
+        view.on_tick(self._check_commits)
 
     def _check_commits(self, _: float) -> None:
         """Count the ticks with a leader, so that neither an election nor a pause is a stall."""
-        view, raft = self.view, self.view.raft
+        view, raft = self._view, self._view.raft
         has_leader = view.leader != NO_NODE
         # A member that has suspended replication learns of no commits, and reports its full disk.
         is_idle = view.is_out_of_space or raft.commit_index >= raft.last_index
@@ -89,20 +93,20 @@ class DiskMonitor:
         view.stalled_at = raft.commit_index if is_stalled else None
 
     def _tick(self, now: float) -> None:
-        self.proposals.congested = self.wal.queued_bytes > QUEUE_BYTES_MAX
-        started = self.wal.write_started
+        self._proposals.congested = self._wal.queued_bytes > QUEUE_BYTES_MAX
+        started = self._wal.write_started
         if started is None or now < self._next_transfer:
             return
-        waited = self.clock() - started
+        waited = self._clock() - started
         if waited < self._stall_seconds:
             return
         self._next_transfer = now + 2 * self._stall_seconds
         self.slow_disks_total += 1
         action = ""
-        if self.view.leads:
+        if self._view.leads:
             action = (
                 ": transferring leadership"
-                if self.transfer.begin()
+                if self._transfer.begin()
                 else ", and no other member can become leader"
             )
         log.warning("the disk of %s has not responded for %.1f s%s", self._data_dir, waited, action)

@@ -16,7 +16,6 @@ The verdict does not affect safety: to Raft, a suspended member is simply losing
 import logging
 import math
 import sys
-from dataclasses import KW_ONLY, dataclass
 from typing import Final
 
 import msgspec
@@ -145,80 +144,87 @@ class QuorumSpace:
         )
 
 
-@dataclass(eq=False, repr=False)
 class DiskSpace:
     """Suspends replication or raises NOSPACE while this member's disk is full."""
 
-    view: NodeStatus
-    _: KW_ONLY
-    driver: Driver
-    peers: Peers
-    wal: Wal
-    proposals: Proposals
-    reads: Reads
-    snapshots: SnapshotManager
-    alarms: Alarms
-    election_seconds: float
-
-    def __post_init__(self) -> None:
-        self._quorum = QuorumSpace(
-            self.view, self.peers, self.wal, self.alarms, self.election_seconds
-        )
+    def __init__(
+        self,
+        view: NodeStatus,
+        *,
+        driver: Driver,
+        peers: Peers,
+        wal: Wal,
+        proposals: Proposals,
+        reads: Reads,
+        snapshots: SnapshotManager,
+        alarms: Alarms,
+        election_seconds: float,
+    ) -> None:
+        self._view = view
+        self._driver = driver
+        self._peers = peers
+        self._wal = wal
+        self._proposals = proposals
+        self._reads = reads
+        self._snapshots = snapshots
+        self._alarms = alarms
+        self._election_seconds = election_seconds
+        self._quorum = QuorumSpace(view, peers, wal, alarms, election_seconds)
         self._is_needed = False
         self._is_paused = False
         self._pause_at = 0.0
         self._next_report = 0.0
         self._next_transfer = 0.0
         self._has_had_leader = False
-        self.view.on_tick(self._tick)
-        self.view.on_role(self._on_role)
+        view.on_tick(self._tick)
+        view.on_role(self._on_role)
 
     def _on_role(self, change: RoleChange) -> None:
         if change.leader != NO_NODE and not self._has_had_leader:
             self._has_had_leader = True
             # After a restart, the backlog would fill the spare segment before the first verdict.
-            self._pause(is_paused=self.wal.disk_full)
+            self._pause(is_paused=self._wal.disk_full)
 
     def _tick(self, now: float) -> None:
-        if not self.wal.disk_full:
+        if not self._wal.disk_full:
             self._is_needed = False
             self._step_in("the disk has space again")
             return
-        if self.view.leads:
+        if self._view.leads:
             self._lead(now)
-        elif now >= self._next_report and self.view.leader != NO_NODE:
-            self._next_report = now + self.election_seconds / REPORTS_PER_ELECTION
-            body = _encode(self.view.member_id)
-            self.peers.call(
-                self.view.leader, _REPORT_FULL, body, self.view.timeout_seconds, self._on_verdict
+        elif now >= self._next_report and self._view.leader != NO_NODE:
+            self._next_report = now + self._election_seconds / REPORTS_PER_ELECTION
+            body = _encode(self._view.member_id)
+            self._peers.call(
+                self._view.leader, _REPORT_FULL, body, self._view.timeout_seconds, self._on_verdict
             )
         if self._is_needed:
-            self.alarms.raise_own(AlarmType.NOSPACE)
-        elif self.driver.is_out_of_space:
+            self._alarms.raise_own(AlarmType.NOSPACE)
+        elif self._driver.is_out_of_space:
             # In-flight requests still need their entries, so drain them first.
-            is_drained = not self.proposals and not self.reads
+            is_drained = not self._proposals and not self._reads
             if is_drained or now >= self._pause_at:
                 self._pause(is_paused=True)
 
     def _lead(self, now: float) -> None:
-        is_needed = self._quorum.is_needed(self.view.member_id)
+        is_needed = self._quorum.is_needed(self._view.member_id)
         if is_needed:
             self._stay()
         elif is_needed is False and now >= self._next_transfer:
             self._is_needed = False
-            self._next_transfer = now + 2 * self.election_seconds
+            self._next_transfer = now + 2 * self._election_seconds
             for successor in self._quorum.healthy_voters()[:1]:
-                name = self.view.named(successor)
+                name = self._view.named(successor)
                 log.warning("the disk is full: transferring leadership to %s", name)
-                self.driver.step(TransferLeader(successor))
+                self._driver.step(TransferLeader(successor))
 
     def _on_verdict(self, response: bytes | KvError) -> None:
-        if not self.wal.disk_full or self.view.leads:
+        if not self._wal.disk_full or self._view.leads:
             return
         if not isinstance(response, KvError):
             verdict = _decode_verdict(response)
         elif response.code == Code.UNIMPLEMENTED:
-            verdict = Verdict(not self.view.is_learner, sys.maxsize)
+            verdict = Verdict(not self._view.is_learner, sys.maxsize)
         else:
             return
         if verdict.is_needed:
@@ -227,7 +233,7 @@ class DiskSpace:
             self._step_out()
             # Deletes and compactions no longer reach this member, so cap the reserve at the
             # leader's size. Otherwise it would wait for space to snapshot deleted keys.
-            self.snapshots.reserve_bytes_max = verdict.size_bytes
+            self._snapshots.reserve_bytes_max = verdict.size_bytes
 
     def _stay(self) -> None:
         self._is_needed = True
@@ -235,24 +241,24 @@ class DiskSpace:
 
     def _step_out(self) -> None:
         self._is_needed = False
-        if not self.driver.is_out_of_space:
-            self.driver.is_out_of_space = True
-            self._pause_at = self.view.now() + self.election_seconds
+        if not self._driver.is_out_of_space:
+            self._driver.is_out_of_space = True
+            self._pause_at = self._view.now() + self._election_seconds
             log.error(
                 "the disk is full: %s. This member stops replicating and rejects requests while "
                 "the others continue. Free space on the volume or enlarge it, but do not delete "
                 "files in the data directory; the member then recovers automatically",
-                self.wal.spares.full,
+                self._wal.spares.full,
             )
 
     def _step_in(self, reason: str) -> None:
         self._pause(is_paused=False)
-        if self.driver.is_out_of_space:
-            self.driver.is_out_of_space = False
-            self.snapshots.reserve_bytes_max = sys.maxsize
+        if self._driver.is_out_of_space:
+            self._driver.is_out_of_space = False
+            self._snapshots.reserve_bytes_max = sys.maxsize
             log.warning("%s: this member resumes replication", reason)
 
     def _pause(self, *, is_paused: bool) -> None:
         if is_paused != self._is_paused:
             self._is_paused = is_paused
-            self.driver.step(PauseReplication(is_paused))
+            self._driver.step(PauseReplication(is_paused))

@@ -4,7 +4,6 @@ import itertools
 import math
 from collections import deque
 from collections.abc import Callable, Sequence
-from dataclasses import KW_ONLY, dataclass
 from typing import Final, NamedTuple
 
 from kvstore.member.config.exposure import exposure_of
@@ -74,7 +73,6 @@ class Sample(NamedTuple):
     sync_counts: tuple[int, ...]
 
 
-@dataclass(eq=False, repr=False)
 class MemberHealthSampler:
     """Reports this member's health statistics.
 
@@ -91,43 +89,55 @@ class MemberHealthSampler:
         lags: On the leader, each follower's replication lag in entries at each sample.
     """
 
-    config: ServerConfig
-    view: NodeStatus
-    _: KW_ONLY
-    driver: Driver
-    wal: Wal
-    disk: Disk
-    lane: Lane
-    hub: WatchHub
-    exports: SnapshotExports
-    rebuild: Rebuild
-    scrub: Scrub
-    reencryption: Reencryption
-    clock: Callable[[], float]
-
-    def __post_init__(self) -> None:
-        self._quota_bytes = self.config.quota_bytes
-        self._settings = _shared_settings(self.config)
-        self._directory = layout(self.config.data_dir).member
-        self._exposure = exposure_of(self.config)
+    def __init__(
+        self,
+        config: ServerConfig,
+        view: NodeStatus,
+        *,
+        driver: Driver,
+        wal: Wal,
+        disk: Disk,
+        lane: Lane,
+        hub: WatchHub,
+        exports: SnapshotExports,
+        rebuild: Rebuild,
+        scrub: Scrub,
+        reencryption: Reencryption,
+        clock: Callable[[], float],
+    ) -> None:
+        self._quota_bytes = config.quota_bytes
+        self._settings = _shared_settings(config)
+        self._directory = layout(config.data_dir).member
+        self._exposure = exposure_of(config)
+        self._view = view
+        self._driver = driver
+        self._wal = wal
+        self._disk = disk
+        self._lane = lane
+        self._hub = hub
+        self._exports = exports
+        self._rebuild = rebuild
+        self._scrub = scrub
+        self._reencryption = reencryption
+        self._clock = clock
         self.clients: Callable[[], ClientStats] | None = None
         self.certificates: Callable[[], tuple[Certificate, ...]] = tuple
         self.issuer_failures: Callable[[], tuple[IssuerFailure, ...]] = tuple
         self.tokens: Callable[[], Sequence[TokenExpiry]] = tuple
         self.startup_errors: tuple[str, ...] = ()
         self.lags: dict[int, deque[int]] = {}
-        self._started = self.view.now()
+        self._started = view.now()
         self._samples: deque[Sample] = deque(maxlen=SAMPLES_MAX)
         self._next_sample = 0.0
         self._free_bytes: int | None = None
         self._next_space_check = 0.0
         self._backups_total = 0
         self._backup_at: float | None = None
-        self._compacted_revision = self.view.machine.store.compacted_revision
+        self._compacted_revision = view.machine.store.compacted_revision
         self._compaction_at: float | None = None
         self._leader_changes_total = 0
         self._elections: deque[float] = deque(maxlen=ELECTIONS_MAX)
-        self.view.on_tick(self._tick)
+        view.on_tick(self._tick)
 
     # --- history ----------------------------------------------------------------------------------
 
@@ -139,17 +149,17 @@ class MemberHealthSampler:
             self._record_lags()
         if now >= self._next_space_check:
             self._next_space_check = now + FREE_SPACE_SECONDS
-            self.lane.submit(lambda: self.disk.free_bytes(self._directory), self._on_free_bytes)
+            self._lane.submit(lambda: self._disk.free_bytes(self._directory), self._on_free_bytes)
 
     def _record_events(self, now: float) -> None:
-        if self.exports.exported_total != self._backups_total:
-            self._backups_total = self.exports.exported_total
+        if self._exports.exported_total != self._backups_total:
+            self._backups_total = self._exports.exported_total
             self._backup_at = now
-        compacted = self.view.machine.store.compacted_revision
+        compacted = self._view.machine.store.compacted_revision
         if compacted != self._compacted_revision:
             self._compacted_revision = compacted
             self._compaction_at = now
-        changes = self.driver.leader_changes_total
+        changes = self._driver.leader_changes_total
         if changes != self._leader_changes_total:
             self._elections += [now] * min(changes - self._leader_changes_total, ELECTIONS_MAX)
             self._leader_changes_total = changes
@@ -158,16 +168,16 @@ class MemberHealthSampler:
         self._free_bytes = None if isinstance(result, BaseException) else result
 
     def _sample(self, now: float) -> Sample:
-        machine = self.view.machine
+        machine = self._view.machine
         gets_total = 0 if self.clients is None else self.clients().gets_total
-        counts = tuple(self.wal.sync_counts)
+        counts = tuple(self._wal.sync_counts)
         return Sample(now, machine.store.puts_total, gets_total, machine.size_bytes, counts)
 
     def _record_lags(self) -> None:
-        if not self.view.leads:
+        if not self._view.leads:
             self.lags.clear()
             return
-        raft = self.view.raft
+        raft = self._view.raft
         progress = raft.progress()
         for member, known in progress.items():
             lags = self.lags.setdefault(member, deque(maxlen=SAMPLES_MAX - 1))
@@ -179,14 +189,14 @@ class MemberHealthSampler:
 
     def now(self) -> MemberHealth:
         """Return this member's health, without the fields that only its peers can fill in."""
-        view, machine = self.view, self.view.machine
+        view, machine = self._view, self._view.machine
         now = view.now()
         sample = self._sample(now)
         counts = _since(self._samples, sample).sync_counts
         syncs = [after - before for before, after in zip(counts, sample.sync_counts, strict=True)]
         before = _since(self._samples, sample, RATE_SECONDS)
-        started = self.wal.write_started
-        outdated = self.reencryption.outdated
+        started = self._wal.write_started
+        outdated = self._reencryption.outdated
         return MemberHealth(
             id=f"{view.member_id:x}",
             role=view.role_name,
@@ -204,7 +214,7 @@ class MemberHealthSampler:
             sync_seconds=quantile(syncs, 0.5),
             sync_p99_seconds=quantile(syncs, 0.99),
             syncs=sum(syncs),
-            disk_waits_seconds=0.0 if started is None else max(0.0, self.clock() - started),
+            disk_waits_seconds=0.0 if started is None else max(0.0, self._clock() - started),
             certificates=self.certificates(),
             startup_errors=self.startup_errors,
             issuer_failures=self.issuer_failures(),
@@ -216,21 +226,21 @@ class MemberHealthSampler:
             open_client_urls=() if machine.auth.enabled else self._exposure.clients,
             open_peer_urls=self._exposure.peers,
             leader_changes=sum(now - at < ELECTION_SECONDS for at in self._elections),
-            rebuilding=self.rebuild.active,
+            rebuilding=self._rebuild.active,
             stale=view.is_replica and view.is_stale,
-            damaged_files=max(0, self.scrub.damaged_total - self.scrub.repaired_total),
-            encryption_key=self.reencryption.key_id,
+            damaged_files=max(0, self._scrub.damaged_total - self._scrub.repaired_total),
+            encryption_key=self._reencryption.key_id,
             old_key_files=None if outdated is None else len(outdated),
             old_key_file=outdated[0] if outdated else "",
             puts_per_second=_rate(before, sample, before.puts_total, sample.puts_total),
             gets_per_second=_rate(before, sample, before.gets_total, sample.gets_total),
-            watchers=self.hub.watchers,
+            watchers=self._hub.watchers,
             connections=None if self.clients is None else self.clients().connections,
             series=self._series(),
             settings=self._settings,
             rejected_connection=view.rejected_connection(),
             peer_url_error=view.peer_url_error,
-            disk_full_error=str(self.wal.spares.full or ""),
+            disk_full_error=str(self._wal.spares.full or ""),
             memory_capacity_bytes=view.memory_capacity_bytes,
             history_policy_bytes=machine.store.history_policy_bytes,
             compacted_revision=max(machine.store.compacted_revision, 0),

@@ -7,7 +7,6 @@ machine rejects the command and it is checked again. Concurrent changes are ther
 
 from collections import Counter
 from collections.abc import Callable
-from dataclasses import dataclass
 
 import msgspec
 
@@ -60,19 +59,37 @@ class ChangeResult(msgspec.Struct, frozen=True):
 ChangeReply = Callable[[ChangeResult | KvError], None]
 
 
-@dataclass(slots=True, eq=False, repr=False)
 class _PendingChange:
     """A change that this member is carrying out for a client."""
 
-    request: ChangeRequest
-    reply: ChangeReply
-    check_deadline: float
-    deadline: float
-    identity: Identity
-    checker: NodeId = NO_NODE
-    """The leader whose check is in flight, if any."""
-    change: MembershipChange | None = None
-    members: list[Member] | None = None
+    __slots__ = (
+        "change",
+        "check_deadline",
+        "checker",
+        "deadline",
+        "identity",
+        "members",
+        "reply",
+        "request",
+    )
+
+    def __init__(
+        self,
+        request: ChangeRequest,
+        reply: ChangeReply,
+        check_deadline: float,
+        deadline: float,
+        identity: Identity,
+    ) -> None:
+        self.request = request
+        self.identity = identity
+        self.reply = reply
+        self.check_deadline = check_deadline
+        self.deadline = deadline
+        self.checker = NO_NODE
+        """The leader whose check is in flight, if any."""
+        self.change: MembershipChange | None = None
+        self.members: list[Member] | None = None
 
 
 def configuration_of(roster: MemberList) -> Configuration:

@@ -8,7 +8,6 @@ last one stopped. The peer set follows in the same way (``peer_set.py``).
 
 import logging
 from collections.abc import Callable
-from dataclasses import dataclass
 
 from kvstore.errors import RemovedError
 from kvstore.member.config.server import ServerConfig
@@ -32,36 +31,43 @@ _NO_TOKEN = 0
 """Proposal tokens are never 0, so this token matches no pending proposal."""
 
 
-@dataclass(eq=False, repr=False)
 class MembershipReconciler:
     """Applies the member list to Raft and the transport, and stops this member if it is removed."""
 
-    config: ServerConfig
-    view: NodeStatus
-    driver: Driver
-    transfer: LeadershipTransfer
-    links: PeerSet
-    changes: MembershipChanges
-    fail: Callable[[BaseException], None]
-
-    def __post_init__(self) -> None:
+    def __init__(
+        self,
+        config: ServerConfig,
+        view: NodeStatus,
+        driver: Driver,
+        transfer: LeadershipTransfer,
+        links: PeerSet,
+        changes: MembershipChanges,
+        fail: Callable[[BaseException], None],
+    ) -> None:
+        self._config = config
+        self._view = view
+        self._driver = driver
+        self._transfer = transfer
+        self._links = links
+        self._changes = changes
+        self._fail = fail
         self._transfers = 0
         self._leaving = False
-        self.view.on_tick(self._tick)
+        view.on_tick(self._tick)
 
     def _tick(self, now: float) -> None:
-        self.links.refresh()
-        if self.view.leads:
+        self._links.refresh()
+        if self._view.leads:
             self._reconcile()
         elif self._is_removed():
             self._leave("according to the log")
         else:
-            self.links.warn_if_isolated(now)
-        self.changes.tick(now)
+            self._links.warn_if_isolated(now)
+        self._changes.tick(now)
 
     def _reconcile(self) -> None:
-        raft = self.view.raft
-        machine = self.view.machine
+        raft = self._view.raft
+        machine = self._view.machine
         target = configuration_of(machine.roster)
         if raft.configuration == target or not raft.may_change_membership or not target.voters:
             return
@@ -69,11 +75,11 @@ class MembershipReconciler:
             # The member list may be older than the configuration in the log; acting on it could
             # undo an earlier leader's change.
             return
-        is_leaving = MemberId(self.view.member_id) not in machine.roster.members
+        is_leaving = MemberId(self._view.member_id) not in machine.roster.members
         if is_leaving and self._transfers < TRANSFERS_MAX:
             # A transfer avoids the downtime of an election. The new leader completes the removal.
             self._transfers += 1
-            if self.transfer.begin():
+            if self._transfer.begin():
                 log.info("this member is being removed: transferring leadership first")
                 return
         log.info(
@@ -81,23 +87,23 @@ class MembershipReconciler:
             ", ".join(named(machine.roster, voter) for voter in target.voters),
             ", ".join(named(machine.roster, learner) for learner in target.learners) or "none",
         )
-        self.driver.step(ProposeMembership(_NO_TOKEN, target))
+        self._driver.step(ProposeMembership(_NO_TOKEN, target))
 
     def _is_removed(self) -> bool:
-        own = self.view.member_id
-        removed = self.view.roster.removed
-        return MemberId(own) in removed and NodeId(own) not in self.view.raft.involved
+        own = self._view.member_id
+        removed = self._view.roster.removed
+        return MemberId(own) in removed and NodeId(own) not in self._view.raft.involved
 
     def on_removed(self, reporter: int) -> None:
         """Handle a peer's report that this member was removed."""
-        self._leave(f"according to {self.view.named(reporter)}")
+        self._leave(f"according to {self._view.named(reporter)}")
 
     def _leave(self, source: str) -> None:
         """Stop permanently; a committed removal is never undone."""
         if self._leaving:
             return
         self._leaving = True
-        config, identity = self.config, self.view.identity
+        config, identity = self._config, self._view.identity
         error = RemovedError(
             f"member {identity.member_id:x} ({config.name}) was removed from cluster "
             f"{identity.cluster_id:x} ({source}). To add it again, move its data directory aside, "
@@ -107,5 +113,5 @@ class MembershipReconciler:
             "--initial-cluster-state=existing"
         )
         log.warning("this member was removed from its cluster: stopping")
-        self.changes.finish_own_removal()
-        self.view.loop.call_later(LEAVE_SECONDS, self.fail, error)
+        self._changes.finish_own_removal()
+        self._view.loop.call_later(LEAVE_SECONDS, self._fail, error)

@@ -11,7 +11,6 @@ The decision record on batching has the measured gain of each rule.
 
 import asyncio
 from collections.abc import Callable, Sized
-from dataclasses import dataclass
 from typing import Final
 
 from kvstore.member.node.replication.proposals import Proposals
@@ -33,7 +32,6 @@ WAIT_SECONDS_MAX: Final = 0.002
 """How long proposals wait for earlier ones, which may be lost or slow."""
 
 
-@dataclass(slots=True, eq=False, repr=False)
 class Batch:
     """Decides when a batch of requests is complete.
 
@@ -42,22 +40,34 @@ class Batch:
         iterations_max: The maximum number of iterations to wait.
     """
 
-    requests_max: int
-    iterations_max: int
-    clock: Callable[[], float]
-    _began_at: float = 0.0
-    _iterations: int = 0
-    _idle_iterations: int = 0
-    _count: int = 0
-    _previous_count: int = 0
-    """The size of the previous batch."""
+    __slots__ = (
+        "_began_at",
+        "_clock",
+        "_count",
+        "_idle_iterations",
+        "_iterations",
+        "_iterations_max",
+        "_previous_count",
+        "requests_max",
+    )  # fmt: skip
+
+    def __init__(self, requests_max: int, iterations_max: int, clock: Callable[[], float]) -> None:
+        self.requests_max = requests_max
+        self._iterations_max = iterations_max
+        self._clock = clock
+        self._began_at = 0.0
+        self._iterations = 0
+        self._idle_iterations = 0
+        self._count = 0
+        self._previous_count = 0
+        """The size of the previous batch."""
 
     def is_complete(self, count: int) -> bool:
         """Return whether to send the ``count`` waiting requests now. If not, call again
         next time.
         """
         self._idle_iterations = self._idle_iterations + 1 if count == self._count else 0
-        now = self.clock()
+        now = self._clock()
         if not self._iterations:
             self._began_at = now
         # Send a single request immediately, unless the previous batch was larger.
@@ -67,7 +77,7 @@ class Batch:
         if (
             self._idle_iterations < idle_max
             and count < self.requests_max
-            and self._iterations < self.iterations_max
+            and self._iterations < self._iterations_max
         ):
             self._count = count
             self._iterations += 1

@@ -8,7 +8,6 @@ number of clocks the earlier median counts, because a time in the future deletes
 import logging
 import math
 from collections.abc import Callable
-from dataclasses import dataclass
 from functools import partial
 from typing import Final, NamedTuple
 
@@ -45,7 +44,6 @@ class _Sample(NamedTuple):
     requested_at: float = 0.0
 
 
-@dataclass(eq=False, repr=False)
 class VoterClocks:
     """Samples the voters' clocks, and serves this member's.
 
@@ -58,24 +56,31 @@ class VoterClocks:
             Members of older versions count, although they report no clock.
     """
 
-    member_id: int
-    raft: RaftNode
-    peers: Peers
-    is_linked: Callable[[int], bool]
-    wall_clock: Callable[[], float]
-    clock: Callable[[], float]
-
-    def __post_init__(self) -> None:
+    def __init__(
+        self,
+        member_id: int,
+        raft: RaftNode,
+        peers: Peers,
+        is_linked: Callable[[int], bool],
+        wall_clock: Callable[[], float],
+        clock: Callable[[], float],
+    ) -> None:
+        self._member_id = member_id
+        self._raft = raft
+        self._peers = peers
+        self._is_linked = is_linked
+        self._wall_clock = wall_clock
+        self.clock = clock
         self._samples: dict[int, _Sample | None] = {}
         """The latest sample of each peer, or None if it reports no clock."""
         self._next_sample = 0.0
         self._next_warning = -math.inf
         self._update()
-        self.peers.serve(_NOW, self._on_request)
+        peers.serve(_NOW, self._on_request)
 
     def now(self) -> float:
         """Return the cluster's Unix time."""
-        local, monotonic = self.wall_clock(), self.clock()
+        local, monotonic = self._wall_clock(), self.clock()
         offset, low, high = local - monotonic, self._low, self._high
         if offset > high.offset + high.error:
             return monotonic + high.offset
@@ -85,14 +90,16 @@ class VoterClocks:
 
     def latest(self) -> float:
         """Return the Unix time of the clock that is furthest ahead, including the local one."""
-        return max([self.wall_clock(), *(self.clock() + each.offset for each in self._of_voters())])
+        return max(
+            [self._wall_clock(), *(self.clock() + each.offset for each in self._of_voters())]
+        )
 
     def for_credentials(self) -> float:
         """Return the Unix time by which credentials are issued and expire.
 
         Of two clocks, the local one counts: a peer that is behind must not revive expired tokens.
         """
-        return self.now() if self._has_median else self.wall_clock()
+        return self.now() if self._has_median else self._wall_clock()
 
     # --- sampling ---------------------------------------------------------------------------------
 
@@ -103,26 +110,26 @@ class VoterClocks:
 
     def tick(self, now: float) -> None:
         """Request the samples that are due or missing."""
-        voters = self.raft.configuration.voters
+        voters = self._raft.configuration.voters
         is_due = now >= self._next_sample
         if is_due:
             self._next_sample = now + SAMPLE_SECONDS
             self._samples = {
                 member: sample
                 for member, sample in self._samples.items()
-                if member in voters or self.is_linked(member)
+                if member in voters or self._is_linked(member)
             }
         for member in voters:
-            if (is_due or member not in self._samples) and self.is_linked(member):
+            if (is_due or member not in self._samples) and self._is_linked(member):
                 self._request(member)
         self._update()
 
     def _request(self, member: int) -> None:
         on_response = partial(self._on_response, member, self.clock())
-        self.peers.call(member, _NOW, b"", CALL_SECONDS_MAX, on_response)
+        self._peers.call(member, _NOW, b"", CALL_SECONDS_MAX, on_response)
 
     def _on_request(self, _: bytes, reply: CallReply) -> None:
-        reply(_encode(int(self.wall_clock() * 1000)))
+        reply(_encode(int(self._wall_clock() * 1000)))
 
     def _on_response(self, member: int, requested_at: float, response: bytes | KvError) -> None:
         if isinstance(response, KvError):
@@ -145,15 +152,15 @@ class VoterClocks:
 
     def _of_voters(self) -> list[_Sample]:
         """Return the current samples of the other voters, from the earliest clock to the latest."""
-        known = map(self._samples.get, self.raft.configuration.voters)
+        known = map(self._samples.get, self._raft.configuration.voters)
         samples = [each for each in known if each is not None]
         oldest = max([each.requested_at for each in samples], default=0.0) - SAMPLE_AGE_SECONDS_MAX
         return sorted([each for each in samples if each.requested_at >= oldest])
 
     def _update(self) -> None:
         """Find the two samples between which the local clock is the median."""
-        voters, samples = self.raft.configuration.voters, self._of_voters()
-        is_voter = self.member_id in voters
+        voters, samples = self._raft.configuration.voters, self._of_voters()
+        is_voter = self._member_id in voters
         responded = is_voter + sum([member in self._samples for member in voters])
         self.has_majority = 2 * responded > len(voters)
         self._has_median = is_voter + len(samples) > 2
@@ -165,10 +172,10 @@ class VoterClocks:
 
     def _warn_if_wrong(self, newest: _Sample) -> None:
         """Warn about the local clock, unless a missing or outdated sample could be the cause."""
-        local, monotonic = self.wall_clock(), self.clock()
+        local, monotonic = self._wall_clock(), self.clock()
         if monotonic < self._next_warning or abs(local - monotonic - newest.offset) <= newest.error:
             return
-        linked = filter(self.is_linked, self.raft.configuration.voters)
+        linked = filter(self._is_linked, self._raft.configuration.voters)
         seconds = local - self.now()
         if abs(seconds) > TOLERANCE_SECONDS and all(each in self._samples for each in linked):
             self._next_warning = monotonic + WARNING_SECONDS

@@ -12,7 +12,6 @@ import asyncio
 import logging
 import sys
 from collections.abc import Callable
-from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
@@ -72,7 +71,6 @@ _NO_MEMORY = (
 )
 
 
-@dataclass(kw_only=True, eq=False, repr=False)
 class SnapshotManager:
     """Manages one member's snapshots.
 
@@ -88,23 +86,39 @@ class SnapshotManager:
         memory_bytes_max: The limit on the current and a received state together.
     """
 
-    view: NodeStatus
-    driver: Driver
-    applier: Applier
-    wal: Wal
-    disk: Disk
-    directory: str
-    keys: Keyring
-    lane: Lane
-    snapshot_count: int
-    network: Network
-    new_loader: Callable[[], SnapshotLoader]
-    on_replaced: Callable[[StateMachine, StateMachine], None]
-    fail: Callable[[BaseException], None]
-    latest: SnapshotFile | None
-
-    def __post_init__(self) -> None:
-        self._loop = self.view.loop
+    def __init__(
+        self,
+        *,
+        view: NodeStatus,
+        driver: Driver,
+        applier: Applier,
+        wal: Wal,
+        disk: Disk,
+        directory: str,
+        keys: Keyring,
+        lane: Lane,
+        snapshot_count: int,
+        network: Network,
+        new_loader: Callable[[], SnapshotLoader],
+        on_replaced: Callable[[StateMachine, StateMachine], None],
+        fail: Callable[[BaseException], None],
+        latest: SnapshotFile | None,
+    ) -> None:
+        self._view = view
+        self._loop = view.loop
+        self._driver = driver
+        self._applier = applier
+        self._wal = wal
+        self._disk = disk
+        self._directory = directory
+        self._keys = keys
+        self._lane = lane
+        self._snapshot_count = snapshot_count
+        self._network = network
+        self._new_loader = new_loader
+        self._on_replaced = on_replaced
+        self._fail = fail
+        self.latest = latest
         self.reserve_bytes_max = self.memory_bytes_max = sys.maxsize
         self._reject_until = 0.0
         self._taking: asyncio.Task[SnapshotFile] | None = None
@@ -119,20 +133,20 @@ class SnapshotManager:
         self._awaits_mark = False
         self._frees_space = False
         """Whether the last snapshot replaces all older files, to free disk space."""
-        self._peak_bytes = self.latest.size_bytes if self.latest else 0
+        self._peak_bytes = latest.size_bytes if latest else 0
         """The largest size of the state that the files on disk may still reflect."""
         self._wanted = False
-        self._marked_index = self.latest.meta.index if self.latest else 0
+        self._marked_index = latest.meta.index if latest else 0
         # Entries that were applied during recovery count as one command each.
-        self._covered_commands = self._marked_index - self.applier.machine.applied_index
+        self._covered_commands = self._marked_index - applier.machine.applied_index
         """The applier's command count at the newest snapshot."""
-        self._rebuilding = self.view.raft.required_index > 0
+        self._rebuilding = view.raft.required_index > 0
         self._stopped = False
         self.taken_total = 0
         self.sent = Transfers(self._loop.time)
         self.received = Transfers(self._loop.time)
         self.installed_total = 0
-        self.view.on_tick(self._tick)
+        view.on_tick(self._tick)
 
     async def stop(self) -> None:
         """Cancel all work in progress."""
@@ -145,30 +159,30 @@ class SnapshotManager:
     # --- taking -----------------------------------------------------------------------------------
 
     def _has_grown(self) -> bool:
-        spares = self.wal.spares
+        spares = self._wal.spares
         return has_grown(
-            log_bytes=self.wal.grown_bytes,
-            commands=self.applier.commands_total - self._covered_commands,
+            log_bytes=self._wal.grown_bytes,
+            commands=self._applier.commands_total - self._covered_commands,
             snapshot_bytes=self.latest.size_bytes if self.latest else 0,
             room_bytes=spares.free_bytes - spares.reserve_bytes,
-            snapshot_count=self.snapshot_count,
+            snapshot_count=self._snapshot_count,
         )
 
     def _has_shrunk(self) -> bool:
-        machine = self.applier.machine
+        machine = self._applier.machine
         is_swept = machine.store.swept_revision >= machine.store.compacted_revision
         return is_swept and has_shrunk(machine.size_bytes, self._peak_bytes)
 
     def _tick(self, now: float) -> None:
         latest = self.latest
-        size_bytes = self.applier.machine.size_bytes
-        self.wal.spares.reserve_bytes = min(size_bytes, self.reserve_bytes_max)
+        size_bytes = self._applier.machine.size_bytes
+        self._wal.spares.reserve_bytes = min(size_bytes, self.reserve_bytes_max)
         self._peak_bytes = max(self._peak_bytes, size_bytes)
         if self._awaits_mark and latest and self.has_durable():
             self._adopt(latest)
         if self._taking is not None or now < self._retry_at:
             return
-        full = self.wal.disk_full
+        full = self._wal.disk_full
         if not full and not self._wanted and not self._has_grown() and not self._has_shrunk():
             return
         if full:
@@ -178,11 +192,11 @@ class SnapshotManager:
         # If the last snapshot's mark is still waiting for log space, another snapshot would only
         # use more.
         waits = full and self._awaits_mark
-        applied = self.applier.machine.applied_index
+        applied = self._applier.machine.applied_index
         if not waits and not self._rebuilding and (latest is None or latest.meta.index < applied):
             self.take()
         elif full:
-            self.wal.retry_space()
+            self._wal.retry_space()
         elif latest is not None and not self._rebuilding and self._has_shrunk():
             # The newest snapshot already has the smaller state.
             self._frees_space = self._awaits_mark = True
@@ -201,16 +215,16 @@ class SnapshotManager:
         Raises:
             WalError: The rename failed.
         """
-        directory = self.directory
+        directory = self._directory
         if self.latest is not None and self.latest.path == f"{directory}/{name}":
             self.latest = None
         self._wanted = True
-        await in_lane(self.lane, lambda: quarantine_snapshot(self.disk, directory, name))
+        await in_lane(self._lane, lambda: quarantine_snapshot(self._disk, directory, name))
 
     def has_durable(self) -> bool:
         """Return whether the latest snapshot and its mark in the log are durable."""
         latest = self.latest
-        return latest is not None and self.wal.mark_durable_index >= latest.meta.index
+        return latest is not None and self._wal.mark_durable_index >= latest.meta.index
 
     async def rewrite_log(self) -> bool:
         """Take a snapshot and rewrite the later entries, to replace all current segments.
@@ -223,10 +237,10 @@ class SnapshotManager:
             KvError: The member is stopping.
         """
         file = await self._take_and_wait()
-        entries = self.view.raft.written_after(file.meta.index)
+        entries = self._view.raft.written_after(file.meta.index)
         if entries is None:
             return False
-        is_started = self.wal.rewrite_log(self.driver.queued_seq, entries, file.meta)
+        is_started = self._wal.rewrite_log(self._driver.queued_seq, entries, file.meta)
         if is_started:
             self._marked_index = file.meta.index
         return is_started
@@ -259,37 +273,39 @@ class SnapshotManager:
                 # Log once; the snapshot is retried every few seconds.
                 self._last_error = str(error)
                 log.error("failed to take a snapshot, will retry: %s", error)
-            self.wal.retry_space()
+            self._wal.retry_space()
 
     @property
     def commands_total(self) -> int:
         """The number of applied commands, which shows whether the member is under write load."""
-        return self.applier.commands_total
+        return self._applier.commands_total
 
     async def settled_state(self) -> tuple[StateMachine, SnapshotMeta]:
         """Wait until no entry is partially applied. Capture the state before the next ``await``."""
-        while self.applier.busy:  # noqa: ASYNC110 - slices alternate with this
+        while self._applier.busy:  # noqa: ASYNC110 - slices alternate with this
             await asyncio.sleep(0)
-        machine = self.applier.machine
-        meta = self.view.raft.snapshot_meta(Index(machine.applied_index))
+        machine = self._applier.machine
+        meta = self._view.raft.snapshot_meta(Index(machine.applied_index))
         assert meta.term == machine.applied_term, "Raft and the state disagree on the applied entry"
         return machine, meta
 
     async def _take(self) -> SnapshotFile:
         machine, meta = await self.settled_state()
-        covered = self.applier.commands_total
+        covered = self._applier.commands_total
         is_smaller, size_bytes = self._has_shrunk(), machine.size_bytes
         capture = machine.capture()
         try:
             writer = await in_lane(
-                self.lane, lambda: SnapshotWriter(self.disk, self.directory, meta, self.keys)
+                self._lane, lambda: SnapshotWriter(self._disk, self._directory, meta, self._keys)
             )
             try:
                 await self._write_out(capture, writer)
-                file = await in_lane(self.lane, writer.finish)
-                free_bytes = await in_lane(self.lane, lambda: self.disk.free_bytes(self.directory))
+                file = await in_lane(self._lane, writer.finish)
+                free_bytes = await in_lane(
+                    self._lane, lambda: self._disk.free_bytes(self._directory)
+                )
             except BaseException:
-                self.lane.submit(writer.abort, lambda _: None)
+                self._lane.submit(writer.abort, lambda _: None)
                 raise
         finally:
             capture.close()
@@ -297,7 +313,7 @@ class SnapshotManager:
         if is_smaller:
             self._peak_bytes = size_bytes
         # The mark is queued after all entries that it covers, so it becomes durable after them.
-        self.wal.persist(self.driver.queued_seq, None, [], meta)
+        self._wal.persist(self._driver.queued_seq, None, [], meta)
         self._covered_commands = max(self._covered_commands, covered)
         self.taken_total += 1
         self._last_error = ""
@@ -317,7 +333,7 @@ class SnapshotManager:
 
         Each write wakes a thread that competes with the event loop for the GIL.
         """
-        applier = self.applier
+        applier = self._applier
         commands = applier.commands_total
         batch: list[bytes] = []
         size = 0
@@ -326,7 +342,7 @@ class SnapshotManager:
                 batch.append(chunk)
                 size += len(chunk)
             if size >= WRITE_BYTES or len(batch) == WRITE_CHUNKS_MAX:
-                await in_lane(self.lane, partial(writer.append, *batch))
+                await in_lane(self._lane, partial(writer.append, *batch))
                 batch.clear()
                 size = 0
             elif len(batch) % CHUNKS_PER_SLICE == 0 or (
@@ -335,18 +351,18 @@ class SnapshotManager:
                 commands = applier.commands_total
                 await asyncio.sleep(PAUSE_SECONDS)
         if batch:
-            await in_lane(self.lane, partial(writer.append, *batch))
+            await in_lane(self._lane, partial(writer.append, *batch))
 
     def _adopt(self, file: SnapshotFile) -> None:
         """Release old segments and snapshots, now that the mark of ``file`` is durable."""
         self._awaits_mark = False
-        self.driver.step(LogCompacted())
+        self._driver.step(LogCompacted())
         # When space is low or mostly holds compacted data, freeing it matters more than a fallback.
-        scarce = self.wal.disk_full or self._frees_space
-        self.wal.release(file.meta.index if scarce else self._marked_index)
+        scarce = self._wal.disk_full or self._frees_space
+        self._wal.release(file.meta.index if scarce else self._marked_index)
         self._marked_index = file.meta.index
-        self.lane.submit(
-            lambda: prune(self.disk, self.directory, file, 1 if scarce else FILES_KEPT),
+        self._lane.submit(
+            lambda: prune(self._disk, self._directory, file, 1 if scarce else FILES_KEPT),
             self._on_pruned,
         )
 
@@ -367,23 +383,23 @@ class SnapshotManager:
             file = await self._transfer(member, term)
         except Exception as error:  # noqa: BLE001
             # Report every failure, because Raft sends this follower nothing in the meantime.
-            log.warning("failed to send a snapshot to %s: %s", self.view.named(member), error)
+            log.warning("failed to send a snapshot to %s: %s", self._view.named(member), error)
             delay = self._replica_delays.get(member, RETRY_SECONDS)
-            if self.view.roster.is_replica(member):
+            if self._view.roster.is_replica(member):
                 self._replica_delays[member] = min(2 * delay, REPLICA_RETRY_SECONDS_MAX)
             await asyncio.sleep(delay)
             report = SnapshotSent(member, ok=False, index=Index(0))
         else:
-            log.info("%s has the snapshot at index %d", self.view.named(member), file.meta.index)
+            log.info("%s has the snapshot at index %d", self._view.named(member), file.meta.index)
             self._replica_delays.pop(member, None)
             report = SnapshotSent(member, ok=True, index=file.meta.index)
         # Delete before reporting: Raft may request the next snapshot in the same iteration, and
         # does so only once.
         del self._sending[member]
-        self.driver.step(report)
+        self._driver.step(report)
 
     async def _transfer(self, member: NodeId, term: Term) -> SnapshotFile:
-        view = self.view
+        view = self._view
         file = self.latest
         for _ in range(2):
             # A snapshot that was already in progress may be too old, so try twice.
@@ -394,26 +410,26 @@ class SnapshotManager:
             # An offer under a later term would depose that term's leader.
             raise NetworkError("leadership changed before the snapshot was sent")
         log.info("sending the snapshot at index %d to %s", file.meta.index, view.named(member))
-        reader = await in_lane(self.lane, lambda: open_to_send(self.disk, file, self.keys))
-        offer = SnapshotOffer(self.view.member_id, term, file.meta, file.size_bytes, file.crc)
+        reader = await in_lane(self._lane, lambda: open_to_send(self._disk, file, self._keys))
+        offer = SnapshotOffer(self._view.member_id, term, file.meta, file.size_bytes, file.crc)
 
         async def read(offset: int, length: int) -> bytes:
-            return await in_lane(self.lane, lambda: reader.read_raw(offset, length))
+            return await in_lane(self._lane, lambda: reader.read_raw(offset, length))
 
         ended, is_loaded = self.sent.begin(member), False
         try:
-            await self.network.send_snapshot(member, offer, read)
+            await self._network.send_snapshot(member, offer, read)
             is_loaded = True
         finally:
             ended(is_loaded)
-            self.lane.submit(reader.close, lambda _: None)
+            self._lane.submit(reader.close, lambda _: None)
         return file
 
     # --- receiving --------------------------------------------------------------------------------
 
     async def receive(self, offer: SnapshotOffer) -> "SnapshotSink | str":
         """Return a sink for a leader's snapshot, or the reason to reject it."""
-        raft = self.view.raft
+        raft = self._view.raft
         if offer.term < raft.term:
             return f"term {offer.term} is stale; this member is at {raft.term}"
         if offer.meta.index < raft.required_index:
@@ -421,9 +437,9 @@ class SnapshotManager:
         if offer.meta.index <= raft.commit_index:
             # The acknowledgment may have been lost in a restart, and the leader would repeat the
             # offer forever. Have Raft acknowledge it again.
-            self.driver.step(Receive(_install(offer, self.view.member_id)))
+            self._driver.step(Receive(_install(offer, self._view.member_id)))
             return f"this member already has index {raft.commit_index}"
-        if self.view.is_out_of_space:
+        if self._view.is_out_of_space:
             return "this member's disk is full"
         if self._loop.time() < self._reject_until:
             return _NO_MEMORY
@@ -437,14 +453,14 @@ class SnapshotManager:
                 ended(is_loaded)
 
         self._sink = sink = ReceivedSnapshot(
-            self.disk,
-            self.directory,
-            self.lane,
+            self._disk,
+            self._directory,
+            self._lane,
             offer,
-            keys=self.keys,
+            keys=self._keys,
             load=self._load,
             accept=self._offer_to_raft,
-            fail=self.fail,
+            fail=self._fail,
             ended=forget_sink,
         )
         try:
@@ -461,19 +477,19 @@ class SnapshotManager:
 
     async def _load(self, file: SnapshotFile) -> StateMachine:
         """Load a file into a new state machine, in slices, while the current one keeps serving."""
-        loader = self.new_loader()
-        loader.share_with(self.applier.machine.store)
-        reader = await in_lane(self.lane, lambda: SnapshotReader(self.disk, file, self.keys))
+        loader = self._new_loader()
+        loader.share_with(self._applier.machine.store)
+        reader = await in_lane(self._lane, lambda: SnapshotReader(self._disk, file, self._keys))
         chunks = reader.chunks()
         try:
-            while (chunk := await in_lane(self.lane, lambda: next(chunks, None))) is not None:
+            while (chunk := await in_lane(self._lane, lambda: next(chunks, None))) is not None:
                 loader.feed(chunk)
-                size_bytes = self.applier.machine.memory_bytes + loader.unshared_bytes
+                size_bytes = self._applier.machine.memory_bytes + loader.unshared_bytes
                 if size_bytes > self.memory_bytes_max:
                     self._reject_until = self._loop.time() + MEMORY_RETRY_SECONDS
                     raise StateError(_NO_MEMORY)
         finally:
-            self.lane.submit(reader.close, lambda _: None)
+            self._lane.submit(reader.close, lambda _: None)
         return await run_sliced(self._loop, loader.finish(), loader.budget)
 
     def _offer_to_raft(
@@ -481,7 +497,7 @@ class SnapshotManager:
     ) -> None:
         """Pass a durable, loaded snapshot to Raft, which decides whether to install it."""
         self._ready = (file.meta, file, machine)
-        self.driver.step(Receive(_install(offer, self.view.member_id)))
+        self._driver.step(Receive(_install(offer, self._view.member_id)))
         # Raft's iteration is already scheduled, so this runs afterward and frees an unwanted state.
         self._loop.call_soon(self._forget_ready)
 
@@ -494,10 +510,10 @@ class SnapshotManager:
         assert ready is not None, "raft installs a snapshot that was not offered"
         assert ready[0] == meta, "raft installs a different snapshot than was offered"
         _, file, machine = ready
-        before = self.applier.machine
-        self.applier.replace(machine)
-        self.on_replaced(before, machine)
-        self._covered_commands = self.applier.commands_total
+        before = self._applier.machine
+        self._applier.replace(machine)
+        self._on_replaced(before, machine)
+        self._covered_commands = self._applier.commands_total
         self.installed_total += 1
         log.info("installed the snapshot at index %d", meta.index)
         self.latest = file

@@ -2,7 +2,6 @@
 
 import logging
 from collections.abc import Awaitable, Callable
-from dataclasses import KW_ONLY, dataclass
 
 from kvstore.errors import KvstoreError, UnsupportedStateError
 from kvstore.member.node.sliced_task import in_lane
@@ -17,7 +16,6 @@ from wal.snapshot_transfer import open_to_receive
 log = logging.getLogger("kvstore.snapshot")
 
 
-@dataclass(eq=False, repr=False)
 class ReceivedSnapshot:
     """The ``SnapshotSink`` for one transfer.
 
@@ -29,36 +27,46 @@ class ReceivedSnapshot:
             a second time if loading is canceled.
     """
 
-    disk: Disk
-    directory: str
-    lane: Lane
-    offer: SnapshotOffer
-    _: KW_ONLY
-    keys: Keyring
-    load: Callable[[SnapshotFile], Awaitable[StateMachine]]
-    accept: Callable[[SnapshotOffer, SnapshotFile, StateMachine], None]
-    fail: Callable[[BaseException], None]
-    ended: Callable[[bool], None]
-
-    def __post_init__(self) -> None:
+    def __init__(
+        self,
+        disk: Disk,
+        directory: str,
+        lane: Lane,
+        offer: SnapshotOffer,
+        *,
+        keys: Keyring,
+        load: Callable[[SnapshotFile], Awaitable[StateMachine]],
+        accept: Callable[[SnapshotOffer, SnapshotFile, StateMachine], None],
+        fail: Callable[[BaseException], None],
+        ended: Callable[[bool], None],
+    ) -> None:
+        self._disk = disk
+        self._directory = directory
+        self._keys = keys
+        self._lane = lane
+        self._offer = offer
+        self._load = load
+        self._accept = accept
+        self._fail = fail
+        self._ended = ended
         self._receiver: SnapshotReceiver
         self.offset = 0
 
     async def open(self) -> None:
         """Open the file, resuming an earlier attempt if there is one."""
-        offer = self.offer
+        offer = self._offer
 
         def begin() -> SnapshotReceiver:
             file = SnapshotFile("", offer.meta, offer.size_bytes, offer.crc)
-            return open_to_receive(self.disk, self.directory, file, self.keys)
+            return open_to_receive(self._disk, self._directory, file, self._keys)
 
-        self._receiver = await in_lane(self.lane, begin)
+        self._receiver = await in_lane(self._lane, begin)
         self.offset = self._receiver.offset
 
     @property
     def is_loading(self) -> bool:
         """Whether the snapshot is fully received but not yet installed."""
-        return self.offset == self.offer.size_bytes
+        return self.offset == self._offer.size_bytes
 
     async def write(self, data: bytes) -> None:
         """Append data. Waiting for the write applies backpressure to the sender.
@@ -67,7 +75,7 @@ class ReceivedSnapshot:
             NetworkError: The write failed, or the data exceeds the offered size.
         """
         try:
-            await in_lane(self.lane, lambda: self._receiver.write(self.offset, data))
+            await in_lane(self._lane, lambda: self._receiver.write(self.offset, data))
         except (OSError, WalError) as error:
             raise NetworkError(f"cannot store the snapshot: {error}") from error
         self.offset += len(data)
@@ -76,21 +84,21 @@ class ReceivedSnapshot:
         """Verify the file, load it and pass it to Raft. Return an error message, or ""."""
         is_loaded = False
         try:
-            file = await in_lane(self.lane, self._receiver.finish)
-            machine = await self.load(file)
+            file = await in_lane(self._lane, self._receiver.finish)
+            machine = await self._load(file)
             is_loaded = True
         except (FormatError, UnsupportedStateError) as error:
-            self.fail(UnsupportedStateError(f"cannot use the leader's snapshot: {error}"))
+            self._fail(UnsupportedStateError(f"cannot use the leader's snapshot: {error}"))
             return str(error)
         except (OSError, WalError, KvstoreError) as error:
             log.warning("cannot use the received snapshot: %s", error)
             return str(error)
         finally:
-            self.ended(is_loaded)
-        self.accept(self.offer, file, machine)
+            self._ended(is_loaded)
+        self._accept(self._offer, file, machine)
         return ""
 
     async def abandon(self) -> None:
         """End an interrupted transfer, keeping the data for the next attempt."""
-        self.ended(False)
-        self.lane.submit(self._receiver.suspend, lambda _: None)
+        self._ended(False)
+        self._lane.submit(self._receiver.suspend, lambda _: None)

@@ -8,7 +8,6 @@ overhead to writes.
 import asyncio
 import logging
 from collections.abc import Callable
-from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
@@ -30,7 +29,6 @@ CHECK_SECONDS: Final = 1.0
 _MISSING: Final = "the file is missing"
 
 
-@dataclass(kw_only=True, eq=False, repr=False)
 class DirectoryWatch:
     """Stops the member if an open segment is missing, and rewrites other missing files.
 
@@ -39,15 +37,24 @@ class DirectoryWatch:
         scrub: Rewrites a file's content from memory.
     """
 
-    disk: Disk
-    lane: Lane
-    layout: Layout
-    wal: Wal
-    snapshots: SnapshotManager
-    rebuild: Rebuild
-    scrub: Scrub
-
-    def __post_init__(self) -> None:
+    def __init__(
+        self,
+        *,
+        disk: Disk,
+        lane: Lane,
+        layout: Layout,
+        wal: Wal,
+        snapshots: SnapshotManager,
+        rebuild: Rebuild,
+        scrub: Scrub,
+    ) -> None:
+        self._disk = disk
+        self._lane = lane
+        self._layout = layout
+        self._wal = wal
+        self._snapshots = snapshots
+        self._rebuild = rebuild
+        self._scrub = scrub
         self._task: asyncio.Task[None] | None = None
         self._replaced_segment = 0
         """The missing segment that triggered the current log rewrite."""
@@ -66,9 +73,9 @@ class DirectoryWatch:
             await asyncio.sleep(CHECK_SECONDS)
             try:
                 if path := await self._lost_open_segment():
-                    self.wal.abandon(lost_file_error(path))
+                    self._wal.abandon(lost_file_error(path))
                     return
-                if not self.rebuild.active:
+                if not self._rebuild.active:
                     await self._check_snapshot()
                     await self._check_sealed_segments()
             except (OSError, WalError, KvError) as error:
@@ -79,30 +86,30 @@ class DirectoryWatch:
                     on_no_descriptors()
 
     async def _lost_open_segment(self) -> str:
-        for path, file in self.wal.open_segments().items():
-            is_there = await in_lane(self.lane, partial(self.disk.is_same_file, path, file))
+        for path, file in self._wal.open_segments().items():
+            is_there = await in_lane(self._lane, partial(self._disk.is_same_file, path, file))
             # The log may have sealed and closed it in the meantime.
-            if not is_there and path in self.wal.open_segments():
+            if not is_there and path in self._wal.open_segments():
                 return path
         return ""
 
     async def _check_snapshot(self) -> None:
-        latest = self.snapshots.latest
+        latest = self._snapshots.latest
         if latest is None:
             return
         directory, _, name = latest.path.rpartition("/")
-        names = await in_lane(self.lane, partial(self.disk.list, directory))
-        if name not in names and latest is self.snapshots.latest:
-            await self.scrub.replace_snapshot(name, CorruptError(latest.path, 0, _MISSING))
+        names = await in_lane(self._lane, partial(self._disk.list, directory))
+        if name not in names and latest is self._snapshots.latest:
+            await self._scrub.replace_snapshot(name, CorruptError(latest.path, 0, _MISSING))
 
     async def _check_sealed_segments(self) -> None:
-        if self.wal.has_file(self._replaced_segment):
+        if self._wal.has_file(self._replaced_segment):
             return
-        directory, sealed = self.layout.wal, self.wal.written()[:-1]
-        names = await in_lane(self.lane, partial(self.disk.list, directory))
+        directory, sealed = self._layout.wal, self._wal.written()[:-1]
+        names = await in_lane(self._lane, partial(self._disk.list, directory))
         for segment in sealed:
             path = segment_path(directory, segment.number)
-            if path.rpartition("/")[2] not in names and segment in self.wal.written():
-                if await self.scrub.replace_segment(segment, CorruptError(path, 0, _MISSING)):
+            if path.rpartition("/")[2] not in names and segment in self._wal.written():
+                if await self._scrub.replace_segment(segment, CorruptError(path, 0, _MISSING)):
                     self._replaced_segment = segment.number
                 return

@@ -8,7 +8,6 @@ import asyncio
 import logging
 import os
 from contextlib import closing
-from dataclasses import dataclass
 from typing import Final
 
 from kvstore.errors import KvError
@@ -53,7 +52,6 @@ def _key_id(disk: Disk, path: str) -> bytes | None:
         return b"unknown"
 
 
-@dataclass(eq=False, repr=False)
 class Reencryption:
     """Brings a member's files to its current key, if it has a key file.
 
@@ -66,17 +64,24 @@ class Reencryption:
         outdated: The files that lack the current key, or None until they have been examined.
     """
 
-    disk: Disk
-    data_dir: str
-    keys: Keyring
-    snapshots: SnapshotManager
-    lane: Lane
-    ready: asyncio.Event
-
-    def __post_init__(self) -> None:
+    def __init__(
+        self,
+        disk: Disk,
+        data_dir: str,
+        keys: Keyring,
+        snapshots: SnapshotManager,
+        lane: Lane,
+        ready: asyncio.Event,
+    ) -> None:
+        self._disk = disk
+        self._data_dir = data_dir
+        self._keys = keys
+        self._snapshots = snapshots
+        self._lane = lane
+        self._ready = ready
         self._task: asyncio.Task[None] | None = None
-        self.key_id = self.keys.current_id.hex()
-        self.outdated: tuple[str, ...] | None = () if self.keys is NO_KEYS else None
+        self.key_id = keys.current_id.hex()
+        self.outdated: tuple[str, ...] | None = () if keys is NO_KEYS else None
 
     def start(self) -> None:
         """Start examining and replacing the files."""
@@ -93,7 +98,7 @@ class Reencryption:
             try:
                 if not await self._examine():
                     break
-                if self._is_replaceable() and self.ready.is_set() and loop.time() >= retry_at:
+                if self._is_replaceable() and self._ready.is_set() and loop.time() >= retry_at:
                     await self._replace()
                     retry_at = loop.time() + RETRY_SECONDS
             except (WalError, OSError, KvError) as error:
@@ -104,21 +109,21 @@ class Reencryption:
         log.info("all log segments and snapshots are %s", state)
 
     async def _examine(self) -> bool:
-        disk, key_id = self.disk, self.keys.current_id
-        paths = await in_lane(self.lane, lambda: outdated_files(disk, self.data_dir, key_id))
+        disk, key_id = self._disk, self._keys.current_id
+        paths = await in_lane(self._lane, lambda: outdated_files(disk, self._data_dir, key_id))
         self.outdated = tuple(paths)
         return bool(paths)
 
     def _is_replaceable(self) -> bool:
         """Return whether a file is in use. The others are kept for the operator to inspect."""
-        active = os.path.join(layout(self.data_dir).member, "")
+        active = os.path.join(layout(self._data_dir).member, "")
         return any(
             path.startswith(active) and not path.endswith(".corrupt")
             for path in self.outdated or ()
         )
 
     async def _replace(self) -> None:
-        snapshots = self.snapshots
+        snapshots = self._snapshots
         if not await snapshots.rewrite_log():
             return
         log.warning(
@@ -127,6 +132,6 @@ class Reencryption:
         )
         while not snapshots.has_durable():  # noqa: ASYNC110 - the log has no event for it
             await asyncio.sleep(CHECK_SECONDS / 10)
-        latest, directory = snapshots.latest, layout(self.data_dir).snapshots
+        latest, directory = snapshots.latest, layout(self._data_dir).snapshots
         assert latest is not None, "it is durable"
-        await in_lane(self.lane, lambda: prune(self.disk, directory, latest, 1))
+        await in_lane(self._lane, lambda: prune(self._disk, directory, latest, 1))

@@ -9,7 +9,6 @@ segment.
 import asyncio
 import logging
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
 from functools import partial
 
 from kvstore.errors import KvError
@@ -31,7 +30,6 @@ ATTEMPTS_MAX = 3
 """The number of attempts to repair a segment per pass. The next pass tries again."""
 
 
-@dataclass(kw_only=True, eq=False, repr=False)
 class Scrub:
     """Periodically verifies and repairs the log and the snapshots.
 
@@ -39,14 +37,22 @@ class Scrub:
         bytes_per_second: The read rate; 0 disables scrubbing.
     """
 
-    disk: Disk
-    layout: Layout
-    wal: Wal
-    snapshots: SnapshotManager
-    rebuild: Rebuild
-    bytes_per_second: int
-
-    def __post_init__(self) -> None:
+    def __init__(
+        self,
+        *,
+        disk: Disk,
+        layout: Layout,
+        wal: Wal,
+        snapshots: SnapshotManager,
+        rebuild: Rebuild,
+        bytes_per_second: int,
+    ) -> None:
+        self._disk = disk
+        self._layout = layout
+        self._wal = wal
+        self._snapshots = snapshots
+        self._rebuild = rebuild
+        self._bytes_per_second = bytes_per_second
         self._task: asyncio.Task[None] | None = None
         self._lane: Lane
         self.bytes_total = 0
@@ -66,8 +72,8 @@ class Scrub:
 
     def start(self) -> None:
         """Start scrubbing, if it is enabled."""
-        if self.bytes_per_second:
-            self._lane = self.disk.lane("scrub")
+        if self._bytes_per_second:
+            self._lane = self._disk.lane("scrub")
             self._task = asyncio.get_running_loop().create_task(self._run())
 
     async def stop(self) -> None:
@@ -77,7 +83,7 @@ class Scrub:
     async def _run(self) -> None:
         while True:
             await asyncio.sleep(PAUSE_SECONDS)
-            if self.rebuild.active:
+            if self._rebuild.active:
                 # The corruption is known, and the rebuild replaces those files.
                 continue
             try:
@@ -87,13 +93,13 @@ class Scrub:
 
     async def _pass(self) -> None:
         before = self.bytes_total, self.damaged_total
-        for written in self.wal.written():
-            damage = await self._read(scrub_segment(self.disk, self.layout.wal, written))
+        for written in self._wal.written():
+            damage = await self._read(scrub_segment(self._disk, self._layout.wal, written))
             if damage is not None and self._is_in_use(written):
                 await self.replace_segment(written, damage)
-        directory = self.layout.snapshots
-        for name in await in_lane(self._lane, lambda: snapshot_names(self.disk, directory)):
-            damage = await self._read(scrub_snapshot(self.disk, f"{directory}/{name}"))
+        directory = self._layout.snapshots
+        for name in await in_lane(self._lane, lambda: snapshot_names(self._disk, directory)):
+            damage = await self._read(scrub_snapshot(self._disk, f"{directory}/{name}"))
             if damage is not None:
                 await self.replace_snapshot(name, damage)
         self.passes_total += 1
@@ -105,16 +111,16 @@ class Scrub:
         try:
             while (length := await in_lane(self._lane, lambda: next(chunks, None))) is not None:
                 self.bytes_total += length
-                await asyncio.sleep(length / self.bytes_per_second)
+                await asyncio.sleep(length / self._bytes_per_second)
         except WalError as error:
             return error
         return None
 
     def _is_in_use(self, written: Written) -> bool:
-        return any(each.number == written.number for each in self.wal.written())
+        return any(each.number == written.number for each in self._wal.written())
 
     def _is_removed(self, number: int) -> bool:
-        return not self.wal.has_file(number)
+        return not self._wal.has_file(number)
 
     def _report(self, damage: WalError) -> None:
         self.damaged_total += 1
@@ -124,14 +130,14 @@ class Scrub:
     async def replace_snapshot(self, name: str, damage: WalError) -> None:
         """Discard a corrupt or missing snapshot, and schedule a new one."""
         self._report(damage)
-        await self.snapshots.discard(name)
-        self._repairs.append(self.snapshots.has_durable)
+        await self._snapshots.discard(name)
+        self._repairs.append(self._snapshots.has_durable)
 
     async def replace_segment(self, written: Written, damage: WalError) -> bool:
         """Start rewriting the log without a corrupt or missing segment; return whether it began."""
         self._report(damage)
         for _ in range(ATTEMPTS_MAX):
-            if await self.snapshots.rewrite_log():
+            if await self._snapshots.rewrite_log():
                 self._repairs.append(partial(self._is_removed, written.number))
                 return True
         log.error("cannot rewrite the log yet; the next pass will retry")

@@ -34,7 +34,6 @@ import logging
 import random
 import socket
 from collections.abc import Awaitable, Callable, Sequence
-from dataclasses import dataclass
 from functools import partial
 from typing import Any
 from urllib.parse import urlsplit
@@ -91,7 +90,6 @@ class _CutOffError(NetworkError):
     """The peer accepted the connection, and then closed or reset it without a response."""
 
 
-@dataclass(eq=False, repr=False)
 class HttpNetwork:
     """The production ``Network``.
 
@@ -103,22 +101,30 @@ class HttpNetwork:
         listen: Opens the listeners.
     """
 
-    cluster_id: int
-    member_id: int
-    listen_urls: tuple[str, ...]
-    rng: random.Random
-    silence_seconds_max: float
-    tls: Port | None = None
-    incoming_max: int = INCOMING_MAX
-    listen: Listen = open_listeners
-
-    def __post_init__(self) -> None:
+    def __init__(
+        self,
+        cluster_id: int,
+        member_id: int,
+        listen_urls: tuple[str, ...],
+        rng: random.Random,
+        silence_seconds_max: float,
+        tls: Port | None = None,
+        incoming_max: int = INCOMING_MAX,
+        listen: Listen = open_listeners,
+    ) -> None:
+        self._cluster_id = cluster_id
+        self._member_id = member_id
+        self._listen_urls = listen_urls
+        self._rng = rng
+        self._silence_seconds_max = silence_seconds_max
         self._peers: dict[int, tuple[str, ...]] = {}
         self._links: dict[int, FrameLink] = {}
         self._dialers: dict[int, asyncio.Task[None]] = {}
         self._tasks: set[asyncio.Task[None]] = set()
-        self._connection_limit = PeerConnectionLimit(self.incoming_max, self._note_rejected)
+        self._tls = tls
+        self._connection_limit = PeerConnectionLimit(incoming_max, self._note_rejected)
         self._rejected: tuple[str, float] | None = None
+        self._listen = listen
         self._listeners: Sequence[Closable] = ()
         self._incoming: dict[Handshake, asyncio.TimerHandle] = {}
         self._receiver: NetworkReceiver
@@ -134,8 +140,8 @@ class HttpNetwork:
         self._receiver = receiver
         self._loop = asyncio.get_running_loop()
         try:
-            self._listeners = await self.listen(
-                self.listen_urls, self._accept, self._connection_limit, self.tls
+            self._listeners = await self._listen(
+                self._listen_urls, self._accept, self._connection_limit, self._tls
             )
         except (OSError, ValueError) as error:
             cause = getattr(error, "strerror", None) or str(error)
@@ -239,10 +245,10 @@ class HttpNetwork:
     async def _keep_alive(self) -> None:
         """Send keep-alives, and close silent links, since half-open connections never time out."""
         while True:
-            await asyncio.sleep(self.silence_seconds_max / 4)
+            await asyncio.sleep(self._silence_seconds_max / 4)
             now = self._loop.time()
             for link in list(self._links.values()):
-                if now - link.heard_at > self.silence_seconds_max:
+                if now - link.heard_at > self._silence_seconds_max:
                     link.close(f"silent for {now - link.heard_at:.1f} s")
                 else:
                     link.send_alive()
@@ -250,7 +256,7 @@ class HttpNetwork:
     # --- dialing ----------------------------------------------------------------------------------
 
     async def _keep_dialing(self, member: int) -> None:
-        peer_dials_first = member < self.member_id
+        peer_dials_first = member < self._member_id
         pause = REDIAL_SECONDS_MIN
         attempt = 0
         cut_off: set[str] = set()
@@ -285,7 +291,7 @@ class HttpNetwork:
             except Exception as error:  # noqa: BLE001
                 # If this task died, the peer would never be dialed again.
                 self._log_peer_error(member, f"cannot dial {url}: {error!r}", logging.ERROR, error)
-            await asyncio.sleep(pause * self.rng.uniform(0.5, 1.0))
+            await asyncio.sleep(pause * self._rng.uniform(0.5, 1.0))
             pause = min(2 * pause, REDIAL_SECONDS_MAX)
 
     async def _dial(
@@ -299,8 +305,8 @@ class HttpNetwork:
         lines = (
             "Connection: Upgrade",
             f"Upgrade: {protocol}",
-            f"Kvstore-Cluster: {self.cluster_id:x}",
-            f"Kvstore-From: {self.member_id:x}",
+            f"Kvstore-Cluster: {self._cluster_id:x}",
+            f"Kvstore-From: {self._member_id:x}",
             f"Kvstore-To: {member:x}",
             *introduction_headers(self._receiver.introduction()),
             *headers,
@@ -360,7 +366,7 @@ class HttpNetwork:
             head = encode_head(f"GET {path} HTTP/1.1", f"Host: {host}", *headers)
             await resolve(url, timeout_seconds)
             async with asyncio.timeout(timeout_seconds):
-                await connect(handshake, url, self.tls)
+                await connect(handshake, url, self._tls)
                 handshake.write(head)
                 check(handshake, await responded)
         except BaseException as error:
@@ -388,7 +394,7 @@ class HttpNetwork:
 
     def _check_upgrade(self, member: int, handshake: Handshake, reason: str) -> None:
         """Check that the response establishes a link, and raise ``NetworkError`` otherwise."""
-        if not reason and handshake.reports_removal(self.member_id):
+        if not reason and handshake.reports_removal(self._member_id):
             self._receiver.on_removed(member)
         introduction = handshake.introduction
         if not reason and not handshake.upgraded and introduction.replace_me:
@@ -418,7 +424,7 @@ class HttpNetwork:
         return handshake
 
     def _explain(self) -> str:
-        return explanation(self._receiver.members_json(), self.member_id)
+        return explanation(self._receiver.members_json(), self._member_id)
 
     def _no_longer_incoming(self, handshake: Handshake) -> None:
         timer = self._incoming.pop(handshake, None)
@@ -443,13 +449,13 @@ class HttpNetwork:
                 "405 Method Not Allowed", error_body(self._explain()), ("Allow: GET",)
             )
         elif handshake.path == "/members":
-            cluster = f"X-Etcd-Cluster-ID: {self.cluster_id:x}"
+            cluster = f"X-Etcd-Cluster-ID: {self._cluster_id:x}"
             handshake.respond("200 OK", self._receiver.members_json(), (cluster,))
         elif handshake.path == "/kvstore/cluster":
             certificate = handshake.transport.get_extra_info("peercert")
             handshake.respond("200 OK", self._receiver.cluster_json(certificate))
         elif handshake.path == "/version":
-            sender = f"Kvstore-From: {self.member_id:x}"
+            sender = f"Kvstore-From: {self._member_id:x}"
             handshake.respond("200 OK", self._receiver.version_json(), (sender,))
         else:
             handshake.respond("404 Not Found", error_body(self._explain()))
@@ -468,7 +474,7 @@ class HttpNetwork:
             removed = not foreign and self._receiver.was_removed(member)
             headers = (removed_header(member),) if removed else ()
             own = self._receiver.introduction()
-            if own.replace_me and handshake.headers.get("kvstore-to") == f"{self.member_id:x}":
+            if own.replace_me and handshake.headers.get("kvstore-to") == f"{self._member_id:x}":
                 headers = (*headers, *introduction_headers(own))
             body = json.dumps({"error": rejection}).encode()
             handshake.respond("412 Precondition Failed", body, headers)
@@ -485,10 +491,10 @@ class HttpNetwork:
             sender = int(headers.get("kvstore-from", ""), 16)
         except ValueError:
             return 0, "the Kvstore-Cluster and -From headers must be hexadecimal IDs"
-        if cluster != self.cluster_id:
+        if cluster != self._cluster_id:
             return sender, (
-                f"member {sender:x} belongs to cluster {cluster:x}, but member {self.member_id:x} "
-                f"is in {self.cluster_id:x}: --initial-cluster and --initial-cluster-token must "
+                f"member {sender:x} belongs to cluster {cluster:x}, but member {self._member_id:x} "
+                f"is in {self._cluster_id:x}: --initial-cluster and --initial-cluster-token must "
                 "match on all members at the first start. Both clusters may hold writes: back up "
                 "each before you remove a data directory"
             )
@@ -498,9 +504,9 @@ class HttpNetwork:
 
     def _misdirected(self, sender: int, headers: dict[str, str]) -> str:
         """Return an error if the dialer meant to reach another member or dialed itself, or ""."""
-        if headers.get("kvstore-to") != f"{self.member_id:x}" or sender == self.member_id:
+        if headers.get("kvstore-to") != f"{self._member_id:x}" or sender == self._member_id:
             return (
-                f"this is member {self.member_id:x}, not {headers.get('kvstore-to')}: "
+                f"this is member {self._member_id:x}, not {headers.get('kvstore-to')}: "
                 "the peer URLs name the wrong process"
             )
         return ""

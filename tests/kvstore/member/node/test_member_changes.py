@@ -254,7 +254,7 @@ async def test_successor_does_not_dial_its_own_urls(
     set_peers = MemoryNetwork.set_peers
 
     def spy(network: MemoryNetwork, peers: dict[int, tuple[str, ...]]) -> None:
-        calls.append((network.member_id, peers))
+        calls.append((network._member_id, peers))
         set_peers(network, peers)
 
     with pytest.MonkeyPatch.context() as patch:

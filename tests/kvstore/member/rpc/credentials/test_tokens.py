@@ -144,7 +144,7 @@ async def test_no_user_login_or_certificate_names_a_principal(cluster: Cluster) 
     assert "cannot contain NUL" in error.message
     authorizer = host.service.handlers.backend.authorizer
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(authorizer, "client_cert_auth", True)
+        patch.setattr(authorizer, "_client_cert_auth", True)
         # As for a JWT that another holder of the --auth-token key has signed.
         patch.setattr(type(authorizer.tokens), "identify", lambda *_: Identity(principal, 99))
         for caller in (CallContext(common_name=principal), CallContext("login")):
