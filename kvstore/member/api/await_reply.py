@@ -4,12 +4,15 @@ import asyncio
 import types
 from collections.abc import Callable, Generator
 from contextvars import ContextVar
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 from kvstore.errors import KvError
 from kvstore.member.api.eager import REPLY_PENDING, RUNNING, EagerRun
 from kvstore.member.api.response import HttpResponse, Leave, Outcome, PendingCall, Reply
 from kvstore.member.rpc.context import CallContext
+
+_Request = TypeVar("_Request")
+_Response = TypeVar("_Response")
 
 _NOTHING: Final = object()
 
@@ -82,15 +85,17 @@ async def await_response(pending: PendingCall) -> HttpResponse:
 
 
 async def response_to(
-    method: Callable[[Any, CallContext, Reply], Leave | None], request: object, caller: CallContext
-) -> Any:
+    method: Callable[[_Request, CallContext, Callable[[_Response | KvError], None]], Leave | None],
+    request: _Request,
+    caller: CallContext,
+) -> _Response:
     """Call a service method and wait for its response.
 
     Raises:
         KvError: The call failed.
     """
     waiter = Waiter()
-    outcome = await waiter.wait(method(request, caller, waiter))
+    outcome: _Response | KvError = await waiter.wait(method(request, caller, waiter))
     if isinstance(outcome, KvError):
         raise outcome
     return outcome

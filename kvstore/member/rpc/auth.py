@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypeAlias
+from typing import TYPE_CHECKING, Any
 
 from kvstore import types as t
 from kvstore.errors import Code, ErrorKind, KvError
@@ -42,27 +42,6 @@ REVOKING_KINDS = frozenset(
 """Commands that can reduce permissions. They are acknowledged only after reaching all members."""
 
 
-_Handler: TypeAlias = Callable[["AuthHandlers", Any, CallContext, Reply[Any]], None]
-
-
-def _change(kind: Kind) -> _Handler:
-    """Create a handler that proposes its request unchanged."""
-
-    def call(self: "AuthHandlers", request: Any, caller: CallContext, reply: Reply[Any]) -> None:
-        self.change_users(kind, request, caller, reply)
-
-    return call
-
-
-def _query(response: Callable[[AuthStore, Any], t.Record]) -> _Handler:
-    """Create a handler that builds its response from the current users and its request."""
-
-    def call(self: "AuthHandlers", request: Any, caller: CallContext, reply: Reply[Any]) -> None:
-        self.read(request, caller, reply, lambda auth: response(auth, request))
-
-    return call
-
-
 class AuthHandlers:
     """Handlers for the Auth service. Changes go through the log, and reads are linearizable.
 
@@ -75,14 +54,30 @@ class AuthHandlers:
 
     # --- enabling and disabling -------------------------------------------------------------------
 
-    auth_enable = _change(Kind.AUTH_ENABLE)
-    """Enable authentication."""
+    def auth_enable(
+        self, request: t.AuthEnableRequest, caller: CallContext, reply: Reply[t.AuthEnableResponse]
+    ) -> None:
+        """Enable authentication."""
+        self.change_users(Kind.AUTH_ENABLE, request, caller, reply)
 
-    auth_disable = _change(Kind.AUTH_DISABLE)
-    """Disable authentication."""
+    def auth_disable(
+        self,
+        request: t.AuthDisableRequest,
+        caller: CallContext,
+        reply: Reply[t.AuthDisableResponse],
+    ) -> None:
+        """Disable authentication."""
+        self.change_users(Kind.AUTH_DISABLE, request, caller, reply)
 
-    auth_status = _query(lambda auth, _: t.AuthStatusResponse(None, auth.enabled, auth.revision))
-    """Report whether authentication is enabled, and the auth revision."""
+    def auth_status(
+        self, request: t.AuthStatusRequest, caller: CallContext, reply: Reply[t.AuthStatusResponse]
+    ) -> None:
+        """Report whether authentication is enabled, and the auth revision."""
+
+        def response(auth: AuthStore) -> t.AuthStatusResponse:
+            return t.AuthStatusResponse(None, auth.enabled, auth.revision)
+
+        self.read(request, caller, reply, response)
 
     # --- logging in -------------------------------------------------------------------------------
 
@@ -339,37 +334,106 @@ class AuthHandlers:
 
         self.read(request, caller, reply, response)
 
-    user_list = _query(lambda auth, _: t.AuthUserListResponse(None, auth.user_names()))
-    """List all users."""
+    def user_list(
+        self,
+        request: t.AuthUserListRequest,
+        caller: CallContext,
+        reply: Reply[t.AuthUserListResponse],
+    ) -> None:
+        """List all users."""
+        self.read(
+            request, caller, reply, lambda auth: t.AuthUserListResponse(None, auth.user_names())
+        )
 
-    user_delete = _change(Kind.USER_DELETE)
-    """Delete a user, which invalidates the user's tokens."""
+    def user_delete(
+        self,
+        request: t.AuthUserDeleteRequest,
+        caller: CallContext,
+        reply: Reply[t.AuthUserDeleteResponse],
+    ) -> None:
+        """Delete a user, which invalidates the user's tokens."""
+        self.change_users(Kind.USER_DELETE, request, caller, reply)
 
-    user_grant_role = _change(Kind.USER_GRANT_ROLE)
-    """Grant a role to a user."""
+    def user_grant_role(
+        self,
+        request: t.AuthUserGrantRoleRequest,
+        caller: CallContext,
+        reply: Reply[t.AuthUserGrantRoleResponse],
+    ) -> None:
+        """Grant a role to a user."""
+        self.change_users(Kind.USER_GRANT_ROLE, request, caller, reply)
 
-    user_revoke_role = _change(Kind.USER_REVOKE_ROLE)
-    """Revoke a role from a user."""
+    def user_revoke_role(
+        self,
+        request: t.AuthUserRevokeRoleRequest,
+        caller: CallContext,
+        reply: Reply[t.AuthUserRevokeRoleResponse],
+    ) -> None:
+        """Revoke a role from a user."""
+        self.change_users(Kind.USER_REVOKE_ROLE, request, caller, reply)
 
     # --- roles ------------------------------------------------------------------------------------
 
-    role_add = _change(Kind.ROLE_ADD)
-    """Add a role without permissions."""
+    def role_add(
+        self,
+        request: t.AuthRoleAddRequest,
+        caller: CallContext,
+        reply: Reply[t.AuthRoleAddResponse],
+    ) -> None:
+        """Add a role without permissions."""
+        self.change_users(Kind.ROLE_ADD, request, caller, reply)
 
-    role_get = _query(lambda auth, get: t.AuthRoleGetResponse(None, auth.permissions(get.role)))
-    """Get a role's permissions, sorted by key."""
+    def role_get(
+        self,
+        request: t.AuthRoleGetRequest,
+        caller: CallContext,
+        reply: Reply[t.AuthRoleGetResponse],
+    ) -> None:
+        """Get a role's permissions, sorted by key."""
+        self.read(
+            request,
+            caller,
+            reply,
+            lambda auth: t.AuthRoleGetResponse(None, auth.permissions(request.role)),
+        )
 
-    role_list = _query(lambda auth, _: t.AuthRoleListResponse(None, auth.role_names()))
-    """List all roles."""
+    def role_list(
+        self,
+        request: t.AuthRoleListRequest,
+        caller: CallContext,
+        reply: Reply[t.AuthRoleListResponse],
+    ) -> None:
+        """List all roles."""
+        self.read(
+            request, caller, reply, lambda auth: t.AuthRoleListResponse(None, auth.role_names())
+        )
 
-    role_delete = _change(Kind.ROLE_DELETE)
-    """Delete a role, and revoke it from all users."""
+    def role_delete(
+        self,
+        request: t.AuthRoleDeleteRequest,
+        caller: CallContext,
+        reply: Reply[t.AuthRoleDeleteResponse],
+    ) -> None:
+        """Delete a role, and revoke it from all users."""
+        self.change_users(Kind.ROLE_DELETE, request, caller, reply)
 
-    role_grant_permission = _change(Kind.ROLE_GRANT_PERMISSION)
-    """Grant a role a permission on a key range."""
+    def role_grant_permission(
+        self,
+        request: t.AuthRoleGrantPermissionRequest,
+        caller: CallContext,
+        reply: Reply[t.AuthRoleGrantPermissionResponse],
+    ) -> None:
+        """Grant a role a permission on a key range."""
+        self.change_users(Kind.ROLE_GRANT_PERMISSION, request, caller, reply)
 
-    role_revoke_permission = _change(Kind.ROLE_REVOKE_PERMISSION)
-    """Revoke a role's permission on exactly this range."""
+    def role_revoke_permission(
+        self,
+        request: t.AuthRoleRevokePermissionRequest,
+        caller: CallContext,
+        reply: Reply[t.AuthRoleRevokePermissionResponse],
+    ) -> None:
+        """Revoke a role's permission on exactly this range."""
+        self.change_users(Kind.ROLE_REVOKE_PERMISSION, request, caller, reply)
 
     # --- shared -----------------------------------------------------------------------------------
 

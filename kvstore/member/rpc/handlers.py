@@ -1,6 +1,6 @@
 """The handler objects of a node, one per API service."""
 
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from kvstore.member.node.node import Node
 from kvstore.member.rpc.auth import AuthHandlers
@@ -16,7 +16,6 @@ from kvstore.member.rpc.fairness.scheduler import Scheduler
 from kvstore.member.rpc.fairness.top import TopHandlers
 from kvstore.member.rpc.health import HealthHandlers
 from kvstore.member.rpc.history import HistoryHandlers
-from kvstore.member.rpc.interceptor import Handler
 from kvstore.member.rpc.kv import KvHandlers
 from kvstore.member.rpc.lease import LeaseHandlers
 from kvstore.member.rpc.lock import LockHandlers
@@ -37,37 +36,6 @@ from kvstore.member.rpc.watch import WatchGuard, WatchHandlers
 from kvstore.member.rpc.write_guard import WriteGuard
 from kvstore.shared.policy.checker import Checker, Formats
 from kvstore.shared.policy.workers import Workers
-from kvstore.types.rows import Row
-
-if TYPE_CHECKING:
-
-    class RpcMethods(  # type: ignore[misc]  # private names may collide
-        AuthHandlers,
-        ClusterHandlers,
-        CredentialHandlers,
-        DrainHandlers,
-        ElectionHandlers,
-        HistoryHandlers,
-        KvHandlers,
-        LeaseHandlers,
-        LockHandlers,
-        LookupHandlers,
-        MaintenanceHandlers,
-        PolicyHandlers,
-        RolloutHandlers,
-        SearchHandlers,
-        TimeHandlers,
-        TopHandlers,
-        UpgradeHandlers,
-        WatchHandlers,
-    ):
-        """Gives each RPC of ``Service`` its handler's signature and definition.
-
-        This is for type checkers and editors only. At run time, ``Service`` inherits nothing.
-        """
-
-else:
-    RpcMethods = object
 
 
 class ServiceHandlers(NamedTuple):
@@ -96,14 +64,6 @@ class ServiceHandlers(NamedTuple):
     top: TopHandlers
     drain: DrainHandlers
     lookups: LookupHandlers
-
-    def handler_of(self, row: Row) -> Handler:
-        """Return the handler of a row in ``CALLS``: the one method that has the row's name."""
-        matches: list[Handler] = [
-            getattr(part, row.method) for part in self if hasattr(part, row.method)
-        ]
-        assert len(matches) == 1, f"{row.method} needs one handler, but has {len(matches)}"
-        return matches[0]
 
 
 def create_handlers(node: Node, formats: Formats) -> ServiceHandlers:

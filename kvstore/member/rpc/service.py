@@ -6,9 +6,10 @@ from kvstore.errors import KvError
 from kvstore.member.node.node import Node
 from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.fairness.interceptor import FairInterceptor
-from kvstore.member.rpc.handlers import RpcMethods, ServiceHandlers, create_handlers
+from kvstore.member.rpc.handlers import ServiceHandlers, create_handlers
 from kvstore.member.rpc.heartbeats import Heartbeats
 from kvstore.member.rpc.interceptor import GetHandler, Interceptor
+from kvstore.member.rpc.methods import RpcMethods
 from kvstore.shared.policy.checker import Formats
 from kvstore.store.apply import StateMachine
 from kvstore.types.calls import CALLS
@@ -33,6 +34,7 @@ class Service(RpcMethods):
     """
 
     def __init__(self, handlers: ServiceHandlers, interceptors: Sequence[Interceptor] = ()) -> None:
+        super().__init__(handlers)
         chain = [*interceptors, FairInterceptor(handlers.backend, handlers.scheduler)]
         self.handlers = handlers
         self._backend = backend = handlers.backend
@@ -40,15 +42,16 @@ class Service(RpcMethods):
         self.member_id = backend.member_id
         self.version: str = VERSION
         self.needs_details = any(interceptor.needs_details for interceptor in chain)
-        for row in CALLS:
-            handler = handlers.handler_of(row)
+        # Rows that share a method differ only in their path, so each method is wrapped once.
+        for row in {row.method: row for row in CALLS}.values():
+            handler = getattr(self, row.method)
             for interceptor in reversed(chain):
                 handler = interceptor.wrap(row, handler)
             setattr(self, row.method, handler)
         get: GetHandler = handlers.kv.get
         for interceptor in reversed(chain):
             get = interceptor.wrap_get(get)
-        self.get = get  # type: ignore[method-assign]
+        self.get = get
 
         # These are not RPCs, so interceptors do not see them.
         self.header, self.now = backend.header, backend.view.now
@@ -57,8 +60,8 @@ class Service(RpcMethods):
         self.sending = handlers.scheduler.sending
         self.health = handlers.health.health
         self.checks = handlers.health.checks
-        self.cluster_health = handlers.cluster.cluster_health  # type: ignore[method-assign]
-        self.when_leaderless = handlers.watch.when_leaderless  # type: ignore[method-assign]
+        self.cluster_health = handlers.cluster.cluster_health
+        self.when_leaderless = handlers.watch.when_leaderless
         lease = handlers.lease
         is_intercepted = self.lease_keep_alive != lease.lease_keep_alive
         leases = None if is_intercepted else lease.manager

@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
-from dataclasses import KW_ONLY, dataclass
 from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -177,7 +176,6 @@ class State(NamedTuple):
     read: Callable[[], SourceKeys]
 
 
-@dataclass(eq=False, repr=False)
 class SourcePoller:
     """Polls a source for its current state.
 
@@ -192,14 +190,20 @@ class SourcePoller:
         options: The prefix and format.
     """
 
-    location: Path
-    branch: str
-    _: KW_ONLY
-    uncommitted: bool
-    report: Callable[[str], None]
-    options: ReadOptions = DEFAULTS
-
-    def __post_init__(self) -> None:
+    def __init__(
+        self,
+        location: Path,
+        branch: str,
+        *,
+        uncommitted: bool,
+        report: Callable[[str], None],
+        options: ReadOptions = DEFAULTS,
+    ) -> None:
+        self._location = location
+        self._branch = branch
+        self._uncommitted = uncommitted
+        self._report = report
+        self._options = options
         self._reason = ""
         self._has_commits = False
         self._seen: Scan | bytes | None = None
@@ -210,28 +214,28 @@ class SourcePoller:
         Raises:
             ConfigError: The source cannot be read.
         """
-        if not self.uncommitted:
+        if not self._uncommitted:
             try:
-                commit = Commit.find(self.location, self.branch or HEAD)
+                commit = Commit.find(self._location, self._branch or HEAD)
             except GitError as error:
-                if self.branch:
-                    raise ConfigError(f"--branch {self.branch}: {error}") from error
+                if self._branch:
+                    raise ConfigError(f"--branch {self._branch}: {error}") from error
                 if self._has_commits:
                     # Uncommitted changes were never meant to be applied.
                     raise ConfigError(str(error)) from error
                 if str(error) != self._reason:
                     self._reason = str(error)
-                    self.report(f"applying the files, because commits cannot be read ({error})")
+                    self._report(f"applying the files, because commits cannot be read ({error})")
             else:
                 self._has_commits = True
-                read = partial(_read_commit, commit, self.location, self.options)
+                read = partial(_read_commit, commit, self._location, self._options)
                 return State(f"commit {commit.id[:12]}", commit, read)
-        snapshot = _Snapshot.take(self.location, str(self.location))
+        snapshot = _Snapshot.take(self._location, str(self._location))
         if snapshot.content != self._seen:
             self._seen = snapshot.content
             return None
         # An editor's swap file does not count as a change.
         token = snapshot.content if isinstance(snapshot.content, bytes) else snapshot.content.files
         return State(
-            "the files", token, partial(_read_files, snapshot, self.location, self.options)
+            "the files", token, partial(_read_files, snapshot, self._location, self._options)
         )

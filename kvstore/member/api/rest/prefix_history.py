@@ -168,12 +168,13 @@ class RestPrefixHistory(Handlers):
             rollout = t.reverting_rollout(read.prefix, keys, body.rollout, steps, round(bake_ms))
             rollout.no_health = query.no_health
             start = t.RolloutStartRequest(rollout)
-            response = await response_to(self._service.rollout_start, start, caller)
+            started = await response_to(self._service.rollout_start, start, caller)
+            body.revision = revision_of(started)
         else:
             response = await response_to(self._service.txn, t.reverting_txn(keys), caller)
             if not response.succeeded:
                 raise KvError(Code.ABORTED, t.REVERT_CONFLICT)
-        body.revision = revision_of(response)
+            body.revision = revision_of(response)
         return json_response(body)
 
 

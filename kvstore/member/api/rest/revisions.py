@@ -124,6 +124,7 @@ async def with_revision(service: Service, query: KeyQuery, caller: CallContext) 
     query.reject(_NOT_WITH_TIME, "time")
     lookup = t.RevisionsRequest(query.time, serializable=query.serializable, reveal=query.reveal)
     response = await response_to(service.revisions, lookup, caller)
+    assert response.asked is not None, "the request has a time"
     given = query.given | {"revision": b"%d" % response.asked.revision}
     del given["time"]
     resolved: KeyQuery = parser_of(KeyQuery).convert(given)

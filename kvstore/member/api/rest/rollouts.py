@@ -329,6 +329,7 @@ class RestRollouts(Handlers):
         rollout = parse_rollout(decode_key(request.path), request.body)
         start = t.RolloutStartRequest(rollout, query.dry_run)
         response = await response_to(self._service.rollout_start, start, caller)
+        assert response.rollout is not None
         return json_response(_staged(response.rollout, has_values=False))
 
     @route(calls.ROLLOUT_UPDATE, Returns(StagedRollout), body=RolloutCommand)
@@ -336,6 +337,7 @@ class RestRollouts(Handlers):
         """Approve, abort or resume a rollout."""
         update = parse_action(decode_key(request.path), request.body)
         response = await response_to(self._service.rollout_update, update, caller)
+        assert response.rollout is not None
         return json_response(_staged(response.rollout, has_values=False))
 
 

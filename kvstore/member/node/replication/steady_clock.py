@@ -6,6 +6,22 @@ steadily for ``PROBATION_SECONDS``. A start counts as a leap, because downtime l
 
 A write during probation may be dated too early, by clocks that are behind. Its retention therefore
 runs on the monotonic clock, and their correction does not count toward it.
+
+The method is to track the *offset*, which is the wall time minus the monotonic time. A leap is a
+change of the offset. History expires by the lowest offset that could still be the right one.
+
+In this example, the clocks have been steady for a day, and history is retained for 6 hours::
+
+    true time  clocks  expiry time
+    10:00      10:00   10:00
+    10:10      15:10   10:10   The clocks leap forward. The old offset is lower, so it stays.
+    10:30      10:30   10:30   They are corrected. At 11:10, the leap would have been credited.
+    12:00      09:00   09:00   They leap backward. The new offset is lower, so it applies now.
+    12:10      09:10   09:10   A write is dated 09:10, three hours too early.
+    12:20      12:20   09:20   They are corrected, and the write looks three hours old.
+    13:20      13:20   10:20   Probation ends, but the write's offset is held for 6 hours.
+    18:10      18:10   15:10   The write's retention ends, 6 hours after it really happened.
+    18:20      18:20   18:20   The hold ends.
 """
 
 import math
