@@ -282,7 +282,11 @@ def _size_bytes(text: str) -> int:
 
 
 def _row(stored: Policy, used_bytes: int) -> list[Any]:
-    checks = ["schema" if stored.schema else "", "formats" * stored.check_formats, stored.format]
+    checks = [
+        "schema" if stored.schema else "",
+        "formats" if stored.check_formats else "",
+        stored.format,
+    ]
     rollout = "approved rollout" if stored.require_approval else "rollout"
     rollout += f", bake {stored.min_bake_seconds}s or more" if stored.min_bake_seconds else ""
     return [

@@ -151,7 +151,7 @@ def rollout_required(policy: Policy, advice: str = "") -> KvError:
     prefix = _quoted(policy.prefix)
     command = f"kvstore rollout PATH --prefix {shlex.quote(prefix[1:-1])}"
     advice = advice or f"run `{command}` (or add --rollout to put or edit)"
-    approval = " and have another user approve it" * policy.require_approval
+    approval = " and have another user approve it" if policy.require_approval else ""
     return ErrorKind.ROLLOUT_REQUIRED.detailed(
         f"keys under {prefix} cannot be changed directly; {advice}{approval}, "
         "or as root pass --emergency and a message"
@@ -164,7 +164,7 @@ def history_limit_text(policy: Policy) -> str:
     for unit, length in (("d", 86_400), ("h", 3600), ("m", 60), ("s", 1)):
         count, seconds = divmod(seconds, length)
         duration += f"{count}{unit}" if count else ""
-    versions = f"{policy.keep_versions} version{'s' * (policy.keep_versions != 1)}"
+    versions = f"{policy.keep_versions} version{'s' if policy.keep_versions != 1 else ''}"
     return ", ".join(filter(None, (versions if policy.keep_versions else "", duration)))
 
 
@@ -206,7 +206,7 @@ def _excess_versions(before: Policy, after: Policy) -> Iterator[str]:
 def _nested_text(prefix: bytes, policies: Sequence[Policy]) -> str:
     nested = [p.prefix for p in policies if p.prefix.startswith(prefix) and p.prefix != prefix]
     names = ", ".join(map(_quoted, nested[:_NESTED_NAMES_MAX]))
-    more = f" and {len(nested) - _NESTED_NAMES_MAX} more" * (len(nested) > _NESTED_NAMES_MAX)
+    more = f" and {len(nested) - _NESTED_NAMES_MAX} more" if len(nested) > _NESTED_NAMES_MAX else ""
     return f", and so do those of the nested policies on {names}{more}" if nested else ""
 
 

@@ -272,7 +272,7 @@ class InstanceReport(StoredRecord):
     @property
     def label(self) -> str:
         """Its name in the reason for a rollback, which another rollout may have caused."""
-        return self.name + " (also a canary of another rollout)" * ("," in self.rollout)
+        return self.name + (" (also a canary of another rollout)" if "," in self.rollout else "")
 
     def has(self, rollout_id: str) -> bool:
         """Return whether this report is about a rollout's candidates."""

@@ -40,7 +40,9 @@ def show_changes(rollout: t.Rollout) -> None:
         after = None if change.deleted else change.value
         kind = "deleted" if after is None else "added" if before is None else "changed"
         lines = difference(before, after, masked=change.masked)
-        write_lines(f"{kind} {escape_bytes(change.key)}{' (excerpt)' * change.truncated}", *lines)
+        write_lines(
+            f"{kind} {escape_bytes(change.key)}{' (excerpt)' if change.truncated else ''}", *lines
+        )
 
 
 def confirm_review(rollout: t.Rollout) -> None:

@@ -31,7 +31,7 @@ def attributed(message: str = "", commit: str = "", *, emergency: bool = False) 
     fields = {
         MESSAGE_HEADER: message,
         "X-Kvstore-Commit": commit,
-        _EMERGENCY_HEADER: "true" * emergency,
+        _EMERGENCY_HEADER: "true" if emergency else "",
     }
     # Command-line arguments that are not valid UTF-8 contain surrogates.
     encoded = {

@@ -60,12 +60,12 @@ def summary_of(violations: Sequence[Violation]) -> str:
         ": ".join(filter(None, (key_text(each.key), each.location[:200], each.message)))
         for each in violations[:SHOWN_MAX]
     ]
-    return "; ".join(details + ["and more"] * (len(violations) > SHOWN_MAX))
+    return "; ".join(details + (["and more"] if len(violations) > SHOWN_MAX else []))
 
 
 def key_text(key: bytes) -> str:
     """Format a key for an error message: truncated, on one line."""
-    text = key[:200].decode(errors="backslashreplace") + "…" * (len(key) > 200)
+    text = key[:200].decode(errors="backslashreplace") + ("…" if len(key) > 200 else "")
     return "".join(each if each.isprintable() else ascii(each)[1:-1] for each in text)
 
 

@@ -71,7 +71,9 @@ def describe(error: ValidationError, *, is_secret: bool) -> str:
         rule = " or ".join(map(_with_article, types))
         advice = "" if is_secret else _type_advice(value, types)
     elif keyword == "enum":
-        rule = ", ".join(map(_quoted, rule[:CHOICES_MAX])) + ", …" * (len(rule) > CHOICES_MAX)
+        rule = ", ".join(map(_quoted, rule[:CHOICES_MAX])) + (
+            ", …" if len(rule) > CHOICES_MAX else ""
+        )
     elif keyword == "pattern":
         rule = printable(rule.pattern, 200)
     elif "{rule}" in template:
@@ -98,6 +100,6 @@ def _quoted(value: Any) -> str:
     if isinstance(value, dict | list):
         return "the object" if isinstance(value, dict) else "the array"
     if isinstance(value, str):
-        shown = value[:TEXT_CHARACTERS_MAX] + "…" * (len(value) > TEXT_CHARACTERS_MAX)
+        shown = value[:TEXT_CHARACTERS_MAX] + ("…" if len(value) > TEXT_CHARACTERS_MAX else "")
         return printable(json.dumps(shown, ensure_ascii=False), 6 * TEXT_CHARACTERS_MAX + 3)
     return printable(json.dumps(value))

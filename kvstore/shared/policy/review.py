@@ -25,8 +25,8 @@ def review_schema(schema: Schema) -> list[str]:
         )
     names = {str(node["format"]) for node in nodes if isinstance(node, Node) and "format" in node}
     if unknown := sorted(names - FORMATS.keys()):
-        shown = ", ".join(map(printable, unknown[:_NAMES_MAX])) + ", …" * (
-            len(unknown) > _NAMES_MAX
+        shown = ", ".join(map(printable, unknown[:_NAMES_MAX])) + (
+            ", …" if len(unknown) > _NAMES_MAX else ""
         )
         warnings.append(f"These formats are not supported, and are not checked: {shown}.")
     return warnings

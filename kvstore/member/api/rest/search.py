@@ -170,5 +170,5 @@ def _hit(hit: SearchHit) -> bytes:
         named_bytes("key", hit.key),
         hit.mod_revision,
         place,
-        b',"masked":true' * hit.masked,
+        b',"masked":true' if hit.masked else b"",
     )
