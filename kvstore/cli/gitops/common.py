@@ -54,6 +54,9 @@ def source_options(command: F, *, required: bool = True) -> F:
             help="The format, if DIR is a single file.  [default: by file extension]",
         ),
         click.option(
+            "--profile", default="", help="The Spring profile, if the file has several documents."
+        ),
+        click.option(
             "--branch",
             default="",
             help="Read DIR from this Git branch or commit, such as origin/main.",
@@ -63,9 +66,9 @@ def source_options(command: F, *, required: bool = True) -> F:
 
 
 def read_options(options: Mapping[str, Any]) -> ReadOptions:
-    """Return the values of ``--prefix`` and ``--format``."""
-    prefix = options["prefix"]
-    return ReadOptions(None if prefix is None else encoded(prefix), options["file_format"] or "")
+    """Return the values of ``--prefix``, ``--format`` and ``--profile``."""
+    prefix = None if options["prefix"] is None else encoded(options["prefix"])
+    return ReadOptions(prefix, options["file_format"] or "", options["profile"])
 
 
 def read_source(location: Path, options: Mapping[str, Any]) -> SourceKeys:

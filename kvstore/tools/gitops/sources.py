@@ -31,10 +31,12 @@ class ReadOptions(NamedTuple):
     Attributes:
         prefix: The target prefix.
         file_format: The format of a single file.
+        profile: The Spring profile to read from a single file.
     """
 
     prefix: bytes | None = None
     file_format: str = ""
+    profile: str = ""
 
 
 DEFAULTS: Final = ReadOptions()
@@ -103,16 +105,22 @@ class _Snapshot(NamedTuple):
         return cls(label, content, tree)
 
     def keys(self, name: str, options: ReadOptions) -> SourceKeys:
-        prefix, file_format = options
+        prefix, file_format, profile = options
         if isinstance(self.content, bytes):
             file = read_file(
-                self.content, name, prefix=prefix, file_format=file_format, source=self.label
+                self.content,
+                name,
+                prefix=prefix,
+                file_format=file_format,
+                source=self.label,
+                profile=profile,
             )
             keys = SourceKeys(file.document.prefix, file.values, has_masks=file.document.has_masks)
             keys = keys._replace(warnings=file.warnings, has_types=file.markers is not None)
             return keys._replace(is_prefix_inferred=file.is_prefix_inferred)
-        if file_format:
-            raise ConfigError(f"--format applies to a single file, but {self.label} is a folder")
+        if file_format or profile:
+            option = "--format" if file_format else "--profile"
+            raise ConfigError(f"{option} applies to a single file, but {self.label} is a folder")
         document = read_tree(self.content.files, self.label, prefix)
         tree = self.work_tree
         keys = SourceKeys(

@@ -12,8 +12,9 @@ import yaml
 
 from kvstore.errors import ConfigError
 from kvstore.tools.common.quoting import escape_bytes
-from kvstore.tools.gitops.formats.json_tree import read_json
+from kvstore.tools.gitops.formats.json_tree import read_json, standard_json
 from kvstore.tools.gitops.formats.nested import DEPTH_MAX, FormatError, Node, Table, flatten
+from kvstore.tools.gitops.formats.profiles import FileDocument, ProfileError, select_profile
 from kvstore.tools.gitops.formats.round_trip import file_types
 from kvstore.tools.gitops.formats.store_exports import read_export
 from kvstore.tools.gitops.formats.yaml_tree import read_yaml
@@ -24,11 +25,14 @@ from kvstore.util.text_encoding import decode_text
 from kvstore.util.type_markers import DOTTED, TypeMarker
 from kvstore.util.yaml_reader import YamlError, yaml_events
 
-FORMATS: Final = ("yaml", "json", "toml", "env", "properties")
+FORMATS: Final = ("yaml", "json", "toml", "env", "properties", "ini")
 SMALL_FILE_BYTES_MAX: Final = 4 * 1024 * 1024
-"""The maximum size of a TOML, ``.env`` or ``.properties`` file, whose parsers are slow."""
+"""The maximum size of a TOML, INI, ``.env`` or ``.properties`` file, whose parsers are slow."""
 
-_SUFFIXES: Final = {name: name for name in FORMATS} | {"yml": "yaml"}
+_SUFFIXES: Final = {name: name for name in FORMATS} | {"yml": "yaml", "jsonc": "json"}
+FLAT_FORMATS: Final = ("env", "properties", "ini")
+"""The formats whose values have no types."""
+_JSON_START: Final = re.compile(r"\s*+(?://.*+\s*+|(?>/\*[\s\S]*?\*/)\s*+)*+[{\[]")
 _CONFLICT: Final = re.compile(r"^<{7} ", re.MULTILINE)
 _NOT_LATIN_1: Final = re.compile(
     rb"[\0\x80-\x9f]|[\xc2-\xdf][\xa0-\xbf]|\A(\xef\xbb|\xff\xfe|\xfe\xff)"
@@ -38,6 +42,20 @@ _NOT_LATIN_1: Final = re.compile(
 
 class MissingPrefixError(ConfigError):
     """The file does not name a prefix, and none was given."""
+
+
+class FileSyntaxError(ConfigError):
+    """A file cannot be converted to keys.
+
+    Attributes:
+        line: The line of the problem, or 0 if it is unknown.
+        profiles: The file's profiles, if the caller must choose one.
+    """
+
+    def __init__(self, message: str, line: int = 0, profiles: Sequence[str] = ()) -> None:
+        super().__init__(message)
+        self.line = line
+        self.profiles = profiles
 
 
 class ConvertedFile(NamedTuple):
@@ -63,7 +81,13 @@ class ConvertedFile(NamedTuple):
 
 
 def read_file(
-    data: bytes, name: str, *, prefix: bytes | None = None, file_format: str = "", source: str = ""
+    data: bytes,
+    name: str,
+    *,
+    prefix: bytes | None = None,
+    file_format: str = "",
+    source: str = "",
+    profile: str = "",
 ) -> ConvertedFile:
     """Read the keys of a file in any supported format.
 
@@ -73,6 +97,7 @@ def read_file(
         prefix: The target prefix, which replaces the one that the file names.
         file_format: One of ``FORMATS``, to override detection.
         source: The file's name in messages; by default ``name``.
+        profile: The Spring profile to read from a file with several documents.
 
     Raises:
         ConfigError: The file is invalid. The message names the line, the cause and the fix.
@@ -84,10 +109,15 @@ def read_file(
         raise ConfigError(f"{source}: {problem}")
     try:
         text = _decode(data, source, chosen, warnings.append)
-        if not file_format and _is_key_file(text, has_target=prefix is not None):
+        if not chosen and _JSON_START.match(text):
+            chosen = "json"
+        if chosen == "json":
+            text = standard_json(text)
+        is_detected = not file_format and not profile
+        if is_detected and _is_key_file(text, has_target=prefix is not None):
             document = read_document(data, source)
             return ConvertedFile(document if prefix is None else document._replace(prefix=prefix))
-        root = _parse(text, chosen, warnings.append)
+        root = select_profile(_parse(text, chosen, warnings.append), profile, warnings.append)
         export = read_export(root, warnings.append)
         if export is not None:
             return _place_export(flatten(export), prefix, warnings)
@@ -95,18 +125,41 @@ def read_file(
         values = flatten(table)
     except (FormatError, YamlError) as error:
         where = f"{source}, line {error.line}" if error.line else source
-        raise ConfigError(f"{where}: {error}") from None
+        profiles = error.profiles if isinstance(error, ProfileError) else ()
+        raise FileSyntaxError(f"{where}: {error}", error.line, profiles) from None
     if not values:
         warnings.append("the file has no keys")
     if prefix is None:
         raise MissingPrefixError(
             f"{source} does not name a prefix for its keys: pass one, such as --prefix config/app/"
         )
-    kinds = file_types(table, values, warnings.append, is_flat=chosen in ("env", "properties"))
+    kinds = file_types(table, values, warnings.append, is_flat=chosen in FLAT_FORMATS)
     if chosen == "properties" and any(b"." in key or b"[" in key for key in values):
         kinds[b""] = DOTTED
     markers = [TypeMarker(*each).key for each in kinds.items()]
     return ConvertedFile(Document(completed_prefix(prefix), values), warnings, markers=markers)
+
+
+def parse_file(
+    data: bytes, file_format: str, warn: Callable[[str], None], *, profile: str = ""
+) -> Node:
+    """Parse a file in one of ``FORMATS``, without recognizing exports.
+
+    Raises:
+        FormatError: The file is invalid.
+    """
+    if problem := placeholder_problem(data):
+        raise FormatError(problem)
+    try:
+        text = _decode(data, "the file", file_format, warn)
+        documents = _parse(
+            standard_json(text) if file_format == "json" else text, file_format, warn
+        )
+    except YamlError as error:
+        raise FormatError(str(error), error.line) from None
+    except ConfigError as error:
+        raise FormatError(str(error)) from None
+    return select_profile(documents, profile, warn)
 
 
 def _format_of(name: str) -> str:
@@ -148,14 +201,14 @@ def _is_key_file(text: str, *, has_target: bool) -> bool:
     return "prefix" in names and ("keys" in names or names <= FIELDS)
 
 
-def _parse(text: str, file_format: str, warn: Callable[[str], None]) -> Node:
+def _parse(text: str, file_format: str, warn: Callable[[str], None]) -> list[FileDocument]:
     if conflict := _CONFLICT.search(text):
         line = text.count("\n", 0, conflict.start()) + 1
         raise FormatError("unresolved merge conflict: resolve it and remove the markers", line)
     if text.startswith("```"):
         raise FormatError("remove the Markdown code fence (```)", 1)
-    if file_format == "json" or (not file_format and text.lstrip().startswith(("{", "["))):
-        return read_json(text)
+    if file_format == "json":
+        return [FileDocument(read_json(text))]
     if file_format in ("", "yaml"):
         return read_yaml(text)
     if len(text) > SMALL_FILE_BYTES_MAX:
@@ -164,11 +217,14 @@ def _parse(text: str, file_format: str, warn: Callable[[str], None]) -> Node:
         )
     # Imported lazily for startup time.
     from kvstore.tools.gitops.formats.flat import read_env, read_properties
+    from kvstore.tools.gitops.formats.ini import read_ini
     from kvstore.tools.gitops.formats.toml_tree import read_toml
 
     if file_format == "toml":
-        return read_toml(text)
-    return read_env(text, warn) if file_format == "env" else read_properties(text, warn)
+        return [FileDocument(read_toml(text))]
+    if file_format == "properties":
+        return read_properties(text, warn)
+    return [FileDocument(read_env(text, warn) if file_format == "env" else read_ini(text, warn))]
 
 
 def _mapping(root: Node) -> Table:

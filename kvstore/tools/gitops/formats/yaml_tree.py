@@ -14,6 +14,7 @@ from kvstore.tools.gitops.formats.nested import (
     Table,
     unquoted,
 )
+from kvstore.tools.gitops.formats.profiles import FileDocument
 from kvstore.tools.gitops.yaml_file import scalar_bytes
 from kvstore.util import yaml_reader
 from kvstore.util.values import BASED_INTEGER
@@ -45,8 +46,8 @@ _NEW_NUMBER: Final = "1e3 and 0o17 read back as numbers, unlike in YAML 1.1: quo
 _TYPED_NAME: Final = "names such as 404, true and on read back as strings: quote them"
 
 
-def read_yaml(text: str) -> Node:
-    """Parse a file with one YAML document that is not empty.
+def read_yaml(text: str) -> list[FileDocument]:
+    """Parse the YAML documents of a file, except empty ones.
 
     Raises:
         FormatError: The syntax is invalid.
@@ -59,10 +60,7 @@ def read_yaml(text: str) -> Node:
     filled = [each for each in documents if not isinstance(each, yaml_reader.Scalar) or each.text]
     if not filled:
         raise FormatError("the file is empty: expected 'name: value' lines")
-    if len(filled) > 1:
-        message = "multiple documents (---) are not supported: put each in its own file"
-        raise FormatError(message, filled[1].line)
-    return _converted(filled[0])
+    return [FileDocument(_converted(each), each.line) for each in filled]
 
 
 def _converted(node: yaml_reader.Node) -> Node:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import configparser
+import io
 import json
 
 import pytest
@@ -18,6 +20,8 @@ from kvstore.tools.gitops.formats.syntax import syntax_warnings
 SAMPLES = {
     "a.yaml": "db:\n  host: café\n  port: 5432\nmotd: |-\n  x\n  y\n",
     "a.json": '{\n\t"db": {"host": "café", "port": 5432},\n\t"motd": "x\\ny"\n}\n',
+    "a.jsonc": '// a\n{"db": {"host": "café", /* b\n*/ "port": 5432,}, "motd": "x\\ny", // c\n}',
+    "a.ini": "; note\nmotd = x\n  y\n\n[db] # note\n\thost: café\n[db]\nport=5432\n",
     "a.toml": 'motd = """\nx\ny"""\n[db]\nhost = "café"\nport = 5432\n',
     ".env.local": '# note\nexport db/host=café\ndb/port = 5432 # note\nmotd="x\ny"\n',
     "A.PROPERTIES": "! note\ndb/host : caf\\u00e9\ndb/port=5432\nmotd=x\\n\\\n  y\n",
@@ -125,6 +129,27 @@ def test_json_and_yaml_of_one_tree_have_the_same_keys(tree):
     assert keys_in("a.yaml", yaml.safe_dump({"k": tree}, default_style='"')) == leaves("k", tree)
 
 
+@given(st.lists(st.text('/*,]}"\\ a\n')), st.sampled_from(['// "a,]\n', '/* // "\n*/', "/**/"]))
+def test_json_comments_and_trailing_commas_do_not_change_strings(items, comment):
+    members = "".join(f"{json.dumps(item)}{comment},{comment}" for item in items)
+    assert json.loads(keys_in("settings", f'{comment}{{"k":{comment}[{members}],}}')["k"]) == items
+
+
+@given(st.dictionaries(st.text("ab.", min_size=1), st.text("a =:;#%[]'\n"), min_size=1))
+def test_ini_values_match_configparser(values):
+    writer, reader = configparser.RawConfigParser(), configparser.RawConfigParser()
+    writer["s"] = values
+    writer.write(file := io.StringIO())
+    reader.read_string(file.getvalue())
+    assert keys_in("a.ini", file.getvalue()) == {f"s/{k}": v for k, v in reader["s"].items()}
+
+
+def test_ordinary_env_file_has_no_warnings():
+    file = read_file(b"A= # note\nB='C:\\tools' # \\\\\nC=5$\n", ".env", prefix=b"")
+    assert file.document.values == {b"A": b"", b"B": b"C:\\tools", b"C": b"5$"}
+    assert not file.warnings
+
+
 def test_aliases_and_merges_are_expanded():
     text = "---\na: &a {x: 1, y: 2}\nb: &b {x: 3, z: 4}\nc:\n  y: 5\n  <<: [*a, *b]\nd: *b\n---\n"
     keys = keys_in("a.yaml", text)
@@ -162,6 +187,19 @@ def test_properties_may_be_latin_1():
         ("a.properties", b'a="b"', "quotes are part of the value, as in Java, in a"),
         ("a.toml", b"", "no keys"),
         ("a.env", b"A=${B}", "not expanded, in A"),
+        ("a.env", b"A=$B\nC='$D'\nE=$F", "not expanded, in A, E"),
+        ("a.env", rb"A='\\host'", "read as escapes in A"),
+        ("a.env", rb'A="C:\tools"', "read as escapes in A"),
+        ("a.env", b"ENV=production", "protected variables: rename ENV"),
+        ("a.env", b"2FA=on", "cannot start with a digit: rename 2FA"),
+        ("a.env", b"Db__Host=a", "upper case"),
+        ("a.env", b"A=a'b\"c#d", "cannot quote the value of A"),
+        ("a.ini", b'[a]\nb = "c"', "quotes are part of the value in a/b"),
+        ("a.ini", b"a = 1 ; note", "not a comment, in a"),
+        ("a.ini", b"a = %(here)s", "not expanded, in a"),
+        ("a.ini", b"a = 1\n b = 2", "continues the previous value in a"),
+        ("a.ini", b"skip-networking", "empty string in skip-networking"),
+        ("a.ini", b"[DEFAULT]\na=1\n[b]", "do not inherit"),
         ("a", b'[{"Key": "a/", "Value": null}]', "folder placeholders: a/"),
         ("a", b'[{"key": "a", "flags": 7, "value": ""}]', "flags are not stored: a"),
         ("a", ETCD.replace('"value"', '"lease": 5, "value"').encode(), "not expire: shop/db/port"),
@@ -188,8 +226,14 @@ REJECTED = [
     ("a.yaml", "a: " + "[" * 100_000, "more than 64 levels"),
     ("a.yaml", b"a: caf\xe9", "line 1 is not UTF-8"),
     ("a.json", '{"a": [{"b": 1, "b": 2}]}', "duplicate key a/b"),
-    ("a.json", '{\n// note\n"a": 1}', "line 2: .*comments are not allowed"),
-    ("a.json", '{"a": 1,}', "trailing comma"),
+    ("a.json", '{/*\n*/# note\n"a": 1}', "line 2: .*column 3: start a comment with //"),
+    ("a.json", '{"a": 1' + "/* " * 100_000, "close the comment"),
+    ("a.json", '{"a": [,]}', "expecting value"),
+    ("a.json", '{"a": 1,,}', "expecting property name"),
+    ("a.json", '{"a": {"b": ":"},\n"c": [{"d": 1}],\n"c": 1}', "line 3: duplicate key c, .* 2"),
+    ("a.ini", "[a]\nb=1\n[a]\nb=2", "line 4: duplicate key a/b, first defined on line 2"),
+    ("a.ini", "[a]\n[b:c\n", r"line 2: expected \[section\]"),
+    ("a.ini", "!include other.ini", r"line 1: expected \[section\]"),
     ("a.json", '{"a": 1}\n{"a": 2}', "line 2: .*more text follows"),
     ("a.json", '{"a": "\\ud83d"}', "unpaired surrogate"),
     ("a.json", "[" * 100_000, "more than 64 levels"),
