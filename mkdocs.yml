@@ -93,6 +93,7 @@ nav:
       - Warnings: docs/reference/warnings.md
       - Configuration: docs/reference/configuration.md
       - Limits: docs/reference/limits.md
+      - docs/reference/versions.md
       - REST API: docs/reference/rest.md
       - Consul agent: docs/reference/agent.md
       - etcd API: docs/reference/api.md

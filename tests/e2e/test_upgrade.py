@@ -141,6 +141,7 @@ def test_upgrade_can_be_rolled_back_while_clients_write(commit: str, tmp_path: P
             for member in cluster.members:
                 versions.upgrade(member)
             finalized = run(second, "upgrade", "finalize")
+            assert "kvstore backup" in finalized or before == FORMAT
             raised = f"Raised the state format from {before} to {FORMAT}"
             assert (raised if before < FORMAT else "already uses the newest") in finalized
             assert "rollback to an earlier format is not possible" in run(second, "doctor")
@@ -191,6 +192,26 @@ def test_policies_are_off_until_the_last_member_is_upgraded(commit: str, tmp_pat
         cluster.close()
     store = read_backup(OsDisk(lambda *_: None), str(tmp_path / "old.db")).machine.store
     assert [record.value for record in store.history(b"app/k", 0)] == [b"%d" % n for n in range(10)]
+
+
+@pytest.mark.long
+def test_status_permits_stopping_only_one_of_three_members(cluster: Cluster) -> None:
+    leader, (stopped, other) = cluster.leader(), cluster.followers()
+
+    def exit_code(name: str) -> int:
+        environ = {"KVSTORE_ENDPOINTS": ",".join(cluster.urls)}
+        return kvstore("upgrade", "status", name, environ=environ).returncode
+
+    wait_for("a healthy cluster", lambda: exit_code(other.name) == 0, START_SECONDS)
+    assert (exit_code("unknown"), exit_code("")) == (1, 1)
+    stopped.kill()
+    assert (exit_code(other.name), exit_code(leader.name)) == (1, 1)
+    wait_for("a healthy majority", lambda: exit_code(stopped.name) == 0, START_SECONDS)
+    assert f"{stopped.name} does not respond" in run(leader, "upgrade", "status")
+    assert '"can_stop":false' in run(leader, "upgrade", "status", "-w", "json")
+    assert run(leader, "put", "k", "v", "-m", "why") == "OK\n"
+    stopped.start()
+    wait_for("recovery", lambda: "Next: nothing" in run(leader, "upgrade", "status"), START_SECONDS)
 
 
 async def write_and_read(urls: list[str], name: str, done: asyncio.Event) -> list[tuple[int, str]]:

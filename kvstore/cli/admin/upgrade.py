@@ -2,20 +2,109 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from typing import Final
+
 import click
+import msgspec
 
 from kvstore.cli.admin.maintenance import requiring_upgraded_member
 from kvstore.cli.common.dry_run import dry_run_option
-from kvstore.cli.common.global_options import ClientGroup, client_command
-from kvstore.cli.common.output import show_lines
+from kvstore.cli.common.escaping import escape_text
+from kvstore.cli.common.global_options import ClientGroup, client_command, current_options
+from kvstore.cli.common.output import show_lines, write_line, write_table
 from kvstore.cli.common.rollback import confirm_raise
 from kvstore.client import Client
 from kvstore.errors import ErrorKind
+from kvstore.tools.doctor.cluster_checks import state_formats
+from kvstore.tools.doctor.diagnose import diagnose
+from kvstore.tools.doctor.models import MemberHealth
+from kvstore.tools.upgrade import OTHER_PROGRAMS, member_problem, next_step, stop_obstacle
+from kvstore.version import KVSTORE_VERSION
+
+_ALSO_UPGRADE: Final = "\n- ".join(["Besides the members, upgrade:", *OTHER_PROGRAMS])
 
 
 @click.group(cls=ClientGroup)
 def upgrade() -> None:
-    """Finish an upgrade of the members."""
+    """Follow and finish an upgrade of the members."""
+
+
+@upgrade.command(forms=("simple", "json"))
+@click.argument("name", metavar="[MEMBER]", required=False)
+@client_command
+def status(client: Client, name: str | None) -> int:
+    """Show each member's version, and the next step of the upgrade.
+
+    With a member's name or ID, exit with 0 if the quorum survives stopping that member now, and
+    otherwise with 1.
+    """
+    members = _members(client)
+    chosen = None if name is None else _named(members, name)
+    obstacle = "" if chosen is None else stop_obstacle(members, chosen)
+    if current_options().write_out == "json":
+        _write_json(members)
+    elif chosen is None:
+        _write_progress(members)
+    elif obstacle:
+        print(escape_text(f"Do not stop {name}: {obstacle}"))
+    else:
+        print(escape_text(f"The quorum survives stopping {name} now"))
+    for error in chosen.startup_errors if chosen else ():
+        click.echo(escape_text(f"warning: {name} would not restart: {error}"), err=True)
+    return 1 if obstacle else 0
+
+
+def _members(client: Client) -> list[MemberHealth]:
+    diagnosis = diagnose(client, cluster=False)
+    if not diagnosis.members:
+        errors = "; ".join(f"{each.url}: {each.error}" for each in diagnosis.endpoints)
+        raise click.ClickException(escape_text(f"cannot read the members' health: {errors}"))
+    return sorted(diagnosis.members, key=lambda member: member.display_name)
+
+
+def _named(members: Sequence[MemberHealth], name: str) -> MemberHealth:
+    matches = [member for member in members if name in (member.display_name, member.id)]
+    if len(matches) != 1:
+        known = ", ".join(f"{member.display_name} ({member.id})" for member in members)
+        raise click.ClickException(escape_text(f"{name!r} does not identify one of {known}"))
+    return matches[0]
+
+
+def _write_progress(members: Sequence[MemberHealth]) -> None:
+    rows = [
+        (each.display_name, each.role, each.version or "unknown", member_problem(each) or "ready")
+        for each in members
+    ]
+    write_table(("member", "role", "version", "status"), rows)
+    current, newest = state_formats(members)
+    print(f"State format: {current or 'unknown'}")
+    if current < newest or any(each.version not in ("", KVSTORE_VERSION) for each in members):
+        print(_ALSO_UPGRADE)
+    print(f"Next: {escape_text(next_step(members, KVSTORE_VERSION))}")
+
+
+def _write_json(members: Sequence[MemberHealth]) -> None:
+    current, newest = state_formats(members)
+    rows = [
+        {
+            "id": member.id,
+            "name": member.name,
+            "role": member.role,
+            "version": member.version,
+            "problem": member_problem(member),
+            "can_stop": not stop_obstacle(members, member),
+        }
+        for member in members
+    ]
+    report = {
+        "members": rows,
+        "state_format": current,
+        "newest_format": newest,
+        "next": next_step(members, KVSTORE_VERSION),
+        "also_upgrade": OTHER_PROGRAMS,
+    }
+    write_line(msgspec.json.encode(report))
 
 
 @upgrade.command()
@@ -36,6 +125,7 @@ def finalize(client: Client, *, yes: bool, dry_run: bool) -> None:
     if after <= before:
         show_lines(response, f"The cluster already uses the newest state format, {before}")
         return
+    click.echo(_ALSO_UPGRADE, err=True)
     if not dry_run:
         confirm_raise(before, after, yes=yes)
         response = client.upgrade(finalize=True)

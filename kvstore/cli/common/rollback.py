@@ -8,12 +8,13 @@ from typing import Final
 import click
 
 from kvstore.client import Client
-from kvstore.client.lowlevel import run
-from kvstore.errors import Code, KvError
+from kvstore.client.lowlevel import is_unknown_call, run
+from kvstore.errors import KvError
 from kvstore.types import UpgradeRequest, calls
 
 COMMAND_FORMATS: Final = {
     **dict.fromkeys(("policy set", "token create", "issuer set", "rollout start"), 4),
+    **dict.fromkeys(("policy update", "policy delete", "token revoke", "issuer delete"), 4),
     "token rotate": 5,
 }
 """The state format that a command needs. Add a row for each command that can raise it."""
@@ -25,27 +26,39 @@ OPTION_FORMATS: Final = {
 }
 """The state format that an option needs in any command, by parameter name."""
 
-QUERY_SECONDS: Final = 1.5
-"""Limits the delay of ordinary writes while a member is down, when the format cannot rise."""
+QUERY_SECONDS_MIN: Final = 6.0
+"""The query waits up to four seconds for a member that is down, which must not fail a command."""
 
 
 def check_command(client: Client, ctx: click.Context) -> None:
-    """Call ``confirm_raise`` if a command needs a newer state format than the cluster uses."""
-    command = f"{ctx.parent.command.name if ctx.parent else ''} {ctx.command.name}"
-    options = [number for name, number in OPTION_FORMATS.items() if ctx.params.get(name)]
-    needed = max([COMMAND_FORMATS.get(command, 0), *options])
+    """Call ``confirm_raise`` if a command needs a newer state format than the cluster uses.
+
+    Raises:
+        KvError: The format is unknown, so the command could raise it without a warning.
+    """
+    needed = _needed_format(ctx)
     if not needed or ctx.params.get("dry_run"):
         return
-    seconds = None if command in COMMAND_FORMATS else QUERY_SECONDS
+    seconds = max(client.transport.timeout_seconds, QUERY_SECONDS_MIN)
     try:
         formats = run(client.transport.invoke(calls.UPGRADE, UpgradeRequest(), seconds=seconds))
     except KvError as error:
-        if error.code == Code.INVALID_ARGUMENT:
-            raise  # A wrong password must not count as two failed logins.
-        # etcd and early versions lack the call, and the command reports any other failure.
-        return
+        if is_unknown_call(error):
+            return  # etcd and early versions have no format that a command could raise.
+        raise
     if formats.state_format < needed <= formats.newest_format:
         confirm_raise(formats.state_format, needed, yes=bool(ctx.params.get("yes")))
+
+
+def _needed_format(ctx: click.Context) -> int:
+    command = f"{ctx.parent.command.name if ctx.parent else ''} {ctx.command.name}"
+    if "rollout" in ctx.params:
+        from kvstore.cli.rollout.options import wants_rollout  # It imports this module.
+
+        if wants_rollout():
+            command = "rollout start"
+    options = [number for name, number in OPTION_FORMATS.items() if ctx.params.get(name)]
+    return max([COMMAND_FORMATS.get(command, 0), *options])
 
 
 def confirm_raise(before: int, after: int, *, yes: bool) -> None:

@@ -181,7 +181,7 @@ def _unfinalized(cluster: ClusterHealth) -> Iterator[Problem]:
             f"that need format {newest} stay off. Once every member runs the new version and you "
             "want to keep it, finalize the upgrade. That cannot be undone.",
             command="kvstore upgrade finalize",
-            runbook="docs/operations/upgrades.md#state-formats",
+            runbook="docs/operations/upgrades.md#finalizing",
         )
 
 

@@ -10,7 +10,9 @@ import pytest
 from kvstore.cli.common import rollback
 from kvstore.cli.keys import kv
 from kvstore.cli.main import cli
+from kvstore.errors import Code, KvError
 from kvstore.testing import MemoryServer
+from kvstore.types import calls
 from tests.kvstore.cli.conftest import ask_in_memory
 from tests.support.upgrades import created_at
 
@@ -30,7 +32,7 @@ COMMANDS = dict(leaves())
 VARIABLE_ARGUMENTS = {
     # They only read.
     *("get", "watch", "tree", "search", "diff", "help", "policy list", "rollout status"),
-    "rollout list",
+    *("rollout list", "upgrade status"),
     *("service list", "service watch", "gateway get", "gateway status", "endpoint log-level"),
     # The last arguments are a program or its options.
     *("cluster", "run", "lock", "service register"),
@@ -177,3 +179,18 @@ def test_ending_the_rollback_asks_at_a_terminal_and_warns_in_a_script(arguments,
         assert (code, "from 3 to" in err, "roll back" in err) == (0, True, True)
         code, _, err = run(*arguments)
         assert (code, "roll back" in err) == (0, False)
+
+
+@pytest.mark.parametrize("option", ["--message=why", "--rollout", "--bake=1s"])
+def test_nothing_is_written_while_the_state_format_is_unknown(option, db, run, monkeypatch):
+    invoke = db.transport.invoke
+
+    def fail_format_query(row, *arguments, **options):
+        if row is calls.UPGRADE:
+            assert options["seconds"] >= db.transport.timeout_seconds
+            raise KvError(Code.DEADLINE_EXCEEDED, "the format query timed out")
+        return invoke(row, *arguments, **options)
+
+    monkeypatch.setattr(db.transport, "invoke", fail_format_query)
+    code, _, err = run("put", "k", "v", option)
+    assert (code, "query timed out" in err, db.get("k")) == (1, True, None)

@@ -1,0 +1,78 @@
+"""The advice of ``kvstore upgrade status``."""
+
+import itertools
+from typing import Any
+
+import pytest
+
+from kvstore.tools.doctor.member_checks import LAG_ENTRIES_MAX
+from kvstore.tools.doctor.models import MemberHealth
+from kvstore.tools.upgrade import next_step, stop_obstacle
+
+NEW = {"version": "0.10.0", "newest_format": 7}
+DOWN = {"reachable": False}
+
+
+def cluster(*changes: dict[str, Any]) -> list[MemberHealth]:
+    """Return healthy members of an old version, led by n1, with one set of changes each."""
+    members = []
+    for number, change in enumerate(changes, 1):
+        fields: dict[str, Any] = {
+            "id": f"n{number}",
+            "role": "leader" if number == 1 else "follower",
+            "reachable": True,
+            "leader": "n1",
+            "version": "0.9.0",
+            "state_format": 6,
+            "newest_format": 6,
+        }
+        members.append(MemberHealth(**fields | change))
+    return members
+
+
+@pytest.mark.parametrize("voters", range(1, 6))
+def test_member_can_stop_only_if_a_majority_of_voters_remains(voters):
+    for states in itertools.product([{}, DOWN], repeat=voters):
+        members = cluster(*states, {"role": "learner"}, {"role": "replica"})
+        for stopped in members:
+            remaining = sum(each.reachable and each is not stopped for each in members[:voters])
+            assert (not stop_obstacle(members, stopped)) == (remaining > voters / 2)
+
+
+@pytest.mark.parametrize(
+    ("fault", "reason"),
+    [
+        ({"version": ""}, "n3 does not report"),
+        ({"rebuilding": True}, "n3 is rebuilding"),
+        ({"alarms": ("CORRUPT",)}, "n3 has corrupt"),
+        ({"disk_full_error": "full"}, "n3 has a full disk"),
+        ({"disk_waits_seconds": 5}, "n3 has a stalled disk"),
+        ({"leader": ""}, "n3 has no leader"),
+        ({"lag": LAG_ENTRIES_MAX + 1}, "n3 is catching up"),
+        ({"not_linked": ("n2",)}, "not connected"),
+    ],
+)
+def test_responding_is_not_enough_to_count_toward_the_quorum(fault, reason):
+    members = cluster({}, {}, fault)
+    assert reason in stop_obstacle(members, members[0])
+    assert stop_obstacle(members, members[2]) == ""
+
+
+@pytest.mark.parametrize(
+    ("changes", "step"),
+    [
+        (({}, {}, {}), "install 0.10.0 on n2,"),
+        (({}, DOWN, {}), "wait, because n2 does not respond"),
+        (({}, NEW, {}), "install 0.10.0 on n3,"),
+        (({}, NEW, NEW), "install 0.10.0 on n1,"),
+        (({}, {"version": "1.0.0"}, {}), "install 1.0.0 on n3,"),
+        (({}, NEW, NEW | {"not_linked": ("n2",)}), "n1 cannot be stopped"),
+        (({}, {"startup_errors": ("no key",)}, {}), "n2, which would not restart: no key"),
+        (({},), "unavailable meanwhile"),
+        ((NEW, NEW, NEW, {"role": "replica"}), "install 0.10.0 on n4,"),
+        ((NEW, NEW, NEW), "kvstore upgrade finalize"),
+        ((NEW | {"state_format": 7},), "nothing"),
+    ],
+)
+def test_next_step(changes, step):
+    assert step in next_step(cluster(*changes), "0.10.0")
