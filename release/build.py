@@ -22,6 +22,7 @@ CLIENT_FILES: Final = (
     "kvstore/types",
     "kvstore/util/__init__.py",
     "kvstore/util/durations.py",
+    "kvstore/util/hints.py",
     "kvstore/util/layered_document.py",
     "kvstore/util/schema_shape.py",
     "kvstore/util/type_markers.py",

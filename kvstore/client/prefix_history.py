@@ -11,6 +11,7 @@ from typing import Any
 import msgspec
 
 import kvstore.types as t
+from kvstore.client.batch import write_batch
 from kvstore.client.browse import KeyVersion, key_version_of, milliseconds, time_of
 from kvstore.client.models import Item
 from kvstore.client.transport.base import Failover
@@ -157,7 +158,7 @@ async def _keys_to_revert(
 async def revert(transport: Failover[Any], prefix: Data, to: int | datetime) -> int:
     """Implement ``Store.revert``."""
     txn = t.reverting_txn(await _keys_to_revert(transport, prefix, to))
-    response = await transport.invoke(calls.TXN, txn)
+    response = await write_batch(transport, txn)
     if not response.succeeded:
         raise KvError(Code.ABORTED, t.REVERT_CONFLICT)
     assert response.header is not None, "response has no header"

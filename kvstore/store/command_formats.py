@@ -22,6 +22,7 @@ from kvstore.store.commands import (
     Kind,
     WriteMetadata,
 )
+from kvstore.types import FORMAT_WITH_HINTS
 
 
 class Need(NamedTuple):
@@ -54,6 +55,8 @@ SINCE_FORMAT: Final[dict[Kind, Need]] = {
 
 def need_of_envelope(auth_revision: int, metadata: WriteMetadata) -> Need:
     """Return what a command's identity and metadata need. A Git commit alone is optional."""
+    if metadata.hints:
+        return Need(FORMAT_WITH_HINTS, "the types and order of documents")
     if auth_revision < SYSTEM_AUTH_REVISION:
         return Need(FORMAT_WITH_POLICIES, "rollouts")
     if metadata.message:

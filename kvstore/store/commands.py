@@ -3,7 +3,8 @@
 A command is a MessagePack array. Format 1 holds one command, and format 2 holds a *run*::
 
     [1, member u64, incarnation u64, sequence u64, low_watermark u64, kind u8, user str,
-     auth_revision i64, body, time i64 (, policy_revision i64, message str, commit str)]
+     auth_revision i64, body, time i64 (, policy_revision i64, message str, commit str
+     (, [[key, hint], ...]))]
 
     [2, ...the same fields, with the first command's sequence..., [body, body, ...], time (, ...)]
 
@@ -21,7 +22,8 @@ entry. Its commands have consecutive sequences and are applied in order, each at
 - ``body`` is the message in array form. IDs, times and random values are chosen before proposing.
 - ``time`` is in Unix milliseconds, and becomes the timestamp of the resulting revisions. The leader
   bounds it by the voters' clocks. Older versions neither write nor read it.
-- The last three fields are the ``WriteMetadata``, and are omitted if all of them are empty.
+- The remaining fields are the ``WriteMetadata``, and are omitted if all of them are empty. Empty
+  hints are always omitted, because members without state format 7 reject that field.
 """
 
 import enum
@@ -65,9 +67,12 @@ FORMAT_WITH_ROTATION: Final = 5
 FORMAT_WITH_REWINDS: Final = 5
 """The state format that ``RewindTime`` needs."""
 
+Hints: TypeAlias = tuple[tuple[bytes, str], ...]
+"""Keys and their new hints."""
+
 
 class WriteMetadata(msgspec.Struct, frozen=True, gc=False):
-    """The policy revision and the attribution that accompany a write.
+    """The policy revision, the attribution and the hints that accompany a write.
 
     Attributes:
         policy_revision: A put, delete or transaction is rejected with POLICY_CHANGED unless this
@@ -75,11 +80,13 @@ class WriteMetadata(msgspec.Struct, frozen=True, gc=False):
             A policy change carries a digest instead (``kvstore/store/apply/policy_conflicts.py``).
         message: The user's reason for the write.
         commit: The Git commit that the write comes from.
+        hints: They apply only to the keys that the write puts.
     """
 
     policy_revision: int = 0
     message: str = ""
     commit: str = ""
+    hints: Hints = ()
 
 
 NO_METADATA: Final = WriteMetadata()
@@ -393,11 +400,12 @@ class Command(msgspec.Struct, array_like=True, gc=False, forbid_unknown_fields=T
     policy_revision: int = 0
     message: str = ""
     commit: str = ""
+    hints: Hints = ()
 
     @property
     def metadata(self) -> WriteMetadata:
         """The trailing fields."""
-        return WriteMetadata(self.policy_revision, self.message, self.commit)
+        return WriteMetadata(self.policy_revision, self.message, self.commit, self.hints)
 
 
 _IF_NEWER: Final = "if a newer version added a field, upgrade this member"
@@ -472,7 +480,10 @@ def encode_run(
 
 
 def _trailer(metadata: WriteMetadata) -> tuple[object, ...]:
-    return () if metadata == NO_METADATA else msgspec.structs.astuple(metadata)
+    if metadata == NO_METADATA:
+        return ()
+    fields = msgspec.structs.astuple(metadata)
+    return fields if metadata.hints else fields[:-1]
 
 
 def decode(data: bytes) -> Command:

@@ -10,6 +10,7 @@ moved or removed**. A field that is appended to a replicated record must be mark
 
 from kvstore.types.auth import *
 from kvstore.types.base import *
+from kvstore.types.batch import *
 from kvstore.types.browsing import *
 from kvstore.types.cluster import *
 from kvstore.types.concurrency import *

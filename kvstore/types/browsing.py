@@ -166,6 +166,8 @@ class KeyVersion(Record):
         message: The reason that the user gave.
         commit: The Git commit that the write came from.
         masked: Whether the value is secret and was replaced with ``MASK``.
+        hint: The value's type and position in its document. Write it back to restore them.
+        type: The hint's type. In a key's history, that of its type marker takes precedence.
     """
 
     revision: Int64 = 0
@@ -179,6 +181,8 @@ class KeyVersion(Record):
     message: str = ""
     commit: str = ""
     masked: bool = False
+    hint: str = ""
+    type: str = ""
 
 
 class HistoryResponse(Record):

@@ -58,6 +58,12 @@ RANGE_STREAM: Final = Rpc(
 
 # --- kvstorepb.Keys -------------------------------------------------------------------------------
 
+BATCH: Final = Rpc(
+    "batch", t.BatchRequest, t.TxnResponse, Shape.UNARY,
+    rpc="/kvstorepb.Keys/Batch", path="/kv/batch", rest=(),
+    access=Access.TXN, lane=Lane.BY_REQUEST, effect=Effect.WRITE,
+    learners=Learners.NO, retry=Retry.UNSAFE,
+)
 CHILDREN: Final = Rpc(
     "children", t.ChildrenRequest, t.ChildrenResponse, Shape.UNARY,
     rpc="/kvstorepb.Keys/Children", path="/kv/children", rest=(),

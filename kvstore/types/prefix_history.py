@@ -4,6 +4,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from kvstore.types.base import Int64, Record, ResponseHeader
+from kvstore.types.batch import BatchRequest, KeyHint
 from kvstore.types.browsing import KeyChange, KeyVersion
 from kvstore.types.kv import (
     Compare,
@@ -11,7 +12,6 @@ from kvstore.types.kv import (
     DeleteRangeRequest,
     PutRequest,
     RequestOp,
-    TxnRequest,
 )
 from kvstore.types.rollout import Rollout, RolloutChange
 
@@ -131,9 +131,9 @@ def outlives_revert(rollouts: Iterable[Rollout], prefix: bytes, keys: Iterable[P
     )
 
 
-def reverting_txn(keys: Iterable[PastKey]) -> TxnRequest:
+def reverting_txn(keys: Iterable[PastKey]) -> BatchRequest:
     """Return the transaction that restores unmasked past values, unless a key changes first."""
-    txn = TxnRequest()
+    txn = BatchRequest()
     for each in keys:
         revision = 0 if each.current is None else each.current.revision
         txn.compare.append(Compare(target=CompareTarget.MOD, key=each.key, mod_revision=revision))
@@ -142,6 +142,7 @@ def reverting_txn(keys: Iterable[PastKey]) -> TxnRequest:
         else:
             put = PutRequest(each.key, each.past.value, ignore_lease=bool(revision))
             txn.success.append(RequestOp(request_put=put))
+            txn.hints.append(KeyHint(each.key, each.past.hint))
     return txn
 
 
@@ -155,6 +156,8 @@ def reverting_rollout(
             0 if each.current is None else each.current.revision,
             deleted=each.past is None,
             value=b"" if each.past is None else each.past.value,
+            hint="" if each.past is None else each.past.hint,
+            sets_hint=each.past is not None,
         )
         for each in keys
     ]

@@ -101,12 +101,14 @@ class ConfigViewRequest(Record):
         revision: The revision of the previous response.
         digest: The digest of the previous response.
         wait_ms: How long to wait for something newer than ``revision``.
+        hints: Whether the client reads hints. Otherwise, it gets their types as type markers.
     """
 
     reporter: Reporter | None = None
     revision: Int64 = 0
     digest: str = ""
     wait_ms: Int64 = 0
+    hints: bool = False
 
 
 class ConfigItem(Record):
@@ -115,6 +117,7 @@ class ConfigItem(Record):
     key: bytes = b""
     value: bytes = b""
     secret: bool = False
+    hint: str = ""
 
     def __repr__(self) -> str:
         return masked(self, "value")

@@ -73,6 +73,9 @@ class RolloutChange(StoredRecord):
         masked: Whether the value is secret and was replaced by the mask.
         old_value: The value at ``base_revision``. It is set and masked like ``value``.
         truncated: In a history, whether the values are only excerpts around the first difference.
+        hint: The candidate's type and position in its document.
+        sets_hint: Whether to write ``hint``, even if it is empty. Otherwise the key keeps its own.
+        old_hint: The hint at ``base_revision``. It is set like ``old_value``.
     """
 
     key: bytes = b""
@@ -82,6 +85,9 @@ class RolloutChange(StoredRecord):
     masked: bool = False
     old_value: bytes = b""
     truncated: bool = False
+    hint: str = ""
+    sets_hint: bool = False
+    old_hint: str = ""
 
     def __repr__(self) -> str:
         return masked(self, "value", "old_value")

@@ -15,7 +15,6 @@ from kvstore.util.values import (
     DEPTH_MAX,
     ParseError,
     parse_document,
-    parse_json,
     parse_scalar,
     without_newline,
 )
@@ -27,6 +26,12 @@ UNCHECKED: Final = object()
 NOT_AN_OBJECT: Final = "a key above this one holds a value that is not an object"
 
 _LEADING_ZERO: Final = re.compile(r"\s*[-+]?0[0-9]")
+_DESCRIPTIONS: Final = {
+    "boolean": "true or false",
+    "json": "a list or an object",
+    "null": "null",
+    "number": "a number",
+}
 _CONTAINERS: Final = frozenset({"object", "array"})
 
 
@@ -60,7 +65,7 @@ def merge_layers(
 
 
 def typed_value(text: str, kind: str, tick: Callable[[], None] = lambda: None) -> Any:
-    """Read a value as its type marker specifies.
+    """Read a value as the type of its hint.
 
     Raises:
         ValueError: The text is not of that kind.
@@ -68,13 +73,26 @@ def typed_value(text: str, kind: str, tick: Callable[[], None] = lambda: None) -
     if kind == "string":
         return text
     if kind == "json":
-        if text.lstrip().startswith(("[", "{")):
-            return parse_json(text, tick)
+        if isinstance(document := parse_document(text, tick), dict | list):
+            return document
     elif not _LEADING_ZERO.match(text):
         value = parse_scalar(text) if text else None
         if type_name(value) == kind:
             return value
     raise ValueError(f"the value is not of type {kind}")
+
+
+def type_warning(kind: str, value: bytes, tick: Callable[[], None] = lambda: None) -> str:
+    """Return a warning if a value does not have its key's type. It never quotes the value."""
+    try:
+        if kind not in ("", "string"):
+            typed_value(value.decode(), kind, tick)
+    except ValueError:
+        return (
+            f"the value is not {_DESCRIPTIONS[kind]}, which is the key's type, so documents have "
+            "it as a string; correct it, or apply a file with the new type"
+        )
+    return ""
 
 
 def _layer_document(

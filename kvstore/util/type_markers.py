@@ -1,4 +1,4 @@
-"""Type markers: the empty keys that record which type a value had in its file (decision 17).
+"""Type markers: the empty keys that record a value's type where hints are unavailable.
 
 ::
 
@@ -6,13 +6,16 @@
     db/.types/port=number/     (empty)
 
 Every reader of layers skips an empty key that ends with a slash, as one of Consul's folders.
+A marker takes precedence over its key's hint, because older clients still write them (decision 18).
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
+
+from kvstore.util.hints import NO_HINT, Hint
 
 DOTTED: Final = "dotted"
 """The kind of the marker for a whole properties file, whose dots separate levels."""
@@ -53,6 +56,31 @@ def marker_of(key: bytes, value: bytes = b"") -> TypeMarker | None:
 def kinds_of(items: Iterable[tuple[bytes, bytes]]) -> dict[bytes, str]:
     """Return the kind of each key that has a marker among some keys and values."""
     return dict(filter(None, (marker_of(key, value) for key, value in items if not value)))
+
+
+def folded(
+    values: Mapping[bytes, bytes], hints: Mapping[bytes, Hint]
+) -> tuple[dict[bytes, bytes], dict[bytes, Hint]]:
+    """Return the values without markers, and their hints with the types that markers record."""
+    plain, merged, folders = dict(values), dict(hints), []
+    markers = {key: it for key, value in values.items() if not value and (it := marker_of(key))}
+    for key, (subject, kind) in markers.items():
+        del plain[key]
+        if kind == DOTTED:
+            folders.append(subject)
+        elif subject in values:
+            merged[subject] = merged.get(subject, NO_HINT)._replace(kind=kind)
+    if dotted := tuple(folders):
+        for key in plain:
+            if key.startswith(dotted):
+                merged[key] = merged.get(key, NO_HINT)._replace(dotted=True)
+    return plain, merged
+
+
+def marker_keys(key: bytes) -> dict[bytes, str]:
+    """Return the keys of the markers that a key can have, each with its kind."""
+    kinds = ("string", "number", "null", "json", "boolean")
+    return {TypeMarker(key, kind).key: kind for kind in kinds}
 
 
 def counted_keys(keys: Sequence[bytes]) -> int:

@@ -3,10 +3,21 @@
 from typing import Final
 
 from kvstore.shared.http.h2.limits import Http2Limits
+from kvstore.types import BATCH_CHANGES_MAX, calls
 
 KIB: Final = 1024
 ENVELOPE_BYTES: Final = 512 * KIB
 """How far a request may exceed the largest write, matching etcd's receive limit."""
+
+DOCUMENT_CALLS: Final = (
+    calls.BATCH,
+    calls.POLICY_VALIDATE,
+    calls.ROLLOUT_START,
+    calls.ROLLOUT_STATUS,
+)
+"""The calls whose requests can list every key of a document."""
+DOCUMENT_VALUES_MAX: Final = 16 * BATCH_CHANGES_MAX
+"""The JSON values or gRPC fields that such a request may have, whatever ``--max-txn-ops`` is."""
 
 
 class ApiLimits(Http2Limits, frozen=True, kw_only=True):

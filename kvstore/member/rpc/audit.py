@@ -31,7 +31,7 @@ Otherwise anyone could fill the disk, or make journald's rate limit drop other l
 """
 
 _ADMINISTRATIVE: Final = (Access.ROOT, Access.ROOT_TO_CHANGE, Access.BACKUP, Access.ROLLOUT)
-_KEY_WRITES: Final = (calls.PUT, calls.DELETE_RANGE, calls.TXN)
+_KEY_WRITES: Final = (calls.PUT, calls.DELETE_RANGE, calls.TXN, calls.BATCH)
 _ENDING_ACTIONS: Final = {state: action.name for action, state in ENDINGS.items()}
 
 

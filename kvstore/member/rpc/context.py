@@ -7,6 +7,7 @@ import msgspec
 
 from kvstore.errors import KvError
 from kvstore.shared.tracing.context import CallerTrace
+from kvstore.store.commands import Hints
 from kvstore.types.base import masked
 
 T = TypeVar("T")
@@ -28,6 +29,7 @@ class CallContext(msgspec.Struct, frozen=True, gc=False):
         message: Why the caller writes.
         commit: The Git commit that the write comes from.
         emergency: Whether the caller asks to bypass the rollout rules, which only root may.
+        hints: The checked hints of a batch or a rollout's commit. No protocol sets them.
     """
 
     token: str | None = None
@@ -39,6 +41,7 @@ class CallContext(msgspec.Struct, frozen=True, gc=False):
     message: str = ""
     commit: str = ""
     emergency: bool = False
+    hints: Hints = ()
 
     def __repr__(self) -> str:
         return masked(self, "token")

@@ -25,7 +25,9 @@ from kvstore.store.mvcc.prefix_state import (
 )
 from kvstore.store.mvcc.retained import PastVersion
 from kvstore.store.mvcc.store import Store
+from kvstore.util.hints import Hint
 from kvstore.util.time_slicing import Budget, Sliced
+from kvstore.util.type_markers import marker_keys
 
 VERSIONS_MAX: Final = 1000
 """Maximum versions per response, whatever the requested limit."""
@@ -68,6 +70,7 @@ class HistoryHandlers:
         size = 0
         for past in versions[:count]:
             version = _version(store, past, reveal=request.reveal)
+            version.type = _marked_type(store, past.record) or version.type
             size += _size_of(version)
             if page and size > self._backend.config.max_request_bytes:
                 break
@@ -187,7 +190,7 @@ def _state_page(
             past = value_at(store, key, revision)
             current = value_at(store, key, max(now, store.oldest_revision))
             current = current if request.changes else None
-            if (past and past.record.value) == (current and current.record.value):
+            if _content(store, past) == _content(store, current):
                 continue
             if len(response.keys) == _page_size(request.limit) or size > bytes_max:
                 response.next_key = key
@@ -332,6 +335,8 @@ def _version(store: Store, past: PastVersion, *, reveal: bool) -> t.KeyVersion:
         create_revision=record.create_revision,
         lease=record.lease,
     )
+    if hint := store.hints.of(record):
+        version.hint, version.type = hint, Hint.decode(hint).kind
     if past.attribution is not None:
         version.user = past.attribution.user
         version.message = past.attribution.message
@@ -341,5 +346,19 @@ def _version(store: Store, past: PastVersion, *, reveal: bool) -> t.KeyVersion:
     return version
 
 
+def _content(store: Store, version: PastVersion | None) -> tuple[bytes, str] | None:
+    return None if version is None else (version.record.value, store.hints.of(version.record))
+
+
+def _marked_type(store: Store, record: t.KeyValue) -> str:
+    """Return the type that a marker gives a current version, or gave a past one at its write."""
+    revision = store.revision if store.get(record.key) is record else record.mod_revision
+    for key, kind in marker_keys(record.key).items():
+        marker = version_at(store, key, revision)
+        if marker is not None and marker.record.version and record.version:
+            return kind
+    return ""
+
+
 def _size_of(version: t.KeyVersion) -> int:
-    return len(version.value) + len(version.message) + len(version.commit)
+    return len(version.value) + len(version.message) + len(version.commit) + len(version.hint)

@@ -1,14 +1,17 @@
-"""The KV service: Range, Put, DeleteRange, Txn, Compact."""
+"""The KV service: Range, Put, DeleteRange, Txn and Compact, and kvstore's Batch."""
 
 import logging
 from functools import partial
 from typing import Any
+
+from msgspec.structs import replace
 
 from kvstore import types as t
 from kvstore.errors import ErrorKind, KvError
 from kvstore.member.node.maintenance.alarms import Alarms
 from kvstore.member.node.maintenance.memory_sweeper import MemorySweeper
 from kvstore.member.rpc.backend import Backend
+from kvstore.member.rpc.batches import checked_hints, operations_max
 from kvstore.member.rpc.context import CallContext, Reply, forward_errors
 from kvstore.member.rpc.credentials.issuers import KeysUnavailableError
 from kvstore.member.rpc.range_stream import RangeStreamer
@@ -21,6 +24,7 @@ from kvstore.member.rpc.request_size import (
 from kvstore.member.rpc.write_guard import WriteGuard
 from kvstore.store.auth.authorize import ANONYMOUS, Identity, authorize_get
 from kvstore.store.commands import Body, Kind
+from kvstore.store.mvcc.hints import hint_bytes
 from kvstore.store.mvcc.txn import compare_and_set, failing, read_txn
 from kvstore.store.mvcc.validation import (
     check_delete_range,
@@ -199,9 +203,42 @@ class KvHandlers:
         else:
             self._guard.write(Kind.DELETE_RANGE, request, caller, reply, ANONYMOUS)
 
-    def txn(self, request: t.TxnRequest, caller: CallContext, reply: Reply[t.TxnResponse]) -> None:
+    def batch(
+        self, request: t.BatchRequest, caller: CallContext, reply: Reply[t.TxnResponse]
+    ) -> None:
+        """Run a transaction that may be as large as a document, and set the hints of its keys."""
+        here = partial(self._batch_here, request, caller, reply)
+        if request.hints and self._applier.machine.state_format < t.FORMAT_WITH_HINTS:
+            # The format may just have been raised.
+            self._backend.read(caller, reply, here)
+        else:
+            here()
+
+    def _batch_here(
+        self, request: t.BatchRequest, caller: CallContext, reply: Reply[t.TxnResponse]
+    ) -> None:
+        txn = t.TxnRequest(request.compare, request.success, request.failure)
+        try:
+            ops_max = operations_max(txn, self._config.max_txn_ops)
+            hints = checked_hints(request.hints, txn, self._applier.machine.state_format)
+        except KvError as error:
+            reply(error)
+            return
+        size = txn_bytes(txn) + sum([len(hint) for _, hint in hints])
+        if size + ENVELOPE_BYTES > self._config.max_request_bytes:
+            self._reject_oversized(size, reply)
+        else:
+            self.txn(txn, replace(caller, hints=hints), reply, ops_max)
+
+    def txn(
+        self,
+        request: t.TxnRequest,
+        caller: CallContext,
+        reply: Reply[t.TxnResponse],
+        ops_max: int = 0,
+    ) -> None:
         """Evaluate the compares, then run one of two branches atomically."""
-        ops_max = self._config.max_txn_ops
+        ops_max = ops_max or self._config.max_txn_ops
         try:
             bytes_max = check_txn(request, ops_max)
         except KvError as error:
@@ -316,10 +353,13 @@ class KvHandlers:
         A write that would exceed the quota is rejected, and raises the cluster-wide NOSPACE alarm.
         """
         machine = self._applier.machine
-        if machine.would_exceed(bytes_max) and machine.would_exceed(request_cost(request)):
+        extra = sum([hint_bytes(hint) for _, hint in caller.hints]) if caller.hints else 0
+        if machine.would_exceed(bytes_max + extra) and machine.would_exceed(
+            request_cost(request) + extra
+        ):
             self._alarms.raise_own(t.AlarmType.NOSPACE)
             reply(ErrorKind.NO_SPACE.error())
-        elif machine.policies.revision or caller.message or caller.commit:
+        elif machine.policies.revision or caller.message or caller.commit or extra:
             self._guard.write(kind, request, caller, reply, identity)
         else:
             self._backend.propose(kind, request, caller, reply, identity=identity)

@@ -21,6 +21,7 @@ class RpcMethods:
         self.revisions = handlers.history.revisions
         self.prefix_history = handlers.history.prefix_history
         self.prefix_state = handlers.history.prefix_state
+        self.batch = handlers.kv.batch
 
         self.policy_set = handlers.policies.policy_set
         self.policy_delete = handlers.policies.policy_delete

@@ -25,6 +25,7 @@ from kvstore.shared.policy.scope import is_lock_key
 from kvstore.store.apply.policies import changed_since, is_affected
 from kvstore.store.auth.identity import Identity
 from kvstore.store.commands import NO_METADATA, Body, Kind, WriteMetadata
+from kvstore.store.mvcc.hints import hint_bytes
 from kvstore.store.mvcc.policies import PolicyTable
 from kvstore.store.mvcc.store import Store
 from kvstore.store.mvcc.validation import request_cost
@@ -67,8 +68,8 @@ class WriteGuard:
     ) -> None:
         """Propose an authorized write if the policies allow it, or reply with the reason."""
         policies = self._applier.machine.policies
-        if caller.message or caller.commit:
-            metadata = WriteMetadata(policies.revision, caller.message, caller.commit)
+        if caller.message or caller.commit or caller.hints:
+            metadata = WriteMetadata(policies.revision, caller.message, caller.commit, caller.hints)
         else:
             metadata = self._unattributed
             if metadata.policy_revision != policies.revision:
@@ -257,7 +258,7 @@ def values_to_validate(
         KvError: MESSAGE_REQUIRED or PREFIX_QUOTA_EXCEEDED.
     """
     values: list[Value] = []
-    cost = 0
+    cost = sum([hint_bytes(hint) for _, hint in caller.hints]) if caller.hints else 0
     for operation in operations:
         if isinstance(operation, t.DeleteRangeRequest):
             if not caller.message:

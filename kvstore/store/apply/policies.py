@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final
 from msgspec.structs import replace
 
 from kvstore.errors import ErrorKind
+from kvstore.store.apply.hints import attach_hints
 from kvstore.store.apply.rolling_hash import extend_by_attribution
 from kvstore.store.auth.identity import name_of
 from kvstore.store.commands import EXEMPT, RUN_KINDS, SYSTEM_AUTH_REVISION, Body, Command
@@ -153,6 +154,8 @@ def is_outdated(command: Command, policy_revision: int) -> bool:
 
 def attribute_each(state: "ReplicatedState", command: Command, records: Sequence[KeyValue]) -> None:
     """Count and attribute the latest published revisions, which have one version each."""
+    if command.hints:
+        attach_hints(state, dict(command.hints), records)
     has_text = bool(command.message or command.commit)
     if state.policies.charge(records) or has_text:
         for ordinal, record in enumerate(records, state.store.log_end - len(records)):
@@ -168,9 +171,11 @@ def attribute_unpublished(
     is_attributed = bool(command.message or command.commit)
     ordinal = store.log_end
     end = ordinal + store.unpublished_count
-    unreserved = 0
+    unreserved, hints = 0, dict(command.hints)
     while ordinal < end:
         records, ordinal = store.log_unpublished(ordinal, _STEP)
+        if hints:
+            attach_hints(state, hints, records)
         is_attributed |= state.policies.charge(records)
         unreserved += _count_unreserved(records)
         if ordinal < end and budget.spent():

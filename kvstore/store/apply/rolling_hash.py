@@ -9,6 +9,7 @@ It is a CRC32C, extended with each effect::
     command   revision i64, -2 i64, kind i64, body   (if it changes more than versions)
     author    0 i64, -3 i64, versions i64, user, message and commit, each ending in a zero byte
     retained  0 i64, -4 i64, count i64   (after a command, while any history is retained)
+    hint      revision i64, -5 i64, key length i64, key, hint   (if it changes)
 """
 
 import struct
@@ -32,6 +33,7 @@ _ERROR: Final = -1
 _COMMAND: Final = -2
 _ATTRIBUTION: Final = -3
 _RETAINED: Final = -4
+_HINT: Final = -5
 _JOINED_BYTES_MAX: Final = 4096
 """Values up to this size are concatenated with the key, which is cheaper than a second call."""
 
@@ -106,6 +108,12 @@ def extend_by_attribution(crc: int, attribution: Attribution) -> int:
 def extend_by_retained(crc: int, count: int) -> int:
     """Extend the hash with the number of retained versions."""
     return _extend(crc, _other_head(0, _RETAINED, count))
+
+
+def extend_by_hint(crc: int, record: KeyValue, hint: str) -> int:
+    """Extend the hash with the new hint of a version."""
+    head = _other_head(record.mod_revision, _HINT, len(record.key))
+    return _extend(crc, head + record.key + hint.encode())
 
 
 def extend_by_command(crc: int, revision: int, kind: int, body: bytes) -> int:

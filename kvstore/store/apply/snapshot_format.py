@@ -1,9 +1,9 @@
-"""The snapshot stream format, version 6.
+"""The snapshot stream format, version 7.
 
 A snapshot is a stream of MessagePack arrays, each starting with a tag. The tags come in this
 order. The stream may be split into chunks anywhere; files and transfers add checksums::
 
-    HEAD, once            [0, 6, index, term, revision, compacted_revision, effects_hash,
+    HEAD, once            [0, 7, index, term, revision, compacted_revision, effects_hash,
                            cluster_version, downgrade_enabled, downgrade_target, roster_version,
                            auth_enabled, auth_revision, time]
     MEMBER, by ID         [1, [ID, name, peerURLs, clientURLs, isLearner], log_id (, replaced)]
@@ -25,6 +25,7 @@ order. The stream may be split into chunks anywhere; files and transfers add che
       "tokens"            [name, digest, [role, ...], created_at, expires_at], as added
       "issuers"           [name, issuer, [audience, ...], keys_url, keys, ca, subject_claim,
                            [[subject, [[claim, pattern], ...], [role, ...]], ...], revision]
+      "hints"             [key, revision, hint], keys as added, by revision; from format 7
     VERSIONS, as written  [8, [[key, create_revision, mod_revision, version, value, lease], ...],
                            [time, milliseconds, ...] (, [[revision, attribution], ...])]
     END, once             [9, users, roles, leases, versions (, {name: rows})]: row counts
@@ -50,7 +51,7 @@ selects the rules of the state machine. Every state starts in format 2, and a co
 import enum
 from typing import Final
 
-FORMAT: Final = 6
+FORMAT: Final = 7
 """The newest supported format."""
 FORMAT_WITHOUT_TIMES: Final = 2
 """The oldest supported format, in which every state starts."""

@@ -144,7 +144,7 @@ class SnapshotLoader:
         self._shared = store
 
     def count_only(self) -> VersionCounter:
-        """Discard versions, leases and retained history, so that memory use stays constant.
+        """Discard versions, hints, leases and retained history, so that memory use stays constant.
 
         ``finish`` then checks the stream, and returns a state without them.
         """
@@ -267,7 +267,7 @@ class SnapshotLoader:
         section = SECTIONS.get(name)
         if section is None:
             raise _unsupported(f"an unknown section {name!r}")
-        if self._counter is None or name != "retained":
+        if self._counter is None or name not in ("retained", "hints"):
             section.load(self._machine, rows)
         self._section_counts[name] = self._section_counts.get(name, 0) + len(rows)
 

@@ -132,6 +132,15 @@ def _load_issuers(state: "ReplicatedState", rows: Sequence[Any]) -> None:
         state.auth.services.restore_issuer(issuer)
 
 
+def _export_hints(state: "ReplicatedState") -> Iterator[Row]:
+    return state.store.hints.export()
+
+
+def _load_hints(state: "ReplicatedState", rows: Sequence[Any]) -> None:
+    for row in msgspec.convert(rows, list[tuple[bytes, int, str]]):
+        state.store.hints.add(*row)
+
+
 SECTIONS: Final = {
     "policy_revision": Section(_export_policy_revision, _load_policy_revision),
     "policy_changes": Section(_export_policy_changes, _load_policy_changes),
@@ -140,4 +149,5 @@ SECTIONS: Final = {
     "replicas": Section(_export_replicas, _load_replicas),
     "tokens": Section(_export_tokens, _load_tokens),
     "issuers": Section(_export_issuers, _load_issuers),
+    "hints": Section(_export_hints, _load_hints),
 }

@@ -13,6 +13,7 @@ import msgspec
 from kvstore.errors import ErrorKind, KvError
 from kvstore.store.apply.admin import administer
 from kvstore.store.apply.dedup import Verdict
+from kvstore.store.apply.hints import prune_hints
 from kvstore.store.apply.leases import matching_leases, take_checkpoint
 from kvstore.store.apply.policies import (
     attribute_each,
@@ -133,7 +134,7 @@ class StateMachine(ReplicatedState):
         self._budget = budget
         self._busy = False
         self._attributed: Command | None = None
-        """The current command, if its revisions may need an attribution."""
+        """The current command, if its revisions may need an attribution or hints."""
         self._changed: ChangedKeys | None = None
         """The keys whose policies changed after the current command was validated, if any did."""
 
@@ -220,7 +221,8 @@ class StateMachine(ReplicatedState):
         self._changed = None
         if command.policy_revision != revision and is_outdated(command, revision):
             self._changed = changed_since(self.policies, command.policy_revision)
-        self._attributed = command if revision or command.message or command.commit else None
+        has_details = revision or command.message or command.commit or command.hints
+        self._attributed = command if has_details else None
 
     def _resume(
         self, work: Sliced[Record | None], command: Command, entry: "Entry"
@@ -355,6 +357,7 @@ class StateMachine(ReplicatedState):
                     body.revision, command.time, self._budget, self.state_format
                 )
                 self.store.compact(body.revision)
+                yield from prune_hints(self.store, self._budget)
                 response: Record | None = CompactionResponse()
             case PolicySetRequest() | PolicyDeleteRequest():
                 self._check_not_corrupt()

@@ -17,6 +17,7 @@ from typing import Final
 from kvstore.errors import ErrorKind
 from kvstore.store.mvcc.children import Level
 from kvstore.store.mvcc.compaction import Pin, Sweeper
+from kvstore.store.mvcc.hints import HintTable
 from kvstore.store.mvcc.key_count import KeyCounter
 from kvstore.store.mvcc.key_index import BARE_SLOTS_MAX, SHARD_MASK, History, KeyIndex, next_version
 from kvstore.store.mvcc.keyrange import Area
@@ -58,6 +59,7 @@ class Store:
         last: The most recently written version.
         policies: The prefix policies.
         retained: The compacted versions that policies keep.
+        hints: The types and positions that versions have in their documents.
     """
 
     __slots__ = (
@@ -68,6 +70,7 @@ class Store:
         "_sweeper",
         "compacted_revision",
         "deletes_total",
+        "hints",
         "last",
         "log_end",
         "policies",
@@ -89,6 +92,7 @@ class Store:
         self.last: KeyValue | None = None
         self.policies = PolicyTable()
         self.retained = RetainedHistory(self.policies)
+        self.hints = HintTable(self.policies)
 
     @property
     def puts_total(self) -> int:
@@ -97,14 +101,15 @@ class Store:
 
     @property
     def size_bytes(self) -> int:
-        """The size of all versions, policies and retained history, including overhead."""
-        return self._log.size_bytes + self.retained.size_bytes + self.policies.size_bytes
+        """The size of all versions, hints, policies and retained history, including overhead."""
+        tables = self.policies.size_bytes + self.hints.size_bytes
+        return self._log.size_bytes + self.retained.size_bytes + tables
 
     @property
     def used_bytes(self) -> int:
         """The size counted against the quota. Deleting and compacting never increase it."""
-        log = self._log
-        return log.size_bytes - log.free_bytes + self.retained.used_bytes + self.policies.size_bytes
+        log, tables = self._log, self.policies.size_bytes + self.hints.size_bytes
+        return log.size_bytes - log.free_bytes + self.retained.used_bytes + tables
 
     @property
     def memory_bytes(self) -> int:
@@ -499,8 +504,9 @@ class Store:
         elif policies.get(prefix) is not None:
             policies.put(policy, policies.size_of(prefix))
         else:
+            hint_bytes = yield from self.hints.measure(prefix, budget)
             with self._retention() as retention:
-                policies.put(policy, (yield from retention.measure(prefix, budget)))
+                policies.put(policy, hint_bytes + (yield from retention.measure(prefix, budget)))
         policies.revision += 1
         self._log.on_remove = self._on_swept if policies else None
         yield from self.retained.reconsider(prefix, budget)
@@ -600,3 +606,4 @@ class Store:
         yield from index.dismantle(budget)
         yield from log.dismantle(budget)
         yield from self.retained.dismantle(budget)
+        yield from self.hints.dismantle(budget)

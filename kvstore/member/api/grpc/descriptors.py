@@ -11,6 +11,7 @@ from msgspec import Struct
 
 from kvstore.types import (
     AlarmType,
+    Compare,
     DeleteRangeRequest,
     Event,
     Int64,
@@ -19,7 +20,9 @@ from kvstore.types import (
     PermissionType,
     PutRequest,
     Record,
+    RequestOp,
     ResponseHeader,
+    TxnResponse,
     UserAddOptions,
 )
 from kvstore.types.base import numbered
@@ -30,6 +33,9 @@ _SHARED: Final[dict[type[Struct], str]] = {
     ResponseHeader: "etcdserverpb",
     PutRequest: "etcdserverpb",
     DeleteRangeRequest: "etcdserverpb",
+    Compare: "etcdserverpb",
+    RequestOp: "etcdserverpb",
+    TxnResponse: "etcdserverpb",
     KeyValue: "mvccpb",
     Event: "mvccpb",
     Permission: "authpb",

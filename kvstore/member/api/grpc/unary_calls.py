@@ -19,6 +19,7 @@ from kvstore.member.api.grpc.encode import (
 )
 from kvstore.member.api.grpc.interfaces import Long, Unary
 from kvstore.member.api.grpc.page_prefetch import Page, PagePrefetcher
+from kvstore.member.api.limits import DOCUMENT_CALLS, DOCUMENT_VALUES_MAX
 from kvstore.member.api.response import Leave, Reply
 from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.service import Service
@@ -148,6 +149,8 @@ def unary_calls(
             decoder: Callable[[bytes], Any] = partial(decode, row.request)
             if row.method == "txn":
                 decoder = partial(decode, row.request, fields_max=fields_max)
+            elif row in DOCUMENT_CALLS:
+                decoder = partial(decode, row.request, fields_max=DOCUMENT_VALUES_MAX)
             call = UnaryHandler(getattr(service, row.method), decoder)
             message: type = row.response
             may_be_long = any(field.repeated for field in fields_of(message))

@@ -20,6 +20,7 @@ from kvstore.member.api.json.fast_codec import (
     encode_range,
     encode_txn,
 )
+from kvstore.member.api.limits import DOCUMENT_CALLS, DOCUMENT_VALUES_MAX
 from kvstore.member.api.response import HttpResponse, Leave, Outcome, Reply, error_response
 from kvstore.member.api.rpc_stats import CallCounts, CountedCalls
 from kvstore.member.rpc.context import CallContext
@@ -141,8 +142,9 @@ def unary_calls(
         if row.method == "range":
             calls[row.path] = RangeCall(service, counts)
             continue
+        limit = max(values_max, DOCUMENT_VALUES_MAX) if row in DOCUMENT_CALLS else values_max
         decoder, encoder = hot.get(row.method) or (
-            partial(decode, row.request, values_max=values_max),
+            partial(decode, row.request, values_max=limit),
             _encode_any,
         )
         calls[row.path] = UnaryCall(

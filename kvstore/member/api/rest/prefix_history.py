@@ -7,7 +7,7 @@ import msgspec
 from msgspec import UNSET
 
 from kvstore import types as t
-from kvstore.errors import Code, KvError
+from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.member.api.await_reply import response_to
 from kvstore.member.api.rest.fields import Base64, Maybe, Timestamp, text_field
 from kvstore.member.api.rest.query import Bytes, Flag, Number, Query, Seconds, Serializable, UnixMs
@@ -21,7 +21,9 @@ from kvstore.member.api.rest.serialize import (
     key_version,
     revision_of,
 )
+from kvstore.member.rpc.batches import check_count
 from kvstore.member.rpc.context import CallContext
+from kvstore.member.rpc.service import Service
 from kvstore.types import calls
 from kvstore.types.rows import Rest
 
@@ -149,9 +151,7 @@ class RestPrefixHistory(Handlers):
                 raise bad_request(f"parameter {name!r} requires 'steps'")
         read = _state_request(request, query)
         read.changes = read.reveal = True
-        page = await response_to(self._service.prefix_state, read, caller)
-        if page.next_key:
-            raise bad_request("the changes do not fit in one transaction; use 'kvstore revert'")
+        page = await read_state(self._service, read, caller)
         if page.keys and not any(each.past for each in page.keys):
             read.changes, read.limit = False, 1
             if not (await response_to(self._service.prefix_state, read, caller)).keys:
@@ -171,11 +171,35 @@ class RestPrefixHistory(Handlers):
             started = await response_to(self._service.rollout_start, start, caller)
             body.revision = revision_of(started)
         else:
-            response = await response_to(self._service.txn, t.reverting_txn(keys), caller)
+            response = await response_to(self._service.batch, t.reverting_txn(keys), caller)
             if not response.succeeded:
                 raise KvError(Code.ABORTED, t.REVERT_CONFLICT)
             body.revision = revision_of(response)
         return json_response(body)
+
+
+async def read_state(
+    service: Service, request: t.PrefixStateRequest, caller: CallContext
+) -> t.PrefixStateResponse:
+    """Return the first page of a prefix's state, with the keys of all pages.
+
+    Raises:
+        KvError: The state has more keys than one revision can change, or is too large.
+    """
+    config, size = service.handlers.backend.config, 0
+    whole: t.PrefixStateResponse = await response_to(service.prefix_state, request, caller)
+    while whole.next_key:
+        request = msgspec.structs.replace(
+            request, revision=whole.revision, time=0, from_key=whole.next_key
+        )
+        page = await response_to(service.prefix_state, request, caller)
+        whole.keys += page.keys
+        whole.next_key = page.next_key
+        check_count([each.key for each in whole.keys], config.max_txn_ops)
+        size += sum(len(each.past.value) for each in page.keys if each.past)
+        if size > config.response_bytes_max:
+            raise ErrorKind.RESPONSE_TOO_LARGE.error()
+    return whole
 
 
 def _state_request(request: RestRequest, query: _PointQuery) -> t.PrefixStateRequest:

@@ -55,6 +55,8 @@ class Version(msgspec.Struct, kw_only=True):
     user: Maybe[str] = UNSET
     message: Maybe[str] = UNSET
     commit: Maybe[str] = UNSET
+    hint: Maybe[str] = UNSET
+    type: Maybe[str] = UNSET
 
 
 def revision_of(response: Any) -> int:
@@ -91,6 +93,8 @@ def key_version(item: KeyVersion) -> Version:
         revision=item.revision,
         time=format_time(item.time),
         masked=item.masked or UNSET,
+        hint=item.hint or UNSET,
+        type=item.type or UNSET,
         **({"deleted": True} if item.deleted else text_field("value", item.value)),
         **attribution(item),
     )

@@ -225,6 +225,8 @@ class Proposals:
         if metadata is not NO_METADATA or identity.revision < commands.SYSTEM_AUTH_REVISION:
             need = max(need, need_of_envelope(identity.revision, metadata))
             size += len(metadata.message) + len(metadata.commit)
+            for key, hint in metadata.hints:
+                size += len(key) + len(hint)
         if need is not NO_NEED:
             state_format = self._state_format()
             if need.state_format > state_format:

@@ -54,6 +54,7 @@ class FairInterceptor:
         by_request: dict[Row, Handler] = {
             calls.RANGE: self._range,
             calls.TXN: self._txn,
+            calls.BATCH: self._txn,
             calls.RANGE_STREAM: self._range_stream,
         }
         return partial(by_request[row], handler)

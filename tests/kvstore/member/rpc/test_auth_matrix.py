@@ -55,6 +55,8 @@ ROWS: list[tuple[str, Any, Iterable[str]]] = [
     ("txn", t.TxnRequest(success=[nested(nested(GET))]), READERS),
     ("txn", t.TxnRequest(success=[nested(nested(PUT))]), WRITERS),
     ("txn", t.TxnRequest(success=[GET, nested(nested(ELSEWHERE))]), ROOT),
+    ("batch", t.BatchRequest(success=[PUT], hints=[t.KeyHint(b"k", "number")]), WRITERS),
+    ("batch", t.BatchRequest(success=[PUT, ELSEWHERE]), ROOT),
     ("lookup", t.LookupRequest(b"k"), READERS),
     ("lookup", t.LookupRequest(b"z"), ROOT),
     ("drain_status", t.DrainStatusRequest(b"k"), READERS),

@@ -50,6 +50,11 @@ PATHS = {
     "/kv/history": ("history", {"key": "YQ==", "after": "3"}, t.HistoryRequest(b"a", 3)),
     "/kv/prefix-history": ("prefix_history", {"prefix": "YQ=="}, t.PrefixHistoryRequest(b"a")),
     "/kv/prefix-state": ("prefix_state", {"revision": "3"}, t.PrefixStateRequest(revision=3)),
+    "/kv/batch": (
+        "batch",
+        {"hints": [{"hint": "json"}]},
+        t.BatchRequest(hints=[t.KeyHint(hint="json")]),
+    ),
     "/kv/revisions": ("revisions", {"time": "5"}, t.RevisionsRequest(5)),
     "/lease/grant": ("lease_grant", {"TTL": 5, "ID": "7"}, LeaseGrantRequest(5, 7)),
     "/lease/revoke": ("lease_revoke", {"ID": 7}, LeaseRevokeRequest(7)),

@@ -1,0 +1,20 @@
+"""Writes a batch to a member of any version, or to etcd."""
+
+from typing import Any
+
+import kvstore.types as t
+from kvstore.client.transport.base import Failover
+from kvstore.client.transport.retry import is_unknown_call
+from kvstore.errors import KvError
+from kvstore.types import calls
+
+
+async def write_batch(transport: Failover[Any], request: t.BatchRequest) -> t.TxnResponse:
+    """Run a batch. If the server has no batches, one without hints runs as a transaction."""
+    try:
+        return await transport.invoke(calls.BATCH, request)
+    except KvError as error:
+        if not is_unknown_call(error) or any(each.hint for each in request.hints):
+            raise
+    txn = t.TxnRequest(request.compare, request.success, request.failure)
+    return await transport.invoke(calls.TXN, txn)
