@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.support import chart, chart_upgrades
-from tests.support.chart_upgrades import DEFAULTS, ROOT, UPGRADES, rejection
+from tests.support.chart_upgrades import BACKUPS, DEFAULTS, ROOT, UPGRADES, confirmed, rejection
 from tests.support.fake_release import FakeRelease, encode
 
 pytestmark = pytest.mark.skipif(chart.HELM is None, reason=f"needs helm: {chart.INSTALL_HINT}")
@@ -60,3 +60,32 @@ def test_cluster_that_never_started_can_still_bootstrap(release: FakeRelease) ->
     release.upgrade("initialReplicaCount=1")
     env = chart.member_env(chart.only(release.objects(), "StatefulSet"))
     assert env["KVSTORE_INITIAL_CLUSTER_STATE"] == "new"
+
+
+def set_ready(release: FakeRelease, count: int) -> None:
+    chart.only(release.objects(), "StatefulSet")["status"] = {"readyReplicas": count}
+
+
+def test_upgrade_while_a_member_is_down_needs_a_new_confirmation(release: FakeRelease) -> None:
+    release.install(DEFAULTS)
+    set_ready(release, 2)
+    repair = confirmed("logLevel=debug", rejection(release, "logLevel=debug"))
+    release.upgrade(repair)
+    set_ready(release, 2)
+    assert "Only 2 of 3 members are ready" in rejection(release, repair)
+    set_ready(release, 3)
+    release.upgrade(DEFAULTS)
+
+
+def test_removing_members_keeps_the_confirmation_of_a_scale_down(release: FakeRelease) -> None:
+    release.install("replicaCount=5")
+    set_ready(release, 5)
+    shrink = confirmed(DEFAULTS, rejection(release, DEFAULTS))
+    set_ready(release, 3)
+    release.upgrade(shrink)
+
+
+def test_backup_has_a_deadline_even_with_values_of_an_earlier_chart(release: FakeRelease) -> None:
+    release.install(f"{BACKUPS},disasterRecovery.cronjob.activeDeadlineSeconds=null")
+    job = chart.only(release.objects(), "CronJob")["spec"]["jobTemplate"]
+    assert job["spec"]["activeDeadlineSeconds"] == 3000

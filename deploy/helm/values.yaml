@@ -225,6 +225,8 @@ disasterRecovery:
   encryptTo: []
   cronjob:
     schedule: "0 * * * *"
+    # A backup that takes longer fails, so that the next one can start.
+    activeDeadlineSeconds: 3000
     historyLimit: 1
     snapshotHistoryLimit: 24
     resources:

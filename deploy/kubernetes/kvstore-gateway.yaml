@@ -1,4 +1,4 @@
-# Rendered by `make manifests` from deploy/helm, d514564fc3f8967b
+# Rendered by `make manifests` from deploy/helm, 3774b465f95c2df8
 ---
 # Source: kvstore/templates/networkpolicy.yaml
 # Without TLS, any process that can reach the peer port can impersonate a member.
@@ -536,7 +536,7 @@ apiVersion: batch/v1
 kind: Job
 metadata:
   # A Job's pod template is immutable, so each version has its own name.
-  name: "kvstore-gateway-user-e9da5d26"
+  name: "kvstore-gateway-user-7c073175"
   namespace: "kvstore"
   labels:
     app.kubernetes.io/name: "kvstore"
@@ -648,6 +648,8 @@ spec:
   jobTemplate:
     spec:
       backoffLimit: 3
+      # A job that hangs would otherwise prevent all later backups.
+      activeDeadlineSeconds: 3000
       template:
         metadata:
           labels:

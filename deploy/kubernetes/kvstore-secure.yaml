@@ -1,4 +1,4 @@
-# Rendered by `make manifests` from deploy/helm, 135d6250569da0ea
+# Rendered by `make manifests` from deploy/helm, 5c71eacb1130c5fe
 ---
 # Source: kvstore/templates/networkpolicy.yaml
 # Without TLS, any process that can reach the peer port can impersonate a member.
@@ -376,6 +376,8 @@ spec:
   jobTemplate:
     spec:
       backoffLimit: 3
+      # A job that hangs would otherwise prevent all later backups.
+      activeDeadlineSeconds: 3000
       template:
         metadata:
           labels:

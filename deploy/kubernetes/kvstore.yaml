@@ -1,4 +1,4 @@
-# Rendered by `make manifests` from deploy/helm, b47ca333eee9b1de
+# Rendered by `make manifests` from deploy/helm, b3cbefa564bebdbf
 ---
 # Source: kvstore/templates/networkpolicy.yaml
 # Without TLS, any process that can reach the peer port can impersonate a member.
@@ -331,6 +331,8 @@ spec:
   jobTemplate:
     spec:
       backoffLimit: 3
+      # A job that hangs would otherwise prevent all later backups.
+      activeDeadlineSeconds: 3000
       template:
         metadata:
           labels:

@@ -8,6 +8,16 @@ initialReplicaCount would change from {{ .live.founders }} to {{ .next.founders 
 {{ end -}}
 {{- end -}}
 
+{{/* With podManagementPolicy: Parallel, a rolling update ignores unready pods with lower numbers. A cluster
+without a ready member has no quorum to lose, and members that a scale-down has removed need not be ready. */}}
+{{- define "kvstore.check.unready" -}}
+{{- if and .live.ready .root.Values.replicaCount (lt (int .live.ready) (min .live.members .next.members)) }}
+Only {{ .live.ready }} of {{ .live.members }} members are ready. Kubernetes could stop another one for this upgrade, which can cost the cluster its quorum.
+  1. Find the pods that are not ready: {{ .kubectl }} get pods -l app.kubernetes.io/instance={{ .root.Release.Name }},app.kubernetes.io/component=member
+  2. Repair them or wait for them; the upgrade then passes this check. Confirm it only if it is itself the repair.
+{{ end -}}
+{{- end -}}
+
 {{- define "kvstore.check.scaleDown" -}}
 {{- if lt (int .next.members) (int .live.members) }}
 {{- $claims := list }}

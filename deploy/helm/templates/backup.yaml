@@ -36,6 +36,8 @@ spec:
   jobTemplate:
     spec:
       backoffLimit: 3
+      # A job that hangs would otherwise prevent all later backups.
+      activeDeadlineSeconds: {{ .cronjob.activeDeadlineSeconds | default 3000 | int64 }}
       template:
         metadata:
           labels:

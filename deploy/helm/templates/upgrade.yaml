@@ -25,6 +25,11 @@
   {{- range list "scaleDown" "scaleUp" "readReplicaCount" "peers" "rootPassword" "encryption" }}
     {{- $manual = print $manual (include (print "kvstore.check." .) $context) }}
   {{- end }}
+  {{- with include "kvstore.check.unready" $context }}
+    {{- $manual = print $manual . }}
+    {{- /* The confirmed upgrade may leave the StatefulSet, and so its generation, unchanged. */}}
+    {{- $versions = append $versions $.Release.Revision }}
+  {{- end }}
   {{- if and $manual $live.rootSecret }}
     {{- /* A new password does not change the StatefulSet's generation. */}}
     {{- $secret := include "kvstore.lookup" (list . "v1" "Secret" (dir $live.rootSecret)) | fromJson }}
