@@ -1,5 +1,6 @@
 """HTTP requests to an issuer, for its keys (``jwks_cache.py``) or a sign-in (``oidc.py``)."""
 
+import asyncio
 import ipaddress
 import ssl
 from collections.abc import Mapping
@@ -12,6 +13,7 @@ import msgspec
 
 from kvstore.shared.http.aiohttp_connector import tcp_connector
 from kvstore.shared.http.errors import is_refused
+from kvstore.shared.http.tls.trust import system_context
 from kvstore.shared.issuers.jwks import KEY_SET_BYTES_MAX
 
 
@@ -33,6 +35,8 @@ async def fetch_keys(
     accepted = (
         "application/jwk-set+json, application/json" if headers is None else "application/json"
     )
+    if context is None and urlsplit(url).scheme == "https":
+        context = await asyncio.to_thread(system_context)
     try:
         async with (
             aiohttp.ClientSession(connector=tcp_connector()) as session,

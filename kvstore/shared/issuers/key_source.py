@@ -77,9 +77,7 @@ def context_trusting(ca: str) -> ssl.SSLContext:
     """
     if "PRIVATE KEY" in ca:
         raise ValueError("this includes a private key; give only the CA's certificate")
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    # Accept an intermediate CA as the trust anchor, as Go and curl do.
-    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+    context = verifying_context()
     try:
         # Bundles have comments between the certificates, and ``cadata`` must be ASCII.
         context.load_verify_locations(cadata=ca.encode("ascii", "ignore").decode())

@@ -3,7 +3,6 @@
 import gzip
 import http.client
 import logging
-import ssl
 from collections.abc import Callable
 from datetime import UTC, datetime
 from email.utils import parsedate_to_datetime
@@ -14,6 +13,7 @@ import msgspec
 
 from kvstore.errors import ConfigError
 from kvstore.shared.http.blocking_client import BlockingHttpConnection
+from kvstore.shared.http.tls.trust import verifying_context
 from kvstore.shared.runtime.batch_worker import BatchWorker
 from kvstore.shared.tracing import otlp, protobuf
 from kvstore.shared.tracing.settings import TracingSettings
@@ -198,8 +198,12 @@ def _connection(settings: TracingSettings) -> BlockingHttpConnection:
     assert url.hostname is not None, "validated by read_environment"
     if url.scheme == "http":
         return BlockingHttpConnection(url.hostname, url.port, settings.timeout_seconds)
+    context = verifying_context()
     try:
-        context = ssl.create_default_context(cafile=settings.certificate or None)
+        if settings.certificate:
+            context.load_verify_locations(settings.certificate)
+        else:
+            context.load_default_certs()
     except OSError as error:
         raise ConfigError(
             f"cannot load OTEL_EXPORTER_OTLP_CERTIFICATE={settings.certificate} "

@@ -55,7 +55,8 @@ def read_keys(path: str, read_file: Callable[[str], bytes], flag: str = FLAG) ->
         if _HEX.fullmatch(text):
             keys.append(bytes.fromhex(text))
         elif _BASE64.fullmatch(text):
-            keys.append(base64.urlsafe_b64decode(text.rstrip("=") + "="))
+            standard = text.replace("-", "+").replace("_", "/")
+            keys.append(base64.b64decode(standard.rstrip("=") + "=", validate=True))
         elif text.lower() == NONE:
             keys.append(None)
         elif text:

@@ -1,0 +1,24 @@
+"""Certificate verification for collectors and issuers, by the same rules as for members."""
+
+import functools
+import ssl
+
+
+def verifying_context() -> ssl.SSLContext:
+    """Create a client context that trusts no CA yet.
+
+    Since Python 3.13, ``ssl.create_default_context`` rejects many private CAs, such as those that
+    ``openssl req -x509`` creates without a key usage.
+    """
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    # Accept an intermediate CA as the trust anchor, as Go and curl do.
+    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+    return context
+
+
+@functools.cache
+def system_context() -> ssl.SSLContext:
+    """Return the shared client context that trusts the system's CAs."""
+    context = verifying_context()
+    context.load_default_certs()
+    return context
