@@ -11,14 +11,17 @@ import contextlib
 import ipaddress
 import math
 import os
+import re
 import socket
 import ssl
+import sys
 import threading
 import time
 from collections import deque
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 from concurrent.futures import Future
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Final, TypeVar
 
 T = TypeVar("T")
@@ -40,6 +43,11 @@ THREADS_MAX: Final = 256
 """Further lookups are queued."""
 
 _NO_SUCH_NAME: Final = (socket.EAI_NONAME, getattr(socket, "EAI_NODATA", socket.EAI_NONAME))
+_NSSWITCH: Final = Path("/etc/nsswitch.conf")
+_SOURCE_AFTER_DNS: Final = re.compile(rb"(?m)^[ \t]*hosts\b[^#\n]*\bdns\b[ \t]*[^#\s]")
+# From <arpa/nameser.h> and <netdb.h>.
+_CLASS_IN, _TYPE_A, _TYPE_AAAA = 1, 1, 28
+_HOST_NOT_FOUND, _NO_DATA = 1, 4
 
 
 class DnsUnavailableError(socket.gaierror):
@@ -89,9 +97,53 @@ def system_lookup(host: str) -> tuple[str, ...]:
         results = socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)
     except ValueError as error:
         raise socket.gaierror(socket.EAI_NONAME, f"invalid host name ({error})") from None
+    except socket.gaierror as error:
+        if error.errno in _NO_SUCH_NAME and _hides_outages() and not _dns_denies(host):
+            raise socket.gaierror(socket.EAI_AGAIN, "the name server is failing") from None
+        raise
     # A link-local IPv6 address needs its scope, which is the fourth field.
     addresses = (f"{a[0]!s}%{a[-1]!s}" if a[3:] and a[-1] else str(a[0]) for *_, a in results)
     return tuple(dict.fromkeys(addresses))
+
+
+def _hides_outages() -> bool:
+    """Return whether ``getaddrinfo`` reports a DNS outage as a name that does not exist.
+
+    glibc returns only the last source's error, and RHEL has ``hosts: files dns myhostname``.
+    """
+    try:
+        return _SOURCE_AFTER_DNS.search(_NSSWITCH.read_bytes()) is not None
+    except (FileNotFoundError, PermissionError):
+        return False
+
+
+def _dns_denies(host: str) -> bool:
+    """Ask only glibc's DNS source, and return whether it confirms that a name has no address."""
+    try:
+        import ctypes
+
+        library = ctypes.CDLL("libresolv.so.2")
+        # The function has had its documented name only since glibc 2.34.
+        search = getattr(library, "res_search", None) or library["__res_search"]
+        h_errno = library["__h_errno_location"]
+    except (ImportError, OSError, AttributeError):
+        return True  # Without glibc, the result of getaddrinfo stands.
+    h_errno.restype = ctypes.POINTER(ctypes.c_int)
+    response = ctypes.create_string_buffer(4096)
+    for kind in (_TYPE_A, _TYPE_AAAA):
+        if search(host.encode("idna"), _CLASS_IN, kind, response, len(response)) >= 0:
+            return False
+        if (code := int(h_errno()[0])) != _NO_DATA:
+            return code == _HOST_NOT_FOUND
+    return True
+
+
+def _is_simulated() -> bool:
+    """Return whether the caller runs on a simulated network, which connects by name."""
+    try:
+        return getattr(sys.modules["asyncio"].get_running_loop(), "has_own_network", False)
+    except (KeyError, AttributeError, RuntimeError):
+        return False
 
 
 class Resolver:
@@ -195,8 +247,7 @@ class Resolver:
         """Do the same as ``resolve``, without blocking the event loop."""
         import asyncio
 
-        if getattr(asyncio.get_running_loop(), "has_own_network", False):
-            # A simulated network connects by name.
+        if _is_simulated():
             return [host]
         name, lookup, seconds = self._begin(host, seconds)
         if lookup is not None:
@@ -204,6 +255,12 @@ class Resolver:
                 async with asyncio.timeout(seconds):
                     await asyncio.wrap_future(lookup)
         return name.ordered(port, preferred)
+
+    def prefetch(self, hosts: Iterable[str]) -> None:
+        """Look up names in the background, so that they have addresses if DNS fails later."""
+        if not _is_simulated():
+            for host in hosts:
+                self.peek(host)
 
     def known(self, host: str) -> tuple[str, ...]:
         """Return the addresses of a name that was resolved before, and refresh them if due."""

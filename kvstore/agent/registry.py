@@ -334,10 +334,20 @@ class Registry:
                     await service.changed.wait()
 
     async def _save(self, service: LocalService) -> None:
+        """Save a service that was just published, and keep publishing it while the disk hangs."""
         record = service.record()
-        if record != service.saved:
-            await asyncio.to_thread(self._directory.save, record)
-            service.saved = record
+        if record == service.saved:
+            return
+        saving = asyncio.create_task(asyncio.to_thread(self._directory.save, record))
+        try:
+            while not (await asyncio.wait([saving], timeout=RENEWAL_SECONDS))[0]:
+                log.warning("still saving service %r; check the disk", service.definition.ID)
+                with contextlib.suppress(KvError, AgentError):
+                    await self._publish(service, RENEWAL_SECONDS)
+        finally:
+            saving.cancel()
+        saving.result()
+        service.saved = record
 
     async def _renew(self, service: LocalService, seconds: float | None = None) -> bool:
         """Renew the lease, and return whether it exists."""

@@ -9,16 +9,17 @@ from typing import Any, Final
 
 import kvstore.types as t
 from kvstore.client.models import quote_key
-from kvstore.client.recipes.config_cache import ConfigCache
+from kvstore.client.recipes.cache_thread import CacheThread
+from kvstore.client.recipes.config_cache import CachedView, ConfigCache
 from kvstore.client.recipes.config_reporter import ReportSender, sessions_in_use
 from kvstore.client.recipes.config_view import ConfigView, ViewReader, is_access_denied
 from kvstore.client.recipes.turns import Turns
-from kvstore.client.recipes.workers import forbids_threads, join_parent, join_program
+from kvstore.client.recipes.workers import join_parent, join_program
 from kvstore.client.transport.base import PAUSE_SECONDS_MAX, Failover, Rest
 from kvstore.client.transport.json_codec import Data, as_bytes
 from kvstore.client.transport.retry import UnreachableError
 from kvstore.client.transport.sync import Transport, detect_fork
-from kvstore.client.transport.sync_bridge import AsyncIteratorBase, AsyncScope
+from kvstore.client.transport.sync_bridge import AsyncIteratorBase, AsyncScope, forbids_threads
 from kvstore.client.watch.status import FollowStatus, OnStatus, log
 from kvstore.errors import Code, KvError
 
@@ -92,7 +93,7 @@ class BaseConfigFeed:
         """The view that the application last judged, and why it rejected it."""
         self._applied: ConfigView | None = None
         self._cache = None if cache is None else ConfigCache(cache, self._reporter.prefixes)
-        self._saving = threading.Lock()
+        self._cache_thread = CacheThread(cache)
         self._accepted: ConfigView | None = None
         """The view in effect, unless the application has rejected its values since."""
         self.closed = False
@@ -137,7 +138,7 @@ class BaseConfigFeed:
             raise RuntimeError("the feed was already opened; create a new one")
         join_program(self._reporter, sessions_in_use())
         reader = self._new_reader()
-        cached = self._cache.load() if self._cache else None
+        cached = self._load()
         result = await (self._read_briefly(reader) if cached or is_optional else reader.read())
         if isinstance(result, ConfigView):
             self._latest, self._is_fresh = result, True
@@ -155,7 +156,7 @@ class BaseConfigFeed:
 
     def fall_back(self, rejected: ConfigView) -> ConfigView | None:
         """Return the cached view to start from instead of a rejected first view, if any."""
-        cached = self._cache.load() if self._cache and not rejected.is_cached else None
+        cached = None if rejected.is_cached else self._load()
         if cached is None or (cached.view.layers == rejected.layers and not rejected.violations):
             return None
         if cached.view.cluster_id != rejected.cluster_id:
@@ -274,7 +275,8 @@ class BaseConfigFeed:
 
     def _after_fork(self) -> None:
         """Continue as a worker, without touching the parent's connection or report."""
-        self._lock, self._saving = threading.Lock(), threading.Lock()
+        self._lock = threading.Lock()
+        self._cache_thread.reset()
         self._changed = self._transport.signal()
         self._is_fresh = False
         # A parent that does not follow the cluster may have older values than its workers saved.
@@ -321,23 +323,31 @@ class BaseConfigFeed:
         self._status.report(None)
         self._changed.set()
 
+    def _load(self) -> CachedView | None:
+        """Return the cached view, unless there is none or its disk hangs."""
+        loaded: list[CachedView | None] = [None]
+        if (cache := self._cache) is not None:
+            self._cache_thread.submit(lambda: loaded.append(cache.load()))
+            self._cache_thread.wait(is_read=True)
+        return loaded[-1]
+
     async def _save(self) -> None:
         """Cache the accepted values. Candidates qualify once a later view has them as stable."""
-        if (cache := self._cache) is None:
+        if (cache := self._cache) is None or self._accepted is None:
             return
 
         def save() -> None:
-            with self._saving:
-                view, latest = self._accepted, self._latest
-                if view is not None and latest is not None:
-                    cache.save(latest if view.has_values_of(latest) else view, latest.revision)
+            view, latest = self._accepted, self._latest
+            if view is not None and latest is not None:
+                cache.save(latest if view.has_values_of(latest) else view, latest.revision)
 
+        self._cache_thread.submit(save)
         if isinstance(self._transport, Transport):
-            save()
+            self._cache_thread.wait()
         else:
             import asyncio  # Imported here so that synchronous programs do not load it.
 
-            await asyncio.to_thread(save)
+            await asyncio.to_thread(self._cache_thread.wait)
 
     def _judge(self, view: ConfigView, error: str) -> None:
         if view.is_cached:

@@ -6,7 +6,7 @@ import contextlib
 import inspect
 import os
 from collections.abc import Callable, ItemsView, Iterator, KeysView, Mapping, ValuesView
-from concurrent.futures import Future, ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 from typing import Any, Self
 
@@ -14,6 +14,7 @@ import msgspec
 
 from kvstore.atomic_file import replace_file
 from kvstore.client.models import Change, Item, Resynced, quote_key
+from kvstore.client.recipes.cache_thread import CacheThread
 from kvstore.client.recipes.config_view import is_access_denied
 from kvstore.client.transport.base import Failover, Rest
 from kvstore.client.transport.sync import detect_fork
@@ -57,6 +58,7 @@ class BaseMirror(Mapping[str, Item]):
         self._start_key = start
         self._end_key = end
         self._file = None if file is None else Path(file)
+        self._cache_thread = CacheThread(file)
         self._on_change = on_change
         self._items: dict[str, Item] = {}
         self._status = FollowStatus(f"the mirror of {quote_key(start)}", on_status, always_log=True)
@@ -115,6 +117,7 @@ class BaseMirror(Mapping[str, Item]):
 
     def _after_fork(self) -> None:
         """Restart the background thread, which does not survive a fork."""
+        self._cache_thread.reset()
         self._follower = self._new_follower()
         self._stop = self._transport.start(self._follow)
 
@@ -168,16 +171,14 @@ class BaseMirror(Mapping[str, Item]):
         self._items = items
         self.revision = revision
         if self._file is not None:
-            run_callback(self._save_file)
+            self._save_file()
         if self._on_change is not None and not is_first:
             for change in changes:
                 run_callback(self._on_change, change)
 
     def _save_file(self) -> None:
-        self._write_file(self._contents())
-
-    def _contents(self) -> MirrorFile:
-        return MirrorFile(self._start_key, self._end_key, self.revision, list(self.values()))
+        contents = MirrorFile(self._start_key, self._end_key, self.revision, list(self.values()))
+        self._cache_thread.submit(partial(self._write_file, contents))
 
     def _write_file(self, contents: MirrorFile) -> None:
         """Replace the cache file atomically, so that a crash leaves the previous version."""
@@ -209,16 +210,16 @@ class Mirror(BaseMirror, BlockingScope):
         run(self._begin())
         return self
 
+    def _save_file(self) -> None:
+        super()._save_file()
+        self._cache_thread.wait()
+
 
 class AsyncMirror(BaseMirror, AsyncScope):
     """The asyncio ``Mirror``. It is loaded on entering the ``async with`` block.
 
-    A thread writes the cache file. Entering and leaving the block wait for it.
+    A thread writes the cache file. Entering and leaving the block wait briefly for it.
     """
-
-    _writer: ThreadPoolExecutor | None = None
-    _saving: Future[None] | None = None
-    _unsaved: MirrorFile
 
     async def _begin(self) -> None:
         await super()._begin()
@@ -231,23 +232,12 @@ class AsyncMirror(BaseMirror, AsyncScope):
     async def _end(self, error: BaseException | None) -> None:
         await super()._end(error)
         await self._saved()
-        self._writer = None  # This ends its thread.
-
-    def _save_file(self) -> None:
-        self._unsaved = self._contents()
-        # A write that has not started yet will take these contents, so at most one is queued.
-        if self._saving is None or self._saving.running() or self._saving.done():
-            self._writer = self._writer or ThreadPoolExecutor(1, "kvstore-mirror")
-            self._saving = self._writer.submit(run_callback, self._write_unsaved)
-
-    def _write_unsaved(self) -> None:
-        self._write_file(self._unsaved)
 
     async def _saved(self) -> None:
         import asyncio  # Imported lazily, because the synchronous client does not need it.
 
-        if self._saving is not None:
-            await asyncio.shield(asyncio.wrap_future(self._saving))
+        if self._file is not None:
+            await asyncio.to_thread(self._cache_thread.wait)
 
     async def _follow(self, rest: Rest) -> None:
         try:
@@ -257,7 +247,8 @@ class AsyncMirror(BaseMirror, AsyncScope):
                 self._abandon("its task was canceled, or its event loop has ended")
 
     def _after_fork(self) -> None:
-        self._stop = self._writer = self._saving = None
+        self._stop = None
+        self._cache_thread.reset()
         self._abandon("its event loop belongs to the parent process")
 
     def _abandon(self, reason: str) -> None:

@@ -52,17 +52,6 @@ def join_parent(reporter: t.Reporter) -> None:
         reporter.name = _with_pid(reporter.name)
 
 
-def forbids_threads() -> bool:
-    """Return whether this is a uWSGI master that forks without holding the interpreter lock.
-
-    A worker hangs forever if another thread held that lock at the fork.
-    """
-    uwsgi = sys.modules.get("uwsgi")
-    if uwsgi is None or not hasattr(uwsgi, "masterpid") or uwsgi.masterpid() != os.getpid():
-        return False
-    return not uwsgi.opt.get("py-call-uwsgi-fork-hooks")
-
-
 def _with_pid(name: str) -> str:
     suffix = f"-{os.getpid()}"
     return name.encode()[: t.INSTANCE_NAME_BYTES_MAX - len(suffix)].decode(errors="ignore") + suffix

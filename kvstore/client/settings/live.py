@@ -13,14 +13,14 @@ from collections.abc import Callable, Sequence
 from typing import Any, Final, Generic, Self, TypeVar
 
 from kvstore.client.recipes.config_feed import BaseConfigFeed, ConfigView
-from kvstore.client.recipes.workers import failure_of, forbids_threads
+from kvstore.client.recipes.workers import failure_of
 from kvstore.client.settings.errors import SettingsError
 from kvstore.client.settings.layers import layer_prefix
 from kvstore.client.settings.model import Model, describe_failure
 from kvstore.client.transport.base import Failover, Rest
 from kvstore.client.transport.json_codec import Data
 from kvstore.client.transport.sync import detect_fork
-from kvstore.client.transport.sync_bridge import AsyncScope, BlockingScope, run
+from kvstore.client.transport.sync_bridge import AsyncScope, BlockingScope, forbids_threads, run
 from kvstore.client.watch.status import OnStatus
 from kvstore.errors import Code, KvError
 

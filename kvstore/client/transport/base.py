@@ -19,6 +19,7 @@ import contextlib
 import http
 import itertools
 import logging
+import math
 import sys
 import threading
 from abc import ABC, abstractmethod
@@ -40,11 +41,12 @@ from kvstore.client.transport.retry import (
     is_stale_token,
     is_unknown_call,
 )
+from kvstore.client.transport.sync_bridge import forbids_threads
 from kvstore.client.transport.tls import TlsOption, context_of
 from kvstore.client.transport.token import Bearer, Login
 from kvstore.client.transport.tracing import add_trace
 from kvstore.errors import Code, ErrorKind, KvError, UnknownOutcomeError
-from kvstore.resolver import SlowLookupError
+from kvstore.resolver import REFRESH_SECONDS, RESOLVER, SlowLookupError
 from kvstore.types import calls
 from kvstore.types.rows import RequestT, ResponseT, Rpc
 
@@ -202,6 +204,7 @@ class Failover(ABC, Generic[A]):
         self.call_clock = clock
         """The clock for request timeouts. It keeps real time when tests advance ``clock``."""
         self._first = 0
+        self._prefetch_at = -math.inf if len(self.endpoints) > 1 else math.inf
         self.forks = 0
         """The number of forks since creation. Threads and leases stay with the parent."""
         self.sharing = threading.Lock()
@@ -408,6 +411,7 @@ class Failover(ABC, Generic[A]):
                         endpoint, path, body, token, seconds, shares_max, safe=is_read
                     )
                     self._first = self.endpoints.index(endpoint)
+                    self._prefetch_names()
                     return response
                 except UnreachableError as error:
                     reasons.append(error.message)
@@ -433,6 +437,13 @@ class Failover(ABC, Generic[A]):
             if self.call_clock() + pause >= deadline:
                 raise unknown or last_error or self._unreachable(reasons)
             await self.pause(pause)
+
+    def _prefetch_names(self) -> None:
+        """Keep every endpoint resolved, so that failover works during a DNS outage."""
+        now = self.call_clock()
+        if now >= self._prefetch_at and not forbids_threads():
+            self._prefetch_at = now + REFRESH_SECONDS
+            RESOLVER.prefetch(each.host for each in self.endpoints)
 
     async def _attempt(
         self,

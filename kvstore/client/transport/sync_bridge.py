@@ -7,6 +7,8 @@ Each object is written once, as coroutines. These base classes add the methods f
 from __future__ import annotations
 
 import logging
+import os
+import sys
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Coroutine
 from typing import Any, Generic, Self, TypeVar
@@ -99,3 +101,14 @@ class AsyncIteratorBase(Producer[T]):
         if value is None:
             raise StopAsyncIteration
         return value
+
+
+def forbids_threads() -> bool:
+    """Return whether this is a uWSGI master that forks without holding the interpreter lock.
+
+    A worker hangs forever if another thread held that lock at the fork.
+    """
+    uwsgi = sys.modules.get("uwsgi")
+    if uwsgi is None or not hasattr(uwsgi, "masterpid") or uwsgi.masterpid() != os.getpid():
+        return False
+    return not uwsgi.opt.get("py-call-uwsgi-fork-hooks")

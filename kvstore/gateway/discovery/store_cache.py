@@ -283,7 +283,7 @@ class CacheFile:
         if stamps == self._saved:
             if all(each.is_current for each in self._followed):
                 with contextlib.suppress(OSError):
-                    os.utime(self._file, (seen_at, seen_at))
+                    await asyncio.to_thread(os.utime, self._file, (seen_at, seen_at))
         elif all(each.known.is_set() for each in self._followed):
             data = msgspec.msgpack.encode({each.prefix: each.copy() for each in self._followed})
             try:

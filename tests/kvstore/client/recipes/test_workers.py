@@ -8,6 +8,7 @@ import pytest
 
 from kvstore import types as t
 from kvstore.client.recipes import workers
+from kvstore.client.transport.sync_bridge import forbids_threads
 
 
 @pytest.mark.parametrize(
@@ -34,9 +35,9 @@ def test_descendants_keep_the_identity_of_the_main_process() -> None:
 
 
 def test_uwsgi_master_runs_threads_only_with_fork_hooks(monkeypatch: pytest.MonkeyPatch) -> None:
-    assert not workers.forbids_threads()
+    assert not forbids_threads()
     uwsgi = SimpleNamespace(masterpid=os.getpid, opt={})
     monkeypatch.setitem(sys.modules, "uwsgi", uwsgi)
-    assert workers.forbids_threads()
+    assert forbids_threads()
     uwsgi.opt["py-call-uwsgi-fork-hooks"] = True
-    assert not workers.forbids_threads()
+    assert not forbids_threads()
