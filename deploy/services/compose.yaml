@@ -14,7 +14,7 @@ services:
             && mkdir /www && echo hello > /www/index.html
         USER kvstore
     # kvstore replaces 0.0.0.0 with each container's own address.
-    entrypoint: [kvstore, service, register, --name=web, --address=0.0.0.0:8000, --health=/, --when-ready, --ready-file=/dev/shm/registered, --]
+    entrypoint: [kvstore, service, register, --name=web, --address=0.0.0.0:8000, --health=/, --when-ready, --min-drain=5s, --ready-file=/dev/shm/registered, --]
     command: [busybox, httpd, -f, -p, "8000", -h, /www]
     environment:
       KVSTORE_ENDPOINTS: node1:2379,node2:2379,node3:2379

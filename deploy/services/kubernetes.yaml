@@ -28,14 +28,15 @@ spec:
             httpGet: {path: /, port: http}
           lifecycle:
             preStop:
-              # Keep serving during the drain, which takes at most 8 seconds.
+              # Keep serving during the drain, which takes 5 to 8 seconds.
               exec:
                 command: [sleep, "10"]
         # Not an init container with `restartPolicy: Always`, which would get SIGTERM after `web`.
         - name: register
           image: kvstore:0.5.0
           command: [kvstore, service, register]
-          args: [--name=web, --address=$(POD_IP):80, --health=/, --when-ready, --ready-file=/dev/shm/registered]
+          # The brackets are for an IPv6 address; kvstore removes them from an IPv4 one.
+          args: [--name=web, "--address=[$(POD_IP)]:80", --health=/, --when-ready, --min-drain=5s, --ready-file=/dev/shm/registered]
           # The pod is ready only once it is registered, so a wrong token stops the rollout.
           readinessProbe:
             exec:

@@ -9,6 +9,7 @@ from typing import Any, Final, TypeVar
 import click
 
 from kvstore.cli.common.global_options import DurationType, TtlType
+from kvstore.cli.programs.options import SECONDS
 from kvstore.tools.programs.registration import DRAIN_SECONDS
 from kvstore.types.health_check import INTERVAL_SECONDS, TIMEOUT_SECONDS
 
@@ -55,6 +56,14 @@ def _pairs(strings: Sequence[str]) -> dict[str, str]:
         pairs[key] = value
     return pairs
 
+
+min_drain_option: Final = click.option(
+    "--min-drain",
+    type=SECONDS,
+    default=0.0,
+    help="Drain for at least this long, so that proxies such as nginx, HAProxy and Traefik stop "
+    "using the instance.  [default: 0s]",
+)
 
 _OPTIONS: Final = (
     click.option(
@@ -121,6 +130,7 @@ _OPTIONS: Final = (
         help="How long to wait for in-flight gateway requests and cached DNS records before "
         f"signaling COMMAND.  [default: {DRAIN_SECONDS:g}s]",
     ),
+    min_drain_option,
 )
 
 

@@ -18,7 +18,7 @@ from kvstore.cli.common.message import message_option
 from kvstore.cli.common.param_types import encoded
 from kvstore.cli.common.startup_files import watch_files
 from kvstore.cli.keys.compare_and_swap import save
-from kvstore.cli.services.instance_options import TEXT, instance_options
+from kvstore.cli.services.instance_options import TEXT, instance_options, min_drain_option
 from kvstore.cli.services.output import ChangePrinter, write_list, write_services
 from kvstore.client import Client, KvError, Resynced, Store
 from kvstore.client.lowlevel import run
@@ -132,12 +132,21 @@ _drain_timeout: Final = click.option(
 
 @service.command("leave", forms=("simple",))
 @_drain_timeout
+@min_drain_option
 @click.argument("name")
 @click.argument("instance")
 @message_option
 @dry_run_option
 @client_command
-def leave(client: Client, name: str, instance: str, drain_timeout: float, *, dry_run: bool) -> int:
+def leave(
+    client: Client,
+    name: str,
+    instance: str,
+    drain_timeout: float,
+    min_drain: float,
+    *,
+    dry_run: bool,
+) -> int:
     """Drain an instance until it registers again.
 
     Gateways stop sending requests to INSTANCE of service NAME, and the command waits for those in
@@ -145,11 +154,14 @@ def leave(client: Client, name: str, instance: str, drain_timeout: float, *, dry
     still has requests in flight at the timeout. 'kvstore service register' does this on SIGTERM.
     For programs that register periodically, use 'drain' instead.
     """
-    return _drain(client, _prefix(name) + encoded(instance), draining, drain_timeout, dry_run)
+    return _drain(
+        client, _prefix(name) + encoded(instance), draining, drain_timeout, min_drain, dry_run
+    )
 
 
 @service.command("drain", forms=("simple",))
 @_drain_timeout
+@min_drain_option
 @click.option("--undo", is_flag=True, help="Resume sending requests to the instance.")
 @click.argument("name")
 @click.argument("instance")
@@ -157,7 +169,14 @@ def leave(client: Client, name: str, instance: str, drain_timeout: float, *, dry
 @dry_run_option
 @client_command
 def drain(
-    client: Client, name: str, instance: str, drain_timeout: float, *, undo: bool, dry_run: bool
+    client: Client,
+    name: str,
+    instance: str,
+    drain_timeout: float,
+    min_drain: float,
+    *,
+    undo: bool,
+    dry_run: bool,
 ) -> int:
     """Drain an instance until --undo.
 
@@ -166,7 +185,7 @@ def drain(
     """
     key = _prefix(name) + encoded(instance)
     if not undo:
-        return _drain(client, key, mark_draining, drain_timeout, dry_run)
+        return _drain(client, key, mark_draining, drain_timeout, min_drain, dry_run)
 
     def resume(value: bytes) -> bytes:
         value = clear_draining(value)
@@ -181,7 +200,12 @@ def drain(
 
 
 def _drain(
-    client: Client, key: bytes, change: Callable[[bytes], bytes], seconds: float, dry_run: bool
+    client: Client,
+    key: bytes,
+    change: Callable[[bytes], bytes],
+    seconds: float,
+    min_seconds: float,
+    dry_run: bool,
 ) -> int:
     """Mark an instance as draining and wait until gateways have no requests in flight to it."""
     # For traffic, draining an instance is the same as deleting it.
@@ -191,7 +215,9 @@ def _drain(
     if dry_run:
         write_lines(f"would stop new gateway requests to {escape_bytes(key)}")
         return 0
-    busy = run(wait_drained(client.transport, key.decode(errors="replace"), revision, until))
+    busy = run(
+        wait_drained(client.transport, key.decode(errors="replace"), revision, until, min_seconds)
+    )
     report_busy(busy)
     return 1 if busy else 0
 

@@ -20,6 +20,7 @@ from kvstore.types.service_drain import OUTAGE_SECONDS_MAX, draining
 POLL_SECONDS: Final = 0.1
 DNS_MARGIN_SECONDS: Final = 2.0
 """Added to the TTL: caches count whole seconds, and HAProxy queries every second."""
+MIN_DRAIN_SECONDS_MAX: Final = 24 * 3600
 DNS_CACHES: Final = "DNS caches"
 UNKNOWN_GATEWAYS: Final = "unknown gateways"
 """Stands for all gateways if their status cannot be read."""
@@ -99,15 +100,18 @@ async def deregister(
 
 
 async def wait_drained(
-    transport: Failover[Any], instance: str, revision: int, until: float
+    transport: Failover[Any], instance: str, revision: int, until: float, min_seconds: float = 0.0
 ) -> list[str]:
     """Wait until the instance that began draining at ``revision`` can stop.
 
-    No gateway may have requests to it, and the DNS records that name it must have expired.
+    No gateway may have requests to it, and the DNS records that name it must have expired. Other
+    proxies do not report their state, so they get ``min_seconds``, even beyond ``until``.
 
     Returns:
         The gateways that are pending at ``until``, and ``DNS_CACHES`` or ``UNKNOWN_GATEWAYS``.
     """
+    earliest = transport.clock() + min_seconds
+    until = max(until, earliest)
     reader = _StatusReader(transport, instance)
     ttl, cached_until, is_published = 0, -math.inf, True
     while True:
@@ -128,6 +132,8 @@ async def wait_drained(
         if now < cached_until:
             pending.append(DNS_CACHES)
         if not pending or now >= until:
+            if now < earliest:
+                await transport.pause(earliest - now)
             return pending
         await transport.pause(min(POLL_SECONDS, until - now))
 

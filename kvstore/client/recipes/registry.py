@@ -11,7 +11,12 @@ import msgspec
 from kvstore.client import op
 from kvstore.client.kv import KeyOperations
 from kvstore.client.models import Item, Pages, range_of
-from kvstore.client.recipes.drain import deregister, last_version, wait_drained
+from kvstore.client.recipes.drain import (
+    MIN_DRAIN_SECONDS_MAX,
+    deregister,
+    last_version,
+    wait_drained,
+)
 from kvstore.client.recipes.ephemeral_key import BaseEphemeralKey
 from kvstore.client.transport.base import Failover
 from kvstore.client.transport.json_codec import as_bytes
@@ -229,13 +234,17 @@ class BaseRegistration(BaseEphemeralKey):
         seconds, self._lease_seen = min(self.ttl, transport.timeout_seconds), 0
         await deregister(transport, key, value, self.id, seconds, is_lost=is_lost)
 
-    async def _leave(self, seconds: float) -> list[str]:
+    async def _leave(self, seconds: float, min_seconds: float) -> list[str]:
+        if not 0 <= min_seconds <= MIN_DRAIN_SECONDS_MAX:
+            raise ValueError(
+                f"min_drain must be 0 to {MIN_DRAIN_SECONDS_MAX} seconds, got {min_seconds!r}"
+            )
         if self._stop is None:
             raise RuntimeError(f"{self.key!r} is not registered; call leave() inside its block")
         until = self._transport.clock() + seconds
         self.value = draining(self.value)
         revision = await self._write_until(until)
-        return await wait_drained(self._transport, self.key, revision, until)
+        return await wait_drained(self._transport, self.key, revision, until, min_seconds)
 
     async def _write_until(self, until: float) -> int:
         """Write the value, waiting for re-registration if the lease was lost."""
@@ -256,7 +265,7 @@ class Registration(BaseRegistration, BlockingScope):
     ``Store.register``.
     """
 
-    def leave(self, timeout: float = LEAVE_SECONDS) -> list[str]:
+    def leave(self, timeout: float = LEAVE_SECONDS, *, min_drain: float = 0.0) -> list[str]:
         """Drain this instance: stop new requests, and wait for those in flight to finish.
 
         Call this inside the block, before the server shuts down. The instance stays registered as
@@ -264,13 +273,14 @@ class Registration(BaseRegistration, BlockingScope):
         records have expired, about seven seconds.
 
         Args:
-            timeout: The maximum time to wait, in seconds.
+            timeout: The maximum time to wait for gateways and DNS caches, in seconds.
+            min_drain: The minimum time to wait, so that other proxies notice the drain.
 
         Returns:
             The gateways that had not finished when the timeout expired, and ``"DNS caches"`` if
             records may still be cached; normally empty.
         """
-        return run(self._leave(timeout))
+        return run(self._leave(timeout, min_drain))
 
 
 class AsyncRegistration(BaseRegistration, AsyncScope):
@@ -279,9 +289,11 @@ class AsyncRegistration(BaseRegistration, AsyncScope):
     async def leave(
         self,
         timeout: float = LEAVE_SECONDS,  # noqa: ASYNC109  # matches the other recipes
+        *,
+        min_drain: float = 0.0,
     ) -> list[str]:
         """Drain this instance. See ``Registration.leave``."""
-        return await self._leave(timeout)
+        return await self._leave(timeout, min_drain)
 
 
 def _validate_name(label: str, name: str) -> str:

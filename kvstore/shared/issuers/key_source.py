@@ -8,6 +8,8 @@ from urllib.parse import urlsplit
 
 import msgspec
 
+from kvstore.shared.http.tls.trust import verifying_context
+
 DISCOVERY_PATH: Final = "/.well-known/openid-configuration"
 
 

@@ -9,10 +9,16 @@ log = logging.getLogger("kvstore.server")
 
 READY: Final = "READY=1"
 STOPPING: Final = "STOPPING=1"
+CLEAR_STATUS: Final = "STATUS="
 
 _VARIABLE: Final = "NOTIFY_SOCKET"
 _SECONDS_MAX: Final = 1.0
 """The timeout for sending a notification."""
+
+
+def extend_start(seconds: float, status: str) -> None:
+    """Ask for this much more time to start, with a reason for ``systemctl status``."""
+    notify(f"EXTEND_TIMEOUT_USEC={round(seconds * 1e6)}\nSTATUS={status}")
 
 
 def notify(state: str) -> None:

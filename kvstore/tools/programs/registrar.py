@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import threading
+import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -17,12 +18,14 @@ from kvstore.errors import Code, KvError
 from kvstore.shared.runtime import sd_notify
 from kvstore.tools.common.retry import may_repeat, print_status
 from kvstore.tools.processes.readiness import Readiness
-from kvstore.tools.programs.registration import report_busy, without_wildcard
+from kvstore.tools.programs.registration import report_busy, without_ipv4_brackets, without_wildcard
 from kvstore.types.service_instance import parse_instance
 
 DEREGISTER_SECONDS: Final = 3.0
 """The time limit for deregistering if no member responds, in addition to the drain timeout."""
 RETRY_SECONDS: Final = 1.0
+ATTEMPT_REQUESTS_MAX: Final = 10
+"""A generous bound on the requests and name lookups of one attempt to register."""
 
 
 @dataclass
@@ -56,6 +59,7 @@ class Registrar:
         instance: str | None,
         ttl: int,
         drain_timeout: float,
+        min_drain: float = 0.0,
         log: Callable[[str], None] = print_status,
         ready_file: Path | None = None,
         notifies: bool = True,
@@ -63,14 +67,15 @@ class Registrar:
     ) -> None:
         self._transport = client.transport
         self._service = service
-        self._address = address
+        self._address = without_ipv4_brackets(address)
         self._options: dict[str, Any] = {"instance": instance, "ttl": ttl, "on_lost": self._warn}
         self._log = log
         self._ready_file = ready_file
         self._notifies = notifies
         self._details = details
         self._period: _Period | None = None
-        self.drain_seconds = drain_timeout
+        self._min_drain_seconds = min_drain
+        self.drain_seconds = max(drain_timeout, min_drain)
         self._is_resolved = False
         self.name = ""
         """``SERVICE/INSTANCE``, once the address is known."""
@@ -152,7 +157,12 @@ class Registrar:
 
     def drain(self) -> None:
         """Wait until callers have stopped using the instance, and deregister it."""
+        earliest = time.monotonic() + self._min_drain_seconds
+        was_registered = self.is_registered
         self._end(self.drain_seconds)
+        # A drain that failed may still have been written, or the lease may just have expired.
+        if was_registered:
+            time.sleep(max(earliest - time.monotonic(), 0))
 
     def deregister(self) -> None:
         """Deregister the instance without draining it, because its program has exited."""
@@ -175,6 +185,7 @@ class Registrar:
                 with self._new_registration() as registration:
                     if period.error is not None:
                         self._log(f"registered {registration.key}")
+                        sd_notify.notify(sd_notify.CLEAR_STATUS)
                     period.error, period.is_registered = None, True
                     self._mark(is_ready=not period.ended.is_set())
                     period.ended.wait()
@@ -189,6 +200,10 @@ class Registrar:
         if period.error is None or period.error.code != error.code:
             self._log(f"cannot register the instance yet: {self._describe(error)}")
         period.error = error
+        if may_repeat(error) and not period.ended.is_set():
+            # The program may be serving, and a restart would not bring the store back.
+            seconds = ATTEMPT_REQUESTS_MAX * (self._transport.timeout_seconds + RETRY_SECONDS)
+            sd_notify.extend_start(seconds, "not registered yet: the store is unavailable")
         period.ended.wait(RETRY_SECONDS)
 
     def _describe(self, error: KvError) -> str:
@@ -199,7 +214,7 @@ class Registrar:
     def _leave(self, registration: Registration, seconds: float) -> None:
         if seconds and not registration.lost:
             try:
-                report_busy(registration.leave(seconds))
+                report_busy(registration.leave(seconds, min_drain=self._min_drain_seconds))
             except KvError as error:
                 self._log(f"the instance may still have requests in flight: {error.message}")
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import socket
 from collections.abc import Sequence
 from contextlib import suppress
@@ -24,6 +25,11 @@ def report_busy(pending: Sequence[str]) -> None:
         print_status(f"gateways that did not drain the instance in time: {', '.join(gateways)}")
     if DNS_CACHES in pending:
         print_status("DNS caches may still have the instance's address; raise --drain-timeout")
+
+
+def without_ipv4_brackets(address: str) -> str:
+    """Remove the brackets around an IPv4 host, so that ``[$IP]:80`` works for both IP versions."""
+    return re.sub(r"^(\w+://)?\[([\d.]+)\]", r"\1\2", address)
 
 
 def without_wildcard(

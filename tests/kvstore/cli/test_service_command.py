@@ -202,6 +202,30 @@ def test_gateways_that_do_not_drain_in_time_are_named(run, db, ran):
     assert [instance.address for instance in db.instances("web")] == ["a:1"]
 
 
+@pytest.mark.usefixtures("ran")
+@pytest.mark.parametrize(
+    "command", ["leave {} web a", "drain {} web a", "register {} --name=web --address=a:2 serve"]
+)
+def test_minimum_drain_outlasts_the_timeout(run, db, monkeypatch, command):
+    draining = []
+
+    async def pause(_transport, _seconds):
+        draining.extend(each for each in db.instances("web") if each.draining)
+
+    db.put("services/web/a", "a:1")
+    monkeypatch.setattr(type(db.transport), "pause", pause)
+    run("service", *command.format("--drain-timeout=0s --min-drain=1s").split())
+    assert len(draining) == 1
+    assert "between 0s and 24h" in run("service", *command.format("--min-drain=25h").split())[2]
+
+
+@pytest.mark.parametrize(("ip", "address"), [("10.0.0.7", "10.0.0.7:80"), ("::1", "[::1]:80")])
+def test_brackets_work_with_both_ip_versions(run, ran, ip, address):
+    run(*REGISTER, f"--address=[{ip}]:80", "serve")
+    (_, [instance]), _ = ran
+    assert (instance.name, instance.address) == (address, address)
+
+
 def test_list_prints_tables_or_rest_json(run, db):
     db.put("services/web/b", '{"address": "b:1", "zone": "z", "metadata": {"k": "v"}}')
     db.put("services/web/a", "a:1")
