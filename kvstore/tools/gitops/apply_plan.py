@@ -31,11 +31,15 @@ class PlannedChange(NamedTuple):
         key: The full key.
         before: The stored item, or None if the key does not exist.
         value: The new value, or None to delete the key.
+        hint: The new hint, or None to keep the stored one.
+        old_hint: The stored hint.
     """
 
     key: bytes
     before: Item | None
     value: bytes | None
+    hint: str | None = None
+    old_hint: str = ""
 
     @property
     def kind(self) -> str:
@@ -124,7 +128,10 @@ def in_batches(
 
 def size_of(changes: Iterable[PlannedChange]) -> int:
     """Return an upper bound on the size of some changes in a request."""
-    return sum(2 * len(key) + len(value or b"") + OPERATION_BYTES for key, _, value in changes)
+    return sum(
+        (2 if hint is None else 3) * len(key) + len(value or b"") + OPERATION_BYTES
+        for key, _, value, hint, _ in changes
+    )
 
 
 def always_false(key: bytes) -> Compare:

@@ -164,7 +164,7 @@ def plan_for(
     notices += _omission_notices(reserved, masked, stored)
     omitted = {*reserved, *masked}
     changes = [change for change in changes_of(wanted, stored) if change.key not in omitted]
-    written = {key: value for key, _, value in changes if value is not None}
+    written = {key: value for key, _, value, *_ in changes if value is not None}
     planned = [change for change in changes if prune or change.value is not None]
     kept_keys = [] if prune else [change for change in changes if change.value is None]
     typed = wanted.keys() - (omitted if source.has_types else reserved)

@@ -76,7 +76,7 @@ def write_revert(client: Client, revert: Revert) -> int:
         op.delete(key)
         if value is None
         else RequestOp(request_put=PutRequest(key, value, revert.leases.get(key, 0)))
-        for key, _, value in changes
+        for key, _, value, *_ in changes
     ]
     when, reads = [change.condition() for change in changes], [op.get(c.key) for c in changes]
     result = _txn(client, revert.revision, when=when, then=writes, otherwise=reads)

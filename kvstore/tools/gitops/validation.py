@@ -101,8 +101,8 @@ def _validate_in_parts(store: Store, changes: Sequence[PlannedChange]) -> None:
 
 
 def _validate(store: Store, changes: Sequence[PlannedChange], *, whole: bool) -> None:
-    puts = [PutRequest(key, value) for key, _, value in changes if value is not None]
-    deletes = [DeleteRangeRequest(key) for key, _, value in changes if value is None]
+    puts = [PutRequest(key, value) for key, _, value, *_ in changes if value is not None]
+    deletes = [DeleteRangeRequest(key) for key, _, value, *_ in changes if value is None]
     response = Client.of(store.transport).policy_validate(puts, deletes, whole=whole)
     _raise_if_any(response.violations, more=response.more)
 

@@ -7,14 +7,17 @@
       db/port: "5432"
       motd: |
         Hello.
+    # hint number:a0 "db/port"
 
 Scalars are read as strings, exactly as written: ``on``, ``1.10``, ``0755`` and dates are not
-converted.
+converted. Hints are comments, because earlier versions reject unknown fields.
 """
 
 from __future__ import annotations
 
 import base64
+import json
+import re
 from collections import abc
 from contextlib import suppress
 from typing import Final, NamedTuple
@@ -37,6 +40,7 @@ FIELDS: Final = frozenset({"prefix", "keys", "exact", "masked"})
 HEADING: Final = "# Written by 'kvstore export'. 'kvstore diff' and 'kvstore apply' read it.\n"
 
 _BOOLEANS: Final = {"true": True, "false": False}
+_HINT: Final = re.compile(r'^# hint (\S+) (".*")[ \t\r]*$', re.MULTILINE)
 
 
 class Document(NamedTuple):
@@ -47,12 +51,14 @@ class Document(NamedTuple):
         values: The values, by key without the prefix.
         is_exact: For a folder, whether its files are used byte for byte.
         has_masks: Whether the export replaced secret values with the mask.
+        hints: The encoded hints, by key without the prefix.
     """
 
     prefix: bytes
     values: abc.Mapping[bytes, bytes]
     is_exact: bool = False
     has_masks: bool = False
+    hints: abc.Mapping[bytes, str] = {}
 
 
 def write_document(document: Document) -> bytes:
@@ -65,6 +71,8 @@ def write_document(document: Document) -> bytes:
     if document.values:
         lines.append("keys:\n")
         lines += [entry(key, value, "  ") for key, value in sorted(document.values.items())]
+    for name, hint in sorted(document.hints.items()):
+        lines.append(f"# hint {hint} {json.dumps(name.decode(errors='surrogateescape'))}\n")
     return "".join(lines).encode()
 
 
@@ -84,7 +92,7 @@ def read_document(data: bytes, source: str) -> Document:
     except YamlError as error:
         raise ConfigError(f"{source}, line {error.line}: invalid YAML: {error}") from None
     try:
-        return _document(root)
+        return _document(root)._replace(hints=dict(_hints(text)))
     except YamlError as error:
         problem = space_hint(text, error.line) or error
         raise ConfigError(f"{source}, line {error.line}: {problem}") from None
@@ -100,6 +108,15 @@ def scalar_bytes(node: Scalar) -> bytes:
         return node.text.encode()
     except UnicodeEncodeError:
         raise node.error("unpaired surrogate in an escape sequence") from None
+
+
+def _hints(text: str) -> abc.Iterator[tuple[bytes, str]]:
+    for match in _HINT.finditer(text):
+        try:
+            yield json.loads(match[2]).encode(errors="surrogateescape"), match[1]
+        except ValueError:
+            line = text.count("\n", 0, match.start()) + 1
+            raise YamlError("the key of a hint must be a JSON string", line) from None
 
 
 def _document(root: Node | None) -> Document:
