@@ -49,12 +49,14 @@ find_version = for python in "python$(1)" "/usr/bin/python$(1)" "$(1)"; do \
 	echo "Python $(1) with venv was not found: install it, or give its path in PYTHONS=" >&2; exit 1
 
 INSTALL_FLAGS := --quiet --disable-pip-version-check --no-input
-PIP_INSTALL := $(BIN)/python -m pip install $(INSTALL_FLAGS)
+# The first installation can take minutes, so pip reports each package.
+PIP_INSTALL := $(BIN)/python -m pip install $(filter-out --quiet,$(INSTALL_FLAGS))
 
 # Optional C extensions. Without a C compiler, the pure Python versions are used.
 C_SOURCES := $(wildcard kvstore/*/*/_*.c kvstore/*/*/*/_*.c)
 C_MODULES = $(subst /,.,$(basename $(C_SOURCES)))
 define install_self
+	@echo 'Installing kvstore and compiling its C extensions …'
 	@$(1) -m pip install --quiet --disable-pip-version-check --no-input \
 		--no-deps --no-build-isolation --editable .
 	@for module in $(C_MODULES); do $(1) -c "import $$module" 2>/dev/null || { \
@@ -148,7 +150,7 @@ if [ $$status -ne 0 ]; then echo "failed:$$failed" >&2; fi; exit $$status
 endef
 
 ##@ Benchmarks and extended tests
-.PHONY: bench bench-quick chaos client-chaos gateway-chaos fuzz conformance etcdctl client-go client-suite gateway-suite kubernetes sim sim-mutants
+.PHONY: bench bench-quick chaos client-chaos gateway-chaos robustness fuzz conformance etcdctl client-go client-suite gateway-suite kubernetes sim sim-mutants
 bench: $(BENCH_STAMP) ## Benchmark against etcd and write bench/RESULTS.md (about 90 minutes; PARTS="watch leases")
 	@$(BENCH)/bin/python -m bench $(PARTS) $(ARGS)
 
@@ -164,6 +166,9 @@ client-chaos: $(DEV_STAMP) ## Kill, freeze and partition members under Python cl
 
 gateway-chaos: $(DEV_STAMP) ## Inject faults around gateways; check requests and route freshness (MINUTES=n)
 	@$(BIN)/python -m tests.chaos.gateways --minutes $${MINUTES:-2} $${SEED:+--seed $$SEED} $(ARGS)
+
+robustness: $(DEV_STAMP) ## Run etcd's robustness checker against real nodes under faults (needs Go)
+	@REQUIRE_TOOLS=1 $(BIN)/python -m pytest -m long -rP tests/robustness $(ARGS)
 
 fuzz: $(FUZZ_STAMP) ## Fuzz the API and validate responses against the OpenAPI document
 	@$(FUZZ)/bin/python -m tests.fuzz $(ARGS)

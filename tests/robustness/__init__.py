@@ -1,0 +1,1 @@
+"""etcd's robustness tests, run against kvstore."""
