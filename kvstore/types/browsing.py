@@ -30,6 +30,7 @@ class ChildrenRequest(Record):
         revision: The revision to read at; 0 for the current one.
         serializable: Read from the local member, which may be stale.
         reveal: Whether to include secret values.
+        skip_reserved: Whether to omit the keys under ``__kvstore/``.
     """
 
     prefix: bytes = b""
@@ -39,6 +40,7 @@ class ChildrenRequest(Record):
     revision: Int64 = 0
     serializable: bool = False
     reveal: bool = False
+    skip_reserved: bool = False
 
 
 class Child(Record):
@@ -91,6 +93,7 @@ class SearchRequest(Record):
         revision: The revision to search at; 0 for the current one.
         serializable: Read from the local member, which may be stale.
         reveal: Whether to search secret values too.
+        skip_reserved: Whether to omit the keys under ``__kvstore/``.
     """
 
     text: bytes = b""
@@ -101,6 +104,7 @@ class SearchRequest(Record):
     revision: Int64 = 0
     serializable: bool = False
     reveal: bool = False
+    skip_reserved: bool = False
 
 
 class SearchHit(Record):

@@ -12,9 +12,9 @@ from kvstore.member.node.sliced_task import run_sliced
 from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.context import CallContext, Reply
 from kvstore.member.rpc.waiter import call_async
-from kvstore.store.auth.authorize import readable_below
+from kvstore.store.auth.authorize import Identity, readable_below
 from kvstore.store.mvcc.compaction import Pin
-from kvstore.store.mvcc.keyrange import Area
+from kvstore.store.mvcc.keyrange import Area, prefix_end
 from kvstore.store.mvcc.search import Search
 from kvstore.store.mvcc.store import Store
 from kvstore.util.time_slicing import RoundRobin, Sliced
@@ -115,7 +115,7 @@ class SearchHandlers:
             store = self._backend.machine.store
             try:
                 identity = self._backend.authorizer.authorize(request, caller)
-                areas = readable_below(self._backend.machine.auth, identity, request.prefix)
+                areas = self._areas(request, identity)
             except KvError as error:
                 reply(error)
                 return
@@ -137,7 +137,7 @@ class SearchHandlers:
         _check(request)
         await call_async(self._backend.when_readable, request, caller)
         identity = self._backend.authorizer.authorize(request, caller)
-        areas = readable_below(self._backend.machine.auth, identity, request.prefix)
+        areas = self._areas(request, identity)
         store = self._backend.machine.store
         pin = self._searches.begin(store)
         try:
@@ -149,6 +149,18 @@ class SearchHandlers:
             raise self._backend.with_compaction_hint(error) from None
         finally:
             self._searches.end(pin)
+
+    def _areas(
+        self, request: t.ChildrenRequest | t.SearchRequest, identity: Identity
+    ) -> list[Area]:
+        """Return the sorted ranges that the caller asks for and may read."""
+        areas = readable_below(self._backend.machine.auth, identity, request.prefix)
+        if not request.skip_reserved:
+            return areas
+        start, end = t.SYSTEM_PREFIX, prefix_end(t.SYSTEM_PREFIX)
+        before = [(low, min(high or start, start)) for low, high in areas if low < start]
+        after = [(max(low, end), high) for low, high in areas if high is None or high > end]
+        return [*before, *after]
 
     async def _search(
         self, store: Store, pin: Pin, request: t.SearchRequest, areas: list[Area]

@@ -105,6 +105,25 @@ def test_delete_spares_deselected_and_newly_written_keys(page: Page, db: Store) 
     assert len(values(db, "bulk/")) == 3
 
 
+def test_actions_are_unavailable_while_the_field_shows_another_prefix(
+    page: Page, db: Store
+) -> None:
+    put_all(db, "bulk/", {b"old/a": b"1", b"shop/a": b"1"})
+    field = page.get_by_label("Prefix", exact=True)
+    for action, text in (("import", "Choose files"), ("delete", "Delete 2 keys…")):
+        open_action(page, action)
+        expect(page.get_by_text(text)).to_be_visible()
+        field.fill("bulk/old/")
+        expect(page.get_by_text(text)).to_be_hidden()
+        page.get_by_role("button", name="Undo").click()
+        expect(page.get_by_text(text)).to_be_visible()
+    field.fill("bulk/old/")
+    field.press("Enter")
+    confirm_action(page, "Delete 1 key")
+    expect(page.get_by_text("Deleted 1 key")).to_be_visible()
+    assert values(db, "bulk/") == {b"shop/a": b"1"}
+
+
 def test_copy_previews_overwrites(page: Page, db: Store) -> None:
     put_all(db, "bulk/", {b"a": b"1", MARKUP.encode(): MARKUP.encode(), b"\xff": b"\x00"})
     db.put("copy/a", "old")

@@ -156,7 +156,7 @@ def test_import_needs_the_approval_of_another_writer(shop: Shop) -> None:
     expect(rob.get_by_text("you need write permission")).to_be_visible()
     expect(rob.get_by_role("region", name="Rollout to").get_by_role("button")).to_have_count(0)
 
-    bob = shop.open("bob", "instances")
+    bob = shop.open("bob", "rollouts")
     button(bob, "Review…").click()
     review = bob.get_by_role("dialog")
     expect(review).to_contain_text("exactly these 3 changes")
@@ -358,11 +358,10 @@ def test_history_and_menu_show_requests_and_endings(shop: Shop) -> None:
     menu = page.get_by_role("navigation", name="Screens")
     expect(menu).to_contain_text(re.compile(r"Rollouts \d+ awaiting approval \d+ rolled back"))
     rows = page.get_by_role("table", name="Rollouts").locator("tbody > tr")
-    expect(rows).to_contain_text(["awaiting approval", "too slow", "aborted by bobnot todayann"])
+    expect(rows).to_contain_text(["too slow", "aborted by bobnot todayann"])
     rows.last.get_by_text("1 key").click()
     expect(rows.last.locator(".line.added")).to_contain_text([MARKUP])
     assert faults(page) == []
-    page.get_by_role("link", name="Review").click()
     button(page, "Review…").click()
     expect(page.get_by_role("dialog")).to_contain_text("requests are ignored. No check runs")
 
@@ -379,3 +378,24 @@ def test_minimum_bake_time_is_set_and_offered(shop: Shop) -> None:
     dialog.get_by_label("Bake").fill("1s")
     button(dialog, "Start rollout").click()
     expect(dialog.get_by_role("alert")).to_contain_text("a bake time of at least 300s")
+
+
+def test_menu_lists_only_the_screens_that_the_user_may_open(shop: Shop) -> None:
+    groups = shop.open("rob", "keys").get_by_role("navigation", name="Screens").get_by_role("group")
+    expect(groups).to_have_text([re.compile("^Configuration"), re.compile("^Operations")])
+    expect(groups.last.get_by_role("link")).to_have_text(["Cluster", "Leases", "Users"])
+
+
+def test_reserved_keys_are_listed_and_searched_only_on_request(shop: Shop) -> None:
+    shop.report("reporter")
+    page = shop.open("root", "keys")
+    go(page, "search/?text=reporter")
+    expect(page.get_by_text("No results in")).to_be_visible()
+    go(page, "search/__kvstore/?text=reporter")
+    expect(page.get_by_role("list", name="Results")).to_contain_text("__kvstore/")
+    go(page, "keys/")
+    expect(page.get_by_role("tree")).to_contain_text("shop/")
+    expect(page.get_by_role("tree")).not_to_contain_text("__kvstore")
+    page.get_by_text("All keys", exact=True).click()
+    page.get_by_text("Reserved keys").click()
+    expect(page.get_by_role("tree")).to_contain_text("reports/")

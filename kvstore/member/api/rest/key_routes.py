@@ -117,6 +117,8 @@ class RestKeys(Handlers):
         for name, other in _ONLY_WITH.items():
             if name in query.given:
                 raise bad_request(f"parameter {name!r} requires {other!r}")
+        if query.skip_reserved:
+            raise bad_request("parameter 'skip_reserved' requires 'children' or 'search'")
         if "reveal" in query.given and not query.history:
             raise bad_request("parameter 'reveal' requires 'history', 'children' or 'search'")
         if request.method == "GET" and query.prefix and LINES in request.accepted():

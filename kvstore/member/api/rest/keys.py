@@ -115,6 +115,7 @@ class KeyQuery(Query, frozen=True):
     search: Annotated[Bytes, "search for this string in the keys and values under the path"] = b""
     in_: Annotated[_Place, "search only in 'keys', or only in 'values'"] = SearchPlace.ANYWHERE
     ignore_case: Annotated[Flag, "ignore case when searching"] = False
+    skip_reserved: Annotated[Flag, "omit __kvstore/ from children or a search"] = False
     time: Annotated[UnixMs, "read at this time, such as 2026-12-22T14:03:00Z"] = 0
     reveal: Annotated[Flag, "with 'history', 'children' or 'search', do not mask secrets"] = False
     raw: Annotated[Flag, "return only the value (the default)"] = False

@@ -37,7 +37,7 @@ from kvstore.types import (
 CHILDREN_DEFAULT: Final = 1000
 """The default ``limit`` for children."""
 
-_SHARED_PARAMETERS: Final = ("limit", "revision", "serializable", "reveal")
+_SHARED_PARAMETERS: Final = ("limit", "revision", "serializable", "reveal", "skip_reserved")
 _CHILDREN_PARAMETERS: Final = ("children", "separator", "from", *_SHARED_PARAMETERS)
 _SEARCH_PARAMETERS: Final = ("search", "in", "ignore_case", *_SHARED_PARAMETERS)
 
@@ -89,6 +89,7 @@ def children(
         revision=query.revision,
         serializable=query.serializable,
         reveal=query.reveal,
+        skip_reserved=query.skip_reserved,
     )
     return PendingCall(partial(service.children, read, caller), _level)
 
@@ -134,6 +135,7 @@ async def search(
         revision=query.revision,
         serializable=query.serializable,
         reveal=query.reveal,
+        skip_reserved=query.skip_reserved,
     )
     responses = service.search(read, caller)
     # The first response gives the revision being searched.

@@ -25,7 +25,7 @@ import { showReplaced, staleWarning } from "./parts/stale_warning.js";
 import { logIn } from "./parts/login.js";
 import { attempt, errorBox, notices, notify } from "./parts/notice.js";
 import { shortcuts, showHelp } from "./parts/shortcuts.js";
-import { SCREENS } from "./screens.js";
+import { SCREENS, menuGroups } from "./screens.js";
 
 const FIRST_MS = 3000;
 const UNSAVED_POLL_MS = 500;
@@ -64,12 +64,9 @@ function showBar() {
 
 function showNavigation(screen) {
   const chosen = SCREENS[screen]?.within ?? screen;
-  fill(
-    navigation,
-    Object.entries(SCREENS)
-      .filter(([, { title }]) => title)
-      .map(([name, { title }]) => h("a", { href: link(name), "aria-current": name === chosen ? "page" : null }, title, name === "rollouts" ? badges : null)),
-  );
+  const entry = (name) => h("a", { href: link(name), "aria-current": name === chosen ? "page" : null }, SCREENS[name].title, name === "rollouts" ? badges : null);
+  const group = ([label, names]) => h("div", { role: "group", "aria-label": label }, h("span.group", { "aria-hidden": "true" }, label), names.map(entry));
+  fill(navigation, menuGroups().map(group));
 }
 
 async function logOut() {
@@ -237,8 +234,9 @@ async function start() {
     if (opened?.hasChanges?.()) event.preventDefault();
   });
   for (const event of ["keydown", "pointerdown", "wheel"]) addEventListener(event, touchSession, { passive: true });
-  for (const [name, { title, shortcut }] of Object.entries(SCREENS)) {
-    if (shortcut) shortcuts.all.set(`g ${shortcut}`, { does: title, run: () => navigate(link(name)) });
+  for (const name of menuGroups().flatMap(([, names]) => names)) {
+    const { title, shortcut } = SCREENS[name];
+    shortcuts.all.set(`g ${shortcut}`, { does: title, run: () => navigate(link(name)) });
   }
   shortcuts.all.set("/", { does: "search", run: () => bar.querySelector("input").focus() });
   shortcuts.all.set("t", { does: "toggle dark mode", run: toggleTheme });

@@ -32,7 +32,7 @@ export class Level {
    * @param {object} options `limit`, `separator`, `revision`, `signal`
    */
   async read(from, { limit = PAGE, separator, revision, signal }) {
-    const path = kvPath(this.prefix, { children: true, separator, limit, revision });
+    const path = kvPath(this.prefix, { children: true, separator, limit, revision, skip_reserved: !this.prefix.length });
     const response = await fetchJson("GET", from ? `${path}&from=${pathOf(from)}` : path, { signal });
     const next = response.more ? bytesField(response, "next") : null;
     this.#replace(from, next, response.children.map(child));

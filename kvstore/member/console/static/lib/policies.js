@@ -7,7 +7,7 @@ import { can } from "./session.js";
 
 export const MASK = "********";
 const MASK_BYTES = bytesOf(MASK);
-const RESERVED = bytesOf("__kvstore/");
+export const RESERVED = bytesOf("__kvstore/");
 const CANDIDATES = bytesOf("__kvstore/candidates/");
 
 export const isMask = (value) => equal(value, MASK_BYTES);

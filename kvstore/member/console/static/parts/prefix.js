@@ -1,6 +1,6 @@
 // Prefix selection and the permission checks that go with it.
 
-import { bytesOf, compare, printable, startsWith } from "../lib/bytes.js";
+import { bytesOf, compare, equal, printable, startsWith } from "../lib/bytes.js";
 import { fill, h } from "../lib/dom.js";
 import { link, navigate } from "../lib/router.js";
 import { can, endOf, isOpen, permitted } from "../lib/session.js";
@@ -9,12 +9,12 @@ import { denied } from "./denied.js";
 /** Check whether the user can read or write every key under a prefix. */
 export const canAccessPrefix = (what, prefix) => can(what, prefix.length ? prefix : Uint8Array.of(0), endOf(prefix));
 
-/** Check whether the user can write at least one key under a prefix. */
-export function canWriteSome(prefix) {
+/** Check whether the user can read or write at least one key under a prefix. */
+export function canAccessSome(what, prefix) {
   const last = endOf(prefix);
   const isBefore = (key, end) => isOpen(end) || compare(key, end) < 0;
   const meets = ({ first, end }) => (end ? isBefore(prefix, end) && isBefore(first, last) : startsWith(first, prefix));
-  return canAccessPrefix("write", prefix) || permitted("write").some(meets);
+  return canAccessPrefix(what, prefix) || permitted(what).some(meets);
 }
 
 /**
@@ -49,12 +49,24 @@ export function prefixField(prefix, label = "Prefix") {
   };
 }
 
-/** Create a form that opens the same screen for another prefix. */
+/**
+ * Create a form that opens the same screen for another prefix. While the field differs from the screen's prefix, the
+ * elements after the form are hidden, so that no action can use a prefix that the field does not show.
+ */
 export function prefixForm(prefix, linkTo) {
   const field = prefixField(prefix);
   const submit = (event) => {
     event.preventDefault();
     navigate(linkTo(field.bytes()));
   };
-  return h("form.line-form", { on: { submit } }, field.element, h("button", {}, "Show"));
+  const input = () => form.classList.toggle("edited", !equal(field.bytes(), prefix));
+  const undo = () => {
+    field.element.control.value = printable(prefix);
+    field.element.control.focus();
+    input();
+  };
+  const back = h("button.small", { type: "button", on: { click: undo } }, "Undo");
+  const note = h("p.quiet", {}, "Press Enter to open this prefix. ", back);
+  const form = h("form.line-form.prefix-form", { on: { submit, input } }, field.element, h("button", {}, "Show"), note);
+  return form;
 }

@@ -73,7 +73,7 @@ export function rolloutNotice(prefixOf, { signal, isKey }) {
 
 function rolloutBox(rollout, changes, { signal, isKey }) {
   const by = author(rollout);
-  const open = h("a", { href: link("instances", bytesField(rollout, "prefix")) }, "Show the rollout");
+  const open = h("a", { href: link("rollouts", bytesField(rollout, "prefix")) }, "Show the rollout");
   return h(
     "div.problem.warning",
     {},

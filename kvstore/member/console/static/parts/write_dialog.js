@@ -9,7 +9,7 @@ import { notify } from "./notice.js";
 import { WriteMethod } from "./write_method.js";
 
 /**
- * Ask how to apply a change. If the user starts a rollout, open the Instances screen.
+ * Ask how to apply a change. If the user starts a rollout, open the Rollouts screen.
  * @param {Array<object>} entries see lib/plan.js
  * @param {object} options `title`; `content`; `label` names a direct write; `danger`; `message`: a `messageField`;
  *     `policies`; `signal`; `range`: the prefix, if a direct write deletes all of it; `onlyIfNeeded`: skip the dialog
@@ -35,7 +35,7 @@ export async function confirmWrite(entries, { title, content, label, danger = fa
     const rollout = await startRollout(method.prefix, entries, { id, ...method.settings() }, { message: message.value(), signal });
     notify(rollout.state === "awaiting_approval" ? "The rollout awaits approval" : "The rollout has started");
     onRollout?.();
-    navigate(link("instances", method.prefix));
+    navigate(link("rollouts", method.prefix));
     return null;
   }
 

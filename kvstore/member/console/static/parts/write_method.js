@@ -118,7 +118,7 @@ export class WriteMethod {
     if (!entries.length || transactions(entries).next().value.length < entries.length) return "A rollout must fit in one transaction. Select fewer keys.";
     if (!prefix) return "A rollout needs write permission for every key that it changes.";
     const conflicts = (rollout) => equal(bytesField(rollout, "prefix"), prefix) || rollout.changes.some((change) => this.keys.some((key) => equal(key, bytesField(change, "key"))));
-    return this.#rollouts.some(conflicts) ? "Another rollout is in progress. Wait for it, or abort it on the Instances screen." : "";
+    return this.#rollouts.some(conflicts) ? "Another rollout is in progress. Wait for it, or abort it on the Rollouts screen." : "";
   }
 
   #render() {

@@ -49,7 +49,7 @@ export async function open({ view, route, signal, title, shortcut }) {
 }
 
 /** Keep one card per rollout, so that opened diffs stay open. */
-function rolloutCards(options) {
+export function rolloutCards(options) {
   const element = h("div");
   let cards = new Map();
   const show = (rollouts, instances) => {

@@ -6,12 +6,13 @@ import { bytesOf, concat, printable, textOf } from "../lib/bytes.js";
 import { fill, h, setText } from "../lib/dom.js";
 import { count, plural } from "../lib/format.js";
 import { pathTo } from "../lib/level.js";
+import { RESERVED } from "../lib/policies.js";
 import { link, navigate } from "../lib/router.js";
 import { command, curl, program, python, shell } from "../lib/snippets.js";
 import { separator as usualSeparator } from "../lib/session.js";
 import { kvPath } from "../lib/store.js";
 import { refreshOnChange } from "../lib/long_poll.js";
-import { canAccessPrefix, canWriteSome } from "../parts/prefix.js";
+import { canAccessPrefix, canAccessSome } from "../parts/prefix.js";
 import { copyAs } from "../parts/copy_as.js";
 import { breadcrumbs } from "../parts/breadcrumbs.js";
 import { denied } from "../parts/denied.js";
@@ -42,14 +43,14 @@ export async function open(context) {
 
   const status = h("span.quiet", { role: "status" });
   const list = h("div");
-  const screen = { ...context, where, base, status, list, prefix: route.key, tree: null };
+  const screen = { ...context, where, base, status, list, menus: h("div.menus"), prefix: route.key, tree: null };
   const filter = filterField(screen);
-  const mayCreate = !where.revision && canWriteSome(base);
+  const mayCreate = !where.revision && canAccessSome("write", base);
   fill(
     view,
     where.revision ? pastNotice(where, route.key) : null,
     base.length ? breadcrumbs(base, where.separator, parameters(where)) : null,
-    h("div.buttons", {}, filter, mayCreate ? h("button", { type: "button", on: { click: () => newKey(screen) } }, "New key") : null, actions(screen)),
+    h("div.buttons", {}, filter, mayCreate ? h("button", { type: "button", on: { click: () => newKey(screen) } }, "New key") : null, screen.menus),
     h("p", {}, status),
     list,
   );
@@ -68,6 +69,7 @@ async function show(screen) {
   const { where, base, prefix, signal } = screen;
   // Do not use location.hash, which may have changed while this screen was loading.
   const address = link("keys", prefix, parameters(where));
+  fill(screen.menus, actions(screen));
   screen.end?.abort();
   screen.end = new AbortController();
   const both = AbortSignal.any([signal, screen.end.signal]);
@@ -186,22 +188,23 @@ async function newKey({ base, prefix }) {
   navigate(link("key", isText ? typed : concat(base, typed), { new: 1 }));
 }
 
-/** Build the menu of actions on the current prefix. */
+/** Build the menu of actions on the listed keys, so its prefix includes the filter. */
 function actions(screen) {
-  const { base, where } = screen;
+  const { prefix, where } = screen;
   const past = { revision: where.revision || null };
-  const item = (text, screenName, query) => h("a", { href: link(screenName, base, query) }, text);
+  const item = (text, screenName, query) => h("a", { href: link(screenName, prefix, query) }, text);
   const bulk = (text, what) => item(text, "bulk", { do: what });
-  const canWrite = !where.revision && canAccessPrefix("write", base);
-  const what = base.length ? "these keys" : "all keys";
+  const canWrite = !where.revision && canAccessPrefix("write", prefix);
+  const what = prefix.length ? "these keys" : "all keys";
   return [
     menu(
-      base.length ? "This prefix" : "All keys",
+      prefix.length ? "This prefix" : "All keys",
       item("Search", "search", past),
       item("Watch changes", "changes"),
       item("History", "past", past),
       item("Instances", "instances"),
       item("Policies", "policies"),
+      !prefix.length && canAccessPrefix("read", RESERVED) ? h("a", { href: link("keys", RESERVED, past) }, "Reserved keys") : null,
       bulk("Export", "export"),
       canWrite ? [bulk("Import", "import"), bulk("Copy", "copy"), bulk("Rename", "rename"), bulk(`Delete ${what}`, "delete")] : null,
     ),

@@ -153,7 +153,8 @@ async function collect(search, signal, hits, reveal, onProgress) {
 }
 
 function pathOfSearch({ text, prefix, in: where, exact, revision, limit }, reveal = false) {
-  return kvPath(prefix, { search: text, in: where, ignore_case: !exact, revision, limit, reveal });
+  const asksForReserved = prefix.length > 0 || text.includes("__kvstore");
+  return kvPath(prefix, { search: text, in: where, ignore_case: !exact, revision, limit, reveal, skip_reserved: !asksForReserved });
 }
 
 /** Build the pattern that highlights matches. */

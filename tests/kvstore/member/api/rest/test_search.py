@@ -60,6 +60,18 @@ async def test_children_lists_keys_and_prefixes_with_counts(cluster: Cluster) ->
 
 
 @scenario()
+async def test_skipped_reserved_keys_count_toward_no_total_or_limit(cluster: Cluster) -> None:
+    client = RestClient((await cluster.followers())[0])
+    for key in ("__kvstore/x", "__kvstore", "__kvstore0"):
+        await client("PUT", f"/v1/kv/{key}", b"v")
+    _, *hits, end = lines(await client("GET", "/v1/kv/?search=kv&limit=2&skip_reserved"))
+    assert [hit["key"] for hit in hits] == ["__kvstore", "__kvstore0"]
+    assert (end["of"], end["more"]) == (2, False)
+    assert (await client("GET", "/v1/kv/?children&skip_reserved")).json["count"] == 2
+    assert (await client("GET", "/v1/kv/__kvstore/?children&skip_reserved")).json["count"] == 0
+
+
+@scenario()
 async def test_search_streams_one_line_per_hit_and_a_summary(cluster: Cluster) -> None:
     client = RestClient((await cluster.followers())[0])
     await client("PUT", "/v1/kv/web/host", b"db1.example")
