@@ -96,7 +96,10 @@ def enter_root() -> None:
     exposes all host files, so never delete anything through ``ROOT``.
     """
     subprocess.run(["sh", "-ec", NEW_ROOT, "-", ROOT], check=True)
-    os.chroot(ROOT)
+    os.chdir(ROOT)
+    # After a mere chroot, a unit with PrivateUsers= could not create its user namespace.
+    subprocess.run(["mount", "--no-mtab", "--move", ROOT, "/"], check=True)
+    os.chroot(".")
     os.chdir("/")
 
 
