@@ -40,6 +40,7 @@ nav:
       - docs/guides/gitops.md
       - docs/guides/promotion.md
       - docs/guides/python-client.md
+      - docs/guides/proxies.md
       - docs/guides/dns.md
       - docs/guides/console.md
   - Gateway:
