@@ -43,13 +43,13 @@ frontend web
 """
 
 
-def nginx(directory: Path, port: int, name: str) -> list[str]:
+def nginx(directory: Path, port: int, name: str, rules: str = "") -> list[str]:
     """Return the command of a server that responds with its name, and exits on SIGTERM."""
     temporary = ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")
     (config := directory / f"nginx-{name}.conf").write_text(
         f"daemon off; master_process off; user root; pid {config}.pid; events {{}}"
         f"http {{ access_log off; {''.join(f'{it}_temp_path {directory};' for it in temporary)}"
-        f"server {{ listen {port}; return 200 {name}; }} }}"
+        f"server {{ listen {port}; {rules} return 200 {name}; }} }}"
     )
     return ["nginx", "-e", "stderr", "-c", str(config)]
 
