@@ -34,6 +34,7 @@ PARTS: Final = {
     "watch": "event rate, delay and CPU cost with 1,000 watchers",
     "leases": "keep-alives per second with 10,000 leases",
     "confirm": "time for a change to reach 1,000 instances and be confirmed",
+    "status": "CPU time to list one service in a fleet of 1,000 and of 10,000",
     "replicas": "the leader's CPU per put with 10,000 watchers on two read replicas",
     "memory": "memory, restart time and snapshot stalls with a million keys",
     "gigabytes": "restart, disk writes, backup and catching up with 1 to 8 GB (needs 16 GB of RAM)",

@@ -12,6 +12,7 @@ import pytest
 
 from tests.chaos.faults import FAULTS
 from tests.chaos.members import World, hold
+from tests.chaos.report import say
 from tests.e2e.processes import wait_for
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(1200)]
@@ -89,7 +90,7 @@ def revision_of(world: World) -> int:
 
 def assert_valid(history: History) -> None:
     result = history.validate()
-    print(result.counts)
+    say(str(result.counts))
     assert set(result.verdicts.values()) == {"Success"}, result
     assert all(result.counts.get(kind, 0) >= COUNT_MIN for kind in TRAFFIC), result.counts
 

@@ -3,6 +3,8 @@
 import asyncio
 from typing import Final
 
+from sortedcontainers import SortedDict
+
 from kvstore import types as t
 from kvstore.member.rpc.rollout_records import REPORTS, report_in
 from kvstore.member.rpc.rollouts.access import SystemAccess
@@ -28,13 +30,11 @@ class ReportIndex:
         self._stream: WatchStream | None = None
         self._is_built = False
         self._prefixes: dict[bytes, list[bytes]] = {}
-        self._under: dict[bytes, set[bytes]] = {}
-        """The keys by each folder that contains one of their prefixes, including the root."""
-        self._readers: dict[bytes, set[bytes]] = {}
+        self._readers: SortedDict[bytes, set[bytes]] = SortedDict()
         """The keys by each of their prefixes."""
 
     async def keys(self, prefix: bytes) -> list[bytes]:
-        """Return the keys that may overlap a prefix, as of the store's revision on return.
+        """Return the keys that overlap a prefix, as of the store's revision on return.
 
         Raises:
             KvError: The reports cannot be read or watched.
@@ -42,7 +42,11 @@ class ReportIndex:
         async with self._lock:
             while not self._take():
                 await (asyncio.sleep(0) if self._is_built else self._build())
-            keys = set(self._under.get(prefix[: prefix.rfind(b"/") + 1], ()))
+            keys: set[bytes] = set()
+            for longer in self._readers.irange(prefix):
+                if not longer.startswith(prefix):
+                    break
+                keys.update(self._readers[longer])
             for length in range(min(len(prefix), t.INSTANCE_PREFIX_BYTES_MAX) + 1):
                 keys.update(self._readers.get(prefix[:length], ()))
             return sorted(keys)
@@ -55,7 +59,7 @@ class ReportIndex:
 
     async def _build(self) -> None:
         self.close()
-        self._prefixes, self._under, self._readers = {}, {}, {}
+        self._prefixes, self._readers = {}, SortedDict()
         self._stream = stream = self._hub.open_stream(self._schedule)
         ranges = [(each, prefix_end(each)) for each in (REPORTS, EXITS)]
         for each in ranges:
@@ -95,19 +99,9 @@ class ReportIndex:
             self._prefixes[key] = new
         if new == old:
             return
-        for index, names_of in ((self._readers, set[bytes]), (self._under, _folders)):
-            for name in names_of(old):
-                index[name].remove(key)
-                if not index[name]:
-                    del index[name]
-            for name in names_of(new):
-                index.setdefault(name, set()).add(key)
-
-
-def _folders(prefixes: list[bytes]) -> set[bytes]:
-    return {
-        prefix[:end]
-        for prefix in prefixes
-        for end in range(min(len(prefix), t.INSTANCE_PREFIX_BYTES_MAX) + 1)
-        if not end or prefix[end - 1 : end] == b"/"
-    }
+        for prefix in set(old):
+            self._readers[prefix].remove(key)
+            if not self._readers[prefix]:
+                del self._readers[prefix]
+        for prefix in new:
+            self._readers.setdefault(prefix, set()).add(key)

@@ -41,9 +41,9 @@ async def test_listing_reads_only_the_reports_of_its_service(cluster: Cluster) -
     for name in ("shop", *(f"other-{number}" for number in range(30))):
         await report(host, t.Reporter([b"c/base/", f"c/{name}/".encode()], name))
     with mock.patch.object(listing, "report_in", wraps=report_in) as decode:
-        for prefix in (b"c/shop/", b"c/shop/db/host"):
+        for prefix in (b"c/shop", b"c/shop/", b"c/shop/db/host"):
             assert [each.name for each in (await status(host, prefix)).instances] == ["shop"]
-    assert decode.call_count == 2
+    assert decode.call_count == 3
     assert len((await status(host, b"c/base/")).instances) == 31
 
 
