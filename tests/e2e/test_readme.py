@@ -29,7 +29,7 @@ INSTALLS_OR_STARTS: Final = re.compile(
 )
 
 SHOWN: Final = {
-    "README.md": ("config/db\nhost=db1\n",),
+    "README.md": ("demo/greeting\nhello\n",),
     "docs/operations/backups.md": (
         "backup.prom\nkvstore-20",
         "Snapshot saved at ",
