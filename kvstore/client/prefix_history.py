@@ -133,7 +133,9 @@ async def plan_revert(
         KvError: The state is not retained, or has no keys.
     """
     request = state_request(prefix, to, reveal=True)
-    state = await read_pages(transport, msgspec.structs.replace(request, changes=True))
+    state = await read_pages(
+        transport, msgspec.structs.replace(request, changes=True, for_revert=True)
+    )
     if state.keys and not any(each.past for each in state.keys):
         request.limit = 1
         if not (await transport.invoke(calls.PREFIX_STATE, request)).keys:

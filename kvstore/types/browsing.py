@@ -212,6 +212,8 @@ class RevisionsRequest(Record):
         changes: Also list the keys that the requested revision changed. This works for a
             compacted revision too, if policies retain all of its changes.
         reveal: Whether to include secret values.
+        for_revert: List as many changes as a revert can undo, instead of 1,000. As in
+            ``PrefixStateRequest``, type markers that are gone become hints.
     """
 
     time: Int64 = 0
@@ -220,6 +222,7 @@ class RevisionsRequest(Record):
     revisions: list[Int64] = []
     changes: bool = False
     reveal: bool = False
+    for_revert: bool = False
 
 
 class RevisionTime(Record):

@@ -4,6 +4,7 @@ import enum
 from typing import Annotated, Final
 
 from kvstore.types.base import FrozenRecord, Int64, Record, ResponseHeader, since
+from kvstore.types.batch import KeyHint
 from kvstore.types.kv import DeleteRangeRequest, PutRequest
 
 MASK: Final = b"********"
@@ -218,11 +219,15 @@ class PolicyValidateRequest(Record):
 
     Attributes:
         whole: Also check the rules that span keys, on the state that the writes would produce.
+        hints: The hints that the puts set, which say where a name contains a slash.
+        types_only: Instead of validating the puts, warn if they do not have their keys' types.
     """
 
     puts: list[PutRequest] = []
     deletes: list[DeleteRangeRequest] = []
     whole: bool = False
+    hints: list[KeyHint] = []
+    types_only: bool = False
 
 
 class PolicyValidateResponse(Record):
@@ -235,3 +240,4 @@ class PolicyValidateResponse(Record):
     header: ResponseHeader | None = None
     violations: list[Violation] = []
     more: bool = False
+    warnings: list[str] = []

@@ -72,6 +72,8 @@ class PrefixStateRequest(Record):
         limit: The maximum number of keys; 0 for the server's maximum.
         serializable: Read from the local member, which may be stale.
         reveal: Whether to include secret values.
+        for_revert: From state format 7, list the type markers that are gone as hints of their
+            keys, so that a revert does not bring them back.
     """
 
     prefix: bytes = b""
@@ -82,6 +84,7 @@ class PrefixStateRequest(Record):
     limit: Int64 = 0
     serializable: bool = False
     reveal: bool = False
+    for_revert: bool = False
 
 
 class PastKey(Record):

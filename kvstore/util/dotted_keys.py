@@ -3,25 +3,26 @@
 import json
 import re
 from collections import defaultdict
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from itertools import accumulate
 from typing import Any, Final
 
-from kvstore.util.layered_document import Tree
-from kvstore.util.type_markers import DOTTED, TypeMarker, kinds_of, marker_of
+from kvstore.util.hints import Hint
+from kvstore.util.layered_document import Layer, Tree
 from kvstore.util.values import DEPTH_MAX
 
 _INDEX: Final = re.compile(r"(\[[0-9]{1,9}\])\.?")
+_BRACKETS: Final = re.compile(r"(\[[^][]*\])")
 _FOLDER_BYTES_MAX: Final = 256
 """Only folders with a path this short are matched, which bounds the memory for each key."""
 
 
 def with_one_spelling(
-    layers: Sequence[Mapping[bytes, bytes]],
+    layers: Sequence[Layer],
     *,
     is_flat: bool,
     tick: Callable[[], None] = lambda: None,
-) -> Sequence[Mapping[bytes, bytes]]:
+) -> Sequence[Layer]:
     """Spell ``a.b`` as another layer's ``a/b``, if the output is flat or a layer is dotted.
 
     The other keys of a dotted layer move into the folders that exist. Its items ``a[0]`` replace
@@ -29,18 +30,21 @@ def with_one_spelling(
     """
     if len(layers) < 2:
         return layers
-    kinds = [kinds_of(layer.items()) for layer in layers]
-    if not (is_flat or any(DOTTED in each.values() for each in kinds)):
+    dotted = [any(hint.dotted for hint in layer.hints.values()) for layer in layers]
+    if not (is_flat or any(dotted)):
         return layers
     spellings: dict[bytes, bytes] = {}
-    for key in sorted((key for each in layers for key in each), key=lambda key: key.count(b"/")):
+    for key in sorted(
+        (key for each in layers for key in each.values), key=lambda key: key.count(b"/")
+    ):
         tick()
         spellings |= {name.replace(b"/", b"."): name for name in (*_folders(key, b"/"), key)}
-    result: list[dict[bytes, bytes]] = []
-    for values, marked in zip(layers, kinds, strict=True):
-        is_dotted, layer, indexed = DOTTED in marked.values(), {}, set()
+    slashes = {key: hint.slashes for each in layers for key, hint in each.hints.items()}
+    result: list[tuple[bytes, dict[bytes, bytes], dict[bytes, Hint]]] = []
+    for (prefix, values, given), is_dotted in zip(layers, dotted, strict=True):
+        layer, hints, indexed = {}, {}, set()
         lists: defaultdict[bytes, Tree] = defaultdict(Tree)
-        for key, value in (item for item in values.items() if not marker_of(*item)):
+        for key, value in values.items():
             tick()
             name = spellings[flat := key.replace(b"/", b".")]
             if is_dotted and _INDEX.search(text := flat.decode(errors="replace")):
@@ -56,15 +60,72 @@ def with_one_spelling(
                 name = spellings[folders[-1]] + key[len(folders[-1]) :] if folders else key
             name = key if name in values or name in layer else name
             layer[name] = value
-            layer |= {TypeMarker(name, marked[key]).key: b""} if key in marked else {}
+            if hint := given.get(key):
+                hints[name] = hint if name == key else hint._replace(slashes=slashes.get(name, ()))
         for name, tree in lists.items():
             layer[name] = json.dumps(_with_lists(tree.holder[""]), ensure_ascii=False).encode()
-            layer[TypeMarker(name, "json").key] = b""
-        for earlier in result if indexed else ():
+            hints[name] = Hint("json")
+        for _, earlier, _ in result if indexed else ():
             for key in [k for k in earlier if k[: k.find(b"[") + 1].replace(b"/", b".") in indexed]:
                 del earlier[key]
-        result.append(layer)
-    return result
+        result.append((prefix, layer, hints))
+    return [Layer(*each) for each in result]
+
+
+def without_respelled(
+    document: dict[str, Any], layers: Sequence[Any], tick: Callable[[], None]
+) -> Any:
+    """Drop the values that a later layer spells differently, as in ``max-size`` and ``maxSize``.
+
+    Spring treats those as one property, and within one source it may prefer the earlier value.
+
+    Args:
+        document: The result of merging the layers.
+        layers: The object of each layer.
+        tick: Called for each step of the work.
+    """
+    # The names of each property in the last layer that has it.
+    latest: dict[str, set[str]] = {}
+    properties: dict[str, str] = {}
+    for layer in layers:
+        own = defaultdict(set)
+        for name in _dotted_names(layer, "", tick):
+            properties[name] = _relaxed(name)
+            own[properties[name]].add(name)
+        latest |= own
+    dropped = {name for name, relaxed in properties.items() if name not in latest[relaxed]}
+
+    def kept(mapping: dict[str, Any], parent: str) -> dict[str, Any]:
+        tick()
+        return {
+            name: kept(value, f"{parent}.{name}") if isinstance(value, dict) else value
+            for name, value in mapping.items()
+            if isinstance(value, dict) or _without_index(f"{parent}.{name}") not in dropped
+        }
+
+    return kept(document, "") if dropped else document
+
+
+def _dotted_names(value: Any, name: str, tick: Callable[[], None]) -> Iterator[str]:
+    tick()
+    if isinstance(value, dict):
+        for step, child in value.items():
+            yield from _dotted_names(child, f"{name}.{step}", tick)
+    else:
+        yield _without_index(name)
+
+
+def _without_index(name: str) -> str:
+    """Return the name of the list that an item is in, because a list is replaced as a whole."""
+    return _INDEX.split(name, maxsplit=1)[0] if "[" in name else name
+
+
+def _relaxed(name: str) -> str:
+    """Remove a name's case, hyphens and underscores, except in brackets, as Spring does."""
+    if "[" not in name:
+        return name.lower().replace("-", "").replace("_", "")
+    parts = _BRACKETS.split(name)
+    return "".join(part if "[" in part else _relaxed(part) for part in parts)
 
 
 def _folders(key: bytes, separator: bytes) -> list[bytes]:

@@ -52,6 +52,11 @@ class Hint(NamedTuple):
         slashes, flags = ",".join(map(str, self.slashes)), "dotted" if self.dotted else ""
         return f"{self.kind}:{self.rank}:{slashes}:{flags}".rstrip(":")
 
+    @property
+    def position(self) -> str:
+        """The sort key for the order of a document, in which keys without a rank come last."""
+        return self.rank or _AFTER_ALL_RANKS
+
     def names(self, key: bytes) -> list[bytes]:
         """Split a relative key at the slashes that separate levels."""
         parts = key.split(b"/") if key else []
@@ -90,6 +95,4 @@ def slashes_of(names: Sequence[bytes]) -> tuple[int, ...]:
 
 def in_document_order(keys: Iterable[bytes], hints: Mapping[bytes, Hint]) -> list[bytes]:
     """Sort keys by rank. Those without one come last, sorted by their names."""
-    return sorted(
-        keys, key=lambda key: (hints.get(key, NO_HINT).rank or _AFTER_ALL_RANKS, key.split(b"/"))
-    )
+    return sorted(keys, key=lambda key: (hints.get(key, NO_HINT).position, key.split(b"/")))

@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from decimal import Decimal
 from itertools import accumulate
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
+from kvstore.util.hints import NO_HINT, Hint
 from kvstore.util.schema_shape import Shape, is_folder_marker, type_name
-from kvstore.util.type_markers import kinds_of
+from kvstore.util.type_markers import folded
 from kvstore.util.values import (
     DEPTH_MAX,
     ParseError,
@@ -20,7 +21,7 @@ from kvstore.util.values import (
 )
 
 EXTENSIONS: Final = (".json", ".yaml", ".yml")
-"""Without a schema or a type marker, a key with one of these endings holds a document."""
+"""Without a schema or a type, a key with one of these endings holds a document."""
 UNCHECKED: Final = object()
 """A value that is present and satisfies every rule. It stands for one that is checked elsewhere."""
 NOT_AN_OBJECT: Final = "a key above this one holds a value that is not an object"
@@ -32,36 +33,90 @@ _DESCRIPTIONS: Final = {
     "null": "null",
     "number": "a number",
 }
+_INHERITED_KINDS: Final = {
+    bool: "boolean",
+    int: "number",
+    float: "number",
+    list: "json",
+    dict: "json",
+}
 _CONTAINERS: Final = frozenset({"object", "array"})
 
 
+class Layer(NamedTuple):
+    """The values under one prefix and their hints, by relative key."""
+
+    prefix: bytes
+    values: Mapping[bytes, bytes]
+    hints: Mapping[bytes, Hint]
+
+    @classmethod
+    def of(
+        cls,
+        prefix: bytes,
+        values: Mapping[bytes, bytes],
+        hints: Mapping[bytes, str],
+        tick: Callable[[], None] = lambda: None,
+    ) -> Layer:
+        """Return the layer of some stored keys, whose type markers become hints."""
+        decoded = {}
+        for key, hint in hints.items():
+            tick()
+            decoded[key] = Hint.decode(hint)
+        return cls(prefix, *folded(values, decoded, tick))
+
+
+class _Entry(NamedTuple):
+    path: list[str]
+    key: bytes
+    data: bytes
+    hint: Hint
+
+
 def merge_layers(
-    layers: Iterable[tuple[bytes, Mapping[bytes, bytes]]],
+    layers: Iterable[Layer],
     shape: Shape,
     tick: Callable[[], None] = lambda: None,
     *,
     is_flat: bool = False,
+    on_layer: Callable[[Any], None] = lambda _: None,
 ) -> Any:
     """Parse each layer into an object, and merge later objects into earlier ones.
 
     Args:
-        layers: Each layer's prefix, and its values by relative key.
-        shape: Decides which dots in a key nest, and the type of each value before its marker does.
+        layers: The layers, in order.
+        shape: Decides which dots in a key nest, and the type of each value before its hint does.
         tick: Called for each step of the work. It may raise to stop the merge.
         is_flat: Whether the result becomes text, in which a number keeps its digits, as in 1.10.
+        on_layer: Receives the object of each layer.
 
     Raises:
         ValueError: A value cannot be parsed. The message names its key.
     """
     document: Any = {}
-    kinds: dict[bytes, str] = {}
-    for prefix, layer in layers:
-        # An override has the type of the value that it replaces, unless it has its own.
-        kinds = {key: kind for key, kind in kinds.items() if kind != "null"}
-        for key, kind in kinds_of(layer.items()).items():
-            kinds[key] = "" if is_flat and kind == "number" else kind
-        document = merged(document, _layer_document(prefix, layer, kinds, shape, tick), tick)
+    for layer in with_inherited_hints(layers, tick):
+        own = _layer_document(layer, document, shape, tick, is_flat=is_flat)
+        on_layer(own)
+        document = merged(document, own, tick)
     return document
+
+
+def with_inherited_hints(
+    layers: Iterable[Layer], tick: Callable[[], None] = lambda: None
+) -> Iterator[Layer]:
+    """Give each override the type and the names of the key that it replaces, unless it has any."""
+    earlier: dict[bytes, Hint] = {}
+    for layer in layers:
+        hints = dict(layer.hints)
+        for key in layer.values.keys() & earlier.keys():
+            tick()
+            own, base = hints.get(key, NO_HINT), earlier[key]
+            kind = own.kind or ("" if base.kind == "null" else base.kind)
+            # A key with a rank comes from a file, which decides where its names end.
+            slashes = own.slashes if own.rank else own.slashes or base.slashes
+            hints[key] = Hint(kind, own.rank, slashes, own.dotted)
+        earlier |= hints
+        yield layer._replace(hints=hints)
 
 
 def typed_value(text: str, kind: str, tick: Callable[[], None] = lambda: None) -> Any:
@@ -96,31 +151,67 @@ def type_warning(kind: str, value: bytes, tick: Callable[[], None] = lambda: Non
 
 
 def _layer_document(
-    prefix: bytes,
-    layer: Mapping[bytes, bytes],
-    kinds: Mapping[bytes, str],
-    shape: Shape,
-    tick: Callable[[], None],
+    layer: Layer, earlier: Any, shape: Shape, tick: Callable[[], None], *, is_flat: bool
 ) -> Any:
     tree = Tree()
-    entries = []
-    for key, data in layer.items():
-        tick()
-        if not is_folder_marker(key, data):
-            names = key.decode(errors="replace").split("/") if key else []
-            entries.append((shape.path_of(names), key, data))
-    for path, key, data in sorted(entries):
+    folder: list[str] = []
+    above = [shape]
+    for path, key, data, hint in _ordered_entries(layer, shape, tick):
         tick()
         try:
             if len(path) > DEPTH_MAX:
                 raise ValueError(f"the key has more than {DEPTH_MAX} levels")  # noqa: TRY301
-            *above, own = accumulate(path, lambda parent, name: parent.child(name), initial=shape)
-            if not tree.add(path, _value(data, kinds.get(key), own, tick), above):
+            if path[:-1] != folder:
+                folder = path[:-1]
+                above = list(accumulate(folder, lambda at, name: at.child(name), initial=shape))
+            kind = hint.kind or _kind_at(path, tree.holder[""], earlier)
+            own = above[-1].child(path[-1]) if path else shape
+            value = _value(data, "" if is_flat and kind == "number" else kind, own, tick)
+            if not tree.add(path, value, above):
                 raise ValueError(NOT_AN_OBJECT)  # noqa: TRY301
         except ValueError as error:
-            name = (prefix + key).decode(errors="backslashreplace")
+            name = (layer.prefix + key).decode(errors="backslashreplace")
             raise ValueError(f"{name!r}: {error}") from None
     return tree.holder[""]
+
+
+def _ordered_entries(layer: Layer, shape: Shape, tick: Callable[[], None]) -> list[_Entry]:
+    """Return a layer's values in the order of their ranks, but each before those below it."""
+    entries = []
+    for key, data in layer.values.items():
+        tick()
+        hint = layer.hints.get(key, NO_HINT)
+        # A file's name may end with a slash too.
+        if not is_folder_marker(key, data) or (key and hint.rank):
+            names = [name.decode(errors="replace") for name in hint.names(key)]
+            entries.append(_Entry(shape.path_of(names), key, data, hint))
+    entries.sort()
+    if not layer.hints:
+        return entries
+    positions: dict[bytes, str] = {}
+    parents: list[_Entry] = []
+    for entry in entries:
+        tick()
+        while parents and entry.path[: len(parents[-1].path)] != parents[-1].path:
+            parents.pop()
+        positions[entry.key] = entry.hint.position
+        for parent in parents:
+            positions[parent.key] = min(positions[parent.key], entry.hint.position)
+        parents.append(entry)
+    return sorted(entries, key=lambda entry: positions[entry.key])
+
+
+def _kind_at(path: Sequence[str], *documents: Any) -> str:
+    """Return the type to inherit from the first document that has a value at a path."""
+    for document in documents if path else ():
+        value = document
+        for name in path:
+            if not isinstance(value, dict) or name not in value:
+                break
+            value = value[name]
+        else:
+            return _INHERITED_KINDS.get(type(value), "")
+    return ""
 
 
 class Tree:
@@ -153,7 +244,7 @@ class Tree:
         return True
 
 
-def _value(data: bytes, kind: str | None, shape: Shape, tick: Callable[[], None]) -> Any:
+def _value(data: bytes, kind: str, shape: Shape, tick: Callable[[], None]) -> Any:
     # The value may have been replaced by one of another type.
     with suppress(ValueError):
         if kind and not shape.names_type:

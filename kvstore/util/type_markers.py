@@ -12,7 +12,7 @@ A marker takes precedence over its key's hint, because older clients still write
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from kvstore.util.hints import NO_HINT, Hint
@@ -59,26 +59,31 @@ def kinds_of(items: Iterable[tuple[bytes, bytes]]) -> dict[bytes, str]:
 
 
 def folded(
-    values: Mapping[bytes, bytes], hints: Mapping[bytes, Hint]
+    values: Mapping[bytes, bytes],
+    hints: Mapping[bytes, Hint],
+    tick: Callable[[], None] = lambda: None,
 ) -> tuple[dict[bytes, bytes], dict[bytes, Hint]]:
     """Return the values without markers, and their hints with the types that markers record."""
-    plain, merged, folders = dict(values), dict(hints), []
-    markers = {key: it for key, value in values.items() if not value and (it := marker_of(key))}
-    for key, (subject, kind) in markers.items():
-        del plain[key]
-        if kind == DOTTED:
-            folders.append(subject)
-        elif subject in values:
-            merged[subject] = merged.get(subject, NO_HINT)._replace(kind=kind)
+    plain, merged, folders = {}, dict(hints), []
+    for key, value in values.items():
+        if value or (marker := marker_of(key)) is None:
+            plain[key] = value
+            continue
+        tick()
+        if marker.kind == DOTTED:
+            folders.append(marker.subject)
+        elif marker.subject in values:
+            merged[marker.subject] = Hint(marker.kind, *hints.get(marker.subject, NO_HINT)[1:])
     if dotted := tuple(folders):
         for key in plain:
+            tick()
             if key.startswith(dotted):
                 merged[key] = merged.get(key, NO_HINT)._replace(dotted=True)
     return plain, merged
 
 
 def marker_keys(key: bytes) -> dict[bytes, str]:
-    """Return the keys of the markers that a key can have, each with its kind."""
+    """Return the keys of the markers that a key can have, with their kinds. The first one wins."""
     kinds = ("string", "number", "null", "json", "boolean")
     return {TypeMarker(key, kind).key: kind for kind in kinds}
 

@@ -20,9 +20,10 @@ FORMAT: Final = 1
 FILE_BYTES_MAX: Final = 256 * 1024 * 1024
 
 
-class _Layer(msgspec.Struct, frozen=True):
+class _Layer(msgspec.Struct, frozen=True, omit_defaults=True):
     prefix: bytes
     items: list[tuple[bytes, bytes]]
+    hints: list[tuple[bytes, str]] = []
 
 
 class _Content(msgspec.Struct, frozen=True):
@@ -68,6 +69,7 @@ class ConfigCache:
             self._warn(f"ignoring the cache file {self.path}: {_reason(error)}")
             return None
         secrets = frozenset(content.secrets)
+        hints = tuple(dict(layer.hints) for layer in content.layers)
         view = ConfigView(
             content.revision,
             tuple(dict(layer.items) for layer in content.layers),
@@ -80,6 +82,7 @@ class ConfigCache:
             ),
             cluster_id=int(content.cluster_id, 16),
             is_cached=True,
+            hints=hints if any(hints) else (),
         )
         saved_at = f"{content.saved_at:%Y-%m-%d %H:%M:%S} UTC"
         return CachedView(view, f"{self.path} (revision {view.revision}, saved {saved_at})")
@@ -142,8 +145,8 @@ class ConfigCache:
 
     def _encode(self, view: ConfigView) -> bytes:
         layers = [
-            _Layer(prefix, list(layer.items()))
-            for prefix, layer in zip(self._prefixes, view.layers, strict=True)
+            _Layer(prefix, list(values.items()), list(hints.items()))
+            for prefix, (values, hints) in zip(self._prefixes, view.contents(), strict=True)
         ]
         now = datetime.now(UTC).replace(microsecond=0)
         content = msgspec.json.encode(

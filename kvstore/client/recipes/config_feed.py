@@ -157,7 +157,9 @@ class BaseConfigFeed:
     def fall_back(self, rejected: ConfigView) -> ConfigView | None:
         """Return the cached view to start from instead of a rejected first view, if any."""
         cached = None if rejected.is_cached else self._load()
-        if cached is None or (cached.view.layers == rejected.layers and not rejected.violations):
+        if cached is None or (
+            cached.view.contents() == rejected.contents() and not rejected.violations
+        ):
             return None
         if cached.view.cluster_id != rejected.cluster_id:
             log.warning("ignoring the cache file %s: it is from another cluster", cached.origin)

@@ -6,6 +6,7 @@ import contextlib
 import http
 from collections.abc import Sequence
 from functools import partial
+from itertools import chain, repeat
 from typing import Any, Final
 
 import msgspec
@@ -42,6 +43,7 @@ class ConfigView(msgspec.Struct, frozen=True):
         secrets: The full keys whose values are secret.
         secret_values: Their values.
         is_cached: Whether the values come from a cache file instead of the cluster.
+        hints: The types and positions of the values in ``layers``, if any has them.
     """
 
     revision: int
@@ -52,9 +54,14 @@ class ConfigView(msgspec.Struct, frozen=True):
     secret_values: tuple[bytes, ...] = ()
     cluster_id: int = 0
     is_cached: bool = False
+    hints: tuple[dict[bytes, str], ...] = ()
 
     def __repr__(self) -> str:
         return f"<ConfigView of {sum(map(len, self.layers))} keys at revision {self.revision}>"
+
+    def contents(self) -> list[tuple[dict[bytes, bytes], dict[bytes, str]]]:
+        """Return the values and the hints of each layer."""
+        return list(zip(self.layers, chain(self.hints, repeat({})), strict=False))
 
     def redact(self, text: str) -> str:
         """Mask this view's secret values, and fragments of them, in a message."""
@@ -64,7 +71,7 @@ class ConfigView(msgspec.Struct, frozen=True):
         """Return whether two views have the same values, and both or neither are cached."""
         if other is None or self.is_cached != other.is_cached:
             return False
-        return self.layers == other.layers and self.violations == other.violations
+        return self.contents() == other.contents() and self.violations == other.violations
 
 
 def is_unsupported(error: KvError) -> bool:
@@ -151,7 +158,7 @@ class ViewReader:
 
     def _request(self, wait_seconds: int) -> t.ConfigViewRequest:
         return t.ConfigViewRequest(
-            self._reporter, self._view.revision, self._digest, wait_seconds * 1000
+            self._reporter, self._view.revision, self._digest, wait_seconds * 1000, hints=True
         )
 
     async def _poll(self) -> bytes | None:
@@ -212,6 +219,7 @@ def _view_of(response: t.ConfigViewResponse) -> ConfigView:
         for item in layer.items
         if item.secret
     }
+    hints = tuple({it.key: it.hint for it in layer.items if it.hint} for layer in response.layers)
     return ConfigView(
         response.revision,
         tuple({item.key: item.value for item in layer.items} for layer in response.layers),
@@ -220,6 +228,7 @@ def _view_of(response: t.ConfigViewResponse) -> ConfigView:
         frozenset(secrets),
         tuple(secrets.values()),
         response.header.cluster_id if response.header else 0,
+        hints=hints if any(hints) else (),
     )
 
 

@@ -49,11 +49,11 @@ class Model(Generic[T]):
             ValueError: The view violates a policy, or a value cannot be parsed.
         """
         # Imported here because it loads the YAML parser.
-        from kvstore.util.layered_document import merge_layers
+        from kvstore.util.layered_document import Layer, merge_layers
 
         if view.violations:
             raise ValueError(describe_violations(view))
-        layers = zip(prefixes, view.layers, strict=True)
+        layers = [Layer.of(at, *each) for at, each in zip(prefixes, view.contents(), strict=True)]
         return msgspec.json.encode(merge_layers(layers, self._shape))
 
 

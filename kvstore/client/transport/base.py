@@ -72,7 +72,7 @@ WITHOUT_LOG_IN: Final = frozenset(
 these even when there is none: anonymously, or after asking for the password.
 """
 
-WRITES: Final = frozenset({path_of(calls.PUT), path_of(calls.TXN)})
+WRITES: Final = frozenset({path_of(calls.PUT), path_of(calls.TXN), path_of(calls.BATCH)})
 """Requests whose outcome can be unknown, even when they are safe to retry."""
 
 POLICY_PROBE: Final = (

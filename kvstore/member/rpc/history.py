@@ -8,10 +8,13 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, Final
 
+from msgspec.structs import replace
+
 from kvstore import types as t
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.context import CallContext, Reply
+from kvstore.store.apply import StateMachine
 from kvstore.store.auth.authorize import Identity, readable_below
 from kvstore.store.mvcc.history import changes_at, version_at, versions_of, written_at
 from kvstore.store.mvcc.keyrange import Area
@@ -25,12 +28,16 @@ from kvstore.store.mvcc.prefix_state import (
 )
 from kvstore.store.mvcc.retained import PastVersion
 from kvstore.store.mvcc.store import Store
+from kvstore.store.mvcc.value_types import marked_type, restoring_hint
 from kvstore.util.hints import Hint
 from kvstore.util.time_slicing import Budget, Sliced
-from kvstore.util.type_markers import marker_keys
+from kvstore.util.type_markers import DOTTED, marker_keys, marker_of
 
 VERSIONS_MAX: Final = 1000
 """Maximum versions per response, whatever the requested limit."""
+
+REVERT_VERSIONS_MAX: Final = 4 * t.BATCH_CHANGES_MAX
+"""Maximum versions of a revision to revert, including type markers and a rollout's candidates."""
 
 REVISIONS_MAX: Final = 1000
 """Maximum revisions to look up in one request."""
@@ -66,11 +73,13 @@ class HistoryHandlers:
         store = self._backend.machine.store
         count = _page_size(request.limit)
         versions = versions_of(store, request.key, request.after + 1, count + 1)
+        has_markers = any(versions_of(store, each, 0, 1) for each in marker_keys(request.key))
         page: list[t.KeyVersion] = []
         size = 0
         for past in versions[:count]:
             version = _version(store, past, reveal=request.reveal)
-            version.type = _marked_type(store, past.record) or version.type
+            if past.record.version and has_markers:
+                _add_marked_type(self._backend.machine, past.record, version)
             size += _size_of(version)
             if page and size > self._backend.config.max_request_bytes:
                 break
@@ -91,13 +100,13 @@ class HistoryHandlers:
             try:
                 identity = backend.authorizer.authorize(request, caller)
                 lookup = _RevisionLookup(backend, identity)
-                response = lookup.respond(request, backend.config.response_bytes_max)
+                response = lookup.respond(request)
             except KvError as error:
                 reply(backend.with_compaction_hint(error))
                 return
-            if request.revisions:
+            if request.revisions or request.changes:
                 budget = backend.round_robin.new_budget()
-                work = lookup.add_each(response, request.revisions, budget)
+                work = lookup.complete(request, response, budget)
                 backend.run_sliced(work, budget, reply, identity)
             else:
                 response.header = backend.header()
@@ -121,6 +130,8 @@ class HistoryHandlers:
         reply: Reply[t.PrefixStateResponse],
     ) -> None:
         """Read the keys that a prefix had at a revision or time."""
+        if self._backend.machine.state_format < t.FORMAT_WITH_HINTS:
+            request = replace(request, for_revert=False)
         self._read_prefix(request, caller, reply, _state_page)
 
     def _read_prefix(
@@ -190,12 +201,22 @@ def _state_page(
             past = value_at(store, key, revision)
             current = value_at(store, key, max(now, store.oldest_revision))
             current = current if request.changes else None
-            if _content(store, past) == _content(store, current):
+            hint = "" if past is None else store.hints.of(past.record)
+            if past is not None and request.for_revert:
+                if not marker_of(key, past.record.value):
+                    hint = restoring_hint(store, past.record, revision)
+                elif store.get(key) is None:
+                    continue
+            is_retyped = current is not None and hint != store.hints.of(current.record)
+            if (past and past.record.value) == (
+                current and current.record.value
+            ) and not is_retyped:
                 continue
             if len(response.keys) == _page_size(request.limit) or size > bytes_max:
                 response.next_key = key
                 break
-            old, new = (None if each is None else describe(each) for each in (past, current))
+            old = None if past is None else describe(past, hint=hint)
+            new = None if current is None else describe(current)
             response.keys.append(t.PastKey(key, old, new))
             size += len(key) + sum(_size_of(each) for each in (old, new) if each is not None)
         if response.next_key:
@@ -232,11 +253,12 @@ class _RevisionLookup:
     """Describes revisions to one caller, who may be allowed to read only some keys."""
 
     def __init__(self, backend: Backend, identity: Identity) -> None:
+        self._backend = backend
         self._store = backend.machine.store
         self._areas: list[Area] = readable_below(backend.machine.auth, identity, b"")
 
-    def respond(self, request: t.RevisionsRequest, bytes_max: int) -> t.RevisionsResponse:
-        """Build the response, except for its header and ``revisions``."""
+    def respond(self, request: t.RevisionsRequest) -> t.RevisionsResponse:
+        """Build the response, except for its header, ``revisions`` and ``changes``."""
         store = self._store
         current, oldest = self._describe(store.revision), self._describe(store.oldest_revision)
         response = t.RevisionsResponse(None, current, oldest)
@@ -246,21 +268,23 @@ class _RevisionLookup:
             revision = request.revision if request.changes else store.readable(request.revision)
         else:
             return response
-        if request.changes:
-            self._add_changes(response, revision, bytes_max, reveal=request.reveal)
         response.asked = self._describe(revision)
         return response
 
-    def add_each(
-        self, response: t.RevisionsResponse, revisions: list[int], budget: Budget
+    def complete(
+        self, request: t.RevisionsRequest, response: t.RevisionsResponse, budget: Budget
     ) -> Sliced[t.RevisionsResponse]:
-        """Add the description of each revision to the response, and return it."""
+        """Add the requested changes and revisions to the response, and return it."""
         pin = self._store.pin()
         try:
-            for revision in revisions:
+            if request.changes and response.asked is not None:
+                yield from self._add_changes(request, response, response.asked.revision, budget)
+            for revision in request.revisions:
                 response.revisions.append(self._describe(revision))
                 if budget.spent():
                     yield
+        except KvError as error:
+            raise self._backend.with_compaction_hint(error) from None
         finally:
             self._store.unpin(pin)
         return response
@@ -279,24 +303,43 @@ class _RevisionLookup:
         )
 
     def _add_changes(
-        self, response: t.RevisionsResponse, revision: int, bytes_max: int, *, reveal: bool
-    ) -> None:
-        store = self._store
-        changes, response.more = changes_at(store, revision, VERSIONS_MAX)
-        readable = [change for change in changes if self._may_read(change[0])]
-        hidden = [written.record.key for written, _ in changes if not self._may_read(written)]
+        self,
+        request: t.RevisionsRequest,
+        response: t.RevisionsResponse,
+        revision: int,
+        budget: Budget,
+    ) -> Sliced[None]:
+        store, compacted = self._store, self._store.compacted_revision
+        count = REVERT_VERSIONS_MAX if request.for_revert else VERSIONS_MAX
+        changes, response.more = changes_at(store, revision, count)
+        readable = {new.record.key: (new, old) for new, old in changes if self._may_read(new)}
+        hidden = [new.record.key for new, _ in changes if new.record.key not in readable]
         # A rollout's commit also writes reserved keys, on which its author has no permission.
         if hidden and not (readable and all(key.startswith(t.SYSTEM_PREFIX) for key in hidden)):
             raise ErrorKind.PERMISSION_DENIED.error()
-        size = 0
-        for written, previous in readable:
-            new = _version(store, written, reveal=reveal)
-            old = None if previous is None else _version(store, previous, reveal=reveal)
-            size += len(written.record.key) + _size_of(new) + (_size_of(old) if old else 0)
-            if size > bytes_max:
+        folds = request.for_revert and self._backend.machine.state_format >= t.FORMAT_WITH_HINTS
+        describe, size = partial(_version, store, reveal=request.reveal), 0
+        for key, (written, previous) in readable.items():
+            hint = ""
+            if folds and previous is not None:
+                if (marker := marker_of(key, previous.record.value)) is None:
+                    hint = restoring_hint(store, previous.record, revision - 1)
+                elif marker.subject in readable or (marker.kind == DOTTED and len(readable) > 1):
+                    continue
+            new, old = (
+                describe(written),
+                None if previous is None else describe(previous, hint=hint),
+            )
+            size += len(key) + _size_of(new) + (_size_of(old) if old else 0)
+            if size > self._backend.config.response_bytes_max:
                 response.more = True
                 break
-            response.changes.append(t.KeyChange(written.record.key, new, old))
+            response.changes.append(t.KeyChange(key, new, old))
+            if budget.spent():
+                yield
+        if store.compacted_revision != compacted:
+            # This raises if the versions, and so their hints, were dropped in the meantime.
+            changes_at(store, revision, count)
 
     def _may_read(self, version: PastVersion) -> bool:
         key = version.record.key
@@ -324,7 +367,7 @@ def _undated() -> KvError:
     )
 
 
-def _version(store: Store, past: PastVersion, *, reveal: bool) -> t.KeyVersion:
+def _version(store: Store, past: PastVersion, *, reveal: bool, hint: str = "") -> t.KeyVersion:
     record = past.record
     version = t.KeyVersion(
         record.mod_revision,
@@ -335,7 +378,7 @@ def _version(store: Store, past: PastVersion, *, reveal: bool) -> t.KeyVersion:
         create_revision=record.create_revision,
         lease=record.lease,
     )
-    if hint := store.hints.of(record):
+    if hint := hint or store.hints.of(record):
         version.hint, version.type = hint, Hint.decode(hint).kind
     if past.attribution is not None:
         version.user = past.attribution.user
@@ -346,18 +389,13 @@ def _version(store: Store, past: PastVersion, *, reveal: bool) -> t.KeyVersion:
     return version
 
 
-def _content(store: Store, version: PastVersion | None) -> tuple[bytes, str] | None:
-    return None if version is None else (version.record.value, store.hints.of(version.record))
-
-
-def _marked_type(store: Store, record: t.KeyValue) -> str:
-    """Return the type that a marker gives a current version, or gave a past one at its write."""
+def _add_marked_type(machine: StateMachine, record: t.KeyValue, version: t.KeyVersion) -> None:
+    """Add the type that a marker gives a current version, or gave a past one at its write."""
+    store = machine.store
     revision = store.revision if store.get(record.key) is record else record.mod_revision
-    for key, kind in marker_keys(record.key).items():
-        marker = version_at(store, key, revision)
-        if marker is not None and marker.record.version and record.version:
-            return kind
-    return ""
+    version.type = marked_type(store, record.key, revision) or version.type
+    if machine.state_format >= t.FORMAT_WITH_HINTS:
+        version.hint = restoring_hint(store, record, revision)
 
 
 def _size_of(version: t.KeyVersion) -> int:

@@ -1,7 +1,7 @@
 """The Policies service: Set, Delete, Change, List and Validate."""
 
 import asyncio
-from collections.abc import Callable, Coroutine, Hashable, Iterator, Sequence
+from collections.abc import Callable, Coroutine, Hashable, Iterator, Mapping, Sequence
 from contextlib import aclosing, suppress
 from functools import partial
 from typing import Any, Final
@@ -20,6 +20,7 @@ from kvstore.member.rpc.spanning_rules import (
     range_of,
     reported_layers,
 )
+from kvstore.member.rpc.type_check import TypeCheck
 from kvstore.member.rpc.waiter import Tasks
 from kvstore.shared.policy.checker import (
     VIOLATIONS_MAX,
@@ -34,6 +35,8 @@ from kvstore.store.apply.policies import check_no_leases
 from kvstore.store.auth.authorize import Identity
 from kvstore.store.auth.store import Access
 from kvstore.store.mvcc.keyrange import prefix_area
+from kvstore.store.mvcc.value_types import current_hint
+from kvstore.util.hints import HINT_LENGTH_MAX
 
 SCAN_SECONDS_MAX: Final = 60.0
 """The maximum duration of a call that validates stored values."""
@@ -52,6 +55,7 @@ class PolicyHandlers:
     def __init__(self, backend: Backend, checker: Checker, tasks: Tasks) -> None:
         self._backend = backend
         self._checker = checker
+        self.types = TypeCheck(backend, checker, tasks)
         self._tasks = tasks
         self._proposer = PolicyProposer(backend)
         self._scans = 0
@@ -116,6 +120,7 @@ class PolicyHandlers:
         deletes: Sequence[t.DeleteRangeRequest] = (),
         client: Hashable = "",
         revision: int = 0,
+        hints: Mapping[bytes, str] | None = None,
     ) -> list[t.Violation]:
         """Check the rules that span keys, on an instance's layers with some writes applied.
 
@@ -125,7 +130,13 @@ class PolicyHandlers:
             KvError: The validation threads are overloaded.
         """
         check = SpanningCheck(
-            self._backend, self._checker, client, puts=puts, deletes=deletes, revision=revision
+            self._backend,
+            self._checker,
+            client,
+            puts=puts,
+            deletes=deletes,
+            hints=hints,
+            revision=revision,
         )
         return await check.of_layers(tuple(prefixes))
 
@@ -143,8 +154,13 @@ class PolicyHandlers:
     ) -> t.PolicyValidateResponse:
         header, policies = self._backend.header(), self._backend.machine.policies
         access, client = self._access(identity), (identity.user, caller.address)
+        if request.types_only:
+            warnings = await self.types.warnings(request.puts, caller)
+            return t.PolicyValidateResponse(header, warnings=warnings)
+        store = self._backend.machine.store
+        hints = {each.key: each.hint[:HINT_LENGTH_MAX] for each in request.hints}
         values = [
-            Value(policy, key, put.value)
+            Value(policy, key, put.value, hints.get(key, current_hint(store, key)))
             for put in request.puts
             if (policy := policies.match(key := t.real_key(put.key))) is not None
             and checks_values(policy)
@@ -158,6 +174,7 @@ class PolicyHandlers:
                 client,
                 puts=request.puts,
                 deletes=request.deletes,
+                hints=hints,
                 may_quote=lambda key: access is None or access.read.covers_key(key),
             ).of_writes()
             violations += [each for each in spanning if self._may_see(access, each)]
@@ -283,7 +300,7 @@ class PolicyHandlers:
         async for records in chunks(self._backend, policy.prefix):
             match = self._backend.machine.policies.match
             values = [
-                Value(policy, each.key, each.value)
+                Value(policy, each.key, each.value, self._backend.machine.store.hints.of(each))
                 for each in records
                 if each.mod_revision > after
                 and not each.key.startswith(t.SYSTEM_PREFIX)

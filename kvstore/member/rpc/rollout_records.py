@@ -75,6 +75,8 @@ class StoredRollout(NamedTuple):
         judging = (b"no_health" if rollout.no_health else b"") + (
             b"has_check" if rollout.has_check else b""
         )
+        hints = [(each.key, each.hint) for each in rollout.changes if each.hint]
+        judging += encode(hints) if hints else b""
         return hashlib.blake2b(encode(fields) + judging, digest_size=16).hexdigest()
 
     def conflict(self, store: Store) -> str:

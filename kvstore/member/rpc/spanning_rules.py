@@ -1,7 +1,7 @@
 """Checks of the schema rules that span keys, on the merged layers that instances read."""
 
 import asyncio
-from collections.abc import AsyncGenerator, Callable, Hashable, Iterable, Sequence
+from collections.abc import AsyncGenerator, Callable, Hashable, Iterable, Mapping, Sequence
 from typing import Final, TypeAlias
 
 from msgspec.structs import replace
@@ -71,6 +71,7 @@ class SpanningCheck:
     Args:
         client: Identifies whose turn the validation takes.
         puts: The writes, which apply after ``deletes``.
+        hints: The hints that the puts set.
         revision: The revision, or 0 for the current one.
         may_quote: Returns whether a violation may quote a key of another layer.
     """
@@ -83,6 +84,7 @@ class SpanningCheck:
         *,
         puts: Sequence[t.PutRequest] = (),
         deletes: Sequence[t.DeleteRangeRequest] = (),
+        hints: Mapping[bytes, str] | None = None,
         revision: int = 0,
         may_quote: Callable[[bytes], bool] = lambda _: True,
     ) -> None:
@@ -91,6 +93,7 @@ class SpanningCheck:
         self._client = client
         self._puts = puts
         self._deletes = deletes
+        self._hints = dict(hints or {})
         self._deleted = KeyRanges()
         for delete in deletes:
             self._deleted.add(delete.key, upper_bound(delete.key, delete.range_end) or b"\xff" * 64)
@@ -178,6 +181,8 @@ class SpanningCheck:
     ) -> list[t.Violation]:
         policies = self._backend.machine.policies
         scopes, is_masked = [], False
+        # An override has the names of the key that it replaces, unless it has its own hint.
+        hints: dict[bytes, str] = {}
         for source, values in sources.items():
             scope = PrefixValues(policy, is_inherited=source != target)
             for position, (key, value) in enumerate(values.items(), 1):
@@ -187,7 +192,8 @@ class SpanningCheck:
                     is_masked = is_masked or policies.is_secret(key) or not self._may_quote(key)
                 match = policies.match(name)
                 is_nested = match is not None and len(match.prefix) > len(policy.prefix)
-                scope.add(name, value, match if is_nested else policy)
+                hints[name] = self._hints.get(key) or hints.get(name, "")
+                scope.add(name, value, match if is_nested else policy, hints[name])
                 if not position % _CHUNK_KEYS:
                     await asyncio.sleep(0)
             scopes.append(scope)
@@ -208,6 +214,9 @@ class SpanningCheck:
             values.update(
                 (each.key, each.value) for each in records if each.key not in self._deleted
             )
+            for each in records:
+                if hint := self._backend.machine.store.hints.of(each):
+                    self._hints.setdefault(each.key, hint)
             size += sum(len(each.value) for each in records)
             if len(values) > PREFIX_KEYS_MAX or size > PREFIX_BYTES_MAX:
                 return None

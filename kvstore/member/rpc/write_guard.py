@@ -26,9 +26,9 @@ from kvstore.store.apply.policies import changed_since, is_affected
 from kvstore.store.auth.identity import Identity
 from kvstore.store.commands import NO_METADATA, Body, Kind, WriteMetadata
 from kvstore.store.mvcc.hints import hint_bytes
-from kvstore.store.mvcc.policies import PolicyTable
 from kvstore.store.mvcc.store import Store
 from kvstore.store.mvcc.validation import request_cost
+from kvstore.store.mvcc.value_types import current_hint
 
 _Operation: TypeAlias = t.PutRequest | t.DeleteRangeRequest
 _GATEWAY_STATUS: Final = b"gateway/members/"
@@ -94,7 +94,7 @@ class WriteGuard:
         ):
             deadline = deadline or self._backend.deadline(caller)
             write = _Write(kind, request, caller, reply, identity, deadline, metadata, needs_root)
-            self._check(write, policies)
+            self._check(write)
         else:
             self._backend.propose(
                 kind,
@@ -115,10 +115,11 @@ class WriteGuard:
                 write.kind, write.body, write.caller, write.reply, write.identity, write.deadline
             )
 
-    def _check(self, write: "_Write", policies: PolicyTable) -> None:
+    def _check(self, write: "_Write") -> None:
+        store = self._applier.machine.store
         try:
-            operations = _operations(self._applier.machine.store, write.body, write.caller)
-            values = values_to_validate(policies, operations, write.caller)
+            operations = _operations(store, write.body, write.caller)
+            values = values_to_validate(store, operations, write.caller)
         except KvError as error:
             self._reject(write, error)
             return
@@ -250,7 +251,7 @@ def _releases_lock(store: Store, delete: t.DeleteRangeRequest) -> bool:
 
 
 def values_to_validate(
-    policies: PolicyTable, operations: Iterable[_Operation], caller: CallContext
+    store: Store, operations: Iterable[_Operation], caller: CallContext
 ) -> list[Value]:
     """Check messages and quotas, and return the values that need a schema or format check.
 
@@ -258,7 +259,7 @@ def values_to_validate(
         KvError: MESSAGE_REQUIRED or PREFIX_QUOTA_EXCEEDED.
     """
     values: list[Value] = []
-    cost = sum([hint_bytes(hint) for _, hint in caller.hints]) if caller.hints else 0
+    policies, hints, cost = store.policies, dict(caller.hints), 0
     for operation in operations:
         if isinstance(operation, t.DeleteRangeRequest):
             if not caller.message:
@@ -272,12 +273,13 @@ def values_to_validate(
         if not caller.message:
             _allow_without_message(policy)
         # Approximate: puts under other policies in the same transaction count too.
-        cost += request_cost(operation)
+        cost += request_cost(operation) + (hint_bytes(hints[key]) if key in hints else 0)
         full = policies.over_quota(key, cost)
         if full is not None:
             raise quota_exceeded(policies, full, key, cost)
         if checks_values(policy) and not operation.ignore_value:
-            values.append(Value(policy, key, operation.value))
+            hint = hints.get(key, current_hint(store, key))
+            values.append(Value(policy, key, operation.value, hint))
     return values
 
 

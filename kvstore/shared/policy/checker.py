@@ -28,11 +28,12 @@ _CACHED_MAX: Final = 1024
 
 
 class Value(NamedTuple):
-    """A value to validate, with its key and the key's policy."""
+    """A value to validate, with its key, the key's policy and its hint."""
 
     policy: Policy
     key: bytes
     data: bytes
+    hint: str = ""
 
 
 class ViolationError(KvError):
@@ -120,7 +121,11 @@ class Checker:
         self, client: Hashable, policy: Policy, layers: Sequence[PrefixValues]
     ) -> list[Violation]:
         """Check the rules that span keys, on layers that are merged in order."""
-        values = [Value(policy, *pair) for layer in layers for pair in layer.own.items()]
+        values = [
+            Value(policy, key, data, layer.hints.get(key, ""))
+            for layer in layers
+            for key, data in layer.own.items()
+        ]
         parsed: list[Any] = []
         try:
             while len(parsed) < len(values):
@@ -135,7 +140,10 @@ class Checker:
             results = iter(parsed)
             parsed_layers = [
                 ParsedLayer(
-                    {key: next(results) for key in each.own}, list(each.nested), each.is_inherited
+                    {key: next(results) for key in each.own},
+                    list(each.nested),
+                    each.is_inherited,
+                    each.hints,
                 )
                 for each in layers
             ]
@@ -157,10 +165,14 @@ class Checker:
     # The remaining methods run on the worker threads.
 
     def _check_value(self, value: Value, limit: TimeLimit) -> list[Violation]:
-        return self.validator(value.policy, limit).check_value(value.key, value.data, limit)
+        return self.validator(value.policy, limit).check_value(
+            value.key, value.data, limit, value.hint
+        )
 
     def _read(self, value: Value, limit: TimeLimit) -> Any:
-        return self.validator(value.policy, limit).read_value(value.key, value.data, limit)
+        return self.validator(value.policy, limit).read_value(
+            value.key, value.data, limit, value.hint
+        )
 
     def validator(self, policy: Policy, limit: TimeLimit) -> "PolicyValidator":
         """Return a policy's validator, compiling it on first use."""

@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
+from collections.abc import Callable, Iterator, Sequence
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
 from kvstore.shared.policy.time_limit import TimeLimit
 from kvstore.types import Policy, Violation
 from kvstore.util.document_formats import encode_document
-from kvstore.util.dotted_keys import with_one_spelling
-from kvstore.util.layered_document import EXTENSIONS, merge_layers
+from kvstore.util.dotted_keys import with_one_spelling, without_respelled
+from kvstore.util.layered_document import EXTENSIONS, Layer, merge_layers
 from kvstore.util.schema_shape import Shape
 
 if TYPE_CHECKING:
@@ -20,9 +20,6 @@ if TYPE_CHECKING:
 DOCUMENT_SECONDS: Final = 10.0
 """The CPU time limit for merging, validating and encoding one document."""
 TOO_SLOW: Final = f"building it took more than {DOCUMENT_SECONDS:g} s; use longer prefixes"
-
-Layers: TypeAlias = Sequence[tuple[bytes, Mapping[bytes, bytes]]]
-"""Each layer's prefix, and its values by relative key."""
 
 _FLAT_FORMATS: Final = ("properties", "env", "dotenv")
 _UNKNOWN_KEY_RULES: Final = ("additionalProperties", "unevaluatedProperties")
@@ -53,7 +50,7 @@ class _Mount(NamedTuple):
 
 
 def build_document(
-    layers: Layers,
+    layers: Sequence[Layer],
     policies: Sequence[Policy],
     format_name: str,
     validator_of: Callable[[Policy], PolicyValidator],
@@ -76,22 +73,22 @@ def build_document(
         ValueError: A value cannot be parsed, or the format cannot represent the result.
         TimeLimitExceeded: The time is up.
     """
-    for prefix, values in layers:
+    for prefix, values, _ in layers:
         for key in values:
             limit.tick()
             if key.decode(errors="ignore").encode() != key:
                 name = (prefix + key).decode(errors="backslashreplace")
                 raise ValueError(f"{name!r}: the key is not UTF-8 text")
     mounts = [
-        mount for prefix, _ in layers for mount in _mounts(prefix, policies, validator_of, limit)
+        mount for each in layers for mount in _mounts(each.prefix, policies, validator_of, limit)
     ]
     shapes = [(each.path, validator_of(each.policy).shape_at(each.prefix)) for each in mounts]
     shape = _DocumentShape([], shapes[::-1])
     shape.types = frozenset({"object"})
     is_flat = format_name in _FLAT_FORMATS
-    spelled = with_one_spelling([values for _, values in layers], is_flat=is_flat, tick=limit.tick)
-    prefixes = (prefix for prefix, _ in layers)
-    document = merge_layers(zip(prefixes, spelled, strict=True), shape, limit.tick, is_flat=is_flat)
+    spelled = with_one_spelling(layers, is_flat=is_flat, tick=limit.tick)
+    objects: list[Any] = []
+    document = merge_layers(spelled, shape, limit.tick, is_flat=is_flat, on_layer=objects.append)
     if not isinstance(document, dict):
         raise ValueError("the key that equals a prefix must hold a JSON or YAML object")  # noqa: TRY004
     violations = []
@@ -103,6 +100,8 @@ def build_document(
     # Other programs may share a layer. The view reports unknown keys in the policy's own layer.
     if violations := [each for each in violations if each.rule not in _UNKNOWN_KEY_RULES]:
         raise InvalidDocument(violations)
+    if format_name == "properties" and len(layers) > 1:
+        document = without_respelled(document, objects, limit.tick)
     return encode_document(document, format_name, limit.tick)
 
 

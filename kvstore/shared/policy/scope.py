@@ -19,6 +19,7 @@ class PrefixValues:
 
     Attributes:
         own: The values that the policy governs.
+        hints: The hints of those that have one.
         nested: The keys and prefixes under longer policies, which only count as present.
         is_inherited: Whether the values come from another layer, which the policy does not govern.
     """
@@ -27,14 +28,17 @@ class PrefixValues:
         self.is_inherited = is_inherited
         self._prefix = policy.prefix
         self.own: dict[bytes, bytes] = {}
+        self.hints: dict[bytes, str] = {}
         self.nested: dict[bytes, None] = {}
 
-    def add(self, key: bytes, value: bytes, owner: Policy | None) -> None:
+    def add(self, key: bytes, value: bytes, owner: Policy | None, hint: str = "") -> None:
         """Add a key with the policy that matches it. Keys outside the prefix are ignored."""
         if owner is None or not owner.prefix.startswith(self._prefix):
             return
         if owner.prefix == self._prefix:
             self.own[key] = value
+            if hint:
+                self.hints[key] = hint
         else:
             self.nested[owner.prefix if owner.prefix.endswith(b"/") else key] = None
 
@@ -45,3 +49,4 @@ class ParsedLayer(NamedTuple):
     values: Mapping[bytes, Any]
     nested: Sequence[bytes]
     is_inherited: bool = False
+    hints: Mapping[bytes, str] = {}

@@ -16,6 +16,7 @@ from kvstore.shared.policy.scope import ParsedLayer
 from kvstore.shared.policy.subschemas import Navigator
 from kvstore.shared.policy.time_limit import TimeLimit
 from kvstore.types import Policy, Violation
+from kvstore.util.hints import NO_HINT, Hint
 from kvstore.util.layered_document import NOT_AN_OBJECT, UNCHECKED, Tree, merged
 from kvstore.util.schema_shape import Shape, type_name
 from kvstore.util.type_markers import marker_of
@@ -63,16 +64,18 @@ class PolicyValidator:
         """Return the warnings about the schema."""
         return review_schema(self._schema) if self.policy.schema else []
 
-    def check_value(self, key: bytes, data: bytes, limit: TimeLimit) -> list[Violation]:
+    def check_value(
+        self, key: bytes, data: bytes, limit: TimeLimit, hint: str = ""
+    ) -> list[Violation]:
         """Validate a value against the subschema of its key."""
         if marker_of(key, data):
             return []
         violations = self._format_violations(key, data, limit)
-        return violations or self._read(key, data, limit)[1]
+        return violations or self._read(key, data, limit, hint)[1]
 
-    def read_value(self, key: bytes, data: bytes, limit: TimeLimit) -> Any:
+    def read_value(self, key: bytes, data: bytes, limit: TimeLimit, hint: str = "") -> Any:
         """Parse a value for ``check_prefix``. An invalid one only counts as present."""
-        value, violations = self._read(key, data, limit)
+        value, violations = self._read(key, data, limit, hint)
         return UNCHECKED if violations else value
 
     def check_prefix(
@@ -92,17 +95,18 @@ class PolicyValidator:
         document: Any = {}
         keys: dict[tuple[str | int, ...], bytes] = {}
         violations = []
-        for values, nested, is_inherited in layers:
+        for values, nested, is_inherited, hints in layers:
             layer = Tree()
             entries = {**values, **{name.removesuffix(b"/"): UNCHECKED for name in nested}}
-            for key in sorted(sorted(entries), key=self._path):
+            paths = {key: self._path(key, hints.get(key, "")) for key in sorted(entries)}
+            for key, names in sorted(paths.items(), key=lambda item: item[1]):
                 limit.tick()
                 if entries[key] is UNCHECKED and marker_of(key):
                     continue
                 # Other programs may share that layer, and read keys that this schema forbids.
-                if is_inherited and entries[key] is UNCHECKED and not self._allows(key, limit):
+                if is_inherited and entries[key] is UNCHECKED and not self._allows(names, limit):
                     continue
-                if layer.add((names := self._path(key))[:DEPTH_MAX], entries[key]):
+                if layer.add(names[:DEPTH_MAX], entries[key]):
                     keys[tuple(names)] = key
                 elif not is_inherited:
                     violations.append(Violation(key, "", "type", NOT_AN_OBJECT))
@@ -130,14 +134,30 @@ class PolicyValidator:
     def _level(self, prefix: bytes) -> bytes:
         return prefix if prefix == self.policy.prefix else prefix.removesuffix(b"/")
 
-    def _path(self, key: bytes) -> list[str]:
+    def _path(self, key: bytes, hint: str = "") -> list[str]:
         rest = key[len(self.policy.prefix) :]
         if not self.policy.prefix.endswith(b"/"):
             rest = rest.removeprefix(b"/")
-        return self._shape.path_of(rest.decode(errors="surrogateescape").split("/") if rest else [])
+        decoded = Hint.decode(hint) if hint else NO_HINT
+        names = [name.decode(errors="surrogateescape") for name in decoded.names(rest)]
+        path = self._shape.path_of(names)
+        return self._path(key) if decoded.slashes and self._hides_property(path) else path
 
-    def _allows(self, key: bytes, limit: TimeLimit) -> bool:
-        return reduce(Navigator(limit).child, self._path(key), self._schema) is not False
+    def _hides_property(self, path: Sequence[str]) -> bool:
+        """Return whether a name such as ``db/port`` would escape the rules for ``db``."""
+        shape = self._shape
+        for name in path:
+            if (
+                "/" in name
+                and not shape.declares(name)
+                and shape.split(name.split("/")[0].split("."))
+            ):
+                return True
+            shape = shape.child(name)
+        return False
+
+    def _allows(self, path: Sequence[str], limit: TimeLimit) -> bool:
+        return reduce(Navigator(limit).child, path, self._schema) is not False
 
     def _key(self, path: Sequence[str | int]) -> bytes:
         prefix = self.policy.prefix
@@ -158,11 +178,13 @@ class PolicyValidator:
         problem = problem.removeprefix(key.decode(errors="replace")).lstrip(",: ")
         return [Violation(key, "", self.policy.format, printable(problem, 500))]
 
-    def _read(self, key: bytes, data: bytes, limit: TimeLimit) -> tuple[Any, list[Violation]]:
+    def _read(
+        self, key: bytes, data: bytes, limit: TimeLimit, hint: str
+    ) -> tuple[Any, list[Violation]]:
         """Return the first valid reading of a value, or the violations of the likeliest one."""
         if marker_of(key, data):
             return UNCHECKED, []
-        path = self._path(key)
+        path = self._path(key, hint)
         navigator, schema = Navigator(limit), self._schema
         if len(path) > DEPTH_MAX and schema is not True:
             return None, [Violation(key, "", "depth", f"the key has more than {DEPTH_MAX} levels")]

@@ -50,6 +50,9 @@ class HintTable:
         self._by_key: dict[bytes, _Entries] = {}
         self.size_bytes = 0
 
+    def __contains__(self, key: bytes) -> bool:
+        return key in self._by_key
+
     def of(self, record: KeyValue) -> str:
         """Return a version's hint, or an empty string. A compaction of the version removes it."""
         entries = self._by_key.get(record.key)

@@ -19,6 +19,7 @@ from kvstore.shared.policy.time_limit import TimeLimit, TimeLimitExceeded
 from kvstore.tools.common.policies import Policies
 from kvstore.tools.programs.feed import Rejected, log
 from kvstore.types import Policy
+from kvstore.util.layered_document import Layer
 
 
 class DocumentWriter:
@@ -40,7 +41,8 @@ class DocumentWriter:
         from kvstore.shared.policy.validator import PolicyValidator
 
         policies, limit = self._read_policies(), TimeLimit(DOCUMENT_SECONDS)
-        layers = list(zip(self._prefixes, view.layers, strict=True))
+        contents = zip(self._prefixes, view.contents(), strict=True)
+        layers = [Layer.of(prefix, *each) for prefix, each in contents]
         validator_of = cache(partial(PolicyValidator, limit=limit))
         name, has_secrets = self._format_name, bool(view.secrets)
         try:

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import json
 import os
 from collections.abc import Collection, Mapping
+from contextlib import suppress
 from typing import Final
 
 from msgspec.structs import replace
@@ -11,9 +13,11 @@ from msgspec.structs import replace
 from kvstore.client.models import quote_key
 from kvstore.client.recipes.config_feed import ConfigView
 from kvstore.tools.programs.feed import Rejected, merged_keys
+from kvstore.util.document_formats import variable_texts
 from kvstore.util.dotted_keys import with_one_spelling
-from kvstore.util.type_markers import kinds_of
-from kvstore.util.values import without_newline
+from kvstore.util.hints import NO_HINT
+from kvstore.util.layered_document import Layer, typed_value, with_inherited_hints
+from kvstore.util.values import parse_document, parse_json, without_newline
 from kvstore.util.variable_names import is_protected, is_variable_name, variable_name
 
 VARIABLE_BYTES_MAX: Final = 128 * 1024 - 1
@@ -24,11 +28,36 @@ TOTAL_BYTES_MAX: Final = 1024 * 1024
 
 def flat_keys(view: ConfigView) -> dict[bytes, bytes]:
     """Merge a view as ``format=env`` does, where a file's null is empty. Raises ``Rejected``."""
-    layers = []
-    for layer in with_one_spelling(view.layers, is_flat=True):
-        nulls = (key for key, kind in kinds_of(layer.items()).items() if kind == "null")
-        layers.append({**layer, **{key: b"" for key in nulls if layer.get(key) == b"null"}})
-    return merged_keys(replace(view, layers=tuple(layers)))
+    layers = [_expanded(Layer.of(b"", *each)) for each in view.contents()]
+    texts = [
+        {key: _text(value, hints.get(key, NO_HINT).kind) for key, value in values.items()}
+        for _, values, hints in with_inherited_hints(with_one_spelling(layers, is_flat=True))
+    ]
+    return merged_keys(replace(view, layers=tuple(texts)))
+
+
+def _expanded(layer: Layer) -> Layer:
+    """Replace a file that is stored whole, in the key that equals the prefix, with its values."""
+    try:
+        document = parse_document(whole.decode()) if (whole := layer.values.get(b"")) else None
+        if not isinstance(document, dict):
+            return layer
+        values = {key.encode(): text.encode() for key, text in variable_texts(document)}
+    except ValueError as error:
+        reason = "it is not UTF-8 text" if isinstance(error, UnicodeError) else error
+        raise Rejected(f"cannot read the file in the key that equals a prefix: {reason}") from None
+    return layer._replace(values=values | {key: it for key, it in layer.values.items() if key})
+
+
+def _text(value: bytes, kind: str) -> bytes:
+    """Return the text of a variable. A list that was written as YAML becomes JSON."""
+    if kind == "json":
+        try:
+            parse_json(value.decode(), lambda: None)
+        except ValueError:
+            with suppress(ValueError):
+                return json.dumps(typed_value(value.decode(), kind), ensure_ascii=False).encode()
+    return b"" if (kind, value) == ("null", b"null") else value
 
 
 def variables_of(

@@ -96,7 +96,7 @@ class Renderer:
     def _change(self, view: ConfigView) -> None:
         previous, self._view = self._view, view
         keys, previous_keys, good_keys = (
-            each.layers[: self._key_layers] for each in (view, previous, self._good)
+            each.contents()[: self._key_layers] for each in (view, previous, self._good)
         )
         if keys != previous_keys:
             self._pause_seconds = 0.0

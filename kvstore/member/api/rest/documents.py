@@ -169,6 +169,7 @@ class RestDocuments:
         as_json: bool = False,
     ) -> tuple[t.ConfigViewResponse, Document]:
         """Read the caller's view, and get its document."""
+        read.hints = True
         view: t.ConfigViewResponse = await response_to(self._service.config_view, read, caller)
         name = (format_name, as_json, view.rollout, *(layer.prefix for layer in view.layers))
         source: list[object] = [view.digest, self._service.machine.policies.revision]

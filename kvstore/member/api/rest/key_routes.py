@@ -34,9 +34,11 @@ from kvstore.member.api.rest.route import (
 )
 from kvstore.member.api.rest.search import Children, children, search
 from kvstore.member.api.rest.ttl import put_for
+from kvstore.member.api.rest.type_warnings import WARNING, with_type_warnings
 from kvstore.member.api.rest.watch import EVENTS, RestWatches, after_revision, unchanged
 from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.service import Service
+from kvstore.types import PutRequest
 from kvstore.types.rows import Rest
 
 _KEY: Final = PATH + "{key}"
@@ -145,7 +147,7 @@ class RestKeys(Handlers):
 
     @route(
         Rest("PUT", _KEY),
-        Returns(None, TAGGED, 200, "The key was written."),
+        Returns(None, (*TAGGED, WARNING), 200, "The key was written."),
         Returns(None, TAGGED, 201, "The key was created."),
         body={"application/octet-stream": str},
         headers=WRITE_HEADERS,
@@ -155,10 +157,17 @@ class RestKeys(Handlers):
         self, request: RestRequest, query: _PutQuery, caller: CallContext
     ) -> Response:
         """Store the body as the key's value."""
-        if not query.ttl:
-            return await _call(keys.put(self._service, request, query.lease, caller), caller)
-        query.reject(("lease",), "ttl")
-        return await put_for(self._service, request, query.ttl, caller)
+        service = self._service
+        if query.ttl:
+            query.reject(("lease",), "ttl")
+            response = await put_for(service, request, query.ttl, caller)
+        else:
+            response = await _call(keys.put(service, request, query.lease, caller), caller)
+        # ``ValueWrite`` checks the type of an unconditional put.
+        if response.status != 200 or conditions_of(request) == (None, None):
+            return response
+        put = PutRequest(required_key(request.path), request.body)
+        return await with_type_warnings(response, service, [put], caller)
 
     @route(
         Rest("DELETE", _KEY),

@@ -3,7 +3,8 @@
 A conditional write is a single transaction.
 """
 
-from collections.abc import Callable, Iterator
+import re
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import Annotated, Final
 
@@ -48,7 +49,8 @@ from kvstore.member.api.rest.serialize import (
     revision_of,
     sliced,
 )
-from kvstore.member.rpc.context import CallContext
+from kvstore.member.api.rest.type_warnings import with_warnings
+from kvstore.member.rpc.context import CallContext, forward_errors
 from kvstore.member.rpc.service import Service
 from kvstore.types import (
     Compare,
@@ -73,6 +75,8 @@ from kvstore.types import (
 _DENIED: Final = ErrorKind.PERMISSION_DENIED.error()
 _TAGGED: Final = b'ETag: "%d"\r\nX-Kvstore-Revision: %d\r\n'
 _RECORD: Final = _TAGGED + b"X-Kvstore-Create-Revision: %d\r\nX-Kvstore-Version: %d\r\n"
+_MAY_HAVE_MARKER: Final = re.compile(rb"[\[{]|(?i:true|false|null|[-+.0-9e]{0,64})\s?\Z").match
+"""Matches the values that a type marker makes more than a string. Finding the marker is slower."""
 
 VALUE_OPTIONS: Final = b"Vary: Accept\r\n" + NO_SNIFF + CORS
 VALUE_HEAD: Final = b"Content-Type: application/octet-stream\r\n" + VALUE_OPTIONS
@@ -206,6 +210,10 @@ def put(service: Service, request: RestRequest, lease: int, caller: CallContext)
     return PendingCall(partial(plain.begin, request.body, caller), plain.finish)
 
 
+class _CheckedPut(PutResponse):
+    warnings: Sequence[str] = ()
+
+
 class ValueWrite:
     """The ``PreparedCall`` that writes one key unconditionally."""
 
@@ -223,19 +231,34 @@ class ValueWrite:
         self._service.put(write, caller, partial(self._written, body, caller, reply))
 
     def _written(self, body: bytes, caller: CallContext, reply: Reply, outcome: Outcome) -> None:
-        if not isinstance(outcome, KvError) or outcome != _DENIED:
+        if not isinstance(outcome, KvError):
+            previous = outcome.prev_kv
+            if previous is not None and (
+                _MAY_HAVE_MARKER(previous.value) or self.key in self._service.machine.store.hints
+            ):
+                self._check_type(body, caller, reply, outcome)
+            else:
+                reply(outcome)
+        elif outcome == _DENIED:
+            # A caller that may write but not read does not learn whether the key existed.
+            then = forward_errors(partial(self._check_type, body, caller, reply), reply)
+            self._service.put(PutRequest(self.key, body, self._lease), caller, then)
+        else:
             reply(outcome)
-            return
 
-        def as_replaced(second: Outcome) -> None:
-            reply(second if isinstance(second, KvError) else PutResponse(second.header, KeyValue()))
+    def _check_type(self, body: bytes, caller: CallContext, reply: Reply, put: PutResponse) -> None:
+        """Reply that the put replaced a value, with any warning about its type."""
 
-        # A caller that may write but not read does not learn whether the key existed.
-        self._service.put(PutRequest(self.key, body, self._lease), caller, as_replaced)
+        def checked(warnings: Outcome) -> None:
+            reply(_CheckedPut(put.header, KeyValue(), warnings))
+
+        self._service.handlers.policies.types.check([PutRequest(self.key, body)], caller, checked)
 
     def finish(self, outcome: Outcome) -> HttpResponse:
         """Build the response."""
-        return stored(revision_of(outcome), is_new=outcome.prev_kv is None)
+        response = stored(revision_of(outcome), is_new=outcome.prev_kv is None)
+        is_warned = type(outcome) is _CheckedPut and outcome.warnings
+        return with_warnings(response, outcome.warnings) if is_warned else response
 
 
 def delete(service: Service, request: RestRequest, caller: CallContext) -> PendingCall:

@@ -43,6 +43,7 @@ class _PointQuery(Query, frozen=True):
 
 class _StateQuery(_PointQuery, frozen=True):
     changes: Annotated[Flag, "list only the keys that differ now, with both versions"] = False
+    for_revert: Annotated[Flag, "list the type markers that are gone as hints"] = False
     from_: Annotated[Bytes, "start at this key"] = b""
     limit: Annotated[Number, "the maximum number of keys, at most 1,000"] = 0
     reveal: Annotated[Flag, "do not mask secret values"] = False
@@ -127,6 +128,7 @@ class RestPrefixHistory(Handlers):
         """Get the keys that a prefix had at a revision or time, even after compaction."""
         read = _state_request(request, query)
         read.changes, read.from_key, read.limit = query.changes, query.from_, query.limit
+        read.for_revert = query.for_revert
         read.serializable, read.reveal = query.serializable, query.reveal
         page = await response_to(self._service.prefix_state, read, caller)
         body = PrefixState(
@@ -150,7 +152,7 @@ class RestPrefixHistory(Handlers):
             if name in query.given and "steps" not in query.given:
                 raise bad_request(f"parameter {name!r} requires 'steps'")
         read = _state_request(request, query)
-        read.changes = read.reveal = True
+        read.changes = read.reveal = read.for_revert = True
         page = await read_state(self._service, read, caller)
         if page.keys and not any(each.past for each in page.keys):
             read.changes, read.limit = False, 1

@@ -53,6 +53,7 @@ class _RevisionsQuery(Query, frozen=True):
     ] = ()
     changes: Annotated[Flag, "with 'revision' or 'time', also return the changed keys"] = False
     reveal: Annotated[Flag, "with 'changes', do not mask secret values"] = False
+    for_revert: Annotated[Flag, "with 'changes', list all that a revert must write"] = False
     serializable: Serializable = False
 
 
@@ -103,6 +104,7 @@ class RestRevisions(Handlers):
             revisions=list(query.revisions),
             changes=query.changes,
             reveal=query.reveal,
+            for_revert=query.for_revert,
         )
         response: t.RevisionsResponse = await response_to(self._service.revisions, lookup, caller)
         body = Revisions(_revision(response.current), _revision(response.oldest))

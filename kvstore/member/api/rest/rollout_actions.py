@@ -23,6 +23,7 @@ class _NewChange(msgspec.Struct, forbid_unknown_fields=True):
     value: Maybe[str | _Base64Bytes] = UNSET
     deleted: bool = False
     revision: Maybe[Count] = UNSET
+    hint: Maybe[str] = UNSET
 
 
 class NewRollout(msgspec.Struct, forbid_unknown_fields=True):
@@ -93,6 +94,8 @@ def _change(given: _NewChange, where: str) -> t.RolloutChange:
         t.CURRENT_REVISION if given.revision is UNSET else given.revision,
         given.deleted,
         b"" if given.value is UNSET else _bytes(given.value, where),
+        hint="" if given.hint is UNSET else given.hint,
+        sets_hint=given.hint is not UNSET,
     )
 
 

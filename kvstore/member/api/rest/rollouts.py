@@ -47,6 +47,7 @@ from kvstore.member.api.rest.serialize import (
     opening,
     revision_of,
 )
+from kvstore.member.api.rest.type_warnings import WARNING, with_type_warnings
 from kvstore.member.api.rest.watch import EVENTS, RestWatches, unchanged
 from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.service import Service
@@ -178,6 +179,8 @@ class _Change(msgspec.Struct, kw_only=True):
     value_base64: Maybe[Base64] = UNSET
     old_value: Maybe[str] = UNSET
     old_value_base64: Maybe[Base64] = UNSET
+    hint: Maybe[str] = UNSET
+    old_hint: Maybe[str] = UNSET
 
 
 class StagedRollout(msgspec.Struct, kw_only=True):
@@ -254,7 +257,7 @@ class RestRollouts(Handlers):
             raise bad_request("parameter 'watch' requires 'format'")
         reporter = t.Reporter(list(query.prefix), query.instance, query.session)
         read = t.ConfigViewRequest(
-            reporter, query.revision, query.digest, math.ceil(query.wait * 1000)
+            reporter, query.revision, query.digest, math.ceil(query.wait * 1000), hints=True
         )
         view: t.ConfigViewResponse = await response_to(self._service.config_view, read, caller)
         is_known = view.revision == read.revision and (view.unchanged or not read.digest)
@@ -321,7 +324,12 @@ class RestRollouts(Handlers):
         response = await response_to(self._service.rollout_status, read, caller)
         return json_as_of(revision_of(response), _status(response, read))
 
-    @route(calls.ROLLOUT_START, Returns(StagedRollout), body=NewRollout, headers=ATTRIBUTION)
+    @route(
+        calls.ROLLOUT_START,
+        Returns(StagedRollout, (WARNING,)),
+        body=NewRollout,
+        headers=ATTRIBUTION,
+    )
     async def post_rollout(
         self, request: RestRequest, query: _StartQuery, caller: CallContext
     ) -> Response:
@@ -330,7 +338,10 @@ class RestRollouts(Handlers):
         start = t.RolloutStartRequest(rollout, query.dry_run)
         response = await response_to(self._service.rollout_start, start, caller)
         assert response.rollout is not None
-        return json_response(_staged(response.rollout, has_values=False))
+        staged = json_response(_staged(response.rollout, has_values=False))
+        inheriting = [each for each in rollout.changes if not (each.deleted or each.sets_hint)]
+        puts = [t.PutRequest(each.key, each.value) for each in inheriting]
+        return await with_type_warnings(staged, self._service, puts, caller)
 
     @route(calls.ROLLOUT_UPDATE, Returns(StagedRollout), body=RolloutCommand)
     async def patch_rollout(self, request: RestRequest, _: Query, caller: CallContext) -> Response:
@@ -376,7 +387,8 @@ def _encode_layers(layers: list[t.ConfigLayer]) -> Iterator[bytes]:
 
 def _item(item: t.ConfigItem) -> bytes:
     key, value = named_bytes("key", item.key), named_bytes("value", item.value)
-    return b'{%b,%b,"secret":%b}' % (key, value, _json(item.secret))
+    hint = b',"hint":%b' % _json(item.hint) if item.hint else b""
+    return b'{%b,%b,"secret":%b%b}' % (key, value, _json(item.secret), hint)
 
 
 def _status(status: t.RolloutStatusResponse, read: t.RolloutStatusRequest) -> Iterator[bytes]:
@@ -402,6 +414,8 @@ def _change(change: t.RolloutChange, *, has_value: bool) -> _Change:
         fields |= text_field("value", change.value)
     if has_value and change.base_revision:
         fields |= text_field("old_value", change.old_value)
+    if has_value and change.sets_hint:
+        fields |= {"hint": change.hint, "old_hint": change.old_hint}
     return _Change(
         deleted=change.deleted, masked=change.masked, truncated=change.truncated or UNSET, **fields
     )

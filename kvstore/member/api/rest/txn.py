@@ -3,7 +3,7 @@
 import json
 from collections.abc import Iterator
 from contextlib import suppress
-from typing import Any, Final
+from typing import Annotated, Any, Final
 
 import msgspec
 from msgspec import UNSET
@@ -12,16 +12,19 @@ from kvstore.errors import KvError
 from kvstore.member.api.await_reply import response_to
 from kvstore.member.api.json import base64
 from kvstore.member.api.rest.fields import INT64_MAX, Base64, Count, Maybe
-from kvstore.member.api.rest.query import Query
+from kvstore.member.api.rest.query import Flag, Query
 from kvstore.member.api.rest.request import Range, RestRequest, bad_request, below, parse_lease
 from kvstore.member.api.rest.route import ATTRIBUTION, REVISION, Handlers, Response, Returns, route
 from kvstore.member.api.rest.serialize import Key, joined, json_as_of, record, revision_of
+from kvstore.member.api.rest.type_warnings import WARNING, with_type_warnings
 from kvstore.member.rpc.context import CallContext
 from kvstore.types import (
+    BatchRequest,
     Compare,
     CompareResult,
     CompareTarget,
     DeleteRangeRequest,
+    KeyHint,
     PutRequest,
     RangeRequest,
     RequestOp,
@@ -50,6 +53,7 @@ class _Put(msgspec.Struct, forbid_unknown_fields=True):
     put: _Bytes
     value: _Bytes
     lease: str | int = 0
+    hint: Maybe[str] = UNSET
 
 
 class _Get(msgspec.Struct, forbid_unknown_fields=True):
@@ -94,15 +98,30 @@ _CONDITION: Final = _Condition.__struct_fields__
 _OPERATIONS: Final = {it.__struct_fields__[0]: it.__struct_fields__ for it in (_Put, _Get, _Delete)}
 
 
+class _TxnQuery(Query, frozen=True):
+    batch: Annotated[Flag, "allow up to 10,000 operations on single keys"] = False
+
+
 class RestTxn(Handlers):
     """The REST handler for transactions."""
 
-    @route(calls.TXN, Returns(TxnResult, REVISION), body=Txn, headers=ATTRIBUTION)
-    async def post_txn(self, request: RestRequest, _: Query, caller: CallContext) -> Response:
+    @route(calls.TXN, Returns(TxnResult, (*REVISION, WARNING)), body=Txn, headers=ATTRIBUTION)
+    async def post_txn(
+        self, request: RestRequest, query: _TxnQuery, caller: CallContext
+    ) -> Response:
         """Atomically run 'then' if every condition in 'if' holds, or 'else' otherwise."""
-        response = await response_to(self._service.txn, parse(request.body), caller)
+        service, txn = self._service, parse(request.body)
+        hints = txn.hints if isinstance(txn, BatchRequest) else []
+        if query.batch or hints:
+            batch = BatchRequest(txn.compare, txn.success, txn.failure, hints)
+            response = await response_to(service.batch, batch, caller)
+        else:
+            response = await response_to(service.txn, txn, caller)
         revision = revision_of(response)
-        return json_as_of(revision, _slices(response, revision))
+        branch = txn.success if response.succeeded else txn.failure
+        puts = [op.request_put for op in branch if op.request_put is not None]
+        result = json_as_of(revision, _slices(response, revision))
+        return await with_type_warnings(result, service, puts, caller)
 
 
 class Part:
@@ -170,7 +189,7 @@ class Part:
 
 
 def parse(body: bytes) -> TxnRequest:
-    """Parse a transaction from a request body.
+    """Parse a transaction from a request body. It is a batch if it has hints.
 
     Raises:
         KvError: The body is invalid. The message gives the location.
@@ -187,7 +206,16 @@ def parse(body: bytes) -> TxnRequest:
     for part in _parts(whole, "if"):
         compares += _condition(part)
     then, otherwise = ([_operation(part) for part in _parts(whole, name)] for name in _BRANCHES[1:])
+    parts = (part for name in _BRANCHES[1:] for part in _parts(whole, name))
+    if hints := [_hint(part) for part in parts if "hint" in part.members]:
+        return BatchRequest(compares, then, otherwise, hints)
     return TxnRequest(compares, then, otherwise)
+
+
+def _hint(part: Part) -> KeyHint:
+    if not isinstance(hint := part.members["hint"], str):
+        raise part.invalid("hint", "a string")
+    return KeyHint(part.bytes("put"), hint)
 
 
 def _unique_fields(pairs: list[tuple[str, Any]]) -> dict[str, Any]:

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from kvstore import types as t
 from kvstore.errors import Code, ErrorKind, KvError, UnknownOutcomeError
 from kvstore.member.rpc.authorization import STALE, AuthorContext
+from kvstore.member.rpc.batches import checked_hints, operations_max
 from kvstore.member.rpc.context import CallContext, CommitContext, Reply
 from kvstore.member.rpc.gateway_reports import GatewayReports
 from kvstore.member.rpc.kv import KvHandlers
@@ -22,6 +23,7 @@ from kvstore.member.rpc.rollout_records import (
     RESULTS,
     ROLLOUTS,
     StoredRollout,
+    encode,
     mod_revision,
     rollout_in,
     text_of,
@@ -92,6 +94,8 @@ class RolloutControl:
                     "command, or run it again if the policy is new",
                 )
             self._check_size(rollout)
+            # The candidates are validated with the hints that their keys will get.
+            caller = self._with_hints(caller, rollout.changes)
             revision = self._access.store.revision
             for stored in await self._in_progress(rollout.prefix):
                 if (stored.rollout.prefix, stored.rollout.id) == (rollout.prefix, rollout.id):
@@ -288,7 +292,7 @@ class RolloutControl:
             lease = await access.grant(t.DRIVER_TTL_SECONDS)
             operation = transactions.put(key, request.driver.encode(), lease)
         txn = t.TxnRequest([transactions.is_current(stored), *guards], [operation])
-        self._check_bytes(txn)
+        self._check_update(txn, stored)
         return await self._write(txn, _without_message(caller), identity)
 
     async def _hasten(self, stored: StoredRollout, caller: CallContext, identity: Identity) -> bool:
@@ -340,7 +344,7 @@ class RolloutControl:
         if action == t.RolloutAction.STEP:
             operation = transactions.put_record(ROLLOUTS, self._changed(stored, request, SYSTEM))
             txn = t.TxnRequest([transactions.is_current(stored)], [operation])
-            self._check_bytes(txn)
+            self._check_update(txn, stored)
             return bool((await self._access.propose(Kind.TXN, txn)).succeeded)
         return True
 
@@ -371,10 +375,13 @@ class RolloutControl:
         rollout = stored.rollout
         changes = transactions.with_candidates(self._access.store, rollout.changes)
         caller = replace(caller, message=rollout.message, commit=rollout.commit)
+        caller = self._with_hints(caller, changes)
         # Policies and other keys may have changed since the start.
         await self._check_policies(changes, caller)
         if rollout.by_leader:
-            attributed = CallContext(message=rollout.message, commit=rollout.commit)
+            attributed = CallContext(
+                message=caller.message, commit=caller.commit, hints=caller.hints
+            )
             is_approved = bool(rollout.approved_by) or rollout.emergency
             caller = CommitContext.of(attributed, is_approved=is_approved)
         result = replace(rollout, state=t.RolloutState.COMMITTED)
@@ -403,7 +410,7 @@ class RolloutControl:
         conditions = [transactions.is_current(stored), *guards]
         removal = transactions.removal(stored.rollout)
         txn = t.TxnRequest(conditions, [*removal, transactions.put_result(result)])
-        self._check_bytes(t.TxnRequest(success=txn.success[-1:]))
+        self._check_update(t.TxnRequest(success=txn.success[-1:]), stored)
         txn.success += await history.additions(self._access, stored, result)
         audit = partial(self._audit, result, result.ended_by, address)
         author = identity if identity is SYSTEM else delegated(identity)
@@ -487,22 +494,34 @@ class RolloutControl:
         untried = reader.untried(keys, tried)
         return f"{text_of(untried[0])}, which requires a rollout" if untried else ""
 
+    def _with_hints(self, caller: CallContext, changes: list[t.RolloutChange]) -> CallContext:
+        hints, txn = transactions.hints_of(changes), transactions.plain(changes)
+        state_format = self._access.backend.machine.state_format
+        return replace(caller, hints=checked_hints(hints, txn, state_format))
+
     def _check_size(self, rollout: t.Rollout) -> None:
-        """Check that the change would be accepted as one ordinary transaction."""
-        txn = transactions.plain(rollout.changes)
-        ops_max = self._access.backend.config.max_txn_ops
-        if (count := counted_keys([each.key for each in rollout.changes])) > ops_max:
+        """Check that the change would be accepted as one batch."""
+        txn, backend = transactions.plain(rollout.changes), self._access.backend
+        ops_max = backend.config.max_txn_ops
+        if backend.machine.state_format >= t.FORMAT_WITH_HINTS:
+            ops_max = operations_max(txn, ops_max)
+        elif (count := counted_keys([each.key for each in rollout.changes])) > ops_max:
+            # An older member could not drive it after a leader change or a rollback.
             error = ErrorKind.TOO_MANY_OPS.error()
             error.hint = (
                 f"a rollout is one transaction, and --max-txn-ops allows {ops_max} keys, not "
-                f"{count}; roll the change out in parts"
+                f"{count}; run 'kvstore upgrade finalize', or roll the change out in parts"
             )
             raise error
         check_txn(txn, ops_max)
-        self._check_bytes(txn)
+        self._check_bytes(txn_bytes(txn) + sum(len(each.hint) for each in rollout.changes))
 
-    def _check_bytes(self, txn: t.TxnRequest) -> None:
-        size, limit = txn_bytes(txn), self._access.backend.config.max_request_bytes
+    def _check_update(self, txn: t.TxnRequest, stored: StoredRollout) -> None:
+        """Limit what an update adds to a record. The changes were checked at the start."""
+        self._check_bytes(txn_bytes(txn) - len(encode(stored.rollout.changes)))
+
+    def _check_bytes(self, size: int) -> None:
+        limit = self._access.backend.config.max_request_bytes
         if size + ENVELOPE_BYTES > limit:
             raise too_large(size, limit)
 
@@ -512,11 +531,10 @@ class RolloutControl:
             [op.request_put for op in txn.success if op.request_put is not None],
             [op.request_delete_range for op in txn.success if op.request_delete_range is not None],
             whole=True,
+            hints=transactions.hints_of(changes),
         )
         # This checks messages and quotas.
-        values_to_validate(
-            self._access.backend.machine.policies, [*request.puts, *request.deletes], caller
-        )
+        values_to_validate(self._access.store, [*request.puts, *request.deletes], caller)
         response = await call_async(self._policies.policy_validate, request, caller)
         if response.violations:
             raise ViolationError(response.violations)

@@ -20,6 +20,7 @@ from kvstore.shared.policy.document import (
     build_document,
 )
 from kvstore.shared.policy.time_limit import TimeLimit, TimeLimitExceeded
+from kvstore.util.layered_document import Layer
 
 
 class Document(NamedTuple):
@@ -78,12 +79,14 @@ class Documents:
     ) -> Document:
         layers, has_secrets = [], False
         for layer in view.layers:
-            values = {}
+            values, hints = {}, {}
             for item in layer.items:
                 limit.tick()
                 values[item.key] = item.value
+                if item.hint:
+                    hints[item.key] = item.hint
                 has_secrets = has_secrets or item.secret
-            layers.append((layer.prefix, values))
+            layers.append(Layer.of(layer.prefix, values, hints, limit.tick))
         validator_of = partial(self._checker.validator, limit=limit)
         try:
             body = build_document(

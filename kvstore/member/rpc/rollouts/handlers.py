@@ -1,6 +1,6 @@
 """The handlers of the Rollouts service, which is an extension to etcd's API."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 
 from kvstore import types as t
 from kvstore.errors import KvError
@@ -104,12 +104,12 @@ class RolloutHandlers:
         self._tasks.start(self.control.end_conflicted(stored), lambda _: None)
 
     async def _find_violations(
-        self, prefixes: Sequence[bytes], changes: Changes, revision: int
+        self, prefixes: Sequence[bytes], changes: Changes, hints: Mapping[bytes, str], revision: int
     ) -> list[t.Violation]:
         puts = [t.PutRequest(key, value) for key, value in changes.items() if value is not None]
         deletes = [t.DeleteRangeRequest(key) for key, value in changes.items() if value is None]
         violations = await self._policies.spanning_violations(
-            prefixes, puts, deletes, tuple(prefixes), revision
+            prefixes, puts, deletes, tuple(prefixes), revision, hints
         )
         # A policy may cover more than the instance may read.
         subject_of, own = self._policies.subject_of, tuple(prefixes)

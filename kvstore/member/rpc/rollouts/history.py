@@ -52,13 +52,14 @@ def summarized(machine: StateMachine, rollout: t.Rollout) -> t.Rollout:
 
 
 def _with_excerpts(machine: StateMachine, change: t.RolloutChange, room: int) -> t.RolloutChange:
-    if machine.policies.is_secret(change.key):
-        return masked_change(change)
     store, base = machine.store, change.base_revision
     # After a conflicting write, the value that the change was planned on is an earlier version.
     before = store.get(change.key)
     if before is None or before.mod_revision != base:
         before = store.get(change.key, base) if base and base >= store.compacted_revision else None
+    change = replace(change, old_hint="" if before is None else store.hints.of(before))
+    if machine.policies.is_secret(change.key):
+        return masked_change(change)
     after = None if change.deleted else store.get(t.CANDIDATES_PREFIX + change.key)
     old, new = (b"" if each is None else each.value for each in (before, after))
     if max(len(old), len(new)) <= room:

@@ -140,7 +140,8 @@ class ViewPoll:
         if active and reporter.name:
             instance = id_of(self._user, reporter)
             self._rollouts = [each for each in active if instance in each.canaries]
-        return self._after(self._shared.values(self._rollouts), self._respond)
+        values = self._shared.values(self._rollouts, as_markers=not self._request.hints)
+        return self._after(values, self._respond)
 
     def _respond(self, values: Values) -> _Outcome:
         request, header = self._request, self._backend.header()

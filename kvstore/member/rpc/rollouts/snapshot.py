@@ -1,7 +1,8 @@
 """The values of a list of prefixes at one revision, shared by the instances that read them."""
 
 import hashlib
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from functools import partial
 from typing import Final, NamedTuple, TypeAlias
 
 from kvstore import types as t
@@ -12,7 +13,9 @@ from kvstore.shared.policy.checker import checks_values
 from kvstore.shared.policy.scope import is_lock_key
 from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.store.watch.hub import WatchHub
+from kvstore.util.hints import Hint
 from kvstore.util.time_slicing import Budget, Sliced
+from kvstore.util.type_markers import DOTTED, TypeMarker, marker_keys
 
 TAKE_BYTES_MAX: Final = 1024 * 1024
 TAKES_MAX: Final = 8
@@ -21,8 +24,10 @@ _LARGE_BYTES: Final = 4096
 
 Changes: TypeAlias = dict[bytes, bytes | None]
 """New values by key. None deletes the key."""
-FindViolations: TypeAlias = Callable[[Sequence[bytes], Changes, int], Awaitable[list[t.Violation]]]
-"""Checks the rules that span keys under some prefixes, with changes, at a revision."""
+FindViolations: TypeAlias = Callable[
+    [Sequence[bytes], Changes, Mapping[bytes, str], int], Awaitable[list[t.Violation]]
+]
+"""Checks the rules that span keys under some prefixes, with changes and hints, at a revision."""
 
 
 class Values(NamedTuple):
@@ -39,6 +44,7 @@ class ActiveRollout(NamedTuple):
     id: str
     canaries: frozenset[str]
     changes: Changes
+    hints: dict[bytes, str]
 
 
 class Tripwire:
@@ -111,6 +117,7 @@ class Snapshot:
         self._access = access
         self._prefixes = list(prefixes)
         self._records: list[list[t.KeyValue]] = []
+        self._hints: dict[bytes, str] = {}
         self.revision = access.store.revision
         self.rollouts: list[ActiveRollout] = []
         self.conflicted: list[StoredRollout] = []
@@ -132,8 +139,20 @@ class Snapshot:
             if size > access.backend.config.response_bytes_max:
                 raise ErrorKind.RESPONSE_TOO_LARGE.error()
             self._records.append(records)
+        if access.store.hints.size_bytes:
+            await access.sliced(self._read_hints)
+        # A compaction in the meantime would have dropped hints.
+        access.store.readable(self.revision)
         for stored in await access.rollouts(ROLLOUTS, self._prefixes, self.revision):
             self._add(stored, tripwire)
+
+    def _read_hints(self, budget: Budget) -> Sliced[None]:
+        for records in self._records:
+            for count, record in enumerate(records, 1):
+                if hint := self._access.store.hints.of(record):
+                    self._hints[record.key] = hint
+                if not count % _STEP and budget.spent():
+                    yield
 
     def _add(self, stored: StoredRollout, tripwire: Tripwire) -> None:
         store, rollout = self._access.store, stored.rollout
@@ -142,22 +161,37 @@ class Snapshot:
             self.conflicted.append(stored)
             return
         changes: Changes = {}
+        watched = tuple(self._prefixes)
         for change in rollout.changes:
             # A conflict on a key outside these prefixes also ends the rollout.
-            tripwire.watch(change.key)
+            if not change.key.startswith(watched):
+                tripwire.watch(change.key)
             candidate = store.get(t.CANDIDATES_PREFIX + change.key, self.revision)
             changes[change.key] = None if change.deleted or candidate is None else candidate.value
         canaries = frozenset(canary.id for canary in rollout.canaries)
-        self.rollouts.append(ActiveRollout(rollout.id, canaries, changes))
+        hints = {change.key: change.hint for change in rollout.changes if change.sets_hint}
+        self.rollouts.append(ActiveRollout(rollout.id, canaries, changes, hints))
 
-    async def values(self, rollouts: Sequence[ActiveRollout], check: FindViolations) -> Values:
+    async def values(
+        self, rollouts: Sequence[ActiveRollout], check: FindViolations, *, as_markers: bool
+    ) -> Values:
         """Compute what an instance sees if it is a canary of these rollouts."""
         changes = {key: value for each in rollouts for key, value in each.changes.items()}
-        violations = await check(self._prefixes, changes, self.revision)
-        return await self._access.sliced(lambda budget: self._merge(changes, violations, budget))
+        hints = {key: hint for each in rollouts for key, hint in each.hints.items()}
+        violations = await check(self._prefixes, changes, hints, self.revision)
+        merge = partial(
+            self._merge, changes, self._hints | hints, violations, as_markers=as_markers
+        )
+        return await self._access.sliced(merge)
 
     def _merge(
-        self, changes: Changes, violations: list[t.Violation], budget: Budget
+        self,
+        changes: Changes,
+        hints: Mapping[bytes, str],
+        violations: list[t.Violation],
+        budget: Budget,
+        *,
+        as_markers: bool,
     ) -> Sliced[Values]:
         policies = self._access.backend.machine.policies
         digest = hashlib.blake2b(encode(violations), digest_size=16)
@@ -171,6 +205,8 @@ class Snapshot:
                 or not checks_values(policies.match(record.key))
             }
             values |= {key: value for key, value in changes.items() if key.startswith(prefix)}
+            if as_markers and hints:
+                values |= yield from _markers(prefix, values, hints, budget)
             layer = t.ConfigLayer(prefix)
             digest.update(b"layer")
             for count, key in enumerate(sorted(values), 1):
@@ -178,8 +214,28 @@ class Snapshot:
                     item = t.ConfigItem(key[len(prefix) :], value, policies.is_secret(key))
                     digest.update(b"%d %d %d " % (len(key), len(value), item.secret) + key)
                     digest.update(value)
+                    if not as_markers and (hint := hints.get(key)):
+                        item.hint = hint
+                        digest.update(b"hint %b " % hint.encode())
                     layer.items.append(item)
                 if (not count % _STEP or len(value or b"") > _LARGE_BYTES) and budget.spent():
                     yield
             layers.append(layer)
         return Values(digest.hexdigest(), layers, violations)
+
+
+def _markers(
+    prefix: bytes, values: Changes, hints: Mapping[bytes, str], budget: Budget
+) -> Sliced[Changes]:
+    """Return the type markers that stand for a layer's hints, for clients that predate hints."""
+    markers: Changes = {}
+    for count, (key, value) in enumerate(values.items(), 1):
+        if value is not None and key in hints:
+            hint = Hint.decode(hints[key])
+            if hint.kind and all(values.get(each) is None for each in marker_keys(key)):
+                markers[prefix + TypeMarker(key[len(prefix) :], hint.kind).key] = b""
+            if hint.dotted:
+                markers[prefix + TypeMarker(b"", DOTTED).key] = b""
+        if not count % _STEP and budget.spent():
+            yield
+    return markers

@@ -7,7 +7,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from kvstore import types as t
-from kvstore.errors import Code, KvError
+from kvstore.member.rpc.batches import check_count
 from kvstore.member.rpc.gateway_reports import GATEWAYS, GatewayReports
 from kvstore.member.rpc.rollout_records import (
     CHECKS,
@@ -25,8 +25,8 @@ from kvstore.member.rpc.rollouts.workers import EXITS, merged
 from kvstore.store.auth.authorize import Identity, read_coverage
 from kvstore.store.auth.ranges import Coverage
 from kvstore.store.mvcc.keyrange import prefix_area, prefix_end
+from kvstore.store.mvcc.value_types import current_hint
 from kvstore.util.time_slicing import Budget, Sliced
-from kvstore.util.type_markers import counted_keys
 
 HIDDEN: Final = "(hidden: it needs read permission on all prefixes involved)"
 _STEP: Final = 32
@@ -48,8 +48,7 @@ class StatusReader:
     async def status(self, request: t.RolloutStatusRequest) -> t.RolloutStatusResponse:
         """List the instances and rollouts under a prefix, at one revision."""
         access = self._access
-        if counted_keys(request.keys) > access.backend.config.max_txn_ops:
-            raise KvError(Code.INVALID_ARGUMENT, "more keys than --max-txn-ops allows")
+        check_count(request.keys, access.backend.config.max_txn_ops)
         keys = await self._index.keys(request.prefix)
         revision = access.store.revision
         stored = await access.rollouts(ROLLOUTS, [request.prefix], revision)
@@ -152,7 +151,10 @@ class StatusReader:
             for key in (t.CANDIDATES_PREFIX + change.key, change.key)
             for record in [store.get(key, revision)]
         )
-        return replace(change, value=value, masked=is_secret, old_value=old_value)
+        old_hint = current_hint(store, change.key)
+        return replace(
+            change, value=value, masked=is_secret, old_value=old_value, old_hint=old_hint
+        )
 
     def _add_health(self, instances: list[t.InstanceReport], budget: Budget) -> Sliced[None]:
         for count, each in enumerate(instances, 1):

@@ -28,6 +28,11 @@ def plain(changes: list[t.RolloutChange]) -> t.TxnRequest:
     return t.TxnRequest([unchanged(each.key, each.base_revision) for each in changes], operations)
 
 
+def hints_of(changes: list[t.RolloutChange]) -> list[t.KeyHint]:
+    """Return the hints that the changes set."""
+    return [t.KeyHint(each.key, each.hint) for each in changes if each.sets_hint]
+
+
 def start(rollout: t.Rollout, revision: int) -> t.TxnRequest:
     """Build the transaction that stores a rollout, unless any was started after a revision."""
     none_started = t.Compare(
@@ -40,7 +45,13 @@ def start(rollout: t.Rollout, revision: int) -> t.TxnRequest:
     changes = rollout.changes
     candidates = [put(t.CANDIDATES_PREFIX + c.key, c.value) for c in changes if not c.deleted]
     keys = [
-        t.RolloutChange(change.key, change.base_revision, deleted=change.deleted)
+        t.RolloutChange(
+            change.key,
+            change.base_revision,
+            deleted=change.deleted,
+            hint=change.hint if change.sets_hint else "",
+            sets_hint=change.sets_hint,
+        )
         for change in changes
     ]
     record = put_record(ROLLOUTS, msgspec.structs.replace(rollout, changes=keys))

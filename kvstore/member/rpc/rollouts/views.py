@@ -72,7 +72,7 @@ class SharedView:
     def __init__(self, views: "ConfigViews", hub: WatchHub, prefixes: tuple[bytes, ...]) -> None:
         self._views = views
         self._prefixes = prefixes
-        self._values: dict[tuple[str, ...], SharedResult[Values]] = {}
+        self._values: dict[tuple[object, ...], SharedResult[Values]] = {}
         self._policy_revision = 0
         self._loop = views.access.backend.loop
         self.waits: dict[Wait, None] = {}
@@ -91,20 +91,25 @@ class SharedView:
         for stored in self.snapshot.conflicted:
             self._views.on_conflict(stored)
 
-    def values(self, rollouts: list[ActiveRollout]) -> SharedResult[Values]:
+    def values(
+        self, rollouts: list[ActiveRollout], *, as_markers: bool = False
+    ) -> SharedResult[Values]:
         """Return the values for the canaries of some rollouts, computing them only once."""
         policy_revision = self._views.access.backend.machine.policies.revision
         if policy_revision != self._policy_revision:
             self._policy_revision = policy_revision
             self._values.clear()
-        ids = tuple([rollout.id for rollout in rollouts]) if rollouts else ()
+        ids = (as_markers, *[rollout.id for rollout in rollouts]) if rollouts else (as_markers,)
         if ids not in self._values:
-            self._values[ids] = SharedResult(self._views.tasks, self._compute(rollouts))
+            work = self._compute(rollouts, as_markers=as_markers)
+            self._values[ids] = SharedResult(self._views.tasks, work)
         return self._values[ids]
 
-    async def _compute(self, rollouts: list[ActiveRollout]) -> Values:
+    async def _compute(self, rollouts: list[ActiveRollout], *, as_markers: bool) -> Values:
         try:
-            return await self.snapshot.values(rollouts, self._views.find_violations)
+            return await self.snapshot.values(
+                rollouts, self._views.find_violations, as_markers=as_markers
+            )
         except BaseException:
             self.tripwire.trip()
             raise

@@ -24,6 +24,7 @@ from kvstore.shared.policy.validator import PolicyValidator
 from kvstore.types import Policy
 from kvstore.util import document_formats
 from kvstore.util.document_formats import FORMATS, encode_document
+from kvstore.util.layered_document import Layer
 from kvstore.util.values import parse_document
 
 
@@ -81,7 +82,14 @@ def built(layers: dict[str, dict[str, Any]], schemas: dict[str, Any], name: str 
     ]
     encoded = [(prefix.encode(), as_bytes(values)) for prefix, values in layers.items()]
     validator_of = cache(partial(PolicyValidator, limit=limit))
-    return build_document(encoded, policies, name, validator_of, limit, has_secrets=False)
+    return build_document(
+        [Layer.of(*each, {}) for each in encoded],
+        policies,
+        name,
+        validator_of,
+        limit,
+        has_secrets=False,
+    )
 
 
 def as_bytes(values: dict[str, str]) -> dict[bytes, bytes]:
@@ -209,4 +217,6 @@ def test_size_and_time_are_limited(monkeypatch: pytest.MonkeyPatch) -> None:
     limit = TimeLimit(0, iter(range(100)).__next__)
     validator_of = partial(PolicyValidator, limit=limit)
     with pytest.raises(TimeLimitExceeded):
-        build_document([(b"p/", {b"a": b""})], [], "json", validator_of, limit, has_secrets=False)
+        build_document(
+            [Layer(b"p/", {b"a": b""}, {})], [], "json", validator_of, limit, has_secrets=False
+        )

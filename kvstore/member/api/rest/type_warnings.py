@@ -1,0 +1,30 @@
+"""The header that warns about a value that does not have the type of its key."""
+
+from collections.abc import Sequence
+from typing import Final
+
+from msgspec.structs import replace
+
+from kvstore.member.api.await_reply import response_to
+from kvstore.member.api.response import HttpResponse
+from kvstore.member.rpc.context import CallContext
+from kvstore.member.rpc.service import Service
+from kvstore.types import PutRequest
+
+WARNING: Final = "X-Kvstore-Warning"
+_HEADER_BYTES_MAX: Final = 600
+
+
+def with_warnings(response: HttpResponse, warnings: Sequence[str]) -> HttpResponse:
+    """Add a header for each warning. Characters other than printable ASCII are escaped."""
+    texts = [each.encode("unicode_escape")[:_HEADER_BYTES_MAX] for each in warnings]
+    lines = [b"%b: %b\r\n" % (WARNING.encode(), text) for text in texts]
+    return replace(response, head=response.head + b"".join(lines))
+
+
+async def with_type_warnings(
+    response: HttpResponse, service: Service, puts: Sequence[PutRequest], caller: CallContext
+) -> HttpResponse:
+    """Add the warnings about puts that the caller was authorized to make."""
+    warnings = await response_to(service.handlers.policies.types.check, puts, caller)
+    return with_warnings(response, warnings)

@@ -1,0 +1,86 @@
+"""Warnings about puts whose text does not have the type of their key. Such puts succeed."""
+
+from collections.abc import Sequence
+from functools import partial
+from typing import Final, NamedTuple
+
+from kvstore import types as t
+from kvstore.errors import KvError
+from kvstore.member.rpc.backend import Backend
+from kvstore.member.rpc.context import CallContext, Reply
+from kvstore.member.rpc.waiter import Tasks
+from kvstore.shared.policy.checker import PREFIX_SECONDS, Checker, key_text
+from kvstore.shared.policy.time_limit import TimeLimit, TimeLimitExceeded
+from kvstore.store.mvcc.value_types import current_type
+from kvstore.util.layered_document import type_warning
+
+WARNINGS_MAX: Final = 5
+"""REST sends each warning as a header, and proxies limit the size of those."""
+
+
+class _Suspect(NamedTuple):
+    put: t.PutRequest
+    kind: str
+    policy: t.Policy | None
+
+
+class TypeCheck:
+    """Compares values with the types that their keys have on this member. It does not authorize."""
+
+    def __init__(self, backend: Backend, checker: Checker, tasks: Tasks) -> None:
+        self._backend = backend
+        self._checker = checker
+        self._tasks = tasks
+
+    def check(
+        self, puts: Sequence[t.PutRequest], caller: CallContext, reply: Reply[list[str]]
+    ) -> None:
+        """Reply with the warnings, never with an error, since the puts may have been applied."""
+        suspects = self._suspects(puts)
+        if not suspects:
+            reply([])
+            return
+
+        def done(result: list[str] | KvError) -> None:
+            reply([_unchecked(result.message)] if isinstance(result, KvError) else result)
+
+        self._tasks.start(self._check_on_thread(suspects, caller.address), done)
+
+    async def warnings(self, puts: Sequence[t.PutRequest], caller: CallContext) -> list[str]:
+        """Return the warnings. Unlike ``check``, this needs a task."""
+        suspects = self._suspects(puts)
+        return await self._check_on_thread(suspects, caller.address) if suspects else []
+
+    def _suspects(self, puts: Sequence[t.PutRequest]) -> list[_Suspect]:
+        store, suspects = self._backend.machine.store, []
+        for put in puts:
+            kind = "" if put.ignore_value else current_type(store, put.key)
+            # Lists and objects are slow to parse, so they are left to the validation threads.
+            if kind == "json" or type_warning(kind, put.value):
+                suspects.append(_Suspect(put, kind, store.policies.match(put.key)))
+        return suspects
+
+    async def _check_on_thread(self, suspects: list[_Suspect], client: str) -> list[str]:
+        try:
+            return await self._checker.run(
+                client, partial(self._warnings, suspects), PREFIX_SECONDS
+            )
+        except TimeLimitExceeded:
+            return [_unchecked(f"parsing took more than {PREFIX_SECONDS:g} s")]
+
+    def _warnings(self, suspects: list[_Suspect], limit: TimeLimit) -> list[str]:
+        warnings = []
+        for put, kind, policy in suspects:
+            limit.tick()
+            if policy and self._checker.validator(policy, limit).shape_at(put.key).names_type:
+                continue
+            if warning := type_warning(kind, put.value, limit.tick):
+                warnings.append(f"{key_text(put.key)}: {warning}")
+        if len(warnings) > WARNINGS_MAX:
+            more = len(warnings) - WARNINGS_MAX + 1
+            warnings[-more:] = [f"{more} more values do not have the type of their key"]
+        return warnings
+
+
+def _unchecked(reason: str) -> str:
+    return f"cannot check whether the values have the types of their keys: {reason}"
