@@ -82,7 +82,8 @@ class ProxySite:
 
     def _start_relay(self) -> Program:
         (self._directory / "relay.cfg").write_text(
-            f"listen relay\nbind {RELAY}\nserver n1 127.0.0.1:{self.cluster.ports['n1']}\nretries 0\n"
+            f"listen relay\nbind {RELAY}\nretries 0\n"
+            f"server n1 127.0.0.1:{self.cluster.ports['n1']}\n"
         )
         return self._shell("relay", "exec haproxy -q -db -n 100 -f relay.cfg")
 

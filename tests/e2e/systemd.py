@@ -39,7 +39,7 @@ def systemctl(*arguments: str) -> str:
     """Run a command that must succeed, and return its output."""
     command = [*_SYSTEMCTL, *arguments]
     done = subprocess.run(
-        command, capture_output=True, text=True, check=False, timeout=3 * READY_SECONDS
+        command, capture_output=True, text=True, check=False, timeout=2 * READY_SECONDS
     )
     assert done.returncode == 0, done.stderr + subprocess.getoutput(
         shlex.join([*_SYSTEMCTL, "status", "*.service"])
@@ -49,7 +49,7 @@ def systemctl(*arguments: str) -> str:
 
 def show(unit: str, *names: str) -> list[str]:
     """Return properties of a unit."""
-    properties = dict(line.split("=", 1) for line in systemctl("show", unit).splitlines())
+    properties = dict(line.split("=", 1) for line in systemctl("show", "--all", unit).splitlines())
     return [properties[name] for name in names]
 
 
@@ -58,7 +58,7 @@ def install(name: str, text: str) -> None:
     text = text.replace("/opt/kvstore/bin/kvstore", str(Path(sys.executable).with_name("kvstore")))
     text += "[Service]\nUser=\nGroup=\nDynamicUser=no\nStandardOutput=append:/run/%n.log\n"
     if "ProtectHome=" in text:
-        text += f"ProtectHome=tmpfs\nBindReadOnlyPaths={DEPLOY.parent} {sys.prefix}\n"
+        text += f"ProtectHome=tmpfs\nBindReadOnlyPaths={DEPLOY.parent} {sys.prefix} /run/user\n"
     (UNITS / name).write_text(text)
     systemctl("daemon-reload")
 
@@ -69,6 +69,8 @@ def user_manager() -> Iterator[None]:
     assert sandbox.is_inside(), "the manager needs a private /run"
     for path in (UNITS, "/run/user/0", "/run/systemd/system", "/run/groups", "/var/lib/home"):
         Path(path).mkdir(0o700, parents=True)
+    # For root, hardened units use the files of the system's manager.
+    Path("/run/systemd/inaccessible").symlink_to("/run/user/0/systemd/inaccessible")
     for target in ("default", "basic"):
         (UNITS / f"{target}.target").write_text("[Unit]\n")
     try:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import stat
 import sys
+import threading
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -109,6 +110,27 @@ def test_service_token_lists_and_deregisters_without_a_quorum(
         assert api.put("agent/service/deregister/web").status == 200
         other.start()
         wait_for("the key is deleted", lambda: api.get("catalog/services").body == b"{}", SECONDS)
+
+
+def test_checks_are_published_while_the_disk_hangs(
+    new_cluster: ClusterMaker, tmp_path: Path, monkeypatch
+):
+    thawed = threading.Event()
+    monkeypatch.setattr(registry, "RENEWAL_SECONDS", 1.0)
+    with agent_thread(tmp_path, new_cluster(size=1).urls) as api:
+
+        def passing() -> list[object]:
+            return list(api.get("health/service/web?passing").json())
+
+        api.register(Name="web", Port=80, Check=PASSING)
+        monkeypatch.setattr("os.fsync", lambda _: thawed.wait())
+        try:
+            api.put("agent/check/fail/service:web")
+            wait_for("the instance fails", lambda: not passing(), SECONDS)
+            api.put("agent/check/pass/service:web")
+            wait_for("the instance passes", passing, SECONDS)
+        finally:
+            thawed.set()
 
 
 def test_local_endpoints_respond_without_the_cluster(

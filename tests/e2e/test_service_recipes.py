@@ -6,13 +6,15 @@ import secrets
 import shutil
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
 
 import pytest
 
+from tests.e2e.commands import Foreground
 from tests.e2e.pods import Compose, Namespace, Pod, in_namespaces
-from tests.e2e.processes import wait_for
+from tests.e2e.processes import Program, wait_for
 from tests.e2e.test_containers import SECONDS, end, log_in_as_root, succeeds
 from tests.e2e.test_init import repeating
 from tests.e2e.test_rolling_deploy import GATEWAY_PORT, Load, nginx
@@ -119,3 +121,22 @@ def test_encrypted_release_replaces_a_pod_without_failing_a_request(tmp_path: Pa
     listed = run("get", "--prefix", "--keys-only", "services/")
     assert listed.split() == [f"services/web/{new[0].address}:80"]
     end([*reversed(new), gateway, *space.members])
+
+
+@in_namespaces
+def test_kubernetes_recipe_registers_an_ipv6_pod(tmp_path: Path) -> None:
+    (recipe,) = chart.resources_of((chart.DEPLOY / "services/kubernetes.yaml").read_text())
+    sidecar = recipe["spec"]["template"]["spec"]["containers"][1]
+    arguments = [word.replace("$(POD_IP)", "::1") for word in sidecar["command"] + sidecar["args"]]
+    server = Program("web", nginx(tmp_path, 80, "six", "listen [::1]:80;"), tmp_path / "web.log")
+    with ExitStack() as stack:
+        stack.callback(server.discard)
+        server.start()
+        for command in (
+            ["serve", f"--data-dir={tmp_path / 'data'}"],
+            ["gateway", "--workers=1", "--shutdown-delay=0s", f"--data-dir={tmp_path / 'gateway'}"],
+            [*arguments[1:], "--min-drain=0s", f"--ready-file={tmp_path / 'registered'}"],
+        ):
+            stack.callback(Foreground(command, tmp_path / f"{command[0]}.log").discard)
+        wait_for("the pod is ready", (tmp_path / "registered").exists, SECONDS)
+        wait_for("the pod gets requests", partial(Load(GATEWAY_PORT).reaches, "six"), SECONDS)

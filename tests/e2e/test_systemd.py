@@ -100,3 +100,4 @@ def test_units_start_stop_cleanly_and_outlast_an_outage(tmp_path: Path) -> None:
         wait_active("run@8001", restarts=0)
         assert show("run@8001", "StatusText") == [""]
         assert len(db.instances("web")) == 1
+        stop_cleanly("run@8001", "kvstore")

@@ -11,6 +11,7 @@ from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import (
     ExportTraceServiceResponse,
 )
 
+from kvstore.client import Tls
 from kvstore.errors import ConfigError
 from kvstore.gateway.telemetry.recorder import Recorder
 from kvstore.gateway.telemetry.request_record import FailedAttempt, RequestOutcome
@@ -169,6 +170,34 @@ def test_the_client_certificate_is_presented_to_the_collector(collector: Collect
     assert exporter._handle([outcome()]) == 0
     assert collector.received.get()[1]["User-Agent"].startswith("kvstore-otlp-exporter-python/")
     exporter.close(10)
+
+
+def test_collector_is_verified_by_the_same_rules_as_members(
+    collector: Collector, tmp_path, monkeypatch
+):
+    contexts = []
+    wrap_socket = ssl.SSLContext.wrap_socket
+
+    def record(context, *arguments, **options):
+        contexts.append(context)
+        return wrap_socket(context, *arguments, **options)
+
+    intermediate, ca = trustme.CA().create_child_ca(), tmp_path / "ca.pem"
+    intermediate.cert_pem.write_to_path(ca)
+    server = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
+    intermediate.issue_cert("127.0.0.1").configure_cert(server)
+    collector.socket = server.wrap_socket(collector.socket, server_side=True)
+    monkeypatch.setattr(ssl.SSLContext, "wrap_socket", record)
+    exporter = _exporter(
+        collector,
+        OTEL_EXPORTER_OTLP_ENDPOINT=collector.url.replace("http", "https"),
+        OTEL_EXPORTER_OTLP_CERTIFICATE=str(ca),
+    )
+    exporter._handle([outcome()])
+    assert collector.received.get(timeout=10)
+    exporter.close(10)
+    flags = {each.verify_flags for each in contexts if each is not server}
+    assert flags == {Tls(ca_file=str(ca)).context().verify_flags}
 
 
 def test_protobuf_exports_equal_json_exports(collector: Collector):

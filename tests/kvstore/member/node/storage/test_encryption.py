@@ -152,6 +152,12 @@ def test_key_file_is_read_as_people_save_it(encoding: str) -> None:
     assert read_keys("k", lambda _: data) == [None, KEY, KEY]
 
 
+def test_key_may_use_either_base64_alphabet() -> None:
+    key = b"\xfb\xff" * 16
+    data = base64.b64encode(key) + b"\n" + base64.urlsafe_b64encode(key).rstrip(b"=")
+    assert read_keys("k", lambda _: data) == [key, key]
+
+
 @pytest.mark.parametrize(
     ("data", "message"),
     [
