@@ -27,6 +27,7 @@ from kvstore.cli.gitops.common import (
     check_not_stale,
     force_option,
     keys_only_option,
+    no_types_option,
     read_options,
     read_source,
     record_sent,
@@ -57,6 +58,7 @@ RETRY_TIMEOUT_SECONDS: Final = 30.0
 @click.option("--prune", is_flag=True, help="Delete keys that are not in DIR.")
 @click.option("--yes", "-y", is_flag=True, help="Skip the confirmation prompt.")
 @force_option
+@no_types_option
 @message_option
 @dry_run_option
 @keys_only_option
@@ -118,7 +120,11 @@ def apply(client: Client, location: Path, **options: Any) -> int:
     )
     logs.set_up("info", "text", sys.stderr)
     loop = ApplyLoop(
-        Store(client.transport), states, prune=options["prune"], message=options["message"]
+        Store(client.transport),
+        states,
+        prune=options["prune"],
+        message=options["message"],
+        types=not options["no_types"],
     )
     with terminable():
         loop.run(options["every"])
@@ -131,7 +137,9 @@ def _apply_once(client: Client, location: Path, options: dict[str, Any]) -> int:
         raise click.UsageError("--write-out=json cannot prompt: pass --yes or --dry-run")
     store = Store(client.transport)
     source = read_source(location, options)
-    plan = plan_for(store, source, prune=options["prune"], force=options["force"])
+    plan = plan_for(
+        store, source, prune=options["prune"], force=options["force"], types=not options["no_types"]
+    )
     display = {"keys_only": options["keys_only"], "reveal": options["reveal"]}
     if not as_json:
         show_plan(plan, **display)

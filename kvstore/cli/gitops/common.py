@@ -37,7 +37,10 @@ keys_only_option: Final = click.option(
 force_option: Final = click.option(
     "--force",
     is_flag=True,
-    help="Overwrite changes made after an export, and record missing types.",
+    help="Overwrite changes made after an export, and record missing types and order.",
+)
+no_types_option: Final = click.option(
+    "--no-types", is_flag=True, help="Store only text, and remove the types that the keys have."
 )
 
 
@@ -95,6 +98,8 @@ def show_plan(plan: Plan, *, keys_only: bool, reveal: bool = False) -> None:
         write_lines(*lines)
     for key, kind in plan.retyped().items():
         write_lines(f"retyped {escape_bytes(key)}: {kind}")
+    for key in plan.moved():
+        write_lines(f"moved {escape_bytes(key)}")
 
 
 def show_notices(plan: Plan, location: Path) -> None:
@@ -147,6 +152,7 @@ def show_json(plan: Plan, *, keys_only: bool, reveal: bool = False, **result: An
     ]
     for key, kind in plan.retyped().items():
         changes.append({"change": "retyped", **named("key", key), "type": kind})
+    changes += [{"change": "moved", **named("key", key)} for key in plan.moved()]
     fields = named("prefix", plan.prefix) | {"revision": plan.revision, "changes": changes}
     if plan.rollouts:
         fields["rollouts"] = [named("prefix", r.prefix) | r.described() for r in plan.rollouts]

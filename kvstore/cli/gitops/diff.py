@@ -16,6 +16,7 @@ from kvstore.cli.common.param_types import encoded, reveal_option
 from kvstore.cli.common.time_options import point_of, revision_option
 from kvstore.cli.gitops.common import (
     keys_only_option,
+    no_types_option,
     read_source,
     show_json,
     show_plan,
@@ -28,7 +29,7 @@ from kvstore.tools.common.permissions import check_writable
 from kvstore.tools.common.policies import Policies
 from kvstore.tools.common.retry import print_status
 from kvstore.tools.common.rollouts import PrefixActivity
-from kvstore.tools.gitops.apply_plan import changes_of
+from kvstore.tools.gitops.apply_plan import PlannedChange, changes_of
 from kvstore.tools.gitops.past import read_listing
 from kvstore.tools.gitops.plan import Plan, plan_for
 from kvstore.tools.gitops.validation import PolicyViolationError, check_plan
@@ -47,6 +48,7 @@ FAILED: Final = 2
     metavar="",
     help="Use =false to ignore keys that exist only in the store, as apply does without --prune.",
 )
+@no_types_option
 @revision_option
 @keys_only_option
 @reveal_option
@@ -91,7 +93,8 @@ def _compare_source(
     source = read_source(location, options)
     prune = options["prune"] and not source.is_prefix_inferred
     past = read_listing(store, source.prefix, at) if at else None
-    return plan_for(store, source, prune=prune, past=past)
+    types = not options["no_types"]
+    return plan_for(store, source, prune=prune, past=past, types=types, skip_forbidden=False)
 
 
 def _changes_since(store: Store, prefix: bytes, at: int | datetime) -> Plan:
@@ -101,6 +104,10 @@ def _changes_since(store: Store, prefix: bytes, at: int | datetime) -> Plan:
     before = {key: replace(item, lease=0) for key, item in then.items.items()}
     notices = [f"warning: {each}" for each in (*then.warnings, *activity.warnings())]
     changes, policies = changes_of(values, before), Policies.read(store.transport, prefix)
+    for key, item in before.items():
+        hint, old_hint = now.hints.get(key, ""), then.hints.get(key, "")
+        if values.get(key) == item.value and hint != old_hint:
+            changes.append(PlannedChange(key, item, item.value, hint, old_hint))
     return Plan(prefix, then.revision, changes, (), False, notices, policies, activity.rollouts)
 
 

@@ -85,7 +85,8 @@ def export(
     policies = Policies() if reveal else Policies.read(client.transport, start)
     names = [name for name, value in values.items() if not marker_of(name, value)]
     secrets = {name for name in names if policies.is_secret(start + name)}
-    document = Document(start, values, is_exact=exact)
+    hints = {key[len(start) :]: hint for key, hint in listing.hints.items() if hint}
+    document = Document(start, values, is_exact=exact, hints=hints)
     if prune and not values:
         raise click.ClickException(
             f"no key begins with {escape_bytes(start)!r}, so --prune would remove every file: "

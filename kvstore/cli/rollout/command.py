@@ -20,6 +20,7 @@ from kvstore.cli.gitops.common import (
     check_not_stale,
     force_option,
     keys_only_option,
+    no_types_option,
     read_source,
     record_sent,
     show_notices,
@@ -78,6 +79,7 @@ class RolloutGroup(ClientGroup):
     switches=[
         "--prune",
         "--force",
+        "--no-types",
         "--keys-only",
         "--no-check",
         "--no-health",
@@ -101,6 +103,7 @@ def rollout() -> None:
 @message_option
 @click.option("--prune", is_flag=True, help="Delete keys that are not in DIR.")
 @force_option
+@no_types_option
 @dry_run_option
 @keys_only_option
 @client_command
@@ -114,7 +117,13 @@ def start(client: Client, location: Path, **options: Any) -> int:
     """
     _settings(options)
     source = read_source(location, options)
-    plan = plan_for(Store(client.transport), source, prune=options["prune"], force=options["force"])
+    plan = plan_for(
+        Store(client.transport),
+        source,
+        prune=options["prune"],
+        force=options["force"],
+        types=not options["no_types"],
+    )
     show_plan(plan, keys_only=options["keys_only"])
     show_notices(plan, location)
     if not plan.changes:
@@ -142,15 +151,7 @@ def roll_out(client: Client, plan: Plan, options: Mapping[str, Any], commit: str
     """
     record = _settings(options)
     record.prefix = plan.prefix
-    record.changes = [
-        t.RolloutChange(
-            each.key,
-            each.before.revision if each.before else 0,
-            deleted=each.value is None,
-            value=each.value or b"",
-        )
-        for each in plan.changes
-    ]
+    record.changes = [each.for_rollout() for each in plan.changes]
     api = RolloutApi(client.transport)
 
     def store(*, dry_run: bool) -> t.Rollout | None:

@@ -102,6 +102,8 @@ def _parse(body: bytes, name: str, query: Mapping[str, str]) -> bytes:
     # Imported on first use: most nodes never convert a file.
     from kvstore.tools.gitops.formats.reader import FORMATS, MissingPrefixError, read_file
     from kvstore.tools.gitops.formats.syntax import syntax_warnings
+    from kvstore.tools.gitops.marker_plan import markers_for
+    from kvstore.util.hints import Hint
 
     file_format = query.get("format", "")
     if file_format not in ("", *FORMATS):
@@ -118,14 +120,15 @@ def _parse(body: bytes, name: str, query: Mapping[str, str]) -> bytes:
             raise
         file = read(prefix=default)
     document = file.document
+    hints = {name: Hint.decode(hint) for name, hint in document.hints.items()}
     keys = _ParsedKeys(
         prefix=document.prefix,
-        keys=list(file.values.items()),
+        keys=[*document.values.items(), *((name, b"") for name in markers_for(hints))],
         exact=document.is_exact,
         masked=document.has_masks,
         warnings=[*file.warnings, *syntax_warnings(document.values)],
         prefix_inferred=file.is_prefix_inferred,
-        has_types=file.markers is not None,
+        has_types=file.has_types,
     )
     return msgspec.json.encode(keys)
 

@@ -79,7 +79,11 @@ class PolicyValidator:
         return UNCHECKED if violations else value
 
     def check_prefix(
-        self, values: Mapping[bytes, Any], nested: Sequence[bytes], limit: TimeLimit
+        self,
+        values: Mapping[bytes, Any],
+        nested: Sequence[bytes],
+        limit: TimeLimit,
+        hints: Mapping[bytes, str] = {},
     ) -> list[Violation]:
         """Check the rules that span keys, by validating the prefix as one object.
 
@@ -87,8 +91,9 @@ class PolicyValidator:
             values: The result of ``read_value`` for each key.
             nested: The keys and prefixes under other policies, which only count as present.
             limit: Limits the time.
+            hints: The hints of the keys that have one.
         """
-        return self.check_layers([ParsedLayer(values, nested)], limit)
+        return self.check_layers([ParsedLayer(values, nested, hints=hints)], limit)
 
     def check_layers(self, layers: Sequence[ParsedLayer], limit: TimeLimit) -> list[Violation]:
         """Like ``check_prefix``, for the object that results from merging layers in order."""

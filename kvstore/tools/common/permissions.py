@@ -27,6 +27,24 @@ def check_writable(transport: Failover[Any], keys: Iterable[bytes]) -> None:
     check_deletable(transport, list(map(DeleteRangeRequest, keys)))
 
 
+def forbidden_keys(transport: Failover[Any], keys: Sequence[bytes]) -> set[bytes]:
+    """Return the keys that the user may not write."""
+    if not keys:
+        return set()
+    if len(keys) <= BATCH_MAX:
+        try:
+            _probe(transport, list(map(DeleteRangeRequest, keys)))
+        except KvError as error:
+            if error not in (DENIED, _TOO_MANY):
+                raise
+            if len(keys) == 1:
+                return set(keys)
+        else:
+            return set()
+    half = len(keys) // 2
+    return forbidden_keys(transport, keys[:half]) | forbidden_keys(transport, keys[half:])
+
+
 def check_deletable(transport: Failover[Any], requests: Sequence[DeleteRangeRequest]) -> None:
     """Check that the user may perform these deletions, without deleting anything.
 
@@ -40,10 +58,14 @@ def check_deletable(transport: Failover[Any], requests: Sequence[DeleteRangeRequ
         _check_batch(transport, requests[start : start + BATCH_MAX])
 
 
-def _check_batch(transport: Failover[Any], requests: Sequence[DeleteRangeRequest]) -> None:
+def _probe(transport: Failover[Any], requests: Sequence[DeleteRangeRequest]) -> None:
     operations = [RequestOp(request_delete_range=request) for request in requests]
+    run(KeyOperations(transport).txn((), (), operations, idempotent=True))
+
+
+def _check_batch(transport: Failover[Any], requests: Sequence[DeleteRangeRequest]) -> None:
     try:
-        run(KeyOperations(transport).txn((), (), operations, idempotent=True))
+        _probe(transport, requests)
     except KvError as error:
         if len(requests) > 1 and error in (DENIED, _TOO_MANY):
             half = len(requests) // 2

@@ -40,6 +40,11 @@ class PrefixActivity(NamedTuple):
             if is_unsupported(error) or any(kind.matches(error) for kind in hidden):
                 return cls()
             raise
+        return cls.of(status, prefix)
+
+    @classmethod
+    def of(cls, status: t.RolloutStatusResponse, prefix: bytes) -> PrefixActivity:
+        """Select the parts of a status that concern a prefix."""
         return cls(
             tuple(each for each in status.rollouts if each.in_progress and changes(each, prefix)),
             tuple(each for each in status.instances if each.error and not each.rollout),

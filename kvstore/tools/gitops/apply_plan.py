@@ -7,13 +7,18 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kvstore.errors import ConfigError
 from kvstore.types import (
+    BatchRequest,
     Compare,
     CompareResult,
     CompareTarget,
     DeleteRangeRequest,
+    KeyHint,
+    PolicyValidateRequest,
     PutRequest,
     RequestOp,
+    RolloutChange,
 )
+from kvstore.util.hints import Hint
 from kvstore.util.type_markers import TypeMarker, marker_of
 
 if TYPE_CHECKING:
@@ -43,10 +48,26 @@ class PlannedChange(NamedTuple):
 
     @property
     def kind(self) -> str:
-        """The kind of change: ``added``, ``changed`` or ``deleted``."""
+        """The kind of change: ``added``, ``changed``, ``deleted``, ``retyped`` or ``moved``."""
         if self.value is None:
             return "deleted"
-        return "added" if self.before is None else "changed"
+        if self.before is None:
+            return "added"
+        if self.value != self.before.value or not (self.hint or self.old_hint) or self.hint is None:
+            return "changed"
+        old, new = Hint.decode(self.old_hint), Hint.decode(self.hint)
+        return "moved" if old.kind == new.kind and old != new else "retyped"
+
+    @property
+    def changes_value(self) -> bool:
+        """Whether it changes more than a type or a position."""
+        return not self.marker and self.kind not in ("retyped", "moved")
+
+    @property
+    def new_type(self) -> str:
+        """The type that the key has afterward, or an empty string if it has none."""
+        hint = self.old_hint if self.hint is None else self.hint
+        return "" if self.value is None else Hint.decode(hint).kind
 
     @property
     def marker(self) -> TypeMarker | None:
@@ -58,9 +79,11 @@ class PlannedChange(NamedTuple):
         """The key whose value or type changes."""
         return marker.subject if (marker := self.marker) else self.key
 
-    def is_done(self, item: Item | None) -> bool:
-        """Check whether the key has the desired value, regardless of who wrote it."""
-        return self.value == (None if item is None else item.value)
+    def is_done(self, item: Item | None, hint: str = "") -> bool:
+        """Check whether the key has the desired value and hint, regardless of who wrote them."""
+        if item is None:
+            return self.value is None
+        return self.value == item.value and self.hint in (None, hint)
 
     def is_current(self, item: Item | None) -> bool:
         """Check whether the key is unchanged since the plan was made."""
@@ -77,6 +100,33 @@ class PlannedChange(NamedTuple):
             return RequestOp(request_delete_range=DeleteRangeRequest(self.key))
         keeps_lease = self.before is not None
         return RequestOp(request_put=PutRequest(self.key, self.value, ignore_lease=keeps_lease))
+
+    def for_rollout(self) -> RolloutChange:
+        """Return the change as a part of a rollout."""
+        return RolloutChange(
+            self.key,
+            _revision(self.before),
+            deleted=self.value is None,
+            value=self.value or b"",
+            hint=self.hint or "",
+            sets_hint=self.hint is not None,
+        )
+
+
+def batch_of(changes: Sequence[PlannedChange], conditions: list[Compare]) -> BatchRequest:
+    """Return the request that makes some changes in one revision, if all conditions hold."""
+    return BatchRequest(conditions, [each.operation() for each in changes], hints=_hints(changes))
+
+
+def validation_of(changes: Sequence[PlannedChange], *, whole: bool) -> PolicyValidateRequest:
+    """Return the request that checks changes, and if ``whole``, the rules that span keys."""
+    puts = [PutRequest(key, value) for key, _, value, *_ in changes if value is not None]
+    deletes = [DeleteRangeRequest(key) for key, _, value, *_ in changes if value is None]
+    return PolicyValidateRequest(puts, deletes, whole, _hints(changes))
+
+
+def _hints(changes: Sequence[PlannedChange]) -> list[KeyHint]:
+    return [KeyHint(c.key, c.hint) for c in changes if c.hint is not None and c.value is not None]
 
 
 def values_by_key(document: Document) -> dict[bytes, bytes]:

@@ -36,6 +36,7 @@ class ApplyLoop:
         states: The source to poll.
         prune: Delete keys that are not in the source.
         message: The message for every change; by default the subject of its commit.
+        types: Record the types of a file's values.
         pause: Sleeps for a number of seconds.
         clock: A monotonic clock.
     """
@@ -47,6 +48,7 @@ class ApplyLoop:
         *,
         prune: bool,
         message: str = "",
+        types: bool = True,
         pause: Callable[[float], None] = time.sleep,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
@@ -54,6 +56,7 @@ class ApplyLoop:
         self._states = states
         self._prune = prune
         self._message = message
+        self._types = types
         self._pause = pause
         self._clock = clock
         self._applied: object = None
@@ -102,7 +105,9 @@ class ApplyLoop:
         source = state.read()
         self._prefix = source.prefix
         self._check_cluster()
-        plan = self._retry(lambda: plan_for(self._store, source, prune=self._prune))
+        plan = self._retry(
+            lambda: plan_for(self._store, source, prune=self._prune, types=self._types)
+        )
         self._log_notices(state, list(plan.notices))
         plan.check_rollouts(any_key=False)
         if not plan.changes:

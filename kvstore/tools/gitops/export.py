@@ -93,7 +93,8 @@ def export_yaml(
     existing = Document(document.prefix, {})
     if target.exists():
         existing = read_document(target.read_bytes(), str(location))
-    document = with_masks(replacing(existing, str(location), document), secrets, existing.values)
+    document = replacing(existing, str(location), document, prune=prune)
+    document = with_masks(document, secrets, existing.values)
     others = only_in(existing, document)
     kept = {} if prune else others
     document = document._replace(values={**document.values, **kept}, is_exact=False)

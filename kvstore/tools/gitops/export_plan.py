@@ -57,7 +57,7 @@ def plan_export(
     previous = Document(document.prefix, {})
     if not is_new:
         previous = read_document(existing[SETTINGS], f"{source}/{SETTINGS}")
-        document = replacing(previous, source, document)
+        document = replacing(previous, source, document, prune=prune)
         if not prune:
             stale = only_in(previous, document)
             document = document._replace(values={**document.values, **stale})
@@ -110,7 +110,7 @@ def _value_in(path: str, content: bytes, document: Document) -> bytes:
     return content
 
 
-def replacing(existing: Document, source: str, document: Document) -> Document:
+def replacing(existing: Document, source: str, document: Document, *, prune: bool) -> Document:
     """Return the document that replaces an existing one, preserving its settings.
 
     Raises:
@@ -119,8 +119,11 @@ def replacing(existing: Document, source: str, document: Document) -> Document:
     if existing.prefix != document.prefix:
         prefix = existing.prefix.decode(errors="backslashreplace")
         raise ConfigError(f"{source} holds the prefix {prefix!r}: export elsewhere, or remove it")
+    kept = {name: hint for name, hint in existing.hints.items() if name not in document.values}
     return document._replace(
-        is_exact=document.is_exact or existing.is_exact, has_masks=existing.has_masks
+        is_exact=document.is_exact or existing.is_exact,
+        has_masks=existing.has_masks,
+        hints=document.hints if prune else {**kept, **document.hints},
     )
 
 

@@ -8,18 +8,28 @@ from datetime import datetime
 from typing import NamedTuple
 
 from kvstore.client import Client, Item, Store
+from kvstore.client.browse import key_version_of
 from kvstore.client.lowlevel import is_unknown_call, run
-from kvstore.client.prefix_history import read_state
+from kvstore.client.prefix_history import read_pages, state_request
 from kvstore.errors import Code, ErrorKind, KvError
-from kvstore.types import SYSTEM_PREFIX
+from kvstore.types import SYSTEM_PREFIX, PrefixStateRequest, PrefixStateResponse
 
 
 class Listing(NamedTuple):
-    """The unreserved keys under a prefix at one revision, and why some may be missing."""
+    """A prefix's unreserved keys and their hints at one revision, and why some may be missing."""
 
     revision: int
     items: Mapping[bytes, Item]
     warnings: Sequence[str] = ()
+    hints: Mapping[bytes, str] = {}
+
+    @classmethod
+    def of(cls, state: PrefixStateResponse) -> Listing:
+        """Convert a state that has the keys of all its pages."""
+        versions = {each.key: each.past for each in state.keys if each.past}
+        items = _by_key(filter(None, (key_version_of(*pair).item for pair in versions.items())))
+        hints = {key: versions[key].hint for key in items if versions[key].hint}
+        return cls(state.revision, items, state.warnings, hints)
 
 
 def read_listing(store: Store, prefix: bytes, at: int | datetime = 0) -> Listing:
@@ -28,21 +38,18 @@ def read_listing(store: Store, prefix: bytes, at: int | datetime = 0) -> Listing
     Raises:
         KvError: That revision is compacted, and the retained history does not cover it.
     """
+    request = (
+        state_request(prefix, at, reveal=True) if at else PrefixStateRequest(prefix, reveal=True)
+    )
     try:
-        # This also works with etcd and older members.
-        items = store.items(prefix, revision=_revision(store, at))
-        by_key = _by_key(items)
-        return Listing(items.revision, by_key)
-    except KvError as compacted:
-        if not (at and ErrorKind.COMPACTED.matches(compacted)):
+        return Listing.of(run(read_pages(store.transport, request)))
+    except KvError as error:
+        if not is_unknown_call(error):
             raise
-        try:
-            state = run(read_state(store.transport, prefix, at, reveal=True))
-        except KvError as error:
-            if is_unknown_call(error):
-                raise compacted from None
-            raise
-    return Listing(state.revision, _by_key(state.items), state.warnings)
+    # etcd and early versions have neither hints nor retained history.
+    items = store.items(prefix, revision=_revision(store, at))
+    by_key = _by_key(items)
+    return Listing(items.revision, by_key)
 
 
 @contextmanager

@@ -2,14 +2,25 @@
 
 from __future__ import annotations
 
+import os.path
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any, Final
 
-from kvstore.client import Item, Outcome, Store, op
+from kvstore.client import Store
+from kvstore.client.batch import write_batch
+from kvstore.client.lowlevel import run
 from kvstore.errors import ErrorKind, KvError, KvstoreError
 from kvstore.tools.common.permissions import check_writable
 from kvstore.tools.common.quoting import escape_bytes
-from kvstore.tools.gitops.apply_plan import PlannedChange, always_false, in_batches, size_of
+from kvstore.tools.gitops.apply_plan import (
+    PlannedChange,
+    always_false,
+    batch_of,
+    in_batches,
+    size_of,
+)
+from kvstore.tools.gitops.past import Listing, read_listing
+from kvstore.types import Compare, TxnResponse
 
 OPERATIONS_MAX: Final = 128
 BYTES_MAX: Final = 1024 * 1024
@@ -80,25 +91,28 @@ class PlanWriter:
         """
         if len(batches) > 1:
             for batch in batches:
-                if not self._txn(batch, [change.condition() for change in batch], writes=False):
+                if not self._send([], [change.condition() for change in batch]).succeeded:
                     self._check_done(batch)
         for batch in batches:
-            outcome = self._txn(batch, [change.condition() for change in batch], writes=True)
-            if not outcome:
+            response = self._send(batch, [change.condition() for change in batch])
+            if not response.succeeded:
                 # An earlier attempt may have succeeded, and its response was lost.
                 self._check_done(batch)
-            yield outcome.revision
+            assert response.header is not None, "response has no header"
+            yield response.header.revision
 
-    def _txn(self, batch: Sequence[PlannedChange], when: list[Any], *, writes: bool) -> Outcome:
-        then = [change.operation() for change in batch] if writes else []
-        outcome: Outcome = self._retry(lambda: self._store.txn(when=when, then=then))
-        return outcome
+    def _send(self, changes: Sequence[PlannedChange], conditions: list[Compare]) -> TxnResponse:
+        request = batch_of(changes, conditions)
+        response: TxnResponse = self._retry(
+            lambda: run(write_batch(self._store.transport, request))
+        )
+        return response
 
     def _size_error(self, batch: Sequence[PlannedChange]) -> KvError | None:
         """Return the server's error if the batch is too large for one transaction."""
         conditions = [always_false(batch[0].key), *(change.condition() for change in batch[1:])]
         try:
-            self._txn(batch, conditions, writes=True)
+            self._send(batch, conditions)
         except KvError as error:
             if is_too_large(error):
                 return error
@@ -107,12 +121,12 @@ class PlanWriter:
 
     def _check_done(self, batch: Sequence[PlannedChange]) -> None:
         """Raise an error unless every change in the batch is already in the store."""
-        reads = [op.get(change.key) for change in batch]
-        items: list[Item | None] = self._retry(lambda: self._store.txn(then=reads)).items
-        pairs = list(zip(batch, items, strict=True))
-        if not all(change.is_done(item) for change, item in pairs):
+        prefix = os.path.commonprefix([change.key for change in batch]) or b""  # noqa: RUF071 # keys
+        listing: Listing = self._retry(lambda: read_listing(self._store, prefix))
+        items, hints = listing.items, listing.hints
+        if not all(each.is_done(items.get(each.key), hints.get(each.key, "")) for each in batch):
             raise ConcurrentChangeError(
-                [change.key for change, item in pairs if not change.is_current(item)]
+                [each.key for each in batch if not each.is_current(items.get(each.key))]
             )
 
 

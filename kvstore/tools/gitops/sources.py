@@ -53,7 +53,8 @@ class SourceKeys(NamedTuple):
         warnings: Problems that did not prevent reading.
         is_prefix_inferred: Whether the prefix is only what the keys have in common.
         has_masks: Whether the export replaced secret values with the mask.
-        has_types: Whether it decides the types of its keys, even of those without a marker.
+        has_types: Whether it decides the types of its keys, even of those without a hint.
+        hints: The encoded hints, by key without the prefix.
         commit: The Git commit that the keys come from, if any.
         subject: Reads the subject of that commit; empty if the files differ from it.
         baseline: The versions that the files were exported from, if they were.
@@ -67,6 +68,7 @@ class SourceKeys(NamedTuple):
     is_prefix_inferred: bool = False
     has_masks: bool = False
     has_types: bool = False
+    hints: Mapping[bytes, str] = {}
     commit: str = ""
     subject: Callable[[], str] = str
     baseline: Baseline | None = None
@@ -115,9 +117,15 @@ class _Snapshot(NamedTuple):
                 source=self.label,
                 profile=profile,
             )
-            keys = SourceKeys(file.document.prefix, file.values, has_masks=file.document.has_masks)
-            keys = keys._replace(warnings=file.warnings, has_types=file.markers is not None)
-            return keys._replace(is_prefix_inferred=file.is_prefix_inferred)
+            return SourceKeys(
+                file.document.prefix,
+                file.document.values,
+                warnings=file.warnings,
+                is_prefix_inferred=file.is_prefix_inferred,
+                has_masks=file.document.has_masks,
+                has_types=file.has_types,
+                hints=file.document.hints,
+            )
         if file_format or profile:
             option = "--format" if file_format else "--profile"
             raise ConfigError(f"{option} applies to a single file, but {self.label} is a folder")
@@ -126,7 +134,7 @@ class _Snapshot(NamedTuple):
         keys = SourceKeys(
             document.prefix, document.values, self.content.skipped, tree.ignored, tree.warnings
         )
-        return keys._replace(has_masks=document.has_masks)
+        return keys._replace(has_masks=document.has_masks, hints=document.hints)
 
 
 def _read_files(snapshot: _Snapshot, location: Path, options: ReadOptions) -> SourceKeys:

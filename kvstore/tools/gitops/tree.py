@@ -13,7 +13,7 @@ from kvstore.tools.gitops.normalize import needs_exactness, value_of
 from kvstore.tools.gitops.yaml_file import Document, read_document, write_document
 
 SETTINGS: Final = ".kvstore.yaml"
-"""A folder's settings file: the prefix, and type markers, and keys too long for a file name."""
+"""A folder's settings file: the prefix, the hints, and keys too long for a file name."""
 PROBLEMS_MAX: Final = 20
 """The maximum number of invalid files listed in an error."""
 

@@ -11,10 +11,11 @@ from kvstore.shared.policy.scope import PrefixValues, is_lock_key
 from kvstore.shared.policy.time_limit import TimeLimit, TimeLimitExceeded
 from kvstore.tools.common.policies import Policies
 from kvstore.tools.common.quoting import escape_bytes, escape_text
-from kvstore.tools.gitops.apply_plan import PlannedChange
+from kvstore.tools.gitops.apply_plan import PlannedChange, validation_of
+from kvstore.tools.gitops.past import read_listing
 from kvstore.tools.gitops.plan import Plan
 from kvstore.tools.gitops.plan_writer import is_too_large
-from kvstore.types import SYSTEM_PREFIX, DeleteRangeRequest, Policy, PutRequest, Violation
+from kvstore.types import SYSTEM_PREFIX, Policy, Violation, calls
 
 LOCAL_SECONDS: Final = 60.0
 """The CPU time limit for checking one policy's rules that span keys in this process."""
@@ -57,7 +58,7 @@ def _check_locally(
     from kvstore.shared.policy.validator import PolicyValidator
 
     try:
-        items = store.items(policy.prefix)
+        listing = read_listing(store, policy.prefix)
     except KvError as error:
         if not ErrorKind.PERMISSION_DENIED.matches(error):
             raise
@@ -66,9 +67,10 @@ def _check_locally(
             f"read permission on '{escape_bytes(policy.prefix)}'; or apply them in parts"
         ) from error
     values: dict[bytes, bytes | None] = {
-        item.key_bytes: item.value for item in items if not is_lock_key(item.key_bytes, item.lease)
+        key: item.value for key, item in listing.items.items() if not is_lock_key(key, item.lease)
     }
     values |= {change.key: change.value for change in changes}
+    hints = {**listing.hints, **{each.key: each.hint for each in changes if each.hint is not None}}
     scope, policies = PrefixValues(policy), Policies.read(store.transport, policy.prefix)
     for key, value in values.items():
         if (
@@ -76,12 +78,15 @@ def _check_locally(
             and key.startswith(policy.prefix)
             and not key.startswith(SYSTEM_PREFIX)
         ):
-            scope.add(key, value, policies.match(key))
+            scope.add(key, value, policies.match(key), hints.get(key, ""))
     limit = TimeLimit(LOCAL_SECONDS)
     try:
         validator = PolicyValidator(policy, limit)
-        parsed = {key: validator.read_value(key, data, limit) for key, data in scope.own.items()}
-        return validator.check_prefix(parsed, list(scope.nested), limit)
+        parsed = {
+            key: validator.read_value(key, data, limit, scope.hints.get(key, ""))
+            for key, data in scope.own.items()
+        }
+        return validator.check_prefix(parsed, list(scope.nested), limit, scope.hints)
     except TimeLimitExceeded:
         message = (
             f"validation took more than {LOCAL_SECONDS:g} s; use policies with longer prefixes"
@@ -101,9 +106,8 @@ def _validate_in_parts(store: Store, changes: Sequence[PlannedChange]) -> None:
 
 
 def _validate(store: Store, changes: Sequence[PlannedChange], *, whole: bool) -> None:
-    puts = [PutRequest(key, value) for key, _, value, *_ in changes if value is not None]
-    deletes = [DeleteRangeRequest(key) for key, _, value, *_ in changes if value is None]
-    response = Client.of(store.transport).policy_validate(puts, deletes, whole=whole)
+    request = validation_of(changes, whole=whole)
+    response = Client.of(store.transport).call(calls.POLICY_VALIDATE, request)
     _raise_if_any(response.violations, more=response.more)
 
 

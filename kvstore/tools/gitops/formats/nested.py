@@ -52,6 +52,7 @@ class Table(NamedTuple):
 
 
 Node: TypeAlias = "Scalar | Table | list[Node]"
+NamePath: TypeAlias = tuple[bytes, ...]
 
 
 class FormatError(Exception):
@@ -109,6 +110,15 @@ def flatten(root: Table) -> dict[bytes, bytes]:
                     value.text if isinstance(value, Scalar) else _json(value, key, depth).encode()
                 )
     return values
+
+
+def leaves(table: Table, parent: NamePath = ()) -> Iterator[tuple[NamePath, Entry]]:
+    """Yield the path and entry of each key that ``flatten`` has returned, in the file's order."""
+    for entry in table.entries:
+        if isinstance(entry.value, Table) and entry.value.entries:
+            yield from leaves(entry.value, (*parent, entry.name))
+        else:
+            yield (*parent, entry.name), entry
 
 
 def _unique(table: Table, parent: bytes) -> Iterator[Entry]:

@@ -13,16 +13,17 @@ import yaml
 from kvstore.errors import ConfigError
 from kvstore.tools.common.quoting import escape_bytes
 from kvstore.tools.gitops.formats.json_tree import read_json, standard_json
-from kvstore.tools.gitops.formats.nested import DEPTH_MAX, FormatError, Node, Table, flatten
+from kvstore.tools.gitops.formats.nested import DEPTH_MAX, FormatError, Node, Table, flatten, leaves
 from kvstore.tools.gitops.formats.profiles import FileDocument, ProfileError, select_profile
 from kvstore.tools.gitops.formats.round_trip import file_types
 from kvstore.tools.gitops.formats.store_exports import read_export
 from kvstore.tools.gitops.formats.yaml_tree import read_yaml
 from kvstore.tools.gitops.tree import placeholder_problem
 from kvstore.tools.gitops.yaml_file import FIELDS, Document, read_document
+from kvstore.util.hints import Hint, slashes_of
+from kvstore.util.ranks import assign_ranks
 from kvstore.util.schema_shape import completed_prefix
 from kvstore.util.text_encoding import decode_text
-from kvstore.util.type_markers import DOTTED, TypeMarker
 from kvstore.util.yaml_reader import YamlError, yaml_events
 
 FORMATS: Final = ("yaml", "json", "toml", "env", "properties", "ini")
@@ -66,18 +67,13 @@ class ConvertedFile(NamedTuple):
         warnings: Information in the file that the keys do not preserve.
         is_prefix_inferred: Whether the prefix is only what the keys have in common, so that the
             file does not describe other keys under it.
-        markers: The names of the keys' type markers, or None for an export, whose keys include any.
+        has_types: Whether it is a configuration file, which decides the types of all its keys.
     """
 
     document: Document
     warnings: Sequence[str] = ()
     is_prefix_inferred: bool = False
-    markers: Sequence[bytes] | None = None
-
-    @property
-    def values(self) -> dict[bytes, bytes]:
-        """The values and markers, by key without the prefix."""
-        return {**self.document.values, **dict.fromkeys(self.markers or (), b"")}
+    has_types: bool = False
 
 
 def read_file(
@@ -133,11 +129,22 @@ def read_file(
         raise MissingPrefixError(
             f"{source} does not name a prefix for its keys: pass one, such as --prefix config/app/"
         )
-    kinds = file_types(table, values, warnings.append, is_flat=chosen in FLAT_FORMATS)
-    if chosen == "properties" and any(b"." in key or b"[" in key for key in values):
-        kinds[b""] = DOTTED
-    markers = [TypeMarker(*each).key for each in kinds.items()]
-    return ConvertedFile(Document(completed_prefix(prefix), values), warnings, markers=markers)
+    hints = hints_of(table, values, chosen, warnings.append)
+    document = Document(completed_prefix(prefix), values, hints=hints)
+    return ConvertedFile(document, warnings, has_types=True)
+
+
+def hints_of(
+    root: Table, values: Mapping[bytes, bytes], file_format: str, warn: Callable[[str], None]
+) -> dict[bytes, str]:
+    """Return the encoded hint of each key of a flattened file, in the file's order."""
+    kinds = file_types(root, values, warn, is_flat=file_format in FLAT_FORMATS)
+    is_dotted = file_format == "properties" and any(b"." in key or b"[" in key for key in values)
+    hints = {}
+    for (path, _), rank in zip(leaves(root), assign_ranks([""] * len(values)), strict=True):
+        key = b"/".join(path)
+        hints[key] = Hint(kinds.get(key, ""), rank, slashes_of(path), is_dotted).encode()
+    return hints
 
 
 def parse_file(

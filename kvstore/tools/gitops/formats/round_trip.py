@@ -12,11 +12,10 @@ from kvstore.tools.gitops.formats.nested import Entry, Node, Scalar, Table
 from kvstore.util.layered_document import EXTENSIONS, typed_value
 from kvstore.util.values import parse_scalar, without_newline
 
-_AS_ONE_VALUE: Final = (
-    "rename it, or store a JSON or YAML file whole with 'kvstore put PREFIX/ < FILE'"
+_EMPTY_NAME: Final = (
+    "an empty name does not read back: rename it, or store a JSON or YAML file whole with "
+    "'kvstore put PREFIX/ < FILE'"
 )
-_SLASH: Final = f"a slash in a name reads back as nesting: {_AS_ONE_VALUE}"
-_EMPTY_NAME: Final = f"an empty name does not read back: {_AS_ONE_VALUE}"
 _BINARY: Final = "a document cannot hold binary data: remove !!binary to store the base64 text"
 _TOO_LARGE: Final = "too large to read back with its type: quote the number, or split the list"
 _LIKE_DOCUMENT: Final = re.compile(r"\A\s*\Z|^[ \t]*[-[{?!&]|:(?:\s|\Z)", re.MULTILINE)
@@ -26,7 +25,7 @@ _LIKE_DOCUMENT: Final = re.compile(r"\A\s*\Z|^[ \t]*[-[{?!&]|:(?:\s|\Z)", re.MUL
 def file_types(
     root: Table, values: Mapping[bytes, bytes], warn: Callable[[str], None], *, is_flat: bool
 ) -> dict[bytes, str]:
-    """Return the kind of each key that would not read back without a type marker.
+    """Return the kind of each key that would not read back without one.
 
     Args:
         root: The parsed file.
@@ -42,8 +41,8 @@ def file_types(
             key = parent + name
             if caveat:
                 problems[caveat][key] = None
-            if not name or b"/" in name:
-                problems[_SLASH if name else _EMPTY_NAME][key] = None
+            if not name:
+                problems[_EMPTY_NAME][key] = None
             if isinstance(node, Table) and node.entries:
                 pending.append((key + b"/", node))
                 continue

@@ -74,7 +74,12 @@ documents = st.recursive(
 )
 
 
-def built(layers: dict[str, dict[str, Any]], schemas: dict[str, Any], name: str = "json") -> bytes:
+def built(
+    layers: dict[str, dict[str, Any]],
+    schemas: dict[str, Any],
+    name: str = "json",
+    hints: Any = None,
+) -> bytes:
     limit = TimeLimit(60)
     policies = [
         Policy(prefix.encode(), schema="" if schema is None else json.dumps(schema))
@@ -83,7 +88,7 @@ def built(layers: dict[str, dict[str, Any]], schemas: dict[str, Any], name: str 
     encoded = [(prefix.encode(), as_bytes(values)) for prefix, values in layers.items()]
     validator_of = cache(partial(PolicyValidator, limit=limit))
     return build_document(
-        [Layer.of(*each, {}) for each in encoded],
+        [Layer.of(*each, hints or {}) for each in encoded],
         policies,
         name,
         validator_of,

@@ -8,8 +8,18 @@ from kvstore.client import UnknownOutcomeError
 from kvstore.errors import Code
 from kvstore.tools.gitops.apply_plan import changes_of
 from kvstore.tools.gitops.plan_writer import ConcurrentChangeError, PlanWriter
+from kvstore.types import TxnRequest, calls
 
 pytest_plugins = ["kvstore.testing.fixtures"]
+
+
+def without_batches(monkeypatch):
+    """Limit plans to ordinary transactions, as etcd and 0.4.0 do."""
+
+    def write_txn(transport, batch):
+        return transport.invoke(calls.TXN, TxnRequest(batch.compare, batch.success))
+
+    monkeypatch.setattr("kvstore.tools.gitops.plan_writer.write_batch", write_txn)
 
 
 def changes(db, wanted: dict[str, str]):
