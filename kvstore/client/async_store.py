@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from datetime import datetime
-from typing import TYPE_CHECKING, Literal, TypeAlias, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Literal, TypeAlias, TypeVar, overload
 
 from kvstore.client.browse import (
     AsyncChildren,
@@ -14,6 +14,7 @@ from kvstore.client.browse import (
     read_history,
     read_revisions,
 )
+from kvstore.client.documents import apply_document
 from kvstore.client.kv import KeyOperations
 from kvstore.client.lease import TTL_SECONDS, AsyncLease, BaseLease
 from kvstore.client.models import Change, Item, Pages, Resynced, TxnResult, range_of
@@ -38,7 +39,7 @@ from kvstore.client.transport.json_codec import Data, as_bytes
 from kvstore.client.transport.sync_bridge import AsyncIteratorBase, AsyncScope
 from kvstore.client.watch.changes import AsyncChanges
 from kvstore.client.watch.status import OnStatus
-from kvstore.types import DEFAULT_STEPS, Compare, RequestOp, SearchPlace
+from kvstore.types import DEFAULT_STEPS, Compare, ConfigApplyResponse, RequestOp, SearchPlace
 
 if TYPE_CHECKING:
     from typing import Unpack
@@ -181,6 +182,35 @@ class AsyncStore(AsyncScope):
         """Restore the keys that a prefix had in one transaction, and return its revision."""
         with attributed(message):
             return await revert(self._transport, prefix, to)
+
+    async def apply(
+        self,
+        prefix: Data,
+        document: Mapping[str, Any] | Data,
+        *,
+        format: str = "yaml",  # noqa: A002  # matches REST
+        profile: str = "",
+        patch: bool = False,
+        dry_run: bool = False,
+        if_match: str = "",
+        steps: Sequence[str] = (),
+        bake: float = 60.0,
+        message: str = "",
+    ) -> ConfigApplyResponse:
+        """Make the keys under a prefix match a document in one revision, and return the changes."""
+        with attributed(message):
+            return await apply_document(
+                self._transport,
+                prefix,
+                document,
+                file_format=format,
+                profile=profile,
+                patch=patch,
+                dry_run=dry_run,
+                if_match=if_match,
+                steps=steps,
+                bake=bake,
+            )
 
     async def start_revert(
         self,

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import inspect
 import os
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime
-from typing import Literal, TypeAlias, TypeVar, Unpack, overload
+from typing import Any, Literal, TypeAlias, TypeVar, Unpack, overload
 
 from kvstore.client.browse import (
     Children,
@@ -15,6 +15,7 @@ from kvstore.client.browse import (
     read_history,
     read_revisions,
 )
+from kvstore.client.documents import apply_document
 from kvstore.client.kv import KeyOperations
 from kvstore.client.lease import TTL_SECONDS, BaseLease, Lease
 from kvstore.client.models import Change, Item, Pages, Resynced, TxnResult, range_of
@@ -40,7 +41,7 @@ from kvstore.client.transport.sync import Transport
 from kvstore.client.transport.sync_bridge import BlockingIterator, BlockingScope, run
 from kvstore.client.watch.changes import Changes
 from kvstore.client.watch.status import OnStatus
-from kvstore.types import DEFAULT_STEPS, Compare, RequestOp, SearchPlace
+from kvstore.types import DEFAULT_STEPS, Compare, ConfigApplyResponse, RequestOp, SearchPlace
 
 T = TypeVar("T")
 OnLost: TypeAlias = Callable[[], object] | None
@@ -277,6 +278,55 @@ class Store(BlockingScope):
         """
         with attributed(message):
             return run(revert(self._transport, prefix, to))
+
+    def apply(
+        self,
+        prefix: Data,
+        document: Mapping[str, Any] | Data,
+        *,
+        format: str = "yaml",  # noqa: A002  # matches REST
+        profile: str = "",
+        patch: bool = False,
+        dry_run: bool = False,
+        if_match: str = "",
+        steps: Sequence[str] = (),
+        bake: float = 60.0,
+        message: str = "",
+    ) -> ConfigApplyResponse:
+        """Make the keys under a prefix match a document in one revision, and return the changes.
+
+        Keys that the document lacks are deleted. Warnings are returned, and also logged.
+
+        Args:
+            prefix: The prefix of the document's keys.
+            document: A mapping, or the content of a file.
+            format: ``yaml``, ``json``, ``toml``, ``env``, ``properties`` or ``ini``.
+            profile: The Spring profile to read from a file with several documents.
+            patch: Treat the document as a JSON Merge Patch: other keys stay, and None deletes one.
+            dry_run: Only check the write.
+            if_match: Write only if the keys are unchanged since the result with this ``etag``.
+            steps: Start a rollout with these counts or percentages of instances instead.
+            bake: The seconds for which the instances of each step must stay alive.
+            message: The reason for the change.
+
+        Raises:
+            KvError: The document is invalid, violates a policy, or ``if_match`` is stale.
+        """
+        with attributed(message):
+            return run(
+                apply_document(
+                    self._transport,
+                    prefix,
+                    document,
+                    file_format=format,
+                    profile=profile,
+                    patch=patch,
+                    dry_run=dry_run,
+                    if_match=if_match,
+                    steps=steps,
+                    bake=bake,
+                )
+            )
 
     def start_revert(
         self,

@@ -16,6 +16,7 @@ from kvstore.types.cluster import *
 from kvstore.types.concurrency import *
 from kvstore.types.credentials import *
 from kvstore.types.discovery import *
+from kvstore.types.documents import *
 from kvstore.types.kv import *
 from kvstore.types.lease import *
 from kvstore.types.maintenance import *

@@ -178,6 +178,16 @@ ROLLOUT_UPDATE: Final = Rpc(
     learners=Learners.NO, retry=Retry.SAFE,
 )
 
+# --- kvstorepb.Documents --------------------------------------------------------------------------
+
+CONFIG_APPLY: Final = Rpc(
+    "config_apply", t.ConfigApplyRequest, t.ConfigApplyResponse, Shape.UNARY,
+    rpc="/kvstorepb.Documents/Apply", path="/config/apply",
+    rest=(Rest("PUT", "/v1/config"), Rest("PATCH", "/v1/config")),
+    access=Access.READ_PREFIX, lane=Lane.EXEMPT, effect=Effect.WRITE,
+    learners=Learners.NO, retry=Retry.IF_READ_ONLY,
+)
+
 # --- etcdserverpb.Watch ---------------------------------------------------------------------------
 
 WATCH: Final = Rpc(

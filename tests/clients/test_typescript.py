@@ -44,6 +44,7 @@ def test_generated_client_compiles_and_works(tmp_path: Path) -> None:
     finally:
         cluster.close()
     assert json.loads(output) == {
+        "document": {"port": 80},
         "kept": [3],
         "succeeded": True,
         "keys": [["app/a", "1", 1]],

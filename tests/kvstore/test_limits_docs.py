@@ -12,6 +12,7 @@ from kvstore.member.node import layers, lease_manager, login_queue, node
 from kvstore.member.node.backup.snapshot_export import EXPORTS_MAX
 from kvstore.member.rpc import lock_waiters, maintenance
 from kvstore.member.rpc.credentials import failed_logins
+from kvstore.member.rpc.documents import handlers as document_handlers
 from kvstore.member.rpc.fairness.fair_queue import JOBS_MAX
 from kvstore.member.server import inflight, routes
 from kvstore.member.server.grpc import framing
@@ -23,6 +24,8 @@ from kvstore.shared.http.tls.transport import HANDSHAKE_SECONDS_MAX
 from kvstore.shared.runtime.throttled_log import INTERVAL_SECONDS
 from kvstore.store.auth.service_accounts import RETIRED_MAX
 from kvstore.store.watch.limits import WatchLimits
+from kvstore.tools.documents.body import KEYS_BYTES_MAX, SEPARATORS_MAX
+from kvstore.types import BATCH_CHANGES_MAX, DOCUMENT_LEAVES_MAX
 
 PAGE = (Path(__file__).parents[2] / "docs" / "reference" / "limits.md").read_text()
 API, WATCH, CONFIG = ApiLimits(), WatchLimits(), ServerConfig()
@@ -51,6 +54,11 @@ DEFAULTS: dict[str, int | str] = {
     "gRPC fields or JSON values per request": API.fields_max,
     "Fields in a gRPC message without repeated fields": decode.FLAT_FIELDS_MAX,
     "Nesting of messages": decode.DEPTH_MAX,
+    "Leaves of a [document](rest.md#documents) in a request": DOCUMENT_LEAVES_MAX,
+    "Lines, commas and brackets in that document": SEPARATORS_MAX,
+    "Total size of its keys": size(KEYS_BYTES_MAX),
+    "Stored keys under its prefix": BATCH_CHANGES_MAX,
+    "Pending document writes and reads of stored text": document_handlers.PENDING_MAX,
     "Response to a read": size(CONFIG.response_bytes_max),
     "Store": size(QUOTA_DEFAULT_BYTES),
     "URL and headers": size(head_parser.HEAD_BYTES_MAX),

@@ -10,6 +10,7 @@ from kvstore.member.rpc.cluster import ClusterHandlers
 from kvstore.member.rpc.credentials.issuers import IssuerVerifier
 from kvstore.member.rpc.credentials.last_use import LastUse
 from kvstore.member.rpc.credentials.tokens import ServiceTokens
+from kvstore.member.rpc.documents.handlers import DocumentHandlers
 from kvstore.member.rpc.drain_status import DrainHandlers
 from kvstore.member.rpc.election import ElectionHandlers
 from kvstore.member.rpc.fairness.scheduler import Scheduler
@@ -49,6 +50,7 @@ class ServiceHandlers(NamedTuple):
     policies: PolicyHandlers
     rollouts: RolloutHandlers
     documents: Documents
+    document_edits: DocumentHandlers
     watch: WatchHandlers
     lease: LeaseHandlers
     cluster: ClusterHandlers
@@ -108,6 +110,7 @@ def create_handlers(node: Node, formats: Formats) -> ServiceHandlers:
     scheduler = Scheduler(backend)
     node.before_stop.append(scheduler.stop)
     auth = AuthHandlers(backend, node.auth_worker)
+    documents = Documents(access, checker, tasks)
     return ServiceHandlers(
         backend,
         waiters,
@@ -116,7 +119,9 @@ def create_handlers(node: Node, formats: Formats) -> ServiceHandlers:
         HistoryHandlers(backend),
         policies,
         rollouts,
-        Documents(access, checker, tasks),
+        documents,
+        # Its own thread, so that a large file does not delay the validation of other writes.
+        DocumentHandlers(access, documents, Workers(node.new_lane, node.clock), tasks),
         watch,
         lease,
         ClusterHandlers(

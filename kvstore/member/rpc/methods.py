@@ -1,5 +1,7 @@
 """The handler of each row in ``CALLS``."""
 
+from functools import partial
+
 from kvstore.member.rpc.handlers import ServiceHandlers
 
 
@@ -34,6 +36,8 @@ class RpcMethods:
         self.rollout_status = handlers.rollouts.rollout_status
         self.rollout_start = handlers.rollouts.rollout_start
         self.rollout_update = handlers.rollouts.rollout_update
+
+        self.config_apply = partial(handlers.document_edits.config_apply, self)
 
         self.open_watch = handlers.watch.open_watch
 

@@ -43,7 +43,13 @@ export async function run(baseUrl: string): Promise<unknown> {
   ) as Schemas["ConfigView"];
   const range = required(await api.POST("/v3/kv/range", { body: { key: btoa("app/a") } }));
 
+  required(await api.PATCH("/v1/config", { params: { query: { prefix: "file/" } }, body: { port: 80 } }));
+  const document = required(
+    await api.GET("/v1/config", { params: { query: { prefix: ["file/"], format: "json" } } }),
+  );
+
   return {
+    document,
     kept: policies.map((policy): number => policy.keep_versions),
     succeeded: txn.succeeded,
     keys: keys.map((key) => [key.key, key.value, key.version]),

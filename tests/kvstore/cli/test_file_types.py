@@ -21,13 +21,18 @@ from kvstore.client.lowlevel import run as finish
 from kvstore.client.recipes.config_feed import BaseConfigFeed, ConfigView
 from kvstore.client.settings.model import Model
 from kvstore.errors import ConfigError, KvError
+from kvstore.testing import MemoryServer
 from kvstore.tools.gitops.formats.reader import read_file
 from kvstore.tools.gitops.formats.syntax import syntax_warnings
+from kvstore.tools.gitops.marker_plan import markers_for
+from kvstore.tools.gitops.past import read_listing
 from kvstore.tools.programs.environment import flat_keys, variables_of
 from kvstore.tools.programs.feed import merged_keys
 from kvstore.tools.rollout.api import RolloutApi
 from kvstore.types import UpgradeResponse
+from kvstore.util.hints import Hint
 from kvstore.util.type_markers import RETYPED_MAX
+from tests.kvstore.cli.conftest import ask_in_memory
 from tests.kvstore.cli.test_safe_changes import set_policy
 from tests.kvstore.shared.policy.test_document import (
     as_bytes,
@@ -37,6 +42,8 @@ from tests.kvstore.shared.policy.test_document import (
     sourced,
     strings,
 )
+from tests.kvstore.tools.gitops.test_plan_writer import without_batches
+from tests.support.upgrades import created_at
 
 pytest_plugins = ["kvstore.testing.fixtures"]
 
@@ -74,8 +81,10 @@ def leaves(value: Any, path: str = "", *, in_lists: bool):
 
 
 def layer_of(name: str, text: str) -> dict[str, str]:
-    document, _, _, markers = read_file(text.encode(), name, prefix=b"app/")
-    values = {**document.values, **dict.fromkeys(markers or (), b"")}
+    """Return a file's keys with type markers, as state format 6 stores them."""
+    document = read_file(text.encode(), name, prefix=b"app/").document
+    markers = markers_for({key: Hint.decode(hint) for key, hint in document.hints.items()})
+    values = {**document.values, **dict.fromkeys(markers, b"")}
     return {key.decode(): value.decode() for key, value in values.items()}
 
 
@@ -155,7 +164,24 @@ def stored(db, prefix="app/") -> dict[str, str]:
 
 
 def document(db, prefix="app/", schemas=None) -> Any:
-    return json.loads(built({prefix: stored(db, prefix)}, schemas or {}))
+    hints = read_listing(db, prefix.encode()).hints
+    relative = {key[len(prefix) :]: hint for key, hint in hints.items()}
+    return json.loads(built({prefix: stored(db, prefix)}, schemas or {}, hints=relative))
+
+
+@pytest.fixture(params=[6, 7], ids=["markers", "hints"])
+def state_format(request) -> int:
+    return int(request.param)
+
+
+@pytest.fixture
+def kvstore_server(state_format):
+    with created_at(state_format), MemoryServer() as server:
+        yield server
+
+
+with_markers = pytest.mark.parametrize("state_format", [6])
+with_hints = pytest.mark.parametrize("state_format", [7])
 
 
 @pytest.fixture
@@ -169,7 +195,7 @@ def apply(run, db, tmp_path):
     return apply
 
 
-def test_types_survive_an_export_and_a_revert(run, db, apply, tmp_path):
+def test_types_survive_an_export_and_a_revert(run, db, apply, tmp_path, state_format):
     set_policy(db, secret=True, prefix=b"app/db/")
     assert "5 added, revision" in apply(SHOP)
     revision = db.get("app/debug").revision
@@ -180,7 +206,8 @@ def test_types_survive_an_export_and_a_revert(run, db, apply, tmp_path):
     assert run("apply", "-y", "--prefix=copy/", str(tmp_path / "out"))[0] == 0
     assert document(db, "copy/") == yaml.safe_load(SHOP)
     apply("debug: 'false'\n", "--prune")
-    assert stored(db) == {"debug": "false", ".types/debug=string/": ""}
+    markers = {".types/debug=string/": ""} if state_format == 6 else {}
+    assert stored(db) == {"debug": "false"} | markers
     assert run("revert", "--prefix=app/", f"--to={revision}")[0] == 0
     assert document(db) == yaml.safe_load(SHOP)
 
@@ -268,6 +295,7 @@ def test_one_change_to_a_large_untyped_file_stays_small(db, apply):
     assert (document(db)["port"], document(db)["k0"]) == (80, "1")
 
 
+@with_markers
 def test_markers_do_not_count_toward_the_operation_limit(run, db, apply):
     apply(numbered(128, 1))
     apply(numbered(128, "true"))
@@ -282,7 +310,9 @@ def test_markers_do_not_count_toward_the_operation_limit(run, db, apply):
 
 
 @pytest.mark.long
-def test_each_transaction_has_the_markers_of_its_keys(db, apply):
+@with_markers
+def test_each_transaction_has_the_markers_of_its_keys(db, apply, monkeypatch):
+    without_batches(monkeypatch)
     apply(numbered(129, 1))
     revisions = {item.key: item.revision for item in db.items("app/")}
     assert len(set(revisions.values())) == 2
@@ -290,6 +320,7 @@ def test_each_transaction_has_the_markers_of_its_keys(db, apply):
 
 
 @pytest.mark.long
+@with_markers
 def test_only_canaries_see_the_types_of_a_full_rollout(run, db, apply, tmp_path):
     apply(numbered(128, 1))
     (file := tmp_path / "app.yaml").write_text(numbered(128, "'1'"))
@@ -318,22 +349,23 @@ def test_only_canaries_see_the_types_of_a_full_rollout(run, db, apply, tmp_path)
 
 
 @pytest.mark.parametrize(
-    ("status", "port", "fix"),
+    "status",
     [
-        (UpgradeResponse(None, 5, 5), "80", "once every member runs"),
-        (UpgradeResponse(None, 5, 6, ["b supports only state format 5"]), "80", "once every"),
-        (UpgradeResponse(None, 5, 6), 80, "upgrade finalize"),
+        UpgradeResponse(None, 5, 5),
+        UpgradeResponse(None, 5, 6, ["b supports only state format 5"]),
+        UpgradeResponse(None, 5, 6),
     ],
 )
-def test_markers_wait_for_members_that_accept_them(
-    run, db, tmp_path, monkeypatch, status, port, fix
+@with_markers
+def test_markers_wait_until_a_rollback_cannot_change_the_document(
+    run, db, tmp_path, monkeypatch, status
 ):
     monkeypatch.setattr(Client, "upgrade", lambda _: status)
     set_policy(db, prefix=b"app/db/", schema='{"type": "object"}')
     (file := tmp_path / "app.yaml").write_text("port: 80\ndb: {size: 1}\n")
     code, _, errors = run("apply", "-y", "--prefix=app/", str(file))
-    assert (code, fix in errors) == (0, True)
-    assert document(db) == {"port": port, "db": {"size": "1"}}
+    assert (code, "upgrade finalize" in errors) == (0, True)
+    assert document(db) == {"port": "80", "db": {"size": "1"}}
     assert run("diff", "--prefix=app/", str(file))[:2] == (0, b"")
 
 
@@ -346,6 +378,7 @@ def test_marker_of_a_deleted_key_is_no_difference(run, db, apply, tmp_path):
     assert stored(db) == {"name": "shop"}
 
 
+@with_markers
 def test_prune_keeps_the_type_of_a_skipped_key(run, db, apply, tmp_path):
     apply("a: 1\nb: 2\n.c: 3\n")
     run("export", "app/", str(folder := tmp_path / "out"))
@@ -365,6 +398,76 @@ def test_export_does_not_undo_a_later_change_of_type(run, apply, tmp_path):
     assert changes == [{"change": "retyped", "key": "app/port", "type": "number"}]
 
 
+@pytest.mark.parametrize("location", ["out", "out.yaml"])
+@with_hints
+def test_order_and_slashes_survive_an_export(run, db, apply, tmp_path, location):
+    apply(text := "z: {/api/: '', x.io/y: 1}\na: [1]\n")
+    run("export", "app/", path := str(tmp_path / location))
+    assert run("diff", path)[:2] == (0, b"")
+    run("apply", "-y", "--prefix=copy/", path)
+    assert json.dumps(document(db, "copy/")) == json.dumps(yaml.safe_load(text))
+    assert apply("a: [1]\nz: {/api/: '', x.io/y: 1}\n").startswith("moved app/a\n1 moved")
+
+
+@with_markers
+def test_slashes_and_order_are_reported_until_the_upgrade_is_final(run, db, tmp_path):
+    (file := tmp_path / "a.properties").write_text("z=1\na/b=1")
+    errors = run("apply", "-y", "--prefix=app/", str(file))[2]
+    assert ("app/a/b: a slash" in errors, "sorted by name" in errors) == (True, True)
+
+
+@pytest.mark.parametrize(("addition", "options"), [("", ["--force"]), ("name: shop\n", [])])
+@with_hints
+def test_next_change_replaces_markers_in_one_revision(run, db, apply, tmp_path, addition, options):
+    for key, value in layer_of("a.yaml", SHOP).items():
+        db.put(f"app/{key}", value)
+    run("export", "app/", folder := str(tmp_path / "out"))
+    assert apply(SHOP) == "nothing to change\n"
+    apply(SHOP + addition, *options)
+    assert len({item.revision for item in db.items("app/")}) == 1
+    assert json.dumps(document(db)) == json.dumps(yaml.safe_load(SHOP + addition))
+    run("apply", "-y", "--prefix=copy/", folder)
+    assert document(db, "copy/") == yaml.safe_load(SHOP)
+    assert not any(".types" in key for key in stored(db, ""))
+
+
+def test_no_types_removes_types_and_writes_none(db, apply):
+    apply("a: 1\n")
+    apply("a: 1\n", "--no-types")
+    assert stored(db) == document(db) == {"a": "1"}
+    apply("a: 1\nb: true\n", "--no-types")
+    assert stored(db) == document(db) == {"a": "1", "b": "true"}
+
+
+def test_forbidden_types_are_skipped_with_a_warning(run, db, kvstore_server, tmp_path, monkeypatch):
+    store_untyped(db, "image: v1\nreplicas: 3\n")
+    for command in (
+        *("user add root:pw", "role add root", "user grant-role root root", "role add ci"),
+        *(
+            "role grant-permission ci read --prefix app/",
+            "role grant-permission ci write app/image",
+        ),
+        *("user add ci:pw", "user grant-role ci ci", "auth enable"),
+    ):
+        run(*command.split())
+    (file := tmp_path / "a.yaml").write_text("image: v2\nreplicas: 3\n")
+    with kvstore_server.connect(user="ci", password="pw") as pipeline:
+        ask_in_memory(pipeline, monkeypatch)
+        code, _, errors = run("apply", "-y", "--prefix=app/", str(file))
+        assert (code, "needs write permission" in errors) == (0, True)
+        assert stored(pipeline) == {"image": "v2", "replicas": "3"}
+
+
+@with_hints
+def test_python_client_stores_and_patches_a_document(db):
+    first = db.apply("app/", SHOP, message="import")
+    (change,) = db.apply("app/", {"db": {"port": 1}}, patch=True, if_match=first.etag).changes
+    assert (change.key, change.type) == (b"app/db/port", "number")
+    with pytest.raises(KvError, match="precondition failed"):
+        db.apply("app/", SHOP, if_match=first.etag)
+    assert db.history("app/debug")[0].message == "import"
+
+
 def test_gateway_documents_get_no_markers(run, db, tmp_path):
     (file := tmp_path / "a.yaml").write_text("""shop: {a: '{"address": "127.0.0.1:1"}'}""")
     assert run("apply", "-y", "--prefix=services/", str(file))[0] == 0
@@ -379,6 +482,7 @@ def test_change_of_shape_without_pruning_is_reported(run, apply, tmp_path, sourc
     assert (warning in run(*command)[2], warning in run(*command, "--prune")[2]) == (True, False)
 
 
+@with_markers
 def test_history_and_tree_put_values_first(run, apply):
     apply("a: 1\nb: 2\n")
     apply("a: 'x'\nb: true\n")
@@ -433,7 +537,6 @@ def test_properties_and_yaml_layers_override_each_other():
 @pytest.mark.parametrize(
     ("name", "text", "warning"),
     [
-        ("a.yaml", "a: {/api: 1}", "a//api: a slash"),
         ("a.json", '{"a": {"": ""}}', "a/: an empty name"),
         ("a.yaml", "a: [no]\nb: 010\nc: 1_000\nd: 12:30\ne: 'no'", "a, b, c, d: YAML parsers"),
         ("a.yaml", "a: 1e3\nb: 0o17\nc: 1.0e+3\nd: 0x1F", "a, b: 1e3"),
@@ -442,7 +545,6 @@ def test_properties_and_yaml_layers_override_each_other():
         ("a.json", '{"a": 1e999}', "a: too large"),
         ("a.yaml", "a: 2026-01-01\nb: 2026-01-01 10:00:00", "a, b: YAML parsers"),
         ("a.yaml", "a: {404: x, '405': x}\non: x\nb: [{1: x}]", "on, b, a/404: names"),
-        ("a.properties", "a/b=1", "a/b: a slash"),
         ("a.toml", "a = 2026-01-01", "a: dates"),
     ],
 )

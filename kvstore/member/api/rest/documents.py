@@ -1,7 +1,7 @@
 """``GET /v1/config?format=…``: one merged document, as a response, a long poll or a stream."""
 
 import math
-from collections.abc import AsyncGenerator, Hashable, Iterator
+from collections.abc import AsyncGenerator, Hashable, Iterator, Sequence
 from functools import partial
 from itertools import chain
 from typing import Final
@@ -121,9 +121,22 @@ class RestDocuments:
         if is_known(document) or (has_timed_out and if_none_match is None):
             return HttpResponse(b"", None, 304, head)
         head += b"Content-Type: %b\r\n" % _MEDIA_TYPES[format_name] + NO_SNIFF
-        if len(document.body) > SLICE_BYTES:
-            return HttpResponse(b"", _slices(document.body), 200, head)
-        return HttpResponse(document.body, None, 200, head)
+        return _response(document.body, head)
+
+    async def stored(
+        self, prefixes: Sequence[bytes], format_name: str, caller: CallContext
+    ) -> HttpResponse:
+        """Respond with a prefix's stored text, which a PUT with ``stored`` accepts."""
+        if len(prefixes) != 1:
+            raise bad_request("parameter 'stored' requires exactly one prefix")
+        prefix, service = completed_prefix(prefixes[0]), self._service
+        read = partial(service.handlers.document_edits.stored_text, service, format_name)
+        text = await response_to(read, t.PrefixStateRequest(prefix), caller)
+        head = as_of(text.revision) + b'ETag: "%b"\r\n' % text.etag.encode() + CORS + NO_SNIFF
+        head += b"Cache-Control: no-store\r\nContent-Type: %b\r\n" % _MEDIA_TYPES[format_name]
+        if text.is_empty:
+            head += b"X-Kvstore-Empty-Prefix: %b\r\n" % quote(prefix).encode()
+        return _response(text.body, head)
 
     def watch(self, reporter: t.Reporter, format_name: str, caller: CallContext) -> Streaming:
         """Stream the current document and each later one as server-sent events."""
@@ -197,6 +210,12 @@ class RestDocuments:
         if isinstance(result, Document):
             size_bytes = _PROBLEM_BYTES if result.problem else len(result.body)
             self._cache.put(name, source, result, size_bytes)
+
+
+def _response(body: bytes, head: bytes) -> HttpResponse:
+    if len(body) > SLICE_BYTES:
+        return HttpResponse(b"", _slices(body), 200, head)
+    return HttpResponse(body, None, 200, head)
 
 
 def _slices(body: bytes) -> Iterator[bytes]:

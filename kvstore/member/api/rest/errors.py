@@ -1,6 +1,6 @@
 """REST error responses: the common error fields, plus a human-readable title and detail."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from typing import Final
 
 import msgspec
@@ -11,6 +11,12 @@ from kvstore.member.api.error_map import error_fields as common_fields
 from kvstore.member.api.error_map import error_status, reason
 from kvstore.member.api.response import HttpResponse, HttpStatusError
 from kvstore.member.api.rest.fields import Base64, Maybe, text_field
+from kvstore.member.rpc.documents.errors import (
+    BodyViolationError,
+    DocumentConflictError,
+    InvalidBodyError,
+    StaleDocumentError,
+)
 from kvstore.shared.policy.checker import ViolationError
 from kvstore.types import Violation
 from kvstore.util.space_advice import KEPT_HISTORY
@@ -103,6 +109,7 @@ class RestViolation(msgspec.Struct, kw_only=True):
     location: str
     rule: str
     message: str
+    line: Maybe[int] = UNSET
 
 
 class RestError(msgspec.Struct, kw_only=True):
@@ -114,6 +121,7 @@ class RestError(msgspec.Struct, kw_only=True):
     details: Maybe[list[dict[str, str]]] = UNSET
     title: str
     detail: str
+    line: Maybe[int] = UNSET
     violations: Maybe[list[RestViolation]] = UNSET
 
 
@@ -129,21 +137,29 @@ def error_fields(error: KvError) -> RestError:
         detail = _RETRY
     elif not detail and status_of(error) == 412:
         detail = _READ_FIRST
+    lines = error.lines if isinstance(error, BodyViolationError) else {}
     return RestError(
         **common_fields(error.code, error.message, error.hint),
         title=title or reason(status_of(error)),
         detail=detail or error.message,
-        violations=rest_violations(error.violations)
+        line=error.line if isinstance(error, InvalidBodyError) and error.line else UNSET,
+        violations=rest_violations(error.violations, lines)
         if isinstance(error, ViolationError)
         else UNSET,
     )
 
 
-def rest_violations(violations: Iterable[Violation]) -> list[RestViolation]:
-    """Convert violations to their REST form."""
+def rest_violations(
+    violations: Iterable[Violation], lines: Mapping[bytes, int] = {}
+) -> list[RestViolation]:
+    """Convert violations to their REST form, with the lines of their keys in a request's body."""
     return [
         RestViolation(
-            **text_field("key", it.key), location=it.location, rule=it.rule, message=it.message
+            **text_field("key", it.key),
+            location=it.location,
+            rule=it.rule,
+            message=it.message,
+            line=lines.get(it.key) or UNSET,
         )
         for it in violations
     ]
@@ -155,6 +171,10 @@ def status_of(error: KvError) -> int:
         return 413
     if isinstance(error, HttpStatusError):
         return error.status
+    if isinstance(error, StaleDocumentError):
+        return 412
+    if isinstance(error, DocumentConflictError):
+        return 409
     if error.message == ErrorKind.USER_EMPTY.message:
         # Many clients send credentials only after a challenge.
         return 401

@@ -11,6 +11,7 @@ from kvstore.member.api.error_map import HTTP_STATUS, reason
 from kvstore.member.api.rest.errors import RestError
 from kvstore.member.api.rest.fields import Base64
 from kvstore.member.api.rest.keys import Listing
+from kvstore.member.api.rest.rollouts import ConfigView
 from kvstore.member.api.rest.route import JSON, REVISION, TAGGED, Returns, Route
 from kvstore.member.api.rest.router import GROUPS
 from kvstore.types import FrozenRecord, Record
@@ -75,6 +76,8 @@ class RestDescription:
                 method, path = route.rest
                 self.paths.setdefault(path, {})[method.lower()] = self._operation(route)
         self.paths["/v1/kv/{directory}/"] = {"get": self._list_keys()}
+        # get_config declares any object, and its description refers to this schema.
+        self.schema(ConfigView)
         for name, former in _FORMER_NAMES.items():
             alias = {"description": f"The former name of {name}.", "deprecated": True}
             self.schemas[former] = self.schemas[name] | alias

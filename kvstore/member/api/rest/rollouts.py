@@ -86,6 +86,7 @@ class _ConfigQuery(_ReporterQuery, frozen=True):
     wait: Wait = 0
     format: Annotated[str, FORMAT, "merge the layers into one typed document in this format"] = ""
     watch: Annotated[Flag, "with 'format', send each document as a server-sent event"] = False
+    stored: Annotated[Flag, "with 'format', one prefix's text for editing, with masks"] = False
 
 
 class _ReportQuery(_ReporterQuery, frozen=True):
@@ -237,9 +238,10 @@ class RestRollouts(Handlers):
     @route(
         calls.CONFIG_VIEW,
         Returns(
-            ConfigView | dict[str, Any],
+            # Some generators would decode every member of a union as its first.
+            dict[str, Any],
             _DOCUMENT_HEADERS,
-            description="An instance's layers at one revision, or with 'format', their document.",
+            description="With 'format', the document. Otherwise a ConfigView.",
             media=("application/yaml", "text/plain", EVENTS),
         ),
         Returns(None, _DOCUMENT_HEADERS, 304, "The tag matches, or nothing changed in time."),
@@ -251,6 +253,9 @@ class RestRollouts(Handlers):
         self, request: RestRequest, query: _ConfigQuery, caller: CallContext
     ) -> Response:
         """Read an instance's values at one revision, or wait for newer ones."""
+        if query.stored:
+            query.reject_others(("prefix", "format", "stored"), "stored")
+            return await self._documents.stored(query.prefix, query.format, caller)
         if query.format:
             return await self._get_document(request, query, caller)
         if query.watch:

@@ -39,5 +39,14 @@ func main() {
 	for _, instance := range must(service.JSON200.AsInstances()).Instances {
 		result["addresses"] = append(result["addresses"], instance.Address)
 	}
+
+	prefix, from, to := "go-file/", api.PutConfigParamsFormat("yaml"), api.GetConfigParamsFormat("json")
+	file := strings.NewReader("layers: 1")
+	must(client.PutConfigWithBodyWithResponse(ctx, &api.PutConfigParams{Prefix: &prefix, Format: &from}, "application/octet-stream", file))
+	must(client.PatchConfigWithResponse(ctx, &api.PatchConfigParams{Prefix: &prefix}, map[string]any{"on": true}))
+	document := *must(client.GetConfigWithResponse(ctx, &api.GetConfigParams{Prefix: []string{prefix}, Format: &to})).JSON200
+	if document["layers"] != 1.0 || document["on"] != true {
+		panic(fmt.Sprint(document))
+	}
 	os.Stdout.Write(must(json.Marshal(result)))
 }

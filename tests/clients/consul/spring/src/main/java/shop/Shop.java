@@ -1,8 +1,11 @@
 package shop;
 
 import java.util.List;
+import java.util.Map;
 import org.springframework.boot.SpringApplication;
 import org.springframework.boot.autoconfigure.SpringBootApplication;
+import org.springframework.boot.context.properties.bind.Bindable;
+import org.springframework.boot.context.properties.bind.Binder;
 import org.springframework.cloud.client.discovery.DiscoveryClient;
 import org.springframework.core.env.Environment;
 import org.springframework.web.bind.annotation.GetMapping;
@@ -28,6 +31,11 @@ public class Shop {
   @GetMapping("/property/{name}")
   String property(@PathVariable String name) {
     return environment.getProperty(name, "unset");
+  }
+
+  @GetMapping("/map/{name}")
+  Map<String, String> map(@PathVariable String name) {
+    return Binder.get(environment).bind(name, Bindable.mapOf(String.class, String.class)).get();
   }
 
   @GetMapping("/instances/{service}")

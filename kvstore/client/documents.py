@@ -1,0 +1,60 @@
+"""The request that stores a configuration file, or a patch, under a prefix."""
+
+from __future__ import annotations
+
+import json
+import logging
+from collections.abc import Mapping, Sequence
+from typing import Any, Final
+
+import kvstore.types as t
+from kvstore.client.transport.base import Failover
+from kvstore.client.transport.json_codec import Data, as_bytes
+from kvstore.client.transport.retry import is_unknown_call
+from kvstore.errors import KvError
+from kvstore.types import calls
+
+log = logging.getLogger("kvstore.client")
+
+_CONFIRM_MS: Final = 60_000
+
+
+async def apply_document(
+    transport: Failover[Any],
+    prefix: Data,
+    document: Mapping[str, Any] | Data,
+    *,
+    file_format: str,
+    profile: str,
+    patch: bool,
+    dry_run: bool,
+    if_match: str,
+    steps: Sequence[str],
+    bake: float,
+) -> t.ConfigApplyResponse:
+    """Implement ``Store.apply``."""
+    if isinstance(document, Mapping):
+        # Unlike msgspec, this rejects NaN instead of writing null, which would delete a key.
+        document, file_format = json.dumps(dict(document), allow_nan=False), "json"
+    request = t.ConfigApplyRequest(
+        as_bytes("prefix", prefix),
+        as_bytes("document", document),
+        "json" if patch else file_format,
+        profile,
+        patch,
+        dry_run=dry_run,
+        if_match=[if_match.removeprefix("W/").strip('"')] if if_match else [],
+    )
+    if steps:
+        request.rollout = t.Rollout(
+            steps=list(steps), bake_ms=round(bake * 1000), timeout_ms=_CONFIRM_MS
+        )
+    try:
+        response = await transport.invoke(calls.CONFIG_APPLY, request)
+    except KvError as error:
+        if is_unknown_call(error):
+            error.hint = "storing a document needs kvstore 0.5.0 or later; use 'kvstore apply'"
+        raise
+    for warning in response.warnings:
+        log.warning("%s", warning)
+    return response

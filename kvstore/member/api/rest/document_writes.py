@@ -1,0 +1,183 @@
+"""``PUT`` and ``PATCH /v1/config``: a configuration file, or a patch, as one revision."""
+
+import math
+from itertools import chain
+from typing import Annotated, Any, Final
+
+import msgspec
+from msgspec import UNSET
+
+from kvstore import types as t
+from kvstore.member.api.await_reply import response_to
+from kvstore.member.api.rest.fields import Base64, Maybe, text_field
+from kvstore.member.api.rest.preconditions import opaque_tags
+from kvstore.member.api.rest.query import Bytes, Flag, Query, Seconds, Syntax
+from kvstore.member.api.rest.request import RestRequest, bad_request
+from kvstore.member.api.rest.route import (
+    JSON,
+    REVISION,
+    WRITE_HEADERS,
+    Handlers,
+    Response,
+    Returns,
+    route,
+)
+from kvstore.member.api.rest.serialize import joined, json_as_of, opening
+from kvstore.member.rpc.context import CallContext
+from kvstore.tools.gitops.formats.reader import FORMATS
+from kvstore.types import calls
+
+_PUT, _PATCH = calls.CONFIG_APPLY.rest
+_FORMAT_OF: Final = {f"application/{name}": name for name in ("json", "yaml", "toml")}
+_ROLLOUT_PARAMETERS: Final = ("bake", "timeout", "id", "no_health", "ignore", "require_traffic")
+
+
+def _text(value: bytes, _: str) -> str:
+    return value.decode(errors="replace")
+
+
+_Text = Annotated[str, Syntax(_text, {"type": "string"})]
+
+
+class _PatchQuery(Query, frozen=True):
+    prefix: Annotated[Bytes, "the prefix of the document's keys, which is required"] = b""
+    dry_run: Annotated[Flag, "only check the write, and return its changes"] = False
+    steps: Annotated[_Text, "start a rollout with these steps (comma-separated) instead"] = ""
+    bake: Annotated[Seconds, "with 'steps', the bake time of each step"] = 60.0
+    timeout: Annotated[Seconds, "with 'steps', how long canaries may take to confirm"] = 60.0
+    id: Annotated[_Text, "with 'steps', the rollout's ID, which makes a retry safe"] = ""
+    no_health: Annotated[Flag, "with 'steps', ignore the canaries' health and traffic"] = False
+
+
+class _PutQuery(_PatchQuery, frozen=True):
+    format: Annotated[
+        str,
+        Syntax(_text, {"type": "string", "enum": [*FORMATS, "dotenv"]}),
+        "the body's format; by default, that of its Content-Type",
+    ] = ""
+    profile: Annotated[_Text, "the Spring profile to read from a file with several documents"] = ""
+    prune: Annotated[Flag, "if false, keep the keys that the document lacks"] = True
+    stored: Annotated[Flag, "the body is an edit of the text from GET with 'stored'"] = False
+
+
+class _Change(msgspec.Struct, kw_only=True):
+    change: str
+    key: Maybe[str] = UNSET
+    key_base64: Maybe[Base64] = UNSET
+    old_value: Maybe[str] = UNSET
+    old_value_base64: Maybe[Base64] = UNSET
+    value: Maybe[str] = UNSET
+    value_base64: Maybe[Base64] = UNSET
+    old_type: Maybe[str] = UNSET
+    type: Maybe[str] = UNSET
+    masked: Maybe[bool] = UNSET
+
+
+class AppliedDocument(msgspec.Struct, kw_only=True):
+    """The changes to a document's keys. `etag` is for the next write's If-Match."""
+
+    revision: int
+    dry_run: bool
+    etag: str
+    rollout: Maybe[str] = UNSET
+    warnings: list[str]
+    changes: list[_Change]
+
+
+class RestDocumentWrites(Handlers):
+    """REST handlers for the Documents service."""
+
+    @route(
+        _PUT,
+        Returns(AppliedDocument, REVISION),
+        body={"application/octet-stream": bytes},
+        headers=WRITE_HEADERS,
+    )
+    async def put_config(
+        self, request: RestRequest, query: _PutQuery, caller: CallContext
+    ) -> Response:
+        """Replace the keys under a prefix with those of a configuration file, in one revision."""
+        media_type = (request.header("Content-Type") or "").partition(";")[0].strip().lower()
+        file_format = query.format or _FORMAT_OF.get(media_type, "")
+        write = _write_of(request, query, "env" if file_format == "dotenv" else file_format)
+        write.profile, write.keep, write.stored = query.profile, not query.prune, query.stored
+        return await self._apply(write, caller)
+
+    @route(
+        _PATCH,
+        Returns(AppliedDocument, REVISION),
+        body={JSON: dict[str, Any]},
+        headers=WRITE_HEADERS,
+    )
+    async def patch_config(
+        self, request: RestRequest, query: _PatchQuery, caller: CallContext
+    ) -> Response:
+        """Change part of a prefix's document with a JSON Merge Patch, in one revision."""
+        write = _write_of(request, query, "json")
+        write.patch = True
+        return await self._apply(write, caller)
+
+    async def _apply(self, write: t.ConfigApplyRequest, caller: CallContext) -> Response:
+        result = await response_to(self._service.config_apply, write, caller)
+        head = AppliedDocument(
+            revision=result.revision,
+            dry_run=write.dry_run,
+            etag=f'"{result.etag}"',
+            rollout=result.rollout or UNSET,
+            warnings=result.warnings,
+            changes=[],
+        )
+        changes = joined(map(_encoded, result.changes))
+        return json_as_of(result.revision, chain([opening(head)], changes, [b"]}\n"]))
+
+
+def _write_of(request: RestRequest, query: _PatchQuery, file_format: str) -> t.ConfigApplyRequest:
+    if not query.prefix:
+        raise bad_request("parameter 'prefix' is missing or empty; use one such as config/shop/")
+    return t.ConfigApplyRequest(
+        query.prefix,
+        request.body,
+        file_format,
+        dry_run=query.dry_run,
+        if_match=_tags(request, "If-Match"),
+        if_none_match=_tags(request, "If-None-Match"),
+        rollout=_rollout(query),
+    )
+
+
+def _tags(request: RestRequest, header: str) -> list[str]:
+    tags = opaque_tags(request.header(header), header)
+    return ["*"] if tags is None else tags
+
+
+def _rollout(query: _PatchQuery) -> t.Rollout | None:
+    if "steps" not in query.given:
+        for name in _ROLLOUT_PARAMETERS:
+            if name in query.given:
+                raise bad_request(f"parameter {name!r} requires 'steps'")
+        return None
+    if problem := t.steps_problem(steps := query.steps.split(",")):
+        raise bad_request(problem)
+    return t.Rollout(
+        id=query.id,
+        steps=steps,
+        bake_ms=math.ceil(query.bake * 1000),
+        timeout_ms=math.ceil(query.timeout * 1000),
+        no_health=query.no_health,
+    )
+
+
+def _encoded(change: t.DocumentChange) -> bytes:
+    fields = text_field("key", change.key)
+    if change.change != "added":
+        fields |= text_field("old_value", change.old_value)
+    if change.change != "deleted":
+        fields |= text_field("value", change.value)
+    described = _Change(
+        change=change.change,
+        old_type=change.old_type or UNSET,
+        type=change.type or UNSET,
+        masked=change.masked or UNSET,
+        **fields,
+    )
+    return msgspec.json.encode(described)

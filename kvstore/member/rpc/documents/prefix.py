@@ -1,0 +1,118 @@
+"""Reads one prefix for a document request, through the ordinary RPCs and as the caller."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final, TypeVar
+
+from kvstore import types as t
+from kvstore.errors import Code, KvError
+from kvstore.member.rpc.context import CallContext
+from kvstore.member.rpc.documents.worker import compute
+from kvstore.member.rpc.waiter import call_async
+from kvstore.shared.policy.workers import Workers
+from kvstore.tools.common.consequences import KeyChanges, Reader, warnings_for
+from kvstore.tools.common.policies import Policies
+from kvstore.tools.common.rollouts import PrefixActivity
+from kvstore.tools.documents.body import too_large
+from kvstore.tools.gitops.apply_plan import PlannedChange
+from kvstore.tools.gitops.past import Listing
+from kvstore.types.rows import Row
+from kvstore.util.document_formats import DOCUMENT_BYTES_MAX
+from kvstore.util.schema_shape import completed_prefix
+
+if TYPE_CHECKING:
+    from kvstore.member.rpc.methods import RpcMethods
+
+T = TypeVar("T")
+
+CHECK_READS_MAX: Final = 32
+"""How many reads the warnings about a change's consequences may make."""
+
+
+class _UnreadError(Exception):
+    """A check needs the response to a request, which only the event loop can make."""
+
+    def __init__(self, row: Row, request: t.Record) -> None:
+        super().__init__(row.method)
+        self.row = row
+        self.request = request
+
+
+class PrefixReader:
+    """A caller's access to the prefix of a document. Every failure is a ``KvError``."""
+
+    def __init__(
+        self, rpc: RpcMethods, workers: Workers, prefix: bytes, caller: CallContext
+    ) -> None:
+        self.prefix = completed_prefix(prefix)
+        if t.SYSTEM_PREFIX.startswith(self.prefix) or self.prefix.startswith(t.SYSTEM_PREFIX):
+            message = f"the prefix must not be empty or cover {t.SYSTEM_PREFIX.decode()}"
+            raise KvError(Code.INVALID_ARGUMENT, f"{message}; use one such as config/shop/")
+        if problem := t.Reporter([self.prefix]).problem():
+            raise KvError(Code.INVALID_ARGUMENT, problem)
+        self.rpc = rpc
+        self.caller = caller
+        self._workers = workers
+
+    async def compute(self, work: Callable[[], T]) -> T:
+        """Run pure work off the event loop."""
+        return await compute(self._workers, self.caller.address, work)
+
+    async def listing(self) -> Listing:
+        """Read the keys and their hints at one revision, with secret values."""
+        state, size = t.PrefixStateResponse(), 0
+        request = t.PrefixStateRequest(self.prefix, reveal=True)
+        while True:
+            page = await call_async(self.rpc.prefix_state, request, self.caller)
+            state.revision = page.revision
+            state.keys += page.keys
+            size += sum(len(each.key) + len(each.past.value) for each in page.keys if each.past)
+            if len(state.keys) > t.BATCH_CHANGES_MAX or size > DOCUMENT_BYTES_MAX:
+                mebibytes = DOCUMENT_BYTES_MAX >> 20
+                raise too_large(f"{t.BATCH_CHANGES_MAX:,} keys and {mebibytes} MiB in the store")
+            if not page.next_key:
+                return await self.compute(partial(Listing.of, state))
+            request.revision, request.from_key = page.revision, page.next_key
+
+    async def policies(self) -> Policies:
+        """Read the policies of the keys."""
+        request = t.PolicyListRequest(self.prefix, serializable=True)
+        return Policies((await call_async(self.rpc.policy_list, request, self.caller)).policies)
+
+    async def activity(self) -> PrefixActivity:
+        """Read the rollouts in progress, and the instances that reject the stored values."""
+        request = t.RolloutStatusRequest(self.prefix)
+        status = await call_async(self.rpc.rollout_status, request, self.caller)
+        return PrefixActivity.of(status, self.prefix)
+
+    async def consequences(self, changes: Sequence[PlannedChange]) -> list[str]:
+        """Return the CLI's warnings about what some changes break or expose.
+
+        The checks make blocking reads, which the thread must not wait for. They are therefore run
+        again after each read, with the responses so far.
+        """
+        responses: dict[str, Any] = {}
+
+        def send(row: Row, request: t.Record) -> Any:
+            if (response := responses.get(repr(request))) is None:
+                raise _UnreadError(row, request)
+            if isinstance(response, KvError):
+                raise response
+            return response
+
+        def check() -> list[str]:
+            values = ((each.key, each.value) for each in changes if each.changes_value)
+            return warnings_for(Reader(send), KeyChanges.of(values))
+
+        for _ in range(CHECK_READS_MAX + 1):
+            try:
+                return await self.compute(check)
+            except _UnreadError as unread:
+                method, request = getattr(self.rpc, unread.row.method), unread.request
+            try:
+                responses[repr(request)] = await call_async(method, request, self.caller)
+            except KvError as error:
+                responses[repr(request)] = error
+        return ["cannot check all consequences of this change; 'kvstore diff' can"]

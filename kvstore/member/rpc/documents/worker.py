@@ -1,0 +1,40 @@
+"""The thread that parses and plans documents, so that they never stall the event loop."""
+
+import sys
+from collections.abc import Callable, Hashable
+from typing import TypeVar
+
+from kvstore.errors import ConfigError
+from kvstore.member.rpc.documents.errors import DocumentConflictError, InvalidBodyError
+from kvstore.shared.policy.time_limit import SLICE_SECONDS, TimeLimit
+from kvstore.shared.policy.workers import Workers
+from kvstore.tools.documents.stored import ShapeError
+from kvstore.tools.gitops.formats.nested import FormatError
+
+T = TypeVar("T")
+
+
+async def compute(workers: Workers, client: Hashable, work: Callable[[], T]) -> T:
+    """Run pure work in a client's turn. Size limits bound it, because parsers cannot be paused.
+
+    Raises:
+        KvError: The document or the stored keys are invalid.
+    """
+
+    def step(_: TimeLimit) -> T:
+        # Python would make the event loop wait 5 ms for the GIL after each system call.
+        interval = sys.getswitchinterval()
+        sys.setswitchinterval(SLICE_SECONDS)
+        try:
+            return work()
+        finally:
+            sys.setswitchinterval(interval)
+
+    try:
+        return (await workers.advance(client, [step]))[0]
+    except FormatError as error:
+        raise InvalidBodyError(str(error), error.line) from None
+    except ConfigError as error:
+        raise InvalidBodyError(str(error)) from None
+    except ShapeError as error:
+        raise DocumentConflictError(f"cannot edit these keys as one document: {error}") from None

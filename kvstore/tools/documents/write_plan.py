@@ -1,0 +1,154 @@
+"""Plans a ``ConfigApplyRequest``: its changes, the conditions that guard them, and its response."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Callable, Sequence
+from typing import Final, NamedTuple
+
+from kvstore import types as t
+from kvstore.client import prefix_end
+from kvstore.tools.common.policies import Policies
+from kvstore.tools.common.quoting import escape_bytes
+from kvstore.tools.common.rollouts import PrefixActivity
+from kvstore.tools.documents.body import Body, parse_body, source_of
+from kvstore.tools.documents.edits import edited, edited_properties, patched
+from kvstore.tools.documents.stored import Leaf, document_keys, stored_text, stored_tree
+from kvstore.tools.gitops.apply_plan import PlannedChange, batch_of
+from kvstore.tools.gitops.formats.nested import FormatError
+from kvstore.tools.gitops.hint_plan import FirstHints, PlanOptions, stored_hints
+from kvstore.tools.gitops.past import Listing
+from kvstore.tools.gitops.plan import Plan
+from kvstore.tools.gitops.planner import plan_changes
+from kvstore.util.hints import NO_HINT, Hint
+
+STATE_TAG_START: Final = "s-"
+"""Distinguishes the tag of stored keys from the hash of a merged document."""
+
+
+class WritePlan(NamedTuple):
+    """A planned request.
+
+    Attributes:
+        batch: Makes the changes, unless the keys have changed since they were read.
+        response: The response to a dry run.
+        lines: The line of each key in the request's document.
+    """
+
+    plan: Plan
+    batch: t.BatchRequest
+    response: t.ConfigApplyResponse
+    lines: dict[bytes, int]
+
+
+def plan_write(
+    request: t.ConfigApplyRequest,
+    body: Body,
+    listing: Listing,
+    policies: Policies,
+    activity: PrefixActivity,
+    is_forbidden: Callable[[bytes], bool],
+) -> WritePlan:
+    """Plan a request, given its parsed document and the state of its prefix.
+
+    Raises:
+        FormatError: The document cannot be stored.
+        ShapeError: The stored keys cannot be edited as a document.
+        ConfigError: Keys would be pruned because the prefix lacks its slash.
+    """
+    prefix, prune = request.prefix, not request.keep
+    managed = document_keys(prefix, listing) if request.patch or request.stored else listing
+    leaves = _unmasked(request, _leaves(request, body, managed, policies), managed, policies)
+    if not leaves and (managed.items or not request.patch):
+        raise FormatError(
+            "the document would have no values; to delete all of its keys, use "
+            f"DELETE /v1/kv/{escape_bytes(prefix)}?prefix"
+        )
+    first_hints = FirstHints.NEVER if request.patch else FirstHints.IF_DIFFERENT
+    options = PlanOptions(prune, first_hints, is_forbidden=is_forbidden)
+    result = plan_changes(source_of(prefix, leaves, body.warnings), managed, policies, options)
+    if request.patch:
+        result = result._replace(wanted=frozenset(prefix + leaf.name for leaf in body.leaves))
+    plan = Plan.of(
+        prefix, listing.revision, result, policies, activity, prune=prune and not request.patch
+    )
+    response = t.ConfigApplyResponse(
+        revision=listing.revision,
+        etag=state_tag(listing),
+        changes=[_described(change, policies) for change in plan.changes if not change.marker],
+        warnings=[notice.removeprefix("warning: ") for notice in plan.notices],
+    )
+    batch = batch_of(plan.changes, _conditions(request, listing, plan.changes))
+    return WritePlan(plan, batch, response, {prefix + leaf.name: leaf.line for leaf in leaves})
+
+
+def state_tag(listing: Listing, written: Sequence[PlannedChange] = (), revision: int = 0) -> str:
+    """Return the entity tag of some keys, after any changes. It reveals nothing about secrets."""
+    revisions = {key: item.revision for key, item in listing.items.items()}
+    revisions |= {change.key: 0 if change.value is None else revision for change in written}
+    versions = [b"%d %d %b" % (at, len(key), key) for key, at in sorted(revisions.items()) if at]
+    return STATE_TAG_START + hashlib.blake2b(b"".join(versions), digest_size=16).hexdigest()
+
+
+def _leaves(
+    request: t.ConfigApplyRequest, body: Body, listing: Listing, policies: Policies
+) -> Sequence[Leaf]:
+    if not (request.patch or request.stored):
+        return body.leaves
+    tree = stored_tree(request.prefix, listing)
+    if request.patch:
+        return patched(tree, body.leaves)
+    # This also rejects keys that the text could not show, and which saving it would delete.
+    text = stored_text(request.prefix, tree, policies, request.format)
+    if request.format == "properties":
+        return edited_properties(tree, body.leaves)
+    return edited(tree, parse_body(text, request.format).leaves, body.leaves)
+
+
+def _unmasked(
+    request: t.ConfigApplyRequest, leaves: Sequence[Leaf], listing: Listing, policies: Policies
+) -> list[Leaf]:
+    """Replace each mask with the stored value and its type."""
+    hints, result = stored_hints(listing), []
+    for leaf in leaves:
+        key = request.prefix + leaf.name
+        if leaf.value != t.MASK or not (request.stored or policies.has_secrets):
+            result.append(leaf)
+        elif key in listing.items:
+            hint = leaf.hint._replace(kind=hints.get(key, NO_HINT).kind)
+            result.append(leaf._replace(value=listing.items[key].value, hint=hint))
+        else:
+            # Probably a renamed secret, whose old key would be pruned.
+            problem = f"{escape_bytes(key)} is masked, but has no stored value; send its real value"
+            raise FormatError(problem, leaf.line)
+    return result
+
+
+def _conditions(
+    request: t.ConfigApplyRequest, listing: Listing, changes: Sequence[PlannedChange]
+) -> list[t.Compare]:
+    """Require that no key was created, and that those which the plan depends on are unchanged."""
+    if request.patch and not (request.if_match or request.if_none_match):
+        # Frequent writes to other keys must not starve a patch.
+        guarded = [change for change in changes if change.before]
+    else:
+        guarded = [PlannedChange(key, item, None) for key, item in listing.items.items()]
+    none_created = t.Compare(
+        t.CompareResult.LESS,
+        t.CompareTarget.CREATE,
+        request.prefix,
+        create_revision=listing.revision + 1,
+        range_end=prefix_end(request.prefix),
+    )
+    return [none_created, *(change.condition() for change in guarded)]
+
+
+def _described(change: PlannedChange, policies: Policies) -> t.DocumentChange:
+    described = t.DocumentChange(change.kind, change.key, masked=policies.is_secret(change.key))
+    if change.before is not None:
+        described.old_value = t.MASK if described.masked else change.before.value
+        described.old_type = Hint.decode(change.old_hint).kind
+    if change.value is not None:
+        described.value = t.MASK if described.masked else change.value
+        described.type = change.new_type
+    return described

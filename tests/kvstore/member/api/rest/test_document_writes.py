@@ -1,0 +1,204 @@
+"""``PUT`` and ``PATCH /v1/config``, and the stored text that an editor starts from."""
+
+import asyncio
+from typing import Any
+from unittest import mock
+
+import pytest
+
+from kvstore import types as t
+from kvstore.member.rpc.context import CallContext
+from kvstore.member.rpc.documents import handlers
+from kvstore.member.rpc.documents.prefix import PrefixReader
+from kvstore.tools.documents.body import SEPARATORS_MAX
+from tests.kvstore.member.api.rest.test_documents import PORT, put, set_schema
+from tests.kvstore.member.api.rest_client import RestClient
+from tests.kvstore.member.rpc.keyring import READ, WRITE, add_user, enable, log_in
+from tests.kvstore.member.rpc.rollouts.support import upgraded
+from tests.support.cluster import Cluster
+from tests.support.scenario import run_scenario
+from tests.support.upgrades import formats, run_upgraded
+
+URL = "/v1/config?prefix=shop/"
+JSON, YAML = f"{URL}&format=json", f"{URL}&format=yaml"
+SHOP = b"port: 80\ndb: {pin: '007', debug: false}\nlabels: {example.com/team: [a]}\n"
+MERGED = b'{"port":80,"db":{"pin":"007","debug":false},"labels":{"example.com/team":["a"]}}\n'
+
+
+async def shop(cluster: Cluster) -> RestClient:
+    client = RestClient(await upgraded(cluster))
+    assert (await client("PUT", YAML, SHOP)).status == 200
+    return client
+
+
+def changes(response: Any) -> list[str]:
+    assert response.status == 200, response.body
+    return [f"{each['change']} {each['key']}" for each in response.json["changes"]]
+
+
+def test_file_reads_back_and_an_unchanged_one_writes_nothing() -> None:
+    async def work(cluster: Cluster) -> None:
+        client = await shop(cluster)
+        listing = (await client("GET", "/v1/kv/?prefix")).json
+        assert [each["mod_revision"] for each in listing["kvs"]] == [listing["revision"]] * 4
+        assert changes(await client("PUT", URL, MERGED, Content_Type="application/json")) == []
+        preview = await client("PUT", f"{YAML}&dry_run&prune=false", b"port: http")
+        assert preview.json["warnings"] == ["shop/port: the type changes from number to string"]
+        assert (changes(preview), preview.revision) == (["changed shop/port"], listing["revision"])
+        assert (await client("GET", JSON)).body == MERGED
+        await client("PUT", YAML, b"prefix: other/\nkeys: {a: 1}")
+        assert (await client("GET", JSON)).json == {"prefix": "other/", "keys": {"a": 1}}
+
+    run_scenario(work, 1)
+
+
+def test_invalid_requests_write_nothing() -> None:
+    async def work(cluster: Cluster) -> None:
+        client = await shop(cluster)
+        for method, target, body, status in [
+            *(("PUT", YAML, body, 400) for body in (b"", b"{}", b"[1]", b"a", b"\xff", b"[" * 999)),
+            *(("PATCH", URL, body, 400) for body in (b"", b"null", b"[]", b"a: 1")),
+            ("PATCH", URL, b'{"port": null, "db": null, "labels": null}', 400),
+            *(
+                ("PATCH", f"/v1/config{query}", b'{"a": 1}', 400)
+                for query in (
+                    "",
+                    "?prefix=",
+                    "?prefix=a&prefix=b",
+                    "?prefix=_",
+                    "?prefix=__kvstore",
+                )
+            ),
+            ("PUT", URL, SHOP, 400),
+            ("PUT", f"{YAML}&bake=1s", SHOP, 400),
+            ("PUT", f"{YAML}&steps=2,1", SHOP, 400),
+            ("PUT", YAML, b"a: [%b1]" % (b"1," * SEPARATORS_MAX), 413),
+            ("PUT", f"{YAML}&dry_run", b"a: " + b"x" * 1_600_000, 413),
+            ("GET", f"{JSON}&prefix=b&stored", b"", 400),
+            ("GET", f"{URL}&format=env&stored", b"", 400),
+        ]:
+            assert (await client(method, target, body)).status == status, (target, body[:40])
+        assert (await client("PUT", YAML, b"a: 1\na: 2")).json["line"] == 2
+        with mock.patch.object(handlers, "PENDING_MAX", 0):
+            assert (await client("PUT", YAML, b"a: 1")).status == 429
+        assert (await client("GET", JSON)).body == MERGED
+
+    run_scenario(work, 1)
+
+
+def test_tag_of_any_format_guards_a_write() -> None:
+    async def work(cluster: Cluster) -> None:
+        client = await shop(cluster)
+        for number, name in enumerate(("json", "dotenv", "yaml&stored")):
+            tag = (await client("GET", f"{URL}&format={name}")).headers["ETag"]
+            written = await client("PATCH", URL, b'{"port": %d}' % number, If_Match=tag)
+            assert changes(written) == ["changed shop/port"]
+            assert (await client("PUT", YAML, SHOP, If_Match=tag)).status == 412
+        assert (await client("PUT", YAML, SHOP, If_None_Match="*")).status == 412
+        assert (await client("PUT", YAML, SHOP, If_Match=written.json["etag"])).status == 200
+        assert (await client("PATCH", f"{URL}new/", b'{"a":1}', If_Match="*")).status == 412
+
+    run_scenario(work, 1)
+
+
+@pytest.mark.parametrize(
+    ("method", "key"), [("PUT", "new"), ("PUT", "db/pin"), ("DELETE", "db/pin")]
+)
+def test_write_between_the_plan_and_its_batch_is_noticed(method: str, key: str) -> None:
+    async def work(cluster: Cluster) -> None:
+        client = await shop(cluster)
+        tag = (await client("GET", JSON)).headers["ETag"]
+
+        async def interfere(*_: object) -> list[str]:
+            await client(method, f"/v1/kv/shop/{key}")
+            return []
+
+        with mock.patch.object(PrefixReader, "consequences", interfere):
+            assert (await client("PATCH", URL, b'{"port": 1}', If_Match=tag)).status == 412
+
+    run_scenario(work, 1)
+
+
+def test_concurrent_patches_on_all_members_are_all_applied() -> None:
+    async def work(cluster: Cluster) -> None:
+        await upgraded(cluster)
+        clients = [RestClient(host) for host in cluster.up] * 4
+        patches = (each("PATCH", URL, b'{"k%d": 1}' % n) for n, each in enumerate(clients))
+        assert {each.status for each in await asyncio.gather(*patches)} == {200}
+        assert len((await clients[0]("GET", JSON)).json) == len(clients)
+
+    run_scenario(work, 1)
+
+
+def test_secrets_are_masked_and_a_mask_keeps_them() -> None:
+    async def work(cluster: Cluster) -> None:
+        client = await shop(cluster)
+        await client("PUT", "/v1/policies/shop/db/", b'{"secret": true}')
+        for name in ("json", "yaml", "properties"):
+            text = (await client("GET", target := f"{URL}&format={name}&stored")).body
+            assert (b"007" in text, changes(await client("PUT", target, text))) == (False, [])
+            assert (await client("PUT", target, text.replace(b"pin", b"code"))).status == 400
+        preview = await client("PATCH", f"{URL}&dry_run", b'{"db":{"pin":"1","debug":"********"}}')
+        (change,) = preview.json["changes"]
+        assert change["old_value"] == change["value"] == t.MASK.decode()
+
+    run_scenario(work, 1)
+
+
+def test_policies_apply_and_a_rollout_carries_types_and_order() -> None:
+    async def work(cluster: Cluster) -> None:
+        client = await shop(cluster)
+        await set_schema(client, PORT, require_message=True, require_rollout=True)
+        rejected = await client("PUT", f"{YAML}&dry_run", b"a: 1\nport: http")
+        assert rejected.json["violations"][0]["line"] == 2
+        assert "violations" in (await client("PATCH", URL, b'{"port": null}')).json
+        file = b"z/y: true\nport: 81"
+        assert len((await client("PUT", f"{YAML}&dry_run", file)).json["warnings"]) == 2
+        client.caller = CallContext(message="why")
+        assert "rollout" in (await client("PUT", YAML, file)).json["message"]
+        await set_schema(client, PORT, require_message=True)
+        started = await client("PUT", f"{YAML}&steps=none", file, X_Kvstore_Message="why")
+        assert started.json.get("rollout"), started.body
+        await cluster.wait(lambda: all(host.machine.store.get(b"shop/z/y") for host in cluster.up))
+        assert (await client("GET", JSON)).body == b'{"z/y":true,"port":81}\n'
+
+    run_scenario(work, 1)
+
+
+def test_write_permission_on_the_changed_keys_is_enough() -> None:
+    async def work(cluster: Cluster) -> None:
+        await put(host := await upgraded(cluster), shop_image="v1", shop_replicas="3")
+        image = (WRITE, b"shop/image", b"")
+        await add_user(host, "ci", (READ, b"shop/", b"shop0"), image)
+        await add_user(host, "blind", image)
+        await enable(host)
+        client, blind = [RestClient(host, await log_in(host, name)) for name in ("ci", "blind")]
+        response = await client("PUT", YAML, b"replicas: 3\nimage: v2")
+        assert changes(response) == ["changed shop/image"]
+        assert "needs write permission" in response.json["warnings"][0]
+        assert (await client("PATCH", f"{URL}&dry_run", b'{"replicas": 4}')).status == 403
+        assert (await blind("PATCH", URL, b'{"image": "v3"}')).status == 403
+        assert (await blind("GET", f"{JSON}&stored")).status == 403
+
+    run_scenario(work, 1)
+
+
+def test_consequences_are_those_of_the_cli() -> None:
+    async def work(cluster: Cluster) -> None:
+        client = await shop(cluster)
+        await cluster.up[0].call("lease_grant", t.LeaseGrantRequest(60, 0x12345678))
+        await client("PUT", "/v1/kv/shop/lock/12345678?lease=0x12345678")
+        assert changes(await client("PATCH", URL, b'{"port": 1}')) == ["changed shop/port"]
+        (warning,) = (await client("PUT", f"{YAML}&dry_run", SHOP)).json["warnings"]
+        assert "releases a lock" in warning
+
+    run_scenario(work, 1)
+
+
+def test_write_never_finalizes_an_upgrade() -> None:
+    async def work(cluster: Cluster) -> None:
+        response = await RestClient(cluster.up[0])("PUT", YAML, SHOP)
+        assert (response.status, formats(cluster)) == (409, {6})
+        assert "upgrade finalize" in response.json["message"]
+
+    run_upgraded(work, 6)
