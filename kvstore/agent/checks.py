@@ -5,57 +5,19 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable
-from functools import partial
+from http import HTTPStatus
 from typing import Final
 
 from kvstore.agent.definitions import CheckDefinition, CheckStatus
-from kvstore.agent.http_check import run_http_check
 from kvstore.agent.instances import CheckState
-from kvstore.shared.http.h2.client import Http2Pool
-from kvstore.shared.http.h2.limits import Http2Limits, StreamCounters
-from kvstore.shared.http.h2.protocol import Connections
-from kvstore.shared.http.probes import probe_grpc, probe_tcp, status_fault, within
-from kvstore.shared.http.server_state import READING_SECONDS
-from kvstore.shared.http.tls.client import OutgoingTls
-from kvstore.shared.http.tls.settings import TlsSettings
-from kvstore.util.time_slicing import ClockBudget
+from kvstore.agent.prober import Prober
 
 log: Final = logging.getLogger("kvstore.agent")
 
 INTERVAL_SECONDS_MIN: Final = 1.0
-TIMEOUT_SECONDS: Final = 10.0
 DEREGISTER_SECONDS_MIN: Final = 60.0
 """As in Consul. Checks begin critical, so a shorter time would remove a service as it starts."""
 OUTPUT_CHARACTERS_MAX: Final = 4096
-_GRPC_METHOD: Final = "/grpc.health.v1.Health/Check"
-
-
-class Prober:
-    """Runs HTTP, TCP and gRPC checks, each on a new connection as in Consul."""
-
-    def __init__(self) -> None:
-        loop = asyncio.get_running_loop()
-        budget = ClockBudget(loop.time, READING_SECONDS)
-        self._http2 = Connections(Http2Limits(), StreamCounters(), loop, budget)
-        self._verified = OutgoingTls(TlsSettings(port="instance"))
-        self._unverified = OutgoingTls(TlsSettings(port="instance", self_signed=True))
-
-    async def probe(self, check: CheckDefinition) -> str:
-        """Run a check once, and return the reason for a failure, or an empty string."""
-        url, seconds = check.target(), check.seconds("Timeout") or TIMEOUT_SECONDS
-        contexts = self._unverified if check.TLSSkipVerify else self._verified
-        if check.HTTP:
-            return await within(seconds, run_http_check(check, contexts))
-        host, port = url.hostname or "", url.port or 0
-        if check.TCP:
-            return await probe_tcp(host, port, seconds)
-        tls = partial(contexts.options, check.TLSServerName or host) if check.GRPCUseTLS else None
-        streams = Http2Pool(host, port, self._http2, tls)
-        authority = url.netloc.rpartition("@")[2]
-        try:
-            return await probe_grpc(streams, _GRPC_METHOD, authority, seconds, url.path[1:])
-        finally:
-            streams.close()
 
 
 class Check:
@@ -126,11 +88,12 @@ class Check:
         successes = failures = 0
         while True:
             try:
-                fault = await self._prober.probe(check)
+                result = await self._prober.probe(check)
             except OSError as error:
                 log.warning("cannot run check %r: %s", check.CheckID, error)
             else:
-                is_warning = fault == status_fault(429)
+                fault = result.fault
+                is_warning = bool(check.HTTP) and result.status == HTTPStatus.TOO_MANY_REQUESTS
                 is_failure = bool(fault) and not is_warning
                 successes, failures = (0, failures + 1) if is_failure else (successes + 1, 0)
                 if successes >= max(check.SuccessBeforePassing, 1):

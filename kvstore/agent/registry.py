@@ -13,7 +13,7 @@ from weakref import WeakValueDictionary
 
 from msgspec.structs import replace
 
-from kvstore.agent.checks import Check, Prober
+from kvstore.agent.checks import Check
 from kvstore.agent.cluster import QUORUM_SECONDS, Cluster, Range
 from kvstore.agent.data_directory import DataDirectory, SavedCheck, SavedService
 from kvstore.agent.definitions import CHECKS_MAX, CheckDefinition, CheckUpdate, ServiceDefinition
@@ -30,6 +30,7 @@ from kvstore.agent.instances import (
     maintenance_check,
     prefix_of,
 )
+from kvstore.agent.prober import Prober
 from kvstore.client import is_transient, op
 from kvstore.client.lowlevel import keep_alive
 from kvstore.client.recipes.drain import deregister, last_version, revoke

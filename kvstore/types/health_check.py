@@ -1,4 +1,4 @@
-"""The options of an instance's health check, and their stored form.
+"""An instance's health check: its options, their stored form, and its thresholds.
 
 The options are stored in ``metadata``, which every version of the gateway and the server accepts.
 An older gateway would ignore them, run a different check and eject a healthy instance. So a check
@@ -25,6 +25,10 @@ INTERVAL_SECONDS: Final = 5.0
 INTERVAL_SECONDS_RANGE: Final = (0.5, 3600.0)
 TIMEOUT_SECONDS: Final = 2.0
 TIMEOUT_SECONDS_RANGE: Final = (0.01, 60.0)
+FAILURES_MAX: Final = 3
+"""The number of consecutive failures after which a healthy instance fails."""
+SUCCESSES_MIN: Final = 2
+"""The number of consecutive successes after which a failing instance recovers."""
 
 _PORT_MAX: Final = 65535
 _HOST: Final = re.compile(r"(?:[A-Za-z0-9_.-]{1,253}|\[[0-9A-Fa-f:.]{2,45}\])(?::[0-9]{1,5})?")
@@ -45,6 +49,38 @@ class CheckOptions(msgspec.Struct, frozen=True, gc=False):
     port: int = 0
     interval: float = INTERVAL_SECONDS
     timeout: float = TIMEOUT_SECONDS
+
+
+class HealthState(msgspec.Struct):
+    """The health check state of one instance.
+
+    Attributes:
+        streak: The number of consecutive results that contradict ``is_healthy``.
+        is_new: Whether the instance has never passed a check.
+    """
+
+    is_healthy: bool = True
+    streak: int = 0
+    is_new: bool = True
+
+    def record(self, *, is_healthy: bool) -> bool:
+        """Record a check result and return whether ``is_healthy`` changed."""
+        if is_healthy == self.is_healthy:
+            self.streak = 0
+            self.is_new = self.is_new and not is_healthy
+            return False
+        self.streak += 1
+        needed = SUCCESSES_MIN if is_healthy else FAILURES_MAX
+        if not self.is_new and self.streak < needed:
+            return False
+        self.is_healthy = is_healthy
+        self.streak = 0
+        self.is_new = self.is_new and not is_healthy
+        return True
+
+    def interval(self, options: CheckOptions) -> float:
+        """Return the time to the next check. A long one must not delay a program that starts."""
+        return min(options.interval, INTERVAL_SECONDS) if self.is_new else options.interval
 
 
 def read_options(fields: Mapping[str, Any]) -> CheckOptions:

@@ -12,14 +12,15 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 import pytest
 
 from kvstore import resolver
+from kvstore.client.recipes.probe import Probe, run_probe, send_async
 from kvstore.client.transport.aio import AsyncTransport
 from kvstore.client.transport.sync import Transport
 from kvstore.errors import KvError
 from kvstore.resolver import REFRESH_SECONDS, RESOLVER, DnsUnavailableError, SlowLookupError
 from kvstore.shared.http.blocking_client import BlockingHttpConnection
 from kvstore.shared.http.client import Pool
+from kvstore.shared.http.exchange import exchange
 from kvstore.shared.http.head_parser import HeadCache
-from kvstore.shared.http.probes import probe_http, probe_tcp
 from kvstore.shared.issuers.jwks_fetch import fetch_keys
 
 ONE, TWO, CLOSED = "127.0.0.1", "127.0.0.2", "127.0.0.3"
@@ -161,8 +162,8 @@ async def test_pools_probes_and_fetches_use_the_resolver(names, servers):
         for server in servers:
             address = server.server_address[0]
             names.set("web.test", CLOSED, address)
-            assert await probe_tcp("web.test", port, 30) == ""
-            assert await probe_http(pool, "/", "web.test", 30) == ""
+            assert (await run_probe(Probe("web.test", port, 30), send_async)).fault == ""
+            assert (await exchange(pool, "GET", b"GET / HTTP/1.1\r\n", b"", 30))[0] == 200
             assert await fetch_keys(f"http://web.test:{port}/") == address.encode()
             blocking.close_if_moved()
             blocking.request("GET", "/")

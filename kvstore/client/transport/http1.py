@@ -11,6 +11,7 @@ from typing import Any, Final
 from kvstore.client.transport.error_text import describe_error
 
 HEAD_LINES_MAX: Final = 100
+INTERIM_RESPONSES_MAX: Final = 10
 LINE_BYTES_MAX: Final = 64 * 1024
 CHUNK_BYTES: Final = 64 * 1024
 
@@ -67,22 +68,38 @@ class HttpConnection(ABC):
     async def status(self) -> int:
         """Read the response head and return the status code."""
         async with self._step():
-            version, number, *_ = (await self._head_line()).split(None, 2)
-            fields = {}
-            for _ in range(HEAD_LINES_MAX):
-                line = await self._head_line()
-                if not line:
-                    break
-                name, _, value = line.partition(b":")
-                fields[name.strip().lower()] = value.strip().lower()
-            else:
-                raise ValueError("too many response headers")
-            self._is_chunked = fields.get(b"transfer-encoding") == b"chunked"
+            version, status, fields = await self._head()
+            self._is_chunked = fields.get(b"transfer-encoding", b"").lower() == b"chunked"
             length = fields.get(b"content-length")
             self._remaining = 0 if self._is_chunked else None if length is None else int(length)
-            self.kept = version == b"HTTP/1.1" and fields.get(b"connection") != b"close"
+            closes = fields.get(b"connection", b"").lower() == b"close"
+            self.kept = version == b"HTTP/1.1" and not closes
             self.kept = self.kept and (self._is_chunked or length is not None)
-            return int(number)
+            return status
+
+    async def final_head(self, request: bytes) -> tuple[int, dict[bytes, bytes]]:
+        """Send an encoded request, and return the final status and headers, ignoring the body."""
+        async with self._step():
+            await self._send(request)
+            for _ in range(INTERIM_RESPONSES_MAX + 1):
+                _, status, fields = await self._head()
+                if status >= 200:
+                    return status, fields
+            raise ValueError("too many interim responses")
+
+    async def _head(self) -> tuple[bytes, int, dict[bytes, bytes]]:
+        """Read the version, the status and the headers by lowercase name."""
+        parts = (await self._head_line()).split(None, 2)
+        if len(parts) < 2 or not parts[0].startswith(b"HTTP/") or not parts[1].isdigit():
+            raise ValueError("the response is not HTTP")
+        fields: dict[bytes, bytes] = {}
+        for _ in range(HEAD_LINES_MAX):
+            line = await self._head_line()
+            if not line:
+                return parts[0], int(parts[1]), fields
+            name, _, value = line.partition(b":")
+            fields[name.strip().lower()] = value.strip()
+        raise ValueError("too many response headers")
 
     async def read(self) -> bytes:
         """Read the rest of the response body."""

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 
 from kvstore.client import KvError
 from kvstore.client.recipes.drain import last_version
+from kvstore.client.recipes.probe import Probe, run_probe, send_async
 from kvstore.gateway.discovery.instances import (
     SERVICES,
     InvalidInstance,
@@ -22,7 +23,6 @@ from kvstore.gateway.discovery.instances import (
     is_available,
     read_instance,
 )
-from kvstore.shared.http.probes import probe_tcp
 from kvstore.types import LeaseTimeToLiveRequest, calls
 
 if TYPE_CHECKING:
@@ -141,10 +141,11 @@ class ExpiredInstances:
             if last and not is_available(read_instance(key, last.value)):
                 return "it was drained or deregistered"
         host, _, port = instance.address.rpartition(":")
+        probe = Probe(host.strip("[]"), int(port), instance.check.timeout)
         while not self._is_unhealthy(instance):
             # Running out of file descriptors is not the instance's fault.
             with suppress(OSError):
-                if fault := await probe_tcp(host.strip("[]"), int(port), instance.check.timeout):
+                if fault := (await run_probe(probe, send_async)).fault:
                     return fault
             await asyncio.sleep(PROBE_SECONDS)
         return "it fails its health check"

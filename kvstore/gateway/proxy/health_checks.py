@@ -17,6 +17,7 @@ from typing import Final
 
 import msgspec
 
+from kvstore.client.recipes.probe import Probe, ProbeResult, probe_of, run_probe, send_async
 from kvstore.gateway.discovery.health import HealthResults
 from kvstore.gateway.discovery.instances import (
     InstanceId,
@@ -26,15 +27,11 @@ from kvstore.gateway.discovery.instances import (
 )
 from kvstore.gateway.proxy.load_balancer import InstanceState, LoadBalancer
 from kvstore.gateway.shared_memory import SharedBuffer
-from kvstore.shared.http.probes import probe_grpc, probe_http, probe_tcp
-from kvstore.types.health_check import INTERVAL_SECONDS, TCP
+from kvstore.shared.http.exchange import exchange
+from kvstore.types.health_check import INTERVAL_SECONDS, HealthState
 
 log = logging.getLogger("kvstore.gateway")
 
-FAILURES_MAX: Final = 3
-"""The number of consecutive failures after which a healthy instance is ejected."""
-SUCCESSES_MIN: Final = 2
-"""The number of consecutive successes after which an ejected instance is restored."""
 CONCURRENT_CHECKS_MAX: Final = 4096
 """Enough to keep the interval while 10,000 instances time out."""
 POLL_SECONDS: Final = 0.5
@@ -42,34 +39,6 @@ POLL_SECONDS: Final = 0.5
 BATCHES_PER_POLL: Final = 10
 """Checks start in small batches, so that they do not delay requests."""
 BATCH_MIN: Final = 16
-
-
-class HealthState(msgspec.Struct):
-    """The health check state of one instance.
-
-    Attributes:
-        streak: The number of consecutive results that contradict ``is_healthy``.
-        is_new: Whether the instance has never passed a check.
-    """
-
-    is_healthy: bool = True
-    streak: int = 0
-    is_new: bool = True
-
-    def record(self, *, is_healthy: bool) -> bool:
-        """Record a check result and return whether ``is_healthy`` changed."""
-        if is_healthy == self.is_healthy:
-            self.streak = 0
-            self.is_new = self.is_new and not is_healthy
-            return False
-        self.streak += 1
-        needed = SUCCESSES_MIN if is_healthy else FAILURES_MAX
-        if not self.is_new and self.streak < needed:
-            return False
-        self.is_healthy = is_healthy
-        self.streak = 0
-        self.is_new = self.is_new and not is_healthy
-        return True
 
 
 class HealthChecks:
@@ -177,9 +146,7 @@ class HealthChecks:
         try:
             await self._check(instance, state)
         finally:
-            interval = instance.check.interval
-            # A long interval must not keep a program waiting after it has become ready.
-            due = began + (min(interval, INTERVAL_SECONDS) if state.is_new else interval)
+            due = began + state.interval(instance.check)
             heappush(self._queue, (due, next(self._order), instance_id(instance), state))
 
     async def _check(self, instance: ServiceInstance, state: HealthState) -> None:
@@ -242,15 +209,12 @@ async def check_health(instance_state: InstanceState) -> str:
     Raises:
         OSError: The gateway is out of file descriptors, which is not the instance's fault.
     """
-    instance = instance_state.instance
-    path, options = instance.health, instance.check
-    pool, http2 = instance_state.check_pools()
-    if path == TCP:
-        return await probe_tcp(pool.host, pool.port, options.timeout)
-    host = options.host or f"{instance.address.rpartition(':')[0]}:{pool.port}"
-    is_own_port = pool is instance_state.pool
-    if instance.protocol == "grpc" and (is_own_port or path.endswith("/Check")):
-        return await probe_grpc(http2, path, host, options.timeout)
-    # A separate management port rarely speaks HTTP/2.
-    is_http2 = instance.protocol == "h2c" and is_own_port
-    return await probe_http(http2 if is_http2 else pool, path, host, options.timeout)
+
+    async def send_pooled(probe: Probe) -> ProbeResult:
+        http1, http2 = instance_state.check_pools()
+        pool = http1 if probe.protocol == "http" else http2
+        status, body = await exchange(pool, probe.method, probe.lines(), probe.body, probe.seconds)
+        return ProbeResult(status, body)
+
+    check = probe_of(instance_state.instance)
+    return (await run_probe(check, send_pooled if check.path else send_async)).fault

@@ -2,17 +2,15 @@
 
 from __future__ import annotations
 
-import contextlib
-import http.client
 import re
-import ssl
 import threading
 import time
 from collections.abc import Mapping
 from typing import Final
 from urllib.parse import SplitResult, quote, urlsplit
 
-from kvstore.shared.http.blocking_client import BlockingHttpConnection
+from kvstore.client.lowlevel import describe_error, run
+from kvstore.client.recipes.probe import Probe, run_probe, send_blocking
 from kvstore.tools.processes.shell_command import ShellCommand
 
 ATTEMPT_SECONDS: Final = 10.0
@@ -93,28 +91,23 @@ class _Request:
     def _send(self) -> None:
         try:
             problem = _problem_of(self._url, self._host)
-        except (OSError, ValueError, http.client.HTTPException) as error:
-            problem = getattr(error, "strerror", None) or str(error) or type(error).__name__
+        except OSError as error:
+            problem = describe_error(error)
         self._problem = problem and f"{self._url._replace(query='').geturl()}: {problem}"
 
 
 def _problem_of(url: SplitResult, host: str) -> str:
-    context = None
-    if url.scheme == "https":
-        # A certificate rarely names the local address, and the request carries no secret.
-        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
-    connection = BlockingHttpConnection(url.hostname or "", url.port, ATTEMPT_SECONDS, context)
-    with contextlib.closing(connection):
-        connection.connect()
-        if url.scheme == "tcp":
-            return ""
+    is_secure = url.scheme == "https"
+    probe = Probe(url.hostname or "", url.port or (443 if is_secure else 80), ATTEMPT_SECONDS)
+    if url.scheme != "tcp":
         path = (url.path or "/") + (f"?{url.query}" if url.query else "")
-        connection.request(
-            "GET", quote(path, _URL_PUNCTUATION), headers={"Host": host} if host else {}
+        probe = probe._replace(
+            path=quote(path, _URL_PUNCTUATION),
+            headers=[("Host", host or url.netloc)],
+            tls_name=probe.host if is_secure else "",
         )
-        with connection.getresponse() as response:
-            return "" if 200 <= response.status < 400 else f"status {response.status}"
+    result = run(run_probe(probe, send_blocking))
+    return f"status {result.status}" if result.fault and result.status else result.fault
 
 
 def _parse(target: str) -> SplitResult | None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import errno
 from collections import Counter
+from unittest.mock import Mock
 
 import msgspec
 import pytest
@@ -13,13 +14,12 @@ from kvstore.gateway.discovery.instances import ServiceInstance, instance_id
 from kvstore.gateway.proxy import health_checks
 from kvstore.gateway.proxy.health_checks import (
     HealthChecks,
-    HealthState,
     check_health,
     follow_health,
 )
 from kvstore.gateway.proxy.load_balancer import InstanceState, LoadBalancer
 from kvstore.gateway.shared_memory import SharedBuffer
-from kvstore.types.health_check import INTERVAL_SECONDS, TIMEOUT_SECONDS, CheckOptions
+from kvstore.types.health_check import INTERVAL_SECONDS, TIMEOUT_SECONDS, CheckOptions, HealthState
 from tests.kvstore.gateway.support import FakeInstance, Reader, Writer, echo_request, gateway
 from tests.kvstore.gateway.test_grpc_status import GrpcInstance
 from tests.kvstore.gateway.workers import until
@@ -110,7 +110,9 @@ async def test_check_uses_its_own_port_and_host(protocol: str, host: str):
 
 
 def test_check_uses_its_own_timeout(monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr("kvstore.shared.http.probes._connect", lambda *_: asyncio.sleep(5, ""))
+    monkeypatch.setattr(
+        "kvstore.client.recipes.probe.connect_any", lambda *_: asyncio.sleep(5, Mock())
+    )
 
     async def main() -> None:
         for seconds, fault in ((4.0, "timed out"), (6.0, "")):
