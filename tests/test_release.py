@@ -35,6 +35,7 @@ def test_client_wheel_has_every_module_that_it_imports() -> None:
     included = {".".join(path.with_suffix("").parts).removesuffix(".__init__") for path in files}
     imported = {module for path in files for module in imported_modules(path)}
     imported.remove("kvstore.testing.server")  # kvstore.testing explains its absence.
+    imported.remove("kvstore.shared.http.exchange")  # So does a health check over HTTP/2.
     outside = {module.partition(".")[0] for module in imported - included}
     assert outside - sys.stdlib_module_names - OPTIONAL_IMPORTS == {"msgspec", "yaml"}
 

@@ -44,8 +44,8 @@ class Prober:
         for _ in range(REQUESTS_MAX):
             probe = _probe_of(check, deadline - now())
             if probe.tls_name and not check.TLSSkipVerify:
-                protocol = "http/1.1" if check.HTTP else "h2"
-                probe = probe._replace(tls=(await self._tls.options(probe.tls_name, protocol))[0])
+                context, _ = await self._tls.options(probe.tls_name, probe.alpn)
+                probe = probe._replace(tls=context)
             result = await run_probe(probe, send_async)
             if result.status not in _REDIRECTS or not result.location or check.DisableRedirects:
                 return result

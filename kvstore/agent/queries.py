@@ -12,6 +12,7 @@ from aiohttp import web
 from kvstore.agent.cluster import QUORUM_SECONDS, SERVICES, Cluster, Range, Snapshot, is_hidden
 from kvstore.agent.errors import AgentError, is_denied
 from kvstore.agent.indexes import Indexes, digest
+from kvstore.agent.kept import KeptInstances
 from kvstore.agent.request import Call
 from kvstore.agent.watches import Watches
 from kvstore.client import is_transient
@@ -71,7 +72,8 @@ class _Result(NamedTuple):
 class Queries:
     """Runs queries. Those that start together with the same token share one read."""
 
-    def __init__(self, cluster: Cluster, indexes: Indexes) -> None:
+    def __init__(self, cluster: Cluster, indexes: Indexes, kept: KeptInstances) -> None:
+        self._kept = kept
         self._cluster = cluster
         self._indexes = indexes
         self._watches = Watches(cluster)
@@ -158,6 +160,8 @@ class Queries:
         try:
             snapshot = await self._snapshot(token, query, seconds=QUORUM_SECONDS if stale else None)
         except KvError as error:
+            if is_transient(error):
+                self._kept.on_outage()
             if not (stale and is_transient(error)):
                 raise
             has_quorum = False
@@ -169,6 +173,8 @@ class Queries:
         elif not query.is_catalog:
             keys = [item for item in snapshot.items if not item.key.startswith(SERVICES)]
             snapshot = snapshot._replace(items=keys)
+        if query.is_catalog and has_quorum:
+            snapshot = await self._kept.extend(token, query.keys.start, snapshot)
         items, revision, cluster_id, is_filtered, is_polled, _ = snapshot
         body = query.render(snapshot)
         version = items[0].mod_revision if items and not query.keys.end else 0
@@ -179,7 +185,7 @@ class Queries:
         return _Result(body, index, revision, cluster_id, is_filtered, has_quorum, is_polled)
 
     async def _with_statuses(self, token: str, snapshot: Snapshot, *, has_quorum: bool) -> Snapshot:
-        """Add the results of the gateways' checks, which change without a write to the instance."""
+        """Add the results of health checks, which change without a write to the instance."""
         keys = [i.key for i in snapshot.items if registered_status(i.key, i.value) == UNCHECKED]
         if not keys:
             return snapshot

@@ -152,6 +152,14 @@ class Registry:
                 return service
         raise AgentError(f"Unknown check ID {check_id!r} on this agent", 404)
 
+    def passes(self, key: bytes) -> bool:
+        """Return whether a key belongs to an undrained service that has checks, and passes them."""
+        return any(
+            each.checks and not each.is_drained and each.instance().status != "critical"
+            for each in self.services.values()
+            if each.key == key
+        )
+
     async def _authorize(self, token: str, service: LocalService) -> None:
         """Require write permission on a service's key. Its registrant needs no quorum for that."""
         is_registrant = service.trusts(token)

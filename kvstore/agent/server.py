@@ -22,6 +22,7 @@ from kvstore.agent.data_directory import DataDirectory
 from kvstore.agent.errors import AgentError, from_store, unsupported
 from kvstore.agent.indexes import Indexes
 from kvstore.agent.instances import Node
+from kvstore.agent.kept import KeptInstances
 from kvstore.agent.keys import KeyEndpoints
 from kvstore.agent.local import LocalEndpoints
 from kvstore.agent.queries import Queries
@@ -185,7 +186,9 @@ async def running_agent(settings: AgentSettings, cluster: Cluster) -> AsyncItera
         stack.callback(directory.save_indexes, indexes.results)
         registry = Registry(cluster, settings.node, directory)
         stack.push_async_callback(registry.close)
-        queries = Queries(cluster, indexes)
+        kept = KeptInstances(cluster, registry.passes)
+        stack.push_async_callback(kept.close)
+        queries = Queries(cluster, indexes, kept)
         routes = [
             *KeyEndpoints(cluster, queries).routes,
             *CatalogEndpoints(queries, settings.node, settings.datacenter).routes,

@@ -187,13 +187,18 @@ class Worker:
                 for prefix in DOCUMENTS
             ),
         ]
-        self._expired = ExpiredInstances(
-            db, lambda each: self._dispatcher.balancer.health.is_unhealthy(each), self._route_to
-        )
         self._cache_file = None if settings.copy is None else CacheFile(settings.copy, self._caches)
         self.proxy.rate_limits = RateLimits(settings.counters)
         name = f"{settings.name or socket.gethostname()}/{os.getpid()}"
         self._registration = WorkerRegistration(db, name, self._describe, self._on_gateways)
+        self._expired = ExpiredInstances(
+            db,
+            self._caches[0],
+            self._dispatcher.balancer,
+            lambda: self.proxy.table.services,
+            self._route_to,
+            self._registration.changed.set,
+        )
         self._rates = Rates()
         self._address = ""
         self._tls: IncomingTls | None = None
@@ -236,6 +241,7 @@ class Worker:
             errors=self._dispatcher.errors.measure(now),
             counts_errors=True,
             kept=sorted(key.decode() for key in self._expired.kept)[:REPORTED_INSTANCES_MAX],
+            expired=self._expired.passing(),
         )
 
     def _why_stale(self) -> str:
@@ -244,13 +250,13 @@ class Worker:
     def _on_gateways(self, count: int) -> None:
         self.proxy.rate_limits.gateways = count
 
-    def _on_services(self, changes: Mapping[bytes, bytes | None], *_: object) -> None:
+    def _on_services(self, changes: Mapping[bytes, bytes | None], _: int, is_event: bool) -> None:
         entries: Entries = {
             key: None if value is None else read_instance(key, value)
             for key, value in changes.items()
         }
         if self._is_serving:
-            entries = self._expired.adjust(entries, self.proxy.table.services, self._caches[0])
+            entries = self._expired.adjust(entries, is_event=is_event)
         self._route_to(entries)
 
     def _route_to(self, entries: Entries) -> None:
@@ -350,6 +356,7 @@ class Worker:
             lambda: self.proxy.table.services.all_instances(),
             lambda instance: dispatcher.on_ejected(instance, "health"),
             self._settings.checks_max,
+            expired_failing=self._expired.failing,
         ).run()
 
     def _why_not_ready(self) -> str:
@@ -393,6 +400,7 @@ class Worker:
         if self._cache_file is not None:
             tasks.append(asyncio.create_task(self._cache_file.run()))
         tasks.append(asyncio.create_task(self._begin_to_route()))
+        tasks.append(asyncio.create_task(self._expired.run()))
         if all(each.known.is_set() for each in self._caches):
             # Clients wait in the sockets' queues, instead of getting errors.
             await self._is_routing.wait()
@@ -417,7 +425,6 @@ class Worker:
         await asyncio.gather(*map(_drain, self._servers))
         for task in tasks:
             task.cancel()
-        self._expired.close()
         with suppress(TimeoutError):
             async with asyncio.timeout(DEREGISTER_SECONDS):
                 await asyncio.gather(*tasks, return_exceptions=True)

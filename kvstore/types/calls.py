@@ -332,6 +332,18 @@ LOOKUP: Final = Rpc(
     access=Access.READ_RANGE, lane=Lane.LISTS, effect=Effect.READ,
     learners=Learners.NO, retry=Retry.SAFE,
 )
+HEALTH_REPORT: Final = Rpc(
+    "health_report", t.HealthReportRequest, t.HealthReportResponse, Shape.UNARY,
+    rpc="/kvstorepb.Discovery/ReportHealth", path="/discovery/health", rest=(),
+    access=Access.WRITE_KEY, lane=Lane.WRITES, effect=Effect.RENEWAL,
+    learners=Learners.NO, retry=Retry.SAFE,
+)
+EXPIRIES: Final = Rpc(
+    "expiries", t.ExpiriesRequest, t.ExpiriesResponse, Shape.UNARY,
+    rpc="/kvstorepb.Discovery/Expiries", path="/discovery/expiries", rest=(),
+    access=Access.READ_PREFIX, lane=Lane.LISTS, effect=Effect.READ,
+    learners=Learners.NO, retry=Retry.SAFE,
+)
 DRAIN_STATUS: Final = Rpc(
     "drain_status", t.DrainStatusRequest, t.DrainStatusResponse, Shape.UNARY,
     rpc="/kvstorepb.Discovery/DrainStatus", path="/discovery/drain", rest=(),

@@ -1,6 +1,15 @@
 """Messages for lookups and drains, which need no access to the gateways' keys."""
 
+from typing import Final
+
 from kvstore.types.base import Int64, KeyValue, Record, ResponseHeader
+
+HEALTH_PREFIX: Final = b"__kvstore/health/"
+"""Where members store the results of the checks that instances run themselves."""
+INSTANCE_KEY_BYTES_MAX: Final = 1024
+"""The longest key for which such a result can be stored."""
+KEPT_MAX: Final = 1000
+"""The limit on the expired instances that a process keeps, or asks about."""
 
 
 class LookupRequest(Record):
@@ -13,12 +22,81 @@ class LookupRequest(Record):
 
 
 class LookupResponse(Record):
-    """Service instances. ``statuses`` has the status of each of ``kvs``, in the same order."""
+    """Service instances. ``statuses`` has the status of each of ``kvs``, in the same order.
+
+    ``kept`` has the instances that are no longer registered, but may still receive traffic.
+    """
 
     header: ResponseHeader | None = None
     kvs: list[KeyValue] = []
     statuses: list[str] = []
     more: bool = False
+    kept: list[KeyValue] = []
+
+
+class HealthReportRequest(Record):
+    """Publish the result of an instance's own check. Repeat it every ten seconds.
+
+    It applies while the registration at ``key`` has this lease, and may precede that registration.
+    """
+
+    key: bytes = b""
+    lease: Int64 = 0
+    failing: bool = False
+
+
+class HealthReportResponse(Record):
+    """The result is stored."""
+
+    header: ResponseHeader | None = None
+
+
+class MissingInstance(Record):
+    """An instance that a caller knew, and that is no longer registered."""
+
+    key: bytes = b""
+    address: str = ""
+
+
+class ExpiriesRequest(Record):
+    """Ask which instances under a prefix expired, and which of ``missing`` were removed.
+
+    Attributes:
+        only_missing: Whether to omit all other instances.
+        revision: The revision to read at; 0 for the current one.
+    """
+
+    prefix: bytes = b""
+    missing: list[MissingInstance] = []
+    only_missing: bool = False
+    revision: Int64 = 0
+
+
+class ExpiredInstance(Record):
+    """The last version of an instance whose lease expired ``age_ms`` ago."""
+
+    key: bytes = b""
+    value: bytes = b""
+    mod_revision: Int64 = 0
+    lease: Int64 = 0
+    age_ms: Int64 = 0
+
+
+class ExpiriesResponse(Record):
+    """The instances that are gone. The member does not know why one in neither list is.
+
+    Attributes:
+        expired: The instances that merely expired.
+        removed: The keys of those that were drained, deregistered, replaced or revoked.
+        kept: The instances that gateways keep.
+        known_since: The member knows all expiries after this revision.
+    """
+
+    header: ResponseHeader | None = None
+    expired: list[ExpiredInstance] = []
+    removed: list[bytes] = []
+    kept: list[KeyValue] = []
+    known_since: Int64 = 0
 
 
 class DrainStatusRequest(Record):

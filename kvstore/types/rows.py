@@ -50,6 +50,7 @@ class Access(enum.Enum):
     READ_LAYERS = "read permission on all of the instance's prefixes"
     WATCH = "read permission on each watched range"
     PUT = "write permission on the key, and on the keys of its lease"
+    WRITE_KEY = "write permission on the key"
     DELETE = "write permission on the range"
     TXN = "the permissions for every comparison and operation"
     VALIDATE = "the permissions to check each write"

@@ -6,14 +6,18 @@ drains itself before shutdown has no mark, so its successor with the same name r
 immediately.
 
 All other fields are preserved byte for byte, because programs store numbers there that would not
-survive a decode and re-encode.
+survive a decode and re-encode. If undoing a manual drain would still not give the same bytes, the
+drained value also carries the original.
 """
 
+from collections.abc import Callable
 from typing import Final
 
 import msgspec
 
-from kvstore.types.service_instance import AGENT_STATE, MANUAL, MARK
+from kvstore.types import ExpiredInstance, ExpiriesResponse, KeyValue, PutRequest
+from kvstore.types.service_health import KEEP_SECONDS, UNCHECKED, registered_status
+from kvstore.types.service_instance import AGENT_STATE, MANUAL, MARK, ORIGINAL
 
 OUTAGE_SECONDS_MAX: Final = 3600
 """The longest outage that a heartbeat's drain, or a pending deregistration, outlasts."""
@@ -43,12 +47,38 @@ def mark_draining(value: bytes) -> bytes:
         ValueError: The value is neither an address nor a JSON object.
     """
     fields = _read(value)
+    if _original(value) is not None:
+        return value
+    marked = _marked(fields, {})
+    is_draining = bytes(fields.get(_name(fields, "draining"), b"")).strip(b'"').lower() == b"true"
+    if is_draining or _encode(_without_mark(_read(marked))) == value:
+        return marked
+    return _marked(fields, {ORIGINAL: msgspec.Raw(_encode(value.decode()))})
+
+
+def _marked(fields: dict[str, msgspec.Raw], extra: dict[str, msgspec.Raw]) -> bytes:
     name = _name(fields, "metadata")
     fields = _without_mark(fields)
     metadata = _metadata(fields.get(name))
-    if metadata is not None:
-        fields[name] = msgspec.Raw(_encode(metadata | {MARK: msgspec.Raw(_encode(MANUAL))}))
+    if metadata is None:
+        fields |= extra
+    else:
+        mark = {MARK: msgspec.Raw(_encode(MANUAL))}
+        fields[name] = msgspec.Raw(_encode(metadata | mark | extra))
     return _encode(fields | {"draining": _TRUE})
+
+
+def _original(value: bytes) -> bytes | None:
+    """Return the original that a drained value carries, unless it was edited since the drain."""
+    fields = _read(value)
+    saved = (_metadata(fields.get(_name(fields, "metadata"))) or fields).get(ORIGINAL)
+    if saved is None:
+        return None
+    try:
+        original = msgspec.json.decode(saved, type=str).encode()
+        return original if _marked(_read(original), {ORIGINAL: saved}) == value else None
+    except ValueError:
+        return None
 
 
 def clear_draining(value: bytes) -> bytes:
@@ -60,6 +90,8 @@ def clear_draining(value: bytes) -> bytes:
     fields = _read(value)
     state = (_metadata(fields.get("metadata")) or {}).get(AGENT_STATE, b"")
     kept = {"draining": _TRUE} if _CRITICAL in bytes(state) else {}
+    if not kept and (original := _original(value)) is not None:
+        return original
     after = _encode(_without_mark(fields) | kept)
     return value if after == _encode(fields) else after
 
@@ -82,6 +114,21 @@ def merge_registration(before: bytes, after: bytes) -> bytes:
         return mark_draining(after)
     except (ValueError, RecursionError):
         return after
+
+
+def last_write(
+    key: bytes, gone: ExpiriesResponse, drain: Callable[[bytes], bytes]
+) -> PutRequest | None:
+    """Return the write that drains an instance that may be kept, or None if this one is not.
+
+    The write needs the expired lease, by which the registrant recognizes the drain as its own.
+    """
+    recent = [each for each in gone.expired if each.age_ms < 1000 * KEEP_SECONDS]
+    known: list[KeyValue | ExpiredInstance] = [*gone.kept, *recent]
+    for each in known:
+        if each.key == key and registered_status(key, each.value) == UNCHECKED:
+            return PutRequest(key, drain(each.value), each.lease)
+    return None
 
 
 def _read(value: bytes) -> dict[str, msgspec.Raw]:
@@ -108,10 +155,12 @@ def _metadata(raw: msgspec.Raw | None) -> dict[str, msgspec.Raw] | None:
 
 def _without_mark(fields: dict[str, msgspec.Raw]) -> dict[str, msgspec.Raw]:
     remaining = {name: raw for name, raw in fields.items() if name.lower() != "draining"}
+    remaining.pop(ORIGINAL, None)
     name = _name(remaining, "metadata")
     metadata = _metadata(remaining.get(name))
     if metadata is not None and MARK in metadata:
         del metadata[MARK]
+        metadata.pop(ORIGINAL, None)
         if metadata:
             remaining[name] = msgspec.Raw(_encode(metadata))
         else:

@@ -4,7 +4,8 @@ from collections.abc import Iterable, Sequence
 from functools import lru_cache
 from typing import Final, TypeVar
 
-from kvstore.types.service_instance import stored_instance
+from kvstore.types.base import KeyValue
+from kvstore.types.service_instance import CACHED_BYTES_MAX, CACHED_MAX, stored_instance
 
 T = TypeVar("T")
 
@@ -13,16 +14,19 @@ PASSING: Final = "passing"
 STARTING: Final = "starting"
 FAILING: Final = "failing"
 UNCHECKED: Final = "unchecked"
-"""It has a health check, but no gateway reports the result."""
+"""It has a health check, but nobody reports the result."""
 DRAINING: Final = "draining"
 """It is draining, or has weight 0."""
 INVALID: Final = "invalid"
+KEPT: Final = "kept"
+"""It is no longer registered, but passes its check, and its service has no other usable one."""
 
-CACHED_MAX: Final = 16_384
-CACHED_BYTES_MAX: Final = 1024
+KEEP_SECONDS: Final = 60.0
+"""The longest that an instance is kept: enough for the next heartbeat at a TTL of three minutes."""
 
-_READY: Final = frozenset({PASSING, UNCHECKED})
-_READY_OR_STARTING: Final = _READY | {STARTING}
+READY: Final = frozenset({PASSING, UNCHECKED})
+_TIERS: Final = (READY, READY | {KEPT}, READY | {KEPT, STARTING})
+_UNDRAINED: Final = _TIERS[-1] | {FAILING}
 
 
 def registered_status(key: bytes, value: bytes) -> str:
@@ -42,15 +46,45 @@ def _status(key: bytes, value: bytes) -> str:
 _cached_status: Final = lru_cache(CACHED_MAX)(_status)
 
 
-def passing_statuses(present: Iterable[str]) -> frozenset[str]:
+def passing_statuses(present: Iterable[str], *, or_failing: bool = False) -> frozenset[str]:
     """Return the statuses that receive traffic, given those of a service's instances.
 
-    As in the proxy and DNS, starting instances receive it only if no other instance can.
+    Every reader decides with this function. Kept instances receive traffic only if no registered
+    one is ready, and starting ones only if none is kept either.
+
+    Args:
+        present: The statuses of the service's instances.
+        or_failing: Whether failing instances are the last resort. The check itself may be wrong, so
+            a proxy tries them rather than reject every request.
     """
-    return _READY_OR_STARTING if _READY.isdisjoint(present) else _READY
+    statuses = set(present)
+    for tier in _TIERS:
+        if not tier.isdisjoint(statuses):
+            return tier
+    return _UNDRAINED if or_failing else _TIERS[-1]
 
 
-def select_passing(instances: Iterable[T], statuses: Sequence[str]) -> list[T]:
+def select_passing(
+    instances: Iterable[T], statuses: Sequence[str], *, or_failing: bool = False
+) -> list[T]:
     """Return those of a service's instances that may receive traffic."""
-    wanted = passing_statuses(statuses)
+    wanted = passing_statuses(statuses, or_failing=or_failing)
     return [each for each, status in zip(instances, statuses, strict=True) if status in wanted]
+
+
+def service_prefix(key: bytes) -> bytes:
+    """Return the prefix that an instance's key shares with the others of its service."""
+    return key[: key.find(b"/", len(b"services/")) + 1] or key + b"/"
+
+
+def by_service(items: Iterable[KeyValue]) -> dict[bytes, list[KeyValue]]:
+    """Group instances by the prefix of their service."""
+    services: dict[bytes, list[KeyValue]] = {}
+    for item in items:
+        services.setdefault(service_prefix(item.key), []).append(item)
+    return services
+
+
+def displaced_key(key: bytes, address: str) -> bytes:
+    """Return the key under which to keep an instance after a restore gave its name to another."""
+    return b"%b@%b" % (key, address.encode())

@@ -18,12 +18,13 @@ from __future__ import annotations
 import ipaddress
 import re
 from collections.abc import Mapping
+from functools import lru_cache
 from typing import Any, Final
 
 import msgspec
 
+from kvstore.types.health_check import OPTIONS, CheckOptions, read_options, stored_health
 from kvstore.types.health_check import TCP as TCP
-from kvstore.types.health_check import CheckOptions, read_options, stored_health
 
 PROTOCOLS: Final = ("http", "h2c", "grpc", TCP)
 WEIGHT_MAX: Final = 1_000_000
@@ -32,8 +33,12 @@ SELECTORS: Final = ("tag", "version", "zone")
 MARK: Final = "drained"
 MANUAL: Final = "by hand"
 """The metadata entry of an operator's drain, and its value. Re-registration preserves it."""
+ORIGINAL: Final = "drained_from"
+"""The entry with the value before that drain, if removing the mark would not restore it."""
 AGENT_STATE: Final = "consul"
 """The metadata entry in which ``kvstore agent`` keeps an instance's node and checks."""
+CACHED_MAX: Final = 16_384
+CACHED_BYTES_MAX: Final = 1024
 
 _PORT_MAX: Final = 65535
 _PROTOCOL_ALIASES: Final = {
@@ -96,8 +101,7 @@ def parse_instance(service: str, name: str, text: str) -> ServiceInstance:
     Raises:
         ValueError: Gateways cannot use the instance. The message names the fix.
     """
-    text = text.strip()
-    return _instance(service, name, _object(text) if text[:1] in ("{", '"') else {"address": text})
+    return _instance(service, name, *_with_metadata(_fields(text)))
 
 
 def stored_instance(key: bytes, value: bytes) -> ServiceInstance | None:
@@ -108,6 +112,46 @@ def stored_instance(key: bytes, value: bytes) -> ServiceInstance | None:
     except (ValueError, RecursionError):
         return None
     return instance if service and name else None
+
+
+def stored_address(key: bytes, value: bytes) -> str:
+    """Return an instance's ``host:port``, or an empty string if it is invalid."""
+    return _summary(key, value)[0]
+
+
+def normalized(key: bytes, value: bytes) -> bytes:
+    """Return a registration of any format in this project's JSON, or an invalid one as it is."""
+    return _summary(key, value)[1]
+
+
+def _summary(key: bytes, value: bytes) -> tuple[str, bytes]:
+    is_small = len(key) + len(value) <= CACHED_BYTES_MAX
+    return (_cached_summarize if is_small else _summarize)(key, value)
+
+
+def _summarize(key: bytes, value: bytes) -> tuple[str, bytes]:
+    instance = stored_instance(key, value)
+    if instance is None:
+        return "", value
+    fields, _ = _with_metadata(own := _fields(value.decode("utf-8-sig")))
+    # Omit the fields that were not given, and keep the spellings that imply TLS.
+    record: dict[str, object] = {"address": _raw_address(fields)}
+    for name in ("weight", "zone", "version", "tags", "metadata", "draining"):
+        if name in fields:
+            record[name] = getattr(instance, name)
+    record |= {name: _text(fields, name) for name in ("protocol", "health") if name in fields}
+    for name in OPTIONS:
+        if instance.health and name in own:
+            record[name] = getattr(instance.check, name.removeprefix("health_"))
+    return instance.address, msgspec.json.encode(record)
+
+
+_cached_summarize: Final = lru_cache(CACHED_MAX)(_summarize)
+
+
+def _fields(text: str) -> dict[str, Any]:
+    text = text.strip()
+    return _object(text) if text[:1] in ("{", '"') else {"address": text}
 
 
 def _object(text: str) -> dict[str, Any]:
@@ -123,13 +167,19 @@ def _object(text: str) -> dict[str, Any]:
     raise ValueError('the value must be an address or an object such as {"address":"host:port"}')
 
 
-def _instance(service: str, name: str, fields: dict[str, Any]) -> ServiceInstance:
+def _with_metadata(fields: dict[str, Any]) -> tuple[dict[str, Any], dict[str, Any]]:
+    """Return the fields, including those in the metadata, and the metadata."""
     metadata = fields.get("metadata", {})
-    if isinstance(metadata, dict):
-        # With etcd's Go package, metadata is the only place for a weight or version.
-        fields = {field.lower(): entry for field, entry in metadata.items()} | fields
-    else:
-        metadata = {"metadata": metadata}
+    if not isinstance(metadata, dict):
+        return fields, {"metadata": metadata}
+    metadata.pop(ORIGINAL, None)
+    # With etcd's Go package, metadata is the only place for a weight or version.
+    return {field.lower(): entry for field, entry in metadata.items()} | fields, metadata
+
+
+def _instance(
+    service: str, name: str, fields: dict[str, Any], metadata: dict[str, Any]
+) -> ServiceInstance:
     scheme, address = _parse_address(_raw_address(fields))
     declared = _text(fields, "protocol").lower()
     protocol = _TLS_PROTOCOLS.get(declared or scheme, declared or scheme)

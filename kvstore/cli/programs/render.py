@@ -27,6 +27,7 @@ from kvstore.tools.programs.destination import Destination
 from kvstore.tools.programs.feed import START_SECONDS, Rejected, log, merged_keys, open_feed
 from kvstore.tools.programs.files import file_errors
 from kvstore.tools.programs.renderer import Renderer
+from kvstore.tools.programs.services import ServiceStatuses
 from kvstore.types import INSTANCE_PREFIXES_MAX
 from kvstore.util.document_formats import FORMATS
 
@@ -115,13 +116,21 @@ def render(
     if services and len(prefixes) + len(services) > INSTANCE_PREFIXES_MAX:
         services = [SERVICES.encode()]
 
-    def instances_of(view: ConfigView) -> dict[bytes, bytes]:
+    health = ServiceStatuses(client.transport, services)
+
+    def instances_of(view: ConfigView) -> Mapping[bytes, bytes]:
         layers = zip(services, view.layers[len(prefixes) :], strict=True)
-        return {start + key: value for start, layer in layers for key, value in layer.items()}
+        return health.instances(
+            {start + key: value for start, layer in layers for key, value in layer.items()}
+        )
 
     def write(view: ConfigView, instances: Mapping[bytes, bytes]) -> bool:
         keys = merged_keys(view, len(prefixes))
-        output = document.render(view) if template is None else template.render(keys, instances)
+        output = (
+            document.render(view)
+            if template is None
+            else template.render(keys, instances, health.statuses)
+        )
         if not (keys if template is None else output.strip()) and not allow_empty:
             subject = source or dest
             raise Rejected(f"{subject}: the output is empty; check --prefix, or pass --allow-empty")
@@ -148,7 +157,7 @@ def render(
         else:
             renderer.start(view, may_retry=may_retry)
         if not once:
-            renderer.follow(splay)
+            renderer.follow(splay, health.poll)
 
 
 def _record(

@@ -7,6 +7,7 @@ import threading
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
+from types import MappingProxyType
 from typing import Any, Final
 
 import msgspec
@@ -17,7 +18,9 @@ from kvstore.client import Instance, Item, KvError
 from kvstore.client.recipes.registry import SERVICES
 from kvstore.types.service_health import (
     DRAINING,
+    KEPT,
     PASSING,
+    READY,
     UNCHECKED,
     passing_statuses,
     registered_status,
@@ -59,9 +62,17 @@ class ChangePrinter:
     Args:
         look_up: Returns the statuses by key.
         passing: Whether an instance is up only while it may receive traffic.
+        kept: The kept instances by key, which ``look_up`` updates.
     """
 
-    def __init__(self, look_up: Callable[[], Mapping[bytes, str]], *, passing: bool) -> None:
+    def __init__(
+        self,
+        look_up: Callable[[], Mapping[bytes, str]],
+        *,
+        passing: bool,
+        kept: Mapping[bytes, Item] = MappingProxyType({}),
+    ) -> None:
+        self._kept = kept
         self._look_up = look_up
         self._passing = passing
         self._lock = threading.Lock()
@@ -89,11 +100,15 @@ class ChangePrinter:
                 item and registered_status(key, item.value) == UNCHECKED
                 for key, item in (changes or self._instances).items()
             )
-            if is_checked:
+            # Instances may be kept once a service has no usable one.
+            is_usable = self._passing and not READY.isdisjoint(map(self._status, self._instances))
+            if is_checked or self._kept or (self._passing and not is_usable):
                 # The watch reports an outage, and the next poll catches up.
                 with suppress(KvError):
                     self._statuses = self._look_up()
-            keys = {**changes, **self._instances} if is_checked or self._passing else changes
+            keys = list(changes)
+            if is_checked or self._passing:
+                keys += [*self._instances, *self._kept, *self._printed]
             statuses = {key: self._status(key) for key in keys}
             wanted = passing_statuses(statuses.values())
             for key, status in statuses.items():
@@ -101,13 +116,15 @@ class ChangePrinter:
 
     def _status(self, key: bytes) -> str:
         item = self._instances.get(key)
-        status = registered_status(key, item.value) if item else ""
+        if item is None:
+            return KEPT if key in self._kept else ""
+        status = registered_status(key, item.value)
         return self._statuses.get(key, status) if status == UNCHECKED else status
 
     def _print(self, key: bytes, status: str) -> None:
         before = self._printed.pop(key, None)
         if status:
-            self._printed[key] = self._instances[key], status
+            self._printed[key] = self._instances.get(key) or self._kept[key], status
         last = self._printed.get(key, before)
         # A restarted program may register the same value again, which is not a change.
         if last is None or (before and (before[0].value, before[1]) == (last[0].value, status)):

@@ -20,10 +20,10 @@ from kvstore.cli.common.startup_files import watch_files
 from kvstore.cli.keys.compare_and_swap import save
 from kvstore.cli.services.instance_options import TEXT, instance_options, min_drain_option
 from kvstore.cli.services.output import ChangePrinter, write_list, write_services
-from kvstore.client import Client, KvError, Resynced, Store
+from kvstore.client import Client, Item, KvError, Resynced, Store
 from kvstore.client.lowlevel import run
 from kvstore.client.models import range_of
-from kvstore.client.recipes.drain import wait_drained
+from kvstore.client.recipes.drain import drain_expired, wait_drained
 from kvstore.client.recipes.registry import SERVICES, Lookup
 from kvstore.shared.runtime.queued_stderr import queue_stderr
 from kvstore.tools.common.consequences import KeyChanges
@@ -33,7 +33,7 @@ from kvstore.tools.processes.child_process import ChildProcess
 from kvstore.tools.programs.registrar import Registrar
 from kvstore.tools.programs.registration import report_busy
 from kvstore.types.service_drain import clear_draining, draining, mark_draining
-from kvstore.types.service_health import DRAINING, registered_status, select_passing
+from kvstore.types.service_health import DRAINING, KEPT, registered_status
 
 START_SECONDS: Final = 60.0
 """How long ``register`` waits for a store that is still starting."""
@@ -211,7 +211,8 @@ def _drain(
     # For traffic, draining an instance is the same as deleting it.
     warn_about(client.transport, KeyChanges.of([(key, None)]))
     until = client.transport.clock() + seconds
-    revision = _change(client, key, change, dry_run=dry_run)
+    revision = 0 if dry_run else run(drain_expired(client.transport, key, change))
+    revision = revision or _change(client, key, change, dry_run=dry_run)
     if dry_run:
         write_lines(f"would stop new gateway requests to {escape_bytes(key)}")
         return 0
@@ -262,12 +263,10 @@ _passing: Final = click.option(
 def list_(client: Client, name: str | None, *, passing: bool) -> None:
     """List the instances of service NAME with their statuses, or all services."""
     lookup = Lookup(client.transport, *range_of(_prefix(name, is_required=passing)))
-    items = run(lookup.all())
+    items = run(lookup.select(passing=passing))
     if name is None:
         write_services(items, lookup.revision)
         return
-    if passing:
-        items = select_passing(items, list(lookup.statuses.values()))
     write_list(items, lookup.statuses, lookup.revision)
 
 
@@ -284,12 +283,16 @@ def watch(client: Client, name: str | None, *, passing: bool) -> None:
     store = Store(client.transport)
     prefix = _prefix(name, is_required=passing)
 
+    kept: dict[bytes, Item] = {}
+
     def look_up() -> dict[bytes, str]:
         lookup = Lookup(client.transport, *range_of(prefix))
-        run(lookup.all())
+        items = {each.key_bytes: each for each in run(lookup.with_kept())}
+        kept.clear()
+        kept.update((key, items[key]) for key, each in lookup.statuses.items() if each == KEPT)
         return lookup.statuses
 
-    report = ChangePrinter(look_up, passing=passing)
+    report = ChangePrinter(look_up, passing=passing, kept=kept if passing else {})
     items = store.items(prefix)
     report.replace(list(items), items.revision)
     with (

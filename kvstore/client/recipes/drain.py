@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Callable
 from functools import partial
 from typing import Any, Final
 
@@ -15,7 +16,7 @@ from kvstore.client.transport.retry import is_transient
 from kvstore.client.watch.status import log
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.types import calls
-from kvstore.types.service_drain import OUTAGE_SECONDS_MAX, draining
+from kvstore.types.service_drain import OUTAGE_SECONDS_MAX, draining, last_write
 
 POLL_SECONDS: Final = 0.1
 DNS_MARGIN_SECONDS: Final = 2.0
@@ -61,23 +62,44 @@ async def revoke(transport: Failover[Any], lease: int, seconds: float) -> bool:
     return True
 
 
+async def _write_briefly(transport: Failover[Any], put: t.PutRequest, seconds: float) -> int:
+    """Add a version to a missing key's history, and return its revision, or 0 if the key exists."""
+    invoke = partial(transport.invoke, idempotent=True, seconds=seconds)
+    lease = (await invoke(calls.LEASE_GRANT, t.LeaseGrantRequest(math.ceil(seconds), put.lease))).ID
+    write = t.RequestOp(request_put=t.PutRequest(put.key, put.value, lease))
+    result = await invoke(calls.TXN, t.TxnRequest([op.missing(put.key)], [write]))
+    await revoke(transport, lease, seconds)
+    return result.header.revision if result.succeeded and result.header else 0
+
+
+async def drain_expired(
+    transport: Failover[Any], key: bytes, drain: Callable[[bytes], bytes]
+) -> int:
+    """Drain an instance that may be kept, and return the revision, or 0 if there is none."""
+    try:
+        gone = await transport.invoke(calls.EXPIRIES, t.ExpiriesRequest(key))
+    except KvError as error:
+        if is_transient(error):
+            raise
+        # The caller may read only this one key, or the member is older than version 0.5.0.
+        return 0
+    put = last_write(key, gone, drain)
+    return await _write_briefly(transport, put, transport.timeout_seconds) if put else 0
+
+
 async def deregister(
     transport: Failover[Any], key: bytes, value: bytes, lease: int, seconds: float, *, is_lost: bool
 ) -> None:
     """Revoke an instance's lease, in the background if the store is unavailable.
 
-    Gateways take a deletion around an outage for an expiry, and may keep the instance. So if the
-    lease is or may be lost, the key is written once more, as draining, and deleted again.
+    Gateways and agents may keep an instance that has expired. So if the lease is or may be lost,
+    the key is written once more, as draining, and deleted again.
     """
-    invoke = partial(transport.invoke, idempotent=True, seconds=seconds)
 
     async def attempt(*, is_lost: bool) -> bool:
         try:
             if not await revoke(transport, lease, seconds) or is_lost:
-                last = (await invoke(calls.LEASE_GRANT, t.LeaseGrantRequest(math.ceil(seconds)))).ID
-                put = t.RequestOp(request_put=t.PutRequest(key, draining(value), last))
-                await invoke(calls.TXN, t.TxnRequest([op.missing(key)], [put]))
-                await revoke(transport, last, seconds)
+                await _write_briefly(transport, t.PutRequest(key, draining(value)), seconds)
         except KvError as error:
             if is_transient(error):
                 return False

@@ -35,7 +35,9 @@ class Gateway(msgspec.Struct, frozen=True, omit_defaults=True):
         errors: For services with a clearly failing instance, each instance's requests and failures,
             and the same from before that, by key.
         counts_errors: Whether it publishes ``unhealthy`` and ``errors``, as from version 0.4.0.
-        kept: The keys of instances that it still uses, although they expired during an outage.
+        kept: The keys of instances that it still uses, although they are no longer registered.
+        expired: The values of the expired instances that pass their checks, by key, whether or not
+            it needs them. None before version 0.5.0.
     """
 
     name: str = ""
@@ -54,6 +56,7 @@ class Gateway(msgspec.Struct, frozen=True, omit_defaults=True):
     errors: dict[str, tuple[int, int, int, int]] = {}
     counts_errors: bool = False
     kept: list[str] = []
+    expired: dict[str, str] | None = None
 
     @classmethod
     def of(cls, item: Item) -> Gateway | None:

@@ -50,6 +50,11 @@ class Probe(NamedTuple):
     tls: ssl.SSLContext | None = None
     healthy: range = range(200, 400)
 
+    @property
+    def alpn(self) -> str:
+        """The protocol's name in a TLS handshake (RFC 7301)."""
+        return "http/1.1" if self.protocol == "http" else "h2"
+
     def lines(self) -> bytes:
         """Return the request line and the headers."""
         fields = "".join(f"{name}: {value}\r\n" for name, value in self.headers)
@@ -188,7 +193,7 @@ async def _exchange(connection: HttpConnection, probe: Probe) -> ProbeResult:
 def _context(probe: Probe) -> ssl.SSLContext | None:
     if not probe.tls_name:
         return None
-    return probe.tls or _unverified("http/1.1" if probe.protocol == "http" else "h2")
+    return probe.tls or _unverified(probe.alpn)
 
 
 @cache

@@ -10,7 +10,7 @@ import msgspec
 
 from kvstore.client import op
 from kvstore.client.kv import KeyOperations
-from kvstore.client.models import Item, Pages, range_of
+from kvstore.client.models import Item, Pages, item_of, range_of
 from kvstore.client.recipes.drain import (
     MIN_DRAIN_SECONDS_MAX,
     deregister,
@@ -18,6 +18,8 @@ from kvstore.client.recipes.drain import (
     wait_drained,
 )
 from kvstore.client.recipes.ephemeral_key import BaseEphemeralKey
+from kvstore.client.recipes.own_check import OwnCheck
+from kvstore.client.recipes.probe import send_async, send_blocking
 from kvstore.client.transport.base import Failover
 from kvstore.client.transport.json_codec import as_bytes
 from kvstore.client.transport.retry import is_unknown_call
@@ -26,8 +28,8 @@ from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.types import LookupRequest, PutRequest, RangeRequest, RangeResponse, RequestOp, calls
 from kvstore.types.health_check import as_stored, from_stored
 from kvstore.types.service_drain import draining
-from kvstore.types.service_health import PASSING, registered_status, select_passing
-from kvstore.types.service_instance import MARK, parse_instance
+from kvstore.types.service_health import KEPT, PASSING, registered_status, select_passing
+from kvstore.types.service_instance import MARK, normalized, parse_instance
 from kvstore.types.service_instance import TCP as TCP
 
 if TYPE_CHECKING:
@@ -78,8 +80,8 @@ class Instance(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         health_timeout: The timeout of a check, in the same form.
         metadata: Arbitrary string fields.
         draining: Whether the instance has stopped accepting new requests.
-        status: In a lookup, ``passing``, ``starting``, ``failing``, ``unchecked``, ``draining`` or
-            ``invalid``. Comparisons ignore it, because it is not part of the registration.
+        status: In a lookup, ``passing``, ``starting``, ``failing``, ``unchecked``, ``draining``,
+            ``invalid`` or ``kept``. Comparisons ignore it, because it is not registered.
     """
 
     name: str = ""
@@ -110,15 +112,17 @@ class Instance(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @classmethod
     def of(cls, item: Item, status: str = "") -> Self:
-        """Parse an item under ``services/``, whose value is a bare address or a JSON object.
+        """Parse an item under ``services/``, in any format that gateways accept.
 
         Any other value is treated as an address, as in the REST API, so that one malformed entry
         does not hide the other instances.
         """
-        name = item.key_bytes.rpartition(b"/")[2].decode(errors="replace")
+        name = item.key_bytes.split(b"/", 2)[-1].decode(errors="replace")
         status = status or registered_status(item.key_bytes, item.value)
         try:
-            return from_stored(msgspec.structs.replace(item.json(cls), name=name, status=status))
+            record = msgspec.json.decode(normalized(item.key_bytes, item.value), type=cls)
+            record = msgspec.structs.replace(record, name=name, status=status)
+            return from_stored(record) if record.metadata else record
         except (ValueError, RecursionError):
             return cls(name=name, address=item.value.decode(errors="replace"), status=status)
 
@@ -126,14 +130,33 @@ class Instance(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 class Lookup(Pages):
     """A paginated read of instances, which also collects their ``statuses`` by key."""
 
-    def __init__(self, transport: Failover[Any], start: bytes, end: bytes) -> None:
+    def __init__(
+        self, transport: Failover[Any], start: bytes, end: bytes, *, seconds: float | None = None
+    ) -> None:
         super().__init__(transport, start, end)
+        self._seconds = seconds
+        self._kept: list[Item] = []
         self.statuses: dict[bytes, str] = {}
+
+    async def with_kept(self) -> list[Item]:
+        """Return all registered and kept instances, in key order."""
+        items = await self.all()
+        if not self._kept:
+            return items
+        self.statuses.update((each.key_bytes, KEPT) for each in self._kept)
+        return sorted([*items, *self._kept], key=lambda each: each.key_bytes)
+
+    async def select(self, *, passing: bool) -> list[Item]:
+        """Return a service's registered instances, or those that may receive traffic."""
+        if not passing:
+            return await self.all()
+        items = await self.with_kept()
+        return select_passing(items, [self.statuses[each.key_bytes] for each in items])
 
     async def _read(self, request: RangeRequest) -> RangeResponse:
         lookup = LookupRequest(request.key, request.range_end, request.limit, request.revision)
         try:
-            response = await self._transport.invoke(calls.LOOKUP, lookup)
+            response = await self._transport.invoke(calls.LOOKUP, lookup, seconds=self._seconds)
         except KvError as error:
             # etcd and members before version 0.4.0 do not know Lookup.
             if not is_unknown_call(error):
@@ -143,6 +166,7 @@ class Lookup(Pages):
         else:
             page = RangeResponse(response.header, response.kvs, response.more)
             statuses = response.statuses
+            self._kept += map(item_of, response.kept)
         self.statuses.update(zip([each.key for each in page.kvs], statuses, strict=True))
         return page
 
@@ -152,8 +176,8 @@ async def instances(
 ) -> list[Instance]:
     """Return the instances of a service, sorted by name."""
     lookup = Lookup(transport, *range_of(f"{SERVICES}{_validate_name('service', service)}/"))
-    listed = [Instance.of(item, lookup.statuses[item.key_bytes]) for item in await lookup.all()]
-    return select_passing(listed, [each.status for each in listed]) if passing else listed
+    items = await lookup.select(passing=passing)
+    return [Instance.of(item, lookup.statuses[item.key_bytes]) for item in items]
 
 
 class BaseRegistration(BaseEphemeralKey):
@@ -162,6 +186,7 @@ class BaseRegistration(BaseEphemeralKey):
     _FILTERS = ()
     _drained: bytes | None = None
     """The key's last known value, if someone else has drained the instance."""
+    _check: OwnCheck | None = None
     _lease_seen = 0
     """The lease with which this registration last wrote the key, or 0 once it has ended."""
 
@@ -188,7 +213,7 @@ class BaseRegistration(BaseEphemeralKey):
         # Validate the field types, because clients in other languages must parse the value.
         msgspec.json.decode(encoded, type=Instance)
         try:
-            parse_instance(service, name, encoded.decode())
+            self._instance = parse_instance(service, name, encoded.decode())
         except ValueError as error:
             raise ValueError(f"invalid registration: {error}") from None
         super().__init__(transport, key, encoded if details else address.encode(), ttl, on_lost)
@@ -203,11 +228,30 @@ class BaseRegistration(BaseEphemeralKey):
             self._drained = stored.value if is_drained else None
         return self.value if own.draining else self._drained or self.value
 
+    async def _begin(self) -> None:
+        await super()._begin()
+        if self._instance.health:
+            send = send_async if isinstance(self, AsyncScope) else send_blocking
+            self._check = OwnCheck(
+                self._transport, self.key, self._instance, send, self._held_lease
+            )
+
+    async def _end(self, error: BaseException | None) -> None:
+        if self._check is not None:
+            self._check.stop()
+        await super()._end(error)
+
+    def _held_lease(self) -> int:
+        return 0 if self.lost else self.id
+
     async def _establish(self) -> None:
         await super()._establish()
         self._lease_seen = self.id
 
     async def _write_again(self) -> int:
+        if self._check is not None:
+            # The result goes first, so that a failing instance does not pass for a moment.
+            await self._check.publish(self.id)
         keys, key = KeyOperations(self._transport), self.key
         for _ in range(ATTEMPTS_MAX):
             try:
@@ -261,8 +305,8 @@ class BaseRegistration(BaseEphemeralKey):
 class Registration(BaseRegistration, BlockingScope):
     """A service instance, registered on entering the ``with`` block and deregistered on exit.
 
-    It is registered again if its lease expires or its key is deleted. Create one with
-    ``Store.register``.
+    It is registered again if its lease expires or its key is deleted. With ``health``, it checks
+    the instance in the background, and publishes the result. Create one with ``Store.register``.
     """
 
     def leave(self, timeout: float = LEAVE_SECONDS, *, min_drain: float = 0.0) -> list[str]:

@@ -1,151 +1,333 @@
-"""Instances that a gateway keeps for a while, although they expired during a store outage.
+"""Instances that a gateway keeps for a while after their keys are gone.
 
-The store's events do not tell an expiry from a deregistration. A deletion counts as an expiry if it
-arrives as the gateway catches up after an outage, and the key had a lease that no longer exists.
-A registrant that deregisters around an outage therefore writes its key once more, as draining.
+The store's events do not tell an expiry from a deregistration. A deleted instance therefore becomes
+a candidate at once, which leaves no gap, and the gateway then asks a member why it is gone. If the
+member does not know, as on etcd or after a restore, the deletion counts as an expiry if it arrived
+as the gateway caught up after an outage, the lease is gone, and the history shows no drain.
+
+An instance without a health check is a candidate only after such an outage.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Final, TypeAlias
 
-from kvstore.client import KvError
+import msgspec
+from msgspec.structs import replace
+
+from kvstore import types as t
+from kvstore.client import KvError, is_transient
 from kvstore.client.recipes.drain import last_version
-from kvstore.client.recipes.probe import Probe, run_probe, send_async
+from kvstore.client.recipes.probe import probe_of, run_probe, send_async
+from kvstore.gateway.discovery.health import Health
 from kvstore.gateway.discovery.instances import (
     SERVICES,
+    InstanceId,
     InvalidInstance,
     ServiceInstance,
+    instance_id,
     is_available,
     read_instance,
 )
-from kvstore.types import LeaseTimeToLiveRequest, calls
+from kvstore.types import KEPT_MAX, calls
+from kvstore.types.health_check import TCP, HealthState
+from kvstore.types.service_health import KEEP_SECONDS, displaced_key
+from kvstore.types.service_instance import stored_address
 
 if TYPE_CHECKING:
     from kvstore.client import AsyncStore
     from kvstore.gateway.discovery.catalog import KnownServices
     from kvstore.gateway.discovery.store_cache import PrefixCache
+    from kvstore.gateway.proxy.load_balancer import LoadBalancer
 
 log = logging.getLogger("kvstore.gateway")
 
-KEEP_SECONDS: Final = 60.0
-"""Long enough for the next heartbeat at a TTL of three minutes."""
 PROBE_SECONDS: Final = 1.0
-KEPT_MAX: Final = 1000
-"""Each kept instance is probed over its own connection."""
+"""The interval between the probes of a candidate, and between the questions to a member."""
+ROUTE_SECONDS: Final = 0.1
+"""The interval at which changes in health start or end the use of candidates."""
+PUBLISHED_BYTES_MAX: Final = 256 * 1024
 
 Entries: TypeAlias = dict[bytes, ServiceInstance | InvalidInstance | None]
 
 
-class _Expired(NamedTuple):
+class _Candidate(msgspec.Struct, eq=False):
+    """An instance that may be kept.
+
+    Attributes:
+        key: Its key in the routing table. That of ``item`` differs if a restore displaced it.
+        revision: The gateway has seen the key's changes up to this revision.
+        follows_outage: Whether it vanished while the gateway was not following the store.
+        is_failing: Whether it is only remembered, so that it still fails if it registers again.
+    """
+
+    key: bytes
     instance: ServiceInstance
-    lease: int | None
-    """None if the instance was loaded from the cache file."""
+    item: t.KeyValue
     revision: int
-    """The gateway has seen the key's changes up to this revision."""
+    follows_outage: bool
+    is_failing: bool
+    is_confirmed: bool = False
+    task: asyncio.Task[None] | None = None
 
 
 class ExpiredInstances:
-    """Keeps the expired instances of a service that would otherwise have none.
+    """Keeps the expired instances of a service that would otherwise have no usable one.
 
     Args:
-        is_unhealthy: Returns whether an instance fails its health check.
+        cache: The cache of ``services/``.
+        services: Returns the services in the routing table.
         apply: Applies changes to the routing table.
+        on_changed: Called when ``passing`` may have changed.
 
     Attributes:
-        kept: The task that probes each kept instance, by key.
+        kept: The keys of the candidates that are in the routing table.
     """
 
     def __init__(
         self,
         db: AsyncStore,
-        is_unhealthy: Callable[[ServiceInstance], bool],
+        cache: PrefixCache,
+        balancer: LoadBalancer,
+        services: Callable[[], KnownServices],
         apply: Callable[[Entries], None],
+        on_changed: Callable[[], None],
     ) -> None:
-        self._db = db
-        self._is_unhealthy = is_unhealthy
+        self._transport = db.transport
+        self._cache = cache
+        self._balancer = balancer
+        self._services = services
         self._apply = apply
-        self._expired: dict[str, dict[bytes, _Expired]] = {}
-        """The instances that were removed in this recovery, by service."""
+        self._on_changed = on_changed
+        self._candidates: dict[bytes, _Candidate] = {}
         self._written: set[bytes] = set()
         """The keys written in this recovery, whose owners can therefore reach the store."""
         self._outage = self._revision = 0
-        self.kept: dict[bytes, asyncio.Task[None]] = {}
+        self._added = asyncio.Event()
+        self.kept: set[bytes] = set()
 
-    def adjust(self, entries: Entries, services: KnownServices, cache: PrefixCache) -> Entries:
+    def adjust(self, entries: Entries, *, is_event: bool) -> Entries:
         """Return the changes to apply in place of those from the store."""
-        known, self._revision = self._revision, cache.revision
+        cache, services = self._cache, self._services()
         if self._outage != cache.outages:
-            self._outage, self._expired, self._written = cache.outages, {}, set()
-        for key in entries.keys() & self.kept.keys():
-            self.kept.pop(key).cancel()
-        if not cache.is_recovering:
+            self._outage, self._written = cache.outages, set()
+        new = [*self._vanished(entries, services, is_event=is_event)]
+        self._revision = cache.revision
+        if cache.is_recovering:
+            self._written.update(key for key, entry in entries.items() if entry is not None)
+        if not new and not self._candidates:
             return entries
-        affected: dict[str, None] = {}
+        taken = {each.address for each in entries.values() if isinstance(each, ServiceInstance)}
+        adjusted: Entries = {}
+        for each in list(self._candidates.values()):
+            if each.key in entries or each.item.key in entries or each.instance.address in taken:
+                adjusted |= self._forget(each, "its key or address was registered again")
+        for each in new:
+            if each.instance.address not in taken and len(self._candidates) < KEPT_MAX:
+                self._candidates[each.key] = each
+                each.task = asyncio.create_task(self._follow(each))
+                self._added.set()
+        adjusted |= entries
+        self._on_changed()
+        affected = {_service_of(key) for key in entries}
+        candidates = [
+            each for each in self._candidates.values() if each.instance.service in affected
+        ]
+        return adjusted | self._route(candidates, services.changed(adjusted))
+
+    def passing(self) -> dict[str, str]:
+        """Return the values of the candidates that pass their checks, by key, for other readers."""
+        values, size_bytes = {}, 0
+        for key, each in self._candidates.items():
+            if each.instance.health and not each.is_failing:
+                size_bytes += len(key) + len(each.item.value)
+                if size_bytes <= PUBLISHED_BYTES_MAX:
+                    values[key.decode()] = each.item.value.decode(errors="replace")
+        return values
+
+    def failing(self) -> frozenset[InstanceId]:
+        """Return the expired instances that failed their checks."""
+        candidates = self._candidates.values()
+        return frozenset(instance_id(each.instance) for each in candidates if each.is_failing)
+
+    async def run(self) -> None:
+        """Follow the candidates until canceled."""
+        try:
+            while await self._added.wait():
+                await asyncio.gather(self._keep_routing(), self._keep_asking())
+        finally:
+            for each in list(self._candidates.values()):
+                self._forget(each, "the gateway is stopping")
+
+    def _vanished(
+        self, entries: Entries, services: KnownServices, *, is_event: bool
+    ) -> Iterator[_Candidate]:
+        cache = self._cache
         for key, entry in entries.items():
-            name = key.removeprefix(SERVICES).partition(b"/")[0].decode(errors="replace")
-            old = services.by_name[name].entries.get(key) if name in services.by_name else None
-            if entry is not None:
-                self._written.add(key)
-                self._expired.get(name, {}).pop(key, None)
-            elif is_available(old) and cache.leases.get(key) != 0 and key not in self._written:
-                expired = _Expired(old, cache.leases.get(key), known)
-                self._expired.setdefault(name, {})[key] = expired
-                affected[name] = None
-        after, adjusted = services.changed(entries) if affected else services, dict(entries)
-        for name in affected:
-            left = after.by_name[name].entries.items() if name in after.by_name else ()
-            if not any(key not in self.kept and self._is_usable(each) for key, each in left):
-                adjusted |= self._keep(self._expired.pop(name))
-        return adjusted
+            service = services.by_name.get(_service_of(key))
+            old = service.entries.get(key) if service and key not in self.kept else None
+            if not is_available(old) or cache.leases.get(key) == 0:
+                continue
+            follows_outage = cache.is_recovering and key not in self._written
+            health = self._balancer.health.of(old)
+            if health is Health.STARTING or not (old.health or follows_outage):
+                continue
+            item = t.KeyValue(key, value=cache.previous[key], lease=cache.leases.get(key, 0))
+            state = self._revision, follows_outage or not is_event, health is Health.FAILING
+            if entry is None:
+                yield _Candidate(key, old, item, *state)
+            elif old.health and not is_event:
+                # A restore may have brought back an earlier instance with the same name.
+                alias = displaced_key(key, old.address)
+                name = alias.decode().split("/", 2)[2]
+                yield _Candidate(alias, replace(old, name=name), item, *state)
 
-    def close(self) -> None:
-        """Stop probing."""
-        for task in self.kept.values():
-            task.cancel()
-
-    def _is_usable(self, entry: ServiceInstance | InvalidInstance) -> bool:
-        return is_available(entry) and not self._is_unhealthy(entry)
-
-    def _keep(self, expired: Mapping[bytes, _Expired]) -> Entries:
+    def _route(self, candidates: Iterable[_Candidate], services: KnownServices) -> Entries:
+        """Return the changes that start and end the use of candidates."""
         entries: Entries = {}
-        for key, each in expired.items():
-            if self._is_usable(each.instance) and len(self.kept) < KEPT_MAX:
-                message = "keeping %s for up to %.0f s: it expired during a store outage"
-                log.warning(message, key.decode(), KEEP_SECONDS)
-                entries[key] = each.instance
-                self.kept[key] = asyncio.create_task(self._remove_later(key, each))
+        best: dict[str, Health] = {}
+        for each in candidates:
+            instance, is_kept = each.instance, each.key in self.kept
+            if instance.service not in best:
+                best[instance.service] = self._best_health(services, instance.service)
+            if instance.health:
+                is_needed = best[instance.service] is not Health.PASSING and not each.is_failing
+            else:
+                is_empty = best[instance.service] is Health.FAILING
+                is_needed = is_kept or (is_empty and self._cache.is_recovering)
+            if is_needed != is_kept:
+                entries[each.key] = instance if is_needed else None
+                self.kept ^= {each.key}
+                self._report(each, "it is failing" if each.is_failing else "another one is usable")
         return entries
 
-    async def _remove_later(self, key: bytes, expired: _Expired) -> None:
+    def _best_health(self, services: KnownServices, name: str) -> Health:
+        """Return the best health among the registered instances of a service."""
+        entries = services.by_name[name].entries.items() if name in services.by_name else ()
+        best = Health.FAILING
+        for key, entry in entries:
+            if key not in self.kept and is_available(entry):
+                best = min(best, self._balancer.health.of(entry))
+                if best is Health.PASSING:
+                    break
+        return best
+
+    def _report(self, candidate: _Candidate, reason: str) -> None:
+        """Log that a candidate is now in use, or else why it no longer is."""
+        key = candidate.key
+        if candidate.is_confirmed and key in self.kept:
+            message = "keeping %s for up to %.0f s: its service has no other usable instance"
+            log.warning(message, key.decode(), KEEP_SECONDS)
+        elif candidate.is_confirmed:
+            log.warning("no longer keeping %s: %s", key.decode(), reason)
+
+    def _forget(self, candidate: _Candidate, reason: str) -> Entries:
+        key = candidate.key
+        if self._candidates.get(key) is not candidate:
+            return {}
+        del self._candidates[key]
+        if candidate.task is not None:
+            candidate.task.cancel()
+        self._on_changed()
+        if key not in self.kept:
+            return {}
+        self.kept.remove(key)
+        self._report(candidate, reason)
+        return {key: None}
+
+    def _remove(self, candidate: _Candidate, reason: str) -> None:
+        if entries := self._forget(candidate, reason):
+            self._apply(entries)
+
+    async def _keep_routing(self) -> None:
+        while self._candidates:
+            if entries := self._route(self._candidates.values(), self._services()):
+                self._apply(entries)
+                self._on_changed()
+            await asyncio.sleep(ROUTE_SECONDS)
+
+    async def _follow(self, candidate: _Candidate) -> None:
+        """Probe a candidate until it fails or its time is up."""
         reason = "it has not registered again"
         with suppress(TimeoutError):
             async with asyncio.timeout(KEEP_SECONDS):
-                reason = await self._until_gone(key, expired)
-        log.warning("no longer keeping %s: %s", key.decode(), reason)
-        del self.kept[key]
-        self._apply({key: None})
+                if not candidate.is_failing:
+                    reason = await self._until_failing(candidate)
+                if candidate.is_failing:
+                    self._on_changed()
+                    await asyncio.Event().wait()
+        self._remove(candidate, reason)
 
-    async def _until_gone(self, key: bytes, expired: _Expired) -> str:
-        """Wait for a reason to remove an instance."""
-        instance, lease, revision = expired
-        with suppress(KvError):
-            transport, request = self._db.transport, LeaseTimeToLiveRequest(lease or 0)
-            if lease and (await transport.invoke(calls.LEASE_TIME_TO_LIVE, request)).TTL > 0:
-                return "it was deregistered"
-            last = await last_version(transport, key, revision)
-            if last and not is_available(read_instance(key, last.value)):
-                return "it was drained or deregistered"
-        host, _, port = instance.address.rpartition(":")
-        probe = Probe(host.strip("[]"), int(port), instance.check.timeout)
-        while not self._is_unhealthy(instance):
+    async def _until_failing(self, candidate: _Candidate) -> str:
+        instance, state = candidate.instance, HealthState()
+        probe = probe_of(replace(instance, health=instance.health or TCP))
+        if probe.tls_name:
+            context, _ = await self._balancer.tls.options(probe.tls_name, probe.alpn)
+            probe = probe._replace(tls=context)
+        while True:
             # Running out of file descriptors is not the instance's fault.
             with suppress(OSError):
-                if fault := (await run_probe(probe, send_async)).fault:
-                    return fault
-            await asyncio.sleep(PROBE_SECONDS)
-        return "it fails its health check"
+                result = await run_probe(probe, send_async)
+                state.record(is_healthy=not result.fault)
+                if result.fault and not (instance.health and state.is_healthy):
+                    # Without a response, the program has stopped, and its successor starts afresh.
+                    candidate.is_failing = bool(result.status)
+                    return result.fault
+            await asyncio.sleep(min(PROBE_SECONDS, instance.check.interval))
+
+    async def _keep_asking(self) -> None:
+        self._added.clear()
+        while self._candidates:
+            self._added.clear()
+            # The caches report an outage.
+            with suppress(KvError):
+                await self._ask(list(self._candidates.values()))
+            with suppress(TimeoutError):
+                async with asyncio.timeout(PROBE_SECONDS):
+                    await self._added.wait()
+
+    async def _ask(self, candidates: list[_Candidate]) -> None:
+        """Remove the candidates that did not merely expire."""
+        missing = [t.MissingInstance(each.item.key, each.instance.address) for each in candidates]
+        try:
+            request = t.ExpiriesRequest(SERVICES, missing, only_missing=True)
+            response = await self._transport.invoke(calls.EXPIRIES, request)
+        except KvError as error:
+            if is_transient(error):
+                raise
+            # etcd and members before version 0.5.0 do not know Expiries.
+            displaced = [each.item.key for each in candidates if each.key != each.item.key]
+            response = t.ExpiriesResponse(removed=displaced)
+        removed = set(response.removed)
+        expired = {each.key: stored_address(each.key, each.value) for each in response.expired}
+        for each in candidates:
+            if each.item.key in removed:
+                has_expired = False
+            elif each.item.key in expired:
+                has_expired = expired[each.item.key] == each.instance.address
+            else:
+                has_expired = each.is_confirmed or await self._seems_expired(each)
+            if not has_expired:
+                self._remove(each, "it was drained, deregistered, replaced or revoked")
+            elif not each.is_confirmed:
+                each.is_confirmed = True
+                if each.key in self.kept:
+                    self._report(each, "")
+
+    async def _seems_expired(self, candidate: _Candidate) -> bool:
+        key, lease = candidate.item.key, candidate.item.lease
+        if not candidate.follows_outage or candidate.key != key:
+            return candidate.follows_outage
+        request = t.LeaseTimeToLiveRequest(lease)
+        if lease and (await self._transport.invoke(calls.LEASE_TIME_TO_LIVE, request)).TTL > 0:
+            return False
+        last = await last_version(self._transport, key, candidate.revision)
+        return last is None or is_available(read_instance(key, last.value))
+
+
+def _service_of(key: bytes) -> str:
+    return key.removeprefix(SERVICES).partition(b"/")[0].decode(errors="replace")

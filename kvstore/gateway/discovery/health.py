@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from enum import IntEnum
+from typing import Final
 
 import msgspec
 
@@ -13,6 +14,7 @@ from kvstore.gateway.discovery.instances import (
     instance_id,
     is_available,
 )
+from kvstore.types.service_health import FAILING, PASSING, STARTING, select_passing
 
 
 class Health(IntEnum):
@@ -23,6 +25,10 @@ class Health(IntEnum):
     STARTING = 1
     """It awaits the result of its first check."""
     FAILING = 2
+
+
+STATUSES: Final = (PASSING, STARTING, FAILING)
+"""The status for each ``Health``."""
 
 
 class HealthResults(msgspec.Struct, frozen=True):
@@ -50,10 +56,9 @@ class HealthResults(msgspec.Struct, frozen=True):
             return Health.FAILING
         return Health.STARTING if self.is_starting(instance) else Health.PASSING
 
-    def usable(self, instances: Iterable[ServiceInstance]) -> list[ServiceInstance]:
-        """Return the passing instances or, if there are none, the starting ones."""
-        candidates = [each for each in instances if not self.is_unhealthy(each)]
-        return [each for each in candidates if not self.is_starting(each)] or candidates
+    def usable(self, instances: Sequence[ServiceInstance]) -> list[ServiceInstance]:
+        """Return those of a service's available instances that may receive traffic."""
+        return select_passing(instances, [STATUSES[self.of(each)] for each in instances])
 
     def unchecked(self, instances: Iterable[ServiceInstance]) -> list[ServiceInstance]:
         """Return the instances whose first check is scheduled or in flight."""

@@ -65,6 +65,7 @@ class PrefixCache:
         begun: Set after the first read attempt, successful or not.
         known: Set once the prefix has been loaded from the store or from disk.
         leases: The lease of each key, or 0. It includes a deleted key during ``on_changed``.
+        previous: During ``on_changed``, the earlier values of the changed keys.
         outages: How often the cache has caught up after being stale.
     """
 
@@ -89,6 +90,7 @@ class PrefixCache:
         self._is_read = False
         self._change_count = 0
         self.leases: dict[bytes, int] = {}
+        self.previous: dict[bytes, bytes] = {}
         self.outages = 0
         self._recovered_at = 0.0
         self._is_stale = False
@@ -215,6 +217,7 @@ class PrefixCache:
         self._apply({**deleted, **new})
 
     def _apply(self, changes: Mapping[bytes, bytes | None], *, is_event: bool = False) -> None:
+        self.previous = {key: self._values[key] for key in changes if key in self._values}
         for key, value in changes.items():
             if value is None:
                 self._values.pop(key, None)

@@ -50,6 +50,8 @@ class HealthChecks:
         instances: Returns the current instances.
         on_ejected: Called for each newly ejected instance.
         connections_max: The number of file descriptors that are reserved for checks in flight.
+        expired_failing: Returns the failing instances that have expired. If one registers again, it
+            stays unhealthy until it passes a check.
     """
 
     def __init__(
@@ -59,7 +61,11 @@ class HealthChecks:
         instances: Callable[[], Iterable[ServiceInstance]],
         on_ejected: Callable[[ServiceInstance], None],
         connections_max: int = CONCURRENT_CHECKS_MAX,
+        *,
+        expired_failing: Callable[[], frozenset[InstanceId]] = frozenset,
     ) -> None:
+        self._expired_failing = expired_failing
+        self._expired: frozenset[InstanceId] = frozenset()
         self._tasks_max = min(connections_max, CONCURRENT_CHECKS_MAX)
         self._buffer = buffer
         self._balancer = balancer
@@ -102,6 +108,9 @@ class HealthChecks:
             for each in self._instances()
             if each.health and is_available(each)
         }
+        expired = self._expired_failing()
+        self._has_changed |= expired != self._expired
+        self._expired = expired
         before, self._checked = self._checked, checked
         if checked == before:
             return
@@ -170,7 +179,9 @@ class HealthChecks:
         self._has_changed = False
         self._published = HealthResults(
             passed=frozenset(identity for identity, state in states if not state.is_new),
-            unhealthy=frozenset(identity for identity, state in states if not state.is_healthy),
+            unhealthy=self._expired.union(
+                identity for identity, state in states if not state.is_healthy
+            ),
         )
         if not self._buffer.write(msgspec.msgpack.encode(self._published)):
             self._warn("too many health check results to share; other workers use older ones")

@@ -21,7 +21,7 @@ from itertools import accumulate
 from typing import Final
 
 from kvstore.gateway.discovery.catalog import KnownServices
-from kvstore.gateway.discovery.health import Health, HealthResults
+from kvstore.gateway.discovery.health import STATUSES, Health, HealthResults
 from kvstore.gateway.discovery.instances import (
     SERVICES,
     InvalidInstance,
@@ -38,6 +38,7 @@ from kvstore.shared.http.head_parser import HeadCache, Request, ResponseHead
 from kvstore.shared.http.server_state import READING_SECONDS
 from kvstore.shared.http.tls.client import OutgoingTls
 from kvstore.shared.http.tls.settings import TlsSettings
+from kvstore.types.service_health import passing_statuses
 from kvstore.util.time_slicing import ClockBudget
 
 FAILURES_MAX: Final = 5
@@ -48,6 +49,11 @@ EJECTION_SECONDS_MAX: Final = 300.0
 HTTP2_LIMITS: Final = Http2Limits(keepalive_interval_seconds=330.0, idle_connection_seconds=300.0)
 """gRPC servers close connections that ping more often than every five minutes."""
 _GROUP_CACHE_SIZE_MAX: Final = 10_000
+_WANTED: Final = [
+    {each for each in Health if STATUSES[each] in passing_statuses([best], or_failing=True)}
+    for best in STATUSES
+]
+"""The instances that may get requests, by the best ``Health`` in their group."""
 
 
 class InstanceState:
@@ -205,11 +211,16 @@ class InstanceGroup:
 
     def _candidates(self, now: float, tried: Collection[InstanceState]) -> list[InstanceState]:
         """Return the untried instances that may get a request."""
-        states = [each for each in self._states if each.health is Health.PASSING]
-        if not any(each.ejected_until <= now and not each.is_down for each in states):
-            states = [each for each in self._states if each.health is not Health.FAILING]
-        # If every check fails, the check itself may be wrong, and trying is better than a 503.
-        states = states or list(self._states)
+        best = Health.FAILING
+        for each in self._states:
+            if each.health is Health.PASSING and each.ejected_until <= now and not each.is_down:
+                best = Health.PASSING
+                break
+            if each.health is not Health.FAILING:
+                # A passing instance that is ejected or down is no better than a starting one.
+                best = Health.STARTING
+        wanted = _WANTED[best]
+        states = [each for each in self._states if each.health in wanted]
         available = [state for state in states if state.ejected_until <= now]
         if 2 * len(available) < len(states):
             available = [each for each in states if not each.is_down] or states

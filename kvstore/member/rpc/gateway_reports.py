@@ -4,7 +4,6 @@ Callers need no permission on those records, and learn only about the instances 
 """
 
 from collections.abc import Iterable
-from functools import lru_cache
 from typing import Annotated, Final, TypeAlias
 
 import msgspec
@@ -12,7 +11,6 @@ import msgspec
 from kvstore import types as t
 from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.store.mvcc.store import Store
-from kvstore.types.service_health import FAILING, PASSING, STARTING, UNCHECKED, registered_status
 
 GATEWAYS: Final = b"gateway/members/"
 SERVICES: Final = "services/"
@@ -47,44 +45,6 @@ _decode: Final = msgspec.json.Decoder(_Status).decode
 _WORST_FIRST: Final = (t.HEALTH_FAILING, t.HEALTH_EJECTED, t.HEALTH_STARTING, t.HEALTH_PASSING)
 
 
-class Verdicts(msgspec.Struct, frozen=True, cache_hash=True):
-    """The health check results that at least half of the gateways report, by instance key.
-
-    Attributes:
-        revision: Instances that were created after it await their first check.
-        is_complete: Whether the other instances pass: gateways run, and their lists are complete.
-    """
-
-    failing: frozenset[bytes] = frozenset()
-    starting: frozenset[bytes] = frozenset()
-    revision: int = 0
-    is_complete: bool = False
-
-    def status_of(self, item: t.KeyValue) -> str:
-        """Return the status of a key under ``services/``."""
-        status = registered_status(item.key, item.value)
-        if status != UNCHECKED:
-            return status
-        if item.key in self.failing:
-            return FAILING
-        if item.key in self.starting or (self.is_complete and item.create_revision > self.revision):
-            return STARTING
-        return PASSING if self.is_complete else UNCHECKED
-
-    def within(self, prefix: bytes, newest: int) -> "Verdicts":
-        """Return the part about the keys under a prefix that were created up to a revision.
-
-        It stays equal while only other services change.
-        """
-        failing, starting = _under(self.failing, prefix), _under(self.starting, prefix)
-        return Verdicts(failing, starting, min(self.revision, newest), self.is_complete)
-
-
-@lru_cache(1024)
-def _under(keys: frozenset[bytes], prefix: bytes) -> frozenset[bytes]:
-    return frozenset(key for key in keys if key.startswith(prefix))
-
-
 class GatewayReports:
     """The latest status of each gateway process that follows the store."""
 
@@ -107,22 +67,6 @@ class GatewayReports:
             if status is not None and record.lease and not status.stale:
                 name = record.key.removeprefix(GATEWAYS).partition(b"/")[0]
                 self._gateways.setdefault(name, []).append(status)
-
-    def verdicts(self) -> Verdicts:
-        """Return the results of the health checks. An ejection concerns only one proxy."""
-        if not self._gateways:
-            return Verdicts()
-        groups = self._gateways.values()
-        processes = [each for group in groups for each in group]
-        reported = set().union(*(each.unhealthy | each.aside | each.starting for each in processes))
-        states = {key.encode(): self._state_of(key, 0) for key in reported}
-        applied = sorted(min(each.revisions.get(SERVICES, 0) for each in group) for group in groups)
-        return Verdicts(
-            frozenset(key for key, state in states.items() if state == t.HEALTH_FAILING),
-            frozenset(key for key, state in states.items() if state == t.HEALTH_STARTING),
-            applied[(len(applied) - 1) // 2],
-            not any(each.is_truncated for each in processes),
-        )
 
     def _state_of(self, key: str, created: int) -> str:
         """Return the worst state that half of the gateways see: a single one may be cut off."""

@@ -10,6 +10,7 @@ from kvstore.member.rpc.cluster import ClusterHandlers
 from kvstore.member.rpc.credentials.issuers import IssuerVerifier
 from kvstore.member.rpc.credentials.last_use import LastUse
 from kvstore.member.rpc.credentials.tokens import ServiceTokens
+from kvstore.member.rpc.discovery.lookup import LookupHandlers
 from kvstore.member.rpc.documents.handlers import DocumentHandlers
 from kvstore.member.rpc.drain_status import DrainHandlers
 from kvstore.member.rpc.election import ElectionHandlers
@@ -21,7 +22,6 @@ from kvstore.member.rpc.kv import KvHandlers
 from kvstore.member.rpc.lease import LeaseHandlers
 from kvstore.member.rpc.lock import LockHandlers
 from kvstore.member.rpc.lock_waiters import LockWaiters
-from kvstore.member.rpc.lookup import LookupHandlers
 from kvstore.member.rpc.maintenance import MaintenanceHandlers
 from kvstore.member.rpc.policies import PolicyHandlers
 from kvstore.member.rpc.rollouts.access import SystemAccess
@@ -140,7 +140,7 @@ def create_handlers(node: Node, formats: Formats) -> ServiceHandlers:
         scheduler,
         TopHandlers(backend, scheduler),
         DrainHandlers(backend),
-        LookupHandlers(backend, kv),
+        LookupHandlers(access, kv, tasks),
     )
 
 

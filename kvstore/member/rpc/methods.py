@@ -108,3 +108,5 @@ class RpcMethods:
         self.drain_status = handlers.drain.drain_status
 
         self.lookup = handlers.lookups.lookup
+        self.health_report = handlers.lookups.health_report
+        self.expiries = handlers.lookups.expiries

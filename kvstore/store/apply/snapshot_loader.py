@@ -216,6 +216,7 @@ class SnapshotLoader:
         machine.downgrade = Downgrade(head.downgrade_enabled, head.downgrade_target)
         machine.roster.version = head.roster_version
         machine.auth.restored(head.auth_revision, enabled=head.auth_enabled)
+        machine.expiries.since = machine.store.revision
         return machine
 
     def _load_row(self, row: tuple[Any, ...]) -> None:

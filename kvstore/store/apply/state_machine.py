@@ -13,6 +13,7 @@ import msgspec
 from kvstore.errors import ErrorKind, KvError
 from kvstore.store.apply.admin import administer
 from kvstore.store.apply.dedup import Verdict
+from kvstore.store.apply.expiries import ExpiryLog
 from kvstore.store.apply.hints import prune_hints
 from kvstore.store.apply.leases import matching_leases, take_checkpoint
 from kvstore.store.apply.policies import (
@@ -117,7 +118,7 @@ class StateMachine(ReplicatedState):
         tokens: Notified when tokens are issued or revoked. Tokens are not replicated state.
     """
 
-    __slots__ = ("_attributed", "_budget", "_busy", "_changed", "_hub", "_limits")
+    __slots__ = ("_attributed", "_budget", "_busy", "_changed", "_hub", "_limits", "expiries")
 
     def __init__(
         self,
@@ -132,6 +133,7 @@ class StateMachine(ReplicatedState):
         self._hub = hub
         self._limits = limits
         self._budget = budget
+        self.expiries = ExpiryLog()
         self._busy = False
         self._attributed: Command | None = None
         """The current command, if its revisions may need an attribution or hints."""
@@ -367,6 +369,7 @@ class StateMachine(ReplicatedState):
             case LeaseGrantRequest():
                 self._check_puts_allowed()
                 lease = self.lessor.grant(LeaseId(body.ID), body.TTL, now, entry.index)
+                self.expiries.on_grant(lease.id, command.user)
                 response = LeaseGrantResponse(None, lease.id, lease.ttl_seconds)
             case LeaseCheckpoint():
                 take_checkpoint(self.lessor, body, entry.term)
@@ -378,6 +381,7 @@ class StateMachine(ReplicatedState):
                 raise AssertionError("a put needs no slices")
             case _:
                 response = administer(self, body, entry.index)
+                self.expiries.on_administered(body, entry.index, self.store.time)
         self._hash_command(command)
         return response
 
@@ -396,6 +400,7 @@ class StateMachine(ReplicatedState):
             raise ErrorKind.EMPTY_KEY.error()
         deleted = yield from delete_range(self.store, self.lessor, request, self._budget)
         yield from self._publish()
+        self.expiries.on_delete(request, self.store.revision)
         return DeleteRangeResponse(None, len(deleted), deleted if request.prev_kv else [])
 
     def _txn(self, request: TxnRequest) -> Sliced[TxnResponse]:
@@ -438,6 +443,7 @@ class StateMachine(ReplicatedState):
     def _revoke_lease(self, lease_id: LeaseId) -> Sliced[None]:
         """Revoke a lease and delete its keys, in key order, at one revision."""
         keys = self.lessor.revoke(lease_id)
+        self.expiries.on_lease_end(lease_id)
         yield from delete_keys(self.store, self.lessor, keys, self._budget)
         yield from self._publish()
 
@@ -449,6 +455,8 @@ class StateMachine(ReplicatedState):
         if request.term != term:
             return None
         for lease_id in matching_leases(self.lessor, request.ids, request.granted):
+            lease = self.lessor.leases[lease_id]
+            self.expiries.on_expiry(self.store, lease, self.lessor.attached(lease_id))
             yield from self._revoke_lease(lease_id)
             if self._budget.spent():
                 yield

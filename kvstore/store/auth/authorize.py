@@ -36,6 +36,8 @@ from kvstore.types import (
     ConfigViewRequest,
     DeleteRangeRequest,
     DrainStatusRequest,
+    ExpiriesRequest,
+    HealthReportRequest,
     HistoryRequest,
     LeaderKey,
     LeaderRequest,
@@ -250,7 +252,7 @@ def _history(
 def _whole_prefix(
     auth: AuthStore,
     identity: Identity,
-    request: PrefixHistoryRequest | PrefixStateRequest,
+    request: PrefixHistoryRequest | PrefixStateRequest | ExpiriesRequest,
     _: LeaseKeys,
 ) -> None:
     _read(_access(auth, identity), request.prefix or b"\0", prefix_end(request.prefix))
@@ -454,7 +456,9 @@ def _candidate(
         _require_put(access, PutRequest(key, lease=request.lease), leases)
 
 
-def _unlock(auth: AuthStore, identity: Identity, request: UnlockRequest, _: LeaseKeys) -> None:
+def _write_key(
+    auth: AuthStore, identity: Identity, request: UnlockRequest | HealthReportRequest, _: LeaseKeys
+) -> None:
     _write(_access(auth, identity), request.key)
 
 
@@ -564,7 +568,8 @@ _IMPLEMENTATIONS: Final[dict[rows.Access, _Rule]] = {
     rows.Access.READ_LEASES: _lease_list,
     rows.Access.WRITE_LEASE: _revoke_or_renew_lease,
     rows.Access.CANDIDATE: _candidate,
-    rows.Access.UNLOCK: _unlock,
+    rows.Access.UNLOCK: _write_key,
+    rows.Access.WRITE_KEY: _write_key,
     rows.Access.READ_LEADER: _leader,
     rows.Access.AS_LEADER: _as_leader,
 }

@@ -4,15 +4,20 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from typing import Final, NamedTuple
 
 from kvstore.client import Client
+from kvstore.client.lowlevel import Lookup, run
+from kvstore.client.models import range_of
+from kvstore.client.recipes.registry import SERVICES
 from kvstore.errors import KvError
 from kvstore.tools.doctor.cluster_checks import CHECKED, SEVERITIES, problems
 from kvstore.tools.doctor.merge import group_by_cluster, merge_reports
 from kvstore.tools.doctor.models import ClientView, EndpointStatus, MemberHealth, Problem
 from kvstore.tools.doctor.probe import EndpointHealth, ask, file_seconds_left
 from kvstore.tools.doctor.rollout_checks import check_rollouts
+from kvstore.tools.doctor.service_checks import check_services
 from kvstore.tools.doctor.setup_warnings import setup_warnings
 from kvstore.types import RolloutStatusRequest, RolloutStatusResponse, calls
 from kvstore.version import KVSTORE_VERSION
@@ -61,26 +66,37 @@ def diagnose(client: Client, *, cluster: bool, cert_file: str = "") -> Diagnosis
     )
     findings = list(problems(health, view))
     can_read = all(each.id not in ("quorum-lost", "no-leader") for each in findings)
-    status = _rollout_status(client, results) if can_read else None
+    urls = _urls_with_leader(results) if can_read else []
+    status = _rollout_status(client, urls) if urls else None
+    findings += check_services(_instance_statuses(client, urls) if urls else {})
     findings += check_rollouts(status or RolloutStatusResponse(), health.unix_seconds)
     findings.sort(key=lambda problem: SEVERITIES.index(problem.severity))
     warnings = setup_warnings(health)
     return Diagnosis(tuple(findings), warnings, health.members, endpoints, status is not None)
 
 
-def _rollout_status(
-    client: Client, results: Sequence[EndpointHealth]
-) -> RolloutStatusResponse | None:
-    """List all rollouts and instances through an endpoint that knows the leader, if possible."""
-    urls = [
+def _urls_with_leader(results: Sequence[EndpointHealth]) -> list[str]:
+    """Return the endpoints that know the leader, and can therefore serve reads."""
+    return [
         each.seen.url
         for each in results
         if each.health is not None
         for member in each.health.members
         if member.id == each.health.reporter_id and member.leader and member.role != "learner"
     ]
-    if not urls:
-        return None
+
+
+def _instance_statuses(client: Client, urls: list[str]) -> dict[bytes, str]:
+    """Return the statuses of all service instances, if possible."""
+    with client.clone(urls) as connected, suppress(KvError):
+        lookup = Lookup(connected.transport, *range_of(SERVICES))
+        run(lookup.with_kept())
+        return lookup.statuses
+    return {}
+
+
+def _rollout_status(client: Client, urls: list[str]) -> RolloutStatusResponse | None:
+    """List all rollouts and their instances, if possible."""
     try:
         with client.clone(urls) as connected:
             return connected.call(calls.ROLLOUT_STATUS, RolloutStatusRequest())

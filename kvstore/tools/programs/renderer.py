@@ -82,12 +82,17 @@ class Renderer:
             self._feed.rejected(view, error.message)
             self._recover(error)
 
-    def follow(self, splay_seconds: float) -> None:
-        """Write each change, until this process is asked to exit."""
+    def follow(self, splay_seconds: float, poll_statuses: Callable[[], bool] = bool) -> None:
+        """Write each change, until this process is asked to exit.
+
+        ``poll_statuses`` returns whether the instances have changed without a new view.
+        """
         while self._sleep(POLL_SECONDS):
             if (view := self._feed.poll()) is not None:
                 if self._sleep(random.Random().random() * splay_seconds):
                     self._change(self._feed.poll() or view)
+            elif poll_statuses():
+                self._change(self._view)
             elif time.monotonic() >= self._retry_at:
                 if not self._has_untried:
                     self._skipped.clear()
@@ -166,7 +171,8 @@ class Renderer:
 
     def _install(self, instances: Instances) -> bool:
         try:
-            if instances != self._installed and self._write(self._good, instances):
+            # The same instances may have new statuses.
+            if self._write(self._good, instances):
                 log(
                     f"rendered {self._name} from the keys of {describe(self._good)} "
                     f"and the services of revision {self._view.revision}"

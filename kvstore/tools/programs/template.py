@@ -19,6 +19,7 @@ from kvstore.client import Instance, Item
 from kvstore.client.models import quote_key
 from kvstore.client.recipes.registry import SERVICES
 from kvstore.tools.programs.feed import Rejected, log
+from kvstore.types.service_health import INVALID, select_passing
 from kvstore.util.values import parse_document, without_newline
 
 OUTPUT_BYTES_MAX: Final = 16 * 1024 * 1024
@@ -105,17 +106,23 @@ class Template:
         except jinja2.TemplateSyntaxError as error:
             raise Rejected(f"{path}:{error.lineno}: {error.message}") from error
 
-    def render(self, keys: Mapping[bytes, bytes], instances: Mapping[bytes, bytes]) -> bytes:
+    def render(
+        self,
+        keys: Mapping[bytes, bytes],
+        instances: Mapping[bytes, bytes],
+        statuses: Mapping[bytes, str] | None = None,
+    ) -> bytes:
         """Return the file's content.
 
         Args:
             keys: The values, by relative key.
             instances: The values under ``service_prefixes``, by full key.
+            statuses: The statuses of the instances that have health checks.
 
         Raises:
             Rejected: A key is missing, the template failed, or the output is too large.
         """
-        data = _Data(keys, instances)
+        data = _Data(keys, instances, statuses or {})
         output = bytearray()
         self._sandbox.deadline = time.monotonic() + RENDER_SECONDS_MAX
         try:
@@ -144,14 +151,21 @@ def with_checksum(output: bytes) -> tuple[bytes, str]:
 class _Data:
     """The functions that a template calls."""
 
-    def __init__(self, keys: Mapping[bytes, bytes], instances: Mapping[bytes, bytes]) -> None:
+    def __init__(
+        self,
+        keys: Mapping[bytes, bytes],
+        instances: Mapping[bytes, bytes],
+        statuses: Mapping[bytes, str],
+    ) -> None:
         self._keys = {_text(key): without_newline(_text(value)) for key, value in keys.items()}
         self._services: dict[str, list[Instance]] = {}
         for key, value in sorted(instances.items()):
-            instance = Instance.of(Item(key, value.strip(), 0, 0, 0))
+            instance = Instance.of(Item(key, value.strip(), 0, 0, 0), statuses.get(key, ""))
             if not _ADDRESS.fullmatch(instance.address):
                 log(f"skipping the instance {quote_key(key)}, whose address is invalid")
-            elif not instance.draining:
+            elif instance.status == INVALID:
+                log(f"skipping the invalid instance {quote_key(key)}; see 'kvstore gateway status'")
+            else:
                 name = _text(key).removeprefix(SERVICES).partition("/")[0]
                 self._services.setdefault(name, []).append(instance)
 
@@ -168,7 +182,8 @@ class _Data:
         return {key.removeprefix(prefix): value for key, value in items if key.startswith(prefix)}
 
     def service(self, name: str) -> list[Instance]:
-        return self._services.get(name, [])
+        instances = self._services.get(name, [])
+        return select_passing(instances, [each.status for each in instances], or_failing=True)
 
 
 def _service_prefixes(tree: nodes.Template) -> list[bytes]:

@@ -178,14 +178,14 @@ def test_drain_persists_until_undone(run, db):
     assert drained.json() == {
         "address": "a:1",
         "draining": True,
-        "metadata": {"drained": "by hand"},
+        "metadata": {"drained": "by hand", "drained_from": "a:1"},
     }
     # Registering again, as with curl, keeps the drain.
     assert merge_registration(drained.value, b"a:1") == drained.value
     assert run("service", "drain", "web", "a") == (0, b"", "")
     assert db.get("services/web/a").revision == drained.revision
     assert run("service", "drain", "web", "a", "--undo") == (0, b"", "")
-    assert db.get("services/web/a").json() == {"address": "a:1"}
+    assert db.get("services/web/a").value == b"a:1"
     assert "key services/web/c not found" in run("service", "drain", "web", "c")[2]
 
 

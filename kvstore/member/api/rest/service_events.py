@@ -1,15 +1,17 @@
-"""The events of a service watch, which include status changes that only gateways have written."""
+"""The events of a service watch, which include status changes without a write to the instance."""
 
 from collections.abc import Callable, Iterator
+
+from msgspec.structs import replace
 
 from kvstore.member.api.await_reply import response_to
 from kvstore.member.api.rest.request import Range
 from kvstore.member.api.rest.service_selection import Filter
 from kvstore.member.rpc.context import CallContext
-from kvstore.member.rpc.gateway_reports import Verdicts
+from kvstore.member.rpc.discovery.verdicts import Verdicts
 from kvstore.member.rpc.service import Service
 from kvstore.types import Event, EventType, KeyValue, RangeRequest, RangeResponse
-from kvstore.types.service_health import UNCHECKED, registered_status
+from kvstore.types.service_health import KEPT, UNCHECKED, registered_status
 
 
 class ServiceEvents:
@@ -42,19 +44,19 @@ class ServiceEvents:
         """Start after a revision. Progress is requested whenever a status may have changed."""
         self._request_progress, self._newest = request_progress, revision
         if revision >= self._service.machine.store.compacted_revision:
-            self._verdicts = self._lookups.verdicts(revision)
+            self._verdicts = self._verdicts_at(revision)
         if self._filter.passing:
             self._wanted = self._filter.wanted(await self._read(revision), self._verdicts)
-        self._lookups.subscribe(self._on_verdicts)
+        self._lookups.subscribe(self._poll)
 
     def close(self) -> None:
         """Stop following the verdicts."""
-        self._lookups.unsubscribe(self._on_verdicts)
+        self._lookups.unsubscribe(self._poll)
 
     async def advance(self, revision: int, events: list[Event]) -> Iterator[bytes]:
         """Move to a revision, and encode its events and the status changes since the last one."""
         old, old_wanted = self._verdicts, self._wanted
-        new, items = self._lookups.verdicts(revision), []
+        new, items = self._verdicts_at(revision), []
         if self._differs(new) or (events and self._filter.passing):
             items = await self._read(revision)
             self._wanted = self._filter.wanted(items, new)
@@ -65,25 +67,41 @@ class ServiceEvents:
 
         def encoded() -> Iterator[bytes]:
             shown = self._filter.shown
+            was_kept = {each.key: each for each in old.kept if shown(each, old, old_wanted)}
+            kept = {each.key: each for each in new.kept if shown(each, new, self._wanted)}
+            # Additions come first, so that a client's list is never empty in between.
+            for key, item in kept.items():
+                if was_kept.pop(key, None) != item:
+                    yield self._encode(Event(EventType.PUT, item), KEPT)
             for each in events:
                 assert each.kv is not None, "an event has a key"
                 is_put = each.type is not EventType.DELETE
-                yield self._encode(each, shown(each.kv, new, self._wanted) if is_put else None)
+                was_kept.pop(each.kv.key, None)
+                if each.kv.key not in kept:
+                    yield self._encode(each, shown(each.kv, new, self._wanted) if is_put else None)
             for item in items:
                 if (not events or item.mod_revision < revision) and _is_checked(item):
                     status = shown(item, new, self._wanted)
                     if status != shown(item, old, old_wanted):
                         yield self._encode(Event(EventType.PUT, item), status)
+            for item in was_kept.values():
+                yield self._encode(Event(EventType.PUT, item), None)
 
         return encoded()
 
-    def _on_verdicts(self, verdicts: Verdicts) -> None:
-        if self._differs(verdicts):
+    def _verdicts_at(self, revision: int) -> Verdicts:
+        verdicts = self._lookups.verdicts(revision, *self._watched)
+        return (
+            replace(verdicts, kept=()) if verdicts.kept and not self._filter.passing else verdicts
+        )
+
+    def _poll(self) -> None:
+        if self._differs(self._verdicts_at(self._service.machine.store.revision)):
             self._request_progress()
 
     def _differs(self, verdicts: Verdicts) -> bool:
         if verdicts is self._verdicts or not self._newest:
-            return False
+            return verdicts.kept != self._verdicts.kept
         scope = self._watched[0], self._newest
         return verdicts.within(*scope) != self._verdicts.within(*scope)
 

@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterable, Iterator
 import msgspec
 
 from kvstore.member.api.rest.serialize import slices
-from kvstore.member.rpc.gateway_reports import Verdicts
+from kvstore.member.rpc.discovery.verdicts import Verdicts
 from kvstore.types import KeyValue
 from kvstore.types.service_health import passing_statuses
 from kvstore.types.service_instance import selectable_values, stored_instance
@@ -26,7 +26,8 @@ class Filter(msgspec.Struct, frozen=True, cache_hash=True):
         """Return the statuses to select among a service's instances, or None for all."""
         if not self.passing:
             return None
-        return passing_statuses(filter(None, (self.shown(each, verdicts, None) for each in items)))
+        statuses = (self.shown(each, verdicts, None) for each in (*items, *verdicts.kept))
+        return passing_statuses(filter(None, statuses))
 
     def shown(
         self, item: KeyValue, verdicts: Verdicts, wanted: frozenset[str] | None
@@ -60,6 +61,8 @@ class Selection(msgspec.Struct, frozen=True):
 
     def _elements(self, items: list[KeyValue]) -> Iterator[bytes]:
         separator, wanted = b"", self.filter.wanted(items, self.verdicts)
+        if self.filter.passing and self.verdicts.kept:
+            items = sorted([*items, *self.verdicts.kept], key=lambda item: item.key)
         for item in items:
             status = self.filter.shown(item, self.verdicts, wanted)
             if status and (encoded := self.encode(item, status)):

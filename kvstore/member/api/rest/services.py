@@ -46,8 +46,14 @@ from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.service import Service
 from kvstore.types.health_check import as_stored, from_stored
 from kvstore.types.rows import Rest
-from kvstore.types.service_drain import clear_draining, draining, mark_draining, merge_registration
-from kvstore.types.service_instance import MARK, SELECTORS, parse_instance
+from kvstore.types.service_drain import (
+    clear_draining,
+    draining,
+    last_write,
+    mark_draining,
+    merge_registration,
+)
+from kvstore.types.service_instance import MARK, SELECTORS, normalized, parse_instance
 
 PATH: Final = "/v1/services"
 ROOT: Final = b"services/"
@@ -123,9 +129,9 @@ class Instance(Registration, kw_only=True):
 
     service: str
     instance: str
-    status: Literal["passing", "starting", "failing", "unchecked", "draining", "invalid"] | None = (
-        None
-    )
+    status: (
+        Literal["passing", "starting", "failing", "unchecked", "draining", "invalid", "kept"] | None
+    ) = None
 
 
 class Instances(msgspec.Struct):
@@ -228,7 +234,7 @@ class RestServices(Handlers):
         if not lists_instances:
             start = opening(Services(revision, []))
             return self._listings.response((key,), revision, start, response.kvs, _encode_services)
-        verdicts = self._service.handlers.lookups.verdicts(revision)
+        verdicts = self._service.handlers.lookups.verdicts(revision, *watched)
         if not instance:
             if verdicts.revision and response.kvs:
                 verdicts = verdicts.within(key, max(map(_created, response.kvs)))
@@ -247,6 +253,9 @@ class RestServices(Handlers):
         return HttpResponse(body + b"\n", None, 200, JSON_HEAD + as_of(revision))
 
     def _encode_event(self, change: t.Event, status: str | None) -> bytes:
+        if change.kv is not None and not change.kv.mod_revision:
+            # A kept instance has no revision by which to share its encoding.
+            return _event(change, status)
         if status not in self._shared:
             self._shared[status] = SharedEvents(partial(_event, status=status))
         return self._shared[status].encode(change)
@@ -284,7 +293,12 @@ class RestServices(Handlers):
                 self._service.range, t.RangeRequest(key), caller
             )
             if not response.kvs:
-                raise HttpStatusError(404, Code.NOT_FOUND, "there is no such instance")
+                gone = await response_to(self._service.expiries, t.ExpiriesRequest(key), caller)
+                if change is not mark_draining or (last := last_write(key, gone, change)) is None:
+                    raise HttpStatusError(404, Code.NOT_FOUND, "there is no such instance")
+                if revision := await self._write_briefly(last, caller):
+                    return stored(revision, is_new=False)
+                continue
             item = response.kvs[0]
             try:
                 value = change(item.value)
@@ -300,6 +314,16 @@ class RestServices(Handlers):
             if result.succeeded:
                 return stored(revision_of(result), is_new=False)
         raise KvError(Code.ABORTED, "too many concurrent updates to the instance", retryable=True)
+
+    async def _write_briefly(self, put: t.PutRequest, caller: CallContext) -> int:
+        """Add a version to a missing key's history, and return its revision, or 0 if it exists."""
+        service = self._service
+        grant = await response_to(service.lease_grant, t.LeaseGrantRequest(10, put.lease), caller)
+        missing = t.Compare(target=t.CompareTarget.MOD, key=put.key, mod_revision=0)
+        write = t.RequestOp(request_put=t.PutRequest(put.key, put.value, grant.ID))
+        result = await response_to(service.txn, t.TxnRequest([missing], [write]), caller)
+        await response_to(service.lease_revoke, t.LeaseRevokeRequest(grant.ID), caller)
+        return revision_of(result) if result.succeeded else 0
 
     @route(
         Rest("DELETE", _INSTANCE),
@@ -322,9 +346,7 @@ class RestServices(Handlers):
                 value = draining(clear_draining(last.value))
                 is_expired = not service.machine.lessor.exists(t.LeaseId(last.lease))
                 if value != last.value and (is_expired or MARK.encode() in last.value):
-                    grant = await response_to(service.lease_grant, t.LeaseGrantRequest(10), caller)
-                    await response_to(service.put, t.PutRequest(key, value, grant.ID), caller)
-                    await response_to(service.lease_revoke, t.LeaseRevokeRequest(grant.ID), caller)
+                    await self._write_briefly(t.PutRequest(key, value), caller)
         return response
 
 
@@ -419,7 +441,7 @@ def _instance(item: t.KeyValue, status: str | None) -> bytes:
     fields: dict[str, Any] = {"service": service, "instance": instance}
     if item.version:
         try:
-            fields |= msgspec.to_builtins(_registration(item.value))
+            fields |= msgspec.to_builtins(_registration(normalized(item.key, item.value)))
         except (ValueError, RecursionError):
             fields["address"] = item.value.decode("utf-8", "replace")
     if status:

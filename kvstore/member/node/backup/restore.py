@@ -37,7 +37,7 @@ from kvstore.store.apply import StateMachine, convert_to_new_cluster
 from kvstore.store.apply.new_cluster import enable_restored_auth
 from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.store.mvcc.store import Store
-from kvstore.types import RESTORED_KEY, ROLLOUTS_PREFIX, AlarmMember, MemberId
+from kvstore.types import HEALTH_PREFIX, RESTORED_KEY, ROLLOUTS_PREFIX, AlarmMember, MemberId
 from raft.types import Index, SnapshotMeta, Term
 from wal.encryption import NO_KEYS, Keyring
 from wal.interfaces import Disk
@@ -133,8 +133,8 @@ def restore_state(
     if machine.auth.enabled:
         identity = msgspec.structs.replace(identity, root_hash=LOCKED_ROOT)
     alarms = machine.alarms
-    has_rollouts = _abort_rollouts(machine.store)
-    log_ids = _log_ids(backup, identity, bump_revision + has_rollouts)
+    is_marked = _mark_restore(machine.store)
+    log_ids = _log_ids(backup, identity, bump_revision + is_marked)
     convert_to_new_cluster(machine, identity.members, log_ids, bump_revision=bump_revision)
     with _temporary_directory(disk, config.data_dir) as directory:
         _write(disk, directory, config, identity, machine, rng, keys)
@@ -146,12 +146,13 @@ def restore_state(
     )
 
 
-def _abort_rollouts(store: Store) -> bool:
-    """Abort the rollouts in progress with one new revision, and return whether there were any.
+def _mark_restore(store: Store) -> bool:
+    """Void any rollouts and health check results with one new revision, and return whether it did.
 
-    The original cluster may have rolled them back since the backup.
+    Since the backup, rollouts may have been rolled back, and instances may have stopped.
     """
-    if not store.count_keys(ROLLOUTS_PREFIX, prefix_end(ROLLOUTS_PREFIX)):
+    prefixes = ROLLOUTS_PREFIX, HEALTH_PREFIX, b"gateway/members/"
+    if not any(store.count_keys(each, prefix_end(each)) for each in prefixes):
         return False
     store.put(RESTORED_KEY, b"", 0)
     store.publish()

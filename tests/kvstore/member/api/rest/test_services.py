@@ -11,7 +11,7 @@ from kvstore.member.api.json.encode import SLICE_RECORDS
 from kvstore.member.api.openapi import document
 from kvstore.member.api.rest.service_selection import Filter, Selection
 from kvstore.member.rpc import heartbeats
-from kvstore.member.rpc.gateway_reports import Verdicts
+from kvstore.member.rpc.discovery.verdicts import Verdicts
 from kvstore.types import CompactionRequest, KeyValue
 from tests.kvstore.member.api.json_schema import faults
 from tests.kvstore.member.api.rest_client import RestClient

@@ -1,0 +1,103 @@
+"""The health check that a registration runs on its own instance."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any, Final
+
+from kvstore.client.recipes.probe import Send, probe_of, run_probe
+from kvstore.client.transport.base import Failover, Rest
+from kvstore.client.transport.retry import is_transient, is_unknown_call
+from kvstore.client.watch.status import log
+from kvstore.errors import KvError
+from kvstore.types import HealthReportRequest, calls
+from kvstore.types.health_check import HealthState
+from kvstore.types.service_instance import ServiceInstance
+
+RENEWAL_SECONDS: Final = 10.0
+POLL_SECONDS: Final = 0.25
+
+
+class OwnCheck:
+    """Checks an instance, and publishes the result when it changes.
+
+    Nothing is published before the first success, because this process may be unable to reach the
+    address that it registers, as behind NAT.
+
+    Args:
+        lease: Returns the registration's lease, or 0 while it is lost.
+    """
+
+    def __init__(
+        self,
+        transport: Failover[Any],
+        key: str,
+        instance: ServiceInstance,
+        send: Send,
+        lease: Callable[[], int],
+    ) -> None:
+        self._transport = transport
+        self._key = key
+        self._instance = instance
+        self._send = send
+        self._lease = lease
+        self._state = HealthState()
+        self._published: HealthReportRequest | None = None
+        self._rejection: KvError | None = None
+        # The jobs are separate, so that an unavailable store does not delay the checks.
+        self._stops = transport.start(self._check), transport.start(self._report)
+
+    def stop(self) -> None:
+        """Stop checking. The last result expires."""
+        for stop in self._stops:
+            stop()
+
+    async def publish(self, lease: int) -> None:
+        """Publish the result, if there is one, for the registration with this lease.
+
+        Raises:
+            KvError: The store is unavailable.
+        """
+        if self._state.is_new:
+            return
+        request = self._request(lease)
+        try:
+            await self._transport.invoke(calls.HEALTH_REPORT, request)
+        except KvError as error:
+            if is_transient(error):
+                raise
+            # etcd and members before version 0.5.0 do not know ReportHealth.
+            if not is_unknown_call(error) and error != self._rejection:
+                log.warning("cannot publish the health of %s: %s", self._key, error)
+            self._rejection = error
+        self._published = request
+
+    def _request(self, lease: int) -> HealthReportRequest:
+        return HealthReportRequest(self._key.encode(), lease, not self._state.is_healthy)
+
+    async def _check(self, rest: Rest) -> None:
+        clock, state, probe = self._transport.clock, self._state, probe_of(self._instance)
+        due = clock()
+        while await rest(max(due - clock(), 0)):
+            began, was_new = clock(), state.is_new
+            try:
+                fault = (await run_probe(probe, self._send)).fault
+            except OSError as error:
+                log.warning("cannot check %s: %s; raise the open file limit", self._key, error)
+            else:
+                if state.record(is_healthy=not fault) and not was_new:
+                    change = f"is failing: {fault}" if fault else "passes its health check again"
+                    log.warning("%s %s", self._key, change)
+            due = began + state.interval(self._instance.check)
+
+    async def _report(self, rest: Rest) -> None:
+        clock, renew_at = self._transport.clock, -math.inf
+        while await rest(POLL_SECONDS):
+            lease = self._lease()
+            if lease and (self._published != self._request(lease) or clock() >= renew_at):
+                # The registration itself reports an outage.
+                with suppress(KvError):
+                    await self.publish(lease)
+                    renew_at = clock() + RENEWAL_SECONDS

@@ -1,0 +1,107 @@
+"""The RPCs Lookup, ReportHealth and Expiries."""
+
+import asyncio
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+
+from kvstore import types as t
+from kvstore.errors import Code, KvError
+from kvstore.member.rpc.context import CallContext, Reply
+from kvstore.member.rpc.discovery.departures import Departures
+from kvstore.member.rpc.discovery.health_reports import store_report
+from kvstore.member.rpc.discovery.statuses import Statuses
+from kvstore.member.rpc.kv import KvHandlers
+from kvstore.member.rpc.rollouts.access import SystemAccess
+from kvstore.member.rpc.waiter import Tasks
+from kvstore.store.mvcc.keyrange import prefix_end
+
+INSTANCES_MAX: Final = 1000
+"""The limit on a response's instances, whose statuses are computed without a pause."""
+POLL_SECONDS: Final = 0.2
+
+
+class LookupHandlers:
+    """The handlers for the statuses of instances.
+
+    Attributes:
+        verdicts: Returns the verdicts on a range at a revision.
+    """
+
+    def __init__(self, access: SystemAccess, kv: KvHandlers, tasks: Tasks) -> None:
+        self._access = access
+        self._backend = access.backend
+        self._kv = kv
+        self._tasks = tasks
+        self._subscribers: dict[Callable[[], None], None] = {}
+        self._timer: asyncio.TimerHandle | None = None
+        self.verdicts = Statuses(access.backend).verdicts
+
+    def lookup(
+        self, request: t.LookupRequest, caller: CallContext, reply: Reply[t.LookupResponse]
+    ) -> None:
+        """Read service instances with their statuses."""
+
+        def on_read(page: t.RangeResponse | KvError) -> None:
+            if isinstance(page, KvError):
+                reply(page)
+                return
+            assert page.header is not None, "the handler sets the header"
+            end = page.kvs[-1].key + b"\0" if page.more else request.range_end
+            verdicts = self.verdicts(read.revision or page.header.revision, request.key, end)
+            statuses = list(map(verdicts.status_of, page.kvs))
+            reply(t.LookupResponse(page.header, page.kvs, statuses, page.more, [*verdicts.kept]))
+
+        limit = request.limit if 0 < request.limit < INSTANCES_MAX else INSTANCES_MAX
+        read = t.RangeRequest(request.key, request.range_end, limit, max(request.revision, 0))
+        self._kv.range(read, caller, on_read)
+
+    def health_report(
+        self,
+        request: t.HealthReportRequest,
+        caller: CallContext,
+        reply: Reply[t.HealthReportResponse],
+    ) -> None:
+        """Store or renew the result of an instance's own check."""
+        self._tasks.start(store_report(self._access, request, caller), reply)
+
+    def expiries(
+        self, request: t.ExpiriesRequest, caller: CallContext, reply: Reply[t.ExpiriesResponse]
+    ) -> None:
+        """Tell the instances that expired from those that were removed."""
+        self._tasks.start(self._expiries(request, caller), reply)
+
+    async def _expiries(
+        self, request: t.ExpiriesRequest, caller: CallContext
+    ) -> t.ExpiriesResponse:
+        await self._access.admit_current(request, caller)
+        if len(request.missing) > t.KEPT_MAX:
+            raise KvError(
+                Code.INVALID_ARGUMENT, f"ask about at most {t.KEPT_MAX} instances at once"
+            )
+        backend, revision = self._backend, self._access.store.readable(request.revision)
+        now = int(1000 * backend.authorizer.wall_clock())
+        departures = Departures(backend.machine, revision)
+        response = await self._access.sliced(partial(departures.report, request, now))
+        response.header = backend.header(revision)
+        if not request.only_missing:
+            verdicts = self.verdicts(revision, request.prefix, prefix_end(request.prefix))
+            response.kept = list(verdicts.kept)
+        return response
+
+    def subscribe(self, callback: Callable[[], None]) -> None:
+        """Call back periodically, to look for new verdicts. All subscribers share one timer."""
+        self._subscribers[callback] = None
+        self._timer = self._timer or self._backend.loop.call_later(POLL_SECONDS, self._poll)
+
+    def unsubscribe(self, callback: Callable[[], None]) -> None:
+        """End a subscription, if it exists."""
+        self._subscribers.pop(callback, None)
+        if self._timer is not None and not self._subscribers:
+            self._timer.cancel()
+            self._timer = None
+
+    def _poll(self) -> None:
+        self._timer = self._backend.loop.call_later(POLL_SECONDS, self._poll)
+        for callback in list(self._subscribers):
+            callback()

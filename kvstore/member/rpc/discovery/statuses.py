@@ -1,0 +1,215 @@
+"""The verdicts at a revision, gathered from the gateways' records and the instances' reports.
+
+Callers need no permission on those records, and learn only about the instances that they ask for.
+"""
+
+from collections.abc import Iterator
+from itertools import groupby, islice
+from typing import Final, TypeAlias
+
+from msgspec.structs import replace
+
+from kvstore import types as t
+from kvstore.member.rpc.backend import Backend
+from kvstore.member.rpc.discovery.departures import Departures
+from kvstore.member.rpc.discovery.health_reports import change_stamp, reported
+from kvstore.member.rpc.discovery.verdicts import (
+    CheckResults,
+    Verdicts,
+    combine,
+    failed_by_most,
+    results_in,
+)
+from kvstore.member.rpc.gateway_reports import GATEWAYS
+from kvstore.member.rpc.rollout_records import mod_revision
+from kvstore.store.mvcc.keyrange import prefix_end
+from kvstore.types.service_drain import OUTAGE_SECONDS_MAX
+from kvstore.types.service_health import (
+    FAILING,
+    KEEP_SECONDS,
+    PASSING,
+    READY,
+    UNCHECKED,
+    registered_status,
+    service_prefix,
+)
+from kvstore.types.service_instance import stored_address
+from kvstore.util.time_slicing import finish
+
+PROCESSES_MAX: Final = 1000
+"""The limit on the gateway processes whose records count."""
+CACHED_RANGES_MAX: Final = 1024
+CACHED_REPORTS_MAX: Final = 200_000
+
+_GATEWAYS_END: Final = prefix_end(GATEWAYS)
+_Registrations: TypeAlias = frozenset[tuple[bytes, int]]
+
+
+class Statuses:
+    """Computes verdicts, and caches each of their sources until it changes."""
+
+    def __init__(self, backend: Backend) -> None:
+        self._backend = backend
+        self._revision = 0
+        self._records: list[t.KeyValue] = []
+        self._parsed: dict[tuple[bytes, int], CheckResults | None] = {}
+        self._gateways = Verdicts()
+        self._keepers: list[CheckResults] = []
+        """The gateway processes that keep instances for other readers."""
+        self._keepers_applied = 0
+        self._may_keep = False
+        self._lost: tuple[int, frozenset[bytes]] = 0, frozenset()
+        """The revision at which a gateway's record last expired, and what was failing then."""
+        self._stamp = 0, 0
+        self._stamped_at = self._unchanged_since = self._reports_count = 0
+        self._reports: dict[tuple[bytes, bytes], tuple[_Registrations, _Registrations]] = {}
+        self._memo: tuple[object, Verdicts] = None, Verdicts()
+
+    def verdicts(self, revision: int, start: bytes, end: bytes) -> Verdicts:
+        """Return the verdicts on a range at an applied revision, or else the oldest one."""
+        machine = self._backend.machine
+        store = machine.store
+        if revision != store.revision:
+            revision = min(max(revision, store.compacted_revision), store.revision)
+        if revision != self._revision:
+            self._follow_gateways(revision)
+        if store.revision != self._stamped_at:
+            self._follow_reports()
+        verdicts = self._gateways
+        if self._stamp[0]:
+            passing, failing = self._reports_in(revision, start, end)
+            verdicts = replace(verdicts, own_passing=passing, own_failing=failing)
+        is_lost = machine.expiries.gateways and not self._records
+        if not (self._may_keep or is_lost):
+            return verdicts
+        # These parts also depend on the time, and on commands that create no revision.
+        now = int(self._backend.authorizer.wall_clock())
+        inputs = revision, start, end, machine.applied_index, now
+        if inputs != self._memo[0]:
+            end = _bounded(start, end)
+            if is_lost:
+                verdicts = replace(verdicts, last_failing=self._last_failing(start, end, now))
+            self._memo = inputs, replace(verdicts, kept=tuple(self._kept(start, end, now)))
+        return self._memo[1]
+
+    def _read(self, start: bytes, end: bytes, revision: int, limit: int = 0) -> list[t.KeyValue]:
+        store, read = self._backend.machine.store, t.RangeRequest(start, end, limit, revision)
+        page = store.range_now(read)
+        if page is None:
+            budget = self._backend.round_robin.new_budget()
+            page = finish(store.range(read, budget, 2**63), budget)
+        return page.kvs
+
+    def _not_restored(self, records: list[t.KeyValue]) -> list[t.KeyValue]:
+        """Omit the records from a backup, whose results are as old as the backup."""
+        restored = mod_revision(self._backend.machine.store, t.RESTORED_KEY)
+        return [each for each in records if each.mod_revision > restored]
+
+    def _follow_gateways(self, revision: int) -> None:
+        records = self._read(GATEWAYS, _GATEWAYS_END, revision, PROCESSES_MAX)
+        self._revision = revision
+        if records != self._records:
+            self._records, known, self._parsed = records, self._parsed, {}
+            for record in self._not_restored(records):
+                version = record.key, record.mod_revision
+                self._parsed[version] = known[version] if version in known else results_in(record)
+            processes = {key: each for (key, _), each in self._parsed.items() if each}
+            self._gateways = combine(processes, self._created)
+            self._keepers = [each for each in processes.values() if each.expired is not None]
+            applied = (-1 if each.expired else each.applied for each in self._keepers)
+            self._keepers_applied = min(applied, default=2**63)
+        self._may_keep = self._keepers_applied < self._backend.machine.expiries.latest
+
+    def _created(self, key: bytes) -> int:
+        item = self._backend.machine.store.get(key, self._revision)
+        return item.create_revision if item else 0
+
+    def _follow_reports(self) -> None:
+        store = self._backend.machine.store
+        self._stamped_at = store.revision
+        if (stamp := change_stamp(store)) != self._stamp:
+            self._stamp, self._unchanged_since = stamp, store.revision
+            self._reports, self._reports_count = {}, 0
+
+    def _reports_in(
+        self, revision: int, start: bytes, end: bytes
+    ) -> tuple[_Registrations, _Registrations]:
+        """Return the registrations that pass their own checks, and those that fail them."""
+        is_latest = revision >= self._unchanged_since
+        if is_latest and (cached := self._reports.get((start, end))):
+            return cached
+        # A report's key continues with a zero byte and digits.
+        low, high = t.HEALTH_PREFIX + start, t.HEALTH_PREFIX + _bounded(start, end) + b":"
+        records = self._not_restored(self._read(low, high, revision))
+        reports = reported(records, PASSING), reported(records, FAILING)
+        if len(self._reports) >= CACHED_RANGES_MAX or self._reports_count > CACHED_REPORTS_MAX:
+            self._reports, self._reports_count = {}, 0
+        if is_latest and len(start) + len(end) <= 2 * t.INSTANCE_KEY_BYTES_MAX:
+            self._reports[start, end] = reports
+            self._reports_count += len(records)
+        return reports
+
+    def _last_failing(self, start: bytes, end: bytes, now: int) -> frozenset[bytes]:
+        """Return what the gateways failed when their records expired, while they may return.
+
+        At the end of an outage, an instance may register again before the gateways do.
+        """
+        store, expiries = self._backend.machine.store, self._backend.machine.expiries.gateways
+        last = expiries[-1]
+        if last.revision > self._revision or last.time < 1000 * (now - OUTAGE_SECONDS_MAX):
+            return frozenset()
+        if self._lost[0] != last.revision:
+            together = last.time - 1000 * last.lease.ttl_seconds
+            records = self._not_restored([each.item for each in expiries if each.time >= together])
+            self._lost = last.revision, failed_by_most([*filter(None, map(results_in, records))])
+        since = 1000 * (now - KEEP_SECONDS)
+        return frozenset(
+            key
+            for key in self._lost[1]
+            if start <= key < end
+            and (created := self._created(key))
+            and max(last.time, store.time_of(created)) > since
+        )
+
+    def _kept(self, start: bytes, end: bytes, now: int) -> Iterator[t.KeyValue]:
+        """Yield the expired instances that a gateway passes, if their service needs them."""
+        revision = self._revision
+        departures = Departures(self._backend.machine, revision)
+        values = {key: value for key, value in self._vouched(departures, now) if start <= key < end}
+        for prefix, keys in groupby(sorted(values)[: t.KEPT_MAX], service_prefix):
+            items = self._read(prefix, prefix_end(prefix), revision)
+            passing, failing = self._reports_in(revision, prefix, prefix_end(prefix))
+            verdicts = replace(self._gateways, own_passing=passing, own_failing=failing)
+            if not READY.isdisjoint(map(verdicts.status_of, items)):
+                continue
+            taken = {stored_address(each.key, each.value) for each in items}
+            names = {each.key for each in items}
+            for key in keys:
+                expiry = departures.expiry(key)
+                value = expiry.item.value if expiry else values[key]
+                address = stored_address(key, value)
+                is_free = key not in names and address not in taken
+                is_checked = registered_status(key, value) == UNCHECKED
+                if is_free and is_checked and not departures.is_removed(key):
+                    taken.add(address)
+                    yield t.KeyValue(key, 0, 0, 1, value, expiry.item.lease if expiry else 0)
+
+    def _vouched(self, departures: Departures, now: int) -> Iterator[tuple[bytes, bytes]]:
+        """Yield the key and value of each instance that is gone, but passes a gateway's check."""
+        for keeper in self._keepers:
+            for name, text in (keeper.expired or {}).items():
+                yield name.encode(), text.encode()
+        # Until a gateway reports on an expiry, its last result stands, so that lookups have no gap.
+        applied = min((each.applied for each in self._keepers), default=self._revision)
+        for item, revision, time, _, _ in islice(departures.expired_after(applied), t.KEPT_MAX):
+            if time < 1000 * (now - KEEP_SECONDS):
+                return
+            name = item.key.decode(errors="replace")
+            unaware = (each for each in self._keepers if each.applied < revision)
+            if any(each.passes(name, item.create_revision) for each in unaware):
+                yield item.key, item.value
+
+
+def _bounded(start: bytes, end: bytes) -> bytes:
+    """Return the exclusive end of a range that may be a single key, or open."""
+    return b"\xff" if end == b"\0" else end or start + b"\0"

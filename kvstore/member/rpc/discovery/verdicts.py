@@ -1,0 +1,182 @@
+"""The rule that combines the results of an instance's health checks into its status.
+
+============================================  ================================================
+Gateways that have a result                   Status
+============================================  ================================================
+most pass, or most fail                       theirs
+as many pass as fail                          failing if its own check fails, else passing
+none, but one is about to check               failing if its own check fails, else starting
+none                                          that of its own check, else unchecked
+============================================  ================================================
+
+A gateway that has lost the store counts only if no other runs, and only for its failures.
+"""
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import lru_cache
+from typing import Final
+
+import msgspec
+
+from kvstore import types as t
+from kvstore.member.rpc.gateway_reports import GATEWAYS, SERVICES
+from kvstore.types.service_health import (
+    FAILING,
+    KEPT,
+    PASSING,
+    STARTING,
+    UNCHECKED,
+    registered_status,
+)
+
+
+class CheckResults(msgspec.Struct, frozen=True):
+    """The fields of a gateway's status (``client/recipes/gateway_status.py``) that lookups need."""
+
+    revisions: dict[str, int] = {}
+    aside: frozenset[str] = frozenset()
+    unhealthy: frozenset[str] = frozenset()
+    starting: frozenset[str] = frozenset()
+    expired: dict[str, str] | None = None
+    counts_errors: bool = False
+    stale: str = ""
+    is_truncated: bool = False
+
+    @property
+    def applied(self) -> int:
+        """The revision up to which the process knows the instances."""
+        return self.revisions.get(SERVICES, 0)
+
+    @property
+    def failing(self) -> frozenset[str]:
+        """The failing instances. Before version 0.4.0, they were listed with the ejected ones."""
+        return self.unhealthy if self.counts_errors else self.unhealthy or self.aside
+
+    def passes(self, key: str, created: int) -> bool:
+        """Return whether the process has checked an instance successfully."""
+        is_listed = key in self.failing or key in self.starting
+        return created <= self.applied and not is_listed and not self.is_truncated
+
+
+_decode: Final = msgspec.json.Decoder(CheckResults).decode
+
+
+def results_in(record: t.KeyValue) -> CheckResults | None:
+    """Parse a gateway's record. One without a lease is a copy, which no gateway updates."""
+    try:
+        return _decode(record.value) if record.lease else None
+    except (ValueError, RecursionError):
+        return None
+
+
+class Verdicts(msgspec.Struct, frozen=True, cache_hash=True):
+    """Everything that determines the statuses of some instances, apart from their registrations.
+
+    Attributes:
+        failing: The keys that most gateways with a result fail.
+        starting: The keys for which no gateway has a result yet.
+        revision: Instances that were created after it await their first check.
+        is_complete: Whether the other instances pass: a gateway runs, and its lists are complete.
+        tied: The keys that as many gateways pass as fail.
+        last_failing: The keys that a gateway failed when it lost the store.
+        own_passing: The key and lease of each registration that passes its own check.
+        own_failing: The same for those that fail it.
+        kept: The kept instances, in key order.
+    """
+
+    failing: frozenset[bytes] = frozenset()
+    starting: frozenset[bytes] = frozenset()
+    revision: int = 0
+    is_complete: bool = False
+    tied: frozenset[bytes] = frozenset()
+    last_failing: frozenset[bytes] = frozenset()
+    own_passing: frozenset[tuple[bytes, int]] = frozenset()
+    own_failing: frozenset[tuple[bytes, int]] = frozenset()
+    kept: tuple[t.KeyValue, ...] = ()
+
+    def status_of(self, item: t.KeyValue) -> str:
+        """Return the status of a key under ``services/``, or of one of ``kept``."""
+        key = item.key
+        status = registered_status(key, item.value)
+        if status != UNCHECKED:
+            return status
+        if not item.create_revision:
+            return KEPT
+        if key in self.failing:
+            return FAILING
+        is_new = key in self.starting or (self.is_complete and item.create_revision > self.revision)
+        if self.is_complete and not is_new and key not in self.tied:
+            return PASSING
+        if (key, item.lease) in self.own_failing:
+            return FAILING
+        if is_new:
+            return STARTING
+        if key in self.tied or (key, item.lease) in self.own_passing:
+            return PASSING
+        return FAILING if key in self.last_failing else UNCHECKED
+
+    def within(self, prefix: bytes, newest: int) -> "Verdicts":
+        """Return the part about the keys under a prefix that were created up to a revision.
+
+        It stays equal while only other services change.
+        """
+        return Verdicts(
+            self.failing and _under(self.failing, prefix),
+            self.starting and _under(self.starting, prefix),
+            min(self.revision, newest),
+            self.is_complete,
+            self.tied and _under(self.tied, prefix),
+            self.last_failing,
+            self.own_passing,
+            self.own_failing,
+            self.kept,
+        )
+
+
+@lru_cache(1024)
+def _under(keys: frozenset[bytes], prefix: bytes) -> frozenset[bytes]:
+    return frozenset(key for key in keys if key.startswith(prefix))
+
+
+def combine(processes: Mapping[bytes, CheckResults], created: Callable[[bytes], int]) -> Verdicts:
+    """Return the gateways' verdicts.
+
+    Args:
+        processes: The results of each gateway process, by the key of its record.
+        created: Returns the revision at which an instance was created.
+    """
+    gateways: dict[bytes, list[CheckResults]] = {}
+    for key, results in processes.items():
+        if not results.stale:
+            gateways.setdefault(key.removeprefix(GATEWAYS).partition(b"/")[0], []).append(results)
+    if not gateways:
+        return Verdicts(last_failing=failed_by_most(list(processes.values())))
+    groups = gateways.values()
+    failing, starting, tied = set[bytes](), set[bytes](), set[bytes]()
+    for name in _union(each.failing | each.starting for group in groups for each in group):
+        key = name.encode()
+        revision = created(key)
+        fails = sum(any(name in each.failing for each in group) for group in groups)
+        passes = sum(all(each.passes(name, revision) for each in group) for group in groups)
+        if fails > passes:
+            failing.add(key)
+        elif fails == passes:
+            (tied if fails else starting).add(key)
+    complete = [group for group in groups if not any(each.is_truncated for each in group)]
+    applied = max((min(each.applied for each in group) for group in complete), default=0)
+    return Verdicts(
+        frozenset(failing), frozenset(starting), applied, bool(complete), frozenset(tied)
+    )
+
+
+def failed_by_most(processes: Sequence[CheckResults]) -> frozenset[bytes]:
+    """Return the keys of the instances that more than half of the processes fail."""
+    return frozenset(
+        name.encode()
+        for name in _union(each.failing for each in processes)
+        if 2 * sum(name in each.failing for each in processes) > len(processes)
+    )
+
+
+def _union(sets: Iterable[frozenset[str]]) -> frozenset[str]:
+    return frozenset[str]().union(*sets)

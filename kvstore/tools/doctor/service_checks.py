@@ -1,0 +1,41 @@
+"""Checks of service instances. They run in the client, and need read permission on all services."""
+
+from collections.abc import Iterator, Mapping
+from typing import Final
+
+from kvstore.tools.doctor.formatting import listed
+from kvstore.tools.doctor.models import Problem, warning
+from kvstore.types.service_health import KEPT, UNCHECKED
+
+NAMED_MAX: Final = 5
+
+
+def check_services(statuses: Mapping[bytes, str]) -> Iterator[Problem]:
+    """Report the health checks that nobody runs, and the kept instances."""
+    if names := _named(statuses, UNCHECKED):
+        yield Problem(
+            id="instances-unchecked",
+            severity="info",
+            title=f"Nobody runs the health check of {names}",
+            advice="An unchecked instance receives traffic even if it fails. Run a gateway, or "
+            "register it with 'kvstore service register' or the Python client. If you already do, "
+            "it has never passed its own check: verify the address and the path.",
+            runbook="docs/reference/discovery.md#health-checks",
+        )
+    if names := _named(statuses, KEPT):
+        yield warning(
+            id="instances-kept",
+            title=f"Gateways keep {names} in use without a registration",
+            advice="A kept instance is dropped within a minute, which leaves its service empty. "
+            "Check that it can reach the cluster, and that its token has not expired.",
+            command="kvstore gateway status",
+            runbook="docs/reference/discovery.md#kept-instances",
+        )
+
+
+def _named(statuses: Mapping[bytes, str], status: str) -> str:
+    keys = [key for key, each in statuses.items() if each == status]
+    names = [key.partition(b"/")[2].decode(errors="replace") for key in keys[:NAMED_MAX]]
+    if len(keys) > NAMED_MAX:
+        names.append(f"{len(keys) - NAMED_MAX} more")
+    return listed(names) if names else ""
