@@ -3,6 +3,8 @@
 from typing import Any
 
 import kvstore.types as t
+from kvstore.client.kv import txn_result_of
+from kvstore.client.models import TxnResult
 from kvstore.client.transport.base import Failover
 from kvstore.client.transport.retry import is_unknown_call
 from kvstore.errors import KvError
@@ -18,3 +20,8 @@ async def write_batch(transport: Failover[Any], request: t.BatchRequest) -> t.Tx
             raise
     txn = t.TxnRequest(request.compare, request.success, request.failure)
     return await transport.invoke(calls.TXN, txn)
+
+
+async def batch_result(transport: Failover[Any], request: t.BatchRequest) -> TxnResult:
+    """Run a batch, and return its result as ``Store.txn`` does."""
+    return txn_result_of(await write_batch(transport, request))

@@ -177,6 +177,8 @@ class KeyVersion(msgspec.Struct, frozen=True, gc=False):
         message: The reason for the change.
         commit: The Git commit that the change came from.
         masked: Whether the value is secret and was replaced with a mask.
+        type: The type that the value has in documents, such as ``number``, if it has one.
+        hint: That type and the value's position in its file, in the form that the API takes.
     """
 
     revision: int
@@ -186,6 +188,8 @@ class KeyVersion(msgspec.Struct, frozen=True, gc=False):
     message: str = ""
     commit: str = ""
     masked: bool = False
+    type: str = ""
+    hint: str = ""
 
 
 class RevisionTime(msgspec.Struct, frozen=True, gc=False):
@@ -289,7 +293,15 @@ def key_version_of(key: bytes, entry: t.KeyVersion) -> KeyVersion:
         written = (entry.revision, entry.create_revision, entry.version, entry.lease)
         item = Item(key, entry.value, *written)
     attribution = (entry.user, entry.message, entry.commit)
-    return KeyVersion(entry.revision, time_of(entry.time), item, *attribution, entry.masked)
+    return KeyVersion(
+        entry.revision,
+        time_of(entry.time),
+        item,
+        *attribution,
+        entry.masked,
+        entry.type,
+        entry.hint,
+    )
 
 
 def _revision_time(entry: t.RevisionTime) -> RevisionTime:

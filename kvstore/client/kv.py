@@ -108,15 +108,20 @@ class KeyOperations:
         """Run a transaction. Set ``idempotent`` if it may be retried after an unknown outcome."""
         request = t.TxnRequest(compare=list(when), success=list(then), failure=list(otherwise))
         response = await self._transport.invoke(calls.TXN, request, idempotent=idempotent)
-        ranges = [each.response_range for each in response.responses if each.response_range]
-        items = [item_of(each.kvs[0]) if each.kvs else None for each in ranges]
-        return TxnResult(response.succeeded, _revision(response), items)
+        return txn_result_of(response)
 
     async def _write_if(self, key: bytes, revision: int, write: t.RequestOp) -> int:
         result = await self.txn([op.at_revision(key, revision)], [write], [op.get(key)])
         if not result:
             raise ConflictError(key, revision, result.items[0])
         return result.revision
+
+
+def txn_result_of(response: t.TxnResponse) -> TxnResult:
+    """Convert the API's response to a transaction."""
+    ranges = [each.response_range for each in response.responses if each.response_range]
+    items = [item_of(each.kvs[0]) if each.kvs else None for each in ranges]
+    return TxnResult(response.succeeded, _revision(response), items)
 
 
 def _number(item: Item | None) -> int:

@@ -12,7 +12,7 @@ from itertools import pairwise
 from typing import Final
 
 RANK_LENGTH_MAX: Final = 48
-"""A document that would need a longer rank is renumbered. That takes over 250 insertions into one
+"""A document that would need a longer rank is renumbered. That takes over 200 insertions into one
 gap.
 """
 

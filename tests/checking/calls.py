@@ -48,7 +48,7 @@ LOCK_LEASE_SECONDS = 60
 """The TTL granted to a lock or campaign without a lease."""
 FIRST_REVISION = 1
 """The revision of an empty store."""
-KEY_CALLS = ("put", "range", "delete_range", "txn")
+KEY_CALLS = ("put", "range", "delete_range", "txn", "batch")
 ORDERED = (
     *KEY_CALLS,
     "lease_grant",
@@ -99,7 +99,7 @@ def meaning_of(operation: Operation) -> Request | None:
     """Return the model request that a call amounts to, or None."""
     request = operation.request
     match operation.method:
-        case "put" | "range" | "delete_range" | "txn":
+        case "put" | "range" | "delete_range" | "txn" | "batch":
             return request
         case "lease_revoke":
             return LeaseEnd(request.ID)

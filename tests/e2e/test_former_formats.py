@@ -4,7 +4,7 @@
 
 - ``first``: log 1, snapshot file 1, state 2, commands 1 and 2. Revisions have no timestamps.
 - ``second`` and ``third``: the same, but with state 3, which adds timestamps.
-- ``fourth`` and ``fifth``: states 4 and 5.
+- ``fourth``, ``fifth`` and ``sixth``: states 4, 5 and 6.
 """
 
 from __future__ import annotations
@@ -26,7 +26,14 @@ from tests.e2e.former_formats.make import history
 from tests.e2e.processes import READY_LINE
 
 ARCHIVES = Path(__file__).with_name("former_formats")
-HAS_TIMES = {"first": False, "second": True, "third": True, "fourth": True, "fifth": True}
+HAS_TIMES = {
+    "first": False,
+    "second": True,
+    "third": True,
+    "fourth": True,
+    "fifth": True,
+    "sixth": True,
+}
 
 
 class ArchivedNode:

@@ -25,7 +25,15 @@ from wal.disk import OsDisk
 
 pytestmark = pytest.mark.e2e
 
-FORMER = {"ccf8c53": 2, "de7dd6f": 3, "b1a53b3": 3, "db2950f2": 3, "8d448ae9": 4, "55abdc3f": 5}
+FORMER = {
+    "ccf8c53": 2,
+    "de7dd6f": 3,
+    "b1a53b3": 3,
+    "db2950f2": 3,
+    "8d448ae9": 4,
+    "55abdc3f": 5,
+    "9e9facf2": 6,
+}
 """The commits to upgrade from, and their state formats."""
 
 ROUNDS = 24

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING
 
-from kvstore.cli.common.escaping import write_lines
+from kvstore.cli.common.escaping import escape_text, write_lines
+from kvstore.errors import KvError
 from kvstore.tools.common.consequences import Action, KeyChanges, Reader, warnings_for
 from kvstore.tools.common.consequences.reader import checked
+from kvstore.types import PolicyValidateRequest, PutRequest
 
 if TYPE_CHECKING:
     from kvstore.client.lowlevel import Transport
@@ -19,6 +21,15 @@ def warn_about(transport: Transport, action: Action, *, rollouts: bool = True) -
     print_warnings(warnings_for(Reader.of(transport), action))
     if rollouts and isinstance(action, KeyChanges):
         warn_about_rollouts(transport, action)
+
+
+def warn_about_types(transport: Transport, values: Iterable[tuple[bytes, bytes]]) -> None:
+    """Print which values lack their keys' types. It never fails, so it can follow a write."""
+    if puts := [PutRequest(key, value) for key, value in values]:
+        try:
+            warn_about(transport, PolicyValidateRequest(puts, types_only=True))
+        except KvError as error:
+            print_warnings([f"cannot check the types of the keys: {escape_text(error.message)}"])
 
 
 def warn_about_rollouts(transport: Transport, subject: KeyChanges | bytes) -> None:

@@ -9,7 +9,7 @@ from typing import Final
 
 import click
 
-from kvstore.cli.common.consequences import warn_about
+from kvstore.cli.common.consequences import warn_about, warn_about_types
 from kvstore.cli.common.escaping import escape_bytes, escape_text, write_lines
 from kvstore.cli.common.global_options import ClientCommand, client_command, current_options
 from kvstore.cli.common.message import message_option
@@ -127,6 +127,7 @@ class Editing:
         if revision:
             what = "changed" if self._item is not None else "created"
             write_lines(f"{self._name} {what}, at revision {revision}")
+            warn_about_types(self._store.transport, [(self._key, value)])
             return True
         self._show_both(value, newer)
         _confirm_retry("the newer value was kept")

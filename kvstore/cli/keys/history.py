@@ -10,20 +10,24 @@ from typing import Any, Final
 
 import click
 
-from kvstore.cli.common.consequences import warn_about, warn_about_rollouts
+from kvstore import types as t
+from kvstore.cli.common.consequences import warn_about, warn_about_rollouts, warn_about_types
 from kvstore.cli.common.escaping import escape_bytes, escape_text, escape_truncated, write_lines
 from kvstore.cli.common.global_options import ClientCommand, client_command, current_options
 from kvstore.cli.common.message import message_option
 from kvstore.cli.common.output import write_line
 from kvstore.cli.common.output_json import encode_printable, named
 from kvstore.cli.common.param_types import encoded, reveal_option
-from kvstore.cli.keys.compare_and_swap import save
 from kvstore.cli.keys.diff import difference
 from kvstore.client import Client, Item, KeyVersion, PrefixChange, Store
+from kvstore.client.batch import write_batch
+from kvstore.client.lowlevel import run
+from kvstore.errors import ErrorKind
 from kvstore.tools.common.consequences import KeyChanges
 from kvstore.tools.common.retry import print_status
+from kvstore.tools.gitops.apply_plan import PlannedChange, batch_of
 from kvstore.tools.gitops.past import requiring_prefix_history
-from kvstore.types import MASK
+from kvstore.types import MASK, calls
 from kvstore.util.type_markers import DOTTED, marker_of
 
 VALUE_WIDTH: Final = 60
@@ -142,6 +146,8 @@ def _show_prefix(
         for change in (first, *rest):
             item, name = change.written.item, escape_bytes(change.key_bytes)
             kind = "deleted" if item is None else "added" if item.version == 1 else "changed"
+            if change.previous is not None and item is not None:
+                name += _type_change(change.previous.type, change.written.type)
             if differences:
                 write_lines(f"{kind} {name}", *_diff_of(change))
             else:
@@ -169,6 +175,10 @@ def _latest_changes(store: Store, prefix: bytes, limit: int, *, reveal: bool) ->
         if not 0 < count <= len(changes) or is_enough or not any(m for _, m in markers):
             return shown
         count *= 4
+
+
+def _type_change(old: str, new: str) -> str:
+    return "" if old == new else f" (type: {old or 'none'} -> {new or 'none'})"
 
 
 def _diff_of(change: PrefixChange) -> list[str]:
@@ -203,6 +213,8 @@ def _to_object(version: KeyVersion, diff: Sequence[str] | None) -> dict[str, Any
     what: dict[str, Any] = named("value", item.value) if item is not None else {"deleted": True}
     if version.masked:
         what["masked"] = True
+    if version.type:
+        what["type"] = version.type
     if diff is not None:
         what["diff"] = diff
     return {"revision": version.revision, "time": version.time, **_attribution(version), **what}
@@ -224,8 +236,19 @@ def _item_at(store: Store, key: bytes, revision: int) -> Item | None:
     )
 
 
+def _version_of(store: Store, item: Item | None) -> t.KeyVersion:
+    """Return the version that wrote an item, which has its type and its hint."""
+    if item is None:
+        return t.KeyVersion()
+    request = t.HistoryRequest(item.key_bytes, after=item.revision - 1, limit=1)
+    versions = run(store.transport.invoke(calls.HISTORY, request)).versions
+    if not versions or versions[0].revision != item.revision:
+        raise ErrorKind.COMPACTED.error()
+    return versions[0]
+
+
 def _restore(store: Store, key: bytes, revision: int) -> None:
-    """Restore an earlier value, unless the key changes concurrently.
+    """Restore an earlier value with its hint, unless the key changes concurrently.
 
     Raises:
         click.ClickException: The revision is unavailable, the key did not exist then, or it changed
@@ -238,11 +261,19 @@ def _restore(store: Store, key: bytes, revision: int) -> None:
         raise click.ClickException(
             f"at revision {revision} the key {name} did not exist; use 'kvstore del' to delete it"
         )
-    if now is not None and now.value == old.value:
+    past, current = _version_of(store, old), _version_of(store, now)
+    change = PlannedChange(key, now, old.value, past.hint, current.hint)
+    if change.is_done(now, current.hint):
         write_lines(f"{name} already has that value: nothing was written")
         return
     warn_about(store.transport, KeyChanges.of([(key, old.value)]))
-    written, _ = save(store, key, old.value, now)
-    if not written:
+    result = run(write_batch(store.transport, batch_of([change], [change.condition()])))
+    if not result.succeeded or result.header is None:
         raise click.ClickException(f"{name} changed concurrently: nothing was written")
-    write_lines(f"{name} restored from revision {revision}, at revision {written}")
+    retyped = (
+        "" if now is None or past.hint == current.hint else _type_change(current.type, past.type)
+    )
+    write_lines(
+        f"{name} restored from revision {revision}, at revision {result.header.revision}{retyped}"
+    )
+    warn_about_types(store.transport, [(key, old.value)])

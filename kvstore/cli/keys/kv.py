@@ -16,6 +16,7 @@ from kvstore.cli.common.consequences import (
     print_warnings,
     warn_about,
     warn_about_rollouts,
+    warn_about_types,
 )
 from kvstore.cli.common.dry_run import dry_run_option, preview_deletion
 from kvstore.cli.common.global_options import ClientCommand, client_command, current_options
@@ -60,6 +61,8 @@ def put(client: Client, **options: Any) -> None:
         warn_about(client.transport, changes, rollouts=is_interactive())
     response = client.call(calls.PUT, request)
     show(response, lambda: show_put(response))
+    if not request.ignore_value:
+        warn_about_types(client.transport, [(request.key, request.value)])
 
 
 def put_request(options: Mapping[str, Any], content: bytes | None = None) -> t.PutRequest:

@@ -18,7 +18,12 @@ from typing import BinaryIO, Final
 import click
 
 import kvstore.types as t
-from kvstore.cli.common.consequences import is_interactive, print_warnings, warn_about_rollouts
+from kvstore.cli.common.consequences import (
+    is_interactive,
+    print_warnings,
+    warn_about_rollouts,
+    warn_about_types,
+)
 from kvstore.cli.common.dry_run import check_message, dry_run_option, preview_deletion
 from kvstore.cli.common.escaping import escape_bytes, write_lines
 from kvstore.cli.common.global_options import ClientCommand, client_command
@@ -107,6 +112,8 @@ def txn(client: Client, message: str, *, interactive: bool, dry_run: bool) -> No
         return
     response = client.txn(request.compare, request.success, request.failure)
     show(response, lambda: _show(response))
+    written = _changes(request.success if response.succeeded else request.failure)
+    warn_about_types(client.transport, [(put.key, put.value) for put in written.puts])
 
 
 def _warn(client: Client, request: t.TxnRequest) -> None:

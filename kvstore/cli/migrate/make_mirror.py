@@ -17,6 +17,7 @@ from kvstore.cli.common.param_types import encoded
 from kvstore.cli.keys.lock import terminable
 from kvstore.cli.migrate.remote_options import connect_remote, describe_not_copied, remote_options
 from kvstore.client import Client, WatchCanceledError, prefix_end
+from kvstore.errors import KvError
 from kvstore.tools.common.permissions import check_deletable
 from kvstore.tools.common.retry import print_status
 from kvstore.tools.migration.replicator import (
@@ -26,7 +27,7 @@ from kvstore.tools.migration.replicator import (
     SourcePrefix,
     compare_keys,
 )
-from kvstore.types import DeleteRangeRequest
+from kvstore.types import DeleteRangeRequest, PrefixStateRequest, calls
 
 REPORT_SECONDS: Final = 30.0
 
@@ -69,6 +70,12 @@ def make_mirror(client: Client, destination: str, *, dry_run: bool, **options: A
     new_prefix = encoded(options["dest_prefix"]) or (b"" if options["no_dest_prefix"] else prefix)
     with connect_remote("dest", destination, options) as other:
         _check_no_loop(client, other, prefix, new_prefix)
+        if _may_have_hints(client, prefix):
+            print_status(
+                "warning: the types and order of imported files are not copied, so the "
+                "destination's documents have strings; copy them with 'kvstore export' and "
+                "'kvstore apply'"
+            )
         if dry_run:
             preview_mirror(client, other, prefix, new_prefix)
             return
@@ -95,6 +102,16 @@ def switch_advice(source_revision: int) -> str:
         "Leases are lost: their keys never expire at the destination, so delete locks and "
         "registrations there (see docs/guides/migrating.md)."
     )
+
+
+def _may_have_hints(source: Client, prefix: bytes) -> bool:
+    """Return whether a key has a hint, or there are too many keys to tell."""
+    try:
+        page = source.call(calls.PREFIX_STATE, PrefixStateRequest(prefix))
+    except KvError:
+        # etcd has no hints, and the copy reports any other failure.
+        return False
+    return bool(page.next_key) or any(each.past and each.past.hint for each in page.keys)
 
 
 def _check_no_loop(source: Client, destination: Client, prefix: bytes, new_prefix: bytes) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from collections.abc import Iterator
 
 import click
 
@@ -10,6 +11,7 @@ import kvstore.types as t
 from kvstore.cli.common.escaping import write_lines
 from kvstore.cli.keys.diff import difference
 from kvstore.tools.common.quoting import escape_bytes, escape_text
+from kvstore.util.hints import Hint
 from kvstore.util.type_markers import marker_of
 
 
@@ -41,8 +43,20 @@ def show_changes(rollout: t.Rollout) -> None:
         kind = "deleted" if after is None else "added" if before is None else "changed"
         lines = difference(before, after, masked=change.masked)
         write_lines(
-            f"{kind} {escape_bytes(change.key)}{' (excerpt)' if change.truncated else ''}", *lines
+            f"{kind} {escape_bytes(change.key)}{' (excerpt)' if change.truncated else ''}",
+            *lines,
+            *_hint_changes(change),
         )
+
+
+def _hint_changes(change: t.RolloutChange) -> Iterator[str]:
+    if not change.sets_hint:
+        return
+    old, new = Hint.decode(change.old_hint), Hint.decode(change.hint)
+    if old.kind != new.kind:
+        yield f"new type of {escape_bytes(change.key)}: {new.kind or 'none'}"
+    if change.base_revision and old._replace(kind=new.kind) != new:
+        yield f"new position of {escape_bytes(change.key)} in the document"
 
 
 def confirm_review(rollout: t.Rollout) -> None:

@@ -30,6 +30,7 @@ OLDEST_VERSIONS: Final = {
     4: "0.2.0",
     5: "0.3.0",
     6: "0.4.0",
+    7: "0.5.0",
 }
 """The first version that supports each state format."""
 

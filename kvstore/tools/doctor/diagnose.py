@@ -7,12 +7,13 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from typing import Final, NamedTuple
 
-from kvstore.client import Client
+from kvstore.client import Client, Store
 from kvstore.client.lowlevel import Lookup, run
 from kvstore.client.models import range_of
 from kvstore.client.recipes.registry import SERVICES
 from kvstore.errors import KvError
-from kvstore.tools.doctor.cluster_checks import CHECKED, SEVERITIES, problems
+from kvstore.tools.doctor.cluster_checks import CHECKED, SEVERITIES, problems, state_formats
+from kvstore.tools.doctor.marker_checks import check_markers
 from kvstore.tools.doctor.merge import group_by_cluster, merge_reports
 from kvstore.tools.doctor.models import ClientView, EndpointStatus, MemberHealth, Problem
 from kvstore.tools.doctor.probe import EndpointHealth, ask, file_seconds_left
@@ -72,6 +73,10 @@ def diagnose(client: Client, *, cluster: bool, cert_file: str = "") -> Diagnosis
     findings += check_rollouts(status or RolloutStatusResponse(), health.unix_seconds)
     findings.sort(key=lambda problem: SEVERITIES.index(problem.severity))
     warnings = setup_warnings(health)
+    if status is not None:
+        with client.clone(urls) as connected:
+            state_format, _ = state_formats(health.members)
+            warnings += tuple(check_markers(Store(connected.transport), state_format))
     return Diagnosis(tuple(findings), warnings, health.members, endpoints, status is not None)
 
 

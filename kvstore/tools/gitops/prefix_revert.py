@@ -11,9 +11,9 @@ from kvstore.client.prefix_history import plan_revert
 from kvstore.tools.common.policies import Policies
 from kvstore.tools.common.quoting import escape_bytes, some_of
 from kvstore.tools.common.rollouts import PrefixActivity
-from kvstore.tools.gitops.apply_plan import PlannedChange
 from kvstore.tools.gitops.past import requiring_prefix_history
 from kvstore.tools.gitops.plan import Plan, consequences_of
+from kvstore.tools.gitops.revert import restoring
 from kvstore.types import PastKey
 
 
@@ -27,9 +27,9 @@ def plan_prefix_revert(store: Store, prefix: bytes, to: int | datetime) -> tuple
     with requiring_prefix_history():
         state = run(plan_revert(store.transport, prefix, to))
     changes = [
-        PlannedChange(each.key, _current(each), each.past.value if each.past else None)
-        for each in state.keys
-        if not each.follows_lease
+        restoring(it.key, _current(it), it.current, it.past)
+        for it in state.keys
+        if not it.follows_lease
     ]
     notices = [f"warning: {each}" for each in state.warnings]
     if leased := [escape_bytes(each.key) for each in state.keys if each.follows_lease]:

@@ -3,17 +3,29 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
-from kvstore.client import Client, Outcome, Store, op
+from kvstore.client import Client, Item, Outcome, op
+from kvstore.client.batch import batch_result
+from kvstore.client.lowlevel import run
 from kvstore.errors import ErrorKind, KvError, KvstoreError
 from kvstore.tools.common.permissions import check_writable
 from kvstore.tools.common.policies import Policies
 from kvstore.tools.common.quoting import escape_bytes, some_of
-from kvstore.tools.gitops.apply_plan import PlannedChange
+from kvstore.tools.gitops.apply_plan import PlannedChange, batch_of
 from kvstore.tools.gitops.plan import Plan
 from kvstore.tools.gitops.plan_writer import is_too_large
-from kvstore.types import SYSTEM_PREFIX, KeyChange, KeyVersion, PutRequest, RequestOp
+from kvstore.types import (
+    SYSTEM_PREFIX,
+    BatchRequest,
+    HistoryRequest,
+    KeyChange,
+    KeyVersion,
+    PutRequest,
+    RequestOp,
+    RevisionsRequest,
+    calls,
+)
 
 
 class RevertError(KvstoreError):
@@ -37,6 +49,14 @@ class Revert(NamedTuple):
     leases: Mapping[bytes, int]
 
 
+def restoring(
+    key: bytes, item: Item | None, current: KeyVersion | None, past: KeyVersion | None
+) -> PlannedChange:
+    """Return the change that replaces a key's item, of the current version, with a past one."""
+    hint = None if past is None or past.deleted else past.hint
+    return PlannedChange(key, item, _value(past), hint, "" if current is None else current.hint)
+
+
 def plan_revert(client: Client, revision: int) -> Revert:
     """Plan the inverse of a revision.
 
@@ -46,12 +66,13 @@ def plan_revert(client: Client, revision: int) -> Revert:
     """
     history = _changes_of(client, revision)
     keys = [change.key for change in history]
-    current = _txn(client, revision, then=[op.get(key) for key in keys])
+    current = _txn(client, revision, BatchRequest(success=[op.get(key) for key in keys]))
     pairs = list(zip(history, current.items, strict=True))
     conflicts = [
         change.key
         for change, item in pairs
         if _value(change.written) != (None if item is None else item.value)
+        or _is_retyped(client, change, item)
     ]
     if conflicts:
         raise _conflict(revision, conflicts)
@@ -60,7 +81,7 @@ def plan_revert(client: Client, revision: int) -> Revert:
     for key, lease in leases.items():
         if client.lease_time_to_live(lease).TTL < 0:
             raise RevertError(revision, f"{escape_bytes(key)} had a lease that has expired")
-    changes = [PlannedChange(change.key, item, _value(change.previous)) for change, item in pairs]
+    changes = [restoring(each.key, item, each.written, each.previous) for each, item in pairs]
     policies = Policies.for_keys(client.transport, keys)
     return Revert(revision, Plan(b"", current.revision, changes, (), False, (), policies), leases)
 
@@ -78,17 +99,28 @@ def write_revert(client: Client, revert: Revert) -> int:
         else RequestOp(request_put=PutRequest(key, value, revert.leases.get(key, 0)))
         for key, _, value, *_ in changes
     ]
-    when, reads = [change.condition() for change in changes], [op.get(c.key) for c in changes]
-    result = _txn(client, revert.revision, when=when, then=writes, otherwise=reads)
+    batch = batch_of(changes, [change.condition() for change in changes])
+    batch.success = writes
+    result = _txn(client, revert.revision, batch)
     if not result:
-        pairs = zip(changes, result.items, strict=True)
+        reads = BatchRequest(success=[op.get(change.key) for change in changes])
+        pairs = zip(changes, _txn(client, revert.revision, reads).items, strict=True)
         raise _conflict(revert.revision, [c.key for c, item in pairs if not c.is_current(item)])
     return result.revision
 
 
-def _txn(client: Client, revision: int, **parts: Any) -> Outcome:
+def _is_retyped(client: Client, change: KeyChange, item: Item | None) -> bool:
+    """Return whether a later revision kept the value that a change wrote, but not its type."""
+    if item is None or change.written is None or item.revision == change.written.revision:
+        return False
+    request = HistoryRequest(change.key, after=item.revision - 1, limit=1)
+    versions = client.call(calls.HISTORY, request).versions
+    return bool(change.written.hint) and any(each.type != change.written.type for each in versions)
+
+
+def _txn(client: Client, revision: int, batch: BatchRequest) -> Outcome:
     try:
-        return Store(client.transport).txn(**parts)
+        return run(batch_result(client.transport, batch))
     except KvError as error:
         if is_too_large(error):
             raise _too_large(revision) from error
@@ -97,7 +129,8 @@ def _txn(client: Client, revision: int, **parts: Any) -> Outcome:
 
 def _changes_of(client: Client, revision: int) -> list[KeyChange]:
     try:
-        response = client.revisions(revision=revision, changes=True, reveal=True)
+        request = RevisionsRequest(revision=revision, changes=True, reveal=True, for_revert=True)
+        response = client.call(calls.REVISIONS, request)
     except KvError as error:
         if ErrorKind.COMPACTED.matches(error):
             reason = "it is compacted; a policy with --keep-history keeps revisions revertible"

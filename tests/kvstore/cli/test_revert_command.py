@@ -71,7 +71,8 @@ def test_retained_secret_is_restored_after_compaction(run, db):
     assert db.get("a").text == "1"
 
 
-def test_empty_future_and_large_revisions_are_rejected(run, db):
+def test_empty_future_and_large_revisions_are_rejected(run, db, monkeypatch):
+    monkeypatch.setattr("kvstore.types.BATCH_CHANGES_MAX", 129)
     for group in "ab":
         db.txn(then=[op.put(f"k/{group}{number}", "x") for number in range(65)])
     db.delete_prefix("k/")

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 from kvstore.store import commands
 from kvstore.store.apply import CommandOutcome
+from kvstore.store.mvcc.history import versions_of
 from kvstore.types import (
     CompactionRequest,
     CompactionResponse,
@@ -41,6 +42,8 @@ class Policies(NodeChecker):
         """The same history, which expires by the true time."""
         self._true_model.policies = self._model.policies
         self._entries: dict[int, Entry] = {}
+        self._hints: dict[bytes, dict[int, str]] = {key: {0: ""} for key in KEYS}
+        """The hint of each version, by key and revision."""
         self._index = 0
         self._dropped = [(0, dict(self._model.dropped))]
         """From each index on, the number of each key's versions that are gone."""
@@ -74,6 +77,10 @@ class Policies(NodeChecker):
                 raise violation_by(
                     host, "history", f"has {actual} for {key!r}, expected {expected}"
                 )
+            for record in (each.record for each in versions_of(store, key, 0, len(actual) + 1)):
+                hint, written = store.hints.of(record), self._hints[key][record.mod_revision]
+                if hint != written:
+                    raise violation_by(host, "hints", f"has {hint!r} for {record}, not {written!r}")
 
     def on_installed(self, host: Host, *_: object) -> None:
         """Compare the history in an installed snapshot."""
@@ -108,6 +115,9 @@ class Policies(NodeChecker):
             if record.key not in KEYS:
                 continue
             value = record.value if record.version else None
+            hints = self._hints[record.key]
+            hint = dict(command.hints).get(record.key, next(reversed(hints.values())))
+            hints[record.mod_revision] = hint if record.version else ""
             write = Write(record.mod_revision, value, store.time, command.message)
             model.writes[record.key].append(write)
             self._true_model.writes[record.key].append(write._replace(time=self._true_time()))

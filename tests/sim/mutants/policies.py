@@ -1,10 +1,10 @@
-"""Bugs in policies, attribution and retained history."""
+"""Bugs in policies, attribution, hints and retained history."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from kvstore.store.apply import policies, snapshot_sections
+from kvstore.store.apply import hints, policies, snapshot_sections
 from kvstore.store.commands import Command, Kind
 from kvstore.store.mvcc.restore import Restoration
 from kvstore.store.mvcc.retained import PastVersion, RetainedHistory
@@ -53,3 +53,16 @@ def snapshot_loses_retained_history(original: Original, state: Any, rows: Any) -
 @mutant("history", Restoration._attribute, "policies")
 def snapshot_loses_messages(*_: Any) -> None:
     """A loaded snapshot lacks the attributions of uncompacted versions."""
+
+
+@mutant("hints", snapshot_sections._load_hints, "policies")
+def snapshot_loses_hints(*_: Any) -> None:
+    """A loaded snapshot has no hints."""
+
+
+@mutant("hints", hints._is_in_use, "policies")
+def compaction_drops_inherited_hints(
+    original: Original, store: Any, key: bytes, revision: int, _end: int
+) -> bool:
+    """A hint is dropped with the version that set it, although later puts have inherited it."""
+    return original(store, key, revision, revision + 1)

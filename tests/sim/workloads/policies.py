@@ -1,4 +1,4 @@
-"""A workload that changes policies while clients write the keys that they govern."""
+"""A workload that changes policies while clients write the keys, and their hints."""
 
 from __future__ import annotations
 
@@ -57,6 +57,8 @@ async def _write_soon(rival: Client) -> None:
     key, other = rng.sample(KEYS, 2)
     value = rng.choice([b"", b"text "]) + rival.value()
     txn = t.TxnRequest(success=[op.put(key, value), op.delete(other)])
-    writes: list[t.Record] = [t.PutRequest(key, value), txn, t.DeleteRangeRequest(key)]
+    hint = t.KeyHint(key, rng.choice(["", "number", f"string:{rival.value().decode()}"]))
+    typed = t.BatchRequest(success=txn.success[: rng.randint(1, 2)], hints=[hint])
+    writes: list[t.Record] = [t.PutRequest(key, value), txn, typed, t.DeleteRangeRequest(key)]
     message = rng.choice(["", f"reason {rival.value().decode()}"])
-    await rival.call(rng.choices(writes, (6, 3, 1))[0], message=message)
+    await rival.call(rng.choices(writes, (5, 2, 2, 1))[0], message=message)

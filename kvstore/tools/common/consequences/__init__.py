@@ -15,6 +15,7 @@ from kvstore import types as t
 from kvstore.tools.common.consequences.changes import Delete, KeyChanges, Put
 from kvstore.tools.common.consequences.keys import key_warnings, lease_warnings
 from kvstore.tools.common.consequences.reader import Reader
+from kvstore.tools.common.quoting import escape_text
 
 __all__ = ["Action", "Delete", "KeyChanges", "Put", "Reader", "summary_of", "warnings_for"]
 
@@ -40,6 +41,8 @@ def _warnings(reader: Reader, action: Action) -> Iterable[str]:
     # The other checks are imported on demand, so that `kvstore put` starts quickly.
     if isinstance(action, KeyChanges):
         return key_warnings(reader, action)
+    if isinstance(action, t.PolicyValidateRequest):
+        return map(escape_text, reader.read_extension(action, t.PolicyValidateResponse).warnings)
     if isinstance(action, t.LeaseRevokeRequest):
         return lease_warnings(reader, action.ID)
     if isinstance(action, t.CompactionRequest):

@@ -225,3 +225,31 @@ def test_size_and_time_are_limited(monkeypatch: pytest.MonkeyPatch) -> None:
         build_document(
             [Layer(b"p/", {b"a": b""}, {})], [], "json", validator_of, limit, has_secrets=False
         )
+
+
+def test_overrides_of_a_whole_file_inherit_its_types_if_they_fit():
+    whole = {"": "{db: {port: 1}, debug: true, ids: [1], pin: '1', size: 1}", "db/port": "2"}
+    override = {"debug": "false", "ids": "[2]", "pin": "2", "size": "large"}
+    assert merged_as("json", whole, override) == (
+        '{"db":{"port":2},"debug":false,"ids":[2],"pin":"2","size":"large"}\n'
+    )
+
+
+def test_only_properties_match_spellings_across_layers():
+    base = {"": "{db-pool: {max-size: 1, idle: 2}, my-ids: [1, 2]}", "map[a-b]": "3"}
+    override = {"dbPool/MAX_SIZE": "4", "myIds[0]": "5", "map[ab]": "6"}
+    assert sorted(merged_as("properties", base, override).split()) == [
+        "db-pool.idle=2",
+        "dbPool.MAX_SIZE=4",
+        "map[a-b]=3",
+        "map[ab]=6",
+        "myIds[0]=5",
+    ]
+    assert "max-size" in merged_as("yaml", base, override)
+    assert merged_as("properties", {"a-b": "1", "aB": "2"}, {}) == "a-b=1\naB=2\n"
+
+
+def merged_as(name: str, *layers: dict[str, str]) -> str:
+    limit, encoded = TimeLimit(10), [Layer(b"p/", as_bytes(each), {}) for each in layers]
+    validator_of = partial(PolicyValidator, limit=limit)
+    return build_document(encoded, [], name, validator_of, limit, has_secrets=False).decode()

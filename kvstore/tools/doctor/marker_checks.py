@@ -1,0 +1,40 @@
+"""The check for type markers. It runs in the client, and sees only what its user may read."""
+
+from collections.abc import Iterator
+
+from kvstore.client import Store
+from kvstore.errors import KvError
+from kvstore.tools.common.quoting import escape_bytes
+from kvstore.tools.doctor.models import Problem, warning
+from kvstore.types import FORMAT_WITH_HINTS, SYSTEM_PREFIX, SearchPlace
+from kvstore.util.type_markers import marker_of
+
+
+def check_markers(store: Store, state_format: int) -> Iterator[Problem]:
+    """Explain how to remove type markers, if there are any."""
+    try:
+        with store.search(".types/", place=SearchPlace.KEYS) as hits:
+            keys = (hit.key_bytes for hit in hits if not hit.key_bytes.startswith(SYSTEM_PREFIX))
+            example = next(filter(marker_of, keys), None)
+    except KvError:
+        return
+    if example is None:
+        return
+    advice = (
+        "Programs that read a whole prefix, such as Traefik and confd, may reject these keys. To "
+        "remove them and keep the types, apply each file again with --force, or export its prefix "
+        "and apply that with --force. Upgrade the command in your pipelines first, or it adds them "
+        "again."
+    )
+    if state_format < FORMAT_WITH_HINTS:
+        advice += (
+            " That needs 'kvstore upgrade finalize'; until then, 'kvstore apply --no-types' "
+            "removes them with their types."
+        )
+    yield warning(
+        id="type-markers",
+        title=f"Some files have type markers, such as {escape_bytes(example)}",
+        advice=advice,
+        command="kvstore apply --force --prefix PREFIX FILE",
+        runbook="docs/operations/upgrades.md#from-040-to-050",
+    )
