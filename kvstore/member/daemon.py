@@ -9,7 +9,7 @@ import random
 import secrets
 import signal
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -36,6 +36,8 @@ from kvstore.member.node.identity import MemberIdentity
 from kvstore.member.node.node import Environment, Node
 from kvstore.member.node.sliced_task import READING_SECONDS
 from kvstore.member.node.startup.cluster_query import over_http
+from kvstore.member.node.startup.copy_check import fail_if_copy, watch_for_original
+from kvstore.member.node.startup.overridden_data import check_overridden_data
 from kvstore.member.node.startup_files import watch_files
 from kvstore.member.node.storage.data_dir import check_not_foreign
 from kvstore.member.node.tracing import Traces
@@ -97,6 +99,7 @@ def real_environment(
             config.listen_peer_urls,
             rng,
             silence_seconds_max=SILENT_ELECTIONS * config.election_timeout_ms / 1000,
+            ping_seconds=config.election_timeout_ms / 1000 / 2,
             tls=tls,
             incoming_max=incoming_peers_max,
         )
@@ -194,10 +197,12 @@ async def run(
     stop: asyncio.Event | None = None,
     on_ready: Callable[[Node], None] | None = None,
     check_config: FileCheck = tuple,
+    data_directories: Mapping[str, str] | None = None,
 ) -> int:
     """Run a node until it fails or is stopped by SIGTERM, SIGINT or ``stop``.
 
     ``check_config`` loads the configuration again, to show whether the next start would accept it.
+    ``data_directories`` has the directory that each source of settings names.
 
     Returns:
         The exit code: 0 after a clean shutdown, 1 after a failure, or 5 if the member was removed
@@ -206,7 +211,9 @@ async def run(
     records = CallRecorder()
     try:
         records.open(config)
-        return await _run(config, records, stop or asyncio.Event(), on_ready, check_config)
+        return await _run(
+            config, records, stop or asyncio.Event(), on_ready, check_config, data_directories or {}
+        )
     except ConfigError as error:
         log.critical("cannot start: %s", error)
         return 1
@@ -220,6 +227,7 @@ async def _run(
     stop: asyncio.Event,
     on_ready: Callable[[Node], None] | None,
     check_config: FileCheck,
+    data_directories: Mapping[str, str],
 ) -> int:
     """Open the node and serve, and repeat if the member must replace its damaged data."""
     loop = asyncio.get_running_loop()
@@ -235,6 +243,7 @@ async def _run(
     failure: BaseException | None = None
     while True:
         try:
+            check_overridden_data(config, environment, data_directories)
             node = await _open(opener, failure, stop)
             if node is None:
                 log.info("stopped")
@@ -247,11 +256,14 @@ async def _run(
             log.critical("cannot start on data directory %s: %s", config.data_dir, message)
             return 1
         checks = (check_config, tls.client.check_files, tls.peer.check_files)
-        watching = asyncio.ensure_future(watch_files(node, checks))
+        watches = (watch_files(node, checks), opener.watch_blank(node), watch_for_original(node))
+        tasks = [asyncio.ensure_future(each) for each in watches]
         try:
             code = await _serve(node, tls, files, records, stop, on_ready)
         finally:
-            watching.cancel()
+            for task in tasks:
+                task.cancel()
+        opener.on_stopped(node)
         failure = node.failed.result() if node.failed.done() else None
         if failure is None or stop.is_set() or not opener.ends_in_replacement(failure):
             return code
@@ -396,6 +408,8 @@ async def _serve(
     resetting = asyncio.ensure_future(root_reset.apply_request(node, on_reset))
     initializing = asyncio.ensure_future(initial_password.set_initial_password(node))
     try:
+        if await fail_if_copy(node):
+            return 1
         await server.start(
             config.listen_client_urls, config.listen_metrics_urls, config.listen_client_http_urls
         )

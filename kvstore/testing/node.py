@@ -79,6 +79,11 @@ class NoNetwork:
         """Return no error: nothing connects."""
         return ""
 
+    async def has_other_process(self, urls: tuple[str, ...]) -> bool:
+        """Return False: there is no peer port."""
+        del urls
+        return False
+
     async def probe(self, member: int, urls: tuple[str, ...]) -> None:
         """Do nothing: a single member needs no peer URL."""
 

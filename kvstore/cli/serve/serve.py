@@ -8,6 +8,7 @@ import logging
 import os
 import sys
 from collections.abc import Callable
+from functools import cache
 from pathlib import Path
 from typing import Any
 
@@ -18,7 +19,7 @@ from kvstore.cli.main import VERSION_TEXT
 from kvstore.cli.serve.go_flags import GoFlagsCommand
 from kvstore.errors import ConfigError
 from kvstore.member.config.server import ServerConfig, default_text, rows
-from kvstore.member.config.sources import load, spellings, variables
+from kvstore.member.config.sources import data_directories, load, spellings, variables
 from kvstore.member.config.unsupported import UNSUPPORTED
 from kvstore.shared.runtime.file_checks import reread
 from kvstore.shared.runtime.hangup import surviving_hangup
@@ -72,7 +73,10 @@ def _option(flag: str, *, stands_alone: bool, **settings: Any) -> Callable[[_Com
 def serve(**options: str | None) -> int:
     """Run a node, standalone or as a cluster member."""
     flags = {name.replace("_", "-"): text for name, text in options.items() if text is not None}
-    loaded = load(flags, os.environ, _read_file)
+    # The file may be a pipe, which can be read only once.
+    read_file = cache(_read_file)
+    loaded = load(flags, os.environ, read_file)
+    directories = data_directories(loaded.config.name, flags, os.environ, read_file)
     if sys.flags.optimize:
         raise ConfigError(
             "python -O (PYTHONOPTIMIZE) disables checks that protect your data: start without it"
@@ -81,7 +85,9 @@ def serve(**options: str | None) -> int:
     for warning in loaded.warnings:
         _log.warning(warning)
     with surviving_hangup():
-        return _run(loaded.config, lambda: _check_config(flags, loaded.config.data_dir))
+        return _run(
+            loaded.config, lambda: _check_config(flags, loaded.config.data_dir), directories
+        )
 
 
 def _read_file(path: str) -> bytes:
@@ -98,7 +104,9 @@ def _check_config(flags: dict[str, str], data_dir: str) -> None:
         )
 
 
-def _run(config: ServerConfig, check_config: Callable[[], object]) -> int:
+def _run(
+    config: ServerConfig, check_config: Callable[[], object], directories: dict[str, str]
+) -> int:
     # Loading modules creates little garbage, and collecting would take an eighth of startup.
     gc.disable()
     # Imported here so that `kvstore serve --help` does not load the server.
@@ -107,7 +115,7 @@ def _run(config: ServerConfig, check_config: Callable[[], object]) -> int:
     gc.freeze()
     gc.enable()
     with asyncio.Runner(loop_factory=loop_factory()) as runner:
-        return runner.run(run(config, check_config=check_config))
+        return runner.run(run(config, check_config=check_config, data_directories=directories))
 
 
 def loop_factory() -> Callable[[], asyncio.AbstractEventLoop]:

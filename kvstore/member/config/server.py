@@ -395,6 +395,11 @@ def field_of(flag: str) -> str:
     return rows()[flag][0]
 
 
+def default_data_dir(name: str) -> str:
+    """Return the data directory of a member that has none configured."""
+    return f"{name}.kvstore"
+
+
 def default_text(flag: str) -> str:
     """Return a setting's default, formatted as on the command line."""
     field, setting, _ = rows()[flag]
@@ -426,7 +431,7 @@ def _apply_defaults(config: ServerConfig) -> None:
     """Compute the defaults that depend on other settings, bypassing the frozen struct."""
     set_field = msgspec.structs.force_setattr
     if not config.data_dir:
-        set_field(config, "data_dir", f"{config.name}.kvstore")
+        set_field(config, "data_dir", default_data_dir(config.name))
     if not config.advertise_client_urls:
         set_field(config, "advertise_client_urls", reachable_urls(config.listen_client_urls))
     if not config.initial_advertise_peer_urls:

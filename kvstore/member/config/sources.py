@@ -14,7 +14,7 @@ from typing import Final, NamedTuple, cast
 
 from kvstore.errors import ConfigError
 from kvstore.member.config.parse import RawValue, parse
-from kvstore.member.config.server import MIB, ServerConfig, rows
+from kvstore.member.config.server import MIB, ServerConfig, default_data_dir, rows
 from kvstore.member.config.setting import Setting, check_range, clamp
 from kvstore.member.config.tls import tls_warnings
 from kvstore.member.config.unsupported import EXPERIMENTAL, UNSUPPORTED, check_unsupported
@@ -83,6 +83,8 @@ CONFIG_FILE_BYTES_MAX: Final = MIB
 RELATIVE_PATHS: Final = "paths-relative-to-file"
 """A switch that resolves a file's paths against its directory, not the working directory."""
 
+DEFAULT_SOURCE: Final = "the default"
+
 _LISTEN_FLAGS: Final = ("listen-client-urls", "listen-peer-urls")
 
 
@@ -125,9 +127,7 @@ def load(
     if (path := flags.pop("config", None)) and flags.setdefault("config-file", path) != path:
         raise ConfigError("--config and --config-file name different files: pass only one")
     warnings = _unknown_variables(environ)
-    path = flags.get("config-file") or next(
-        (environ[name] for name in variables("config-file") if environ.get(name)), ""
-    )
+    path = _config_path(flags, environ)
     raw_values = _from_file(path, read_file) if path else {}
     if path and not raw_values:
         warnings.append(f"--config-file {path}: contains no settings")
@@ -163,6 +163,30 @@ def load(
     return LoadedConfig(
         config, warnings + tls_warnings(config, config.tls_client_urls, config.listen_peer_urls)
     )
+
+
+def data_directories(
+    name: str,
+    flags: Mapping[str, str],
+    environ: Mapping[str, str],
+    read_file: Callable[[str], bytes],
+) -> dict[str, str]:
+    """Return the data directory that each source other than the flag names, by source."""
+    directories = {each: environ[each] for each in variables("data-dir") if environ.get(each)}
+    path = _config_path(flags, environ)
+    in_file = _from_file(path, read_file).get("data-dir") if path else None
+    if in_file is not None and isinstance(in_file.value, str):
+        directories[in_file.source] = in_file.value
+    return directories | {DEFAULT_SOURCE: default_data_dir(name)}
+
+
+def _config_path(flags: Mapping[str, str], environ: Mapping[str, str]) -> str:
+    paths = (
+        flags.get("config-file"),
+        flags.get("config"),
+        *map(environ.get, variables("config-file")),
+    )
+    return next(filter(None, paths), "")
 
 
 def _check_keeps_tls(flag: str, in_file: RawValue, variable: RawValue) -> None:

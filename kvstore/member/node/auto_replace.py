@@ -24,11 +24,12 @@ from typing import Final
 from kvstore.errors import ConfigError, DivergedError, LostStateError, RemovedError
 from kvstore.member.config.server import ServerConfig
 from kvstore.member.node.formatting import AS_ROOT
-from kvstore.member.node.identity import MemberIdentity
+from kvstore.member.node.identity import MemberIdentity, founding_identity
 from kvstore.member.node.membership.reconfig_check import REPLACING_VOTERS_MIN
 from kvstore.member.node.node import Environment, Node
 from kvstore.member.node.startup import join
 from kvstore.member.node.startup.join import ClusterView, MemberQuery
+from kvstore.member.node.startup.known_cluster import KnownCluster
 from kvstore.member.node.startup.replacement_listener import ReplacementListener
 from kvstore.member.node.storage import archive
 from kvstore.member.node.storage.data_dir import has_log
@@ -42,6 +43,7 @@ RETRY_SECONDS_MAX: Final = 3.0
 SUCCESSOR_QUERIES_MAX: Final = 5
 SUCCESSOR_QUERY_SECONDS: Final = 0.5
 """The number of times a removed member checks for its replacement, and the interval."""
+BLANK_QUERY_SECONDS: Final = 1.0
 LOCK_TRIES: Final = 50
 LOCK_SECONDS: Final = 0.1
 
@@ -56,7 +58,7 @@ class NodeOpener:
     def __init__(self, config: ServerConfig, environment: Environment, query: MemberQuery) -> None:
         self._config = config
         self._environment = environment
-        self._query = query
+        self._known = KnownCluster(config, environment.disk, query)
         self._urls = join.peers_of(config)
         self._last_logged = ""
         self._member_id = 0
@@ -108,23 +110,63 @@ class NodeOpener:
         lost = (LostStateError, DivergedError, RemovedError, join.LostMemberError)
         return isinstance(failure, lost)
 
+    async def watch_blank(self, node: Node) -> None:
+        """Fail an initial member that has yet to hear of an election, once a peer knows it.
+
+        No peer responded when it started. Those with data reject its links, but it could found an
+        empty cluster with another member that lost its data.
+        """
+        if all(node.member_id != member.ID for member in node.identity.members):
+            return
+        is_blank = node.coordination.peer_handler.is_blank
+        while is_blank():
+            if self._known.has_lost_data:
+                advice = join.REPLACE.format(member=self._config.name)
+                message = f"this member is known to its cluster, but its log is empty: {advice}"
+                node.fail(join.LostMemberError(message, node.member_id))
+                return
+            await asyncio.sleep(BLANK_QUERY_SECONDS)
+            if is_blank():
+                await self._known.query(self._urls)
+
+    def on_stopped(self, node: Node) -> None:
+        """Discard a blank log that the cluster has rejected, so that it cannot found another."""
+        failure = node.failed.result() if node.failed.done() else None
+        is_rejected = isinstance(failure, join.LostMemberError | RemovedError)
+        if is_rejected and node.coordination.peer_handler.is_blank():
+            self._known.discard_blank_log(node.member_id)
+
     async def _open(self) -> Node:
         config, disk = self._config, self._environment.disk
         if has_log(disk, config.data_dir):
             return self._new_node(None)
+        self._known.load()
         if config.replace_damaged_member and archive.kept(disk, config.data_dir):
             # Even if no peer responds, a former member must not create a new cluster.
             raise join.LostMemberError(
                 f"{config.data_dir} has no log, only archived member directories"
             )
-        leftovers = archive.remains(disk, config.data_dir)
+        leftovers = archive.remains(disk, config.data_dir) or archive.kept(disk, config.data_dir)
         if leftovers and config.initial_cluster_state != "existing":
             # This holds even if no peer responds. A joining member gets a new ID, so it is exempt.
             raise join.LostMemberError(
                 f"{leftovers[0]} is left over from a missing log: "
                 f"{join.REPLACE.format(member=config.name)}"
             )
-        return self._new_node(await join.discover_identity(config, self._query))
+        return self._new_node(await self._discover_identity())
+
+    async def _discover_identity(self) -> MemberIdentity | None:
+        """Return the identity for an empty directory, or None to derive it from the flags."""
+        config, known = self._config, self._known
+        try:
+            if config.initial_cluster_state == "existing":
+                return await join.join(config, known.query)
+            identity = founding_identity(config)
+            await join.check_not_known(config, identity, known.query_before_founding)
+        except ConfigError:
+            known.save()
+            raise
+        return None
 
     def _owner(self) -> archive.Owner | None:
         keys = self._environment.keyring(self._config)
@@ -132,6 +174,7 @@ class NodeOpener:
 
     def _new_node(self, identity: MemberIdentity | None) -> Node:
         node = Node(self._config, self._environment, identity)
+        self._known.clear()
         self._member_id = node.member_id
         self._node = node
         return node
@@ -147,7 +190,7 @@ class NodeOpener:
             RemovedError: The member was removed without a replacement.
         """
         for _ in range(SUCCESSOR_QUERIES_MAX):
-            views = await self._query(self._urls)
+            views = await self._known.query(self._urls)
             if views:
                 newest = max(views, key=lambda view: view.version)
                 successors = [new for new, old in newest.successors if old == self._member_id]
@@ -173,7 +216,8 @@ class NodeOpener:
         pause = RETRY_SECONDS_MIN
         try:
             while True:
-                views = await self._query(self._urls)
+                views = await self._known.query(self._urls)
+                self._known.save()
                 identity = await self._advance(failure, views)
                 if identity is not None:
                     self._log_once(f"joining as member {identity.member_id:x}")

@@ -69,7 +69,7 @@ def test_omitted_or_added_argument_is_rejected(name, run, monkeypatch):
 @pytest.mark.parametrize("arguments", [("serve", "--config", "x"), ("--config", "x", "serve")])
 def test_serve_reads_the_config_file(arguments, run, monkeypatch, tmp_path):
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr("kvstore.cli.serve.serve._run", lambda config, _: len(config.name))
+    monkeypatch.setattr("kvstore.cli.serve.serve._run", lambda config, *_: len(config.name))
     (tmp_path / "x").write_text("name: abc")
     assert run(*arguments)[0] == 3
     assert "name different files" in run(*arguments, "--config-file=y")[2]

@@ -25,6 +25,7 @@ from kvstore.member.node.backup.file import Backup, read_backup
 from kvstore.member.node.identity import LOCKED_ROOT, MemberIdentity, derive, member_rows
 from kvstore.member.node.storage.archive import archive_member
 from kvstore.member.node.storage.bootstrap import (
+    CLUSTER_EXISTS,
     RESTORING,
     initial_configuration,
     layout_of,
@@ -162,7 +163,8 @@ def _mark_restore(store: Store) -> bool:
 def check_unused(disk: Disk, data_dir: str) -> None:
     """Raise ``ConfigError`` unless the directory is empty or missing."""
     check_not_foreign(disk, data_dir)
-    names = [name for name in disk.list(data_dir) if name not in (RESTORING, _LOST_AND_FOUND)]
+    ignored = (CLUSTER_EXISTS, RESTORING, _LOST_AND_FOUND)
+    names = [name for name in disk.list(data_dir) if name not in ignored]
     if names:
         raise ConfigError(
             f"--data-dir {data_dir} is not empty (it contains {names[0]}); restore into an empty "

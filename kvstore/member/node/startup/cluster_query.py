@@ -24,15 +24,16 @@ RESPONSE_BYTES_MAX = 1024 * 1024
 
 def over_http(tls: Port) -> MemberQuery:
     """Return a query function that uses HTTP or HTTPS and omits peers that do not respond."""
+    tls_errors: dict[str, str] = {}
 
     async def query(urls: Sequence[str]) -> list[ClusterView]:
-        responses = await asyncio.gather(*(_view_at(url, tls) for url in urls))
+        responses = await asyncio.gather(*(_view_at(url, tls, tls_errors) for url in urls))
         return [view for view in responses if view is not None]
 
     return query
 
 
-async def _view_at(url: str, tls: Port) -> ClusterView | None:
+async def _view_at(url: str, tls: Port, tls_errors: dict[str, str]) -> ClusterView | None:
     path = socket_path(url)
     address = url
     if path is not None:
@@ -50,7 +51,9 @@ async def _view_at(url: str, tls: Port) -> ClusterView | None:
                 return decode_view(await response.read())
     except aiohttp.ClientSSLError as error:
         # Retrying does not fix a TLS error.
-        log.warning("cannot get the member list from %s: %s", url, error)
+        if tls_errors.get(url) != str(error):
+            tls_errors[url] = str(error)
+            log.warning("cannot get the member list from %s: %s", url, error)
     except (aiohttp.ClientError, TimeoutError, ValueError, ConfigError) as error:
         log.debug("cannot get the member list from %s: %s", url, error)
     return None

@@ -16,7 +16,7 @@ from kvstore.errors import ConfigError
 from kvstore.member.config.server import ServerConfig
 from kvstore.member.config.urls import have_common_url
 from kvstore.member.node.formatting import AS_ROOT
-from kvstore.member.node.identity import LOCKED_ROOT, MemberIdentity, founding_identity
+from kvstore.member.node.identity import LOCKED_ROOT, MemberIdentity
 from kvstore.shared.http.addresses import host_and_port, socket_path
 from kvstore.shared.http.tls.hostnames import is_for_host
 from kvstore.store.apply.members import MemberList
@@ -38,8 +38,8 @@ REPLACE = (
     "a copy or a volume snapshot taken before it last stopped: the cluster could silently lose "
     "acknowledged writes. Replace it: run 'kvstore member replace {member}' against a running "
     f"member {AS_ROOT}, then start this one on an empty directory with "
-    "--initial-cluster-state=existing. If no majority is left, restore a backup with "
-    "'kvstore snapshot restore'"
+    "--initial-cluster-state=existing. If no majority is left, run 'kvstore recover' on a "
+    "surviving member, or else restore a backup with 'kvstore snapshot restore'"
 )
 
 
@@ -176,20 +176,6 @@ def peers_of(config: ServerConfig) -> list[str]:
     """Return the peer URLs of the other members in ``--initial-cluster``."""
     others = [urls for name, urls in config.initial_cluster.items() if name != config.name]
     return [url for each in others for url in each]
-
-
-async def discover_identity(config: ServerConfig, query: MemberQuery) -> MemberIdentity | None:
-    """Return the identity for an empty directory in an existing cluster.
-
-    Return None if the member is to create a new cluster and no peer knows it yet.
-
-    Raises:
-        ConfigError: See ``join`` and ``check_not_known``.
-    """
-    if config.initial_cluster_state == "existing":
-        return await join(config, query)
-    await check_not_known(config, founding_identity(config), query)
-    return None
 
 
 async def join(config: ServerConfig, query: MemberQuery) -> MemberIdentity:

@@ -47,6 +47,8 @@ class Owner(msgspec.Struct, frozen=True):
     cluster_id: int
     member_id: int
     log_id: int
+    name: str
+    is_restored: bool
 
 
 def kept(disk: Disk, data_dir: str) -> list[str]:
@@ -124,14 +126,20 @@ def _read_owner(disk: Disk, directory: str, keys: Keyring) -> Owner | None:
         return None
     for number in reversed(numbers):
         path = segment_path(directory, number)
-        file = disk.open(path)
+        file = disk.open_to_read(path)
         data = file.read(file.size(), 0)
         file.close()
         try:
             metadata = _first_record(data, number, path, keys)
             if isinstance(metadata, Metadata):
                 bootstrap_info = BootstrapInfo.read(metadata.bootstrap, metadata.member_id)
-                return Owner(metadata.cluster_id, metadata.member_id, bootstrap_info.log_id)
+                return Owner(
+                    metadata.cluster_id,
+                    metadata.member_id,
+                    bootstrap_info.log_id,
+                    bootstrap_info.name,
+                    is_restored=bootstrap_info.restored != (0, 0),
+                )
         except (WalError, RecordError, StateError) as error:
             log.debug("cannot read the owner of %s: %s", path, error)
     return None

@@ -4,6 +4,7 @@ data-dir/member/wal/     the log
 data-dir/member/snap/    snapshots
     data-dir/member/diverged   present if the state diverged (``quarantine.py``)
     data-dir/member.restoring  a restore in progress (``backup/restore.py``)
+    data-dir/cluster-exists    forbids founding a cluster (``startup/known_cluster.py``)
 """
 
 import gc
@@ -41,6 +42,7 @@ log = logging.getLogger("kvstore.server")
 
 
 RESTORING = "member.restoring"
+CLUSTER_EXISTS = "cluster-exists"
 SEGMENT_BYTES_MIN = 4 * 1024 * 1024
 """The minimum segment size when none is configured."""
 INCARNATION_BITS = 48

@@ -5,6 +5,7 @@ the connection to the next protocol along with any bytes that followed the head.
 """
 
 import asyncio
+import json
 from collections.abc import Callable
 from typing import Any
 
@@ -98,6 +99,11 @@ class Handshake(asyncio.Protocol):
             log_id=log_id,
             replace_me=self.headers.get("kvstore-replace-me") == "1",
         )
+
+    @property
+    def process_id(self) -> str:
+        """The random ID of the peer's process, or "" before version 0.5.0."""
+        return self.headers.get("kvstore-process", "")
 
     def reports_removal(self, member: int) -> bool:
         """Return whether the response reports that ``member`` was removed from the cluster."""
@@ -229,6 +235,10 @@ class Handshake(asyncio.Protocol):
         )
         self.write(encode_head(f"HTTP/1.1 {status}", *own, *headers) + body)
         self.transport.close()
+
+    def reject(self, reason: str, headers: tuple[str, ...] = ()) -> None:
+        """Reject an upgrade and close the connection."""
+        self.respond("412 Precondition Failed", json.dumps({"error": reason}).encode(), headers)
 
     def switch(self, protocol_name: str, headers: tuple[str, ...] = ()) -> None:
         """Send a 101 response that switches to the given protocol."""

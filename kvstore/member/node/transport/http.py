@@ -8,12 +8,17 @@ it may have been removed and would not otherwise find out. The handshake is::
     Upgrade: kvstore-raft/1                       Upgrade: kvstore-raft/1
     Kvstore-Cluster: <hex>                        Kvstore-Log: <hex>
     Kvstore-From: <hex>   Kvstore-To: <hex>       Kvstore-Blank: 1
-    Kvstore-Log: <hex>
+    Kvstore-Log: <hex>                            Kvstore-Process: <hex>
     Kvstore-Blank: 1
+    Kvstore-Process: <hex>
 
 ``Kvstore-Log`` is the member's log ID, and ``Kvstore-Blank: 1`` marks an empty log. A member that
 lost its directory has lost its votes and acknowledgments, so it is rejected by peers that know its
 former log ID or know that it has participated before.
+
+``Kvstore-Process`` is chosen at each start. A second process of a linked member is either a restart
+after a power cut, or a copy, whose acknowledgments the original would lack. The listener pings the
+existing link, and rejects the second process only if the first responds.
 
 The listener rejects a mismatched cluster or member with 412 and an explanation. The dialer logs it
 and retries slowly, because the configuration may be fixed. A dialer rejects its peer by closing the
@@ -29,11 +34,11 @@ whose ``Kvstore-From`` header identifies the member to probes. For snapshots, se
 """
 
 import asyncio
-import json
 import logging
 import random
 import socket
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Any
 from urllib.parse import urlsplit
@@ -59,6 +64,7 @@ from kvstore.member.node.transport.interfaces import (
     UnresolvedError,
 )
 from kvstore.member.node.transport.misdirected import error_body, explanation
+from kvstore.member.node.transport.peers import PING_FRAME
 from kvstore.member.node.transport.snapshot_stream import receive_snapshot, send_snapshot
 from kvstore.member.node.transport.tls import PeerConnectionLimit, connect, resolve
 from kvstore.resolver import DnsUnavailableError
@@ -78,6 +84,8 @@ UNKNOWN_PEERS_MAX = 64
 """The limit on links with members that are not in the peer set yet."""
 INCOMING_MAX = 1024
 """The limit on incoming connections that have not completed their handshake."""
+PINGS = 5
+"""The number of pings in ``ping_seconds``. One pause of this process cannot hide all responses."""
 REJECTED_SECONDS = 60.0
 """How long a rejected incoming connection is reported."""
 
@@ -90,6 +98,11 @@ class _CutOffError(NetworkError):
     """The peer accepted the connection, and then closed or reset it without a response."""
 
 
+def _check_complete(_: Handshake, failure: str) -> None:
+    if failure:
+        raise NetworkError(failure)
+
+
 class HttpNetwork:
     """The production ``Network``.
 
@@ -99,6 +112,7 @@ class HttpNetwork:
         tls: The TLS settings for listening at and dialing https URLs.
         incoming_max: The limit on incoming connections that have not completed their handshake.
         listen: Opens the listeners.
+        ping_seconds: How long a process has to respond before another may take its place.
     """
 
     def __init__(
@@ -111,6 +125,8 @@ class HttpNetwork:
         tls: Port | None = None,
         incoming_max: int = INCOMING_MAX,
         listen: Listen = open_listeners,
+        *,
+        ping_seconds: float = 0.5,
     ) -> None:
         self._cluster_id = cluster_id
         self._member_id = member_id
@@ -119,6 +135,12 @@ class HttpNetwork:
         self._silence_seconds_max = silence_seconds_max
         self._peers: dict[int, tuple[str, ...]] = {}
         self._links: dict[int, FrameLink] = {}
+        self._ping_seconds = ping_seconds
+        self._process_id = f"{rng.getrandbits(64):016x}"
+        self._process_header = f"Kvstore-Process: {self._process_id}"
+        self._linked_processes: dict[int, str] = {}
+        self._contested: set[int] = set()
+        """The members whose link is being pinged on behalf of a second process."""
         self._dialers: dict[int, asyncio.Task[None]] = {}
         self._tasks: set[asyncio.Task[None]] = set()
         self._tls = tls
@@ -222,6 +244,7 @@ class HttpNetwork:
             self._loop.time,
         )
         self._links[member] = link
+        self._linked_processes[member] = handshake.process_id
         handshake.take_over(link)
         if self._last_errors.pop(member, None) is not None:
             log.info("reconnected to %s", self._receiver.name_of(member))
@@ -229,7 +252,7 @@ class HttpNetwork:
 
     def _link_down(self, link: FrameLink, member: int, reason: str) -> None:
         if self._links.get(member) is link:
-            del self._links[member]
+            del self._links[member], self._linked_processes[member]
             if not self._stopped:
                 self._log_peer_error(member, f"link broke: {reason}")
                 self._receiver.on_link(member, up=False)
@@ -309,6 +332,7 @@ class HttpNetwork:
             f"Kvstore-From: {self._member_id:x}",
             f"Kvstore-To: {member:x}",
             *introduction_headers(self._receiver.introduction()),
+            self._process_header,
             *headers,
         )
         return await self._request(
@@ -341,6 +365,18 @@ class HttpNetwork:
                 return
         raise kind("; ".join(dict.fromkeys(failures)))
 
+    async def has_other_process(self, urls: tuple[str, ...]) -> bool:
+        """Return whether another process responds as this member at one of these URLs."""
+        for url in urls:
+            with suppress(NetworkError):
+                seconds = self._ping_seconds / len(urls)
+                response = await self._request(url, "/version", (), _check_complete, seconds)
+                response.drop()
+                is_this_member = response.headers.get("kvstore-from") == f"{self._member_id:x}"
+                if is_this_member and response.process_id != self._process_id:
+                    return True
+        return False
+
     async def _request(
         self,
         url: str,
@@ -354,7 +390,7 @@ class HttpNetwork:
         Raises:
             NetworkError: The connection failed or timed out, or ``check`` rejected the response.
         """
-        responded: asyncio.Future[str] = self._loop.create_future()
+        responded: asyncio.Future[str] = asyncio.get_running_loop().create_future()
 
         def settle(_: Handshake, reason: str = "") -> None:
             if not responded.done():
@@ -455,8 +491,8 @@ class HttpNetwork:
             certificate = handshake.transport.get_extra_info("peercert")
             handshake.respond("200 OK", self._receiver.cluster_json(certificate))
         elif handshake.path == "/version":
-            sender = f"Kvstore-From: {self._member_id:x}"
-            handshake.respond("200 OK", self._receiver.version_json(), (sender,))
+            sender = (f"Kvstore-From: {self._member_id:x}", self._process_header)
+            handshake.respond("200 OK", self._receiver.version_json(), sender)
         else:
             handshake.respond("404 Not Found", error_body(self._explain()))
 
@@ -476,13 +512,54 @@ class HttpNetwork:
             own = self._receiver.introduction()
             if own.replace_me and handshake.headers.get("kvstore-to") == f"{self._member_id:x}":
                 headers = (*headers, *introduction_headers(own))
-            body = json.dumps({"error": rejection}).encode()
-            handshake.respond("412 Precondition Failed", body, headers)
-        elif upgrade == RAFT_PROTOCOL:
-            handshake.switch(RAFT_PROTOCOL, introduction_headers(self._receiver.introduction()))
-            self._link_up(handshake, member)
-        else:
+            handshake.reject(rejection, headers)
+        elif upgrade != RAFT_PROTOCOL:
             self._spawn(receive_snapshot(handshake, member, self._receiver))
+        elif self._linked_processes.get(member) in (None, handshake.process_id):
+            headers = (*introduction_headers(self._receiver.introduction()), self._process_header)
+            handshake.switch(RAFT_PROTOCOL, headers)
+            self._link_up(handshake, member)
+        elif member in self._contested:
+            handshake.reject("another process is already connecting as this member")
+        else:
+            self._contested.add(member)
+            self._spawn(self._admit_second_process(handshake, member, self._links[member]))
+
+    async def _admit_second_process(
+        self, handshake: Handshake, member: int, link: FrameLink
+    ) -> None:
+        """Reject a second process of a member if the first responds, and otherwise replace it."""
+        try:
+            is_running = await self._responds(member, link)
+        except asyncio.CancelledError:
+            handshake.drop()
+            raise
+        finally:
+            self._contested.discard(member)
+        if is_running:
+            rejection = (
+                f"{self._receiver.name_of(member)} is already connected from another process: "
+                "stop the copy, such as a cloned machine, and delete its data directory"
+            )
+            self._log_peer_error(member, f"connection rejected: {rejection}", logging.ERROR)
+            handshake.reject(rejection)
+            return
+        cause = "the member has restarted"
+        link.close(cause)
+        self._link_down(link, member, cause)
+        # Repeat every check, because the member list and the links may have changed.
+        self._on_upgrade(handshake, RAFT_PROTOCOL)
+
+    async def _responds(self, member: int, link: FrameLink) -> bool:
+        """Ping a link. Any data counts as a response, because a ping may wait behind a backlog."""
+        started = self._loop.time()
+        for _ in range(PINGS):
+            link.send(PING_FRAME)
+            await asyncio.sleep(self._ping_seconds / PINGS)
+            # A restarted machine resets the connection, possibly after data that was in flight.
+            if self._links.get(member) is not link:
+                return False
+        return link.heard_at > started
 
     def _identify(self, headers: dict[str, str]) -> tuple[int, str]:
         """Return the dialer's ID, and the reason to reject it as foreign, or ""."""

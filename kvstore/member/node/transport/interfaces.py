@@ -158,6 +158,12 @@ class Network(Protocol):
             NetworkError: The member is unreachable at every URL.
         """
 
+    async def has_other_process(self, urls: tuple[str, ...]) -> bool:
+        """Return whether another process responds as this member at one of these URLs.
+
+        This also works before ``start``.
+        """
+
     async def send_snapshot(
         self, member: int, offer: SnapshotOffer, read: Callable[[int, int], Awaitable[bytes]]
     ) -> None:

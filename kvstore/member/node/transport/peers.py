@@ -49,6 +49,9 @@ _decode_call = msgspec.msgpack.Decoder(tuple[int, str, bytes]).decode
 _decode_response = msgspec.msgpack.Decoder(tuple[int, bool, bytes]).decode
 _decode_error = msgspec.msgpack.Decoder(tuple[int, str, bool]).decode
 
+PING_FRAME: Final = _CALL_PREFIX + _encode((0, "peer.ping", b""))
+"""A call that only provokes traffic. Every version responds that the method is unknown."""
+
 
 class Peers:
     """Encodes, decodes and dispatches frames over a ``Network``.

@@ -1,0 +1,129 @@
+"""A member that has learned that its cluster exists never founds one."""
+
+import asyncio
+import itertools
+from collections.abc import Sequence
+from contextlib import suppress
+
+import msgspec
+import pytest
+
+from kvstore.errors import ConfigError
+from kvstore.member.node.backup.restore import check_unused
+from kvstore.member.node.startup import join
+from kvstore.member.node.startup.known_cluster import KnownCluster
+from kvstore.member.node.storage.bootstrap import CLUSTER_EXISTS
+from tests.support.cluster import Cluster
+from tests.support.host import Host
+from tests.support.losses import lose_directory
+from tests.support.scenario import scenario
+from tests.support.service_manager import ServiceManager
+from tests.support.virtual_loop import VirtualLoop, run_virtual
+
+ELECTIONS_SECONDS = 30.0
+
+
+def configure(host: Host, **settings: object) -> None:
+    host.config = msgspec.structs.replace(host.config, **settings)
+
+
+async def lose_majority(cluster: Cluster) -> list[Host]:
+    """Wipe all members but the first, and return all."""
+    await cluster.wait_equal()
+    for host in cluster.hosts[1:]:
+        host.crash()
+        lose_directory(host)
+    return cluster.hosts
+
+
+@pytest.mark.parametrize(
+    ("state", "is_automatic", "informed"),
+    [*itertools.product(("new", "existing"), (False, True), (1, 2))],
+)
+def test_restarting_members_found_no_cluster_after_the_survivor_stops(
+    state: str, *, is_automatic: bool, informed: int
+) -> None:
+    """One informed member is enough, even if the other starts with a blank log."""
+
+    async def work(loop: VirtualLoop) -> None:
+        cluster = Cluster(loop, 1, replace_damaged_member=is_automatic)
+        await cluster.start()
+        survivor, *lost = await lose_majority(cluster)
+        configure(lost[0], initial_cluster_state=state)
+        managers = [ServiceManager(host) for host in lost[:informed]]
+        await asyncio.sleep(5.0)
+        await survivor.stop()
+        for manager in managers:
+            manager.crash()
+        managers += [ServiceManager(host) for host in lost[informed:]]
+        await asyncio.sleep(ELECTIONS_SECONDS)
+        assert cluster.leader() is None
+        assert not lost[0].up
+        for manager in managers:
+            await manager.end()
+        check_unused(lost[0].disk, "/data")
+
+    run_virtual(work, 600.0)
+
+
+def test_member_that_started_before_the_survivor_discards_its_blank_log() -> None:
+    async def work(loop: VirtualLoop) -> None:
+        cluster = Cluster(loop, 1)
+        await cluster.start()
+        survivor, early, _ = await lose_majority(cluster)
+        await survivor.stop()
+        await early.start()
+        await survivor.start()
+        node, opener = early.node, early._opening
+        assert opener is not None
+        await early.running.finish(opener.watch_blank(node))
+        assert isinstance(node.failed.result(), join.LostMemberError)
+        await early.stop()
+        opener.on_stopped(node)
+        assert early.disk.list("/data") == [CLUSTER_EXISTS]
+        await survivor.stop()
+        with pytest.raises(join.LostMemberError, match=f"delete /data/{CLUSTER_EXISTS}$"):
+            await early.start()
+        early.disk.steps_left = None
+        early.disk.remove_tree(f"/data/{CLUSTER_EXISTS}")
+        await early.start()
+
+    run_virtual(work, 600.0)
+
+
+def test_late_initial_member_starts_once_its_token_is_corrected() -> None:
+    async def work(loop: VirtualLoop) -> None:
+        cluster = Cluster(loop, 1)
+        first, second, late = cluster.hosts
+        await first.start()
+        await second.start()
+        await cluster.wait(first.node.ready.is_set)
+        correct = late.config
+        configure(late, initial_cluster_token="mistyped")
+        with suppress(ConfigError):
+            await late.start()
+        late.disk.steps_left = None
+        assert late.disk.list("/data") == [CLUSTER_EXISTS]
+        late.config = correct
+        await cluster.start()
+        assert late.disk.list("/data") == ["member"]
+
+    run_virtual(work, 600.0)
+
+
+@scenario(1)
+async def test_stale_peer_cannot_clear_a_lost_id(cluster: Cluster) -> None:
+    await cluster.wait_equal()
+    peer, lost, _ = cluster.hosts
+    views = [join.decode_view(peer.node.coordination.peer_handler.cluster_json())]
+
+    async def query(_: Sequence[str]) -> list[join.ClusterView]:
+        return views
+
+    first_start, second_start = (KnownCluster(lost.config, lost.disk, query) for _ in range(2))
+    await first_start.query(())
+    first_start.save()
+    views[0] = msgspec.structs.replace(views[0], started=(peer.member_id,))
+    second_start.load()
+    with pytest.raises(join.LostMemberError):
+        await join.join(lost.config, second_start.query)
