@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
+from kvstore.member.node.storage.bootstrap import CLUSTER_EXISTS
 from tests.support.cluster import Cluster
 from tests.support.host import Host
 from tests.support.memory_disk import MemoryDisk
@@ -97,7 +98,7 @@ async def lose(victim: Host, loss: Loss) -> ServiceManager:
 
 
 def archived_directories(host: Host) -> list[str]:
-    return [name for name in host.disk.list("/data") if name != "member"]
+    return [name for name in host.disk.list("/data") if name not in ("member", CLUSTER_EXISTS)]
 
 
 async def check_replaced(

@@ -217,7 +217,8 @@ class NodeOpener:
         try:
             while True:
                 views = await self._known.query(self._urls)
-                self._known.save()
+                if not archive.remains(self._environment.disk, self._config.data_dir):
+                    self._known.save()
                 identity = await self._advance(failure, views)
                 if identity is not None:
                     self._log_once(f"joining as member {identity.member_id:x}")

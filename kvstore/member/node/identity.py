@@ -68,6 +68,11 @@ class BootstrapInfo(msgspec.Struct, frozen=True, array_like=True):
     restored: tuple[int, int] = (0, 0)
     root_hash: str = ""
 
+    @property
+    def is_restored(self) -> bool:
+        """Whether a restore or a recovery created the log."""
+        return self.restored != (0, 0)
+
     def encode(self) -> bytes:
         """Encode the record."""
         members = member_rows(self.founders), member_rows(self.contacts)
@@ -75,7 +80,7 @@ class BootstrapInfo(msgspec.Struct, frozen=True, array_like=True):
         if self.root_hash:
             number = RESTORED_FORMAT if self.root_hash == LOCKED_ROOT else AUTHENTICATED_FORMAT
             return msgspec.msgpack.encode((number, *rows, self.restored, self.root_hash))
-        if self.restored == (0, 0):
+        if not self.is_restored:
             return msgspec.msgpack.encode((BEGINNING_FORMAT, *rows))
         return msgspec.msgpack.encode((RESTORED_FORMAT, *rows, self.restored))
 

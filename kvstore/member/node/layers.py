@@ -273,7 +273,7 @@ class Coordination:
             view, peers, core.internal_proposals, core.reads
         )
         self.cluster_health = ClusterHealthCollector(
-            view, peers, storage.health_sampler, wall_clock
+            view, peers, storage.health_sampler, wall_clock, is_restored=bootstrap_info.is_restored
         )
         self.reachability = Reachability(config, view, core.network, peers)
         self.peer_handler = PeerHandler(

@@ -6,7 +6,7 @@ from functools import partial
 from typing import Final
 
 from kvstore.tools.doctor.connection_problems import SPLIT_HINT, SPLIT_RUNBOOK
-from kvstore.tools.doctor.formatting import HOUR, SYSTEMD_NOTE, listed, took
+from kvstore.tools.doctor.formatting import HOUR, RENEWAL_NOTE, SYSTEMD_NOTE, listed, took
 from kvstore.tools.doctor.member_checks import CLOCK_SECONDS, check_certificate_expiry
 from kvstore.tools.doctor.models import ClientView, ClusterHealth, EndpointStatus, Problem, warning
 
@@ -20,6 +20,8 @@ def check_client(cluster: ClusterHealth, client: ClientView) -> Iterator[Problem
     """Report problems between a client and the cluster."""
     if len(client.clusters) > 1:
         yield _separate_clusters(client)
+    if expired := [each.url for each in client.endpoints if each.has_expired_certificate]:
+        yield _expired_certificates(expired)
     unreachable = [each for each in client.endpoints if each.error and not each.is_rejection]
     if unreachable and len(unreachable) == len(client.endpoints):
         yield _all_unreachable(unreachable)
@@ -66,6 +68,19 @@ def _separate_clusters(client: ClientView) -> Problem:
     )
 
 
+def _expired_certificates(urls: list[str]) -> Problem:
+    return Problem(
+        id="certificate-ends",
+        severity="critical",
+        title=f"The certificate has expired at {listed(urls)}",
+        advice=f"{RENEWAL_NOTE} Otherwise replace the files named by --cert-file and "
+        "--peer-cert-file, and their keys. No restart is needed. If the certificates should still "
+        "be valid, check the CA's expiry and this machine's clock.",
+        command="kvstore init renew DIR",
+        runbook="docs/runbooks/certificates.md#kvstorecertificateexpires",
+    )
+
+
 def _all_unreachable(unreachable: list[EndpointStatus]) -> Problem:
     reasons = "; ".join(dict.fromkeys(f"{each.url}: {each.error}" for each in unreachable))
     title = "No endpoint is reachable"
@@ -79,7 +94,8 @@ def _all_unreachable(unreachable: list[EndpointStatus]) -> Problem:
     return problem(
         advice=f"{reasons}. If --endpoints is correct, the members are down. Start at least a "
         "majority of them, with the same flags and data. If a member exits, its log has the "
-        f"cause. {SYSTEMD_NOTE}",
+        "cause. Do not start a member whose data is lost: if a majority is, run 'kvstore recover' "
+        f"on a survivor or, without one, 'kvstore snapshot restore'. {SYSTEMD_NOTE}",
         command="systemctl start kvstore",
         runbook="docs/runbooks/members.md#etcdinsufficientmembers",
     )
@@ -160,7 +176,7 @@ def _version(cluster: ClusterHealth, client: ClientView) -> Iterator[Problem]:
             title=f"This client is version {client.version}; the members run {listed(versions)}",
             advice="The versions are compatible, but each may support options that the other "
             "does not.",
-            command="kvstore version",
+            command="kvstore upgrade status",
             runbook="docs/operations/upgrades.md",
         )
 

@@ -8,7 +8,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from kvstore.tools.doctor.client_checks import check_client
-from kvstore.tools.doctor.connection_problems import is_rejected
+from kvstore.tools.doctor.connection_problems import is_rejected, loss_advice, renewal_advice
 from kvstore.tools.doctor.formatting import DAY, HOUR, format_duration, listed
 from kvstore.tools.doctor.member_checks import check_member
 from kvstore.tools.doctor.models import ClientView, ClusterHealth, MemberHealth, Problem, warning
@@ -83,10 +83,11 @@ def _majority(cluster: ClusterHealth) -> Iterator[Problem]:
     unreachable = [member.display_name for member in voters if not member.reachable]
     needed = len(voters) // 2 + 1
     reachable = len(voters) - len(unreachable)
-    if reachable < needed:
+    if not cluster.has_quorum:
         rejected = [m.display_name for m in voters if not m.reachable and is_rejected(cluster, m)]
         stopped = [name for name in unreachable if name not in rejected]
         steps = [
+            renewal_advice(cluster),
             f"Fix the rejected connections with {listed(rejected)}. " if rejected else "",
             f"If stopped, start {listed(stopped)} with the same flags and data. "
             if stopped
@@ -116,11 +117,13 @@ def _majority(cluster: ClusterHealth) -> Iterator[Problem]:
             runbook="docs/runbooks/members.md#etcdnoleader",
         )
     if unreachable and reachable == needed:
+        first = next(member for member in voters if not member.reachable)
+        step = renewal_advice(cluster).rstrip() or loss_advice(cluster, first)
         yield warning(
             id="quorum-at-risk",
             title="One more failure stops the cluster",
             advice=f"{reachable} of {len(voters)} members respond, and {needed} are needed. Bring "
-            f"{listed(unreachable)} back before you restart or upgrade another member.",
+            f"{listed(unreachable)} back before you restart or upgrade another member. {step}",
             command="kvstore endpoint health --cluster",
             runbook="docs/runbooks/members.md#etcdmembersdown",
         )
@@ -165,7 +168,7 @@ def _versions(cluster: ClusterHealth) -> Iterator[Problem]:
         title=f"The members run different versions: {listed(labels)}",
         advice="Finish or roll back the upgrade. The members are compatible, but new features "
         "stay off until every member is upgraded.",
-        command="kvstore doctor --cluster",
+        command="kvstore upgrade status",
         runbook="docs/runbooks/members.md#kvstoreversionsdiffer",
     )
 
@@ -266,6 +269,8 @@ def _elections(cluster: ClusterHealth) -> Iterator[Problem]:
 
 def _voters(cluster: ClusterHealth) -> Iterator[Problem]:
     voters = sum(member.votes for member in cluster.members)
+    if not cluster.has_quorum:
+        return
     if voters % 2 or any(member.role == "learner" for member in cluster.members):
         # A learner will make the count odd when it is promoted.
         return

@@ -4,7 +4,13 @@ import re
 from collections.abc import Iterator
 from typing import Final
 
-from kvstore.tools.doctor.formatting import SYSTEMD_NOTE, argument, format_duration, listed
+from kvstore.tools.doctor.formatting import (
+    RENEWAL_NOTE,
+    SYSTEMD_NOTE,
+    argument,
+    format_duration,
+    listed,
+)
 from kvstore.tools.doctor.models import ClusterHealth, MemberHealth, Problem, warning
 
 LINK_SECONDS: Final = 10.0
@@ -24,7 +30,10 @@ _NO_RESPONSE: Final = re.compile(
 )
 """Errors that can mean a stopped process, a network failure or a failure of the dialer."""
 _OTHER_CLUSTER: Final = re.compile("is of cluster|belongs to cluster")
+_EXPIRED: Final = re.compile("certificate[ _](has )?expired", re.IGNORECASE)
+_LOST_DATA: Final = re.compile("lost its data")
 _FIXES: Final = (
+    (_EXPIRED, f"Replace the expired --peer-cert-file or --peer-trusted-ca-file. {RENEWAL_NOTE}"),
     (_OTHER_CLUSTER, f"The cluster IDs differ. {SPLIT_HINT}"),
     (
         re.compile("wrong process"),
@@ -45,15 +54,40 @@ def is_rejected(cluster: ClusterHealth, member: MemberHealth) -> bool:
     return any(not _NO_RESPONSE.search(error) for _, error in _errors_about(cluster, member))
 
 
+def renewal_advice(cluster: ClusterHealth) -> str:
+    """Return the fix and a space if an expired certificate disconnects members, or else ""."""
+    errors = [error for each in cluster.members for _, error in _errors_about(cluster, each)]
+    return (
+        f"A certificate has expired. {RENEWAL_NOTE} " if any(map(_EXPIRED.search, errors)) else ""
+    )
+
+
+def loss_advice(cluster: ClusterHealth, member: MemberHealth) -> str:
+    """Return what to do if a member cannot return with its data."""
+    if not cluster.has_quorum:
+        return "If its data is lost, keep it stopped until the quorum is back or recovered."
+    name = argument(member.name, member.id)
+    replica = " --replica" if member.role == "replica" else ""
+    return (
+        f"If the data of {member.display_name} is lost, run 'kvstore member replace {name}'. For a "
+        "new address in a cluster from 'kvstore init', run 'kvstore init member DIR NAME=HOST "
+        f"--replace {name}{replica}' instead."
+    )
+
+
 def unreachable_member(cluster: ClusterHealth, member: MemberHealth) -> Problem:
     """Explain why a member does not respond to its peers."""
     name = member.display_name
     errors = _errors_about(cluster, member)
     if is_rejected(cluster, member):
+        advice = _explain(errors)
+        if not cluster.has_quorum and _LOST_DATA.search(advice):
+            # The quoted error suggests a replacement.
+            advice = "It lost its data. Stop it until the quorum is back or recovered."
         return warning(
             id="member-rejected",
             title=f"A process runs at the peer URL of {name}, but the connection is rejected",
-            advice=_explain(errors),
+            advice=advice,
             command="kvstore member list -w table",
             runbook=_RUNBOOK,
         )
@@ -86,8 +120,8 @@ def unreachable_member(cluster: ClusterHealth, member: MemberHealth) -> Problem:
         id="member-down",
         title=f"{name} has not responded{since}",
         advice=f"{_quote(errors[:1])}Its log has the cause. If its process has exited, start it "
-        "with the same flags and data directory, never with an older copy. If its data is lost, "
-        f"run 'kvstore member replace {argument(member.name, member.id)}'. {SYSTEMD_NOTE}",
+        "with the same flags and data directory, never with an older copy. "
+        f"{loss_advice(cluster, member)} {SYSTEMD_NOTE}",
         command="journalctl -u kvstore -e",
         runbook="docs/runbooks/members.md#etcdmembersdown",
     )

@@ -12,6 +12,10 @@ SYSTEMD_NOTE: Final = (
     "command that it printed when the node exited."
 )
 """Members do not report how they were started."""
+RENEWAL_NOTE: Final = (
+    "If 'kvstore init' created the cluster, run 'kvstore init renew DIR', and copy server.pem and "
+    "peer.pem to each member."
+)
 
 _PLAIN: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*")
 _UNITS: Final = ((DAY, "days"), (HOUR, "hours"), (MINUTE, "minutes"))

@@ -6,7 +6,15 @@ from typing import Final
 from msgspec.structs import replace
 
 from kvstore.tools.doctor.connection_problems import missing_links, peer_port, unreachable_member
-from kvstore.tools.doctor.formatting import DAY, MINUTE, argument, format_duration, size, took
+from kvstore.tools.doctor.formatting import (
+    DAY,
+    MINUTE,
+    RENEWAL_NOTE,
+    argument,
+    format_duration,
+    size,
+    took,
+)
 from kvstore.tools.doctor.models import ClusterHealth, MemberHealth, Problem, warning
 from kvstore.util.space_advice import KEPT_HISTORY
 
@@ -30,10 +38,27 @@ CA_WARNING_SECONDS: Final = 28 * DAY
 CERTIFICATE_CRITICAL_SECONDS: Final = 3 * DAY
 LEARNER_SECONDS: Final = 30 * MINUTE
 
+_FIXED_BY_MEMBERSHIP_CHANGE: Final = (
+    "files-damaged",
+    "learner-waits",
+    "member-not-started",
+    "members-differ",
+)
+_FREE_DISK: Final = "Free or add space on that volume, but delete nothing in the data directory."
+
 
 def check_member(cluster: ClusterHealth, member: MemberHealth) -> list[Problem]:
     """Report the problems of one member."""
-    return [replace(each, member=member.display_name) for each in _problems(cluster, member)]
+    problems = [replace(each, member=member.display_name) for each in _problems(cluster, member)]
+    return problems if cluster.has_quorum else list(map(_without_quorum, problems))
+
+
+def _without_quorum(problem: Problem) -> Problem:
+    """Defer a fix that changes the members, because that needs a quorum."""
+    if problem.id not in _FIXED_BY_MEMBERSHIP_CHANGE:
+        return problem
+    advice = f"{problem.advice} Members can be changed only once the quorum is back."
+    return replace(problem, advice=advice, command="kvstore doctor --cluster")
 
 
 def _problems(cluster: ClusterHealth, member: MemberHealth) -> Iterator[Problem]:
@@ -115,16 +140,24 @@ def _alarms(member: MemberHealth) -> Iterator[Problem]:
             else "This member is down and may not clear its alarm: start it, or run 'kvstore alarm "
             "disarm'."
         )
+        advice = (
+            "Delete keys and compact, or raise --quota-backend-bytes on all members. "
+            f"{recovery}{_kept_history(member)}"
+        )
+        command, heading = "kvstore endpoint status --cluster -w table", "kvstorealarmraised"
+        if member.disk_full_error:
+            advice = f"Its disk is full. {_FREE_DISK} {recovery}"
+            command, heading = "df -h", "kvstorediskfull"
+        elif not member.version:
+            advice = f"Check whether its disk is full. {_FREE_DISK} If it has space: {advice}"
         yield Problem(
             id="no-space",
             severity="critical",
             title=f"{member.display_name} is out of space (alarm NOSPACE): writes that grow the "
             "store are rejected",
-            advice="Delete keys and compact, or raise --quota-backend-bytes on all members. If its "
-            f"disk is full, free some space, but delete nothing in its data directory. {recovery}"
-            f"{_kept_history(member)}",
-            command="kvstore endpoint status --cluster -w table",
-            runbook="docs/runbooks/space.md#kvstorealarmraised",
+            advice=advice,
+            command=command,
+            runbook=f"docs/runbooks/space.md#{heading}",
         )
     if "CORRUPT" in member.alarms:
         yield Problem(
@@ -237,8 +270,8 @@ def _disk_space(member: MemberHealth) -> Iterator[Problem]:
         yield warning(
             id="disk-full",
             title=f"The disk of {member.display_name} is full",
-            advice=f"{member.disk_full_error.rstrip('.')}. Free or add space on that volume, but "
-            "delete nothing in the data directory. The member then recovers automatically.",
+            advice=f"{member.disk_full_error.rstrip('.')}. {_FREE_DISK} The member then recovers "
+            "automatically.",
             command="df -h",
             runbook="docs/operations/space.md",
         )
@@ -315,9 +348,12 @@ def check_certificate_expiry(
     is_ca = flag.endswith("trusted-ca-file")
     if seconds >= (CA_WARNING_SECONDS if is_ca else CERTIFICATE_WARNING_SECONDS):
         return
-    advice = f"Replace the file named by {flag}, and its key. No restart is needed."
+    advice = f"Replace the file named by {flag}, and its key. {RENEWAL_NOTE} No restart is needed."
     if flag == "--cert":
-        advice = "Replace the files named by --cert and --key, and restart their clients."
+        advice = (
+            "Replace the files named by --cert and --key, and restart their clients. For a "
+            "certificate from 'kvstore init', run 'kvstore init renew DIR', and copy client.pem."
+        )
     if is_ca:
         advice = f"Replace the CA in {flag} and its certificates: see 'kvstore init rotate-ca'."
     expiry = f"expires in {format_duration(seconds)}" if seconds > 0 else "has expired"

@@ -131,6 +131,7 @@ class MemberHealth(msgspec.Struct, frozen=True, kw_only=True):
         compaction_age_seconds: Time since it last applied a compaction; None if it has not since it
             started.
         started_unix_seconds: When its process started; distinguishes processes with one member ID.
+        is_restored: Whether a restore or a recovery created its data directory.
         settings: Empty for older versions.
         memory_capacity_bytes: The largest store that fits its memory limit; None without a limit.
         history_policy_bytes: The usage of the prefixes whose policies keep history; None for older
@@ -190,6 +191,7 @@ class MemberHealth(msgspec.Struct, frozen=True, kw_only=True):
     compacted_revision: int = 0
     compaction_age_seconds: float | None = None
     started_unix_seconds: float | None = None
+    is_restored: bool = False
     settings: tuple[SettingValue, ...] = ()
     puts_per_second: float | None = None
     gets_per_second: float | None = None
@@ -244,6 +246,7 @@ class ClusterHealth(msgspec.Struct, frozen=True, kw_only=True):
         revision_unix_seconds: The earliest time that the next revision can have.
         leader: The leader's ID, or empty if there is none.
         alarms: Alarms that belong to no current member.
+        warnings: Findings about the setup, which do not make the cluster unhealthy.
     """
 
     cluster_id: str = ""
@@ -255,6 +258,13 @@ class ClusterHealth(msgspec.Struct, frozen=True, kw_only=True):
     alarms: tuple[str, ...] = ()
     members: tuple[MemberHealth, ...] = ()
     problems: tuple[Problem, ...] = ()
+    warnings: tuple[Problem, ...] = ()
+
+    @property
+    def has_quorum(self) -> bool:
+        """Whether a majority of the voters responds."""
+        voters = [member for member in self.members if member.votes]
+        return 2 * sum(member.reachable for member in voters) > len(voters)
 
     @property
     def reporter(self) -> str:
@@ -271,6 +281,7 @@ class EndpointStatus(msgspec.Struct, frozen=True, kw_only=True):
         error: Why the request failed, or empty.
         is_rejection: Whether the error is a response from the member.
         is_protocol_error: Whether it accepted the connection, but TLS or HTTP failed.
+        has_expired_certificate: Whether TLS failed because its certificate or the CA has expired.
         member: The name or ID of the member that responded.
         cluster_id: The ID of that member's cluster.
         version: That member's kvstore version.
@@ -282,6 +293,7 @@ class EndpointStatus(msgspec.Struct, frozen=True, kw_only=True):
     error: str = ""
     is_rejection: bool = msgspec.field(default=False, name="is_refusal")
     is_protocol_error: bool = False
+    has_expired_certificate: bool = False
     member: str = ""
     cluster_id: str = ""
     version: str = ""

@@ -24,6 +24,8 @@ from kvstore.types import StatusResponse
 PATH: Final = "/v1/cluster/health"
 RESPONSE_BYTES_MAX: Final = 16 * 1024 * 1024
 
+_CERTIFICATE_EXPIRED: Final = 10
+"""OpenSSL's X509_V_ERR_CERT_HAS_EXPIRED."""
 _decode = msgspec.json.Decoder(ClusterHealth).decode
 
 
@@ -58,7 +60,10 @@ def ask(client: Client, endpoint: Endpoint, seconds: float) -> EndpointHealth:
             error, ssl.SSLError | ConnectionResetError
         )
         seen = EndpointStatus(
-            url=endpoint.url, error=describe_error(error), is_protocol_error=is_protocol_error
+            url=endpoint.url,
+            error=describe_error(error),
+            is_protocol_error=is_protocol_error,
+            has_expired_certificate=getattr(error, "verify_code", 0) == _CERTIFICATE_EXPIRED,
         )
     else:
         own = [member for member in health.members if member.id == health.reporter_id]

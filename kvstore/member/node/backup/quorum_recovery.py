@@ -146,4 +146,4 @@ def own_member(survivor: Survivor, machine: StateMachine) -> Member:
     bootstrap_info = survivor.bootstrap_info
     if known is None:
         return Member(member_id, bootstrap_info.name, bootstrap_info.peer_urls)
-    return Member(member_id, known.name or bootstrap_info.name, known.peerURLs)
+    return Member(member_id, known.name or bootstrap_info.name, known.peerURLs, known.clientURLs)

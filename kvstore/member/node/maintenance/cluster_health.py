@@ -19,6 +19,7 @@ from kvstore.member.node.transport.peers import CallReply, Peers
 from kvstore.tools.doctor.cluster_checks import problems
 from kvstore.tools.doctor.member_checks import SLOW_SECONDS
 from kvstore.tools.doctor.models import ClusterHealth, ConnectionFailure, MemberHealth
+from kvstore.tools.doctor.setup_warnings import setup_warnings
 from kvstore.types import AlarmMember, Member
 
 log = logging.getLogger("kvstore.server")
@@ -64,7 +65,10 @@ class ClusterHealthCollector:
         peers: Peers,
         sampler: MemberHealthSampler,
         wall_clock: Callable[[], float],
+        *,
+        is_restored: bool,
     ) -> None:
+        self._is_restored = is_restored
         self._view = view
         self._peers = peers
         self._sampler = sampler
@@ -122,6 +126,7 @@ class ClusterHealthCollector:
             not_linked=missing,
             connection_errors=tuple(errors),
             started_unix_seconds=self._started_unix_seconds,
+            is_restored=self._is_restored,
         )
         lags = {f"{member:x}": tuple(samples) for member, samples in self._sampler.lags.items()}
         return HealthReport(
@@ -182,7 +187,9 @@ class ClusterHealthCollector:
 
     def _conclude(self) -> None:
         health = self._summarize()
-        health = msgspec.structs.replace(health, problems=problems(health))
+        health = msgspec.structs.replace(
+            health, problems=problems(health), warnings=setup_warnings(health)
+        )
         replies, self._replies = self._replies, []
         for reply in replies:
             reply(health)

@@ -138,7 +138,7 @@ def _read_owner(disk: Disk, directory: str, keys: Keyring) -> Owner | None:
                     metadata.member_id,
                     bootstrap_info.log_id,
                     bootstrap_info.name,
-                    is_restored=bootstrap_info.restored != (0, 0),
+                    is_restored=bootstrap_info.is_restored,
                 )
         except (WalError, RecordError, StateError) as error:
             log.debug("cannot read the owner of %s: %s", path, error)

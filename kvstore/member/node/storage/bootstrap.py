@@ -270,9 +270,7 @@ def _is_unnamed_restore(bootstrap_info: BootstrapInfo, machine: StateMachine) ->
     This holds until its first snapshot records its actual name.
     """
     names = [member.name for member in machine.roster.listed()]
-    return bootstrap_info.restored != (0, 0) and names == [bootstrap_info.name] == [
-        ServerConfig().name
-    ]
+    return bootstrap_info.is_restored and names == [bootstrap_info.name] == [ServerConfig().name]
 
 
 def _adopt_restore(config: ServerConfig, recovery: Recovery) -> None:

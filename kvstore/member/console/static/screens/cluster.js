@@ -19,16 +19,21 @@ export async function open({ view, signal }) {
   const facts = h("dl.facts");
   const problems = h("div");
   const members = h("div.cards");
+  const warnings = h("div");
+  const setup = h("section", {}, h("h2", {}, "Setup warnings"), warnings);
+  const showWarnings = list(warnings, problemItem);
   const showProblems = list(problems, problemItem);
   const showMembers = list(members, memberCard);
 
   const poller = poll(PAUSE_MS, signal, async () => {
     const health = await fetchJson("GET", "/v1/cluster/health", { signal });
-    if (!state.isConnected) fill(view, state, poller.element, problems, facts, h("h2", {}, "Members"), members);
+    if (!state.isConnected) fill(view, state, poller.element, problems, facts, h("h2", {}, "Members"), members, setup);
     setText(state, summary(health));
     state.className = `state ${toneOf(health.problems)}`;
     showFacts(facts, clusterFacts(health));
     showProblems(numbered(health.problems, ({ id, member }) => `${id} ${member}`));
+    showWarnings(numbered(health.warnings, ({ id }) => id));
+    setup.hidden = !health.warnings.length;
     showMembers(health.members.map((member) => [member.id, { member, health }]));
   });
   await poller.refresh();
