@@ -4,12 +4,6 @@ from __future__ import annotations
 
 import click
 
-from kvstore.cli.admin.replace import (
-    DEFAULT_WAIT_SECONDS,
-    Addition,
-    Replacement,
-    start_instructions,
-)
 from kvstore.cli.common.consequences import warn_about
 from kvstore.cli.common.dry_run import dry_run_option, preview_member_removal
 from kvstore.cli.common.global_options import (
@@ -23,6 +17,12 @@ from kvstore.cli.common.output import show_lines, write_table
 from kvstore.cli.common.param_types import MEMBER_ID
 from kvstore.client import Client
 from kvstore.tools.common.permissions import check_root
+from kvstore.tools.membership.replace import (
+    DEFAULT_WAIT_SECONDS,
+    Addition,
+    Replacement,
+    start_instructions,
+)
 from kvstore.types import MemberRemoveRequest, ResponseHeader
 
 
@@ -77,7 +77,7 @@ def _cluster(header: ResponseHeader | None) -> str:
     return f"{header.cluster_id:x}" if header is not None else "?"
 
 
-_wait_option = click.option(
+wait_option = click.option(
     "--wait",
     "wait_seconds",
     type=DurationType(minimum=0),
@@ -93,7 +93,7 @@ _wait_option = click.option(
 @click.option("--learner", is_flag=True, help="Add it as a non-voting learner.")
 @click.option("--promote", is_flag=True, help="Add it as a learner, and promote it when ready.")
 @click.option("--replica", is_flag=True, help="Add it as a read replica, which never votes.")
-@_wait_option
+@wait_option
 @client_command
 def add(
     client: Client,
@@ -167,7 +167,7 @@ def promote(client: Client, member_id: int) -> None:
 @click.argument("member", metavar="NAME|MEMBER_ID")
 @click.option("--peer-urls", help="Peer URLs of the new member. [default: the old member's]")
 @click.option("--replica", is_flag=True, help="Resume replacing a replica that is already removed.")
-@_wait_option
+@wait_option
 @dry_run_option
 @client_command
 def replace(

@@ -12,7 +12,13 @@ from typing import Final
 import click
 
 from kvstore.cli.backup.keys import decryption_option, reading_keys, writing_keys
-from kvstore.cli.backup.restore import cluster_options, disk_errors, no_loop, print_restored
+from kvstore.cli.backup.restore import (
+    cluster_options,
+    disk_errors,
+    no_loop,
+    print_restored,
+    print_start_command,
+)
 from kvstore.cli.common.dry_run import dry_run_option
 from kvstore.cli.common.global_options import ClientCommand, connect, current_options
 from kvstore.client import Client, is_transient
@@ -29,6 +35,7 @@ from kvstore.member.node.backup.quorum_recovery import (
     recover_state,
 )
 from kvstore.member.node.backup.restore import check_unused, restore_state
+from kvstore.shared.http.addresses import is_https
 from kvstore.store.apply import StateMachine
 from wal.disk import OsDisk
 from wal.encryption import Keyring
@@ -101,12 +108,29 @@ def recover(
         if not sys.stdin.isatty():
             raise click.UsageError("cannot prompt without a terminal: pass --yes to continue")
         click.confirm("Create the new cluster?", abort=True, err=True)
+    own = own_member(survivor, backup.machine)
+    has_tls = any(map(is_https, (*own.peerURLs, *own.clientURLs)))
     rng = random.Random(secrets.randbits(64))
     with disk_errors(Path(config.data_dir)):
         restored = restore_state(
             disk, backup, config, rng, bump_revision=bump_revision, keys=new_keys
         )
-    print_restored(Path(survivor.data_dir), config, restored, member)
+    print_restored(Path(survivor.data_dir), config, restored)
+    is_in_place = not any(text for name, text in member.items() if name != "encryption_key_file")
+    if is_in_place and has_tls:
+        # Only its usual settings name its certificates.
+        print(
+            "start it with the same settings as before, for example with 'systemctl start kvstore'",
+            file=sys.stderr,
+        )
+    else:
+        print_start_command(config, member)
+    if len(restored.identity.members) == 1:
+        print(
+            "it is the only voter: add the others again with 'kvstore init member DIR NAME=HOST "
+            "--replace NAME', or with 'kvstore member add'",
+            file=sys.stderr,
+        )
 
 
 def _report_members(client: Client) -> None:

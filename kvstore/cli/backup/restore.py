@@ -17,6 +17,7 @@ from kvstore.cli.admin.alarm import alarm_name
 from kvstore.cli.backup.keys import reading_keys, writing_keys
 from kvstore.cli.common.param_types import option_group
 from kvstore.member.config.sources import load
+from kvstore.shared.http.addresses import is_https
 
 if TYPE_CHECKING:
     from kvstore.member.config.server import ServerConfig
@@ -86,14 +87,13 @@ def restore_member(
             source_keys=reading_keys(key_files, config),
             keys=writing_keys(config),
         )
-    print_restored(file, config, restored, options)
+    print_restored(file, config, restored)
+    print_start_command(config, options)
     return restored
 
 
-def print_restored(
-    file: Path | str, config: ServerConfig, restored: Restored, options: Mapping[str, str | None]
-) -> None:
-    """Print what was restored, and the command that starts it."""
+def print_restored(file: Path | str, config: ServerConfig, restored: Restored) -> None:
+    """Print what was restored."""
     identity = restored.identity
     print(
         f"Restored {file}, revision {restored.revision} with {restored.key_count} keys, as member "
@@ -108,6 +108,10 @@ def print_restored(
             "initial-root-password-hash",
             file=sys.stderr,
         )
+
+
+def print_start_command(config: ServerConfig, options: Mapping[str, str | None]) -> None:
+    """Print the command that starts a restored member, and what could make it go wrong."""
     cluster = ",".join(
         f"{name}={url}" for name, urls in config.initial_cluster.items() for url in urls
     )
@@ -128,6 +132,14 @@ def print_restored(
             if text is not None
         ]
     print(f"start it with: {shlex.join(start)} …", file=sys.stderr)
+    if not options.get("config_file") and any(map(is_https, config.own_peer_urls)):
+        print("add the member's --config-file, or its TLS flags", file=sys.stderr)
+    if options.get("config_file") and not options.get("data_dir"):
+        print(
+            f"warning: the data is in {config.data_dir}. If a systemd unit, a container or a "
+            "variable selects another directory, move it there before you start the member",
+            file=sys.stderr,
+        )
 
 
 @contextlib.contextmanager

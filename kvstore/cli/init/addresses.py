@@ -49,6 +49,12 @@ def check_name(name: str) -> None:
         )
 
 
+def is_member_address(text: str) -> bool:
+    """Return whether an argument begins like a member's address, even an invalid one."""
+    name, equals, _ = text.partition("=")
+    return bool(equals and _NAME.fullmatch(name))
+
+
 def parse_members(addresses: Sequence[str]) -> list[MemberAddress]:
     """Parse the addresses of a cluster's members.
 

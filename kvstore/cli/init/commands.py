@@ -10,13 +10,20 @@ from typing import Any, Final
 
 import click
 
+from kvstore.cli.admin.members import wait_option
 from kvstore.cli.common import global_options, passwords, pflag
 from kvstore.cli.init import files, rotation
-from kvstore.cli.init.addresses import SYNTAX, check_name, parse_members, parse_names
+from kvstore.cli.init.addresses import (
+    SYNTAX,
+    check_name,
+    is_member_address,
+    parse_members,
+    parse_names,
+)
+from kvstore.cli.init.joining import JoiningMember
 from kvstore.client import Client
 from kvstore.client import config as client_config
 from kvstore.errors import ConfigError, UnknownOutcomeError
-from kvstore.member.config.urls import have_common_url
 from kvstore.store.auth.passwords import SALT_BYTES, check_password_length, hash_password
 from kvstore.store.auth.store import ROOT
 from kvstore.tools.authority import (
@@ -29,12 +36,30 @@ from kvstore.tools.authority import (
     Authority,
 )
 from kvstore.tools.doctor.models import MemberHealth
+from kvstore.tools.membership.new_machine import Succession
 from kvstore.util.durations import whole_seconds
 
 BCRYPT_COST: Final = 10
 
 _PATH: Final = click.Path(file_okay=False, path_type=Path)
-_directory_argument = click.argument("directory", metavar="DIR", type=_PATH)
+
+
+def _directory(_context: object, _parameter: object, text: str | None) -> Path | None:
+    """Convert DIR, and reject a member in its place."""
+    if text is None:
+        # The shell is completing an unfinished command.
+        return None
+    if is_member_address(text) and not (Path(text) / CA_FILE).exists():
+        raise click.UsageError(
+            f"DIR is missing: put a directory, such as ./prod, before the member {text}. For a "
+            f"directory of that name, write ./{text}"
+        )
+    return Path(text)
+
+
+_directory_argument = click.argument(
+    "directory", metavar="DIR", type=click.Path(file_okay=False), callback=_directory
+)
 _days_option = click.option(
     "--days",
     type=click.IntRange(1, CA_DAYS),
@@ -139,7 +164,9 @@ def cluster(
         directory / files.ADMIN_FILE: files.client_file(endpoints, credentials),
     }
     for member in members:
-        folder = _new_member_folder(directory, member.name)
+        folder = _member_folder(directory, member.name)
+        if folder.exists():
+            raise ConfigError(f"{folder} already exists; nothing was changed")
         contents |= files.member_files(folder, member, authority, options, settings)
     with files.creating(contents):
         pass
@@ -166,6 +193,13 @@ def cluster(
 @_directory_argument
 @click.argument("address", metavar=SYNTAX)
 @click.option("--replica", is_flag=True, help="Add it as a read replica, which never votes.")
+@click.option(
+    "--replace",
+    "old_name",
+    metavar="NAME|MEMBER_ID",
+    help="Remove this lost member first, and promote the new one once it has caught up.",
+)
+@wait_option
 @_days_option
 @_names_option
 @_encrypt_option
@@ -177,50 +211,40 @@ def member(
     names: tuple[str, ...],
     *,
     replica: bool,
+    old_name: str | None,
+    wait_seconds: float,
     **switches: bool,
 ) -> None:
     """Write a new member's folder, and add it to the running cluster as a learner.
 
     If the cluster is already waiting for a member at this address, only the folder is written.
     It also gets the --tls-san, --encrypt and --client-certs of the other folders in DIR.
+
+    With --replace, the name and address may stay the same. If the command is interrupted, run it
+    again.
     """
-    [new] = parse_members([address])
-    authority, folder = Authority.load(directory), _new_member_folder(directory, new.name)
-    url, options = new.url(new.peer_port), _member_options(directory, days, names, **switches)
-    with _admin_client(directory) as admin:
-        rows = admin.member_list(linearizable=True).members
-        added = next((row for row in rows if have_common_url([url], row.peerURLs)), None)
-        for row in rows:
-            if row.name and (row is added or row.name == new.name):
-                raise ConfigError(
-                    f"member {row.name} at {','.join(row.peerURLs)} already has this name or "
-                    "address; choose another, or remove it first with 'kvstore member remove'"
-                )
-        if replica and added is not None and not added.isReplica:
-            raise ConfigError(
-                f"member {added.ID:x} at {url} was not added as a replica; omit --replica, or "
-                "remove it first with 'kvstore member remove'"
-            )
-        others = [
-            f"{row.name or f'{row.ID:x}'}={each}"
-            for row in rows
-            if row is not added
-            for each in row.peerURLs
-        ]
-        settings = {
-            "initial-cluster": ",".join([*others, f"{new.name}={url}"]),
-            "initial-cluster-state": "existing",
-        }
-        with files.creating(files.member_files(folder, new, authority, options, settings)):
-            added = added or admin.member_add([url], learner=not replica, replica=replica).member
-    assert added is not None, "the response names the new member"
-    print(f"Added member {added.ID:x}. Copy {folder} to its machine, and start it there:")
-    print(f"  kvstore serve {_config_option(folder)}")
+    [parsed] = parse_members([address])
+    authority, folder = Authority.load(directory), _member_folder(directory, parsed.name)
+    options = _member_options(directory, days, names, **switches)
+    instructions = (
+        f"Copy {folder} to its machine, and start it there:\n"
+        f"  kvstore serve {_config_option(folder)}"
+    )
     if options.encrypt:
-        print(_KEY_ADVICE)
-    if added.isLearner and not added.isReplica:
-        print(f"Then let it vote:\n  {_admin_command(directory, f'member promote {added.ID:x}')}")
-    print(f"Add {new.url(new.client_port)} to the endpoints in your client configurations.")
+        instructions += f"\n{_KEY_ADVICE}"
+    with _admin_client(directory) as admin:
+        joining = JoiningMember(admin, folder, parsed, authority, options, is_replica=replica)
+        if old_name is None:
+            added = joining.add()
+            print(f"Added member {added.ID:x}. {instructions}")
+            if added.isLearner and not added.isReplica:
+                command = _admin_command(directory, f"member promote {added.ID:x}")
+                print(f"Then let it vote:\n  {command}")
+        else:
+            endpoints = _admin_settings(directory)["endpoints"].split(",")
+            new = joining.take_place_of(old_name, endpoints)
+            Succession(admin, new, wait_seconds, instructions).run()
+    print(f"Add {parsed.url(parsed.client_port)} to the endpoints in your client configurations.")
 
 
 @init.command()
@@ -415,11 +439,9 @@ def _hash(password: str) -> str:
     return hash_password(password, secrets.token_bytes(SALT_BYTES), BCRYPT_COST)
 
 
-def _new_member_folder(directory: Path, name: str) -> Path:
+def _member_folder(directory: Path, name: str) -> Path:
     if name.casefold() in (files.CLIENTS, files.ADMIN_FILE, CA_FILE, CA_KEY_FILE, NEXT_CA_FILE):
         raise ConfigError(f"the member name {name} is reserved; choose another")
-    if (directory / name).exists():
-        raise ConfigError(f"{directory / name} already exists; nothing was changed")
     return directory / name
 
 

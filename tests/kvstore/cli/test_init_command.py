@@ -113,6 +113,16 @@ def test_start_command_after_a_restore_repeats_the_overriding_flags(run, prod, t
     assert f"start it with: kvstore serve {' '.join(flags)} …" in error
 
 
+def test_member_in_place_of_the_directory_is_rejected(run, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    for arguments in (MEMBERS, MEMBERS[:1], ("cluster", *MEMBERS), ("member", MEMBERS[0])):
+        code, _, error = run("init", *arguments)
+        assert (code, "DIR is missing" in error) == (2, True)
+    assert contents(tmp_path) == {}
+    assert run("init", "./env=prod", MEMBERS[0])[0] == 0
+    assert run("init", "renew", "env=prod")[0] == 0
+
+
 def test_only_ca_certificates_are_readable_by_others(prod):
     assert {path.name for path in (prod, *prod.rglob("*")) if path.stat().st_mode & 0o077} <= {
         "ca.pem"
@@ -127,7 +137,8 @@ def test_client_port_certificate_is_not_a_peer_certificate(prod):
     assert check_handshake(server_context(other), dial_context(peer), "10.0.0.1")
 
 
-def test_existing_files_are_never_overwritten(run, prod):
+def test_existing_files_are_never_overwritten(run, fake, prod):
+    fake.responses["member_list"] = MemberListResponse(members=[Member(1, "n1")])
     assert run("init", "client", str(prod), "web")[0] == 0
     assert "password" not in from_file(prod / "clients/web/client.yaml")
     before = contents(prod)

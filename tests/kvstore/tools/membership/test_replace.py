@@ -6,9 +6,9 @@ from typing import cast
 import click
 import pytest
 
-from kvstore.cli.admin.replace import Addition, Replacement
 from kvstore.client import Client
 from kvstore.errors import ErrorKind, KvError
+from kvstore.tools.membership.replace import Addition, Replacement
 from kvstore.types import Member, ResponseHeader, StatusResponse
 
 VOTERS = [

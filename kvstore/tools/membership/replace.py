@@ -47,7 +47,8 @@ def start_instructions(name: str, member: Member, members: Sequence[Member]) -> 
         f"Start it with an empty data directory (--data-dir) and client URLs of your choice "
         f"(--listen-client-urls, --advertise-client-urls):\n\n  {command}\n\n"
         "If it has a configuration file, such as one from 'kvstore init', add --config-file FILE, "
-        "which provides its data directory, client URLs and certificates.\n"
+        "which provides its data directory, client URLs and certificates. Under systemd, add "
+        "KVSTORE_INITIAL_CLUSTER_STATE=existing to /etc/default/kvstore, and restart the unit.\n"
     )
 
 
@@ -149,7 +150,7 @@ class Replacement:
     def _report(self, message: str) -> None:
         if message != self._last_message:
             self._last_message = message
-            print(message, flush=True)
+            click.echo(message)
 
     def _step(self, members: list[Member]) -> bool:
         """Perform one step, and return whether the replacement is complete."""
@@ -174,7 +175,10 @@ class Replacement:
             self._added_id = added.member.ID
             self._report(f"added member {added.member.ID:x} as a {self._role}")
 
-    def _resume_command(self, peer_urls: Sequence[str]) -> str:
+    def _how_to_start(self, new: Member, members: list[Member], /) -> str:
+        return start_instructions(self.name, new, members)
+
+    def _resume_command(self, peer_urls: Sequence[str], /) -> str:
         member = shlex.quote(self.name)
         urls = ",".join(peer_urls) or "http://HOST:2380"
         flag = " --replica" if self._is_replica else ""
@@ -192,7 +196,7 @@ class Replacement:
             "--replica if it was a replica): " + self._resume_command(urls)
         )
 
-    def _find_old(self, members: list[Member]) -> Member | None:
+    def _find_old(self, members: list[Member], /) -> Member | None:
         for row in members:
             if row.ID not in self._removed and self._member in (row.name, f"{row.ID:x}"):
                 return row
@@ -274,7 +278,7 @@ class Replacement:
         if not new.name:
             if self._new_member_id != new.ID:
                 self._new_member_id = new.ID
-                print(f"\n{start_instructions(self.name, new, members)}", flush=True)
+                click.echo(f"\n{self._how_to_start(new, members)}")
             self._report(f"waiting for member {new.ID:x} to start")
             return False
         if new.isReplica:

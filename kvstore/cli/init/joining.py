@@ -1,0 +1,166 @@
+"""``kvstore init member``: keeps a cluster's directory in step with a membership change."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Sequence
+from pathlib import Path
+
+from kvstore.cli.init import files, member_folders, rotation
+from kvstore.cli.init.addresses import MemberAddress, check_name
+from kvstore.client import Client, UnreachableError
+from kvstore.errors import ConfigError, ErrorKind, KvError
+from kvstore.member.config.urls import have_common_url
+from kvstore.tools.authority import Authority
+from kvstore.tools.common.consequences.cluster import CERTIFICATE_STAYS_VALID
+from kvstore.tools.membership.new_machine import NewMachine, check_unclaimed, find_lost
+from kvstore.types import Member
+
+
+class JoiningMember:
+    """A member that is about to get a folder and join a running cluster."""
+
+    def __init__(
+        self,
+        admin: Client,
+        folder: Path,
+        address: MemberAddress,
+        authority: Authority,
+        options: files.MemberOptions,
+        *,
+        is_replica: bool,
+    ) -> None:
+        self._admin = admin
+        self._folder = folder
+        self._address = address
+        self._authority = authority
+        self._options = options
+        self._is_replica = is_replica
+
+    def add(self) -> Member:
+        """Write the folder, and add the member unless the cluster is already waiting for it."""
+        folder = self._folder
+        try:
+            members, new = self._look_up()
+        except UnreachableError as error:
+            if not folder.exists():
+                raise
+            raise ConfigError(
+                f"{folder} already exists, and its member may still be in the cluster: {error}"
+            ) from error
+        check_unclaimed(new, members)
+        if folder.exists():
+            member_folders.obsolete_config(folder, members)
+            _move_aside(folder)
+            _warn_of_certificate()
+        with files.creating(self._contents(members, new)):
+            return new.listed or self._add(new)
+
+    def take_place_of(self, old_name: str, endpoints: Sequence[str]) -> NewMachine:
+        """Remove a lost member, and prepare the directory for its replacement.
+
+        The replacement is added last, so its folder is complete if the cluster lists it.
+
+        Args:
+            old_name: The lost member's name, or its ID in hexadecimal.
+            endpoints: The endpoints in the admin configuration.
+        """
+        check_name(old_name)
+        directory = self._folder.parent
+        folders = {folder.name: folder for folder in rotation.member_folders(directory)}
+        members, new = self._look_up()
+        old = find_lost(
+            self._admin,
+            members,
+            old_name,
+            new,
+            has_folder=old_name in folders,
+            is_resumed=member_folders.archive_of(directory / old_name).exists(),
+        )
+        members = [row for row in members if row is not old]
+        if new.listed is old:
+            new = new._replace(listed=None)
+        obsolete = {folders.get(old.name if old else old_name), self._folder}
+        contents = self._contents(members, new)
+        if self._has_folder(new):
+            obsolete.remove(self._folder)
+            contents = {}
+        moved = sorted(folder for folder in obsolete if folder and folder.exists())
+        old_urls = set(old.clientURLs if old else ())
+        for folder in moved:
+            others = [row for row in members if row is not new.listed]
+            old_urls.update(member_folders.obsolete_config(folder, others).advertise_client_urls)
+        old_urls.difference_update(url for row in members for url in row.clientURLs)
+        admin_file = directory / files.ADMIN_FILE
+        admin_text = member_folders.with_endpoints(admin_file, _updated(endpoints, old_urls, new))
+
+        member_folders.create_archive(directory / old_name)
+        if old is not None:
+            self._admin.member_remove(old.ID)
+            print(f"Removed member {old.ID:x} ({old.name}).")
+        _warn_of_certificate()
+        if admin_text != admin_file.read_bytes():
+            files.replace(admin_file, admin_text)
+            print(f"Updated the endpoints in {admin_file}.")
+        for folder in moved:
+            _move_aside(folder)
+        with files.creating(contents):
+            return new
+
+    def _look_up(self) -> tuple[list[Member], NewMachine]:
+        address = self._address
+        peer_url, client_url = address.url(address.peer_port), address.url(address.client_port)
+        members = self._admin.member_list(linearizable=True).members
+        listed = next((row for row in members if have_common_url([peer_url], row.peerURLs)), None)
+        return members, NewMachine(address.name, peer_url, client_url, self._is_replica, listed)
+
+    def _has_folder(self, new: NewMachine) -> bool:
+        """Return whether an earlier run wrote the folder, which may be in use by now."""
+        if new.listed is None:
+            return False
+        return bool(new.listed.name) or member_folders.is_for_joining(self._folder, new.peer_url)
+
+    def _contents(self, members: Sequence[Member], new: NewMachine) -> dict[Path, bytes]:
+        others = [
+            f"{row.name or f'{row.ID:x}'}={url}"
+            for row in members
+            if row is not new.listed
+            for url in row.peerURLs
+        ]
+        settings = {
+            "initial-cluster": ",".join([*others, f"{new.name}={new.peer_url}"]),
+            "initial-cluster-state": "existing",
+        }
+        return files.member_files(
+            self._folder, self._address, self._authority, self._options, settings
+        )
+
+    def _add(self, new: NewMachine) -> Member:
+        try:
+            added = self._admin.member_add(
+                [new.peer_url], learner=not new.is_replica, replica=new.is_replica
+            ).member
+        except KvError as error:
+            if error == ErrorKind.UNHEALTHY.error():
+                error.hint = (
+                    "a member is down ('kvstore doctor' names it); start it or, if its machine is "
+                    "lost, repeat this command with --replace NAME"
+                )
+            raise
+        assert added is not None, "the response names the new member"
+        return added
+
+
+def _updated(endpoints: Sequence[str], old_urls: set[str], new: NewMachine) -> list[str]:
+    """Drop the old endpoints, and put the new one last because it is not running yet."""
+    dropped = {url.removeprefix("https://") for url in (*old_urls, new.client_url)}
+    kept = [url for url in map(str.strip, endpoints) if url.removeprefix("https://") not in dropped]
+    return [*kept, new.client_url]
+
+
+def _move_aside(folder: Path) -> None:
+    print(f"Moved {folder} to {member_folders.move_aside(folder)}.")
+
+
+def _warn_of_certificate() -> None:
+    print(f"warning: {CERTIFICATE_STAYS_VALID}", file=sys.stderr)

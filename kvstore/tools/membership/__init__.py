@@ -1,0 +1,1 @@
+"""Membership changes that take several steps, and can be resumed."""

@@ -1,0 +1,147 @@
+"""``kvstore init member --replace``, against a fake cluster."""
+
+from __future__ import annotations
+
+import itertools
+from contextlib import nullcontext
+from types import SimpleNamespace
+
+import pytest
+from msgspec.structs import replace
+
+from kvstore.cli.init import commands, member_folders
+from kvstore.client.config import from_file
+from kvstore.errors import ErrorKind
+from kvstore.tools.doctor.models import MemberHealth
+from kvstore.types import Member
+from tests.kvstore.cli.test_init_command import config_of, contents
+from tests.kvstore.tools.membership.test_replace import FakeCluster
+
+NEW_ID = 32
+
+
+def member(number: int, **fields: bool) -> Member:
+    host = f"https://10.0.0.{number}"
+    return Member(number, f"n{number}", (f"{host}:2380",), (f"{host}:2379",), **fields)
+
+
+class SlowCluster(FakeCluster):
+    """A cluster whose new member starts only on request."""
+
+    def member_add(self, urls, *, learner, replica):
+        self.calls.append("add")
+        self.members[NEW_ID] = Member(NEW_ID, "", tuple(urls), (), learner, isReplica=replica)
+        return SimpleNamespace(member=self.members[NEW_ID])
+
+    def member_promote(self, member: int) -> None:
+        super().member_promote(member)
+        self.members[member] = replace(self.members[member], isLearner=False)
+
+    def start(self, name: str) -> None:
+        row = self.members[NEW_ID]
+        urls = (row.peerURLs[0].replace("2380", "2379"),)
+        self.members[NEW_ID] = replace(row, name=name, clientURLs=urls)
+        self.running.add(NEW_ID)
+
+    def diagnose(self, *_: object, **__: object) -> SimpleNamespace:
+        rows = [MemberHealth(id=f"{it:x}", reachable=it in self.running) for it in self.members]
+        return SimpleNamespace(members=rows)
+
+
+@pytest.fixture
+def cluster(run, tmp_path, monkeypatch):
+    """Return a cluster in ``tmp_path`` whose member n3 is dead."""
+    cluster = SlowCluster([member(1), member(2), member(3)], {1, 2})
+    monkeypatch.setattr(commands, "BCRYPT_COST", 4)
+    monkeypatch.setattr(commands, "_admin_client", lambda _: nullcontext(cluster))
+    monkeypatch.setattr("kvstore.tools.doctor.diagnose.diagnose", cluster.diagnose)
+    assert run("init", str(tmp_path), "n1=10.0.0.1", "n2=10.0.0.2", "n3=10.0.0.3")[0] == 0
+    return cluster
+
+
+def fail(*_: object, **__: object) -> None:
+    raise ErrorKind.UNHEALTHY.error()
+
+
+@pytest.mark.parametrize("failing", ["member_remove", "move_aside", "member_add"])
+@pytest.mark.parametrize(("name", "host"), [*itertools.product(("n3", "n4"), ("10.0.0.3", "new"))])
+def test_same_command_continues_after_every_step(run, cluster, tmp_path, name, host, failing):
+    command = ("init", "member", str(tmp_path), f"{name}={host}", "--replace=n3", "--wait=0s")
+    admin, old_key = from_file(tmp_path / "admin.yaml"), (tmp_path / "n3/peer.pem").read_bytes()
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(member_folders if failing == "move_aside" else cluster, failing, fail)
+        assert run(*command)[0] == 1
+    code, _, error = run(*command)
+    assert (code, "stays valid" in error, "the same command again" in error) == (1, True, True)
+    written = contents(tmp_path)
+    assert b"waiting for member 20 to start" in run(*command)[1]
+    cluster.start(name)
+    assert (run(*command)[0], run(*command)[0]) == (0, 0)
+    assert cluster.calls == ["remove 3", "add", "promote 20"]
+    assert contents(tmp_path) == written
+    assert (tmp_path / ".replaced/n3/1/peer.pem").read_bytes() == old_key
+    assert set(config_of(tmp_path / name).initial_cluster) == {"n1", "n2", name}
+    endpoints = admin["endpoints"].replace("10.0.0.3", host)
+    assert from_file(tmp_path / "admin.yaml") == admin | {"endpoints": endpoints}
+    assert b".replaced" not in run("init", "renew", str(tmp_path))[1]
+
+
+@pytest.mark.parametrize(
+    ("arguments", "expected"),
+    [
+        ("n4=new --replace=n2", "still responds"),
+        ("n2=10.0.0.2 --replace=n2", "still responds"),
+        ("n4=new --replace=n9", "no member n9"),
+        ("n4=new --replace=../n3", "invalid name"),
+        ("n2=new --replace=n3", "already exists"),
+        ("n4=10.0.0.2 --replace=n3", "already exists"),
+        ("n4=10.0.0.2:2379:9 --replace=n3", "already exists"),
+        ("notes=new --replace=n3", "already exists"),
+        ("n4=new --replace=n3 --replica", "omit --replica"),
+        ("n4=new --replace=n5", "pass --replica"),
+        ("n3=new", "--replace n3"),
+    ],
+)
+def test_rejected_replacement_changes_nothing(run, cluster, tmp_path, arguments, expected):
+    cluster.members[5] = member(5, isLearner=True, isReplica=True)
+    (tmp_path / "notes").mkdir()
+    before = contents(tmp_path)
+    code, _, error = run("init", "member", str(tmp_path), *arguments.split())
+    assert (code, expected in error) == (2, True), error
+    assert (cluster.calls, contents(tmp_path)) == ([], before)
+    assert not (tmp_path / ".replaced").exists()
+
+
+def test_nothing_is_removed_while_another_learner_waits(run, cluster, tmp_path):
+    cluster.members[5] = member(5, isLearner=True)
+    assert "member promote 5" in run("init", "member", str(tmp_path), "n4=new", "--replace=3")[2]
+    assert cluster.calls == []
+
+
+def test_replica_is_replaced_by_id_and_not_promoted(run, cluster, tmp_path):
+    cluster.members[3] = member(3, isLearner=True, isReplica=True)
+    command = ("init", "member", str(tmp_path), "n4=new", "--replace=3", "--replica", "--wait=0s")
+    run(*command)
+    cluster.start("n4")
+    assert (run(*command)[0], cluster.calls) == (0, ["remove 3", "add"])
+    assert cluster.members[NEW_ID].isReplica
+    assert not (tmp_path / "n3").exists()
+
+
+def test_addition_beside_a_dead_member_suggests_replacing_it(run, cluster, tmp_path):
+    cluster.member_add = fail
+    assert "--replace NAME" in run("init", "member", str(tmp_path), "n4=new")[2]
+
+
+def test_name_of_a_former_member_can_be_added_once(run, cluster, tmp_path):
+    del cluster.members[3]
+    assert run("init", "member", str(tmp_path), "n3=new")[0] == 0
+    assert config_of(tmp_path / "n3").initial_cluster_state == "existing"
+    assert "already exists" in run("init", "member", str(tmp_path), "n3=other")[2]
+
+
+@pytest.mark.parametrize("old", [" a,b", " [a, b]", "\n- a\n- b", "\n  - 'a'", " >\n  a"])
+def test_new_endpoints_keep_the_rest_of_the_file(tmp_path, old):
+    text = "# né\nendpoints:{}\n# comment\npassword: 0123\n"
+    (path := tmp_path / "admin.yaml").write_text(text.format(old), "utf-8")
+    assert member_folders.with_endpoints(path, ["c"]).decode() == text.format(' ["c"]')
