@@ -76,12 +76,12 @@ class Site:
 
 
 @contextlib.contextmanager
-def repeating(work: Callable[[], None]) -> Iterator[None]:
+def repeating(work: Callable[[], None], pause_seconds: float = 0.01) -> Iterator[None]:
     """Repeat work in a thread during the block, and raise its first error."""
     done = threading.Event()
 
     def repeat() -> None:
-        while not done.wait(0.01):
+        while not done.wait(pause_seconds):
             work()
 
     with ThreadPoolExecutor(1) as pool:

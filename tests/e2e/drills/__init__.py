@@ -1,0 +1,1 @@
+"""Drills: the documented recovery procedures, run on a cluster from ``kvstore init``."""

@@ -1,0 +1,110 @@
+"""An operator who types the commands of the documentation.
+
+A command marked ``# on n2`` runs on that machine, and any other on the operator's. All machines
+have one user, so the options that change the user or the owner are dropped.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import subprocess
+import sys
+from collections.abc import Iterable, Mapping
+from pathlib import Path
+from typing import Final
+
+from tests.e2e.drills.machine import ROOT, Machine
+from tests.e2e.processes import READY_SECONDS, environment, wait_for
+
+_COMMAND: Final = re.compile(r"^ *\$ (.*)$", re.MULTILINE)
+_OTHER_USER: Final = re.compile("runuser -u kvstore -- |--chown=kvstore:kvstore |-[og] kvstore ")
+_REMOTE_PATH: Final = re.compile(r"root@([^:]+):")
+_WAITING: Final = re.compile(r"waiting for member \w+ to start")
+
+
+def blocks(page: str, heading: str) -> list[list[str]]:
+    """Return the commands of each console block in a section of a page."""
+    text = (ROOT / "docs" / page).read_text("utf-8").replace("\\\n", "")
+    section = text.split(f"\n## {heading}\n")[1].split("\n## ")[0]
+    return [_COMMAND.findall(it) for it in re.findall("```console(.*?)```", section, re.DOTALL)]
+
+
+class Terminal:
+    """One running command, whose prompt is confirmed."""
+
+    def __init__(self, command: str, output: Path) -> None:
+        self._output = output
+        self._keyboard, terminal = os.openpty()
+        os.write(self._keyboard, b"y\n")
+        variables = {
+            "KVSTORE_CONFIG": "prod/admin.yaml",
+            "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
+        }
+        with output.open("wb") as sink:
+            self._process = subprocess.Popen(
+                ["bash", "-euo", "pipefail", "-c", command],
+                stdin=terminal,
+                stdout=sink,
+                stderr=sink,
+                cwd=output.parent,
+                env=environment() | variables,
+            )
+        os.close(terminal)
+
+    def waits_for_member(self) -> bool:
+        """Wait until the command exits or waits for a member, and return whether it waits."""
+        wait_for(
+            "the command exits or waits",
+            lambda: self._process.poll() is not None or _WAITING.search(self._output.read_text()),
+            READY_SECONDS,
+        )
+        return self._process.poll() is None
+
+    def finish(self) -> str:
+        """Wait for the command to succeed, and return its output."""
+        code = self._process.wait(READY_SECONDS)
+        os.close(self._keyboard)
+        output = self._output.read_text()
+        sys.stdout.write(output)
+        assert code == 0, f"exit code {code} of {self._process.args!r}"
+        return output
+
+
+class Operator:
+    """Runs commands in the directory that has ``prod`` and the machines' roots."""
+
+    def __init__(self, directory: Path, machines: Mapping[str, Machine]) -> None:
+        self._directory = directory
+        self._machines = machines
+        self._terminals = 0
+
+    def follow(self, page: str, heading: str) -> str:
+        """Run every console block of a section, and return the output."""
+        return "".join(self.run(block) for block in blocks(page, heading))
+
+    def run(self, lines: Iterable[str]) -> str:
+        """Run commands in order. One that waits for a new member keeps its own terminal."""
+        waiting, output = [], ""
+        for line in lines:
+            sys.stdout.write(f"$ {line}\n")
+            command, _, place = _OTHER_USER.sub("", line).partition("# on ")
+            machines = [self._machines[name] for name in re.findall(r"n\d", place)]
+            if command.startswith("systemctl "):
+                assert machines, f"the docs do not say where to run: {line}"
+                for machine in machines:
+                    machine.systemctl(*command.split()[1:])
+                continue
+            for each in [it.localize(command) for it in machines] or [self._local(command)]:
+                self._terminals += 1
+                terminal = Terminal(each, self._directory / f"terminal-{self._terminals}")
+                if terminal.waits_for_member():
+                    waiting.append(terminal)
+                else:
+                    output += terminal.finish()
+        return output + "".join(terminal.finish() for terminal in waiting)
+
+    @staticmethod
+    def _local(command: str) -> str:
+        assert " /" not in command, f"the docs do not say where to run: {command}"
+        return _REMOTE_PATH.sub(r"./\1", command)

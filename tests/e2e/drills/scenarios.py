@@ -1,0 +1,216 @@
+"""The drills. ``test_drills.py`` runs each one in namespaces of its own."""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+import subprocess
+import sys
+from contextlib import suppress
+from pathlib import Path
+from typing import Final, cast
+
+from kvstore import connect
+from kvstore.cli.init import rotation
+from kvstore.errors import KvError
+from kvstore.tools.authority import Authority
+from tests.e2e.drills.machine import ROOT, Machine
+from tests.e2e.drills.operator import blocks
+from tests.e2e.drills.site import Site
+from tests.e2e.processes import READY_SECONDS, wait_for
+
+MEMBERSHIP: Final = "operations/membership.md"
+RECOVERY: Final = "operations/recovery.md"
+UPGRADES: Final = "operations/upgrades.md"
+
+
+def wait_refusal(machine: Machine, reason: str) -> None:
+    """Wait until the unit has failed for this reason."""
+    wait_for(reason, lambda: machine.failures and reason in machine.journal(), READY_SECONDS)
+
+
+def for_member(name: str, lines: list[str]) -> list[str]:
+    """Adapt the commands for n2 to another member."""
+    return [line.replace("n2", name).replace("10.0.0.2", f"10.0.0.{name[1]}") for line in lines]
+
+
+def lost_disk(site: Site) -> None:
+    with site.in_production():
+        n2 = site.machines["n2"]
+        n2.lose_disk()
+        n2.boot()
+        wait_refusal(n2, "is known to its cluster")
+        assert "'kvstore member replace n2'" in site.first_advice("quorum-at-risk")
+        site.operator.follow(MEMBERSHIP, "Replacing a member that lost its disk")
+
+
+def dead_machine(site: Site) -> None:
+    """The spare machine is first started as a clone of n3, by mistake."""
+    with site.in_production():
+        n3, n4 = site.machines["n3"], site.machines["n4"]
+        n3.systemctl("stop")
+        shutil.copytree(n3.root, n4.root, dirs_exist_ok=True)
+        n3.systemctl("start")
+        site.operator.run(["sed -i '\\,^listen,s,0.3:,0.4:,' /etc/kvstore/kvstore.yaml # on n4"])
+        n4.boot()
+        wait_refusal(n4, "is a copy")
+        n4.lose_disk()
+        assert not n3.failures
+
+        n3.cut_power()
+        assert "init member DIR NAME=HOST --replace n3" in site.first_advice("quorum-at-risk")
+        [commands] = blocks(MEMBERSHIP, "Replacing a dead machine")
+        assert "stays valid" in site.operator.run(commands)
+        assert "is a voting member" in site.operator.run(commands[:1])
+
+
+def _recover(site: Site) -> None:
+    stop, recover, replace = blocks(RECOVERY, "Recovering from a surviving member")
+    assert "'systemctl start kvstore'" in site.operator.run(stop + recover)
+    assert "init member DIR NAME=HOST --replace NAME" in site.first_advice("single-voter")
+    for name in ("n2", "n3"):
+        site.operator.run(for_member(name, replace))
+
+
+def lost_majority(site: Site) -> None:
+    """n2 is reinstalled while the survivor is down, and n3 while it runs."""
+    with site.in_production():
+        n1, n2, n3 = site.founders
+        n2.lose_disk()
+        n3.lose_disk()
+        n1.cut_power()
+        n2.boot()
+        wait_for("a blank log", lambda: "log at index 0" in n2.output(), READY_SECONDS)
+        n1.boot()
+        wait_refusal(n2, "its log is empty")
+        n3.boot()
+        wait_refusal(n3, "is known to its cluster")
+        assert "'kvstore recover'" in site.first_advice("quorum-lost")
+        n1.cut_power()
+        for machine in (n2, n3):
+            wait_refusal(machine, "an earlier start found that the cluster exists")
+        _recover(site)
+
+
+def lost_majority_with_the_survivor_down(site: Site) -> None:
+    """No reinstalled machine ever learns of the cluster."""
+    with site.in_production():
+        n1, n2, n3 = site.founders
+        n1.cut_power()
+        n2.lose_disk()
+        n3.lose_disk()
+        assert "'kvstore recover'" in site.first_advice("no-endpoint")
+        n2.boot()
+        wait_for("a blank log", lambda: "log at index 0" in n2.output(), READY_SECONDS)
+        _recover(site)
+
+
+def restore(site: Site) -> None:
+    """The first attempt skips the first step, and omits ``--data-dir``."""
+    with site.in_production():
+        site.operator.run(["kvstore snapshot save backup.db"])
+        for machine in site.founders:
+            machine.lose_disk()
+        assert "'kvstore snapshot restore'" in site.first_advice("no-endpoint")
+        _, copy, [command], _ = blocks(RECOVERY, "Restoring")
+        site.operator.run([*copy, re.sub(r"--data-dir=\S+|, n2 and n3", "", command)])
+        site.founders[0].boot()
+        wait_refusal(site.founders[0], "would create an empty cluster")
+        site.operator.follow(RECOVERY, "Restoring")
+
+
+def expired_certificates(site: Site) -> None:
+    """Open connections outlive a certificate, so two members also restart."""
+    with site.in_production():
+        prod = site.directory / "prod"
+        five_seconds = cast("int", 5 / 86_400)
+        rotation.reissue(Authority.load(prod), rotation.member_folders(prod), five_seconds)
+        [commands] = blocks("operations/tls.md", "Renew certificates")
+        site.operator.run(commands[1:])
+
+        def has_expired() -> bool:
+            advice = site.first_advice("certificate-ends")
+            assert "'kvstore init renew DIR'" in advice
+            return advice.endswith("$ kvstore init renew DIR")
+
+        wait_for("the expiry", has_expired, READY_SECONDS, interval=2.0)
+        for machine in site.founders[1:]:
+            machine.cut_power()
+            machine.boot()
+        wait_for("a failure", lambda: "expired" in site.founders[1].output(), READY_SECONDS)
+        assert has_expired()
+        site.operator.run(commands)
+
+
+def full_disk(site: Site) -> None:
+    with site.in_production(), connect(config=site.admin_file) as admin:
+        for machine in site.founders:
+            with suppress(OSError), (machine.root / "var/tmp/export.tar").open("wb") as file:
+                file.write(bytes(shutil.disk_usage(machine.data_dir).free))
+
+        def is_rejected() -> bool:
+            try:
+                admin.put("load", bytes(100_000))
+            except KvError as error:
+                return "space exceeded" in error.message
+            return False
+
+        wait_for("the NOSPACE alarm", is_rejected, READY_SECONDS, interval=0.1)
+        advice = site.first_advice("no-space")
+        assert ("Free or add space" in advice, "keys" in advice) == (True, False)
+        [commands] = blocks("runbooks/space.md", "KvstoreDiskFull")
+        for machine in site.founders:
+            assert "export.tar" in site.operator.run(for_member(machine.name, commands))
+
+
+def upgrade(site: Site) -> None:
+    with site.in_production(site.directory / "former"):
+        prepare, restart = blocks(UPGRADES, "Rolling upgrade")
+        assert site.first_advice("client-version-differs").endswith("$ kvstore upgrade status")
+        site.operator.run(prepare)
+
+        def next_step() -> str:
+            step = site.operator.run(restart[-1:]).partition("Next: ")[2]
+            return "" if step.startswith("wait") else step
+
+        for _ in site.founders:
+            step = wait_for("the next step", next_step, READY_SECONDS, interval=1.0)
+            [name] = re.findall(r"^install \S+ on (\w+)", step)
+            site.machines[name].install(ROOT)
+            site.operator.run(for_member(name, restart[:-1]))
+        assert "upgrade finalize" in wait_for("the end", next_step, READY_SECONDS, interval=1.0)
+        assert site.first_advice("upgrade-not-finalized").endswith("$ kvstore upgrade finalize")
+        assert "Raised the state format" in site.operator.follow(UPGRADES, "Finalizing")
+
+
+DRILLS: Final = {
+    drill.__name__: drill
+    for drill in (
+        lost_disk,
+        dead_machine,
+        lost_majority,
+        lost_majority_with_the_survivor_down,
+        restore,
+        expired_certificates,
+        full_disk,
+        upgrade,
+    )
+}
+
+
+def main(name: str, directory: str) -> None:
+    """Run a drill. Its processes and volumes end with the namespaces."""
+    assert os.getpid() == 1, "a drill needs namespaces of its own: run test_drills.py"
+    subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
+    site = Site(Path(directory))
+    try:
+        DRILLS[name](site)
+    except BaseException:
+        for machine in site.machines.values():
+            sys.stdout.write(f"--- {machine.name}\n{machine.journal()}\n")
+        raise
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])

@@ -1,0 +1,138 @@
+"""A production cluster with a service, and the checks that every drill makes."""
+
+from __future__ import annotations
+
+import ssl
+import sys
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from http.client import HTTPException, HTTPSConnection
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from kvstore import connect
+from kvstore.client.config import from_file
+from kvstore.tools.doctor.models import MemberHealth, Problem
+from tests.e2e.commands import kvstore
+from tests.e2e.drills.machine import ROOT, Machine
+from tests.e2e.drills.operator import Operator, blocks
+from tests.e2e.processes import READY_SECONDS, wait_for
+from tests.e2e.test_init import repeating
+
+PREFIX: Final = "config/shop/"
+KNOWN_KEY: Final = f"{PREFIX}known"
+PAUSE_SECONDS: Final = 0.3
+_DEPLOYMENT: Final = "operations/deployment.md"
+_OF_A_BUSY_HOST: Final = ("leader-changes", "member-slow", "own-clock-differs")
+"""Findings about the load of the test, rather than about the drill."""
+
+
+class Report(msgspec.Struct):
+    """The output of ``kvstore doctor -w json``."""
+
+    problems: list[Problem]
+    warnings: list[Problem]
+    members: list[MemberHealth]
+
+
+class Site:
+    """The machines n1 to n3 of the deployment guide, and a spare, n4."""
+
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
+        self.admin_file = directory / "prod/admin.yaml"
+        self.machines = {f"n{number}": Machine(directory, number) for number in range(1, 5)}
+        self.founders = list(self.machines.values())[:3]
+        self.operator = Operator(directory, self.machines)
+        self._token = ""
+        # The check for empty stores must also work while the certificates are expired.
+        self._tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        self._tls.check_hostname, self._tls.verify_mode = False, ssl.CERT_NONE
+
+    @contextmanager
+    def in_production(self, source: Path = ROOT) -> Iterator[None]:
+        """Start the cluster and a service, and check both during and after the block."""
+        self._deploy(source)
+        client_file = self.directory / "prod/clients/shop/client.yaml"
+        self._token = from_file(client_file)["token"]
+        with (
+            connect(config=client_file) as service,
+            service.mirror(PREFIX) as watched,
+            repeating(self._check_not_empty, PAUSE_SECONDS),
+        ):
+            yield
+            report = self.wait_healthy()
+            assert [member.votes for member in report.members] == [True] * 3
+            for member in report.members:
+                assert self._get(self.machines[member.name], f"/v1/kv/{KNOWN_KEY}") == 200
+            # The first write may arrive with a reload, but the second needs a working watch.
+            self.put(f"{PREFIX}first")
+            wait_for("the first write", lambda: len(watched) == 2, READY_SECONDS)
+            self.put(f"{PREFIX}second")
+            wait_for("the second write", lambda: len(watched) == 3, READY_SECONDS)
+
+    def put(self, key: str) -> None:
+        """Write a key as root."""
+        with connect(config=self.admin_file, timeout=READY_SECONDS) as admin:
+            admin.put(key, "value")
+
+    def first_advice(self, problem_id: str) -> str:
+        """Wait until ``doctor`` puts this finding first, and return its advice and command."""
+
+        def poll() -> Problem | None:
+            report = self._doctor()
+            first = [*report.problems, *report.warnings][:1]
+            return next((each for each in first if each.id == problem_id), None)
+
+        first = wait_for(f"doctor begins with {problem_id}", poll, READY_SECONDS, interval=1.0)
+        return f"{first.advice} $ {first.command}"
+
+    def wait_healthy(self) -> Report:
+        """Wait until ``doctor`` finds no problem."""
+
+        def poll() -> Report | None:
+            report = self._doctor()
+            return None if report.problems else report
+
+        return wait_for("doctor finds no problem", poll, READY_SECONDS, interval=1.0)
+
+    def _doctor(self) -> Report:
+        done = kvstore("doctor", "-w", "json", environ={"KVSTORE_CONFIG": str(self.admin_file)})
+        report = msgspec.json.decode(done.stdout, type=Report)
+        report.problems = [each for each in report.problems if each.id not in _OF_A_BUSY_HOST]
+        sys.stdout.write(f"doctor: {[each.title for each in report.problems]}\n")
+        return report
+
+    def _deploy(self, source: Path) -> None:
+        [init, *_], client, *_ = blocks(_DEPLOYMENT, "Create a cluster")
+        self.operator.run([init])
+        for machine in self.machines.values():
+            machine.install(source)
+        for machine in self.founders:
+            self.operator.run([f"rsync -r prod/{machine.name}/ root@{machine.host}:/etc/kvstore/"])
+            machine.boot()
+        for machine in self.founders:
+            machine.systemctl("start")
+        self.put(KNOWN_KEY)
+        self.operator.run(client)
+
+    def _check_not_empty(self) -> None:
+        """Check every machine. An empty cluster is ready, but does not know the token."""
+        for machine in self.machines.values():
+            path = f"/v1/kv/{KNOWN_KEY}?serializable=true"
+            status = self._get(machine, path)
+            assert status not in (400, 404), f"{machine.name} responds with {status}"
+            if status == 401 and self._get(machine, "/readyz") == 200:
+                assert self._get(machine, path) != 401, f"{machine.name} serves an empty store"
+
+    def _get(self, machine: Machine, path: str) -> int:
+        """Return the status of a request with the service's token, or 0 without a response."""
+        connection = HTTPSConnection(machine.host, 2379, timeout=10, context=self._tls)
+        with closing(connection):
+            try:
+                connection.request("GET", path, headers={"Authorization": f"Bearer {self._token}"})
+                return connection.getresponse().status
+            except (OSError, HTTPException):
+                return 0
