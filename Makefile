@@ -218,7 +218,7 @@ test-pythons: ## Run the tests on Python 3.11 and 3.14 (PYTHONS="3.12 /path/to/p
 	if [ -n "$$failed" ]; then echo "failed:$$failed" >&2; exit 1; fi
 
 ##@ Maintenance
-.PHONY: setup generators docs lock manifests clean help
+.PHONY: setup generators docs screenshots lock manifests clean help
 setup: $(DEV_STAMP) ## Create the development environment
 
 generators: | $(GENERATORS)/bin/python ## Install the OpenAPI client generators that the tests use (needs Go)
@@ -232,6 +232,9 @@ docs: $(DOCS_STAMP) ## Build the searchable documentation site into site/
 		| tar -x -C .make/pages
 	@NO_MKDOCS_2_WARNING=1 $(DOCS)/bin/mkdocs build --strict
 	@echo 'To browse it: $(DOCS)/bin/python -m http.server --bind 127.0.0.1 --directory site'
+
+screenshots: $(DEV_STAMP) ## Take the console's screenshots for docs/guides (needs Chromium)
+	@$(BIN)/python -m tests.e2e.console.screenshots
 
 lock: ## Resolve the newest allowed versions and write the lock files
 	@rm -rf .make/lock && $(MAKE) --no-print-directory .make/lock/bin/python

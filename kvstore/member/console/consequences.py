@@ -6,23 +6,20 @@ The path and body are those of the ``/v3`` call that the page is about to make, 
 
 import asyncio
 import threading
-import time
 from concurrent.futures import ThreadPoolExecutor
-from typing import Any, Final
+from typing import Final
 
 import msgspec
 
-from kvstore.errors import Code, KvError
-from kvstore.member.api.await_reply import response_to
+from kvstore.errors import Code
 from kvstore.member.api.json.decode import decode
 from kvstore.member.api.response import HttpResponse, HttpStatusError
 from kvstore.member.api.rest.request import bad_request
+from kvstore.member.console.loop_calls import LoopCalls
 from kvstore.member.console.static_files import GUARDS
 from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.service import Service
-from kvstore.types import Record
 from kvstore.types.calls import CALLS
-from kvstore.types.rows import Row
 
 PENDING_MAX: Final = 16
 """Maximum number of checks that are running or queued."""
@@ -63,36 +60,14 @@ class Consequences:
         if not self._slots.acquire(blocking=False):
             message = "too many checks are in progress; retry shortly"
             raise HttpStatusError(429, Code.RESOURCE_EXHAUSTED, message)
-        calls = _LoopCalls(self._service, caller)
+        calls = LoopCalls(self._service, caller, CHECK_SECONDS_MAX)
         future = self._executor.submit(_describe, path, body, calls)
         # A running check keeps its slot even if the browser disconnects.
         future.add_done_callback(lambda _: self._slots.release())
         return HttpResponse(await asyncio.wrap_future(future), None, 200, _HEAD)
 
 
-class _LoopCalls:
-    """Makes calls on the current event loop for another thread, until a deadline."""
-
-    def __init__(self, service: Service, caller: CallContext) -> None:
-        self._service = service
-        self._caller = caller
-        self._loop = asyncio.get_running_loop()
-        self._deadline = time.monotonic() + CHECK_SECONDS_MAX
-
-    def __call__(self, row: Row, request: Record) -> Any:
-        """Block until the response arrives."""
-        seconds = self._deadline - time.monotonic()
-        if seconds > 0 and not self._loop.is_closed():
-            call = response_to(getattr(self._service, row.method), request, self._caller)
-            future = asyncio.run_coroutine_threadsafe(call, self._loop)
-            try:
-                return future.result(seconds)
-            except TimeoutError:
-                future.cancel()
-        raise KvError(Code.DEADLINE_EXCEEDED, f"it takes over {CHECK_SECONDS_MAX:g} seconds")
-
-
-def _describe(path: str, body: bytes, calls: _LoopCalls) -> bytes:
+def _describe(path: str, body: bytes, calls: LoopCalls) -> bytes:
     # Imported on first use, off the event loop.
     from kvstore.tools.common.consequences import (
         Action,

@@ -1,7 +1,7 @@
 """Conversion between configuration files and the console's list of keys.
 
 The console shares this code with ``kvstore apply`` and ``kvstore export``, so all three agree on
-what a file means. A conversion neither reads nor writes the store.
+what a file means. A conversion never writes to the store.
 """
 
 import asyncio
@@ -16,12 +16,15 @@ import msgspec
 from kvstore.errors import Code, ConfigError
 from kvstore.member.api.response import HttpResponse, HttpStatusError
 from kvstore.member.api.rest.request import bad_request
+from kvstore.member.console.loop_calls import LoopCalls
 from kvstore.member.console.static_files import GUARDS
 
 FILE_BYTES_MAX: Final = 32 * 1024 * 1024
 """Maximum size of a file to parse. ``static/lib/files/document.js`` has the same limit."""
 PENDING_MAX: Final = 4
 """Maximum number of conversions that are running or queued."""
+READ_SECONDS_MAX: Final = 60.0
+"""A plan makes no read after this long, including its time in the queue."""
 
 
 class _Keys(msgspec.Struct, forbid_unknown_fields=True):
@@ -31,6 +34,7 @@ class _Keys(msgspec.Struct, forbid_unknown_fields=True):
     keys: list[tuple[bytes, bytes]]
     exact: bool = False
     masked: bool = False
+    hints: list[tuple[bytes, str]] = []
 
 
 class _ParsedKeys(_Keys, omit_defaults=True, kw_only=True):
@@ -57,11 +61,13 @@ class Converter:
     ) -> HttpResponse:
         """Return the keys of a file in any format that ``kvstore apply`` reads.
 
+        If the user must choose a profile, the result has only ``problem`` and ``profiles``.
+
         Args:
             body: The file's content.
             name: Its name, which selects the format and appears in error messages.
-            query: Optionally its ``format``, the target ``prefix``, and a ``default_prefix`` for a
-                file that does not name its own.
+            query: Optionally its ``format`` and ``profile``, the target ``prefix``, and a
+                ``default_prefix`` for a file that does not name its own.
 
         Raises:
             KvError: The file is invalid, or too many conversions are pending.
@@ -76,13 +82,13 @@ class Converter:
         """
         return await self._run(lambda: _render(body), b"application/yaml")
 
-    async def apply_rule(self, name: str, body: bytes) -> HttpResponse:
-        """Return the result of one of ``folder_rules.RULES``.
+    async def apply_rule(self, name: str, body: bytes, calls: LoopCalls) -> HttpResponse:
+        """Return the result of one of ``folder_rules.RULES`` or ``planning.STORE_RULES``.
 
         Raises:
             KvError: The request or a file is invalid, or too many conversions are pending.
         """
-        return await self._run(lambda: _apply_rule(name, body), b"application/json")
+        return await self._run(lambda: _apply_rule(name, body, calls), b"application/json")
 
     async def _run(self, convert: Callable[[], bytes], media_type: bytes) -> HttpResponse:
         if not self._slots.acquire(blocking=False):
@@ -100,10 +106,12 @@ class Converter:
 
 def _parse(body: bytes, name: str, query: Mapping[str, str]) -> bytes:
     # Imported on first use: most nodes never convert a file.
-    from kvstore.tools.gitops.formats.reader import FORMATS, MissingPrefixError, read_file
-    from kvstore.tools.gitops.formats.syntax import syntax_warnings
-    from kvstore.tools.gitops.marker_plan import markers_for
-    from kvstore.util.hints import Hint
+    from kvstore.tools.gitops.formats.reader import (
+        FORMATS,
+        FileSyntaxError,
+        MissingPrefixError,
+        read_file,
+    )
 
     file_format = query.get("format", "")
     if file_format not in ("", *FORMATS):
@@ -112,33 +120,42 @@ def _parse(body: bytes, name: str, query: Mapping[str, str]) -> bytes:
         query[field].encode("utf-8", "surrogateescape") if field in query else None
         for field in ("prefix", "default_prefix")
     )
-    read = partial(read_file, body, name, file_format=file_format)
+    read = partial(read_file, body, name, file_format=file_format, profile=query.get("profile", ""))
     try:
         file = read(prefix=prefix)
+    except FileSyntaxError as error:
+        if not error.profiles:
+            raise
+        return msgspec.json.encode({"problem": str(error), "profiles": error.profiles})
     except MissingPrefixError:
         if default is None:
             raise
         file = read(prefix=default)
     document = file.document
-    hints = {name: Hint.decode(hint) for name, hint in document.hints.items()}
     keys = _ParsedKeys(
         prefix=document.prefix,
-        keys=[*document.values.items(), *((name, b"") for name in markers_for(hints))],
+        keys=list(document.values.items()),
+        hints=list(document.hints.items()),
         exact=document.is_exact,
         masked=document.has_masks,
-        warnings=[*file.warnings, *syntax_warnings(document.values)],
+        warnings=list(file.warnings),
         prefix_inferred=file.is_prefix_inferred,
         has_types=file.has_types,
     )
     return msgspec.json.encode(keys)
 
 
-def _apply_rule(name: str, body: bytes) -> bytes:
+def _apply_rule(name: str, body: bytes, calls: LoopCalls) -> bytes:
     from kvstore.member.console.folder_rules import RULES
+    from kvstore.member.console.planning import STORE_RULES
 
-    if name not in RULES:
+    if name in RULES:
+        request_type, rule = RULES[name]
+    elif name in STORE_RULES:
+        request_type, store_rule = STORE_RULES[name]
+        rule = partial(store_rule, calls)
+    else:
         raise HttpStatusError(404, Code.NOT_FOUND, f"unknown conversion {name!r}")
-    request_type, rule = RULES[name]
     try:
         return msgspec.json.encode(rule(msgspec.json.decode(body, type=request_type)))
     except ValueError as error:
@@ -153,5 +170,11 @@ def _render(body: bytes) -> bytes:
     except ValueError as error:
         raise bad_request(f"invalid list of keys: {error}") from None
     return write_document(
-        Document(keys.prefix, dict(keys.keys), is_exact=keys.exact, has_masks=keys.masked)
+        Document(
+            keys.prefix,
+            dict(keys.keys),
+            is_exact=keys.exact,
+            has_masks=keys.masked,
+            hints=dict(keys.hints),
+        )
     )

@@ -11,22 +11,15 @@ import msgspec
 
 from kvstore.tools.gitops import safeguards, tree
 from kvstore.tools.gitops.layout import paths_of
+from kvstore.tools.gitops.marker_plan import markers_for
 from kvstore.tools.gitops.safeguards import SkippedFile
 from kvstore.tools.gitops.yaml_file import Document, write_document
+from kvstore.util.hints import Hint
 
 
 class _Folder(msgspec.Struct):
     files: dict[str, bytes]
     exact: bool
-
-
-class _Pruning(msgspec.Struct):
-    """An import that deletes other keys. The path of a skipped folder ends in a slash."""
-
-    prefix: bytes
-    wanted: set[bytes]
-    stored: set[bytes]
-    skipped: list[str]
 
 
 def _paths(names: list[bytes]) -> list[str | None]:
@@ -50,14 +43,9 @@ def _keys(folder: _Folder) -> dict[str, tuple[bytes, bytes]]:
     return dict(zip(folder.files, values.items(), strict=True))
 
 
-def _prune(request: _Pruning) -> dict[str, list[bytes]]:
-    """Return the keys whose file was skipped, and those that only a missing slash includes."""
-    skipped = [
-        SkippedFile(path.removesuffix("/"), "", path[-1:] == "/") for path in request.skipped
-    ]
-    protected = safeguards.protected_keys(request.stored - request.wanted, skipped, lambda _: ())
-    beyond = safeguards.beyond_prefix(request.prefix, request.wanted, request.stored - protected)
-    return {"protected": sorted(protected), "beyond": beyond}
+def _markers(hints: list[tuple[bytes, str]]) -> list[bytes]:
+    """Return the type markers for a JSON export, which has no comment lines for hints."""
+    return markers_for({name: Hint.decode(hint) for name, hint in hints})
 
 
 RULES: Final[dict[str, tuple[Any, Callable[[Any], object]]]] = {
@@ -65,6 +53,6 @@ RULES: Final[dict[str, tuple[Any, Callable[[Any], object]]]] = {
     "suffixes": (list[bytes], lambda values: list(map(tree.suffix_for, values))),
     "skipped": (list[str], _skipped),
     "keys": (_Folder, _keys),
-    "prune": (_Pruning, _prune),
+    "markers": (list[tuple[bytes, str]], _markers),
 }
 """The request type and function of each ``/ui/convert/NAME``."""

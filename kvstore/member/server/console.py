@@ -8,8 +8,9 @@ from aiohttp import web
 from kvstore.errors import Code
 from kvstore.member.api.response import HttpResponse, HttpStatusError
 from kvstore.member.console.consequences import Consequences
-from kvstore.member.console.convert import Converter
+from kvstore.member.console.convert import READ_SECONDS_MAX, Converter
 from kvstore.member.console.csrf import CsrfPolicy
+from kvstore.member.console.loop_calls import LoopCalls
 from kvstore.member.console.session import Browser, ConsoleSession, ConsoleSettings
 from kvstore.member.console.sign_in import PATH as SIGN_IN_PATH
 from kvstore.member.console.sign_in import ConsoleSignIn
@@ -35,6 +36,7 @@ class Console:
         callers: RequestCallers,
     ) -> None:
         self._is_enabled = settings.is_enabled
+        self._service = service
         self._files = Files()
         self._converter = Converter()
         self._consequences = Consequences(service)
@@ -108,7 +110,8 @@ class Console:
         elif action == "render":
             response = await self._converter.render(body)
         else:
-            response = await self._converter.apply_rule(action, body)
+            calls = LoopCalls(self._service, self._callers.of(request), READ_SECONDS_MAX)
+            response = await self._converter.apply_rule(action, body, calls)
         return Whole(response)
 
     async def _describe(self, request: web.Request) -> web.StreamResponse:

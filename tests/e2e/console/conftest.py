@@ -6,13 +6,14 @@ the page fails the test.
 
 from __future__ import annotations
 
+import json
 import os
 import shutil
 from collections.abc import Callable, Iterator
 from typing import Any, Final
 
 import pytest
-from playwright.sync_api import Browser, FilePayload, Page, expect, sync_playwright
+from playwright.sync_api import Browser, FilePayload, Page, Playwright, expect, sync_playwright
 
 from kvstore.client import Store, connect
 from kvstore.member.console.static_files import DIRECTORY
@@ -30,6 +31,12 @@ expect.set_options(timeout=TIMEOUT_MS)
 OpenPage = Callable[..., Page]
 
 
+def launch(playwright: Playwright) -> Browser:
+    """Start Chromium, whose sandbox does not work for root."""
+    arguments = ["--no-sandbox"] if os.geteuid() == 0 else []
+    return playwright.chromium.launch(executable_path=CHROMIUM, args=arguments)
+
+
 @pytest.fixture(scope="module")
 def browser() -> Iterator[Browser]:
     """Launch one browser per test module. Each page gets its own cookies and storage.
@@ -41,8 +48,7 @@ def browser() -> Iterator[Browser]:
         pytest.skip("needs Debian's package chromium")
     expect.set_options(timeout=TIMEOUT_MS)
     with sync_playwright() as playwright:
-        arguments = ["--no-sandbox"] if os.geteuid() == 0 else []
-        browser = playwright.chromium.launch(executable_path=CHROMIUM, args=arguments)
+        browser = launch(playwright)
         yield browser
         browser.close()
 
@@ -98,6 +104,12 @@ def choose_file(page: Page, name: str, text: str) -> None:
     """Choose a file on the Import tab."""
     file = FilePayload(name=name, mimeType="application/octet-stream", buffer=text.encode())
     page.get_by_label("Choose files").set_input_files(file)
+
+
+def document(page: Page, prefix: str) -> str:
+    """Return a prefix's document as JSON text, which shows its types and its order."""
+    url = f"{page.url.partition('/ui/')[0]}/v1/config?prefix={prefix}&format=json"
+    return json.dumps(page.request.get(url).json())
 
 
 def wait_for_preload(page: Page) -> None:

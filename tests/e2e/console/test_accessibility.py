@@ -30,7 +30,7 @@ PLACES = (
         "services/axe",
     ),
     *("gateway/", "gateway/?url=http%3A%2F%2Faxe%2F", "users/", "users/?user=axe&what=read"),
-    *("instances/", "policies/", "policies/?do=new", "bulk/axe/?do=import"),
+    *("instances/", "policies/", "policies/?do=new", "bulk/axe/?do=import", "document/axe/"),
 )
 
 

@@ -23,6 +23,8 @@ LONG_MS = 60_000
 """The timeout for actions that take several transactions."""
 PRUNE = "Delete other keys under this prefix"
 MARKUP = "<img src=x onerror=alert(1)>"
+LARGE = b"x" * 5_000
+"""A few hundred of these do not fit in one revision."""
 UNUSUAL = {
     b"plain": b"value",
     b"db/port": b"5432",
@@ -158,7 +160,7 @@ def test_rename_is_atomic_and_keeps_leases(page: Page, db: Store, shared_cluster
 
 def test_large_copy_stops_at_a_conflict_and_reports_progress(page: Page, db: Store) -> None:
     for start in range(0, 400, 100):
-        put_all(db, "bulk/", {b"%03d" % number: b"x" for number in range(start, start + 100)})
+        put_all(db, "bulk/", {b"%03d" % number: LARGE for number in range(start, start + 100)})
     open_action(page, "copy", more="&to=copy%2F")
     expect(page.get_by_text("Too large for one transaction")).to_be_visible()
     page.get_by_role("button", name="Copy 400 keys…").click()
@@ -313,6 +315,18 @@ def test_yaml_larger_than_one_write_is_exported_and_imported_up_to_a_limit(
     expect(page.get_by_role("button", name="Import 1 key")).to_be_visible()
 
 
+def test_import_compares_the_values_that_exceed_a_plan_request(page: Page, db: Store) -> None:
+    files = {f"v{number:02}": b"x" * 900_000 for number in range(11)}
+    for name, value in files.items():
+        db.put(f"bulk/{name}", b"old" if name == "v10" else value)
+    open_action(page, "import")
+    choose_file(page, "keys.zip", zip_of(files, zipfile.ZIP_DEFLATED))
+    expect(page.get_by_text("2 values were not checked")).to_be_visible()
+    confirm_action(page, "Import 1 key")
+    expect(page.get_by_text("Done: 1 key")).to_be_visible()
+    assert values(db, "bulk/v10") == {b"": files["v10"]}
+
+
 def zip_of(files: dict[str, bytes], method: int = zipfile.ZIP_STORED) -> bytes:
     buffer = io.BytesIO()
     with zipfile.ZipFile(buffer, "w", method) as archive:
@@ -407,7 +421,7 @@ def test_import_accepts_dropped_files_and_prunes(page: Page, db: Store) -> None:
 
 def test_leaving_during_a_copy_requires_confirmation(page: Page, db: Store) -> None:
     for start in range(0, 1000, 100):
-        put_all(db, "bulk/", {b"%03d" % number: b"x" for number in range(start, start + 100)})
+        put_all(db, "bulk/", {b"%03d" % number: LARGE for number in range(start, start + 100)})
     open_action(page, "copy", more="&to=copy%2F")
     page.evaluate(DELAY_WRITES)
     confirm_action(page, "Copy 1,000 keys")
@@ -421,7 +435,7 @@ def test_leaving_during_a_copy_requires_confirmation(page: Page, db: Store) -> N
 
 def test_canceled_copy_reports_progress(page: Page, db: Store) -> None:
     for start in range(0, 600, 100):
-        put_all(db, "bulk/", {b"%03d" % number: b"x" for number in range(start, start + 100)})
+        put_all(db, "bulk/", {b"%03d" % number: LARGE for number in range(start, start + 100)})
     open_action(page, "copy", more="&to=copy%2F")
     page.evaluate(DELAY_WRITES)
     confirm_action(page, "Copy 600 keys")
@@ -480,9 +494,9 @@ def test_prune_is_rejected_without_keys_or_without_the_trailing_slash(
     page.get_by_label("Target prefix").fill("bulk/app")
     expect(button).to_be_hidden()
     page.get_by_role("button", name="Preview").click()
-    expect(page.get_by_text("This creates keys such as bulk/appport")).to_be_visible()
+    expect(page.get_by_text("keys are named like bulk/appport")).to_be_visible()
     page.get_by_label(PRUNE).check()
-    expect(page.get_by_role("alert")).to_contain_text("delete bulk/app-dev/port, bulk/app/port.")
+    expect(page.get_by_role("alert")).to_contain_text("delete bulk/app-dev/port, bulk/app/port:")
     expect(button).to_be_hidden()
 
 

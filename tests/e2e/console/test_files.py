@@ -12,7 +12,6 @@ from playwright.sync_api import Page
 from kvstore.errors import ConfigError
 from kvstore.tools.gitops.formats.reader import read_file
 from kvstore.tools.gitops.normalize import value_of
-from kvstore.tools.gitops.safeguards import beyond_prefix
 from kvstore.tools.gitops.tree import files_of
 from kvstore.tools.gitops.yaml_file import Document, write_document
 
@@ -242,33 +241,3 @@ def normalize(content: bytes) -> bytes | str | None:
         return value_of(content) or ""
     except ConfigError:
         return None
-
-
-BEYOND = """async (cases) => {
-  const { checkPruning } = await import("/ui/lib/files/safeguards.js");
-  const { bytesOf, textOf } = await import("/ui/lib/bytes.js");
-  const bytes = (names) => names.map((name) => bytesOf(name));
-  const results = [];
-  for (const [prefix, wanted, stored] of cases) {
-    const { beyond } = await checkPruning(bytesOf(prefix), bytes(wanted), bytes(stored), []);
-    results.push(beyond.map((name) => textOf(name)));
-  }
-  return results;
-}"""
-
-
-def test_missing_slash_guard_matches_the_command_line(page: Page) -> None:
-    rng = random.Random(48)
-    names = ["", "port", "é", "1", "2/a", "/port", "/a", "-dev/port", ".a", "_"]
-    prefixes = ["", "app", "app/", "app.", "v1", "é"]
-    cases = [
-        (rng.choice(prefixes), rng.sample(names, rng.randrange(4)), sorted(rng.sample(names, 4)))
-        for _ in range(500)
-    ]
-    actual = page.evaluate(BEYOND, [list(case) for case in cases])
-    for (prefix, wanted, stored), suspects in zip(cases, actual, strict=True):
-        expected = beyond_prefix(
-            prefix.encode(), set(map(str.encode, wanted)), set(map(str.encode, stored))
-        )
-        assert [name.encode() for name in suspects] == expected, (prefix, wanted, stored)
-    assert any(actual)

@@ -8,7 +8,7 @@ import pytest
 from playwright.sync_api import Page, expect
 
 from kvstore.client import Store
-from tests.e2e.console.conftest import choose_file, go
+from tests.e2e.console.conftest import choose_file, document, go
 from tests.e2e.console.test_bulk import confirm_action, values
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
@@ -19,6 +19,8 @@ pytestmark = [pytest.mark.e2e, pytest.mark.long]
     [
         ("app.yaml", "db:\n  port: 80\n", b"db/port"),
         ("app.json", '{"db": {"port": 80}}', b"db/port"),
+        ("app.jsonc", '{"db": {"port": 80,}} // note', b"db/port"),
+        ("app.ini", "[db]\nport = 80\n", b"db/port"),
         ("app.toml", "[db]\nport = 80\n", b"db/port"),
         (".env.local", "export DB_PORT='80'\n", b"DB_PORT"),
         ("app.properties", "db.port = 80\n", b"db.port"),
@@ -33,11 +35,9 @@ def test_file_is_split_under_the_target(
     expect(target).to_have_value("bulk/")
     target.fill("copy/shop")
     page.keyboard.press("Enter")
-    markers = {b"db/port": [b"db/.types/port=number/"], b"db.port": [b".types/=dotted/"]}
-    expected = {key: b"80"} | dict.fromkeys(markers.get(key, ()), b"")
     confirm_action(page, "Import 1 key")
     expect(page.get_by_text("Done: 1 key")).to_be_visible()
-    assert values(db, "copy/shop/") == expected
+    assert values(db, "copy/shop/") == {key: b"80"}
 
 
 def test_import_replaces_the_type_of_a_key(page: Page, db: Store) -> None:
@@ -45,22 +45,23 @@ def test_import_replaces_the_type_of_a_key(page: Page, db: Store) -> None:
     db.put("copy/.types/port=number/", "")
     go(page, "bulk/copy/?do=import")
     choose_file(page, "app.yaml", "port: '80'\n")
-    expect(page.get_by_text("only its type changes")).to_be_visible()
+    expect(page.get_by_text("type: number → string")).to_be_visible()
     confirm_action(page, "Import 1 key")
     expect(page.get_by_text("Done: 1 key")).to_be_visible()
-    assert values(db, "copy/") == {b"port": b"80", b".types/port=string/": b""}
+    assert values(db, "copy/") == {b"port": b"80"}
+    assert document(page, "copy/") == '{"port": "80"}'
 
 
-def test_types_fit_in_the_transaction_of_their_keys(page: Page, db: Store) -> None:
+def test_large_file_and_its_types_are_one_revision(page: Page, db: Store) -> None:
     db.put("copy/old", "80")
     db.put("copy/.types/old=number/", "")
     go(page, "bulk/copy/?do=import")
-    choose_file(page, "app.yaml", "".join(f"k{number}: 1\n" for number in range(127)))
+    choose_file(page, "app.yaml", "".join(f"k{number}: 1\n" for number in range(5000)))
     page.get_by_label("Delete other keys").check()
-    confirm_action(page, "Import 127 keys and delete 1 key")
-    expect(page.get_by_text("Done: 128 keys")).to_be_visible()
+    confirm_action(page, "Import 5,000 keys and delete 1 key")
+    expect(page.get_by_text("Done: 5,001 keys")).to_be_visible()
     items = list(db.items("copy/"))
-    assert (len(items), len({item.revision for item in items})) == (2 * 127, 1)
+    assert (len(items), len({item.revision for item in items})) == (5000, 1)
 
 
 @pytest.mark.parametrize(("place", "key"), [("", b"bulk/db/port"), ("copy/", b"copy/bulk/db/port")])
@@ -77,12 +78,22 @@ def test_consul_export_keeps_its_names(page: Page, db: Store, place: str, key: b
 
 def test_invalid_file_can_be_imported_as_one_value(page: Page, db: Store) -> None:
     go(page, "bulk/bulk/?do=import")
-    choose_file(page, "app.json", '{"a": 1,}')
+    choose_file(page, "app.json", '{"a": 1,,}')
     expect(page.get_by_role("alert")).to_contain_text("app.json")
     page.get_by_label("Read the file as").select_option("One value")
     confirm_action(page, "Import 1 key")
     expect(page.get_by_text("Done: 1 key")).to_be_visible()
-    assert values(db, "bulk/") == {b"app.json": b'{"a": 1,}'}
+    assert values(db, "bulk/") == {b"app.json": b'{"a": 1,,}'}
+
+
+def test_profile_is_chosen_from_a_list(page: Page, db: Store) -> None:
+    go(page, "bulk/bulk/?do=import")
+    choose_file(page, "application.yml", "port: 80\n---\nspring.profiles: prod\nport: 443\n")
+    expect(page.get_by_role("alert")).to_contain_text("default, prod")
+    page.get_by_label("Profile").select_option("prod")
+    confirm_action(page, "Import 1 key")
+    expect(page.get_by_text("Done: 1 key")).to_be_visible()
+    assert document(page, "bulk/") == '{"port": 443}'
 
 
 def test_warnings_are_shown(page: Page, db: Store) -> None:

@@ -91,17 +91,19 @@ def test_restore_does_not_overwrite_concurrent_writes(page: Page, db: Store) -> 
 
 
 def test_restore_warns_if_it_needs_several_transactions(page: Page, db: Store) -> None:
-    then = db.put("past/000", "1")
+    db.put("past/large", "x" * 900_000)
+    then = db.put("past/larger", "x" * 900_001)
+    db.delete_prefix("past/")
     for start in (100, 200):
         db.txn(then=[op.put(f"past/{number}", "x") for number in range(start, start + 100)])
     open_history(page, then)
-    expect(page.get_by_text("Too large for one transaction: at least 2")).to_be_visible()
-    expect(page.get_by_text("--max-txn-ops=128")).to_be_visible()
-    page.get_by_role("button", name="Delete 200 keys…").click()
+    expect(page.get_by_text("Too large for one transaction: at least 3")).to_be_visible()
+    expect(page.get_by_text("--max-request-bytes=1572864")).to_be_visible()
+    page.get_by_role("button", name="Restore 2 keys and delete 200 keys…").click()
     page.get_by_role("dialog").get_by_label("To confirm").fill("past/")
     page.get_by_role("dialog").get_by_role("button", name="Delete 200 keys").click()
-    expect(page.get_by_text("Done: 200 keys")).to_be_visible()
-    assert values(db) == {"000": "1"}
+    expect(page.get_by_text("Done: 202 keys")).to_be_visible()
+    assert values(db) == {"large": "x" * 900_000, "larger": "x" * 900_001}
 
 
 def test_steps_and_times_select_revisions(page: Page, db: Store) -> None:

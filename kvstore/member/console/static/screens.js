@@ -16,6 +16,7 @@ const GROUPS = {
   Configuration: {
     keys: { title: "Keys", shortcut: "k", reads: "prefix", mayOpen: readsKeys },
     key: { within: "keys", reads: "key" },
+    document: { within: "keys", reads: "prefix" },
     bulk: { within: "keys", reads: "prefix" },
     search: { title: "Search", shortcut: "s", reads: "prefix", mayOpen: readsKeys },
     changes: { title: "Changes", shortcut: "f", reads: "prefix", mayOpen: readsKeys },

@@ -5,6 +5,7 @@ import json
 import subprocess
 import sys
 import threading
+from unittest.mock import Mock
 
 import pytest
 
@@ -63,7 +64,8 @@ def test_gitops_is_imported_lazily():
 
 
 def apply_rule(name, request):
-    return json.loads(asyncio.run(Converter().apply_rule(name, json.dumps(request).encode())).body)
+    body = json.dumps(request).encode()
+    return json.loads(asyncio.run(Converter().apply_rule(name, body, Mock())).body)
 
 
 def test_folder_rules_are_those_of_the_command_line():
@@ -77,8 +79,6 @@ def test_folder_rules_are_those_of_the_command_line():
     for is_exact, value in ((False, "MQ=="), (True, line)):
         folder = {"files": {"a/%value": line}, "exact": is_exact}
         assert apply_rule("keys", folder) == {"a/%value": [a, value]}
-    pruning = {"prefix": "eA==", "wanted": ["Lw=="], "stored": [a, a_b, "Yg=="], "skipped": ["a/"]}
-    assert apply_rule("prune", pruning) == {"protected": [a, a_b], "beyond": ["Yg=="]}
 
 
 @pytest.mark.parametrize(

@@ -19,17 +19,20 @@ const UNKNOWN = [0, 502, 503, 504];
  */
 export async function write(conditions, operations, { signal, message, emergency, onWait } = {}) {
   const until = Date.now() + RETRY_TIMEOUT_MS;
+  // Equal values do not show that a hint was written.
+  let mayBeDone = operations.every(({ hint }) => hint === undefined);
   for (;;) {
     try {
       const { succeeded, revision } = await change(conditions, operations, { signal, message, emergency });
       if (succeeded) return { revision, conflicts: [] };
       const now = await getMany(conditions.map(({ key }) => ({ key, revision: 0 })), { signal });
       // A retry fails its conditions if the first attempt succeeded.
-      if (operations.every((operation, index) => isDone(operation, now[index]))) return { revision, conflicts: [] };
+      if (mayBeDone && operations.every((operation, index) => isDone(operation, now[index]))) return { revision, conflicts: [] };
       const changed = conditions.filter((condition, index) => (now[index]?.modRevision ?? 0) !== condition.revision);
       return { revision, conflicts: (changed.length ? changed : conditions).map(({ key }) => key) };
     } catch (error) {
       if (signal?.aborted || !UNKNOWN.includes(error.status) || Date.now() > until) throw error;
+      mayBeDone = true;
       onWait?.();
       await sleep(PAUSE_MS, signal);
     }
@@ -45,11 +48,11 @@ export const leaseOf = (item) => (item && item.lease !== "0" ? item.lease : unde
  * Write or delete a key if it is unchanged since it was read. The key keeps its lease.
  * @param {Uint8Array|null} value null deletes the key
  * @param {object|null} former the item that was read; null if the key did not exist
- * @param {object} options see `write`
+ * @param {object} options see `write`; `hint` replaces the key's hint
  * @returns {Promise<{isDone: boolean, item: object|null}>} `item` is the current state
  */
 export async function replace(key, value, previous, options) {
-  const operation = value ? { put: key, value, lease: leaseOf(previous) } : { delete: key };
+  const operation = value ? { put: key, value, lease: leaseOf(previous), hint: options.hint } : { delete: key };
   const { conflicts } = await write([{ key, revision: previous?.modRevision ?? 0 }], [operation], options);
   return { isDone: !conflicts.length, item: await get(key, { signal: options.signal }) };
 }

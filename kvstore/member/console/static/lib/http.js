@@ -44,6 +44,7 @@ export class ApiError extends Error {
   constructor(status, fields = {}) {
     super(fields.title || fields.message || `The node returned status ${status}`);
     this.status = status;
+    this.fields = fields;
     this.detail = fields.detail && fields.detail !== this.message ? fields.detail : fields.title && fields.message;
     this.serverMessage = fields.message ?? "";
   }

@@ -2,8 +2,8 @@
 //
 // A plan entry is {key, before, after}. `before` is the key's mod {revision}, or null if the key does not exist.
 // `after` is null for a deletion, {value}, or {source} with the key and revision to copy from; `keepsLease` copies the
-// lease too. `removes` is a {key, revision} to delete in the same transaction, as in a rename. `markers` are the entries
-// for the key's type markers, which do not count toward the limit on operations.
+// lease too, and `hint` replaces the key's hint. `removes` is a {key, revision} to delete in the same transaction, as in
+// a rename. `markers` are the entries for the key's type markers, which do not count toward the limit on operations.
 
 import { call } from "./http.js";
 import { leaseOf, write } from "./guarded_write.js";
@@ -12,6 +12,8 @@ import { session } from "./session.js";
 import { getMany } from "./store.js";
 
 const PART_BYTES = 64;
+/** BATCH_CHANGES_MAX in kvstore/types. */
+export const BATCH_CHANGES_MAX = 10000;
 
 /** Classify an entry as "new", "changed" or "deleted". */
 export const kindOf = ({ before, after }) => (after === null ? "deleted" : before ? "changed" : "new");
@@ -24,11 +26,17 @@ const operationsOf = ({ removes }) => (removes ? 2 : 1);
 /** Return an upper bound on an entry's size in a request. */
 function bytesOf({ key, after, removes, markers = [] }) {
   const value = markers.reduce((sum, marker) => sum + bytesOf(marker), after?.value?.length ?? after?.bytes ?? 0);
-  return 2 * (key.length + PART_BYTES) + value + (removes ? 2 * (removes.key.length + PART_BYTES) : 0);
+  return 2 * (key.length + PART_BYTES) + value + (after?.hint ? key.length + after.hint.length : 0) + (removes ? 2 * (removes.key.length + PART_BYTES) : 0);
 }
 
-/** Split entries into as few transactions as the node's limits allow. */
+/** Yield all entries if they fit in one revision, and otherwise split them into ordinary transactions. */
 export function* transactions(entries) {
+  const total = (measure) => entries.reduce((sum, entry) => sum + measure(entry), 0);
+  if (entries.length && total(operationsOf) <= BATCH_CHANGES_MAX && total(bytesOf) <= session.current.limits.request_bytes) yield entries;
+  else yield* split(entries);
+}
+
+function* split(entries) {
   const { txn_ops: operationsMax, request_bytes: bytesMax } = session.current.limits;
   let [part, operations, bytes] = [[], 0, 0];
   for (const entry of entries) {
@@ -91,10 +99,10 @@ export async function validatePlan(entries, policies, signal) {
   let bytes = writes.reduce((sum, { key }) => sum + key.length + PART_BYTES, 0);
   const fits = () => bytes <= session.current.limits.request_bytes;
   const checked = entries.filter(({ key, after }) => after && policies.checksValue(key));
-  for (const planned of transactions(checked)) {
+  for (const planned of split(checked)) {
     const ready = await withValues(planned, signal);
-    for (const part of transactions(ready)) {
-      const puts = part.map(({ key, after }) => ({ key, value: after.value }));
+    for (const part of split(ready)) {
+      const puts = part.map(({ key, after }) => ({ key, value: after.value, hint: after.hint }));
       const report = await validate(puts, { signal });
       if (report.violations.length) return { ...report, writes: null };
       bytes += puts.reduce((sum, { key, value }) => sum + key.length + value.length + PART_BYTES, 0);
@@ -123,7 +131,8 @@ async function loaded(entries, { leases, signal, result }) {
       result.withoutLease.push(entry.key);
       lease = undefined;
     }
-    ready.push({ ...entry, after: { value: item.value, lease } });
+    // A current value may have been deleted since the preview, which the entry's condition reports.
+    ready.push({ ...entry, after: { value: item?.value ?? new Uint8Array(), lease, hint: entry.after.hint } });
   }
   return ready;
 }
@@ -143,7 +152,7 @@ export async function leaseExists(lease, known, signal) {
 function transactionOf(entries) {
   const conditions = entries.flatMap(({ key, before, removes }) => [{ key, revision: before?.revision ?? 0 }, ...(removes ? [removes] : [])]);
   const operations = entries.flatMap(({ key, after, removes }) => [
-    after === null ? { delete: key } : { put: key, value: after.value, lease: after.lease },
+    after === null ? { delete: key } : { put: key, value: after.value, lease: after.lease, hint: after.hint },
     ...(removes ? [{ delete: removes.key }] : []),
   ]);
   return [conditions, operations];

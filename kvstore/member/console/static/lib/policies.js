@@ -159,14 +159,15 @@ async function changePolicy(request, signal) {
 
 /**
  * Check writes without applying them.
- * @param {Array<{key, value}>} writes `value` is null for a deletion
+ * @param {Array<{key, value, hint}>} writes `value` is null for a deletion
  * @param {object} options `signal`; `whole` also checks the rules that span keys
  * @returns {Promise<{violations: Array<{key, location, rule, message}>, more: boolean}>}
  */
 export async function validate(writes, { whole = false, signal }) {
   const puts = writes.filter(({ value }) => value).map(({ key, value }) => ({ key: toBase64(key), value: toBase64(value) }));
   const deletes = writes.filter(({ value }) => !value).map(({ key }) => ({ key: toBase64(key) }));
-  return reportOf(await policyCall("validate", { puts, deletes, whole }, { signal, reads: true }));
+  const hints = writes.filter(({ hint }) => hint !== undefined).map(({ key, hint }) => ({ key: toBase64(key), hint }));
+  return reportOf(await policyCall("validate", { puts, deletes, hints, whole }, { signal, reads: true }));
 }
 
 function reportOf({ violations = [], more = false }) {

@@ -68,7 +68,7 @@ export async function startRollout(prefix, entries, settings, { message, signal 
   const leased = ready.find(({ before, after }) => !before && after?.lease);
   if (leased) throw new ApiError(400, { title: `${printable(leased.key)} needs a lease, which a rollout cannot attach`, detail: "Deselect the key, or write it directly." });
   const changes = withMarkers(ready).flatMap(({ key, before, after, removes }) => [
-    { key: encoded(key), revision: before?.revision ?? 0, ...(after ? { value: encoded(after.value) } : { deleted: true }) },
+    { key: encoded(key), revision: before?.revision ?? 0, ...(after ? { value: encoded(after.value), hint: after.hint } : { deleted: true }) },
     ...(removes ? [{ key: encoded(removes.key), revision: removes.revision, deleted: true }] : []),
   ]);
   return fetchJson("POST", rolloutsPath(prefix), { json: { ...settings, changes }, message, signal });

@@ -24,6 +24,11 @@ export function errorBox(error) {
   );
 }
 
+/** Render warnings; null if there are none. */
+export function warningBox(warnings) {
+  return warnings.length ? h("div.problem.warning", {}, h("strong", {}, warnings.length > 1 ? "Warnings" : "Warning"), warnings.map((text) => h("p", {}, text))) : null;
+}
+
 /** Run `work` and show any error in `container`. Aborts are ignored. */
 export async function attempt(container, work) {
   fill(container);

@@ -3,7 +3,7 @@
 import { printable } from "../lib/bytes.js";
 import { fill, h } from "../lib/dom.js";
 import { count, plural } from "../lib/format.js";
-import { executePlan, transactions } from "../lib/plan.js";
+import { BATCH_CHANGES_MAX, executePlan, transactions } from "../lib/plan.js";
 import { link } from "../lib/router.js";
 import { session } from "../lib/session.js";
 import { errorBox } from "./notice.js";
@@ -16,7 +16,7 @@ export const fitsOneTransaction = (entries) => transactions(entries).next().valu
 
 /** Explain why a plan needs several transactions, and how to avoid that. */
 export function splitWarning(entries) {
-  const { txn_ops: operations, request_bytes: bytes } = session.current.limits;
+  const { request_bytes: bytes } = session.current.limits;
   const steps = Array.from(transactions(entries)).length;
   return h(
     "div.problem.warning",
@@ -25,10 +25,8 @@ export function splitWarning(entries) {
     h(
       "p",
       {},
-      "Other clients may see partial results. To apply it atomically, select fewer keys or start ",
-      "all members with higher limits than ",
-      h("code", {}, `--max-txn-ops=${operations}`),
-      " or ",
+      "Other clients may see partial results. To apply it atomically, select fewer keys. ",
+      `One revision can have ${count(BATCH_CHANGES_MAX)} changes, within `,
       h("code", {}, `--max-request-bytes=${bytes}`),
       ".",
     ),

@@ -13,14 +13,16 @@ import { WriteMethod } from "./write_method.js";
  * @param {Array<object>} entries see lib/plan.js
  * @param {object} options `title`; `content`; `label` names a direct write; `danger`; `message`: a `messageField`;
  *     `policies`; `signal`; `range`: the prefix, if a direct write deletes all of it; `onlyIfNeeded`: skip the dialog
- *     if there is no warning and no choice; `onRollout` is called before leaving the screen
+ *     if there is no warning and no choice; `onRollout` is called before leaving the screen; `planned`: the node has
+ *     planned the change and reported its consequences, and `planned.start` rolls it out to `planned.prefix`
  * @returns {Promise<{message, emergency}|null>} the options of a direct write; null if the caller must not write
  */
-export async function confirmWrite(entries, { title, content, label, danger = false, message, policies, signal, range, onlyIfNeeded, onRollout }) {
+export async function confirmWrite(entries, { title, content, label, danger = false, message, policies, signal, range, onlyIfNeeded, onRollout, planned }) {
   const method = new WriteMethod(entries, { policies, range, onChange: showChoice });
-  const effects = consequences(range ? prefixDeletion(range) : keyChanges(entries));
+  const effects = consequences(planned ? null : range ? prefixDeletion(range) : keyChanges(entries));
   const warned = Promise.all([effects.warned, method.check().finally(showChoice)]).then((each) => each.includes(true));
   const text = h("span");
+  const start = planned?.start ?? ((settings, options) => startRollout(method.prefix, entries, settings, options));
   const id = newRolloutId();
 
   function showChoice() {
@@ -32,10 +34,10 @@ export async function confirmWrite(entries, { title, content, label, danger = fa
 
   async function run() {
     if (method.value !== "rollout") return { message: message.value(), emergency: method.value === "emergency" };
-    const rollout = await startRollout(method.prefix, entries, { id, ...method.settings() }, { message: message.value(), signal });
-    notify(rollout.state === "awaiting_approval" ? "The rollout awaits approval" : "The rollout has started");
+    const rollout = await start({ id, ...method.settings() }, { message: message.value(), signal });
+    notify(rollout.state === "awaiting_approval" || method.rule?.requireApproval ? "The rollout awaits approval" : "The rollout has started");
     onRollout?.();
-    navigate(link("rollouts", method.prefix));
+    navigate(link("rollouts", planned?.prefix ?? method.prefix));
     return null;
   }
 

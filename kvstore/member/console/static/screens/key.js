@@ -3,6 +3,7 @@
 import { bytesOf, equal, printable } from "../lib/bytes.js";
 import { fill, h } from "../lib/dom.js";
 import { count } from "../lib/format.js";
+import { hintOf, typeChange, typeIn, typeWarning } from "../lib/hints.js";
 import { ApiError } from "../lib/http.js";
 import { pathTo } from "../lib/level.js";
 import { Policies } from "../lib/policies.js";
@@ -16,7 +17,7 @@ import { copyAs } from "../parts/copy_as.js";
 import { breadcrumbs } from "../parts/breadcrumbs.js";
 import { denied, readOnly } from "../parts/denied.js";
 import { messageField } from "../parts/message_field.js";
-import { attempt, errorBox, notify } from "../parts/notice.js";
+import { attempt, errorBox, notify, warningBox } from "../parts/notice.js";
 import { updateCountdowns } from "../parts/countdown.js";
 import { updateRelativeTimes } from "../parts/relative_time.js";
 import { revisionError } from "../parts/revision_error.js";
@@ -56,7 +57,7 @@ class KeyScreen {
       signal,
       current: () => this.item,
       isMasked: () => this.#isMasked(),
-      restore: this.mayWrite ? (value) => this.#restore(value) : null,
+      restore: this.mayWrite ? (version, latest) => this.#restore(version, latest) : null,
     });
     this.below = h("div", {}, this.history.element);
     title(printable(this.key));
@@ -231,18 +232,25 @@ class KeyScreen {
     if (direct) await this.#write(null, item, direct, "Deleted");
   }
 
-  async #restore(value) {
+  /** Restore a version with its hint. `latest` is the current version, if the key exists. */
+  async #restore(version, latest) {
     const { item } = this;
-    const direct = await this.#confirm("Restore this value?", this.#diff(item?.value ?? null, value), "Restore", value);
-    if (direct) await this.#write(value, item, direct, "Restored");
+    const [{ value }, hint] = [version, hintOf(version)];
+    // A type marker takes precedence over the restored hint.
+    const keepsType = latest && (hint === undefined || (latest.type ?? "") !== typeIn(latest.hint));
+    const warning = keepsType ? await typeWarning(this.key, value, this.signal) : latest && typeChange(latest.type, version.type);
+    if (this.signal.aborted || document.querySelector("dialog[open]")) return;
+    const content = [warning ? warningBox([warning]) : null, this.#diff(item?.value ?? null, value)];
+    const direct = await this.#confirm("Restore this value?", content, "Restore", value, hint);
+    if (direct) await this.#write(value, item, { ...direct, hint }, "Restored");
   }
 
   /** Confirm writing a value, or deleting the key if it is null. See `confirmWrite` for the result. */
-  #confirm(title, text, label, value) {
+  #confirm(title, text, label, value, hint) {
     const { key, item, policies, signal } = this;
     const message = messageField(policies.requiresMessage(key));
-    const content = [text, spanningWarning([{ key, value }], policies, signal)];
-    const entry = { key, before: item && { revision: item.modRevision }, after: value && { value } };
+    const content = [text, spanningWarning([{ key, value, hint }], policies, signal)];
+    const entry = { key, before: item && { revision: item.modRevision }, after: value && { value, hint } };
     return confirmWrite([entry], { title, content, label, danger: !value, message, policies, signal });
   }
 

@@ -12,11 +12,11 @@ const CHOICE_LENGTH_MAX = 2000;
 
 /**
  * @param {object} changes `base`: the value when editing began, or null; `mine`: the edited value; `theirs`: the
- *     current item, or null if it was deleted; `decided` is called after each choice
+ *     current item, or null if it was deleted; `heading` replaces the default; `decided` is called after each choice
  * @returns {{element, open: function(): number, value: function(): ?Uint8Array}} `open` counts the unresolved
  *     conflicts; `value` returns null until there are none
  */
-export function conflictView({ base, mine, theirs, decided }) {
+export function conflictView({ base, mine, theirs, heading, decided }) {
   const strings = theirs ? [base ?? new Uint8Array(), mine, theirs.value].map(textOf) : [null];
   const isText = !strings.includes(null);
   const whole = theirs ? { mine, theirs: theirs.value } : { result: mine };
@@ -32,7 +32,7 @@ export function conflictView({ base, mine, theirs, decided }) {
   const element = h(
     "section.conflict",
     { "aria-labelledby": "conflict" },
-    h("h2", { id: "conflict" }, title),
+    h("h2", { id: "conflict" }, heading ?? title),
     h("div.sides", {}, column("Their change", theirs?.value ?? null), column("Your change", mine)),
     h("p", {}, advice(theirs, isText, conflicts.length)),
     conflicts.map((conflict, index) => question(conflict, index, decided)),

@@ -3,6 +3,7 @@
 import { equal } from "../lib/bytes.js";
 import { fill, h } from "../lib/dom.js";
 import { count, formatTime, size } from "../lib/format.js";
+import { typeChange } from "../lib/hints.js";
 import { versionsBefore } from "../lib/history.js";
 import { revisions } from "../lib/revisions.js";
 import { author } from "../parts/author.js";
@@ -21,7 +22,7 @@ export class KeyHistory {
   /**
    * @param {Uint8Array} key
    * @param {object} options `signal`; `current` returns the current item; `isMasked` returns whether to mask the
-   *     values; `restore` receives a value, and is null if the user cannot write
+   *     values; `restore` receives a version and the current one, and is null if the user cannot write
    */
   constructor(key, { signal, current, isMasked, restore }) {
     this.key = key;
@@ -107,7 +108,9 @@ export class KeyHistory {
     const { revision, time, value } = version;
     const isNow = this.current()?.modRevision === revision;
     const when = relativeTime(time);
-    const what = h("span.what", {}, this.#summary(value, this.versions[index + 1]), " ", author(version));
+    const before = this.versions[index + 1];
+    const retyped = value && before?.value && typeChange(before.type, version.type);
+    const what = h("span.what", {}, this.#summary(value, before), " ", retyped ? h("span.warning", {}, retyped) : null, author(version));
     const summary = [h("span.revision", {}, `Revision ${count(revision)}`), when, what, isNow ? h("span.now", {}, "current") : null];
     const details = lazyDetails(summary, async () => this.#opened(version, index));
     details.dataset.revision = revision;
@@ -121,7 +124,8 @@ export class KeyHistory {
   }
 
   /** Show a version alone, or diff it against the previous or current one. */
-  #opened({ revision, value }, index) {
+  #opened(version, index) {
+    const { revision, value } = version;
     const now = this.current();
     const before = this.versions[index + 1];
     const views = { before: ["Diff", () => this.#change(before, value)] };
@@ -136,8 +140,9 @@ export class KeyHistory {
       const [, view] = views[name];
       fill(content, this.isMasked() ? revealable(view) : view());
     };
-    const canRestore = this.restore && value && !(now && equal(now.value, value));
-    const restore = canRestore ? h("button.small", { type: "button", on: { click: () => this.restore(value) } }, "Restore…") : null;
+    const latest = now && this.versions[0];
+    const canRestore = this.restore && value && !(now && equal(now.value, value) && latest.hint === version.hint);
+    const restore = canRestore ? h("button.small", { type: "button", on: { click: () => this.restore(version, latest) } }, "Restore…") : null;
     choose("before");
     return h("div.version", {}, h("div.buttons", {}, h("div.choice", { role: "group", "aria-label": "Show" }, buttons), restore), content);
   }

@@ -3,6 +3,7 @@
 import { bytesOf, textOf } from "../lib/bytes.js";
 import { fill, h } from "../lib/dom.js";
 import { count } from "../lib/format.js";
+import { readType, typeName } from "../lib/hints.js";
 import { link } from "../lib/router.js";
 import { command, curl, program, python } from "../lib/snippets.js";
 import { describeRevision, timeOf } from "../lib/revisions.js";
@@ -12,17 +13,20 @@ import { countdown } from "../parts/countdown.js";
 import { policyLink, rulesOf } from "../parts/policy_summary.js";
 import { relativeTime } from "../parts/relative_time.js";
 
-/** Render the metadata. Timestamps and the author load asynchronously. */
+/** Render the metadata. The type, the timestamps and the author load asynchronously. */
 export function keyMetadata(item, policy) {
   const fact = (name, ...content) => h("div", {}, h("dt", {}, name), h("dd", {}, content));
   const lease = () => [h("a.mono", { href: link("leases", bytesOf(item.lease)) }, `0x${BigInt(item.lease).toString(16)}`), " ", countdown(item.lease)];
   const lastChange = h("div", { hidden: true });
   describeRevision(item.modRevision).then(author).then((who) => who && lastChange.replaceWith(fact("Last change", who)));
+  const type = h("div", { hidden: true });
+  readType(item).then(typeName, () => "unknown").then((name) => type.replaceWith(fact("Type", name)));
   return h(
     "dl.key-facts",
     {},
     fact("Modified", atRevision(item.modRevision)),
     item.modRevision === item.createRevision ? null : fact("Created", atRevision(item.createRevision)),
+    type,
     fact("Version", count(item.version)),
     item.lease === "0" ? null : fact("Lease", lease()),
     lastChange,

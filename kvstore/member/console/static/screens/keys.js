@@ -6,7 +6,7 @@ import { bytesOf, concat, printable, textOf } from "../lib/bytes.js";
 import { fill, h, setText } from "../lib/dom.js";
 import { count, plural } from "../lib/format.js";
 import { pathTo } from "../lib/level.js";
-import { RESERVED } from "../lib/policies.js";
+import { RESERVED, isReserved } from "../lib/policies.js";
 import { link, navigate } from "../lib/router.js";
 import { command, curl, program, python, shell } from "../lib/snippets.js";
 import { separator as usualSeparator } from "../lib/session.js";
@@ -196,7 +196,9 @@ function actions(screen) {
   const bulk = (text, what) => item(text, "bulk", { do: what });
   const canWrite = !where.revision && canAccessPrefix("write", prefix);
   const what = prefix.length ? "these keys" : "all keys";
+  const isDocument = prefix.length > 0 && !where.revision && !isReserved(prefix) && canAccessPrefix("read", prefix);
   return [
+    isDocument ? h("a.button", { href: link("document", prefix) }, "Open as document") : null,
     menu(
       prefix.length ? "This prefix" : "All keys",
       item("Search", "search", past),

@@ -3,6 +3,7 @@
 import { equal, printable } from "../lib/bytes.js";
 import { fill, h } from "../lib/dom.js";
 import { ago, count, formatTime, plural } from "../lib/format.js";
+import { withPastHints } from "../lib/hints.js";
 import { lastVersion } from "../lib/history.js";
 import { sleep } from "../lib/http.js";
 import { itemsOf, listPrefix } from "../lib/listing.js";
@@ -118,10 +119,11 @@ async function stateAt(prefix, revision, signal) {
     after: was ? { source: { key, revision }, keepsLease: true } : null,
   }));
   const { asked: requested } = await revisions({ revision, signal });
-  return { revision, time: requested.time, written: requested, now, number, ...(await compared(entries, signal)) };
+  const hinted = await withPastHints(entries, prefix, { revision, signal });
+  return { revision, time: requested.time, written: requested, now, number, ...(await compared(hinted, signal)) };
 }
 
-/** Drop keys that were rewritten with their old value, and flag expired leases. */
+/** Drop keys that were rewritten with their old value and hint, and flag expired leases. */
 async function compared(entries, signal) {
   const [differing, leases, withoutLease] = [[], new Map(), []];
   const examined = entries.slice(0, COMPARED_MAX);
@@ -132,11 +134,11 @@ async function compared(entries, signal) {
       const now = (await items.next()).value;
       const then = (await items.next()).value;
       const isExpired = Boolean(leaseOf(then)) && !(await leaseExists(then.lease, leases, signal));
-      const isSame = now !== null && equal(now.value, then.value);
+      const isSame = now !== null && equal(now.value, then.value) && entry.after.hint === undefined;
       if (isSame && leaseOf(now) === (isExpired ? undefined : leaseOf(then))) continue;
       if (isExpired) withoutLease.push(entry.key);
       entry.after.bytes = then.value.length;
-      entry.note = isExpired ? "lease expired" : isSame ? "only the lease differs" : "";
+      entry.note = isExpired ? "lease expired" : isSame ? "only the lease differs" : entry.note;
     }
     differing.push(entry);
   }
@@ -179,7 +181,7 @@ function allKeys(prefix, { number, revision, policies, signal }) {
   const title = number === 1 ? "1 key at this revision" : `All ${count(number)} keys at this revision`;
   const all = lazyDetails(title, async () => {
     const list = pagedList(({ key }) => h("li", {}, lazyDetails(h("span.mono.name", {}, printable(key)), () => value(key))), "All keys at this revision");
-    list.show(Array.from((await listPrefix(prefix, { revision, signal })).keys.values()));
+    list.show(Array.from((await listPrefix(prefix, { revision, signal })).keys.values()).filter(({ key }) => prefix.length || !isReserved(key)));
     return list.element;
   });
   all.classList.add("all-keys");

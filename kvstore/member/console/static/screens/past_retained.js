@@ -3,6 +3,7 @@
 import { pathOf, printable } from "../lib/bytes.js";
 import { fill, h } from "../lib/dom.js";
 import { formatTime, plural } from "../lib/format.js";
+import { withPastHints } from "../lib/hints.js";
 import { changesUnder, retainedState } from "../lib/prefix_history.js";
 import { command, curl, program, python } from "../lib/snippets.js";
 import { author } from "../parts/author.js";
@@ -59,7 +60,7 @@ export async function retainedPlan(prefix, { revision, time, signal }) {
     warnings.map((warning) => h("div.problem.warning", {}, h("strong", {}, "Deleted keys may be missing"), h("p", {}, warning))),
     skipped ? h("p", {}, `Skipping ${plural(skipped, "key")} that appeared or disappeared with a lease.`) : null,
   ];
-  return { entries, notices };
+  return { entries: await withPastHints(entries, prefix, { revision, time, signal }), notices };
 }
 
 /** List all keys of a compacted revision. */

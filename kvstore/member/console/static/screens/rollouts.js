@@ -12,6 +12,7 @@ import { lazyDetails } from "../parts/disclosure.js";
 import { poll } from "../parts/poll.js";
 import { prefixForm } from "../parts/prefix.js";
 import { updateRelativeTimes } from "../parts/relative_time.js";
+import { hintNote } from "../parts/rollout_change.js";
 import { mask } from "../parts/secret.js";
 import { emptyState, table } from "../parts/table.js";
 import { valueDiff } from "../parts/value_diff.js";
@@ -59,7 +60,7 @@ function changes({ changes: listed, omitted_changes: omitted }) {
     h(
       "div",
       {},
-      h("p", {}, h("span.mono", {}, printable(bytesField(change, "key"))), change.truncated ? h("span.quiet", {}, " (excerpt)") : null),
+      h("p", {}, h("span.mono", {}, printable(bytesField(change, "key"))), change.truncated ? h("span.quiet", {}, " (excerpt)") : hintNote(change)),
       change.masked ? mask() : valueDiff(...valuesOf(change)),
     );
   const rest = () => (omitted ? h("p.quiet", {}, `and ${plural(omitted, "more key")}`) : null);

@@ -8,7 +8,7 @@ import { isGitmodules, missingSubmodules, skipRule } from "./safeguards.js";
 const BYTES_MAX = 128 * 1024 * 1024;
 const FILES_MAX = 100000;
 /** Names such as app.toml and .env.local; see `_format_of` in kvstore/tools/gitops/formats/reader.py. */
-const CONFIGURATION = /\.(ya?ml|json|toml|env|properties)(\.[^/]*)?$/i;
+const CONFIGURATION = /\.(ya?ml|jsonc?|toml|ini|env|properties)(\.[^/]*)?$/i;
 
 /** Return dropped files as [path, File], descending into folders. */
 export async function droppedFiles(transfer) {
@@ -39,11 +39,12 @@ export const selectedFiles = (input) => Array.from(input.files, (file) => [file.
  * @param {Array<[string, File]>} files
  * @param {Uint8Array} prefix the default if the files specify none
  * @param {string} format of a single file: one that the node parses, "value" for one key, or empty to detect it
+ * @param {string} profile of a single file with several documents
  * @returns {Promise<{prefix, items, isExact, skipped}>} see `readDocument` and `skipRule`
  * @throws {FileError}
  */
-export async function readKeys(files, prefix, format = "") {
-  if (files.length === 1) return keysInOne(...files[0], prefix, format);
+export async function readKeys(files, prefix, format = "", profile = "") {
+  if (files.length === 1) return keysInOne(...files[0], prefix, format, profile);
   const skippedIn = await skipRule(files.map(([path]) => path));
   // Avoid reading a large .git folder.
   const requested = files.filter(([path]) => path.endsWith(SETTINGS) || isGitmodules(path) || !skippedIn(path.slice(path.indexOf("/") + 1)));
@@ -58,7 +59,7 @@ function checkSize(bytes) {
   if (bytes > BYTES_MAX) throw new FileError([`the files total ${size(bytes)}, but the limit is ${size(BYTES_MAX)}; use “kvstore apply”`]);
 }
 
-async function keysInOne(path, file, prefix, format) {
+async function keysInOne(path, file, prefix, format, profile) {
   checkSize(file.size);
   const data = new Uint8Array(await file.arrayBuffer());
   const archive = !format && await readArchive(data, BYTES_MAX).catch((error) => {
@@ -68,7 +69,7 @@ async function keysInOne(path, file, prefix, format) {
   // A file in a chosen folder is one value, even if it is the only file.
   const isValue = format ? format === "value" : !CONFIGURATION.test(path) || (path.includes("/") && !path.endsWith(SETTINGS));
   if (isValue) return keysInFolder(new Map([[path, data]]), prefix);
-  return { ...(await readDocument(data, path, { format, needsPrefix: false })), skipped: [] };
+  return { ...(await readDocument(data, path, { format, profile, needsPrefix: false })), skipped: [] };
 }
 
 /** Read a tree whose root is the folder with the settings file, or else the single top-level folder. */

@@ -47,18 +47,23 @@ const asFileError = (error) => (error.status === 400 && error.serverMessage ? ne
 
 /**
  * Have the node render a document as YAML, and return its parts for a Blob.
- * @param {{prefix: Uint8Array, items: Array<{name, value}>, hasMasks: boolean}} document names exclude the prefix
+ * @param {{prefix: Uint8Array, items: Array<{name, value}>, hints: Array<{name, hint}>, hasMasks: boolean}} document names exclude the prefix
  */
-export async function writeYaml({ prefix, items, hasMasks = false }, signal) {
+export async function writeYaml({ prefix, items, hints, hasMasks = false }, signal) {
   const parts = [];
-  for (const keys of batches(items.toSorted((first, second) => compare(first.name, second.name)), encodeItem)) {
-    const response = await call("POST", "/ui/convert/render", { json: { prefix: toBase64(prefix), keys, masked: hasMasks }, reads: true, signal });
+  const requests = Array.from(batches(items.toSorted((first, second) => compare(first.name, second.name)), encodeItem));
+  for (const keys of requests) {
+    // The hints follow the last key.
+    const json = { prefix: toBase64(prefix), keys, masked: hasMasks, hints: keys === requests.at(-1) ? encodeHints(hints) : [] };
+    const response = await call("POST", "/ui/convert/render", { json, reads: true, signal });
     const text = await response.text();
     // Every batch comes back as a complete document; only the first keeps its header.
     parts.push(parts.length ? text.slice(text.indexOf(KEYS_LINE) + KEYS_LINE.length) : text);
   }
   return parts;
 }
+
+export const encodeHints = (hints = []) => hints.map(({ name, hint }) => [toBase64(name), hint]);
 
 const encodeItem = ({ name, value }) => [toBase64(name), toBase64(value)];
 
@@ -86,7 +91,7 @@ export function writeJson({ prefix, items, hasMasks }) {
 }
 
 /** Return the file contents of an exported folder, by path. */
-export async function filesOf({ prefix, items, hasMasks }, signal) {
+export async function filesOf({ prefix, items, hints, hasMasks }, signal) {
   const files = new Map();
   const rest = [];
   const paths = await pathsOf(items.map(({ name }) => name), signal);
@@ -98,7 +103,7 @@ export async function filesOf({ prefix, items, hasMasks }, signal) {
       index += 1;
     }
   }
-  files.set(SETTINGS, bytesOf((await writeYaml({ prefix, items: rest, hasMasks }, signal)).join("")));
+  files.set(SETTINGS, bytesOf((await writeYaml({ prefix, items: rest, hints, hasMasks }, signal)).join("")));
   files.set(ATTRIBUTES[0], bytesOf(ATTRIBUTES[1]));
   return files;
 }
@@ -107,21 +112,23 @@ export async function filesOf({ prefix, items, hasMasks }, signal) {
  * Have the node parse a document.
  * @param {Uint8Array} data
  * @param {string} source the file name, which selects the format and appears in error messages
- * @param {object} options `format` overrides the name; `needsPrefix` rejects a file that does not name its prefix
- * @returns {Promise<{prefix, items: Array<{name, value}>, isExact, hasMasks, isPrefixInferred, hasTypes, warnings}>} `prefix` is
+ * @param {object} options `format` overrides the name; `profile`; `needsPrefix` rejects a file that does not name its prefix
+ * @returns {Promise<{prefix, items: Array<{name, value}>, hints, isExact, hasMasks, isPrefixInferred, hasTypes, warnings}>} `prefix` is
  *     null if the file names none; an inferred one is only what the keys have in common
- * @throws {FileError}
+ * @throws {FileError} with `profiles` if the user must choose one
  */
-export async function readDocument(data, source, { format = "", needsPrefix = true } = {}) {
+export async function readDocument(data, source, { format = "", profile = "", needsPrefix = true } = {}) {
   if (data.length > DOCUMENT_BYTES_MAX) {
     throw new FileError([`${source} exceeds the limit of ${size(DOCUMENT_BYTES_MAX)} for a single file; use “kvstore apply”`]);
   }
   try {
-    const query = new URLSearchParams({ name: source, format, ...(needsPrefix ? {} : { default_prefix: NO_PREFIX }) });
+    const query = new URLSearchParams({ name: source, format, profile, ...(needsPrefix ? {} : { default_prefix: NO_PREFIX }) });
     const parsed = await fetchJson("POST", `/ui/convert/parse?${query}`, { body: data, reads: true });
+    if (parsed.profiles) throw Object.assign(new FileError([parsed.problem]), { profiles: parsed.profiles });
     return {
       prefix: !needsPrefix && parsed.prefix === btoa(NO_PREFIX) ? null : fromBase64(parsed.prefix),
       items: parsed.keys.map(([name, value]) => ({ name: fromBase64(name), value: fromBase64(value) })),
+      hints: (parsed.hints ?? []).map(([name, hint]) => ({ name: fromBase64(name), hint })),
       isExact: parsed.exact,
       hasMasks: Boolean(parsed.masked),
       isPrefixInferred: Boolean(parsed.prefix_inferred),

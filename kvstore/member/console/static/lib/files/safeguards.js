@@ -1,6 +1,6 @@
 // Checks that keep an import from deleting keys by mistake. The node applies the rules of `kvstore apply`.
 
-import { fromBase64, textOf, toBase64 } from "../bytes.js";
+import { textOf } from "../bytes.js";
 import { convert } from "./document.js";
 
 const SLASH = 0x2f;
@@ -33,17 +33,6 @@ export function missingSubmodules(files) {
       return Array.from(entries, ([, name]) => `${path.slice(0, path.lastIndexOf("/") + 1)}${name}/`);
     })
     .filter((folder) => !paths.some((path) => path.startsWith(folder)));
-}
-
-/**
- * Ask the node which of the stored keys must not be deleted. Names exclude the prefix.
- * @returns {Promise<{kept: Array<Uint8Array>, beyond: Array<Uint8Array>}>} those whose file was skipped, and those that
- *     the prefix evidently covers only because it lacks a slash
- */
-export async function checkPruning(prefix, wanted, stored, skipped, signal) {
-  const request = { prefix: toBase64(prefix), wanted: wanted.map((name) => toBase64(name)), stored: stored.map((name) => toBase64(name)), skipped: skipped.map(({ path }) => path) };
-  const result = await convert("prune", request, signal);
-  return { kept: result.protected.map((name) => fromBase64(name)), beyond: result.beyond.map((name) => fromBase64(name)) };
 }
 
 const isInWord = (byte) => byte >= 0x80 || /[a-z0-9]/i.test(String.fromCharCode(byte ?? 0));

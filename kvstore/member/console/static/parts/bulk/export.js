@@ -1,12 +1,13 @@
 // Export of the keys under a prefix, for Git or another store.
 
-import { bytesField, bytesOf, concat, printable } from "../../lib/bytes.js";
+import { bytesField, bytesOf, concat, fromBase64, printable, toBase64 } from "../../lib/bytes.js";
 import { fill, h } from "../../lib/dom.js";
 import { writeTar, writeZip } from "../../lib/files/archive.js";
-import { DOCUMENT_BYTES_MAX, filesOf, pathsOf, subjectOf, writeJson, writeYaml } from "../../lib/files/document.js";
+import { DOCUMENT_BYTES_MAX, convert, encodeHints, filesOf, pathsOf, subjectOf, writeJson, writeYaml } from "../../lib/files/document.js";
 import { count, docsReference, plural, size } from "../../lib/format.js";
+import { readHints } from "../../lib/hints.js";
 import { ApiError, streamLines } from "../../lib/http.js";
-import { listUserKeys } from "../../lib/listing.js";
+import { listUserKeys, nameOf } from "../../lib/listing.js";
 import { MASK, isReserved, readPolicies } from "../../lib/policies.js";
 import { command, curl, program, python, shell } from "../../lib/snippets.js";
 import { kvPath } from "../../lib/store.js";
@@ -98,14 +99,17 @@ async function save(container, { prefix, revision, number, form, isSecret, signa
       progress.value = done;
       fill(status, `${count(done)} of ${plural(number, "key")}`);
     });
+    const stored = await readHints(prefix, { revision, signal: both });
+    const hints = items.map(({ name }) => ({ name, hint: stored.get(nameOf(concat(prefix, name)))?.hint })).filter(({ hint }) => hint);
     const masked = items.filter((item) => isSecret(concat(prefix, item.name)));
     for (const item of masked) item.value = bytesOf(MASK);
     const name = `${printable(prefix).replace(/[^A-Za-z0-9._-]+/g, "-").replace(/^[-.]+|-+$/g, "") || "keys"}.${form}`;
-    const file = new Blob(await FORMATS[form].make({ prefix, items, hasMasks: masked.length > 0 }, both));
+    const file = new Blob(await FORMATS[form].make({ prefix, items, hints, hasMasks: masked.length > 0 }, both));
     both.throwIfAborted();
     download(file, name);
     const notes = [
       masked.length && `${plural(masked.length, "secret is", "secrets are")} masked. Importing this file keeps the stored values.`,
+      form === "json" && hints.length && "JSON keeps the types, but not the order or names with slashes. To keep those, export as YAML, ZIP or TAR.",
       leases && `${plural(leases, "key has a lease", "keys have leases")}. Leases are not exported.`,
       FORMATS[form].isDocument && file.size > DOCUMENT_BYTES_MAX && "This file is too large to import in the console. Use “kvstore apply”, or export as ZIP or TAR.",
     ];
@@ -136,8 +140,10 @@ async function readAll(prefix, revision, signal, progress) {
   return result;
 }
 
-function asJson(document) {
-  const text = writeJson(document);
+async function asJson(document, signal) {
+  const names = new Set(document.items.map(({ name }) => toBase64(name)));
+  const markers = (await convert("markers", encodeHints(document.hints), signal)).filter((name) => !names.has(name));
+  const text = writeJson({ ...document, items: [...document.items, ...markers.map((name) => ({ name: fromBase64(name), value: new Uint8Array() }))] });
   if (text === null) {
     throw new ApiError(400, { title: "Cannot export as JSON", detail: "A key or value is not valid UTF-8. Choose YAML, ZIP or TAR." });
   }

@@ -2,7 +2,9 @@
 
 import { bytesOf, concat, equal, printable } from "../../lib/bytes.js";
 import { fill, h } from "../../lib/dom.js";
+import { subjectOf } from "../../lib/files/document.js";
 import { plural } from "../../lib/format.js";
+import { hintChange, readHints, withoutMarkers } from "../../lib/hints.js";
 import { ApiError } from "../../lib/http.js";
 import { itemsOf, listUserKeys, nameOf } from "../../lib/listing.js";
 import { readPolicies } from "../../lib/policies.js";
@@ -44,7 +46,8 @@ async function planned({ prefix, target, overwrite, isRename, signal, refresh })
     });
   }
   if (moves.some(({ key }) => !key.length)) throw new ApiError(400, { title: "A key would be empty", detail: "Enter a target prefix." });
-  const [entries, skipped] = [[], []];
+  const hints = await readHints(prefix, { revision, signal });
+  const [copies, skipped] = [[], []];
   const existing = itemsOf(moves.map(({ key }) => ({ key, revision: 0 })), { signal, keysOnly: true });
   for (const { from, key } of moves) {
     const now = (await existing.next()).value;
@@ -52,9 +55,15 @@ async function planned({ prefix, target, overwrite, isRename, signal, refresh })
       skipped.push(printable(from.key));
       continue;
     }
-    const after = { source: { key: from.key, revision }, keepsLease: isRename };
-    entries.push({ key, before: now && { revision: now.modRevision }, after, removes: isRename ? from : undefined });
+    const { bytes, hint } = hints.get(nameOf(from.key)) ?? {};
+    const after = { source: { key: from.key, revision }, keepsLease: isRename, bytes, hint };
+    copies.push({ key, before: now && { revision: now.modRevision }, after, removes: isRename ? from : undefined });
   }
+  // The type marker of a skipped key would change the type of the existing one.
+  const copied = new Set(copies.map(({ key }) => nameOf(key)));
+  const kept = new Set(moves.map(({ key }) => nameOf(key)).filter((name) => !copied.has(name)));
+  const entries = withoutMarkers(copies.filter(({ key }) => !kept.has(subjectOf(key))));
+  await replaceTypes(entries, target, signal);
   const about = (chosen) => [
     h("p", {}, h("span.mono", {}, printable(prefix) || "all keys"), " → ", h("span.mono", {}, `${printable(target)}…`)),
     h("p", {}, `${tally(chosen)}.`),
@@ -68,6 +77,19 @@ async function planned({ prefix, target, overwrite, isRename, signal, refresh })
     summary(entries, isRename),
     form,
   ];
+}
+
+/** Note the overwritten keys whose type changes, and delete their type markers, which would override the new type. */
+async function replaceTypes(entries, target, signal) {
+  const overwritten = new Map(entries.filter(({ before }) => before).map((entry) => [nameOf(entry.key), entry]));
+  if (!overwritten.size) return;
+  const { revision, keys } = await listUserKeys(target, { signal });
+  const hints = await readHints(target, { revision, signal });
+  for (const [name, entry] of overwritten) entry.note = hintChange(hints.get(name)?.hint, entry.after.hint, false);
+  for (const [name, stored] of keys) {
+    const owner = overwritten.get(subjectOf(stored.key));
+    if (owner && !overwritten.has(name)) (owner.markers ??= []).push({ key: stored.key, before: stored, after: null });
+  }
 }
 
 function summary(entries, isRename) {

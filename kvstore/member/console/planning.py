@@ -1,0 +1,168 @@
+"""Plans for the console's bulk actions, read from the store with the caller's permissions.
+
+Nothing is written here: the page shows a plan, and writes the entries that the user selects.
+Bytes are base64, and no response has a value.
+"""
+
+import os.path
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, Final
+
+import msgspec
+
+from kvstore import types as t
+from kvstore.errors import ConfigError
+from kvstore.member.console.loop_calls import LoopCalls
+from kvstore.tools.common.policies import Policies
+from kvstore.tools.gitops.apply_plan import PlannedChange
+from kvstore.tools.gitops.hint_plan import FirstHints, PlanOptions, stored_hints
+from kvstore.tools.gitops.past import Listing
+from kvstore.tools.gitops.planner import plan_changes
+from kvstore.tools.gitops.safeguards import SkippedFile
+from kvstore.tools.gitops.sources import SourceKeys
+from kvstore.types import calls
+from kvstore.util.type_markers import marker_of
+
+KEYS_MAX: Final = 100_000
+"""The most stored keys that a plan reads. ``static/lib/listing.js`` has the same limit."""
+
+_WARNING: Final = "warning: "
+
+
+class _Import(msgspec.Struct):
+    """The keys to import, by name without the prefix. A value of None equals the stored one."""
+
+    prefix: bytes
+    keys: list[tuple[bytes, bytes | None]]
+    hints: list[tuple[bytes, str]] = []
+    skipped: list[str] = []
+    prune: bool = False
+    masked: bool = False
+    has_types: bool = False
+    prefix_inferred: bool = False
+
+
+class _Entry(msgspec.Struct):
+    """A planned change. ``revision`` is the key's mod revision, or 0 if it does not exist."""
+
+    key: bytes
+    change: str
+    revision: int
+    lease: str
+    hint: str | None
+    old_hint: str
+    markers: list["_Entry"] = []
+
+
+class _Version(msgspec.Struct):
+    """The prefix to describe. With ``changes``, only its keys that differ now."""
+
+    prefix: bytes
+    revision: int = 0
+    time: int = 0
+    changes: bool = False
+
+
+def _plan_import(store: LoopCalls, request: _Import) -> dict[str, object]:
+    """Return the changes that ``kvstore apply`` would make, and the keys that it would skip."""
+    prefix = request.prefix
+    listing = Listing.of(_read(store, t.PrefixStateRequest(_scope(request), reveal=True)))
+    policies = store(calls.POLICY_LIST, t.PolicyListRequest(prefix)).policies
+    options = PlanOptions(request.prune, FirstHints.IF_DIFFERENT, state_format=store.state_format)
+    plan = plan_changes(_source(request, listing), listing, Policies(policies), options)
+    untouched = listing.items.keys() - plan.wanted - plan.omitted - {c.key for c in plan.changes}
+    return {
+        "entries": _entries(plan.changes, plan.wanted, listing),
+        "emptying": plan.is_emptying,
+        "omitted": [(key, key in listing.items) for key in sorted(plan.omitted)],
+        "protected": sorted(key for key in untouched if request.prune and not marker_of(key)),
+        "warnings": [n.removeprefix(_WARNING) for n in plan.notices if n.startswith(_WARNING)],
+    }
+
+
+def _scope(request: _Import) -> bytes:
+    """Return the prefix to read. Untyped values depend on no key outside their folder."""
+    if request.prune or request.hints:
+        return request.prefix
+    common = os.path.commonprefix([name for name, _ in request.keys]) or b""  # noqa: RUF071 # keys
+    return request.prefix + common[: common.rfind(b"/") + 1]
+
+
+def _source(request: _Import, listing: Listing) -> SourceKeys:
+    try:
+        values = {
+            name: listing.items[request.prefix + name].value if value is None else value
+            for name, value in request.keys
+        }
+    except KeyError:
+        raise ConfigError("a key was deleted during the comparison: preview again") from None
+    return SourceKeys(
+        request.prefix,
+        values,
+        [SkippedFile(path.removesuffix("/"), "", path.endswith("/")) for path in request.skipped],
+        is_prefix_inferred=request.prefix_inferred,
+        has_masks=request.masked,
+        has_types=request.has_types,
+        hints=dict(request.hints),
+    )
+
+
+def _entries(
+    changes: Sequence[PlannedChange], wanted: frozenset[bytes], listing: Listing
+) -> list[_Entry]:
+    """Attach each type marker to its key's entry, so that they are selected together."""
+    entries = {change.key: _entry(change) for change in changes if not change.marker}
+    for change in changes:
+        if not change.marker:
+            continue
+        owner = change.subject
+        if owner not in entries and owner not in wanted:
+            # The marker describes a whole properties file, or a key that no longer exists.
+            owner = next(iter(entries), None) or min(wanted, default=b"")
+        if owner not in entries and (item := listing.items.get(owner)):
+            entries[owner] = _entry(PlannedChange(owner, item, item.value))
+            entries[owner].change = "retyped"
+        if owner in entries:
+            entries[owner].markers.append(_entry(change))
+    return list(entries.values())
+
+
+def _entry(change: PlannedChange) -> _Entry:
+    revision, lease = (change.before.revision, change.before.lease) if change.before else (0, 0)
+    return _Entry(change.key, change.kind, revision, str(lease or 0), change.hint, change.old_hint)
+
+
+def _describe(store: LoopCalls, request: _Version) -> list[tuple[bytes, int, str, str]]:
+    """Return each key with the size and hint of its value, and its current hint if that differs."""
+    read = t.PrefixStateRequest(**msgspec.structs.asdict(request), reveal=True)
+    state = _read(store, read)
+    listing = Listing.of(state)
+    hints: Mapping[bytes, str] = {}
+    if store.state_format >= t.FORMAT_WITH_HINTS:
+        hints = {key: hint.encode() for key, hint in stored_hints(listing).items()}
+    current = {each.key: each.current.hint for each in state.keys if each.current}
+    return [
+        (key, len(item.value), hints.get(key, ""), current.get(key, ""))
+        for key, item in listing.items.items()
+    ]
+
+
+def _read(store: LoopCalls, request: t.PrefixStateRequest) -> t.PrefixStateResponse:
+    state: t.PrefixStateResponse = store(calls.PREFIX_STATE, request)
+    while state.next_key:
+        if len(state.keys) >= KEYS_MAX:
+            raise ConfigError(f"more than {KEYS_MAX:,} keys are stored: choose a longer prefix")
+        request = msgspec.structs.replace(
+            request, revision=state.revision, time=0, from_key=state.next_key
+        )
+        page = store(calls.PREFIX_STATE, request)
+        state.keys += page.keys
+        state.next_key = page.next_key
+    return state
+
+
+STORE_RULES: Final[dict[str, tuple[Any, Callable[[LoopCalls, Any], object]]]] = {
+    "import": (_Import, _plan_import),
+    "hints": (_Version, _describe),
+}
+"""The request type and function of each ``/ui/convert/NAME`` that reads the store."""

@@ -1,0 +1,83 @@
+// Hints: the type and the position that a key's version has in its document; see kvstore/util/hints.py.
+
+import { fromBase64, toBase64 } from "./bytes.js";
+import { convert, subjectOf } from "./files/document.js";
+import { fetchJson } from "./http.js";
+import { nameOf } from "./listing.js";
+import { session } from "./session.js";
+import { kvPath } from "./store.js";
+
+const CHECK_MS = 5000;
+const TYPE = /^[a-z]*/;
+
+export const typeIn = (hint = "") => TYPE.exec(hint)[0];
+
+export const typeName = (type) => (type === "json" ? "list or object" : type || "untyped");
+
+/** Describe a change of type; an empty string if there is none. */
+export const typeChange = (before = "", after = "") => (before === after ? "" : `type: ${typeName(before)} → ${typeName(after)}`);
+
+/** Describe a change from one hint to another, for a plan entry's `note`. */
+export function hintChange(before, after, isSameValue) {
+  return typeChange(typeIn(before), typeIn(after)) || (isSameValue && before !== after ? "only its position changes" : "");
+}
+
+/** Return the hint that restores a version of a key's history, whose type may come from a type marker. */
+export const hintOf = ({ hint = "", type = "" }) => (session.current.has_hints ? hint.replace(TYPE, type) : undefined);
+
+/** Return the type of an item; an empty string if it has none. */
+export async function readType({ key, modRevision }) {
+  const { versions } = await fetchJson("GET", kvPath(key, { history: true, revision: modRevision - 1, limit: 1 }));
+  return versions[0]?.type ?? "";
+}
+
+/** Return the node's warning if a value does not fit a key's type; otherwise an empty string. */
+export async function typeWarning(key, value, signal) {
+  const limited = AbortSignal.any([signal, AbortSignal.timeout(CHECK_MS)]);
+  try {
+    const json = { puts: [{ key: toBase64(key), value: toBase64(value) }], types_only: true };
+    const { warnings = [] } = await fetchJson("POST", "/v3/policy/validate", { json, signal: limited, reads: true });
+    return warnings.join(" ");
+  } catch (error) {
+    return `the value's type was not checked: ${error.message}`;
+  }
+}
+
+/**
+ * Read the hints under a prefix at a revision or time, with its type markers folded in.
+ * @param {object} options `changes`: only the keys whose value or hint differs now
+ * @returns {Promise<Map<string, {bytes, hint, currentHint}>>} by `nameOf`; `bytes` is the size of the value
+ */
+export async function readHints(prefix, { revision, time, changes = false, signal }) {
+  const keys = await convert("hints", { prefix: toBase64(prefix), changes, ...(time ? { time: time.getTime() } : { revision }) }, signal);
+  return new Map(keys.map(([key, bytes, hint, currentHint]) => [nameOf(fromBase64(key)), { bytes, hint, currentHint }]));
+}
+
+/**
+ * Drop the entries that would copy or restore a type marker for which the plan has a hint. A renamed marker is deleted
+ * together with its key, and that of a whole properties file together with the last key.
+ */
+export function withoutMarkers(entries) {
+  if (!session.current.has_hints) return entries;
+  const hinted = entries.filter(({ key, after }) => after?.hint && subjectOf(key) === null);
+  const owners = new Map(hinted.map((entry) => [nameOf(entry.key), entry]));
+  return entries.filter(({ key, after, removes }) => {
+    const subject = after ? subjectOf(key) : null;
+    if (subject === null) return true;
+    const owner = nameOf(key).endsWith("=dotted/") ? hinted.findLast((entry) => nameOf(entry.key).startsWith(subject)) : owners.get(subject);
+    if (owner && removes) (owner.markers ??= []).push({ key: removes.key, before: removes, after: null });
+    return !owner;
+  });
+}
+
+/** Give the entries of a restore the hints that their keys had, and note the types that change. */
+export async function withPastHints(entries, prefix, options) {
+  if (!entries.length) return entries;
+  const hints = await readHints(prefix, { ...options, changes: true });
+  const hinted = entries.map((entry) => {
+    const { bytes, hint, currentHint } = hints.get(nameOf(entry.key)) ?? {};
+    if (!entry.after || hint === undefined) return entry;
+    return { ...entry, after: { ...entry.after, bytes, hint }, note: entry.before ? hintChange(currentHint, hint, false) : "" };
+  });
+  return withoutMarkers(hinted);
+}

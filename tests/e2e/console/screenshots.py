@@ -1,0 +1,133 @@
+"""Takes the guides' screenshots of a temporary three-node cluster: ``make screenshots``."""
+
+from __future__ import annotations
+
+import base64
+import json
+import sys
+import tempfile
+from contextlib import closing
+from pathlib import Path
+from typing import Any, Final
+from urllib.request import Request, urlopen
+
+from playwright.sync_api import Page, expect, sync_playwright
+
+from kvstore import types as t
+from tests.e2e.cluster import Cluster
+from tests.e2e.conftest import add_users
+from tests.e2e.console.conftest import CHROMIUM, go, launch
+from tests.e2e.console.test_login import log_in
+from tests.e2e.processes import wait_for
+
+GUIDES: Final = Path(__file__).parents[3] / "docs" / "guides"
+FLAGS: Final = ("--bcrypt-cost=4", "--ui-label=staging")
+SHOP: Final = "config/shop/"
+PAY: Final = "config/pay/"
+SETTINGS: Final = {
+    "db": {"host": "db1.internal", "port": 5432, "password": "example"},
+    "limits": {"rps": 100, "burst": 20},
+    "regions": ["eu", "us"],
+    "debug": False,
+}
+SCHEMA: Final = {
+    "properties": {"limits": {"properties": {"rps": {"type": "integer", "maximum": 1000}}}}
+}
+
+
+def send(cluster: Cluster, method: str, path: str, body: object = None, message: str = "") -> Any:
+    """Call REST as the user ``deploy``."""
+    headers = {"Authorization": f"Basic {base64.b64encode(b'deploy:deploy-secret').decode()}"}
+    if message:
+        headers["X-Kvstore-Message"] = message
+    data = None if body is None else json.dumps(body).encode()
+    with urlopen(
+        Request(cluster.urls[0] + path, data, headers, method=method), timeout=30
+    ) as reply:
+        return json.load(reply)
+
+
+def populate(cluster: Cluster) -> None:
+    """Store two services' settings, with policies and a short history."""
+    send(cluster, "PUT", f"/v1/config?prefix={PAY}&format=json", {"retries": 3})
+    with cluster.client() as client:
+        client.policy_set(t.Policy(SHOP.encode(), schema=json.dumps(SCHEMA), keep_versions=20))
+        client.policy_set(t.Policy(f"{SHOP}db/password".encode(), secret=True))
+        client.policy_set(t.Policy(PAY.encode(), require_rollout=True, require_approval=True))
+        add_users(client, ("deploy", t.PermissionType.READWRITE, b"config/"))
+    send(cluster, "PUT", f"/v1/config?prefix={SHOP}&format=json", SETTINGS, "Import shop.yaml")
+    for rps, message in ((400, "Prepare for the sale"), (250, "Reduce the database's load")):
+        send(cluster, "PATCH", f"/v1/config?prefix={SHOP}", {"limits": {"rps": rps}}, message)
+
+
+def report(cluster: Cluster) -> bool:
+    """Let four instances confirm their values, and return whether one of them is a canary."""
+    query, has_canary = f"prefix={SHOP}&session=1", False
+    for name in ("shop-1", "shop-2", "shop-3", "shop-4"):
+        view = send(cluster, "GET", f"/v1/config?{query}&instance={name}")
+        body = {"revision": view["revision"], "rollout": view["rollout"], "reload": "live"}
+        send(cluster, "PUT", f"/v1/instances/{name}?{query}&ttl=10m", body)
+        has_canary |= bool(view["rollout"])
+    return has_canary
+
+
+def start_rollouts(cluster: Cluster) -> None:
+    """Start one rollout that bakes on a canary, and one that awaits approval."""
+    report(cluster)
+    path = f"/v1/config?prefix={SHOP}&steps=1,50%25,100%25&bake=10m"
+    send(cluster, "PATCH", path, {"limits": {"rps": 500}}, "Raise the limit")
+    wait_for("a canary confirms", lambda: report(cluster), 30.0)
+    send(
+        cluster, "PATCH", f"/v1/config?prefix={PAY}&steps=none", {"retries": 5}, "Retry more often"
+    )
+
+
+def take_screenshots(page: Page, cluster: Cluster, folder: Path) -> None:
+    """Write ``console-NAME.png`` for each screen that the guides show."""
+
+    def capture(name: str, *texts: str) -> None:
+        for text in texts:
+            expect(page.locator("body")).to_contain_text(text, timeout=60_000)
+        page.mouse.move(0, 0)
+        page.screenshot(path=folder / f"console-{name}.png", full_page=True, animations="disabled")
+
+    populate(cluster)
+    page.set_viewport_size({"width": 1200, "height": 700})
+    page.goto(f"{cluster.urls[0]}/ui/#/key/{SHOP}limits/rps")
+    log_in(page, "root")
+    page.locator(".versions summary").first.click()
+    capture("key", "Typenumber", "Last change", "Diff")
+
+    go(page, f"document/{SHOP}")
+    editor = page.get_by_role("textbox", name="Document")
+    text = editor.input_value()
+    editor.fill(text.replace("250", "2500"))
+    capture("document", "Line 6")
+    editor.fill(text)
+
+    start_rollouts(cluster)
+    go(page, "rollouts/")
+    page.reload()
+    capture("rollout", "1 awaiting approval", "1 of 1 canary confirmed")
+    go(page, f"instances/{SHOP}")
+    capture("instances", "canary, confirmed")
+
+    next(each for each in cluster.followers() if each is not cluster.members[0]).kill()
+    go(page, "cluster/")
+    capture("cluster", "unreachable")
+
+
+def main() -> None:
+    if CHROMIUM is None:
+        sys.exit("chromium was not found: install it, as in 'apt-get install chromium'")
+    with (
+        tempfile.TemporaryDirectory() as directory,
+        closing(Cluster(Path(directory), flags=FLAGS)) as cluster,
+        sync_playwright() as playwright,
+    ):
+        cluster.start()
+        take_screenshots(launch(playwright).new_page(), cluster, GUIDES)
+
+
+if __name__ == "__main__":
+    main()

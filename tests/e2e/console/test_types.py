@@ -1,0 +1,74 @@
+"""The console's actions keep a document's types and order, or say that they change."""
+
+import json
+
+import pytest
+from playwright.sync_api import Page, expect
+
+from kvstore.client import Store, op
+from tests.e2e.console.conftest import document, go
+from tests.e2e.console.test_bulk import choose_file, confirm_action, export_as, values
+from tests.e2e.console.test_rollouts import button, save
+
+pytestmark = [pytest.mark.e2e, pytest.mark.long]
+
+SHOP = json.dumps({"port": 80, "labels": {"example.com/zip": "10115"}, "hosts": ["a"]})
+
+
+def run(page: Page, label: str) -> None:
+    confirm_action(page, label)
+    expect(page.get_by_text("Done: ")).to_be_visible()
+
+
+def import_file(page: Page, prefix: str, name: str, content: bytes, label: str) -> None:
+    go(page, f"bulk/{prefix}?do=import")
+    expect(page.get_by_label("Prefix", exact=True)).to_have_value(prefix)
+    choose_file(page, name, content)
+    run(page, label)
+
+
+def test_hints_survive_import_rename_restore_and_export(page: Page, db: Store) -> None:
+    import_file(page, "bulk/", "shop.json", SHOP.encode(), "Import 3 keys")
+    revision = db.put("find/mark", "")
+    go(page, "bulk/bulk/?do=rename&to=copy%2F")
+    run(page, "Rename 3 keys")
+    go(page, f"past/bulk/?revision={revision}")
+    run(page, "Restore 3 keys")
+    assert document(page, "copy/") == document(page, "bulk/") == SHOP
+    go(page, "bulk/bulk/?do=export")
+    for form, content in [(form, export_as(page, form)) for form in ("yaml", "zip", "json")]:
+        import_file(page, f"past/{form}/", f"keys.{form}", content, "Import 3 keys")
+        assert values(db, f"past/{form}/") == values(db, "bulk/")
+    assert document(page, "past/yaml/") == document(page, "past/zip/") == SHOP
+    assert json.loads(document(page, "past/json/"))["port"] == 80
+
+
+def test_key_shows_its_type_warns_and_is_restored_with_it(page: Page, db: Store) -> None:
+    import_file(page, "bulk/", "shop.json", SHOP.encode(), "Import 3 keys")
+    go(page, "key/bulk/port")
+    expect(page.locator(".key-facts")).to_contain_text("Typenumber")
+    dialog = save(page, "eighty")
+    expect(dialog).to_contain_text("the value is not a number")
+    button(dialog, "Save").click()
+    expect(page.get_by_text("Saved as revision")).to_be_visible()
+    db.delete("bulk/port")
+    versions = page.locator(".versions > li")
+    expect(versions.first).to_contain_text("Deleted")
+    versions.nth(2).locator("summary").click()
+    confirm_action(page, "Restore")
+    expect(page.get_by_text("Restored", exact=True)).to_be_visible()
+    assert document(page, "bulk/") == SHOP
+
+
+def test_rename_and_restore_turn_markers_into_hints(page: Page, db: Store) -> None:
+    db.txn(then=[op.put("bulk/port", "80"), op.put("bulk/.types/port=number/", "")])
+    db.put("copy/port", "1")
+    revision = db.put("copy/.types/port=string/", "")
+    go(page, "bulk/bulk/?do=rename&to=copy%2F&overwrite=yes")
+    expect(page.get_by_text("type: string → number")).to_be_visible()
+    run(page, "Rename 1 key")
+    assert values(db, "bulk/") == {}
+    go(page, f"past/bulk/?revision={revision}")
+    run(page, "Restore 1 key")
+    for prefix in ("bulk/", "copy/"):
+        assert (values(db, prefix), document(page, prefix)) == ({b"port": b"80"}, '{"port": 80}')

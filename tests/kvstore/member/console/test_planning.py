@@ -1,0 +1,85 @@
+"""The console plans an import with the planner of ``kvstore apply``."""
+
+import json
+from base64 import b64decode
+
+import msgspec
+import pytest
+from hypothesis import example, given
+from hypothesis import strategies as st
+
+from kvstore import types as t
+from kvstore.errors import ConfigError
+from kvstore.member.console import planning
+from kvstore.tools.gitops.safeguards import beyond_prefix
+
+
+class PagedStore:
+    """Serves one key per page."""
+
+    def __init__(self, values, state_format=t.FORMAT_WITH_HINTS):
+        self.values = values
+        self.state_format = state_format
+
+    def __call__(self, row, request):
+        if isinstance(request, t.PolicyListRequest):
+            return t.PolicyListResponse()
+        keys = sorted(
+            k for k in self.values if k.startswith(request.prefix) and k >= request.from_key
+        )
+        page = [t.PastKey(k, t.KeyVersion(2, value=self.values[k], version=1)) for k in keys[:1]]
+        return t.PrefixStateResponse(revision=2, keys=page, next_key=b"".join(keys[1:2]))
+
+
+def plan_import(store, prefix, keys, **fields):
+    request_type, rule = planning.STORE_RULES["import"]
+    return json.loads(msgspec.json.encode(rule(store, request_type(prefix, keys, **fields))))
+
+
+def changes(entries):
+    return {b64decode(entry["key"]): entry["change"] for entry in entries}
+
+
+@pytest.mark.parametrize("state_format", [6, 7])
+def test_type_markers_go_with_their_key_and_are_written_only_at_format_6(state_format):
+    store = PagedStore({b"a/port": b"80", b"a/.types/port=number/": b""}, state_format)
+    plan = plan_import(
+        store, b"a/", [(b"port", b"80")], hints=[(b"port", "string")], has_types=True
+    )
+    assert changes(plan["entries"]) == {b"a/port": "retyped"}
+    [entry] = plan["entries"]
+    added = {b"a/.types/port=string/": "added"} if state_format == 6 else {}
+    assert changes(entry["markers"]) == {b"a/.types/port=number/": "deleted", **added}
+    assert entry["hint"] == (None if added else "string")
+
+
+def test_unsent_values_and_skipped_files_keep_their_keys():
+    store = PagedStore(dict.fromkeys([b"a/same", b"a/sub/x", b"a/gone"], b"1"))
+    plan = plan_import(store, b"a/", [(b"same", None)], skipped=["sub/"], prune=True)
+    assert changes(plan["entries"]) == {b"a/gone": "deleted"}
+    assert list(map(b64decode, plan["protected"])) == [b"a/sub/x"]
+    with pytest.raises(ConfigError, match="preview again"):
+        plan_import(store, b"a/", [(b"missing", None)])
+
+
+def test_stored_keys_are_read_up_to_the_limit(monkeypatch):
+    monkeypatch.setattr(planning, "KEYS_MAX", 2)
+    store = PagedStore(dict.fromkeys([b"a/1", b"a/2", b"b"], b"1"))
+    assert plan_import(store, b"", [(b"a/3", b"1")])["entries"]
+    with pytest.raises(ConfigError, match="choose a longer prefix"):
+        plan_import(store, b"", [(b"c", b"1")])
+
+
+NAMES = st.sets(st.sampled_from([b"", b"port", b"1", b"2/a", b"/port", b"-dev/port", b".a", b"_"]))
+
+
+@given(st.sampled_from([b"app", b"app/", b"app.", b"v1", "é".encode()]), NAMES, NAMES)
+@example(b"app", {b"/port"}, {b"-dev/port"})
+def test_missing_slash_guard_matches_the_command_line(prefix, wanted, stored):
+    store = PagedStore({prefix + name: b"1" for name in stored})
+    keys = [(name, b"1") for name in wanted]
+    if beyond_prefix(prefix, wanted, stored):
+        with pytest.raises(ConfigError, match="no trailing slash"):
+            plan_import(store, prefix, keys, prune=True)
+    else:
+        assert len(plan_import(store, prefix, keys, prune=True)["entries"]) == len(wanted ^ stored)
