@@ -112,7 +112,8 @@ def _unmasked(
     hints, result = stored_hints(listing), []
     for leaf in leaves:
         key = request.prefix + leaf.name
-        if leaf.value != t.MASK or not (request.stored or policies.has_secrets):
+        may_be_secret = policies.is_secret(key) if key in listing.items else policies.has_secrets
+        if leaf.value != t.MASK or not (request.stored or may_be_secret):
             result.append(leaf)
         elif key in listing.items:
             hint = leaf.hint._replace(kind=hints.get(key, NO_HINT).kind)

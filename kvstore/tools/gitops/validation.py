@@ -40,7 +40,8 @@ def check_plan(store: Store, plan: Plan) -> None:
     if not changes:
         return
     try:
-        _validate(store, changes, whole=True)
+        # A key without a schema of its own may be required by an enclosing one.
+        _validate(store, plan.changes, whole=True)
     except KvError as error:
         if not is_too_large(error):
             raise

@@ -23,10 +23,7 @@ def test_nested_file_is_applied_and_pruned_under_its_prefix(run, db, tmp_path):
         db.put(key, "x")
     code, _, err = run("apply", "-y", "--prune", "--prefix=app", "--format=toml", str(file))
     assert (code, "warning: app/a.yaml is not valid YAML" in err) == (0, True)
-    assert stored(db) == {"app/a.yaml": "[", "app/db/port": "1.10", "apple": "x"} | {
-        "app/.types/a.yaml=string/": "",
-        "app/db/.types/port=number/": "",
-    }
+    assert stored(db) == {"app/a.yaml": "[", "app/db/port": "1.10", "apple": "x"}
 
 
 def test_consul_export_never_prunes_other_keys(run, db, tmp_path):

@@ -10,7 +10,9 @@ from typing import ClassVar
 import pytest
 
 from kvstore.client import op
+from kvstore.types import calls
 from tests.kvstore.tools.gitops.keys import MARKUP, NASTY
+from tests.kvstore.tools.gitops.test_plan_writer import without_batches
 
 pytest_plugins = ["kvstore.testing.fixtures"]
 
@@ -164,7 +166,8 @@ def test_key_keeps_its_lease_and_the_plan_shows_it(folder, run, db):
         assert (db.get("config/port").text, db.get("config/port").lease) == ("8081", before)
 
 
-def test_large_plan_is_split_with_a_notice(run, db, tmp_path):
+def test_large_plan_is_split_with_a_notice(run, db, tmp_path, monkeypatch):
+    without_batches(monkeypatch)
     big = tmp_path / "big"
     run("export", "big/", str(big))
     for number in range(200):
@@ -184,17 +187,17 @@ def test_rerun_finishes_an_interrupted_apply(run, db, tmp_path, monkeypatch):
     run("export", "big/", str(big))
     for number in range(200):
         (big / f"{number:03}").write_text("x")
-    done = []
-    txn = type(db).txn
+    without_batches(monkeypatch)
+    invoke = db.transport.invoke
 
-    def interrupted(store, **parts):
-        done.append(txn(store, **parts))
-        if len(done) > 1 and done[-1] and parts["then"]:
+    async def interrupted(row, request, **options):
+        response = await invoke(row, request, **options)
+        if row is calls.TXN and response.succeeded and request.success:
             raise KeyboardInterrupt
-        return done[-1]
+        return response
 
     with monkeypatch.context() as patch:
-        patch.setattr(type(db), "txn", interrupted)
+        patch.setattr(db.transport, "invoke", interrupted)
         code, _, err = run("apply", "--yes", "--keys-only", str(big))
     assert (code, err.strip().splitlines()[-1]) == (
         130,

@@ -15,7 +15,7 @@ from kvstore.client.transport import json_codec
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.tools.gitops.apply_watch import ApplyLoop
 from kvstore.tools.gitops.sources import SourcePoller
-from kvstore.types import ConfigReportRequest, Policy, Reporter
+from kvstore.types import ConfigReportRequest, Policy, Reporter, calls
 from tests.kvstore.tools.gitops.repositories import commit, isolate, write
 
 pytest_plugins = ["kvstore.testing.fixtures"]
@@ -106,11 +106,11 @@ def test_edit_asks_for_a_message_and_masks_conflicts(run, db, monkeypatch):
 def test_apply_records_the_commit_and_whether_the_files_differ(run, db, tmp_path, monkeypatch):
     isolate(monkeypatch, tmp_path)
     folder = tmp_path / "repository"
-    head = commit(folder, {"app.env": "a=1", "other": "x"})
+    head = commit(folder, {"app.properties": "a=1", "other": "x"})
     write(folder, {"other": "changed"})
-    command = ("apply", "-y", "--prefix=app/", str(folder / "app.env"), "-m", "why")
+    command = ("apply", "-y", "--prefix=app/", str(folder / "app.properties"), "-m", "why")
     assert run(*command)[::2] == (0, "")
-    write(folder, {"app.env": "a=2"})
+    write(folder, {"app.properties": "a=2"})
     assert "has uncommitted changes" in run(*command)[2]
     assert run(*command, "--branch=main")[::2] == (0, "")
     versions = [(version.message, version.commit) for version in db.history("app/a")]
@@ -144,7 +144,7 @@ def test_apply_checks_all_values_and_rules_that_span_keys_first(run, db, tmp_pat
     schema = {"required": ["host"], "additionalProperties": {"type": "integer"}}
     schema["properties"] = {"host": {"type": "string"}}
     set_policy(db, schema=json.dumps(schema))
-    file = tmp_path / "app.env"
+    file = tmp_path / "app.properties"
     many = "".join(f"k{number}=1\n" for number in range(130))
     for text, problem in (("port=1", "host"), (f"host=a\n{many}port=x", "app/port")):
         file.write_text(text)
@@ -158,15 +158,18 @@ def test_apply_checks_all_values_and_rules_that_span_keys_first(run, db, tmp_pat
     assert run("apply", "-y", "--prune", "--prefix=app/", str(file))[0] == 1
 
 
-def test_apply_checks_rules_that_span_keys_beyond_the_request_limit(run, db, tmp_path, monkeypatch):
-    validate = PolicyMethods.policy_validate
+@pytest.mark.parametrize("limit", [1, 100])
+def test_apply_checks_rules_that_span_keys_beyond_the_request_limit(
+    run, db, tmp_path, monkeypatch, limit
+):
+    invoke = db.transport.invoke
 
-    def validate_one(self, puts, deletes, *, whole):
-        if len(puts) + len(deletes) > 1:
+    def limited(row, request, **options):
+        if row is calls.POLICY_VALIDATE and len(request.puts) + len(request.deletes) > limit:
             raise ErrorKind.REQUEST_TOO_LARGE.error()
-        return validate(self, puts, deletes, whole=whole)
+        return invoke(row, request, **options)
 
-    monkeypatch.setattr(PolicyMethods, "policy_validate", validate_one)
+    monkeypatch.setattr(db.transport, "invoke", limited)
     set_policy(db, schema=json.dumps({"required": ["host", "port", "tls"]}))
     set_policy(db, b"app/tls/")
     db.put("app/port", "1")

@@ -105,7 +105,7 @@ def test_references_resolve():
         assert target
     schemas = {f"#/components/schemas/{name}" for name in DOCUMENT["components"]["schemas"]}
     former = {f"#/components/schemas/{name}" for name in ("GatewayAnswer", "GatewayQuestion")}
-    assert schemas - result == former
+    assert schemas - result == former | {"#/components/schemas/ConfigView"}
 
 
 @pytest.mark.parametrize("path", PATHS)

@@ -95,7 +95,11 @@ ROWS: list[tuple[str, Any, Iterable[str]]] = [
     ("config_report", t.ConfigReportRequest(t.Reporter([b"k", b""], "a"), remove=True), ROOT),
     ("rollout_status", t.RolloutStatusRequest(), READERS),
     ("rollout_status", t.RolloutStatusRequest(b"z"), ROOT),
-    ("config_apply", t.ConfigApplyRequest(b"k", b"a: 1", "yaml", dry_run=True, keep=True), WRITERS),
+    (
+        "config_apply",
+        t.ConfigApplyRequest(b"k", b"a: 1", "yaml", dry_run=True, keep=True),
+        ("full", "root"),
+    ),
     ("config_apply", t.ConfigApplyRequest(b"z"), ROOT),
     ("rollout_start", t.RolloutStartRequest(t.Rollout(b"k")), WRITERS),
     ("rollout_start", t.RolloutStartRequest(), ROOT),

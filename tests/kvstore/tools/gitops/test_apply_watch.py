@@ -170,7 +170,7 @@ def test_store_error_is_logged_once_and_retried(git, db, log, monkeypatch):
         raise ErrorKind.PERMISSION_DENIED.error()
 
     with monkeypatch.context() as patch:
-        patch.setattr(type(db), "txn", reject)
+        patch.setattr("kvstore.tools.gitops.plan_writer.write_batch", reject)
         watch.poll()
         watch.poll()
     assert len(log.messages) == 1

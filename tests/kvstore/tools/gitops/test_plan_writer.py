@@ -5,8 +5,9 @@ from __future__ import annotations
 import pytest
 
 from kvstore.client import UnknownOutcomeError
+from kvstore.client.batch import write_batch
 from kvstore.errors import Code
-from kvstore.tools.gitops.apply_plan import changes_of
+from kvstore.tools.gitops.apply_plan import PlannedChange, changes_of
 from kvstore.tools.gitops.plan_writer import ConcurrentChangeError, PlanWriter
 from kvstore.types import TxnRequest, calls
 
@@ -43,24 +44,32 @@ def again(call):
 def test_lost_response_is_not_mistaken_for_a_conflict(db, monkeypatch):
     db.put("a/old", "1")
     plan = changes(db, {"a/new": "1", "a/same": "2"})
-    txn = type(db).txn
     responses = []
 
-    def lose_first(store, **parts):
-        outcome = txn(store, **parts)
-        if parts.get("when") and outcome:
-            responses.append(outcome.revision)
+    async def lose_first(transport, batch):
+        outcome = await write_batch(transport, batch)
+        if outcome.succeeded and outcome.header:
+            responses.append(outcome.header.revision)
             raise UnknownOutcomeError(Code.UNAVAILABLE, "lost")
         return outcome
 
-    monkeypatch.setattr(type(db), "txn", lose_first)
+    monkeypatch.setattr("kvstore.tools.gitops.plan_writer.write_batch", lose_first)
     writer = PlanWriter(db, again)
     (revision,) = writer.write(writer.split(plan))
     assert stored(db) == {"a/new": "1", "a/same": "2"}
     assert [revision] == responses
 
 
-def test_nothing_is_written_if_a_key_of_any_later_transaction_has_changed(db):
+def test_change_of_only_a_type_is_not_done_by_another_put(db):
+    db.put("a/port", "1")
+    change = PlannedChange(b"a/port", db.get("a/port"), b"1", "number")
+    db.put("a/port", "1")
+    with pytest.raises(ConcurrentChangeError):
+        list(PlanWriter(db, again).write([[change]]))
+
+
+def test_nothing_is_written_if_a_key_of_any_later_transaction_has_changed(db, monkeypatch):
+    without_batches(monkeypatch)
     wanted = {f"a/{number:03}": "x" for number in range(200)}
     plan = changes(db, wanted)
     writer = PlanWriter(db, again)

@@ -13,7 +13,11 @@ from kvstore.tools.gitops.yaml_file import Document, write_document
 from tests.kvstore.tools.gitops.keys import KEYS, NASTY, VALUES
 
 DOCUMENTS = st.builds(
-    Document, st.binary(max_size=3), st.dictionaries(KEYS, VALUES, max_size=6), st.booleans()
+    Document,
+    st.binary(max_size=3),
+    st.dictionaries(KEYS, VALUES, max_size=6),
+    st.booleans(),
+    hints=st.dictionaries(KEYS, st.sampled_from(["number:G", ":k:0:dotted"]), max_size=2),
 )
 
 
