@@ -14,6 +14,7 @@ from urllib.request import Request, urlopen
 from playwright.sync_api import Page, expect, sync_playwright
 
 from kvstore import types as t
+from kvstore.client import Client
 from tests.e2e.cluster import Cluster
 from tests.e2e.conftest import add_users
 from tests.e2e.console.conftest import CHROMIUM, go, launch
@@ -51,10 +52,11 @@ def populate(cluster: Cluster) -> None:
     """Store two services' settings, with policies and a short history."""
     send(cluster, "PUT", f"/v1/config?prefix={PAY}&format=json", {"retries": 3})
     with cluster.client() as client:
+        add_users(client, ("deploy", t.PermissionType.READWRITE, b"config/"))
+    with Client(cluster.urls, user="root", password="root-secret") as client:
         client.policy_set(t.Policy(SHOP.encode(), schema=json.dumps(SCHEMA), keep_versions=20))
         client.policy_set(t.Policy(f"{SHOP}db/password".encode(), secret=True))
         client.policy_set(t.Policy(PAY.encode(), require_rollout=True, require_approval=True))
-        add_users(client, ("deploy", t.PermissionType.READWRITE, b"config/"))
     send(cluster, "PUT", f"/v1/config?prefix={SHOP}&format=json", SETTINGS, "Import shop.yaml")
     for rps, message in ((400, "Prepare for the sale"), (250, "Reduce the database's load")):
         send(cluster, "PATCH", f"/v1/config?prefix={SHOP}", {"limits": {"rps": rps}}, message)
@@ -66,7 +68,7 @@ def report(cluster: Cluster) -> bool:
     for name in ("shop-1", "shop-2", "shop-3", "shop-4"):
         view = send(cluster, "GET", f"/v1/config?{query}&instance={name}")
         body = {"revision": view["revision"], "rollout": view["rollout"], "reload": "live"}
-        send(cluster, "PUT", f"/v1/instances/{name}?{query}&ttl=10m", body)
+        send(cluster, "PUT", f"/v1/instances/{name}?{query}&ttl=5m", body)
         has_canary |= bool(view["rollout"])
     return has_canary
 

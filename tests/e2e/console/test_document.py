@@ -47,7 +47,7 @@ def test_document_is_saved_after_a_diff_and_keeps_its_secret(shop: Shop) -> None
     replace(page, "rps: 100", f"rps: {MARKUP}")
     dialog = review(page)
     expect(dialog.locator(".line.added")).to_contain_text([MARKUP])
-    expect(dialog).to_contain_text("type: number → ")
+    expect(dialog).to_contain_text("type: number → string")
     assert faults(page) == []
     assert "hunter2" not in page.content()
     button(dialog, "Save").click()

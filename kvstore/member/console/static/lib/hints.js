@@ -12,10 +12,10 @@ const TYPE = /^[a-z]*/;
 
 export const typeIn = (hint = "") => TYPE.exec(hint)[0];
 
-export const typeName = (type) => (type === "json" ? "list or object" : type || "untyped");
+export const typeName = (type) => (type === "json" ? "list or object" : type || "string");
 
 /** Describe a change of type; an empty string if there is none. */
-export const typeChange = (before = "", after = "") => (before === after ? "" : `type: ${typeName(before)} → ${typeName(after)}`);
+export const typeChange = (before, after) => (typeName(before) === typeName(after) ? "" : `type: ${typeName(before)} → ${typeName(after)}`);
 
 /** Describe a change from one hint to another, for a plan entry's `note`. */
 export function hintChange(before, after, isSameValue) {

@@ -20,7 +20,7 @@ export function keyMetadata(item, policy) {
   const lastChange = h("div", { hidden: true });
   describeRevision(item.modRevision).then(author).then((who) => who && lastChange.replaceWith(fact("Last change", who)));
   const type = h("div", { hidden: true });
-  readType(item).then(typeName, () => "unknown").then((name) => type.replaceWith(fact("Type", name)));
+  readType(item).then((stored) => (stored ? typeName(stored) : "string (default)"), () => "unknown").then((name) => type.replaceWith(fact("Type", name)));
   return h(
     "dl.key-facts",
     {},
