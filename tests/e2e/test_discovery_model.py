@@ -1,8 +1,9 @@
 """A seeded model of one service, on whose instances all callers must converge.
 
-The store is a process. The gateway, the agent and the registrations run in the test's process, and
-reach the store over links that an outage cuts until all leases have expired. Each program registers
-with the Python client, with REST heartbeats or at an agent.
+The store and ``render`` are processes. The gateway, if the site has one, the agents and the
+registrations run in the test's process. Callers, programs and the gateway each reach the store over
+a link that can be cut. Each program registers with the Python client, with REST heartbeats or at an
+agent.
 """
 
 from __future__ import annotations
@@ -11,6 +12,8 @@ import asyncio
 import itertools
 import json
 import random
+import shutil
+import sys
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack, suppress
 from pathlib import Path
@@ -26,13 +29,19 @@ from kvstore import aconnect
 from kvstore.agent import registry as agent_registry
 from kvstore.agent.cluster import Cluster as AgentCluster
 from kvstore.agent.instances import Node
+from kvstore.agent.kept import KeptInstances
 from kvstore.agent.server import AgentSettings, running_agent
 from kvstore.client.lease import BaseLease
 from kvstore.client.recipes import drain, registry
+from kvstore.client.recipes.own_check import OwnCheck
 from kvstore.gateway.discovery.dns_server import open_dns_sockets
 from kvstore.gateway.discovery.expired import ExpiredInstances
 from kvstore.gateway.discovery.health import HealthResults
+from kvstore.types import HealthReportRequest
+from tests.e2e import processes
+from tests.e2e.cluster import Cluster
 from tests.e2e.conftest import ClusterMaker
+from tests.e2e.test_restore import kvstore, restore
 from tests.kvstore.gateway.support import FakeInstance
 from tests.kvstore.gateway.workers import Gateways, RunningWorker, until
 
@@ -42,7 +51,7 @@ TTL_SECONDS = 2
 CONVERGE_SECONDS = 40.0
 STEPS = (
     *("register", "drain", "undo", "fail", "recover", "expire", "leave", "return", "maintain"),
-    *("restart", "leave in an outage"),
+    *("restart", "leave in an outage", "cut off programs", "cut off the gateway"),
 )
 KINDS = ("python", "rest", "agent")
 
@@ -76,9 +85,13 @@ class Link:
         if not self.is_up:
             writer.transport.abort()
             return
-        responses, requests = await asyncio.open_connection(
-            self._target.hostname, self._target.port
-        )
+        try:
+            responses, requests = await asyncio.open_connection(
+                self._target.hostname, self._target.port
+            )
+        except OSError:
+            writer.transport.abort()
+            return
         self._writers += [writer, requests]
         with suppress(asyncio.CancelledError):
             await asyncio.gather(pipe(reader, requests), pipe(responses, writer))
@@ -115,27 +128,49 @@ class World:
 
     gateway: RunningWorker
 
-    def __init__(self, url: str, rng: random.Random, kinds: Sequence[str]) -> None:
-        self._url, self._rng, self._kinds = url, rng, itertools.cycle(kinds)
-        self._links = Link(url), Link(url)
+    def __init__(
+        self, store: Cluster, rng: random.Random, kinds: Sequence[str], *, has_gateway: bool
+    ) -> None:
+        self._store, self._has_gateway = store, has_gateway
+        self._url, self._rng, self._kinds = store.urls[0], rng, itertools.cycle(kinds)
+        self._links = Link(self._url), Link(self._url), Link(self._url)
+        """Those of the callers, the programs and the gateway."""
         self._watched: set[int] = set()
         self.programs: list[Program] = []
 
     async def open(self, stack: AsyncExitStack, directory: Path) -> None:
         self._stack, enter = stack, stack.enter_async_context
-        callers, owners = [await link.open(stack) for link in self._links]
+        callers, owners, gateways = [await link.open(stack) for link in self._links]
         self._owners, self._directory = owners, directory
         self._http = await enter(aiohttp.ClientSession())
         self._operator = await enter(aconnect(self._url))
         self._owner = await enter(aconnect(owners, timeout=1))
-        self._gateways = Gateways(await enter(aconnect(callers, timeout=1)))
+        self._gateways = Gateways(await enter(aconnect(gateways, timeout=1)))
         self._agent = await enter(self._new_agent("caller", callers))
         self._restartable = await enter(AsyncExitStack())
         await self._restart_agent()
-        await self._start_gateway()
-        stack.push_async_callback(lambda: self.gateway.stop())
-        stream = await enter(self._http.get(f"{self._url}/v1/services/web?watch&passing"))
-        stack.callback(asyncio.create_task(self._watch(stream)).cancel)
+        if self._has_gateway:
+            await self._start_gateway()
+            stack.push_async_callback(lambda: self.gateway.stop())
+        await self._start_watch()
+        template, self._rendered = directory / "template", directory / "rendered"
+        template.write_text('web{% for each in service("web") %} {{ each.address }}{% endfor %}')
+        command = [sys.executable, "-m", "kvstore", f"--endpoints={callers}", "render"]
+        command += [str(template), str(self._rendered), "--prefix=proxy/"]
+        render = processes.Program("render", command, directory / "render.log")
+        render.start()
+        stack.callback(render.discard)
+        await until(self._rendered.exists)
+
+    async def _start_watch(self) -> None:
+        url = f"{self._url}/v1/services/web?passing"
+        state = await self._json(url)
+        self._watched = {_port(each["address"]) for each in state["instances"]}
+        request = self._http.get(f"{url}&watch&revision={state['revision']}")
+        self._watcher = asyncio.create_task(
+            self._watch(await self._stack.enter_async_context(request))
+        )
+        self._stack.callback(self._watcher.cancel)
 
     def _new_agent(self, name: str, url: str) -> Any:
         settings = AgentSettings(
@@ -168,7 +203,18 @@ class World:
 
     @property
     def expected(self) -> set[int]:
-        return {it.server.port for it in self.programs if it.is_healthy and it.is_available}
+        """The usable programs. Only a gateway checks one that registers with REST."""
+        return {
+            it.server.port
+            for it in self.programs
+            if it.is_available and (it.is_healthy or (it.kind == "rest" and not self._has_gateway))
+        }
+
+    @property
+    def _keepable(self) -> set[int]:
+        """The programs that pass a check that is part of their registration."""
+        healthy = {it.server.port for it in self.programs if it.is_healthy and it.kind != "agent"}
+        return healthy & self.expected
 
     async def step(self, name: str) -> None:
         if name == "register" or not self.programs:
@@ -197,14 +243,88 @@ class World:
         elif name == "return":
             await self._deregister(program)
             await self._register(program)
-        elif name == "restart":
-            await self.gateway.stop()
-            await self._start_gateway()
         elif name == "drain all":
             for each in self.programs:
                 await self._drain(each, is_drained=True)
+        else:
+            await self._disrupt(name, program)
+
+    async def _disrupt(self, name: str, program: Program) -> None:
+        if name == "restart" and self._has_gateway:
+            await self.gateway.stop()
+            await self._start_gateway()
+        elif name == "cut off the gateway" and self._has_gateway:
+            self._links[2].cut()
+            await self._stay_served(self._lacks("gateway/members/"))
+            self._links[2].is_up = True
+            await _eventually(self._lacks("gateway/members/", expected=False))
+        elif name == "cut off programs":
+            self._links[1].cut()
+            await self._stay_served(self._lacks("services/web/"))
+            await self._reconnect_programs()
+        elif name == "restore":
+            await self._restore()
         elif name.endswith("outage"):
             await self._outage(None if name == "outage" else program)
+
+    def _lacks(self, prefix: str, *, expected: bool = True) -> Callable[[], Awaitable[bool]]:
+        async def condition() -> bool:
+            return (not [each async for each in self._operator.items(prefix)]) == expected
+
+        return condition
+
+    async def _stay_served(self, is_done: Callable[[], Awaitable[bool]], *names: str) -> None:
+        """Until a condition holds, check that no caller is empty or uses a bad program."""
+
+        async def holds() -> bool:
+            has_ended = await is_done()
+            for name, view in (await self._views()).items():
+                is_protected = name in (names or [name]) and (self._has_gateway or name == "agent")
+                # After an error, a caller keeps its last list.
+                if is_protected and self._keepable and view is not None:
+                    assert view, f"{name} became empty"
+                    assert view <= self.expected, f"{name} uses {view - self.expected}"
+            return has_ended
+
+        await _eventually(holds)
+
+    async def _reconnect_programs(self) -> None:
+        """Check what is kept while no program can register, and then let them return."""
+
+        async def are_kept() -> bool:
+            views = await self._views()
+            # An instance without a check may be kept by the gateway alone.
+            views["DNS"] = (views.get("DNS") or set()) & self._keepable
+            others = self._keepable if self._has_gateway else set()
+            return views.pop("agent") == self._keepable and all(v == others for v in views.values())
+
+        try:
+            await self._stay_served(are_kept, "DNS", "agent", "render")
+        finally:
+            self._links[1].is_up = True
+        await _eventually(self._have_returned)
+
+    async def _restore(self) -> None:
+        """Back up, replace all programs, and restore before they can register again."""
+        backup, member = self._directory / "backup", self._store.members[0]
+        await asyncio.to_thread(
+            kvstore, f"--endpoints={self._url}", "snapshot", "save", str(backup)
+        )
+        for program in list(self.programs):
+            await self.step("register")
+            await self._deregister(program)
+            await program.server.stop()
+        assert not await self.converge(CONVERGE_SECONDS)
+        self._watcher.cancel()
+        self._links[1].cut()
+        member.kill()
+        shutil.rmtree(member.data_dir)
+        bump = self._rng.choice([(), ("--bump-revision=1000000", "--mark-compacted")])
+        code, output = await asyncio.to_thread(restore, backup, self._store, 0, *bump)
+        assert code == 0, output
+        await asyncio.to_thread(self._store.start)
+        await self._start_watch()
+        await self._reconnect_programs()
 
     async def _send(self, method: str, url: str, body: object = None) -> None:
         """Repeat a request until it succeeds. A deletion also succeeds if the key is missing."""
@@ -270,28 +390,27 @@ class World:
 
         In the meantime, a program deregisters but keeps running, or else the agent restarts.
         """
-
-        async def have_expired() -> bool:
-            return not await self._operator.instances("web")
-
         for link in self._links:
             link.cut()
-        await _eventually(have_expired)
+        await _eventually(self._lacks("services/web/"))
         await (self._deregister(leaving) if leaving else self._restart_agent())
         revision = await self._operator.put("services/other/1", "127.0.0.1:1")
-        await until(self.gateway.worker._why_stale)
-        self._links[0].is_up = True
-        await until(lambda: self.gateway.has_applied("services/", revision))
-        try:
+        if self._has_gateway:
+            await until(self.gateway.worker._why_stale)
+        self._links[0].is_up = self._links[2].is_up = True
+        if self._has_gateway:
+            await until(lambda: self.gateway.has_applied("services/", revision))
             served = await self._proxy()
             assert served >= self.expected, f"after the outage, the proxy uses only {served}"
-        finally:
+        if leaving is None:
+            await self._reconnect_programs()
+        else:
+            # Nobody knows that the program left until its link is back.
             self._links[1].is_up = True
+            await _eventually(self._have_returned)
 
-        async def have_returned() -> bool:
-            return len(await self._operator.instances("web")) >= len(self.programs)
-
-        await _eventually(have_returned)
+    async def _have_returned(self) -> bool:
+        return len(await self._operator.instances("web")) >= len(self.programs)
 
     async def _proxy(self) -> set[int]:
         ports = set()
@@ -305,28 +424,55 @@ class World:
         async with self._http.get(url) as response:
             return await response.json() if response.ok else None
 
-    async def disagreements(self) -> dict[str, object]:
-        query = dns.message.make_query("web.internal", "SRV")
-        records = (await dns.asyncquery.udp(query, "127.0.0.1", 30, self._dns_port)).answer
+    async def _views(self) -> dict[str, set[int] | None]:
         rest = await self._json(f"{self._url}/v1/services/web?passing")
         python = await self._operator.instances("web", passing=True)
         agent = await self._json(f"http://127.0.0.1:{self._agent}/v1/health/service/web?passing")
         views = {
-            "DNS": {record.port for each in records for record in each},
+            "render": set(map(_port, self._rendered.read_text().split()[1:])),
             "REST": {_port(each["address"]) for each in rest["instances"]},
             "watch": set(self._watched),
             "Python": {_port(each.address) for each in python},
             "agent": None if agent is None else {each["Service"]["Port"] for each in agent},
         }
-        wrong: dict[str, object] = {k: view for k, view in views.items() if view != self.expected}
+        if self._has_gateway:
+            query = dns.message.make_query("web.internal", "SRV")
+            records = (await dns.asyncquery.udp(query, "127.0.0.1", 30, self._dns_port)).answer
+            views["DNS"] = {record.port for each in records for record in each}
+        return views
+
+    async def converge(self, seconds: float) -> dict[str, object]:
+        """Wait for the callers to agree with the model, and return those that do not."""
+        wrong: dict[str, object] = {"all": "no response"}
+
+        async def have_converged() -> bool:
+            nonlocal wrong
+            wrong = await self._disagreements()
+            return not wrong
+
+        with suppress(TimeoutError):
+            await _eventually(have_converged, seconds)
+        return wrong
+
+    async def _disagreements(self) -> dict[str, object]:
+        # If all instances fail their checks, the proxy still tries them, and render lists them.
+        tried = self.expected or {it.server.port for it in self.programs if it.is_available}
+        wrong: dict[str, object] = {
+            name: view
+            for name, view in (await self._views()).items()
+            if view != (tried if name == "render" else self.expected)
+        }
         # An instance that lost its drain is not passing until its first health check.
         stored = (await self._json(f"{self._url}/v1/services/web"))["instances"]
         undrained = {_port(each["address"]) for each in stored if not each.get("draining")}
         if lost := undrained & {it.server.port for it in self.programs if it.is_drained}:
             wrong["REST without a drain"] = lost
-        # If all instances fail their checks, the proxy still tries them.
-        tried = self.expected or {it.server.port for it in self.programs if it.is_available}
-        if not wrong and (served := await self._proxy()) != tried:
+        # A step must not find a healthy program that nobody has checked yet.
+        passing = {_port(each["address"]) for each in stored if each["status"] == "passing"}
+        checked = {it.server.port for it in self.programs if it.kind != "rest" or self._has_gateway}
+        if pending := (self.expected & checked) - passing:
+            wrong["not yet passing"] = pending
+        if not wrong and self._has_gateway and (served := await self._proxy()) != tried:
             wrong["proxy"] = served
         return wrong
 
@@ -342,7 +488,7 @@ async def _eventually(condition: Callable[[], Awaitable[bool]], seconds: float =
 
 
 @pytest.fixture
-def url(new_cluster: ClusterMaker, monkeypatch: pytest.MonkeyPatch) -> str:
+def store(new_cluster: ClusterMaker, monkeypatch: pytest.MonkeyPatch) -> Cluster:
     monkeypatch.setattr("kvstore.gateway.worker.tune_gc", lambda: None)
     monkeypatch.setattr("kvstore.gateway.worker.IDLE_GRACE_SECONDS", 0.01)
     monkeypatch.setattr("kvstore.gateway.registration.POLL_SECONDS", 0.1)
@@ -351,40 +497,42 @@ def url(new_cluster: ClusterMaker, monkeypatch: pytest.MonkeyPatch) -> str:
     monkeypatch.setattr(agent_registry, "LEASE_SECONDS", TTL_SECONDS)
     monkeypatch.setattr(agent_registry, "RENEWAL_SECONDS", TTL_SECONDS / 4)
     monkeypatch.setattr(drain, "RETRY_SECONDS", 0.1)
-    return str(new_cluster(size=1).members[0].client_url)
+    return new_cluster(size=1)
 
 
 async def play(
-    url: str, directory: Path, seed: int, steps: list[str], seconds: float, kinds: Sequence[str]
+    store: Cluster,
+    directory: Path,
+    seed: int,
+    steps: list[str],
+    seconds: float,
+    kinds: Sequence[str],
+    *,
+    has_gateway: bool = True,
 ) -> None:
     """Apply the steps. The callers have ``seconds`` to converge after the last one."""
-    world, wrong = World(url, random.Random(seed), kinds), {}
-
-    async def have_converged() -> bool:
-        nonlocal wrong
-        wrong = await world.disagreements()
-        return not wrong
-
+    world = World(store, random.Random(seed), kinds, has_gateway=has_gateway)
     async with AsyncExitStack() as stack:
         await world.open(stack, directory / "agent")
         for count, name in enumerate(steps, 1):
             await world.step(name)
-            try:
-                await _eventually(
-                    have_converged, seconds if count == len(steps) else CONVERGE_SECONDS
-                )
-            except TimeoutError:
-                message = f"seed {seed}, {steps[:count]}: expected {world.expected}, got {wrong}"
-                raise AssertionError(message) from None
+            wrong = await world.converge(seconds if count == len(steps) else CONVERGE_SECONDS)
+            assert not wrong, (
+                f"seed {seed}, {steps[:count]}: expected {world.expected}, got {wrong}"
+            )
 
 
 @pytest.mark.parametrize(
     "seed", [1, *(pytest.param(n, marks=pytest.mark.search) for n in range(2, 8))]
 )
-async def test_all_callers_converge_on_the_model(url: str, tmp_path: Path, seed: int) -> None:
+@pytest.mark.parametrize("has_gateway", [True, False])
+async def test_all_callers_converge_on_the_model(
+    store: Cluster, tmp_path: Path, seed: int, has_gateway: bool
+) -> None:
     steps = ["register"] * 3 + random.Random(seed).sample(STEPS, len(STEPS))
-    steps += [*["register"] * 3, "maintain", "drain all", "outage", "undo", "return"]
-    await play(url, tmp_path, seed, steps, CONVERGE_SECONDS, KINDS)
+    steps += [*["register"] * 3, "restore", "fail", "cut off programs", "outage"]
+    steps += ["maintain", "drain all", "outage", "undo", "return"]
+    await play(store, tmp_path, seed, steps, CONVERGE_SECONDS, KINDS, has_gateway=has_gateway)
 
 
 PLANTED = {
@@ -403,23 +551,53 @@ PLANTED = {
         ["drain", "outage"],
         "REST",
     ),
-    "expiries apply at once": (ExpiredInstances, "_keep", lambda *_: {}, ["outage"], "uses only"),
+    "expiries apply at once": (ExpiredInstances, "_route", lambda *_: {}, ["outage"], "uses only"),
+    "the gateway keeps only for itself": (
+        ExpiredInstances,
+        "passing",
+        lambda _: None,
+        ["cut off programs"],
+        "became empty",
+    ),
+    "without a gateway, the agent keeps nothing": (
+        KeptInstances,
+        "_keep",
+        lambda *_: asyncio.sleep(0),
+        ["cut off programs"],
+        "agent became empty",
+    ),
+    "without a gateway, failures are not published": (
+        OwnCheck,
+        "_request",
+        lambda self, lease: HealthReportRequest(self._key.encode(), lease),
+        ["fail"],
+        "render",
+    ),
 }
 
 
 @pytest.mark.parametrize("bug", PLANTED)
 async def test_planted_bug_is_found(
-    url: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, bug: str
+    store: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, bug: str
 ) -> None:
     owner, name, replacement, steps, message = PLANTED[bug]
+    has_gateway = not bug.startswith("without a gateway")
     monkeypatch.setattr(owner, name, replacement)
     with pytest.raises(AssertionError, match=message):
-        await play(url, tmp_path, 1, ["register", "register", *steps], 5.0, ["python"])
+        await play(
+            store,
+            tmp_path,
+            1,
+            ["register", "register", *steps],
+            5.0,
+            ["python"],
+            has_gateway=has_gateway,
+        )
 
 
 async def test_deregistration_that_only_revokes_is_found(
-    url: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    store: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(registry.BaseRegistration, "_revoke", BaseLease._revoke)
     with pytest.raises(AssertionError, match="DNS"):
-        await play(url, tmp_path, 1, ["register", "leave in an outage"], 1.0, ["python"])
+        await play(store, tmp_path, 1, ["register", "leave in an outage"], 1.0, ["python"])

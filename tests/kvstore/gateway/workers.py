@@ -78,6 +78,8 @@ class RunningWorker:
 class Gateways:
     """Starts workers and writes to their store."""
 
+    server: MemoryServer
+
     def __init__(self, db: AsyncStore) -> None:
         self.db = db
         self.workers: list[RunningWorker] = []
@@ -110,6 +112,7 @@ async def running_gateways(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Gat
         async with server.aconnect() as db:
             await db.put("services/web/1", f"127.0.0.1:{fake.port}")
             gateways = Gateways(db)
+            gateways.server = server
             try:
                 yield gateways
             finally:

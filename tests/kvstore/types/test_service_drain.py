@@ -5,9 +5,13 @@ from __future__ import annotations
 import json
 
 import pytest
+from hypothesis import given
+from hypothesis import strategies as st
 
+from kvstore.client import Instance, Item
 from kvstore.gateway.discovery.instances import ServiceInstance, read_instance
 from kvstore.types.service_drain import clear_draining, mark_draining, merge_registration
+from kvstore.types.service_instance import normalized
 
 VALUES = [
     b"10.0.0.7:80",
@@ -67,3 +71,31 @@ def test_invalid_value_is_rejected() -> None:
 def test_mark_written_with_escapes_is_preserved() -> None:
     before = b'{"address":"h:1","draining":true,"metadata":{"\\u0064rained":"by hand"}}'
     assert merge_registration(before, b"h:1") == mark_draining(b"h:1")
+
+
+@given(
+    st.fixed_dictionaries(
+        {"Addr": st.just("a:1")},
+        optional={
+            "Metadata": st.none() | st.text() | st.dictionaries(st.sampled_from("ab"), st.text()),
+            "draining": st.just(False),
+            "Op": st.integers(0, 1),
+        },
+    ),
+    st.sampled_from([(",", ":"), (", ", ": ")]),
+)
+def test_undo_restores_every_byte(fields: dict[str, object], separators: tuple[str, str]) -> None:
+    for value in (json.dumps(fields, separators=separators).encode(), *VALUES):
+        drained = mark_draining(value)
+        assert clear_draining(mark_draining(drained)) == value
+        assert b"drained_from" not in normalized(b"services/web/1", drained)
+
+
+def test_undo_preserves_an_edit_during_the_drain() -> None:
+    edited = mark_draining(b"a:1").replace(b"a:1", b"b:2", 1)
+    assert clear_draining(edited) == b'{"address":"b:2"}'
+
+
+@pytest.mark.parametrize("value", [*VALUES, b'{"host":"10.0.0.7","port":80,"status":"UP"}'])
+def test_lookups_read_every_format(value: bytes) -> None:
+    assert Instance.of(Item(b"services/web/1", value, 0, 0, 0)).address == "10.0.0.7:80"

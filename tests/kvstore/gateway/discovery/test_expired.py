@@ -1,4 +1,4 @@
-"""Instances that expire during a store outage."""
+"""Instances that a gateway keeps after they expire."""
 
 from __future__ import annotations
 
@@ -6,12 +6,14 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from kvstore.client.recipes.drain import deregister
+from kvstore.client.recipes.drain import deregister, drain_expired
 from kvstore.errors import Code, KvError
 from kvstore.gateway.discovery import expired, store_cache
 from kvstore.types import LeaseGrantRequest, LeaseRevokeRequest, PutRequest, calls
+from kvstore.types.service_drain import mark_draining
 from tests.kvstore.gateway.support import FakeInstance, echo_request
 from tests.kvstore.gateway.workers import Gateways, running_gateways, until
+from tests.support.expiry import expire
 
 KEY = "services/api/1"
 
@@ -41,7 +43,7 @@ async def test_expired_instance_is_kept_only_while_it_may_return(
     if case == "deregistered":
         await gateways.db.delete(KEY)
     else:
-        await invoke(calls.LEASE_REVOKE, LeaseRevokeRequest(ID=7))
+        expire(gateways.server, 7)
     await gateways.put("services/other/1", "127.0.0.1:1")
     if case == "stops":
         assert await gateway.status("http://api/") == 200
@@ -68,7 +70,7 @@ async def test_deregistration_after_expiry_takes_effect(
     with monkeypatch.context() as patch:
         if is_missed:
             patch.setattr(cache, "_apply", lambda *_, **__: None)
-        await transport.invoke(calls.LEASE_REVOKE, LeaseRevokeRequest(ID=7))
+        expire(gateways.server, 7)
         await until(lambda: is_missed or gateway.worker._describe().kept)
         await deregister(transport, KEY.encode(), value, 7, 30, is_lost=False)
         await gateways.put("services/other/1", "127.0.0.1:1")
@@ -78,4 +80,31 @@ async def test_deregistration_after_expiry_takes_effect(
         assert gateway.worker._describe().kept == [KEY]
     await until(lambda: not gateway.worker._describe().kept)
     assert (await gateway.status("http://api/"), await gateways.db.get(KEY)) == (503, None)
+    await fake.stop()
+
+
+@pytest.mark.parametrize("case", ["stops", "revoked", "drained", "address taken", "not needed"])
+async def test_checked_instance_is_kept_without_an_outage(gateways: Gateways, case: str) -> None:
+    db, fake = gateways.db, await FakeInstance(echo_request).start()
+    value = b'{"address":"127.0.0.1:%d","health":"/","health_timeout":30}' % fake.port
+    await db.transport.invoke(calls.LEASE_GRANT, LeaseGrantRequest(TTL=600, ID=7))
+    await db.transport.invoke(calls.PUT, PutRequest(KEY.encode(), value, 7))
+    gateway, reader = await gateways.start(), gateways.server.connect()
+    await until(lambda: gateway.worker._is_serving and gateway.worker._is_checked)
+    if case == "revoked":
+        await db.transport.invoke(calls.LEASE_REVOKE, LeaseRevokeRequest(ID=7))
+    else:
+        expire(gateways.server, 7)
+        await until(lambda: gateway.worker._describe().kept)
+        assert await gateway.status("http://api/") == 200
+        await until(lambda: [it.status for it in reader.instances("api", passing=True)] == ["kept"])
+        assert await db.instances("api") == []
+    if case == "stops":
+        await fake.stop()
+    elif case == "drained":
+        assert await drain_expired(db.transport, KEY.encode(), mark_draining)
+    port = fake.port if case == "address taken" else 1
+    await gateways.put(f"services/{'api' if case == 'not needed' else 'b'}/2", f"127.0.0.1:{port}")
+    await until(lambda: not gateway.worker._describe().kept)
+    await until(lambda: all(it.status != "kept" for it in reader.instances("api", passing=True)))
     await fake.stop()

@@ -307,7 +307,7 @@ def test_selection_pauses_while_it_skips_instances() -> None:
 
 
 @scenario()
-async def test_status_follows_half_of_the_gateways(cluster: Cluster) -> None:
+async def test_status_follows_most_of_the_gateways(cluster: Cluster) -> None:
     writer, reader = RestClient(cluster[0]), RestClient(cluster[1])
     for name in "12":
         await writer("PUT", f"{WEB}/{name}?ttl=600", b'{"address":"a:1","health":"/"}')

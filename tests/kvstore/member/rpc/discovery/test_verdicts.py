@@ -1,0 +1,51 @@
+"""The table by which the results of health checks combine."""
+
+from itertools import product
+
+import pytest
+from msgspec.structs import replace
+
+from kvstore.member.rpc.discovery.verdicts import CheckResults, combine
+from kvstore.types import KeyValue
+
+NAME = "services/web/1"
+ITEM = KeyValue(NAME.encode(), 5, 5, 1, b'{"address":"a:1","health":"/"}', 7)
+CURRENT = CheckResults({"services/": 9}, counts_errors=True)
+GATEWAYS = {
+    "passes": CURRENT,
+    "ejects": replace(CURRENT, aside=frozenset({NAME})),
+    "fails": replace(CURRENT, unhealthy=frozenset({NAME})),
+    "starts": replace(CURRENT, starting=frozenset({NAME})),
+    "lags": replace(CURRENT, revisions={"services/": 4}),
+    "overflows": replace(CURRENT, is_truncated=True),
+    "passed": replace(CURRENT, stale="cut off"),
+    "failed": replace(CURRENT, stale="cut off", unhealthy=frozenset({NAME})),
+}
+
+
+def expected(gateways: tuple[str, ...], own: str) -> str:
+    count = gateways.count
+    passes, fails = count("passes") + count("ejects"), count("fails")
+    if passes != fails:
+        return "passing" if passes > fails else "failing"
+    if passes or own == "failing":
+        return own or "passing"
+    if count("starts") or count("lags"):
+        return "starting"
+    has_failed = not count("overflows") and count("failed") > count("passed")
+    return own or ("failing" if has_failed else "unchecked")
+
+
+@pytest.mark.parametrize("own", ["", "passing", "failing"])
+def test_every_combination_follows_the_table(own: str) -> None:
+    reports = {f"own_{own}": frozenset({(ITEM.key, ITEM.lease)})} if own else {}
+    for gateways in (each for size in range(4) for each in product(GATEWAYS, repeat=size)):
+        processes = {b"gateway/members/%d/1" % n: GATEWAYS[each] for n, each in enumerate(gateways)}
+        verdicts = replace(combine(processes, lambda _: ITEM.create_revision), **reports)
+        assert verdicts.status_of(ITEM) == expected(gateways, own), gateways
+
+
+def test_workers_of_one_gateway_have_one_vote() -> None:
+    processes = {b"gateway/members/a/%d" % pid: GATEWAYS["fails"] for pid in range(4)}
+    verdicts = combine(processes | {b"gateway/members/b/1": CURRENT}, lambda _: 5)
+    assert verdicts.status_of(ITEM) == "passing"
