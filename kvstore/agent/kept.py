@@ -46,7 +46,7 @@ REMEMBERED_MAX: Final = 10_000
 
 
 class _Sighting(msgspec.Struct):
-    """A service's leased instances, as one token last read them."""
+    """A service's instances, as one token last read them."""
 
     items: list[t.KeyValue]
     revision: int
@@ -159,10 +159,12 @@ class KeptInstances:
         statuses = {each.key: _status(each, snapshot.statuses) for each in items}
         if not lost and not response.kept and not READY.isdisjoint(statuses.values()):
             return None
-        candidates = [(each, 0.0) for each in lost] + [
-            (t.KeyValue(each.key, 0, each.mod_revision, 1, each.value), each.age_ms / 1000)
-            for each in response.expired
-        ]
+        candidates = [(each, 0.0) for each in lost]
+        # For an instance that was in use until an outage, the time starts at the outage's end.
+        ages_max = {each.key: self._now() - self._outage_at for each in missing}
+        for each in response.expired:
+            age = min(each.age_ms / 1000, ages_max.get(each.key, math.inf))
+            candidates.append((t.KeyValue(each.key, 0, each.mod_revision, 1, each.value), age))
         kept = {_address(each): each for each in response.kept or await self._passing(candidates)}
         if not kept:
             return None
@@ -201,8 +203,7 @@ class KeptInstances:
         local, pending = [], []
         for item, age in aged:
             version, instance = (item.key, item.mod_revision), stored_instance(item.key, item.value)
-            began = max(now - age, self._outage_at)
-            deadline = self._deadlines.setdefault(version, began + KEEP_SECONDS)
+            deadline = self._deadlines.setdefault(version, now - age + KEEP_SECONDS)
             if len(self._deadlines) > REMEMBERED_MAX:
                 del self._deadlines[next(iter(self._deadlines))]
             if deadline <= now or instance is None:

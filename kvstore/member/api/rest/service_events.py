@@ -37,6 +37,8 @@ class ServiceEvents:
         self._encode = encode
         self._verdicts = Verdicts()
         self._wanted: frozenset[str] | None = None
+        self._version: object = None
+        """The version of the verdicts that was last found to change nothing."""
         self._newest = 0
         """No instance with a health check was created after this revision."""
 
@@ -60,7 +62,7 @@ class ServiceEvents:
         if self._differs(new) or (events and self._filter.passing):
             items = await self._read(revision)
             self._wanted = self._filter.wanted(items, new)
-        self._verdicts = new
+        self._verdicts, self._version = new, None
         for item in (each.kv for each in events):
             if item is not None and item.version and _is_checked(item):
                 self._newest = max(self._newest, item.create_revision)
@@ -95,9 +97,13 @@ class ServiceEvents:
             replace(verdicts, kept=()) if verdicts.kept and not self._filter.passing else verdicts
         )
 
-    def _poll(self) -> None:
+    def _poll(self, version: object) -> None:
+        if version is self._version:
+            return
         if self._differs(self._verdicts_at(self._service.machine.store.revision)):
             self._request_progress()
+        else:
+            self._version = version
 
     def _differs(self, verdicts: Verdicts) -> bool:
         if verdicts is self._verdicts or not self._newest:

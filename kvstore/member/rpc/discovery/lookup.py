@@ -33,9 +33,11 @@ class LookupHandlers:
         self._backend = access.backend
         self._kv = kv
         self._tasks = tasks
-        self._subscribers: dict[Callable[[], None], None] = {}
+        self._subscribers: dict[Callable[[object], None], None] = {}
+        self._version: object = None
         self._timer: asyncio.TimerHandle | None = None
-        self.verdicts = Statuses(access.backend).verdicts
+        self._statuses = Statuses(access.backend)
+        self.verdicts = self._statuses.verdicts
 
     def lookup(
         self, request: t.LookupRequest, caller: CallContext, reply: Reply[t.LookupResponse]
@@ -89,12 +91,12 @@ class LookupHandlers:
             response.kept = list(verdicts.kept)
         return response
 
-    def subscribe(self, callback: Callable[[], None]) -> None:
-        """Call back periodically, to look for new verdicts. All subscribers share one timer."""
+    def subscribe(self, callback: Callable[[object], None]) -> None:
+        """Call back periodically, with the same object as long as the verdicts are unchanged."""
         self._subscribers[callback] = None
         self._timer = self._timer or self._backend.loop.call_later(POLL_SECONDS, self._poll)
 
-    def unsubscribe(self, callback: Callable[[], None]) -> None:
+    def unsubscribe(self, callback: Callable[[object], None]) -> None:
         """End a subscription, if it exists."""
         self._subscribers.pop(callback, None)
         if self._timer is not None and not self._subscribers:
@@ -103,5 +105,7 @@ class LookupHandlers:
 
     def _poll(self) -> None:
         self._timer = self._backend.loop.call_later(POLL_SECONDS, self._poll)
+        if (version := self._statuses.version()) != self._version:
+            self._version = version
         for callback in list(self._subscribers):
-            callback()
+            callback(self._version)

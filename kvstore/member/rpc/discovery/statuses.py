@@ -4,6 +4,7 @@ Callers need no permission on those records, and learn only about the instances 
 """
 
 from collections.abc import Iterator
+from functools import lru_cache
 from itertools import groupby, islice
 from typing import Final, TypeAlias
 
@@ -57,7 +58,7 @@ class Statuses:
         self._keepers: list[CheckResults] = []
         """The gateway processes that keep instances for other readers."""
         self._keepers_applied = 0
-        self._may_keep = False
+        self._may_keep = self._is_lost = False
         self._lost: tuple[int, frozenset[bytes]] = 0, frozenset()
         """The revision at which a gateway's record last expired, and what was failing then."""
         self._stamp = 0, 0
@@ -79,18 +80,26 @@ class Statuses:
         if self._stamp[0]:
             passing, failing = self._reports_in(revision, start, end)
             verdicts = replace(verdicts, own_passing=passing, own_failing=failing)
-        is_lost = machine.expiries.gateways and not self._records
-        if not (self._may_keep or is_lost):
+        if not (self._may_keep or self._is_lost):
             return verdicts
         # These parts also depend on the time, and on commands that create no revision.
         now = int(self._backend.authorizer.wall_clock())
         inputs = revision, start, end, machine.applied_index, now
         if inputs != self._memo[0]:
             end = _bounded(start, end)
-            if is_lost:
+            if self._is_lost:
                 verdicts = replace(verdicts, last_failing=self._last_failing(start, end, now))
             self._memo = inputs, replace(verdicts, kept=tuple(self._kept(start, end, now)))
         return self._memo[1]
+
+    def version(self) -> object:
+        """Return a value that stays equal while no current verdict can have changed."""
+        machine = self._backend.machine
+        self._follow_gateways(machine.store.revision)
+        self._follow_reports()
+        if self._may_keep or self._is_lost:
+            return machine.applied_index, int(self._backend.authorizer.wall_clock())
+        return self._gateways, self._stamp
 
     def _read(self, start: bytes, end: bytes, revision: int, limit: int = 0) -> list[t.KeyValue]:
         store, read = self._backend.machine.store, t.RangeRequest(start, end, limit, revision)
@@ -118,7 +127,11 @@ class Statuses:
             self._keepers = [each for each in processes.values() if each.expired is not None]
             applied = (-1 if each.expired else each.applied for each in self._keepers)
             self._keepers_applied = min(applied, default=2**63)
-        self._may_keep = self._keepers_applied < self._backend.machine.expiries.latest
+        expiries = self._backend.machine.expiries
+        self._may_keep = self._keepers_applied < expiries.latest
+        self._is_lost = False
+        if expiries.gateways and not records:
+            self._is_lost = self._lost != (expiries.gateways[-1].revision, frozenset())
 
     def _created(self, key: bytes) -> int:
         item = self._backend.machine.store.get(key, self._revision)
@@ -141,7 +154,7 @@ class Statuses:
         # A report's key continues with a zero byte and digits.
         low, high = t.HEALTH_PREFIX + start, t.HEALTH_PREFIX + _bounded(start, end) + b":"
         records = self._not_restored(self._read(low, high, revision))
-        reports = reported(records, PASSING), reported(records, FAILING)
+        reports = _shared(reported(records, PASSING)), _shared(reported(records, FAILING))
         if len(self._reports) >= CACHED_RANGES_MAX or self._reports_count > CACHED_REPORTS_MAX:
             self._reports, self._reports_count = {}, 0
         if is_latest and len(start) + len(end) <= 2 * t.INSTANCE_KEY_BYTES_MAX:
@@ -156,9 +169,11 @@ class Statuses:
         """
         store, expiries = self._backend.machine.store, self._backend.machine.expiries.gateways
         last = expiries[-1]
-        if last.revision > self._revision or last.time < 1000 * (now - OUTAGE_SECONDS_MAX):
+        if last.revision > self._revision:
             return frozenset()
-        if self._lost[0] != last.revision:
+        if last.time < 1000 * (now - OUTAGE_SECONDS_MAX):
+            self._lost = last.revision, frozenset()
+        elif self._lost[0] != last.revision:
             together = last.time - 1000 * last.lease.ttl_seconds
             records = self._not_restored([each.item for each in expiries if each.time >= together])
             self._lost = last.revision, failed_by_most([*filter(None, map(results_in, records))])
@@ -208,6 +223,12 @@ class Statuses:
             unaware = (each for each in self._keepers if each.applied < revision)
             if any(each.passes(name, item.create_revision) for each in unaware):
                 yield item.key, item.value
+
+
+@lru_cache(256)
+def _shared(registrations: _Registrations) -> _Registrations:
+    """Return the first of several equal sets, so that cached responses compare by identity."""
+    return registrations
 
 
 def _bounded(start: bytes, end: bytes) -> bytes:
