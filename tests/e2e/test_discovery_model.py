@@ -66,9 +66,15 @@ class Link:
 
     async def open(self, stack: AsyncExitStack) -> str:
         server = await asyncio.start_server(self._accept, "127.0.0.1", 0)
-        stack.callback(server.close)
-        stack.callback(self.cut)
+        stack.push_async_callback(self._close, server)
         return f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"
+
+    async def _close(self, server: asyncio.Server) -> None:
+        # asyncio leaks a socket that it has accepted but not yet passed to the handler.
+        asyncio.get_running_loop().remove_reader(server.sockets[0].fileno())
+        self.cut()
+        await asyncio.sleep(0.05)
+        server.close()
 
     def cut(self) -> None:
         self.is_up = False
@@ -306,6 +312,9 @@ class World:
 
     async def _restore(self) -> None:
         """Back up, replace all programs, and restore before they can register again."""
+        # A restored instance without a registered check counts as usable until it expires.
+        for program in [it for it in self.programs if it.kind == "agent"]:
+            await self._deregister(program)
         backup, member = self._directory / "backup", self._store.members[0]
         await asyncio.to_thread(
             kvstore, f"--endpoints={self._url}", "snapshot", "save", str(backup)
@@ -530,7 +539,7 @@ async def test_all_callers_converge_on_the_model(
     store: Cluster, tmp_path: Path, seed: int, has_gateway: bool
 ) -> None:
     steps = ["register"] * 3 + random.Random(seed).sample(STEPS, len(STEPS))
-    steps += [*["register"] * 3, "restore", "fail", "cut off programs", "outage"]
+    steps += [*["register"] * 3, "restore", "fail", "outage", *["register"] * 3]
     steps += ["maintain", "drain all", "outage", "undo", "return"]
     await play(store, tmp_path, seed, steps, CONVERGE_SECONDS, KINDS, has_gateway=has_gateway)
 

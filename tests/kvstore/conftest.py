@@ -14,3 +14,14 @@ def settle():
             await asyncio.sleep(0)
 
     return settled
+
+
+@pytest.fixture(autouse=True)
+def offline_checks(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Keep registrations from checking the made-up addresses that tests give them."""
+
+    async def refuse(_: object) -> None:
+        raise ConnectionRefusedError
+
+    for name in ("send_async", "send_blocking"):
+        monkeypatch.setattr(f"kvstore.client.recipes.registry.{name}", refuse)

@@ -11,7 +11,8 @@ from typing import Any
 import pytest
 from playwright.sync_api import Page, expect
 
-from kvstore.client import Item, Store
+from kvstore.client import Client, Item, Store
+from kvstore.types import HealthReportRequest, calls
 from tests.e2e.cluster import Cluster, free_ports
 from tests.e2e.commands import Foreground
 
@@ -41,12 +42,16 @@ def test_instances_update_live(page: Page, db: Store) -> None:
     expect(page.get_by_text("The service live has no instances")).to_be_visible()
     metadata = {"zone": "b", "version": "1.10", "health": "/healthz"}
     details: Any = metadata
-    with db.register("live", "127.0.0.7:80", instance=MARKUP, ttl=20, **details):
-        row = page.get_by_role("row", name=re.compile("127.0.0.7:80"))
+    address = f"127.0.0.1:{free_ports(1)[0]}"
+    with db.register("live", address, instance=MARKUP, ttl=20, **details) as registration:
+        row = page.get_by_role("row", name=re.compile(address))
         expect(row).to_contain_text(MARKUP)
         for text in (*metadata.values(), "serving"):
             expect(row).to_contain_text(text)
         expect(row.locator(".time-left .words")).to_have_text(re.compile(r"^\d+ s$"))
+        report = HealthReportRequest(registration.key.encode(), registration.id, failing=True)
+        Client.of(db.transport).call(calls.HEALTH_REPORT, report)
+        expect(row).to_contain_text("fails its health check")
     expect(page.get_by_text("The service live has no instances")).to_be_visible()
 
 

@@ -83,6 +83,7 @@ async def test_own_check_needs_no_ca(tmp_path: Path) -> None:
 
 @pytest.fixture
 def server(monkeypatch: pytest.MonkeyPatch) -> Iterator[MemoryServer]:
+    monkeypatch.setattr("kvstore.client.recipes.registry.send_blocking", send_blocking)
     monkeypatch.setattr(own_check, "POLL_SECONDS", 0.01)
     monkeypatch.setattr(HealthState, "interval", lambda *_: 0.01)
     monkeypatch.setattr("kvstore.client.recipes.ephemeral_key.RETRY_SECONDS", 0.01)

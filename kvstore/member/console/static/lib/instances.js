@@ -69,6 +69,7 @@ export function stateOf(instance, gateways) {
     const where = `ejected by ${aside.length} of ${gateways.length} gateway processes`;
     return { kind: "bad", label: "failed", more: fault ? `${where}: ${fault}` : where };
   }
+  if (instance.isFailing) return { kind: "bad", label: "failed", more: "fails its health check" };
   if (instance.health && gateways?.length) {
     const isStarting = (gateway) => gateway.starting.includes(instance.key) || (gateway.revisions[SERVICES] ?? 0) < instance.created;
     if (gateways.every(isStarting)) return { kind: "warning", label: "starting", more: "awaiting its first health check" };

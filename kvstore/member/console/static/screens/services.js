@@ -138,8 +138,10 @@ async function openService({ view, route, signal, title }) {
   const further = h("div");
   let instances = [];
   let gateways = null;
+  let failing = new Set();
 
   const show = () => {
+    for (const instance of instances) instance.isFailing = failing.has(instance.name);
     const ready = instances.filter((instance) => isServing(instance, gateways)).length;
     rows.show(instances.map((instance) => instanceRow(instance, gateways, (draining) => drain(instance, draining))));
     const rates = gateways?.length ? `, ${ratesOf(gateways, name)[0].toFixed(1)} requests per second` : "";
@@ -148,6 +150,8 @@ async function openService({ view, route, signal, title }) {
   const times = updateCountdowns(rows.element, signal);
   const poller = poll(GATEWAY_POLL_MS, signal, async () => {
     gateways = await readGateways(signal);
+    const hasOwnChecks = !gateways?.length && instances.some((instance) => instance.health);
+    failing = new Set(hasOwnChecks ? await readFailing(name, signal) : []);
     show();
   });
   const read = async () => {
@@ -179,6 +183,12 @@ async function openService({ view, route, signal, title }) {
   const revision = await read();
   refreshOnChange(prefix, { prefix: true, after: revision }, () => attempt(further, read), signal);
   await poller.refresh();
+}
+
+/** List the names of a service's failing instances. Without a gateway, only a member knows them. */
+async function readFailing(name, signal) {
+  const { instances } = await fetchJson("GET", `/v1/services/${encodeURIComponent(name)}`, { signal });
+  return instances.filter(({ status }) => status === "failing").map(({ instance }) => instance);
 }
 
 function snippetsOf(name) {
