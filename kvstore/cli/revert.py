@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import os.path
+import shlex
 from typing import Any, Final
 
 import click
 
 from kvstore.cli.common.consequences import warn_about
 from kvstore.cli.common.dry_run import dry_run_option
+from kvstore.cli.common.escaping import escape_text
 from kvstore.cli.common.global_options import ClientCommand, client_command, current_options
 from kvstore.cli.common.message import message_option
 from kvstore.cli.common.param_types import encoded, reveal_option
@@ -27,8 +29,24 @@ from kvstore.tools.gitops.revert import plan_revert, write_revert
 _ROLLOUT_ADVICE: Final = "add --rollout to this command"
 
 
+class _RevisionType(click.IntRange):
+    """A revision. The error for a key or a prefix names the command that restores it."""
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        """Parse a revision."""
+        try:
+            int(value)
+        except ValueError:
+            key = shlex.quote(escape_text(value))
+            command = f"history {key} --restore"
+            if value.endswith("/"):
+                command = f"revert --prefix {key} --to"
+            self.fail(f"expected a number; to restore {key}, use: kvstore {command} REVISION")
+        return super().convert(value, param, ctx)
+
+
 @click.command(cls=ClientCommand, forms=("simple", "json"))
-@click.argument("revision", type=click.IntRange(1, 2**63 - 1), required=False)
+@click.argument("revision", type=_RevisionType(1, 2**63 - 1), required=False)
 @click.option("--prefix", help="Restore all keys under this prefix, as they were at --to.")
 @click.option(
     "--to",

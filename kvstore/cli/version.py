@@ -2,10 +2,17 @@
 
 from __future__ import annotations
 
+from typing import Final
+
 import click
 
-from kvstore.cli.common.global_options import FORMS, OPTIONS, VARIABLES_HELP, ClientCommand
+from kvstore.cli.common.global_options import FORMS, OPTIONS, ClientCommand
 from kvstore.cli.main import VERSION_TEXT
+
+VARIABLES_HELP: Final = (
+    "Global options can also be set in the environment. For example, --write-out is "
+    "KVSTORE_WRITE_OUT or ETCDCTL_WRITE_OUT."
+)
 
 
 @click.command(cls=ClientCommand, forms=FORMS)
@@ -23,7 +30,8 @@ def options(ctx: click.Context) -> None:
     for option in OPTIONS:
         # This includes the etcdctl compatibility options, which are hidden elsewhere.
         names = ", ".join(option.opts)
-        rows.append((names, option.help or "Accepted for etcdctl compatibility; ignored."))
+        text = option.help or "Accepted for etcdctl compatibility; ignored."
+        rows.append(option.get_help_record(ctx) or (names, text))
     formatter.write_dl(rows)
     formatter.write_paragraph()
     formatter.write_text(VARIABLES_HELP)

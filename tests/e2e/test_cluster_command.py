@@ -85,10 +85,11 @@ def test_cluster_serves_stops_on_ctrl_c_and_keeps_its_data(
 ) -> None:
     command = local_cluster.start()
     printed = re.findall(r"^  (curl .*)$", command.output(), re.MULTILINE)
-    assert len(printed) >= 4
-    responses = [output_of(line) for line in printed]
-    assert "host=db1" in responses
-    assert any('"value":"aGVsbG8="' in response for response in responses)
+    put, get = printed
+    output_of(put)
+    assert output_of(get) == "hello"
+    (console,) = re.findall(r"console at (\S+)", command.output())
+    assert "<html" in output_of(f"curl {console}")
 
     # With authentication enabled, nodes reject anonymous status requests.
     with Client(f"127.0.0.1:{local_cluster.ports[0]}") as client:
@@ -105,8 +106,8 @@ def test_cluster_serves_stops_on_ctrl_c_and_keeps_its_data(
     root = "--user=root:secret"
     for port in local_cluster.ports:
         endpoint = f"--endpoints=127.0.0.1:{port}"
-        result = kvstore("get", "config/db", "--print-value-only", endpoint, root)
-        assert (result.returncode, result.stdout) == (0, b"host=db1\n"), result.stderr
+        result = kvstore("get", "greeting", "--print-value-only", endpoint, root)
+        assert (result.returncode, result.stdout) == (0, b"hello\n"), result.stderr
     assert again.end(signal.SIGTERM) == 0, again.output()
     assert all(log_is_clean(directory) for directory in local_cluster.data_dirs())
 

@@ -198,12 +198,6 @@ OPTIONS: Final = (
 )
 
 
-VARIABLES_HELP: Final = (
-    "Global options can also be set in the environment. For example, --write-out is "
-    "KVSTORE_WRITE_OUT or ETCDCTL_WRITE_OUT."
-)
-
-
 class ClientCommand(pflag.FlagsCommand):
     """A command that accepts the global options in addition to its own.
 
@@ -235,17 +229,12 @@ class ClientCommand(pflag.FlagsCommand):
         return rest
 
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        """List the command's own options and the global options separately."""
-        for title, options in (
-            ("Options", super().get_params(ctx)),
-            ("Global options", self._global_options()),
-        ):
-            named = [option for option in options if isinstance(option, click.Option)]
-            rows = [record for option in named if (record := option.get_help_record(ctx))]
-            with formatter.section(title):
-                formatter.write_dl(rows)
+        """List the command's own options, and refer to the global ones."""
+        own = [param for param in super().get_params(ctx) if isinstance(param, click.Option)]
+        with formatter.section("Options"):
+            formatter.write_dl([row for option in own if (row := option.get_help_record(ctx))])
         formatter.write_paragraph()
-        formatter.write_text(VARIABLES_HELP)
+        formatter.write_text("Global options, such as --endpoints and -w: see 'kvstore options'.")
 
     def invoke(self, ctx: click.Context) -> Any:
         """Store the global options in the context, and run the command.

@@ -15,6 +15,7 @@ from typing import Any, Final
 
 import click
 
+from kvstore.cli.common.examples import CommandWithExample, example_section
 from kvstore.cli.common.platforms import check_supported
 
 _BOOLEANS: Final = {"1": True, "0": False, "t": True, "f": False, "true": True, "false": False}
@@ -28,15 +29,25 @@ SWITCHES: Final = frozenset(
 )
 """The global options that take no value."""
 
-_SYNONYMS: Final = (
-    ("put", "set", "add", "create"),
-    ("list", "ls"),
-    ("del", "delete", "remove", "revoke", "leave", "rm"),
-)
-"""Names that other programs use for the same action, with the most likely command first."""
+_ARGUMENT_OPTIONS: Final = {"prefix": ("--prefix",), "location": ("--file", "-f")}
+"""Arguments that are options in other commands, and so can be given either way."""
 
 
-class FlagsCommand(click.Command):
+class _ArgumentOption(click.Option):
+    """An option that supplies the argument at a position."""
+
+    def __init__(self, argument: click.Argument, position: int) -> None:
+        metavar = argument.human_readable_name.strip("[]")
+        super().__init__(
+            [*_ARGUMENT_OPTIONS[str(argument.name)], f"{argument.name}_option"],
+            metavar=metavar,
+            expose_value=False,
+            help=f"The same as the argument {metavar}.",
+        )
+        self.position = position
+
+
+class FlagsCommand(CommandWithExample):
     """A command that parses its options like ``pflag``.
 
     Args:
@@ -51,17 +62,30 @@ class FlagsCommand(click.Command):
         super().__init__(*args, **kwargs)
         self.plain_after = plain_after
         self.keep_separator = keep_separator
+        arguments = [param for param in self.params if isinstance(param, click.Argument)]
+        self.params += [
+            _ArgumentOption(argument, position)
+            for position, argument in enumerate(arguments)
+            if argument.name in _ARGUMENT_OPTIONS
+        ]
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Normalize the options, then let click parse them."""
         if ctx.resilient_parsing:
             return super().parse_args(ctx, args)  # Shell completion.
-        return super().parse_args(ctx, self._normalize(options_of(self, ctx), list(args)))
+        try:
+            return super().parse_args(ctx, self._normalize(options_of(self, ctx), list(args)))
+        except click.UsageError as error:
+            if ctx.parent is None:
+                raise  # A line of input, as in a transaction.
+            message = f"{error.format_message()}\n\n{example_section(ctx)}"
+            raise click.UsageError(message.rstrip(), ctx) from error
 
     def _normalize(self, options: Mapping[str, click.Option], args: list[str]) -> list[str]:
         normalized: list[str] = []
         positional: list[str] = []
         switches: dict[str, bool] = {}
+        named: dict[int, str] = {}
         while args:
             text = args.pop(0)
             if text == "--":
@@ -77,16 +101,20 @@ class FlagsCommand(click.Command):
             for name, value in _pairs(text, options, args):
                 option = options[name]
                 long_name = max(option.opts, key=len)
-                if option.is_flag:
+                if isinstance(option, _ArgumentOption):
+                    if named.setdefault(option.position, value) != value:
+                        raise click.UsageError(f"{name} can be given only once")
+                elif option.is_flag:
                     switches[long_name] = _boolean(name, value)
                 elif is_switch(option):
                     normalized.append(f"{long_name}={_boolean(name, value)}")
                 else:
                     normalized.append(f"{long_name}={value}")
-        return [*normalized, *(name for name, on in switches.items() if on), "--", *positional]
+        enabled = [name for name, is_on in switches.items() if is_on]
+        return [*normalized, *enabled, "--", *_with_named(positional, named)]
 
 
-class FlagsGroup(click.Group):
+class FlagsGroup(CommandWithExample, click.Group):
     """A group that accepts its commands' options before the command name.
 
     Args:
@@ -124,16 +152,18 @@ class FlagsGroup(click.Group):
         """Return the command names under each heading of the help."""
         return {"Commands": self.list_commands(ctx)}
 
+    def summary(self, ctx: click.Context, name: str) -> str:
+        """Return the summary of one of the group's commands."""
+        command = self.get_command(ctx, name)
+        assert command is not None, f"{name} is not in the group"
+        return summary_of(command)
+
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """List the commands by section. Unlike click, wrap long summaries instead of truncating."""
         sections = self.sections(ctx)
         width = max(len(name) for names in sections.values() for name in names)
         for title, names in sections.items():
-            rows = [
-                (name.ljust(width), summary_of(command))
-                for name in names
-                if (command := self.get_command(ctx, name)) and not command.hidden
-            ]
+            rows = [(name.ljust(width), self.summary(ctx, name)) for name in names]
             with formatter.section(title):
                 formatter.write_dl(rows)
 
@@ -153,17 +183,36 @@ class FlagsGroup(click.Group):
             args = [*matches, *args[1:]] if len(matches) == 1 else args
         if not ctx.resilient_parsing:
             check_supported(ctx, args[0])
-            if self.get_command(ctx, args[0]) is None and (name := _suggestion(args[0], names)):
-                ctx.fail(f"No such command {args[0]!r}. Did you mean '{ctx.command_path} {name}'?")
+            if self.get_command(ctx, args[0]) is None:
+                _suggest_command(ctx, args, names)
         return super().resolve_command(ctx, args)
 
 
-def _suggestion(typed: str, names: Sequence[str]) -> str:
-    """Return the command with the same meaning as an unknown one, or a similar name, or ""."""
-    import difflib  # Needed only for errors.
+def _with_named(positional: list[str], named: Mapping[int, str]) -> list[str]:
+    """Insert the arguments that were given as options. After a gap, click reports it missing."""
+    arguments = list(positional)
+    for position, value in sorted(named.items()):
+        if position <= len(arguments):
+            arguments.insert(position, value)
+    return arguments
 
-    synonyms = [name for group in _SYNONYMS if typed in group for name in group if name in names]
-    return next(iter(synonyms or difflib.get_close_matches(typed, names)), "")
+
+def _suggest_command(ctx: click.Context, args: Sequence[str], names: Sequence[str]) -> None:
+    """Reject an unknown command with advice, if there is any."""
+    from kvstore.cli.common import suggestions  # Needed only for errors.
+
+    if ctx.parent is None and (advice := suggestions.alternative_command(args)):
+        ctx.fail(f"No such command {args[0]!r}: {advice}.")
+    if name := suggestions.similar_command(args[0], names):
+        ctx.fail(f"No such command {args[0]!r}. Did you mean '{ctx.command_path} {name}'?")
+
+
+def _suggest_option(name: str, options: Mapping[str, click.Option]) -> None:
+    """Reject another program's option with advice, before ``-detailed`` is read as ``-d``."""
+    from kvstore.cli.common import suggestions  # Rarely needed.
+
+    if advice := suggestions.alternative_option(name, options):
+        raise click.NoSuchOption(name, f"No such option: {name}; {advice}.")
 
 
 def summary_of(command: click.Command) -> str:
@@ -190,8 +239,10 @@ def _pairs(
     text: str, options: Mapping[str, click.Option], args: list[str]
 ) -> list[tuple[str, str]]:
     """Split one argument into options and values, taking missing values from ``args``."""
+    name, equals, value = text.partition("=")
+    if name not in options:
+        _suggest_option(name, options)
     if text.startswith("--"):
-        name, equals, value = text.partition("=")
         option = _lookup(name, options)
         return [(name, value if equals else _value_of(name, option, args))]
     pairs: list[tuple[str, str]] = []
@@ -237,7 +288,8 @@ def _value_of(name: str, option: click.Option, args: list[str]) -> str:
         # For backward compatibility. etcdctl reads the `false` in `--insecure-transport false` as a
         # key.
         return args.pop(0) if args[:1] in (["true"], ["false"]) else "true"
-    if not args:
+    # In `policy delete a/ --prefix --dry-run`, the last word is not a prefix.
+    if not args or (isinstance(option, _ArgumentOption) and args[0].startswith("--")):
         raise click.BadOptionUsage(name, f"Option {name!r} requires an argument.")
     return args.pop(0)
 

@@ -23,6 +23,7 @@ _ARGUMENTS: Final[dict[str, Source]] = {
     "key": names.keys,
     "range_end": names.keys,
     "prefix": names.keys,
+    "prefix_option": names.keys,
     "prefixes": names.keys,
     "words": names.keys,
     "role": names.roles,

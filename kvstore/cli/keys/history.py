@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shlex
 from collections.abc import Iterator, Sequence
 from datetime import datetime
 from itertools import groupby
@@ -101,7 +102,11 @@ def history(
         first = versions[0] if has_retained else oldest
         print_status(f"history is available from revision {first.revision}: {_time(first.time)}")
     if not versions:
-        raise click.ClickException(f"no history for the key {escape_bytes(name)}")
+        shown = escape_bytes(name)
+        raise click.ClickException(
+            f"no history for the key {shown}; for the keys under it, use: "
+            f"kvstore history --prefix {shlex.quote(shown)}"
+        )
     if differences is None:
         differences = any(map(_attribution, versions))
     before: bytes | None = None

@@ -19,7 +19,12 @@ from kvstore.cli.common.consequences import (
     warn_about_types,
 )
 from kvstore.cli.common.dry_run import dry_run_option, preview_deletion
-from kvstore.cli.common.global_options import ClientCommand, client_command, current_options
+from kvstore.cli.common.global_options import (
+    ClientCommand,
+    TtlType,
+    client_command,
+    current_options,
+)
 from kvstore.cli.common.message import message_option
 from kvstore.cli.common.output import show, write_line, write_pair
 from kvstore.cli.common.param_types import LEASE_ID, encoded, key_range, range_options
@@ -38,6 +43,11 @@ RANGE_DELAY_SECONDS: Final = 2
 @click.argument("key")
 @click.argument("value", required=False)
 @click.option("--lease", type=LEASE_ID, default=0, help="Lease to attach the key to (hexadecimal).")
+@click.option(
+    "--ttl",
+    type=TtlType(minimum=1),
+    help="Expire the key after this time, such as 30s. Repeat the command to renew it.",
+)
 @click.option("--prev-kv", is_flag=True, help="Print the previous value.")
 @click.option("--ignore-value", is_flag=True, help="Keep the value, change only the lease.")
 @click.option("--ignore-lease", is_flag=True, help="Keep the lease, change only the value.")
@@ -49,6 +59,8 @@ def put(client: Client, **options: Any) -> None:
     Without VALUE, or with -, the value is read from standard input. Put -- before a VALUE that
     starts with a dash.
     """
+    if options["ttl"] and (options["lease"] or options["ignore_lease"]):
+        raise click.UsageError("--ttl creates a lease: omit --lease and --ignore-lease")
     from_stdin = options["value"] in (None, "-") and not options["ignore_value"]
     if from_stdin:
         announce_input("the value")
@@ -59,7 +71,12 @@ def put(client: Client, **options: Any) -> None:
     if not request.ignore_value:
         changes = KeyChanges.of([(request.key, request.value)])
         warn_about(client.transport, changes, rollouts=is_interactive())
-    response = client.call(calls.PUT, request)
+    if options["ttl"]:
+        from kvstore.tools.expiring_put import put_with_ttl  # Imported lazily for startup time.
+
+        response = put_with_ttl(client, request, options["ttl"])
+    else:
+        response = client.call(calls.PUT, request)
     show(response, lambda: show_put(response))
     if not request.ignore_value:
         warn_about_types(client.transport, [(request.key, request.value)])

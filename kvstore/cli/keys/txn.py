@@ -224,6 +224,8 @@ def request_of(line: str) -> t.RequestOp:
         options = FlagsCommand(name, params=command.params).make_context(name, arguments).params
         if options.get("message"):
             raise click.UsageError("a transaction has one message: use 'kvstore txn -m'")
+        if options.get("ttl"):
+            raise click.UsageError("in a transaction, use --lease with 'kvstore lease grant'")
         if name == "put":
             return t.RequestOp(request_put=kv.put_request(options))
         if options.get("dry_run") or options.get("moment"):

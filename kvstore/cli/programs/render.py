@@ -38,6 +38,13 @@ from kvstore.util.document_formats import FORMATS
 )
 @feed_options
 @click.option(
+    "--service",
+    default="",
+    metavar="SERVICE[/INSTANCE]",
+    help="The registration of the program that reads DEST, so that rollouts judge its health and "
+    "traffic. INSTANCE defaults to --instance. This does not register the program.",
+)
+@click.option(
     "--format",
     "format_name",
     type=click.Choice(list(FORMATS)),
@@ -83,6 +90,7 @@ def render(
     format_name: str | None,
     prefixes: list[bytes],
     instance: str | None,
+    service: str,
     no_report: bool,
     once: bool,
     splay: float,
@@ -94,8 +102,6 @@ def render(
     The template calls key("db/host"), keys("db/") and service("web"). A missing key or a failed
     command rejects the change: the file keeps the previous keys, and still follows the services. A
     rejected change is retried. If DEST is -, the result is printed once.
-
-    Example: kvstore render app.conf.j2 app.conf --prefix config/shop/ --reload 'app reload'
     """
     # Imported lazily for `kvstore --help`.
     from kvstore.tools.programs.document import DocumentWriter
@@ -104,6 +110,7 @@ def render(
     queue_stderr()
     if len(paths) != (1 if format_name else 2):
         raise click.UsageError("expected TEMPLATE and DEST, or --format and only DEST")
+    _check_service(service, instance, no_report=no_report)
     source, dest = None if format_name else Path(paths[0]), paths[-1]
     template = None if source is None else Template(source)
     document = DocumentWriter(client, prefixes, format_name or "")
@@ -142,12 +149,16 @@ def render(
 
     once = once or dest == "-"
     name = instance_name(instance, no_report=no_report or once)
+    if once:
+        service = ""
     # The program can run on the existing file until the cluster is back.
     may_retry = not once and destination.path.is_file() and destination.path.stat().st_size > 0
     wait_seconds = 0 if once else START_SECONDS
     record = _record(destination, prefixes, once=once, has_services=bool(services))
     with (
-        open_feed(client, prefixes + services, name, wait_seconds, is_optional=may_retry) as feed,
+        open_feed(
+            client, prefixes + services, name, wait_seconds, service=service, is_optional=may_retry
+        ) as feed,
         # Signals are handled only in waits, so they cannot separate a replacement from its reload.
         ChildProcess(owns_descendants=False) as process,
     ):
@@ -171,6 +182,16 @@ def _record(
         with file_errors(path):
             path.unlink()
     return ConfigCache(path, [*prefixes, b""]) if has_services and (exists or not once) else None
+
+
+def _check_service(service: str, instance: str | None, *, no_report: bool) -> None:
+    if service and no_report:
+        raise click.UsageError("--service is part of the reports: omit --no-report")
+    # The default name contains the process ID, so no registration would ever match it.
+    if service and instance is None and not service.partition("/")[2]:
+        raise click.UsageError(
+            "--service must name the registered instance: write SERVICE/INSTANCE, or add --instance"
+        )
 
 
 def _check_template(source: Path) -> None:

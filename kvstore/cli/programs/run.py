@@ -147,8 +147,6 @@ def run(
     COMMAND fails soon after a change or does not become ready, the change is rejected and COMMAND
     restarts with the last good values. Otherwise, this command exits when COMMAND does, with the
     same code. Signals are forwarded.
-
-    Example: kvstore run --prefix config/shop/ -- ./server --port 8080
     """
     queue_stderr()
     watch_files()

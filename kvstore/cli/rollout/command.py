@@ -70,8 +70,11 @@ class RolloutGroup(ClientGroup):
             text = rest.pop(0)
             if self.takes_next(text) and text not in ctx.help_option_names:
                 del rest[:1]
-        is_source = bool(rest) and rest[0] not in self.commands and not ctx.resilient_parsing
-        return super().parse_args(ctx, ["start", *args] if is_source else args)
+        has_file = any(text.startswith(("-f", "--file")) for text in args)
+        is_source = rest[0] not in self.commands if rest else has_file
+        if is_source and not ctx.resilient_parsing:
+            args = ["start", *args]
+        return super().parse_args(ctx, args)
 
 
 @click.group(
@@ -92,8 +95,6 @@ def rollout() -> None:
     """Give a change to instances in steps, and roll it back if they reject it.
 
     'kvstore rollout DIR' is short for 'kvstore rollout start DIR', whose --help lists the options.
-
-    Example: kvstore rollout ./config --steps 1,25%,100% --bake 2m --check ./healthy.sh -m 'why'
     """
 
 

@@ -51,6 +51,8 @@ def with_rollout(command: click.Command, alternative: Callable[..., Any]) -> cli
 @message_option
 @client_command
 def _put(client: Client, **options: Any) -> None:
+    if options["ttl"]:
+        raise click.UsageError("a rollout cannot write a key that expires: omit --ttl")
     if options["lease"] or options["ignore_value"] or options["prev_kv"]:
         raise click.UsageError("a rollout cannot be used with --lease, --ignore-value or --prev-kv")
     key, from_stdin = encoded(options["key"]), options["value"] in (None, "-")

@@ -14,6 +14,7 @@ from typing import Final, Self
 
 import click
 
+from kvstore.cli.common.examples import CommandWithExample
 from kvstore.cli.serve.cluster_nodes import (
     CLIENT_PORTS,
     PEER_PORTS,
@@ -81,7 +82,7 @@ class StopSignals:
         return self._received
 
 
-@click.command()
+@click.command(cls=CommandWithExample)
 @click.option(
     "--base-dir",
     type=click.Path(file_okay=False, path_type=Path),

@@ -2,29 +2,24 @@
 
 from __future__ import annotations
 
-import base64
 from collections.abc import Sequence
 from typing import Self, TypeAlias
 
 from kvstore.cli.serve.cluster_nodes import LocalNode, NodeState
 from kvstore.cli.serve.processes import NodeProcess
-from kvstore.types import calls
 
 Rows: TypeAlias = Sequence[tuple[LocalNode, NodeProcess, NodeState]]
 """Each node with its process and its current status."""
 
 
-def examples(nodes: Sequence[LocalNode]) -> list[str]:
-    """Return example commands that are ready to paste."""
-    urls = [node.client_url for node in nodes]
-    put, read = (calls.PREFIXES[0] + row.path for row in (calls.PUT, calls.RANGE))
-    key = base64.b64encode(b"greeting").decode()
-    value = base64.b64encode(b"hello").decode()
+def first_steps(nodes: Sequence[LocalNode]) -> list[str]:
+    """Return the lines that announce a ready cluster: commands to paste, and the console's URL."""
+    first, last = nodes[0].client_url, nodes[-1].client_url
     return [
-        f"curl -X PUT {urls[0]}/v1/kv/config/db -d 'host=db1'",
-        f"curl {urls[-1]}/v1/kv/config/db",
-        f'curl {urls[0]}{put} -d \'{{"key":"{key}","value":"{value}"}}\'',
-        f'curl {urls[-1]}{read} -d \'{{"key":"{key}"}}\'',
+        "ready; try:",
+        f"  curl -X PUT {first}/v1/kv/greeting -d hello",
+        f"  curl {last}/v1/kv/greeting",
+        f"or open the console at {first}/ui/",
     ]
 
 
@@ -64,9 +59,7 @@ class PlainView:
 
     def ready(self, nodes: Sequence[LocalNode]) -> None:
         """Print the example commands."""
-        print("ready; try:")
-        for line in examples(nodes):
-            print(f"  {line}")
+        print(*first_steps(nodes), sep="\n")
         print("Ctrl-C stops all nodes.", flush=True)
 
     def note(self, text: str) -> None:
@@ -111,11 +104,7 @@ class LiveView:
     def ready(self, nodes: Sequence[LocalNode]) -> None:
         """Print the example commands above the table."""
         self._ready = True
-        print_line = self._live.console.print
-        print_line("ready; try:")
-        for line in examples(nodes):
-            # No wrapping or colors, so that the lines can be copied.
-            print_line(f"  {line}", soft_wrap=True, markup=False, highlight=False)
+        self.note("\n".join(first_steps(nodes)))
 
     def note(self, text: str) -> None:
         """Print a message above the table."""

@@ -7,12 +7,14 @@ from typing import Final
 
 import click
 
+from kvstore.cli.common.examples import CommandWithExample
+
 _SHORT_MAX: Final = 1
 _DASHES: Final = ("\u2013", "\u2014")
 """The dashes that word processors and web pages substitute for two hyphens."""
 
 
-class GoFlagsCommand(click.Command):
+class GoFlagsCommand(CommandWithExample):
     """A command whose long options may have a single dash, so that etcd's unit files work."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:

@@ -8,7 +8,7 @@ from kvstore.member.node.lease_manager import LeaseManager
 from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.context import CallContext, Reply
 from kvstore.member.rpc.interceptor import GetHandler
-from kvstore.member.rpc.ttl import is_lease_of
+from kvstore.shared.ttl import is_lease_of
 from kvstore.store.auth.authorize import ANONYMOUS, Identity, authorize_get
 from kvstore.types import KeyValue, LeaseKeepAliveRequest, LeaseKeepAliveResponse, RangeResponse
 from kvstore.types.service_drain import OUTAGE_SECONDS_MAX

@@ -67,6 +67,7 @@ def open_feed(
     *,
     cache: str | None = None,
     turns: Turns | None = None,
+    service: str = "",
     is_optional: bool = False,
 ) -> Iterator[Feed]:
     """Follow prefixes. The feed has a first view, unless ``is_optional`` and the cluster is down.
@@ -78,7 +79,7 @@ def open_feed(
     """
     try:
         source = BaseConfigFeed(
-            client.transport, prefixes, instance=instance, cache=cache, turns=turns
+            client.transport, prefixes, instance=instance, cache=cache, turns=turns, service=service
         )
     except ValueError as error:
         raise click.UsageError(str(error)) from error

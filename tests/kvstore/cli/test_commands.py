@@ -10,7 +10,7 @@ import sys
 
 import pytest
 
-from kvstore.cli.main import COMMANDS
+from kvstore.cli.command_table import COMMANDS
 from kvstore.client import UnreachableError
 from kvstore.client.transport.json_codec import from_object
 from kvstore.errors import Code, ConfigError, ErrorKind, KvError

@@ -5,7 +5,8 @@ from collections.abc import Iterator
 import click
 import pytest
 
-from kvstore.cli.main import COMMANDS, SECTIONS, cli
+from kvstore.cli.command_table import COMMANDS, SECTIONS
+from kvstore.cli.main import cli
 
 
 def groups(group: click.Group, path: tuple[str, ...] = ()) -> Iterator[tuple[str, ...]]:

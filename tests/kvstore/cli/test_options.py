@@ -76,7 +76,7 @@ def test_rollout_has_both_timeouts(monkeypatch, tmp_path, arguments, own, shared
 
 def test_help_lists_a_shared_spelling_only_for_the_option_that_it_sets(run):
     assert len(re.findall(rb"--timeout\b", run("rollout", "start", "--help")[1])) == 1
-    assert b"--command-timeout, --timeout" in run("rollout", "status", "--help")[1]
+    assert b"--command-timeout, --timeout" in run("options")[1]
 
 
 def test_every_duration_accepts_a_unit_and_bare_seconds():

@@ -15,7 +15,7 @@ from kvstore.member.api.rest.request import RestRequest, required_key
 from kvstore.member.api.rest.serialize import revision_of
 from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.service import Service
-from kvstore.member.rpc.ttl import is_lease_of, new_lease
+from kvstore.shared.ttl import is_lease_of, new_lease
 from kvstore.types import LeaseGrantRequest, LeaseId, LeaseRevokeRequest, RangeResponse
 
 _NO_LEASE: Final = ErrorKind.LEASE_NOT_FOUND.error()

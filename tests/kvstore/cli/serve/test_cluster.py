@@ -120,7 +120,7 @@ def test_readiness_and_leader_changes_are_printed_once(monkeypatch, capsys):
     assert out.count("node1 http://127.0.0.1:2379 pid 7: leader, term 2") == 1
     assert out.count("node2 http://127.0.0.1:22379 pid 7: leader, term 3") == 1
     assert out.index("node1") < out.index("ready") < out.index("leader, term 3")
-    for line in cluster_view.examples(nodes()):
+    for line in cluster_view.first_steps(nodes()):
         assert line in out
 
 

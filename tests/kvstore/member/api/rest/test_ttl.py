@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 
 from kvstore.member.rpc.context import ANONYMOUS_CALLER, CallContext
-from kvstore.member.rpc.ttl import is_lease_of, new_lease
+from kvstore.shared.ttl import is_lease_of, new_lease
 from kvstore.types import LeaseLeasesRequest, LeaseLeasesResponse
 from tests.kvstore.member.api.rest_client import RestClient
 from tests.kvstore.member.rpc.keyring import WRITE, add_user, enable, log_in

@@ -1,0 +1,97 @@
+"""Advice for the commands and options that users bring from Consul, etcd v2 and other programs."""
+
+import difflib
+from collections.abc import Collection, Sequence
+from typing import Final
+
+_SYNONYMS: Final = (
+    ("put", "set", "add", "create"),
+    ("list", "ls"),
+    ("get", "read", "cat", "show", "info", "inspect", "describe", "status", "timetolive"),
+    ("del", "delete", "remove", "revoke", "leave", "rm", "deregister"),
+    ("revert", "abort", "undo", "rollback", "cancel"),
+    ("keep-alive", "renew"),
+    ("serve", "server", "start"),
+)
+"""Names that other programs use for the same action, with the most likely command first."""
+
+_COMMANDS: Final = {
+    "check": "use 'etcdctl check perf' or 'etcdctl check datascale', which work with kvstore; "
+    "'kvstore endpoint health --cluster' checks that all members respond",
+    **dict.fromkeys(
+        ("ls", "list", "keys"),
+        "use 'kvstore tree [PREFIX]', or 'kvstore get PREFIX --prefix --keys-only' in scripts",
+    ),
+    "kv": "omit 'kv', as in 'kvstore get KEY'",
+    "kv get": "use 'kvstore get KEY'",
+    "kv put": "use 'kvstore put KEY VALUE'",
+    "kv delete": "use 'kvstore del KEY'",
+    "kv export": "use 'kvstore export PREFIX DIR'",
+    "kv import": "use 'kvstore apply FILE', which also reads Consul's exports",
+    **dict.fromkeys(("members", "operator"), "use 'kvstore member list'"),
+    "catalog": "use 'kvstore service list'",
+    "acl": "use 'kvstore role' and 'kvstore token'",
+    "session": "use 'kvstore lease' or 'kvstore lock'",
+    "join": "use 'kvstore init member' or 'kvstore member add'",
+    "force-leave": "use 'kvstore member remove'",
+    "leave": "use 'kvstore member remove', or 'kvstore service leave' for an instance",
+    "maint": "use 'kvstore service drain'",
+    **dict.fromkeys(("health", "cluster-health", "info"), "use 'kvstore doctor'"),
+    "mkdir": "folders exist implicitly, so use 'kvstore put FOLDER/KEY VALUE'",
+    "rmdir": "use 'kvstore del --prefix FOLDER/'",
+    "log": "use 'kvstore history KEY'",
+    "restore": "use 'kvstore snapshot restore' for a backup, or 'kvstore revert' for keys",
+}
+"""Alternatives to top-level commands, by their first one or two words."""
+
+_EQUIVALENT_OPTIONS: Final = {
+    **dict.fromkeys(("recurse", "recursive", "r", "dir"), "--prefix"),
+    **dict.fromkeys(("http-addr", "endpoint", "peers", "server", "host", "url"), "--endpoints"),
+    **dict.fromkeys(("detailed", "json", "format", "output", "o", "base64"), "--write-out=json"),
+    **dict.fromkeys(("ca-file", "ca-path"), "--cacert"),
+    **dict.fromkeys(("client-cert", "cert-file"), "--cert"),
+    **dict.fromkeys(("client-key", "key-file"), "--key"),
+    **dict.fromkeys(("username", "u"), "--user"),
+    **dict.fromkeys(("revision", "after-index"), "--rev"),
+    "keys": "--keys-only",
+    "raw": "--print-value-only",
+    "stale": "--consistency=s",
+    "quorum": "--consistency=l",
+    "session": "--lease",
+    "id": "--instance",
+    "meta": "--metadata",
+    "port": "--address=HOST:PORT",
+}
+"""Our spelling of other programs' options. It is suggested if the command has that option."""
+
+_OTHER_OPTIONS: Final = {
+    **dict.fromkeys(
+        ("cas", "modify-index", "swap-with-value", "swap-with-index", "with-value", "with-index"),
+        "use 'kvstore txn' for a conditional write",
+    ),
+    **dict.fromkeys(("acquire", "release"), "use 'kvstore lock'"),
+    "separator": "use 'kvstore tree' to list folders",
+    "datacenter": "select the cluster with --endpoints",
+    "dev": "use 'kvstore cluster' to run a local cluster",
+    "flags": "use Consul's own client with 'kvstore agent'",
+}
+
+
+def alternative_command(arguments: Sequence[str]) -> str:
+    """Return advice for a top-level command that kvstore lacks, or an empty string."""
+    return _COMMANDS.get(" ".join(arguments[:2])) or _COMMANDS.get(arguments[0], "")
+
+
+def similar_command(typed: str, names: Sequence[str]) -> str:
+    """Return the command with the same meaning as an unknown one, or a similar name, or ""."""
+    synonyms = [name for group in _SYNONYMS if typed in group for name in group if name in names]
+    return next(iter(synonyms or difflib.get_close_matches(typed, names)), "")
+
+
+def alternative_option(typed: str, options: Collection[str]) -> str:
+    """Return advice for an option that is not among a command's, or an empty string."""
+    name = typed.lstrip("-")
+    for candidate in (f"--{name}", _EQUIVALENT_OPTIONS.get(name, "")):
+        if candidate.partition("=")[0] in options:
+            return f"use {candidate}"
+    return _OTHER_OPTIONS.get(name, "")

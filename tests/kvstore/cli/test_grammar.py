@@ -1,0 +1,101 @@
+"""Options mean the same in every command, and a mistake gets the command that was meant."""
+
+import click
+import pytest
+
+from kvstore.cli.common.examples import EXAMPLES
+from kvstore.client import Client
+from tests.kvstore.cli.test_typing_mistakes import COMMANDS
+
+pytest_plugins = ["kvstore.testing.fixtures"]
+
+
+def arguments_of(name: str) -> list[str | None]:
+    return [each.name for each in COMMANDS[name].params if isinstance(each, click.Argument)]
+
+
+@pytest.mark.parametrize(
+    ("name", "argument", "option"),
+    [
+        (name, argument, option)
+        for argument, option in [("prefix", "--prefix"), ("location", "-f"), ("location", "--file")]
+        for name in COMMANDS
+        if argument in arguments_of(name)
+    ],
+)
+def test_argument_can_be_given_as_an_option(name, argument, option, run, monkeypatch):
+    calls = []
+    monkeypatch.setattr(COMMANDS[name], "callback", lambda **options: calls.append(options))
+    path, arguments = name.removesuffix(" start").split(), arguments_of(name)
+    others = [each for each in arguments if each != argument]
+    run(*path, *arguments)
+    run(*path, option, argument, *others)
+    run(*path, *others, f"{option}={argument}")
+    assert run(*path, *arguments, option, "another")[0] == 2
+    assert run(*path, *others, option, argument, option, "another")[0] == 2
+    assert run(*path, *others, option, "--debug")[0] == 2
+    assert calls == [calls[0]] * 3
+
+
+@pytest.mark.parametrize(
+    ("typed", "advice"),
+    [
+        ("revert app/port", "kvstore history app/port --restore REVISION"),
+        ("revert app/", "kvstore revert --prefix app/ --to REVISION"),
+        ("history app/", "kvstore history --prefix app/"),
+        ("kv get app/port", "'kvstore get KEY'"),
+        ("kv delete app/port", "'kvstore del KEY'"),
+        ("members", "'kvstore member list'"),
+        ("service deregister web", "'kvstore service leave'"),
+        ("get -recurse app/", "use --prefix"),
+        ("del --recursive app/", "use --prefix"),
+        ("get -prefix app/", "use --prefix"),
+        ("get -detailed app/port", "use --write-out=json"),
+        ("get -http-addr=host app/port", "use --endpoints"),
+        ("put -modify-index=2 app/port 1", "'kvstore txn'"),
+        ("agent -dev", "'kvstore cluster'"),
+        ("get --prefix=app/", "kvstore get --prefix config/"),
+        ("apply app.yaml app/", "kvstore apply -f shop.yaml --prefix"),
+        ("gateway apply web.yaml", "kvstore gateway apply -f"),
+        ("search --prefix app/", "Missing argument 'TEXT'"),
+        ("put app/port 1 --ttl 0", "at least 1s"),
+        ("put app/port 1 --ttl 5 --lease 1", "omit --lease"),
+        ("put app/port 1 --ttl 5 --rollout", "omit --ttl"),
+        ("render - --format json --prefix app/ --service web", "SERVICE/INSTANCE"),
+        ("render - --format json --prefix app/ --service web/1 --no-report", "omit --no-report"),
+    ],
+)
+def test_mistake_changes_nothing_and_gets_advice(typed, advice, db, run):
+    revision = db.put("app/port", "80")
+    code, _, err = run(*typed.split())
+    assert code
+    assert advice in err
+    assert db.get("app/port").revision == revision
+
+
+def test_every_command_shows_an_example_and_one_line_of_global_options(run):
+    assert EXAMPLES.keys() == COMMANDS.keys()
+    for name, example in EXAMPLES.items():
+        text = run(*name.split(), "--help")[1].decode()
+        assert f"\nExample:\n  {example.splitlines()[0]}\n" in text
+        assert "--insecure-skip-tls-verify" not in text
+        assert b"\nExample:\n" in run(*name.split()[:-1], "--help")[1]
+
+
+def test_put_with_the_same_value_and_ttl_only_renews(db, run):
+    def put(*arguments):
+        assert run("put", "k", *arguments)[:2] == (0, b"OK\n")
+        return db.get("k")
+
+    first = put("a", "--ttl=1m")
+    assert Client.of(db.transport).lease_time_to_live(first.lease).grantedTTL == 60
+    assert put("a", "--ttl=60") == first
+    changed = put("b", "--ttl=1m")
+    assert (changed.text, changed.lease) == ("b", first.lease)
+    assert put("b", "--ttl=2m").lease != first.lease
+    assert not put("b").lease
+
+
+def test_rejected_put_leaves_no_lease(db, run):
+    assert run("put", "missing", "--ignore-value", "--ttl=1m")[0] == 1
+    assert run("lease", "list")[1] == b"found 0 leases\n"
