@@ -18,7 +18,7 @@ SECTIONS: Final = {
     },
     "Keys": {
         "put": Entry("rollout.single_key:put", "Store VALUE under KEY."),
-        "get": Entry("keys.kv:get", "Read KEY, or the keys from KEY up to RANGE_END."),
+        "get": Entry("keys.get:get", "Read KEY, or the keys from KEY up to RANGE_END."),
         "del": Entry("keys.kv:delete", "Delete KEY, or the keys from KEY up to RANGE_END."),
         "txn": Entry("keys.txn:txn", "Run an atomic transaction from standard input."),
         "watch": Entry("keys.watch:watch", "Watch KEY, or the keys from KEY up to RANGE_END."),

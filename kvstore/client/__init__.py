@@ -1,52 +1,88 @@
 """The Python client, with synchronous and asyncio APIs. It does not import the server."""
 
-from kvstore.client import op
-from kvstore.client.async_store import AsyncStore
+from importlib import import_module
+from typing import TYPE_CHECKING
+
 from kvstore.client.base import prefix_end
 from kvstore.client.browse import Child, KeyVersion, Revisions, RevisionTime
-from kvstore.client.errors import (
-    Code,
-    Conflict,
-    ConflictError,
-    ErrorKind,
-    KvError,
-    LeaseLostError,
-    LostError,
-    NotAcquiredError,
-    NoTaskError,
-    SettingsError,
-    TlsError,
-    UnknownOutcomeError,
-    UnreachableError,
-    WatchCanceledError,
-)
-from kvstore.client.factory import aconnect, connect
-from kvstore.client.lease import AsyncLease, Lease
+from kvstore.client.lazy_exports import load_export
 from kvstore.client.models import Change, Item, Resynced, TxnResult
-from kvstore.client.prefix_history import PrefixChange, PrefixState
-from kvstore.client.recipes.barrier import AsyncBarrier, AsyncDoubleBarrier, Barrier, DoubleBarrier
-from kvstore.client.recipes.lock import (
-    AsyncLeadership,
-    AsyncLock,
-    BaseLock,
-    Leadership,
-    Lock,
-    TurnCore,
-)
-from kvstore.client.recipes.mirror import AsyncMirror, Mirror
-from kvstore.client.recipes.queue import AsyncTask, Task
-from kvstore.client.recipes.registry import AsyncRegistration, Instance, Registration
 from kvstore.client.rpc.client import Client
-from kvstore.client.rpc.watch import Watch
 from kvstore.client.search import AsyncSearchResults, SearchResult, SearchResults
-from kvstore.client.settings.live import AsyncLiveSettings, LiveSettings
-from kvstore.client.store import Store
 from kvstore.client.transport.attribution import attributed
 from kvstore.client.transport.pool import Endpoint
-from kvstore.client.transport.retry import is_transient
-from kvstore.client.transport.tls import Tls
-from kvstore.client.watch.changes import AsyncChanges, Changes
-from kvstore.client.watch.watcher import ClusterChangedError
+from kvstore.client.transport.retry import UnreachableError, is_transient
+from kvstore.client.transport.tls import Tls, TlsError
+
+# The command line starts faster without the high-level API, which loads on first use.
+if TYPE_CHECKING:
+    from kvstore.client import op
+    from kvstore.client.async_store import AsyncStore
+    from kvstore.client.errors import (
+        Code,
+        Conflict,
+        ConflictError,
+        ErrorKind,
+        KvError,
+        LeaseLostError,
+        LostError,
+        NotAcquiredError,
+        NoTaskError,
+        SettingsError,
+        UnknownOutcomeError,
+        WatchCanceledError,
+    )
+    from kvstore.client.factory import aconnect, connect
+    from kvstore.client.lease import AsyncLease, Lease
+    from kvstore.client.prefix_history import PrefixChange, PrefixState
+    from kvstore.client.recipes.barrier import (
+        AsyncBarrier,
+        AsyncDoubleBarrier,
+        Barrier,
+        DoubleBarrier,
+    )
+    from kvstore.client.recipes.lock import (
+        AsyncLeadership,
+        AsyncLock,
+        BaseLock,
+        Leadership,
+        Lock,
+        TurnCore,
+    )
+    from kvstore.client.recipes.mirror import AsyncMirror, Mirror
+    from kvstore.client.recipes.queue import AsyncTask, Task
+    from kvstore.client.recipes.registry import AsyncRegistration, Instance, Registration
+    from kvstore.client.rpc.watch import Watch
+    from kvstore.client.settings.live import AsyncLiveSettings, LiveSettings
+    from kvstore.client.store import Store
+    from kvstore.client.watch.changes import AsyncChanges, Changes
+    from kvstore.client.watch.watcher import ClusterChangedError
+else:
+    _SOURCES = (
+        "async_store",
+        "errors",
+        "factory",
+        "lease",
+        "prefix_history",
+        "recipes.barrier",
+        "recipes.lock",
+        "recipes.mirror",
+        "recipes.queue",
+        "recipes.registry",
+        "rpc.watch",
+        "settings.live",
+        "store",
+        "watch.changes",
+    )
+
+    def __getattr__(name: str) -> object:
+        if name == "op":
+            return import_module("kvstore.client.op")
+        return load_export(__name__, name, _SOURCES)
+
+    def __dir__() -> list[str]:
+        return list({*globals(), *__all__})
+
 
 # Aliases kept for backward compatibility.
 AsyncHits = AsyncSearchResults

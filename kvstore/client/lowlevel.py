@@ -9,9 +9,9 @@ A coroutine that takes a ``Failover`` transport works with both clients: await i
     run(count(db.transport, b"greeting"))
 """
 
-from kvstore.client.factory import async_store_factory
-from kvstore.client.kv import KeyOperations
-from kvstore.client.recipes.registry import Lookup
+from typing import TYPE_CHECKING
+
+from kvstore.client.lazy_exports import load_export
 from kvstore.client.rpc.lease import keep_alive
 from kvstore.client.transport.attribution import is_emergency
 from kvstore.client.transport.base import Failover
@@ -20,8 +20,22 @@ from kvstore.client.transport.retry import error_from_response, is_stale_token, 
 from kvstore.client.transport.sync import Transport
 from kvstore.client.transport.sync_bridge import run
 from kvstore.client.transport.token import Bearer
-from kvstore.client.watch.follower import RangeFollower
 from kvstore.client.watch.status import FollowStatus
+
+if TYPE_CHECKING:
+    from kvstore.client.factory import async_store_factory
+    from kvstore.client.kv import KeyOperations
+    from kvstore.client.recipes.registry import Lookup
+    from kvstore.client.watch.follower import RangeFollower
+else:
+    _SOURCES = ("factory", "kv", "recipes.registry", "watch.follower")
+
+    def __getattr__(name: str) -> object:
+        return load_export(__name__, name, _SOURCES)
+
+    def __dir__() -> list[str]:
+        return list({*globals(), *__all__})
+
 
 __all__ = [
     "Bearer",

@@ -106,7 +106,7 @@ def test_cluster_serves_stops_on_ctrl_c_and_keeps_its_data(
     root = "--user=root:secret"
     for port in local_cluster.ports:
         endpoint = f"--endpoints=127.0.0.1:{port}"
-        result = kvstore("get", "greeting", "--print-value-only", endpoint, root)
+        result = kvstore("get", "demo/greeting", "--print-value-only", endpoint, root)
         assert (result.returncode, result.stdout) == (0, b"hello\n"), result.stderr
     assert again.end(signal.SIGTERM) == 0, again.output()
     assert all(log_is_clean(directory) for directory in local_cluster.data_dirs())

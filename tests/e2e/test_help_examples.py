@@ -55,6 +55,7 @@ SETUP: Final = {
         sed -i s/5432/6432/ shop.yaml""",
     "lease keep-alive": "id=$(kvstore lease grant 5m | cut -d' ' -f2)",
     "service list": "kvstore put services/web/web-1 10.0.0.7:8080 --ttl 5m",
+    "gateway explain": "kvstore put services/web/web-2 10.0.0.8:8080",
     "gateway status": """
         kvstore gateway --workers 1 &>gateway.log &
         eventually 'kvstore get --prefix gateway/members/ | grep .'""",

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import click
 
-from kvstore.cli.common.consequences import is_interactive, print_warnings, warn_about
+from kvstore.cli.common.consequences import print_warnings, warn_about
 from kvstore.cli.common.dry_run import dry_run_option, review_access_change
 from kvstore.cli.common.global_options import ClientGroup, client_command
-from kvstore.cli.common.output import show, show_lines, write_line
+from kvstore.cli.common.output import is_interactive, show, show_lines, write_line
 from kvstore.cli.common.param_types import encoded, key_range, range_options
 from kvstore.client import Client, prefix_end
 from kvstore.errors import ErrorKind, KvError

@@ -46,11 +46,6 @@ def warn_about_rollouts(transport: Transport, subject: KeyChanges | bytes) -> No
     print_warnings(list(checked("whether a rollout is in progress", warnings())))
 
 
-def is_interactive() -> bool:
-    """Return whether a person sees warnings. In scripts, etcdctl's commands ask for no more."""
-    return sys.stderr.isatty()
-
-
 def print_warnings(warnings: list[str]) -> None:
     """Print warnings to standard error, so that standard output matches etcdctl's."""
     write_lines(*(f"warning: {warning}" for warning in warnings), stream=sys.stderr)

@@ -16,7 +16,7 @@ EXAMPLES: Final = {
     "tree": "kvstore tree --prefix config/",
     "search": "kvstore search host --prefix config/",
     "export": "kvstore export --prefix config/shop/ ./shop",
-    "apply": "kvstore apply -f shop.yaml --prefix config/shop/",
+    "apply": "kvstore apply -f shop.yaml --prefix config/shop/ --yes",
     "diff": "kvstore diff -f shop.yaml --prefix config/shop/",
     "policy set": "kvstore policy set config/shop/ --keep-history 20",
     "policy update": "kvstore policy update config/shop/ --require-message",

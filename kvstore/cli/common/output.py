@@ -36,6 +36,11 @@ def show_lines(response: Record, *lines: str) -> None:
     show(response, lambda: print(*lines, sep="\n") if lines else None)
 
 
+def is_interactive() -> bool:
+    """Return whether a person sees warnings. In scripts, etcdctl's commands ask for no more."""
+    return sys.stderr.isatty()
+
+
 def write_line(*parts: bytes) -> None:
     """Write bytes and a newline to standard output."""
     sys.stdout.buffer.write(b"".join(parts) + b"\n")

@@ -4,8 +4,6 @@ from typing import Final
 
 import click
 
-from kvstore.shared.runtime.portable import is_posix
-
 SERVER_COMMANDS: Final = frozenset(
     {
         "serve",
@@ -28,7 +26,11 @@ def check_supported(group: click.Context, name: str) -> None:
         click.ClickException: The group's command ``name`` cannot run here.
     """
     command = f"{group.command.name} {name}" if group.parent else name
-    if command in SERVER_COMMANDS and not is_posix():
+    if command not in SERVER_COMMANDS:
+        return
+    from kvstore.shared.runtime.portable import is_posix  # Imported lazily for startup time.
+
+    if not is_posix():
         raise click.ClickException(
             f"'kvstore {command}' requires Linux or macOS; on Windows, run it in WSL or a "
             "container, and connect to the cluster with --endpoints"

@@ -1,21 +1,18 @@
-"""``kvstore put``, ``get`` and ``del``. ``kvstore txn`` parses its requests with these options."""
+"""``kvstore put`` and ``del``. ``kvstore txn`` parses its requests with these options."""
 
 from __future__ import annotations
 
 import sys
 import time
-from collections.abc import Callable, Mapping
-from datetime import datetime
+from collections.abc import Mapping
 from typing import Any, Final
 
 import click
 
 import kvstore.types as t
 from kvstore.cli.common.consequences import (
-    is_interactive,
     print_warnings,
     warn_about,
-    warn_about_rollouts,
     warn_about_types,
 )
 from kvstore.cli.common.dry_run import dry_run_option, preview_deletion
@@ -23,13 +20,12 @@ from kvstore.cli.common.global_options import (
     ClientCommand,
     TtlType,
     client_command,
-    current_options,
 )
 from kvstore.cli.common.message import message_option
-from kvstore.cli.common.output import show, write_line, write_pair
-from kvstore.cli.common.param_types import LEASE_ID, encoded, key_range, range_options
+from kvstore.cli.common.output import is_interactive, show, write_line, write_pair
+from kvstore.cli.common.param_types import LEASE_ID, encoded, range_options
 from kvstore.cli.common.stdin import announce_input
-from kvstore.cli.common.time_options import revision_at, time_option
+from kvstore.cli.keys.get import selected_range
 from kvstore.client import Client
 from kvstore.tools.common.consequences import Delete, KeyChanges
 from kvstore.tools.common.permissions import describe_range
@@ -112,112 +108,6 @@ def show_put(response: t.PutResponse) -> None:
         write_pair(response.prev_kv)
 
 
-def _revisions(function: Callable[..., None]) -> Callable[..., None]:
-    for name, verb in (("create", "created"), ("mod", "last modified")):
-        for bound, side in (("max", "or earlier"), ("min", "or later")):
-            function = click.option(
-                f"--{bound}-{name}-rev",
-                type=int,
-                default=0,
-                metavar="REVISION",
-                help=f"Only keys that were {verb} at this revision {side}.",
-            )(function)
-    return function
-
-
-@click.command(cls=ClientCommand)
-@click.argument("key")
-@click.argument("range_end", required=False)
-@range_options
-@click.option("--rev", "revision", type=int, default=0, help="Read as of this revision.")
-@time_option
-@click.option("--limit", type=int, default=0, help="Maximum number of keys (0 for all).")
-@click.option(
-    "--order",
-    type=click.Choice(["", "ascend", "descend"], case_sensitive=False),
-    default="",
-    help="Sort order.",
-)
-@click.option(
-    "--sort-by",
-    type=click.Choice(["", "key", "version", "create", "modify", "value"], case_sensitive=False),
-    default="",
-    help="Sort field.",
-)
-@click.option(
-    "--consistency",
-    type=click.Choice(["l", "s"]),
-    default="l",
-    show_default=True,
-    help="l for linearizable, s for serializable (the member's local state).",
-)
-@_revisions
-@click.option("--keys-only", is_flag=True, help="Print only the keys.")
-@click.option("--count-only", is_flag=True, help="Print only the number of keys.")
-@click.option("--print-value-only", is_flag=True, help="Print only the values.")
-@click.option(
-    "--stream", is_flag=True, hidden=True, help="Ignored, for compatibility with etcdctl."
-)
-@client_command
-def get(client: Client, *, moment: datetime | None, **options: Any) -> None:
-    """Read KEY, or the keys from KEY up to RANGE_END."""
-    if options["keys_only"] and options["print_value_only"]:
-        raise click.UsageError("--keys-only and --print-value-only are mutually exclusive")
-    if options["print_value_only"] and current_options().write_out != "simple":
-        raise click.UsageError("--print-value-only requires --write-out=simple")
-    request = range_request(options)
-    request.revision = revision_at(client, request.revision, moment)
-    response = client.call(calls.RANGE, request)
-
-    def simple() -> None:
-        if request.count_only:
-            write_line(str(response.count).encode())
-            return
-        for pair in response.kvs:
-            write_pair(pair, keys=not options["print_value_only"], values=not request.keys_only)
-
-    show(response, simple)
-    # A serializable read must work without a leader, which the check needs.
-    if is_interactive() and not (request.revision or request.serializable or options["range_end"]):
-        warn_about_rollouts(client.transport, encoded(options["key"]))
-
-
-def range_request(options: Mapping[str, Any]) -> t.RangeRequest:
-    """Build a range request from the options.
-
-    Raises:
-        click.UsageError: The options conflict.
-    """
-    if options["keys_only"] and options["count_only"]:
-        raise click.UsageError("--keys-only and --count-only are mutually exclusive")
-    for name in ("create", "mod"):
-        if 0 < options[f"max_{name}_rev"] < options[f"min_{name}_rev"]:
-            raise click.UsageError(f"--min-{name}-rev is greater than --max-{name}-rev")
-    start, end = _range(options)
-    target = {"": "KEY", "modify": "MOD"}.get(options["sort_by"], options["sort_by"].upper())
-    return t.RangeRequest(
-        start,
-        end,
-        options["limit"],
-        options["revision"],
-        t.SortOrder[options["order"].upper() or "NONE"],
-        t.SortTarget[target],
-        serializable=options["consistency"] == "s",
-        keys_only=options["keys_only"],
-        count_only=options["count_only"],
-        min_mod_revision=options["min_mod_rev"],
-        max_mod_revision=options["max_mod_rev"],
-        min_create_revision=options["min_create_rev"],
-        max_create_revision=options["max_create_rev"],
-    )
-
-
-def _range(options: Mapping[str, Any]) -> tuple[bytes, bytes]:
-    return key_range(
-        options["key"], options["range_end"], prefix=options["prefix"], from_key=options["from_key"]
-    )
-
-
 @click.command("del", cls=ClientCommand)
 @click.argument("key")
 @click.argument("range_end", required=False)
@@ -248,7 +138,7 @@ def delete(client: Client, *, dry_run: bool, **options: Any) -> None:
 
 def delete_request(options: Mapping[str, Any]) -> t.DeleteRangeRequest:
     """Build a delete request from the options."""
-    return t.DeleteRangeRequest(*_range(options), options["prev_kv"])
+    return t.DeleteRangeRequest(*selected_range(options), options["prev_kv"])
 
 
 def show_delete(response: t.DeleteRangeResponse) -> None:

@@ -19,7 +19,6 @@ import click
 
 import kvstore.types as t
 from kvstore.cli.common.consequences import (
-    is_interactive,
     print_warnings,
     warn_about_rollouts,
     warn_about_types,
@@ -28,10 +27,11 @@ from kvstore.cli.common.dry_run import check_message, dry_run_option, preview_de
 from kvstore.cli.common.escaping import escape_bytes, write_lines
 from kvstore.cli.common.global_options import ClientCommand, client_command
 from kvstore.cli.common.message import message_option
-from kvstore.cli.common.output import show, write_line, write_pair
+from kvstore.cli.common.output import is_interactive, show, write_line, write_pair
 from kvstore.cli.common.pflag import FlagsCommand
 from kvstore.cli.common.stdin import announce_input
 from kvstore.cli.keys import kv
+from kvstore.cli.keys.get import get, range_request
 from kvstore.cli.keys.txn_parser import comparison, trimmed, words
 from kvstore.client import Client
 from kvstore.tools.common.consequences import Delete, KeyChanges, Put, Reader, warnings_for
@@ -55,7 +55,7 @@ _TARGETS: Final = {
     "value": (t.CompareTarget.VALUE, "value"),
     "lease": (t.CompareTarget.LEASE, "lease"),
 }
-_COMMANDS: Final = {"get": kv.get, "put": kv.put, "del": kv.delete}
+_COMMANDS: Final = {"get": get, "put": kv.put, "del": kv.delete}
 _NUMBER: Final = re.compile(r"[+-]?[0-9]+")
 _LEASE: Final = re.compile(r"[+-]?[0-9a-fA-F]+")
 _INT64_MAX: Final = 2**63 - 1
@@ -232,7 +232,7 @@ def request_of(line: str) -> t.RequestOp:
             raise click.UsageError("--dry-run and --time are not supported in a transaction")
         if name == "del":
             return t.RequestOp(request_delete_range=kv.delete_request(options))
-        return t.RequestOp(request_range=kv.range_request(options))
+        return t.RequestOp(request_range=range_request(options))
     except click.ClickException as error:
         raise click.UsageError(f"{line}: {error.format_message()}") from error
 

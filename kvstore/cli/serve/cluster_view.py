@@ -17,8 +17,8 @@ def first_steps(nodes: Sequence[LocalNode]) -> list[str]:
     first, last = nodes[0].client_url, nodes[-1].client_url
     return [
         "ready; try:",
-        f"  curl -X PUT {first}/v1/kv/greeting -d hello",
-        f"  curl {last}/v1/kv/greeting",
+        f"  curl -X PUT {first}/v1/kv/demo/greeting -d hello",
+        f"  curl {last}/v1/kv/demo/greeting",
         f"or open the console at {first}/ui/",
     ]
 

@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import TYPE_CHECKING
 
 import kvstore.types as t
 from kvstore.client.base import ClientMethods, record
-from kvstore.client.rpc.watch import IDLE_SECONDS, Watch
 from kvstore.client.transport.json_codec import Data
-from kvstore.client.watch.status import OnStatus
+from kvstore.client.watch.status import IDLE_SECONDS, OnStatus
 from kvstore.types import calls
+
+if TYPE_CHECKING:
+    from kvstore.client.rpc.watch import Watch
 
 
 class KvMethods(ClientMethods):
@@ -114,6 +117,8 @@ class KvMethods(ClientMethods):
             prev_kv=prev_kv,
             filters=list(filters),
         )
+        from kvstore.client.rpc.watch import Watch  # Imported lazily for startup time.
+
         return Watch(
             self.transport,
             request,

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
@@ -113,6 +112,8 @@ class MaintenanceMethods(ClientMethods):
         Raises:
             KvError: The snapshot is corrupt or truncated (DATA_LOSS).
         """
+        import hashlib  # Imported lazily for startup time.
+
         digest = hashlib.sha256()
         previous: t.SnapshotResponse | None = None
         size = 0

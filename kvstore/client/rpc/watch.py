@@ -8,8 +8,8 @@ from typing import Self
 
 from kvstore.client.transport.sync import Transport
 from kvstore.client.transport.sync_bridge import run
-from kvstore.client.watch.status import FollowStatus, OnStatus
-from kvstore.client.watch.watcher import IDLE_SECONDS, ResumingWatch, WatchCanceledError
+from kvstore.client.watch.status import IDLE_SECONDS, FollowStatus, OnStatus
+from kvstore.client.watch.watcher import ResumingWatch, WatchCanceledError
 from kvstore.errors import KvError
 from kvstore.types import WatchCreateRequest, WatchResponse
 

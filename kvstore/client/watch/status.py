@@ -12,6 +12,9 @@ from kvstore.errors import KvError
 
 log: Final = logging.getLogger("kvstore.client")
 
+IDLE_SECONDS: Final = 4.0
+"""How long a watch may be silent before its member is checked."""
+
 OnStatus: TypeAlias = Callable[[KvError | None], object]
 """Called with the error when a watch or mirror goes stale, and with None when it resumes."""
 

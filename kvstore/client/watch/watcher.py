@@ -30,12 +30,11 @@ from kvstore.client.transport.retry import (
 from kvstore.client.transport.websocket import NoWebsocketError
 from kvstore.client.watch.multiplexer import ALL_WATCHES, ASK_PROGRESS
 from kvstore.client.watch.shared_stream import SharedConnection
-from kvstore.client.watch.status import FollowStatus
+from kvstore.client.watch.status import IDLE_SECONDS, FollowStatus
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.types import ResponseHeader, WatchCreateRequest, WatchRequest, WatchResponse, calls
 
 LINE_BYTES_MAX: Final = 256 * 1024 * 1024
-IDLE_SECONDS: Final = 4.0
 
 
 class WatchCanceledError(KvError):

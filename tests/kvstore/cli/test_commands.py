@@ -408,6 +408,19 @@ def test_serve_rejects_an_incomplete_key_pair_and_an_unknown_flag(run):
     assert "No such option" in err
 
 
+@pytest.mark.parametrize(
+    ("arguments", "unused"),
+    [
+        (["--help"], ["msgspec", "kvstore.client", "subprocess"]),
+        (["get", "--help"], ["kvstore.client.store", "kvstore.client.watch.watcher", "subprocess"]),
+    ],
+)
+def test_short_commands_import_only_what_they_use(arguments, unused):
+    script = f"import sys, kvstore.cli.main as m; m.main({arguments}); print(*sys.modules)"
+    modules = subprocess.check_output([sys.executable, "-c", script], text=True).split()
+    assert set(modules).isdisjoint(unused)
+
+
 def test_asking_imports_no_server():
     """So that `kvstore get` starts in a fraction of the time that aiohttp alone takes."""
     script = (

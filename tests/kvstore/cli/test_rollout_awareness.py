@@ -6,7 +6,7 @@ import threading
 import pytest
 
 import kvstore.types as t
-from kvstore.cli.keys import kv
+from kvstore.cli.keys import get, kv
 from kvstore.client import Client, KvError, op
 from kvstore.client.lowlevel import run as finish
 from kvstore.client.recipes.config_feed import BaseConfigFeed
@@ -124,6 +124,7 @@ def test_etcdctl_commands_warn_only_at_a_terminal_or_in_a_dry_run(run, monkeypat
     assert run("get", "shop/rps") == (0, b"shop/rps\n1\n", "")
     assert run("put", "shop/other", "1") == (0, b"OK\n", "")
     assert "aborts it" in run("del", "--prefix", "shop/", "--dry-run")[2]
+    monkeypatch.setattr(get, "is_interactive", lambda: True)
     monkeypatch.setattr(kv, "is_interactive", lambda: True)
     assert PAUSED in run("get", "shop/rps")[2]
     assert run("put", "elsewhere", "1") == (0, b"OK\n", "")
