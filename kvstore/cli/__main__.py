@@ -6,7 +6,6 @@ import signal
 import sys
 from typing import Final
 
-from kvstore.cli.common.import_path import runs_from_checkout
 from kvstore.shared.runtime.hangup import block_hangup
 
 YOUNG_OBJECTS_MAX: Final = 50_000
@@ -33,6 +32,9 @@ def run() -> int:
 
 def run_as_module() -> int:
     """Run under ``python -m``, without importing modules from the current directory."""
+    # This loads click, which `run` does only after it has tuned the garbage collector.
+    from kvstore.cli.common.import_path import runs_from_checkout
+
     if not sys.flags.safe_path and not runs_from_checkout():
         del sys.path[0]
     return run()

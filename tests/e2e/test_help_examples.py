@@ -67,6 +67,8 @@ SETUP: Final = {
     "doctor": "eventually 'kvstore doctor'",
     "recover": "cp -r restored survivor",
     "make-mirror": "node mirror 10.0.0.9",
+    "import": "node empty 10.0.0.8; export KVSTORE_ENDPOINTS=10.0.0.8:2379",
+    "member list": "unset KVSTORE_ENDPOINTS",
     "member update": "id=$(kvstore member list | grep 10.0.0.4 | cut -d, -f1)",
     "member promote": """
         peers=$(kvstore member list | awk -F', ' '$3 {printf "%s=%s,", $3, $4}')

@@ -62,7 +62,8 @@ EXAMPLES: Final = {
     "user get": "kvstore user get alice --detail",
     "user list": "kvstore user list",
     "auth status": "kvstore auth status",
-    "auth enable": "kvstore user add root --password-stdin < password.txt\nkvstore auth enable",
+    "auth enable": "kvstore user add root --password-stdin < password.txt\n"
+    "kvstore role add root\nkvstore user grant-role root root\nkvstore auth enable",
     "rollout approve": "kvstore --user alice rollout approve config/shop/ --dry-run",
     "auth disable": "kvstore --user root auth disable",
     "token create": "kvstore token create shop-prod --role shop --expires 90d",
