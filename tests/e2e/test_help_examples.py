@@ -74,6 +74,7 @@ SETUP: Final = {
         peers=$(kvstore member list | awk -F', ' '$3 {printf "%s=%s,", $3, $4}')
         node node4 10.0.0.5 --initial-cluster-state existing \\
           --initial-cluster ${peers}node4=http://10.0.0.5:2380""",
+    "member replace": "kill $!; wait $!",
     "serve": "for n in n2 n3; do kvstore serve --config-file prod/$n/kvstore.yaml &>$n.log & done",
     "init client": """
         unset KVSTORE_PASSWORD
@@ -97,7 +98,13 @@ RUNS_UNTIL: Final = {
 }
 """The examples that keep running, each with the check that it works."""
 
-RETRIED: Final = ("rollout resume", "member promote", "member remove", "init member")
+RETRIED: Final = (
+    "rollout resume",
+    "member promote",
+    "member remove",
+    "member replace",
+    "init member",
+)
 """These are rejected until a lease has expired, or members have been connected for a while."""
 
 

@@ -125,6 +125,26 @@ def test_failing_requests_roll_back_unless_health_is_ignored(fleet: Fleet) -> No
     assert "was committed" in fleet.roll_out("bad", "--bake", "2s", "--steps", "1", "--no-health")
 
 
+def test_program_that_reads_a_rendered_file_is_judged(fleet: Fleet, tmp_path: Path) -> None:
+    fleet.gateway()
+    server = SERVER.replace('os.environ["MODE"] == "bad"', '"bad" in open(sys.argv[2]).read()')
+    for name in ("shop-1", "shop-2"):
+        address, file = free_address(), tmp_path / name
+        render = f"render --format json --prefix shop/ --service shop/{name}"
+        fleet.start(*render.split(), str(file))
+        wait_for("the file", file.exists, WAIT_SECONDS)
+        register = f"service register --name shop --instance {name} --address {address}"
+        program = (sys.executable, "-c", server, address.partition(":")[2], str(file))
+        fleet.start(*register.split(), "--when-ready", "--", *program)
+
+    def is_ready() -> bool:
+        registered = fleet.output("get", "--prefix", "services/shop/", "--count-only")
+        return int(registered) == fleet.output("rollout", "status").count("applied") == 2
+
+    wait_for("both instances", is_ready, WAIT_SECONDS)
+    assert " on stable instances" in fleet.roll_out("bad", "--bake", "60s")
+
+
 def test_instances_gateways_and_commands_of_0_3_0_keep_working(fleet: Fleet) -> None:
     fleet.gateway(is_old=True)
     fleet.serve("old", is_old=True)

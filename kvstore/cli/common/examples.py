@@ -111,7 +111,7 @@ EXAMPLES: Final = {
     "member promote": "kvstore member promote 7d3f9b2c41e8a605",
     "move-leader": "kvstore move-leader 7d3f9b2c41e8a605",
     "member remove": "kvstore member remove 7d3f9b2c41e8a605 --dry-run",
-    "member replace": "kvstore member replace node3 --dry-run",
+    "member replace": "kvstore member replace node4 --dry-run",
     "init cluster": "kvstore init ./prod n1=10.0.0.1 n2=10.0.0.2 n3=10.0.0.3",
     "serve": "kvstore serve --config-file prod/n1/kvstore.yaml",
     "init client": "kvstore init client ./prod shop --role shop --expires 90d",
