@@ -76,8 +76,8 @@ else:
     )
 
     def __getattr__(name: str) -> object:
-        if name == "op":
-            return import_module("kvstore.client.op")
+        if name in ("op", "config", "recipes", "settings", *_SOURCES):
+            return import_module(f"{__name__}.{name}")
         return load_export(__name__, name, _SOURCES)
 
     def __dir__() -> list[str]:
