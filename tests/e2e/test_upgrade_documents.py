@@ -171,9 +171,9 @@ def test_largest_document_is_rolled_out_and_reverted_in_one_revision(
             [revision] = {item.revision for item in db.items("large/")}
         return revision
 
-    options = ["--yes", "--prune", "--keys-only", "--prefix=large/", str(file)]
+    options = ["--prune", "--keys-only", "--prefix=large/", str(file)]
     file.write_text(json.dumps(old))
-    only_revision(old, run(member, "apply", *options))
+    only_revision(old, run(member, "apply", "--yes", *options))
     file.write_text(json.dumps(new))
     committed = only_revision(new, run(member, "rollout", "--steps=none", *options))
     only_revision(old, run(member, "revert", "--keys-only", str(committed)))

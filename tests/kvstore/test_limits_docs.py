@@ -5,7 +5,7 @@ from pathlib import Path
 
 from kvstore.member.api.grpc import decode, stream_calls
 from kvstore.member.api.json import encode, streams
-from kvstore.member.api.limits import ApiLimits
+from kvstore.member.api.limits import DOCUMENT_VALUES_MAX, ApiLimits
 from kvstore.member.api.rest.query import WAIT_SECONDS_MAX
 from kvstore.member.config.server import QUOTA_DEFAULT_BYTES, ServerConfig, settings
 from kvstore.member.node import layers, lease_manager, login_queue, node
@@ -51,6 +51,8 @@ DEFAULTS: dict[str, int | str] = {
     "gRPC message, before and after decompression; REST value": size(API.raw_body_bytes_max),
     "JSON body, or one message of a JSON stream": size(API.json_body_bytes_max),
     "Operations per transaction": CONFIG.max_txn_ops,
+    "Keys in a batch, rollout or revert": BATCH_CHANGES_MAX,
+    "gRPC fields or JSON values in a batch, rollout or validation": DOCUMENT_VALUES_MAX,
     "gRPC fields or JSON values per request": API.fields_max,
     "Fields in a gRPC message without repeated fields": decode.FLAT_FIELDS_MAX,
     "Nesting of messages": decode.DEPTH_MAX,

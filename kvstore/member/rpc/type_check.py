@@ -1,5 +1,6 @@
 """Warnings about puts whose text does not have the type of their key. Such puts succeed."""
 
+import re
 from collections.abc import Sequence
 from functools import partial
 from typing import Final, NamedTuple
@@ -17,6 +18,9 @@ from kvstore.util.layered_document import type_warning
 WARNINGS_MAX: Final = 5
 """REST sends each warning as a header, and proxies limit the size of those."""
 
+_MAY_HAVE_MARKER: Final = re.compile(rb"[\[{]|(?i:true|false|null|[-+.0-9e]{0,64})\s?\Z").match
+"""Matches the values that a type marker makes more than a string."""
+
 
 class _Suspect(NamedTuple):
     put: t.PutRequest
@@ -28,9 +32,14 @@ class TypeCheck:
     """Compares values with the types that their keys have on this member. It does not authorize."""
 
     def __init__(self, backend: Backend, checker: Checker, tasks: Tasks) -> None:
-        self._backend = backend
+        self._applier = backend.applier
         self._checker = checker
         self._tasks = tasks
+
+    def may_have_type(self, replaced: t.KeyValue) -> bool:
+        """Return whether the put that replaced a version needs ``check``. This is a hot path."""
+        hints = self._applier.machine.store.hints
+        return replaced.key in hints or _MAY_HAVE_MARKER(replaced.value) is not None
 
     def check(
         self, puts: Sequence[t.PutRequest], caller: CallContext, reply: Reply[list[str]]
@@ -52,7 +61,7 @@ class TypeCheck:
         return await self._check_on_thread(suspects, caller.address) if suspects else []
 
     def _suspects(self, puts: Sequence[t.PutRequest]) -> list[_Suspect]:
-        store, suspects = self._backend.machine.store, []
+        store, suspects = self._applier.machine.store, []
         for put in puts:
             kind = "" if put.ignore_value else current_type(store, put.key)
             # Lists and objects are slow to parse, so they are left to the validation threads.

@@ -8,6 +8,7 @@ else, including duplicate fields and two members of one oneof.
 
 import json
 import re
+from contextlib import suppress
 from functools import cache
 from typing import Any, Final, TypeVar, cast
 
@@ -17,6 +18,7 @@ from kvstore.errors import Code, KvError
 from kvstore.member.api.json import base64
 from kvstore.member.api.json.syntax_errors import explain
 from kvstore.types.schema import Field, FieldKind, fields_of, json_name
+from kvstore.util.time_slicing import Budget, Sliced
 
 R = TypeVar("R", bound=Struct)
 
@@ -119,6 +121,34 @@ def decode(message: type[R], body: bytes, values_max: int = VALUES_MAX) -> R:
     Raises:
         Malformed: The body is invalid. The message gives the first error and its location.
     """
+    return _decode_tree(message, _parse(body, values_max))
+
+
+def decode_sliced(message: type[R], body: bytes, values_max: int, budget: Budget) -> Sliced[R]:
+    """Like ``decode``, but pause within long lists of messages."""
+    tree = _parse(body, values_max)
+    # The final pass reports an invalid item, with its path.
+    with suppress(_InvalidValue):
+        yield from _decode_lists(_plan(message), tree, 0, budget)
+    return _decode_tree(message, tree)
+
+
+def _decode_lists(plan: _JsonDecodingPlan, pairs: Any, depth: int, budget: Budget) -> Sliced[None]:
+    """Replace the items of a tree's outermost lists with their messages."""
+    for name, value in pairs if type(pairs) is tuple else ():
+        field = plan.by_name.get(name)
+        if field is None or field.message is None:
+            continue
+        if field.repeated is None:
+            yield from _decode_lists(_plan(field.message), value, depth + 1, budget)
+        elif type(value) is list:
+            for position, item in enumerate(value):
+                value[position] = _message(_plan(field.message), item, depth + 2)
+                if budget.spent():
+                    yield
+
+
+def _parse(body: bytes, values_max: int) -> Any:
     if exceeds(body, values_max):
         raise Malformed(f"kvstore: more than {values_max} JSON values in one request")
     # Invalid UTF-8 becomes a lone surrogate, which valid text never contains. That is an error
@@ -126,7 +156,7 @@ def decode(message: type[R], body: bytes, values_max: int = VALUES_MAX) -> R:
     text = body.decode("utf-8", "surrogateescape")
     start = _SPACE.match(text).end()  # type: ignore[union-attr]  # the pattern always matches
     if start == len(text):
-        return message()
+        return ()
     try:
         tree, end = _scan(text, start)
     except json.JSONDecodeError:
@@ -137,6 +167,10 @@ def decode(message: type[R], body: bytes, values_max: int = VALUES_MAX) -> R:
         raise Malformed("exceeded max depth")
     if not text.isascii():
         _check_unicode(text[start:end])
+    return tree
+
+
+def _decode_tree(message: type[R], tree: Any) -> R:
     try:
         return cast(R, _message(_plan(message), tree, 0))
     except _InvalidValue as error:
@@ -173,6 +207,8 @@ def _check_unicode(text: str) -> None:
 
 def _message(plan: _JsonDecodingPlan, pairs: Any, depth: int) -> Struct:
     if type(pairs) is not tuple:
+        if isinstance(pairs, Struct):
+            return pairs
         raise _InvalidValue(f"unexpected token {_excerpt(pairs)}")
     if depth > DEPTH_MAX:
         raise _InvalidValue("exceeded max depth")

@@ -1,15 +1,16 @@
 """JSON handlers for unary RPCs."""
 
+import logging
 from collections import defaultdict
 from collections.abc import Callable, Iterator
 from functools import partial
-from typing import Any
+from typing import Any, Final
 
 from msgspec import Struct
 
 from kvstore.errors import KvError
 from kvstore.member.api.caller_headers import check_deadline
-from kvstore.member.api.json.decode import VALUES_MAX, decode
+from kvstore.member.api.json.decode import VALUES_MAX, decode, decode_sliced
 from kvstore.member.api.json.encode import encode, encode_slices, is_big
 from kvstore.member.api.json.fast_codec import (
     decode_get,
@@ -23,10 +24,19 @@ from kvstore.member.api.json.fast_codec import (
 from kvstore.member.api.limits import DOCUMENT_CALLS, DOCUMENT_VALUES_MAX
 from kvstore.member.api.response import HttpResponse, Leave, Outcome, Reply, error_response
 from kvstore.member.api.rpc_stats import CallCounts, CountedCalls
+from kvstore.member.node.internal_errors import INTERNAL_ERRORS
+from kvstore.member.node.sliced_task import SlicedTask
 from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.service import Service
 from kvstore.types.calls import CALLS, PREFIXES
-from kvstore.types.rows import Shape
+from kvstore.types.rows import Row, Shape
+from kvstore.util.time_slicing import Budget, Sliced
+
+log = logging.getLogger("kvstore.api")
+
+_INLINE_BYTES_MAX: Final = 64 * 1024
+_SLICED_BODIES_MAX: Final = 4
+"""Parsed bodies take much more memory than their text, so further ones are decoded in one step."""
 
 _Decode = Callable[[bytes], Any]
 _Encode = Callable[[Any], bytes | Iterator[bytes]]
@@ -116,6 +126,44 @@ class RangeCall(UnaryCall):
         return None
 
 
+class DocumentCall(UnaryCall):
+    """A handler whose requests can list a whole document, and are then decoded in slices."""
+
+    __slots__ = ("_decode_sliced", "_service", "_sliced_count")
+
+    def __init__(self, service: Service, row: Row, values_max: int, counts: CallCounts) -> None:
+        decoder = partial(decode, row.request, values_max=values_max)
+        super().__init__(getattr(service, row.method), decoder, _encode_any, counts)
+        self._decode_sliced = partial(decode_sliced, row.request, values_max=values_max)
+        self._service = service
+        self._sliced_count = 0
+
+    def begin(self, body: bytes, caller: CallContext, reply: Reply) -> Leave | None:
+        """Decode the body, and call the service."""
+        if len(body) <= _INLINE_BYTES_MAX or self._sliced_count >= _SLICED_BODIES_MAX:
+            return super().begin(body, caller, reply)
+        self.counts.received_bytes += len(body)
+        self._sliced_count += 1
+        turns = self._service.handlers.backend.round_robin
+        budget = turns.new_budget()
+        work = self._call(body, caller, reply, budget)
+        SlicedTask(turns, work, budget, partial(self._called, reply))
+        return None
+
+    def _call(self, body: bytes, caller: CallContext, reply: Reply, budget: Budget) -> Sliced[None]:
+        check_deadline(caller)
+        request = yield from self._decode_sliced(body, budget=budget)
+        self._method(request, caller, reply)
+
+    def _called(self, reply: Reply, error: BaseException | None) -> None:
+        self._sliced_count -= 1
+        if isinstance(error, KvError):
+            reply(error)
+        elif error is not None:
+            log.error("internal error while handling an RPC", exc_info=error)
+            reply(INTERNAL_ERRORS.error())
+
+
 def unary_calls(
     service: Service, values_max: int = VALUES_MAX, counted: CountedCalls | None = None
 ) -> dict[str, UnaryCall]:
@@ -142,9 +190,12 @@ def unary_calls(
         if row.method == "range":
             calls[row.path] = RangeCall(service, counts)
             continue
-        limit = max(values_max, DOCUMENT_VALUES_MAX) if row in DOCUMENT_CALLS else values_max
+        if row in DOCUMENT_CALLS:
+            limit = max(values_max, DOCUMENT_VALUES_MAX)
+            calls[row.path] = DocumentCall(service, row, limit, counts)
+            continue
         decoder, encoder = hot.get(row.method) or (
-            partial(decode, row.request, values_max=limit),
+            partial(decode, row.request, values_max=values_max),
             _encode_any,
         )
         calls[row.path] = UnaryCall(

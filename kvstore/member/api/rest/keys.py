@@ -3,7 +3,6 @@
 A conditional write is a single transaction.
 """
 
-import re
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import Annotated, Final
@@ -75,8 +74,6 @@ from kvstore.types import (
 _DENIED: Final = ErrorKind.PERMISSION_DENIED.error()
 _TAGGED: Final = b'ETag: "%d"\r\nX-Kvstore-Revision: %d\r\n'
 _RECORD: Final = _TAGGED + b"X-Kvstore-Create-Revision: %d\r\nX-Kvstore-Version: %d\r\n"
-_MAY_HAVE_MARKER: Final = re.compile(rb"[\[{]|(?i:true|false|null|[-+.0-9e]{0,64})\s?\Z").match
-"""Matches the values that a type marker makes more than a string. Finding the marker is slower."""
 
 VALUE_OPTIONS: Final = b"Vary: Accept\r\n" + NO_SNIFF + CORS
 VALUE_HEAD: Final = b"Content-Type: application/octet-stream\r\n" + VALUE_OPTIONS
@@ -233,9 +230,7 @@ class ValueWrite:
     def _written(self, body: bytes, caller: CallContext, reply: Reply, outcome: Outcome) -> None:
         if not isinstance(outcome, KvError):
             previous = outcome.prev_kv
-            if previous is not None and (
-                _MAY_HAVE_MARKER(previous.value) or self.key in self._service.machine.store.hints
-            ):
+            if previous is not None and self._service.types.may_have_type(previous):
                 self._check_type(body, caller, reply, outcome)
             else:
                 reply(outcome)
@@ -252,7 +247,7 @@ class ValueWrite:
         def checked(warnings: Outcome) -> None:
             reply(_CheckedPut(put.header, KeyValue(), warnings))
 
-        self._service.handlers.policies.types.check([PutRequest(self.key, body)], caller, checked)
+        self._service.types.check([PutRequest(self.key, body)], caller, checked)
 
     def finish(self, outcome: Outcome) -> HttpResponse:
         """Build the response."""

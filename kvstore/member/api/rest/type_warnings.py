@@ -26,5 +26,5 @@ async def with_type_warnings(
     response: HttpResponse, service: Service, puts: Sequence[PutRequest], caller: CallContext
 ) -> HttpResponse:
     """Add the warnings about puts that the caller was authorized to make."""
-    warnings = await response_to(service.handlers.policies.types.check, puts, caller)
+    warnings = await response_to(service.types.check, puts, caller)
     return with_warnings(response, warnings)

@@ -127,6 +127,7 @@ class FakeService(Any):  # type: ignore[misc]  # it stands for the real service
         self.now = lambda: 0.0
         self.issuers = SimpleNamespace(sessions=SimpleNamespace(use=bool, end=bool))
         self.authorizer = None
+        self.types = SimpleNamespace(may_have_type=bool, check=lambda _, __, reply: reply([]))
 
     def header(self):
         return ResponseHeader(self.cluster_id, self.member_id, self.revision, 7)

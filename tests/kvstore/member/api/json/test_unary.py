@@ -7,7 +7,7 @@ import pytest
 from kvstore import types as t
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.member.api.error_map import HTTP_STATUS, error_body, reason, stream_error_line
-from kvstore.member.api.json.decode import Malformed
+from kvstore.member.api.json.decode import Malformed, decode, decode_sliced
 from kvstore.member.api.json.encode import SLICE_RECORDS, encode
 from kvstore.member.api.json.unary import unary_calls
 from kvstore.member.api.response import V3_HEAD, HttpStatusError, error_response
@@ -30,6 +30,7 @@ from kvstore.types import (
     StatusRequest,
     TxnRequest,
 )
+from kvstore.util.time_slicing import CountedBudget, finish
 from tests.kvstore.member.api.fake_service import FakeService
 
 PATHS = {
@@ -290,3 +291,14 @@ def test_www_authenticate_has_the_reason_without_header_injection():
 def test_http_status_error_sets_status_and_headers():
     response = error_response(HttpStatusError(405, Code.UNIMPLEMENTED, "no", b"Allow: GET\r\n"))
     assert (response.status, response.head) == (405, V3_HEAD + b"Allow: GET\r\n")
+
+
+def test_long_lists_are_decoded_in_slices_with_the_same_result_and_errors():
+    body = b'{"rollout": {"changes": [{"hint": "json"}, {"key": "YQ=="}, {"deleted": true}]}}'
+    budget = CountedBudget(1)
+    work = decode_sliced(t.RolloutStartRequest, body, 100, budget)
+    next(work)
+    assert finish(work, budget) == decode(t.RolloutStartRequest, body)
+    invalid = decode_sliced(t.RolloutStartRequest, body.replace(b"true", b"1"), 100, budget)
+    with pytest.raises(Malformed, match=r"rollout\.changes\[2\]\.deleted"):
+        finish(invalid, budget)

@@ -44,11 +44,12 @@ async def test_start_checks_policies_and_transaction_limits(cluster: Cluster) ->
     policy = t.Policy(b"shop/", schema, require_message=True)
     await host.call("policy_set", t.PolicySetRequest(policy))
     revision = host.machine.store.revision
+    too_many = {b"shop/%d" % number: b"1" for number in range(t.BATCH_CHANGES_MAX + 1)}
     for rollout, caller, expected in (
         (planned(host, {b"shop/port": b"x"}), WHY, "is not an integer"),
         (planned(host, {b"shop/port": None}), WHY, "policy violation: shop/port"),
         (planned(host, {b"shop/port": None}), CallContext(), "a message is required"),
-        (planned(host, {b"shop/a": b"1", b"shop/b": b"1", b"shop/c": b"1"}), WHY, "too many op"),
+        (planned(host, too_many), WHY, "too many op"),
         (planned(host, {b"shop/a": b"1" * 2000}), WHY, "too large"),
         (planned(host, {b"other": b"1"}), WHY, "not under 'shop/'"),
         (planned(host, {RESULTS: b"1"}, b""), WHY, "reserved"),
