@@ -134,7 +134,7 @@ class Response:
         }
         names = [line.partition(":")[0].lower() for line in lines]
         repeated = {name for name in names if names.count(name) > 1}
-        assert repeated <= {"www-authenticate"}, "duplicate header"
+        assert repeated <= {"www-authenticate", "x-kvstore-warning"}, "duplicate header"
         self.body = b""
 
     @property

@@ -80,7 +80,9 @@ class Policies(NodeChecker):
             for record in (each.record for each in versions_of(store, key, 0, len(actual) + 1)):
                 hint, written = store.hints.of(record), self._hints[key][record.mod_revision]
                 if hint != written:
-                    raise violation_by(host, "hints", f"has {hint!r} for {record}, not {written!r}")
+                    raise violation_by(
+                        host, "history", f"has the hint {hint!r} for {record}, not {written!r}"
+                    )
 
     def on_installed(self, host: Host, *_: object) -> None:
         """Compare the history in an installed snapshot."""

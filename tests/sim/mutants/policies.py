@@ -55,12 +55,12 @@ def snapshot_loses_messages(*_: Any) -> None:
     """A loaded snapshot lacks the attributions of uncompacted versions."""
 
 
-@mutant("hints", snapshot_sections._load_hints, "policies")
+@mutant("history", snapshot_sections._load_hints, "policies")
 def snapshot_loses_hints(*_: Any) -> None:
     """A loaded snapshot has no hints."""
 
 
-@mutant("hints", hints._is_in_use, "policies")
+@mutant("history", hints._is_in_use, "policies")
 def compaction_drops_inherited_hints(
     original: Original, store: Any, key: bytes, revision: int, _end: int
 ) -> bool:
