@@ -1,14 +1,18 @@
 """Messages for storing a configuration file, or a patch, as the keys of a prefix."""
 
+from typing import Final
+
 from kvstore.types.base import Int64, Record, ResponseHeader, masked
 from kvstore.types.rollout import Rollout
+
+FILE_FORMATS: Final = ("yaml", "json", "toml", "env", "properties", "ini")
 
 
 class ConfigApplyRequest(Record):
     """Make the keys under a prefix match a document, in one revision.
 
     Attributes:
-        format: ``yaml``, ``json``, ``toml``, ``env``, ``properties`` or ``ini``.
+        format: One of ``FILE_FORMATS``.
         profile: The Spring profile to read from a file with several documents.
         patch: The document is a JSON Merge Patch.
         stored: The document is an edit of the stored text, whose unedited values stay as they are.

@@ -182,9 +182,14 @@ class LogLevelResponse(Record):
 
 
 class UpgradeRequest(Record):
-    """Report the state formats or, with ``finalize``, raise the cluster's to the newest."""
+    """Report the state formats or, with ``finalize``, raise the cluster's to the newest.
+
+    Attributes:
+        current_only: Report only ``state_format``, without waiting for members that are down.
+    """
 
     finalize: bool = False
+    current_only: bool = False
 
     @property
     def is_read_only(self) -> bool:

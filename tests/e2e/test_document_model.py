@@ -219,8 +219,8 @@ def test_document_equals_the_model_and_survives_a_backup(site: Site, tmp_path: P
     site.rest("PUT", "/v1/policies/config/", {"keep_versions": 1000})
     finished: dict[str, Any] = {}
     with site.cluster.client(60) as client:
-        run_state_machine_as_test(  # type: ignore[no-untyped-call]
-            lambda: Documents(site, Store(client.transport), finished),
+        run_state_machine_as_test(
+            lambda: Documents(site, Store(client.transport), finished),  # type: ignore[arg-type]
             settings=settings(
                 max_examples=15,
                 stateful_step_count=20,

@@ -12,7 +12,7 @@ from kvstore.member.node import layers, lease_manager, login_queue, node
 from kvstore.member.node.backup.snapshot_export import EXPORTS_MAX
 from kvstore.member.rpc import lock_waiters, maintenance
 from kvstore.member.rpc.credentials import failed_logins
-from kvstore.member.rpc.documents import handlers as document_handlers
+from kvstore.member.rpc.documents import editor
 from kvstore.member.rpc.fairness.fair_queue import JOBS_MAX
 from kvstore.member.server import inflight, routes
 from kvstore.member.server.grpc import framing
@@ -60,7 +60,7 @@ DEFAULTS: dict[str, int | str] = {
     "Lines, commas and brackets in that document": SEPARATORS_MAX,
     "Total size of its keys": size(KEYS_BYTES_MAX),
     "Stored keys under its prefix": BATCH_CHANGES_MAX,
-    "Pending document writes and reads of stored text": document_handlers.PENDING_MAX,
+    "Pending document writes and reads of stored text": editor.PENDING_MAX,
     "Response to a read": size(CONFIG.response_bytes_max),
     "Store": size(QUOTA_DEFAULT_BYTES),
     "URL and headers": size(head_parser.HEAD_BYTES_MAX),

@@ -21,7 +21,13 @@ class UpgradeHandlers:
         backend, versions = self._backend, self._versions
 
         def caught_up() -> None:
-            backend.admit(request, caller, reply, lambda _: versions.survey(surveyed))
+            backend.admit(request, caller, reply, admitted)
+
+        def admitted(_: object) -> None:
+            if request.current_only and not request.finalize:
+                reply(t.UpgradeResponse(backend.header(), backend.machine.state_format))
+            else:
+                versions.survey(surveyed)
 
         def surveyed(support: Support) -> None:
             current, newest = backend.machine.state_format, max(support.formats.values())

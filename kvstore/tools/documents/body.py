@@ -15,7 +15,7 @@ from kvstore.types import DOCUMENT_LEAVES_MAX
 from kvstore.util.hints import Hint
 from kvstore.util.ranks import assign_ranks
 
-SEPARATORS_MAX: Final = 100_000
+SEPARATORS_MAX: Final = 50_000
 """Bounds the number of values before any parser runs, including those in lists."""
 KEYS_BYTES_MAX: Final = 4 * 1024 * 1024
 """The total size of the keys, which repeat the names of their parents."""

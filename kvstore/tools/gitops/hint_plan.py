@@ -89,7 +89,7 @@ class KeyHints(NamedTuple):
         for key in keys:
             old = stored.get(key, NO_HINT)
             new = given.get(key, old)
-            # A mask says nothing about the type, and a marker nothing about slashes.
+            # A mask has no type, and a marker does not record slashes.
             kind = old.kind if source.has_types and key in masked else new.kind
             slashes = new.slashes if key[len(prefix) :] in source.hints else old.slashes
             wanted[key] = Hint(kind if types else "", old.rank, slashes, types and new.dotted)

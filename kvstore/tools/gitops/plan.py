@@ -21,7 +21,7 @@ from kvstore.tools.gitops.hint_plan import FirstHints, PlanOptions
 from kvstore.tools.gitops.past import Listing, read_listing
 from kvstore.tools.gitops.planner import ChangeSet, plan_changes
 from kvstore.tools.gitops.sources import SourceKeys
-from kvstore.types import FORMAT_WITH_HINTS, InstanceReport, Rollout
+from kvstore.types import FORMAT_WITH_HINTS, InstanceReport, Rollout, UpgradeRequest, calls
 from kvstore.util.type_markers import DOTTED
 
 SUBJECT_LENGTH_MAX: Final = 200
@@ -186,17 +186,9 @@ def plan_for(
     listing = past or read_listing(store, prefix)
     policies = Policies.read(store.transport, prefix)
     first_hints = FirstHints.ALWAYS if force else FirstHints.WITH_CHANGES
-    options = PlanOptions(prune, first_hints, types)
+    state_format = FORMAT_WITH_HINTS if listing.hints else _state_format(store)
+    options = PlanOptions(prune, first_hints, types, state_format)
     result = plan_changes(source, listing, policies, options)
-    # Asking for the format surveys all members, which is slow while one is down.
-    is_typed = source.hints or any(each.hint or each.marker for each in result.changes)
-    if (
-        is_typed
-        and not listing.hints
-        and (state_format := _state_format(store)) < FORMAT_WITH_HINTS
-    ):
-        options = options._replace(state_format=state_format)
-        result = plan_changes(source, listing, policies, options)
     optional = [change.key for change in result.changes if not change.changes_value]
     if skip_forbidden and (forbidden := forbidden_keys(store.transport, optional)):
         options = options._replace(is_forbidden=forbidden.__contains__)
@@ -222,8 +214,9 @@ def default_message(store: Store, source: SourceKeys) -> str:
 
 def _state_format(store: Store) -> int:
     """Return the cluster's state format, or 0 for etcd and early versions."""
+    request = UpgradeRequest(current_only=True)
     try:
-        return Client.of(store.transport).upgrade().state_format
+        return Client.of(store.transport).call(calls.UPGRADE, request).state_format
     except KvError as error:
         if is_unknown_call(error):
             return 0

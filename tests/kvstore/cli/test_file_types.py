@@ -16,7 +16,7 @@ import yaml
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from kvstore.client import Client, op
+from kvstore.client import op
 from kvstore.client.lowlevel import run as finish
 from kvstore.client.recipes.config_feed import BaseConfigFeed, ConfigView
 from kvstore.client.settings.model import Model
@@ -29,7 +29,6 @@ from kvstore.tools.gitops.past import read_listing
 from kvstore.tools.programs.environment import flat_keys, variables_of
 from kvstore.tools.programs.feed import merged_keys
 from kvstore.tools.rollout.api import RolloutApi
-from kvstore.types import UpgradeResponse
 from kvstore.util.hints import Hint
 from kvstore.util.type_markers import RETYPED_MAX
 from tests.kvstore.cli.conftest import ask_in_memory
@@ -348,22 +347,13 @@ def test_only_canaries_see_the_types_of_a_full_rollout(run, db, apply, tmp_path)
     assert ("old type of app/k0: number" in listed, ".types" in listed) == (True, False)
 
 
-@pytest.mark.parametrize(
-    "status",
-    [
-        UpgradeResponse(None, 5, 5),
-        UpgradeResponse(None, 5, 6, ["b supports only state format 5"]),
-        UpgradeResponse(None, 5, 6),
-    ],
-)
-@with_markers
-def test_markers_wait_until_a_rollback_cannot_change_the_document(
-    run, db, tmp_path, monkeypatch, status
-):
-    monkeypatch.setattr(Client, "upgrade", lambda _: status)
+@pytest.mark.parametrize("supported", [5, 6, 7])
+@pytest.mark.parametrize("state_format", [5])
+def test_markers_wait_until_a_rollback_cannot_change_the_document(run, db, tmp_path, supported):
     set_policy(db, prefix=b"app/db/", schema='{"type": "object"}')
     (file := tmp_path / "app.yaml").write_text("port: 80\ndb: {size: 1}\n")
-    code, _, errors = run("apply", "-y", "--prefix=app/", str(file))
+    with created_at(supported):
+        code, _, errors = run("apply", "-y", "--prefix=app/", str(file))
     assert (code, "upgrade finalize" in errors) == (0, True)
     assert document(db) == {"port": "80", "db": {"size": "1"}}
     assert run("diff", "--prefix=app/", str(file))[:2] == (0, b"")

@@ -24,7 +24,6 @@ from kvstore.member.api.rest.route import (
 )
 from kvstore.member.api.rest.serialize import joined, json_as_of, opening
 from kvstore.member.rpc.context import CallContext
-from kvstore.tools.gitops.formats.reader import FORMATS
 from kvstore.types import calls
 
 _PUT, _PATCH = calls.CONFIG_APPLY.rest
@@ -52,7 +51,7 @@ class _PatchQuery(Query, frozen=True):
 class _PutQuery(_PatchQuery, frozen=True):
     format: Annotated[
         str,
-        Syntax(_text, {"type": "string", "enum": [*FORMATS, "dotenv"]}),
+        Syntax(_text, {"type": "string", "enum": [*t.FILE_FORMATS, "dotenv"]}),
         "the body's format; by default, that of its Content-Type",
     ] = ""
     profile: Annotated[_Text, "the Spring profile to read from a file with several documents"] = ""

@@ -1,81 +1,35 @@
-"""The handlers of the Documents service.
-
-A write reads its prefix, plans on a thread, and sends one guarded batch or starts a rollout. Those
-are ordinary calls as the caller, so permissions, policies, scheduling and the audit log apply.
-"""
+"""The handlers of the Documents service, which load the parsers and the planner on first use."""
 
 from __future__ import annotations
 
-import asyncio
-import secrets
-from collections.abc import AsyncIterator, Callable, Sequence
-from contextlib import asynccontextmanager
-from functools import partial
-from typing import TYPE_CHECKING, Final, NamedTuple
-from weakref import WeakValueDictionary
-
-from msgspec.structs import replace
+from collections.abc import Awaitable, Callable
+from typing import TYPE_CHECKING, TypeVar
 
 from kvstore import types as t
-from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.member.rpc.context import CallContext, Reply
-from kvstore.member.rpc.documents.errors import (
-    BodyViolationError,
-    DocumentConflictError,
-    InvalidBodyError,
-    StaleDocumentError,
-)
-from kvstore.member.rpc.documents.prefix import PrefixReader
-from kvstore.member.rpc.request_size import ENVELOPE_BYTES, too_large, txn_bytes
 from kvstore.member.rpc.rollouts.access import SystemAccess
 from kvstore.member.rpc.rollouts.documents import Documents
-from kvstore.member.rpc.waiter import Tasks, call_async
-from kvstore.shared.policy.checker import checks_values
+from kvstore.member.rpc.waiter import Tasks
 from kvstore.shared.policy.workers import Workers
-from kvstore.store.auth.identity import Identity
-from kvstore.tools.documents.body import Body, parse_body
-from kvstore.tools.documents.stored import TEXT_FORMATS, document_keys, stored_text, stored_tree
-from kvstore.tools.documents.write_plan import STATE_TAG_START, WritePlan, plan_write, state_tag
-from kvstore.tools.gitops.apply_plan import validation_of
-from kvstore.tools.gitops.formats.reader import FORMATS
-from kvstore.tools.gitops.past import Listing
-from kvstore.tools.gitops.plan import Plan, RolloutInProgressError
-from kvstore.util.document_formats import FORMATS as MERGED_FORMATS
-from kvstore.util.schema_shape import completed_prefix
 
 if TYPE_CHECKING:
+    from kvstore.member.rpc.documents.editor import DocumentEditor, StoredText
     from kvstore.member.rpc.methods import RpcMethods
 
-PENDING_MAX: Final = 256
-RUNNING_MAX: Final = 8
-"""How many requests may wait or run, and how many of them may hold a prefix's keys in memory."""
-ATTEMPTS_MAX: Final = 64
-"""How often to plan again after a concurrent write, within the request's timeout."""
-
-
-class StoredText(NamedTuple):
-    """A prefix as text for an editor."""
-
-    body: bytes
-    revision: int
-    etag: str
-    is_empty: bool
+T = TypeVar("T")
 
 
 class DocumentHandlers:
-    """Handlers for the Documents service. Every coroutine raises ``KvError`` if it fails."""
+    """Handlers for the Documents service. Each takes the service through which it makes calls."""
 
     def __init__(
         self, access: SystemAccess, merged: Documents, workers: Workers, tasks: Tasks
     ) -> None:
         self._access = access
-        self._backend = access.backend
         self._merged = merged
         self._workers = workers
         self._tasks = tasks
-        self._pending = 0
-        self._running = asyncio.Semaphore(RUNNING_MAX)
-        self._locks: WeakValueDictionary[bytes, asyncio.Lock] = WeakValueDictionary()
+        self._editor: DocumentEditor | None = None
 
     def config_apply(
         self,
@@ -85,7 +39,7 @@ class DocumentHandlers:
         reply: Reply[t.ConfigApplyResponse],
     ) -> None:
         """Make the keys under a prefix match a document, or apply a patch to them."""
-        self._tasks.start(self._apply(rpc, request, caller), reply)
+        self._tasks.start(self._run(lambda editor: editor.apply(rpc, request, caller)), reply)
 
     def stored_text(
         self,
@@ -96,162 +50,18 @@ class DocumentHandlers:
         reply: Reply[StoredText],
     ) -> None:
         """Read a prefix as text in which secrets are masked."""
+        work = self._run(lambda editor: editor.read(rpc, request.prefix, text_format, caller))
+        self._tasks.start(work, reply)
 
-        async def read() -> StoredText:
-            _check_format(text_format, TEXT_FORMATS)
-            reader = PrefixReader(rpc, self._workers, request.prefix, caller)
-            await self._access.admit(replace(request, prefix=reader.prefix), caller)
-            async with self._turn(reader.prefix):
-                listing, policies = await reader.listing(), await reader.policies()
+    async def _run(self, work: Callable[[DocumentEditor], Awaitable[T]]) -> T:
+        editor = self._editor
+        if editor is None:
+            # On the thread, because the import would stall the event loop.
+            (editor,) = await self._workers.advance("", [lambda _: self._load()])
+        return await work(editor)
 
-                def render() -> StoredText:
-                    tree = stored_tree(reader.prefix, document_keys(reader.prefix, listing))
-                    body = stored_text(reader.prefix, tree, policies, text_format)
-                    return StoredText(body, listing.revision, state_tag(listing), not tree)
+    def _load(self) -> DocumentEditor:
+        from kvstore.member.rpc.documents.editor import DocumentEditor
 
-                return await reader.compute(render)
-
-        self._tasks.start(read(), reply)
-
-    @asynccontextmanager
-    async def _turn(self, prefix: bytes) -> AsyncIterator[None]:
-        """Wait for this member's other requests for a prefix, which would invalidate the plan."""
-        if self._pending >= PENDING_MAX:
-            error = ErrorKind.TOO_MANY_REQUESTS.error()
-            error.hint = f"a member accepts {PENDING_MAX} document requests at a time; retry later"
-            raise error
-        self._pending += 1
-        try:
-            async with self._locks.setdefault(prefix, asyncio.Lock()), self._running:
-                yield
-        finally:
-            self._pending -= 1
-
-    async def _apply(
-        self, rpc: RpcMethods, request: t.ConfigApplyRequest, caller: CallContext
-    ) -> t.ConfigApplyResponse:
-        deadline = self._backend.deadline(caller)
-        request = replace(request, prefix=completed_prefix(request.prefix))
-        identity = await self._access.admit_current(request, caller)
-        reader = PrefixReader(rpc, self._workers, request.prefix, caller)
-        formats = ("json",) if request.patch else TEXT_FORMATS if request.stored else FORMATS
-        _check_format(request.format, formats)
-        if self._backend.machine.state_format < t.FORMAT_WITH_HINTS:
-            raise DocumentConflictError(
-                f"writing a document needs state format {t.FORMAT_WITH_HINTS}; run "
-                "'kvstore upgrade finalize', or use 'kvstore apply' until then"
-            )
-        parse = partial(parse_body, request.document, request.format, request.profile)
-        async with self._turn(request.prefix):
-            body = None
-            for _ in range(ATTEMPTS_MAX):
-                if self._backend.loop.time() >= deadline:
-                    break
-                body = body or await reader.compute(parse)
-                if response := await self._attempt(reader, request, body, identity):
-                    response.header = self._backend.header(response.revision)
-                    return response
-        raise KvError(Code.ABORTED, "nothing was written: there are too many other writes; retry")
-
-    async def _attempt(
-        self, reader: PrefixReader, request: t.ConfigApplyRequest, body: Body, identity: Identity
-    ) -> t.ConfigApplyResponse | None:
-        """Plan and write, or return None if the keys changed in between."""
-        # Read first, so that a rollout that commits in the meantime is in one of the two results.
-        activity = await reader.activity()
-        listing = await reader.listing()
-        if request.if_match and not await self._has_tag(reader, listing, request.if_match):
-            raise StaleDocumentError("the document has changed, or does not exist")
-        if request.if_none_match and await self._has_tag(reader, listing, request.if_none_match):
-            raise StaleDocumentError("the document exists")
-        state = listing, await reader.policies(), activity, self._forbidden(identity)
-        write = await reader.compute(partial(plan_write, request, body, *state))
-        plan, response = write.plan, write.response
-        try:
-            plan.check_rollouts(any_key=False)
-        except RolloutInProgressError as error:
-            raise DocumentConflictError(str(error)) from None
-        if not plan.changes:
-            return response
-        await self._check(reader, write)
-        response.warnings += await reader.consequences(plan.changes)
-        if request.rollout is not None:
-            response.rollout = await _start(reader, plan, request.rollout, dry_run=request.dry_run)
-        elif request.dry_run:
-            response.warnings += _unmet_rules(plan, reader.caller)
-        else:
-            written = await call_async(reader.rpc.batch, write.batch, reader.caller)
-            if not written.succeeded:
-                return None
-            assert written.header is not None, "response has no header"
-            response.revision = written.header.revision
-            response.etag = state_tag(listing, plan.changes, response.revision)
-        return response
-
-    def _forbidden(self, identity: Identity) -> Callable[[bytes], bool]:
-        auth = self._backend.machine.auth
-        if not auth.enabled or auth.is_root(identity.user):
-            return lambda _: False
-        writable = auth.access(identity.user).write
-        return lambda key: not writable.covers_key(key)
-
-    async def _has_tag(self, reader: PrefixReader, listing: Listing, tags: list[str]) -> bool:
-        """Check for the tag of the stored text, or of the merged document in any format."""
-        if "*" in tags:
-            return bool(listing.items)
-        if state_tag(listing) in tags:
-            return True
-        if all(tag.startswith(STATE_TAG_START) for tag in tags):
-            return False
-        # The view is at least as new as the listing, and the write fails if they differ.
-        read = t.ConfigViewRequest(t.Reporter([reader.prefix]), hints=True)
-        view = await call_async(reader.rpc.config_view, read, reader.caller)
-        for name in MERGED_FORMATS:
-            building = self._merged.start(view, name, reader.caller.address, as_json=False)
-            document = await self._access.outcome(building.then)
-            if document.problem is None and document.digest in tags:
-                return True
-        return False
-
-    async def _check(self, reader: PrefixReader, write: WritePlan) -> None:
-        """Check permissions, the size, and the schemas, including the rules that span keys."""
-        await self._access.admit(write.batch, reader.caller)
-        size = await reader.compute(partial(txn_bytes, write.batch))
-        if size + ENVELOPE_BYTES > self._backend.config.max_request_bytes:
-            raise too_large(size, self._backend.config.max_request_bytes)
-        if any(map(checks_values, write.plan.policies)):
-            request = validation_of(write.plan.changes, whole=True)
-            result = await call_async(reader.rpc.policy_validate, request, reader.caller)
-            if result.violations:
-                raise BodyViolationError(result.violations, write.lines)
-
-
-def _check_format(name: str, formats: Sequence[str]) -> None:
-    if name not in formats:
-        raise InvalidBodyError(f"'format' must be one of {', '.join(formats)}")
-
-
-async def _start(reader: PrefixReader, plan: Plan, settings: t.Rollout, *, dry_run: bool) -> str:
-    """Start a rollout that the leader drives, and return its ID."""
-    rollout = replace(
-        settings,
-        prefix=plan.prefix,
-        id=settings.id or secrets.token_hex(8),
-        changes=[change.for_rollout() for change in plan.changes],
-        by_leader=True,
-    )
-    request = t.RolloutStartRequest(rollout, dry_run)
-    await call_async(reader.rpc.rollout_start, request, reader.caller)
-    return "" if dry_run else rollout.id
-
-
-def _unmet_rules(plan: Plan, caller: CallContext) -> list[str]:
-    """Return why a direct write would be rejected. A preview comes before choosing a method."""
-    problems = []
-    checks: list[Callable[[], None]] = [] if caller.emergency else [plan.check_direct]
-    for check in (*checks, partial(plan.check_message, caller.message)):
-        try:
-            check()
-        except KvError as error:
-            problems.append(error.message)
-    return problems
+        self._editor = self._editor or DocumentEditor(self._access, self._merged, self._workers)
+        return self._editor

@@ -20,7 +20,6 @@ from kvstore.tools.gitops.apply_plan import PlannedChange
 from kvstore.tools.gitops.past import Listing
 from kvstore.types.rows import Row
 from kvstore.util.document_formats import DOCUMENT_BYTES_MAX
-from kvstore.util.schema_shape import completed_prefix
 
 if TYPE_CHECKING:
     from kvstore.member.rpc.methods import RpcMethods
@@ -46,7 +45,7 @@ class PrefixReader:
     def __init__(
         self, rpc: RpcMethods, workers: Workers, prefix: bytes, caller: CallContext
     ) -> None:
-        self.prefix = completed_prefix(prefix)
+        self.prefix = prefix
         if t.SYSTEM_PREFIX.startswith(self.prefix) or self.prefix.startswith(t.SYSTEM_PREFIX):
             message = f"the prefix must not be empty or cover {t.SYSTEM_PREFIX.decode()}"
             raise KvError(Code.INVALID_ARGUMENT, f"{message}; use one such as config/shop/")

@@ -4,7 +4,7 @@ import sys
 from collections.abc import Callable, Hashable
 from typing import TypeVar
 
-from kvstore.errors import ConfigError
+from kvstore.errors import ConfigError, KvError
 from kvstore.member.rpc.documents.errors import DocumentConflictError, InvalidBodyError
 from kvstore.shared.policy.time_limit import SLICE_SECONDS, TimeLimit
 from kvstore.shared.policy.workers import Workers
@@ -21,20 +21,26 @@ async def compute(workers: Workers, client: Hashable, work: Callable[[], T]) -> 
         KvError: The document or the stored keys are invalid.
     """
 
-    def step(_: TimeLimit) -> T:
+    def step(_: TimeLimit) -> T | KvError:
         # Python would make the event loop wait 5 ms for the GIL after each system call.
         interval = sys.getswitchinterval()
         sys.setswitchinterval(SLICE_SECONDS)
+        # Errors are returned without their tracebacks, which would keep the parsed document in a
+        # reference cycle, and members run no full garbage collections.
         try:
             return work()
+        except FormatError as error:
+            return InvalidBodyError(str(error), error.line)
+        except ConfigError as error:
+            return InvalidBodyError(str(error))
+        except ShapeError as error:
+            return DocumentConflictError(f"cannot edit these keys as one document: {error}")
+        except KvError as error:
+            return error.with_traceback(None)
         finally:
             sys.setswitchinterval(interval)
 
-    try:
-        return (await workers.advance(client, [step]))[0]
-    except FormatError as error:
-        raise InvalidBodyError(str(error), error.line) from None
-    except ConfigError as error:
-        raise InvalidBodyError(str(error)) from None
-    except ShapeError as error:
-        raise DocumentConflictError(f"cannot edit these keys as one document: {error}") from None
+    (result,) = await workers.advance(client, [step])
+    if isinstance(result, KvError):
+        raise result
+    return result

@@ -20,15 +20,18 @@ from kvstore.tools.gitops.formats.store_exports import read_export
 from kvstore.tools.gitops.formats.yaml_tree import read_yaml
 from kvstore.tools.gitops.tree import placeholder_problem
 from kvstore.tools.gitops.yaml_file import FIELDS, Document, read_document
+from kvstore.types import FILE_FORMATS
 from kvstore.util.hints import Hint, slashes_of
 from kvstore.util.ranks import assign_ranks
 from kvstore.util.schema_shape import completed_prefix
 from kvstore.util.text_encoding import decode_text
 from kvstore.util.yaml_reader import YamlError, yaml_events
 
-FORMATS: Final = ("yaml", "json", "toml", "env", "properties", "ini")
+FORMATS: Final = FILE_FORMATS
 SMALL_FILE_BYTES_MAX: Final = 4 * 1024 * 1024
 """The maximum size of a TOML, INI, ``.env`` or ``.properties`` file, whose parsers are slow."""
+SLASHES_MAX: Final = 2 * DEPTH_MAX
+"""The slashes in one key of a file. It keeps hints within their length limit."""
 
 _SUFFIXES: Final = {name: name for name in FORMATS} | {"yml": "yaml", "jsonc": "json"}
 FLAT_FORMATS: Final = ("env", "properties", "ini")
@@ -119,6 +122,7 @@ def read_file(
             return _place_export(flatten(export), prefix, warnings)
         table = _mapping(root)
         values = flatten(table)
+        hints = hints_of(table, values, chosen, warnings.append)
     except (FormatError, YamlError) as error:
         where = f"{source}, line {error.line}" if error.line else source
         profiles = error.profiles if isinstance(error, ProfileError) else ()
@@ -129,7 +133,6 @@ def read_file(
         raise MissingPrefixError(
             f"{source} does not name a prefix for its keys: pass one, such as --prefix config/app/"
         )
-    hints = hints_of(table, values, chosen, warnings.append)
     document = Document(completed_prefix(prefix), values, hints=hints)
     return ConvertedFile(document, warnings, has_types=True)
 
@@ -137,12 +140,18 @@ def read_file(
 def hints_of(
     root: Table, values: Mapping[bytes, bytes], file_format: str, warn: Callable[[str], None]
 ) -> dict[bytes, str]:
-    """Return the encoded hint of each key of a flattened file, in the file's order."""
+    """Return the encoded hint of each key of a flattened file, in the file's order.
+
+    Raises:
+        FormatError: A key has too many slashes.
+    """
     kinds = file_types(root, values, warn, is_flat=file_format in FLAT_FORMATS)
     is_dotted = file_format == "properties" and any(b"." in key or b"[" in key for key in values)
     hints = {}
-    for (path, _), rank in zip(leaves(root), assign_ranks([""] * len(values)), strict=True):
+    for (path, entry), rank in zip(leaves(root), assign_ranks([""] * len(values)), strict=True):
         key = b"/".join(path)
+        if key.count(b"/") > SLASHES_MAX:
+            raise FormatError(f"a key has more than {SLASHES_MAX} slashes: rename it", entry.line)
         hints[key] = Hint(kinds.get(key, ""), rank, slashes_of(path), is_dotted).encode()
     return hints
 

@@ -78,7 +78,7 @@ class Prefix:
 @settings(max_examples=60)
 @given(st.lists(st.tuples(st.sampled_from(["file", "patch", "edit"]), DOCUMENTS), max_size=5))
 def test_any_sequence_of_writes_gives_the_document_in_order(steps):
-    prefix, model = Prefix(), {}
+    prefix, model = Prefix(), dict[str, Any]()
     for method, document in steps:
         if expected := merge_patch(model, document) if method == "patch" else document:
             model, options = expected, {"patch": method == "patch", "stored": method == "edit"}
@@ -92,9 +92,9 @@ def test_any_sequence_of_writes_gives_the_document_in_order(steps):
 def test_unchanged_text_writes_nothing_whatever_was_put(document, data):
     prefix = Prefix()
     prefix.write(document)
-    texts = st.sampled_from(["1.10", "+5", "True", "81\n", "- a\n", '{"k":  1.0}']) | st.text()
+    values = st.sampled_from(["1.10", "+5", "True", "81\n", "- a\n", '{"k":  1.0}']) | st.text()
     for key in (*prefix.values, b"p/z/app.yaml", b"p/m"):
-        prefix.values[key] = data.draw(texts).encode()
+        prefix.values[key] = data.draw(values).encode()
     prefix.values |= {b"p/folder/": b"", b"p/.types/m=number/": b""}
     for name in TEXT_FORMATS:
         assert prefix.write(prefix.text(name), name, stored=True) == []

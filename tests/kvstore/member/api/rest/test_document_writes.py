@@ -7,8 +7,9 @@ from unittest import mock
 import pytest
 
 from kvstore import types as t
+from kvstore.member.node.membership.cluster_version import VersionNegotiator
 from kvstore.member.rpc.context import CallContext
-from kvstore.member.rpc.documents import handlers
+from kvstore.member.rpc.documents import editor
 from kvstore.member.rpc.documents.prefix import PrefixReader
 from kvstore.tools.documents.body import SEPARATORS_MAX
 from tests.kvstore.member.api.rest.test_documents import PORT, put, set_schema
@@ -70,6 +71,7 @@ def test_invalid_requests_write_nothing() -> None:
                 )
             ),
             ("PUT", URL, SHOP, 400),
+            ("PUT", f"{YAML}&dry_run", b"%b: 1" % (b"/" * 129), 400),
             ("PUT", f"{YAML}&bake=1s", SHOP, 400),
             ("PUT", f"{YAML}&steps=2,1", SHOP, 400),
             ("PUT", YAML, b"a: [%b1]" % (b"1," * SEPARATORS_MAX), 413),
@@ -79,7 +81,7 @@ def test_invalid_requests_write_nothing() -> None:
         ]:
             assert (await client(method, target, body)).status == status, (target, body[:40])
         assert (await client("PUT", YAML, b"a: 1\na: 2")).json["line"] == 2
-        with mock.patch.object(handlers, "PENDING_MAX", 0):
+        with mock.patch.object(editor, "PENDING_MAX", 0):
             assert (await client("PUT", YAML, b"a: 1")).status == 429
         assert (await client("GET", JSON)).body == MERGED
 
@@ -94,8 +96,8 @@ def test_tag_of_any_format_guards_a_write() -> None:
             written = await client("PATCH", URL, b'{"port": %d}' % number, If_Match=tag)
             assert changes(written) == ["changed shop/port"]
             assert (await client("PUT", YAML, SHOP, If_Match=tag)).status == 412
+            assert (await client("PUT", YAML, SHOP, If_Match=written.json["etag"])).status == 200
         assert (await client("PUT", YAML, SHOP, If_None_Match="*")).status == 412
-        assert (await client("PUT", YAML, SHOP, If_Match=written.json["etag"])).status == 200
         assert (await client("PATCH", f"{URL}new/", b'{"a":1}', If_Match="*")).status == 412
 
     run_scenario(work, 1)
@@ -193,6 +195,15 @@ def test_consequences_are_those_of_the_cli() -> None:
         assert "releases a lock" in warning
 
     run_scenario(work, 1)
+
+
+def test_planner_learns_the_format_without_asking_other_members() -> None:
+    async def work(cluster: Cluster) -> None:
+        with mock.patch.object(VersionNegotiator, "survey", side_effect=AssertionError):
+            response = await cluster.up[0].call("upgrade", t.UpgradeRequest(current_only=True))
+        assert response.state_format == 6
+
+    run_upgraded(work, 6)
 
 
 def test_write_never_finalizes_an_upgrade() -> None:
