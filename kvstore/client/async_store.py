@@ -220,11 +220,22 @@ class AsyncStore(AsyncScope):
         steps: Sequence[str] = DEFAULT_STEPS,
         bake: float = 60.0,
         no_health: bool = False,
+        ignore: Sequence[str] = (),
+        require_traffic: bool = False,
         message: str = "",
     ) -> str | None:
         """Start a revert as a rollout that the leader drives, and return its ID."""
         with attributed(message):
-            return await start_revert(self._transport, prefix, to, steps, bake, no_health=no_health)
+            return await start_revert(
+                self._transport,
+                prefix,
+                to,
+                steps,
+                bake,
+                no_health=no_health,
+                ignore=ignore,
+                require_traffic=require_traffic,
+            )
 
     async def revisions(self, time: datetime | None = None) -> Revisions:
         """Return the current and oldest readable revisions, and the revision at ``time``."""

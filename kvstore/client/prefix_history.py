@@ -175,6 +175,8 @@ async def start_revert(
     bake: float,
     *,
     no_health: bool,
+    ignore: Sequence[str],
+    require_traffic: bool,
 ) -> str | None:
     """Implement ``Store.start_revert``."""
     keys = await _keys_to_revert(transport, prefix, to)
@@ -183,11 +185,11 @@ async def start_revert(
     name, rollout_id = as_bytes("prefix", prefix), secrets.token_hex(8)
     rollout = t.reverting_rollout(name, keys, rollout_id, list(steps), round(bake * 1000))
     rollout.no_health = no_health
+    rollout.ignore, rollout.require_traffic = list(ignore), require_traffic
     # During an upgrade, an old member would store it for a driver that never comes.
     preview = await transport.invoke(
         calls.ROLLOUT_START, t.RolloutStartRequest(rollout, dry_run=True)
     )
-    if preview.rollout is None:
-        raise t.leader_unsupported()
+    t.check_supported(rollout, preview.rollout)
     await transport.invoke(calls.ROLLOUT_START, t.RolloutStartRequest(rollout))
     return rollout_id

@@ -336,6 +336,8 @@ class Store(BlockingScope):
         steps: Sequence[str] = DEFAULT_STEPS,
         bake: float = 60.0,
         no_health: bool = False,
+        ignore: Sequence[str] = (),
+        require_traffic: bool = False,
         message: str = "",
     ) -> str | None:
         """Start a revert as a rollout that the leader drives, and return its ID.
@@ -348,10 +350,23 @@ class Store(BlockingScope):
             steps: Counts or percentages of instances.
             bake: The seconds for which the instances of each step must stay alive.
             no_health: Do not judge canaries by their health checks, readiness or traffic.
+            ignore: The signals not to judge by: ``errors``, ``rejections`` or ``latency``.
+            require_traffic: Roll back if a step has too little traffic to judge its canaries.
             message: The reason for the change.
         """
         with attributed(message):
-            return run(start_revert(self._transport, prefix, to, steps, bake, no_health=no_health))
+            return run(
+                start_revert(
+                    self._transport,
+                    prefix,
+                    to,
+                    steps,
+                    bake,
+                    no_health=no_health,
+                    ignore=ignore,
+                    require_traffic=require_traffic,
+                )
+            )
 
     def revisions(self, time: datetime | None = None) -> Revisions:
         """Return the current revision and the oldest readable one.

@@ -216,7 +216,7 @@ class Worker:
 
     def _describe(self) -> Gateway:
         now = self._dispatcher.now()
-        balancer = self._dispatcher.balancer
+        balancer, traffic = self._dispatcher.balancer, self._dispatcher.traffic
         in_flight = balancer.requests_left().items()
         ejected, starting = balancer.ejected_keys(now), balancer.unchecked()
         return Gateway(
@@ -240,6 +240,9 @@ class Worker:
             )[:REPORTED_INSTANCES_MAX],
             errors=self._dispatcher.errors.measure(now),
             counts_errors=True,
+            traffic=traffic.published,
+            sticky=traffic.sticky,
+            counts_traffic=traffic.is_supported,
             kept=sorted(key.decode() for key in self._expired.kept)[:REPORTED_INSTANCES_MAX],
             expired=self._expired.passing(),
         )
@@ -285,6 +288,8 @@ class Worker:
         tasks += [asyncio.create_task(each.follow()) for each in self._caches]
         tasks.append(asyncio.create_task(self._documents.resolve()))
         tasks.append(asyncio.create_task(confirm(self._db, self._caches)))
+        traffic, changed = self._dispatcher.traffic, self._registration.changed
+        tasks.append(asyncio.create_task(traffic.follow(self._db.transport, changed.set)))
         with suppress(TimeoutError):
             async with asyncio.timeout(START_SECONDS):
                 for each in self._caches:

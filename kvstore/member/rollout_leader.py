@@ -9,6 +9,8 @@ from collections.abc import Callable, Coroutine, Sequence
 from functools import partial
 from typing import Any, Final
 
+from msgspec.structs import replace
+
 import kvstore.types as t
 from kvstore.client import is_transient
 from kvstore.errors import ErrorKind, KvError
@@ -26,8 +28,11 @@ from kvstore.member.rpc.service import Service
 from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.tools.rollout.api import POLL_SECONDS
 from kvstore.tools.rollout.driver import Driver, scope_of
-from kvstore.tools.rollout.health import findings
-from kvstore.tools.rollout.session import RECOVERY_SECONDS
+from kvstore.tools.rollout.machine.effects import Observation, RollBack
+from kvstore.tools.rollout.machine.findings import verdict_of
+from kvstore.tools.rollout.machine.state import Stage, State
+from kvstore.tools.rollout.machine.steps import step
+from kvstore.tools.rollout.messages import rollback_reason
 
 log = logging.getLogger("kvstore.server")
 
@@ -115,17 +120,21 @@ class LeaderRollouts:
 
     async def _guard(self, stored: StoredRollout) -> None:
         """Judge a command's canaries while it is gone, until the rollout's record changes."""
-        rollout, access = stored.rollout, self._access
+        access = self._access
+        rollout = replace(stored.rollout, time=access.store.time_of(stored.rollout.revision))
         api = _MemberApi(self._control, rollout)
-        warm_at = api.clock() + RECOVERY_SECONDS + rollout.timeout_ms / 1000
+        state: State | None = None
         while stored.is_current(access.store):
             await api.pause(GUARD_SECONDS)
             if access.store.get(DRIVERS + rollout.prefix) is not None:
+                state = None
                 continue
-            passed = frozenset(each.id for each in rollout.canaries if api.clock() >= warm_at)
-            instances = (await api.status(scope_of(rollout))).instances
-            if failed := [e for e in findings(rollout, instances, passed) if not e.may_pass]:
-                await api.roll_back(f"{failed[0].reason}, while the rollout was paused")
+            state = state or State(rollout, stage=Stage.GUARDING)
+            status = await api.status(scope_of(rollout))
+            match step(state, Observation(rollout, status), api.clock()):
+                case [RollBack(findings)]:
+                    reason = f"{rollback_reason(findings)}, while the rollout was paused"
+                    await api.roll_back(reason, verdict_of(findings).value)
 
     async def _drive(self, rollout: t.Rollout) -> None:
         def say(line: str) -> None:
@@ -134,7 +143,7 @@ class LeaderRollouts:
         api = _MemberApi(self._control, rollout)
         check = _AttachedCheck(self._control, rollout) if rollout.has_check else None
         try:
-            ended = await Driver(api, rollout, check, say).drive()
+            ended = await Driver(api, rollout, check, say, say).drive()
         except KvError as error:
             if not is_transient(error) and error not in _RESTARTS:
                 # Nobody is watching, so a rollout must not stay on its canaries unnoticed.
@@ -173,10 +182,12 @@ class _MemberApi:
         self._rollout = rollout
         return rollout
 
-    async def roll_back(self, reason: str) -> None:
+    async def roll_back(self, reason: str, verdict: str = "") -> None:
         prefix, action = self._rollout.prefix, t.RolloutAction.ROLL_BACK
         log.info("rollout of %s: %s", text_of(prefix), reason)
-        await self.update(t.RolloutUpdateRequest(prefix, self._rollout.id, action, reason=reason))
+        await self.update(
+            t.RolloutUpdateRequest(prefix, self._rollout.id, action, reason=reason, verdict=verdict)
+        )
 
 
 class _AttachedCheck:

@@ -27,5 +27,6 @@ from kvstore.types.prefix_history import *
 from kvstore.types.redaction import *
 from kvstore.types.reports import *
 from kvstore.types.rollout import *
+from kvstore.types.traffic import *
 from kvstore.types.usage import *
 from kvstore.types.watch import *

@@ -163,6 +163,13 @@ ROLLOUT_STATUS: Final = Rpc(
     access=Access.READ_UNDER_PREFIX, lane=Lane.LISTS, effect=Effect.READ,
     learners=Learners.NO, retry=Retry.SAFE,
 )
+ROLLOUT_SERVICES: Final = Rpc(
+    "rollout_services", t.RolloutServicesRequest, t.RolloutServicesResponse, Shape.UNARY,
+    rpc="/kvstorepb.Rollouts/Services", path="/rollout/services",
+    rest=(),
+    access=Access.READ_UNDER_PREFIX, lane=Lane.EXEMPT, effect=Effect.READ,
+    learners=Learners.NO, retry=Retry.SAFE,
+)
 ROLLOUT_START: Final = Rpc(
     "rollout_start", t.RolloutStartRequest, t.RolloutStartResponse, Shape.UNARY,
     rpc="/kvstorepb.Rollouts/Start", path="/rollout/start",

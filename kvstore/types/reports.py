@@ -5,6 +5,7 @@ from typing import Final
 
 from kvstore.types.base import Int64, Record, ResponseHeader, masked
 from kvstore.types.policy import Violation
+from kvstore.types.traffic import Traffic
 
 INSTANCE_PREFIXES_MAX: Final = 64
 INSTANCE_PREFIX_BYTES_MAX: Final = 256
@@ -211,6 +212,11 @@ class InstanceHealth(StoredRecord):
         requests_per_hour: Its share of the service's recent traffic.
         requests: With ``failures``, set only while an instance of its service is clearly failing.
         earlier_requests: With ``earlier_failures``, its counts from before that.
+        traffic: Its running totals while its service has canaries, summed over all gateway
+            processes. It is unset if any of them is too old to publish those.
+        earlier_traffic: Its traffic shortly before the rollout.
+        source: Identifies those processes. Totals from different sources are not comparable.
+        is_sticky: Whether its service has canaries, and clients that stay with one instance.
     """
 
     state: str = ""
@@ -220,6 +226,10 @@ class InstanceHealth(StoredRecord):
     failures: Int64 = 0
     earlier_requests: Int64 = 0
     earlier_failures: Int64 = 0
+    traffic: Traffic | None = None
+    earlier_traffic: Traffic | None = None
+    source: Int64 = 0
+    is_sticky: bool = False
 
     @property
     def is_failing(self) -> bool:

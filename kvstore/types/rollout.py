@@ -100,6 +100,7 @@ class Canary(StoredRecord):
         service: Equal for the canaries of one service.
         before: Its health when it was chosen, if it already had failures.
         leftover: Takes the place of ``before`` if another rollout has just caused those failures.
+        registration: Its key under ``services/``, which makes gateways publish that service.
     """
 
     id: str = ""
@@ -108,6 +109,7 @@ class Canary(StoredRecord):
     service: str = ""
     before: InstanceHealth | None = None
     leftover: InstanceHealth | None = None
+    registration: str = ""
 
 
 class RolloutAuthor(StoredRecord):
@@ -150,6 +152,13 @@ class Rollout(StoredRecord):
         checks_restarts: Whether the command can run its check while some canaries are restarting.
         ended_by: The user who aborted it or rolled it back. Empty if a member did.
         omitted_changes: In a history, how many more changes it had than fit.
+        ignore: The ``SIGNALS`` not to judge canaries by.
+        require_traffic: Roll back instead of continuing with canaries that were not judged.
+        verdict: ``healthy``, ``harmful`` or ``inconclusive``, for the current step or the ending.
+            It is empty if nothing was judged.
+        waiting: Why the current step bakes for longer than the bake time.
+        exposed: Once it is withdrawn, the names of the canaries that were not failing before it.
+            If it is empty, they may be any instances.
     """
 
     prefix: bytes = b""
@@ -184,11 +193,26 @@ class Rollout(StoredRecord):
     checks_restarts: bool = False
     ended_by: str = ""
     omitted_changes: Int64 = 0
+    ignore: list[str] = []
+    require_traffic: bool = False
+    verdict: str = ""
+    waiting: str = ""
+    exposed: list[str] = []
 
     @property
     def in_progress(self) -> bool:
         """Whether the rollout is running or paused."""
         return self.state in (RolloutState.PAUSED, RolloutState.RUNNING)
+
+    @property
+    def is_withdrawn(self) -> bool:
+        """Whether the rollout was rolled back or aborted."""
+        return self.state in (RolloutState.ROLLED_BACK, RolloutState.ABORTED)
+
+    @property
+    def has_traffic_options(self) -> bool:
+        """Whether it has options that version 0.4.0 would drop."""
+        return bool(self.ignore) or self.require_traffic
 
     @property
     def awaits_approval(self) -> bool:
@@ -209,13 +233,27 @@ class Rollout(StoredRecord):
         """Return the REST API's fields, except for the prefix, the time and the changes."""
         plain = ("id", "steps", "step", "bake_ms", "timeout_ms", "has_check", "revision", "reason")
         people = ("user", "message", "commit", "needs_approval", "approved_by", "digest")
-        judging = ("by_leader", "no_health", "unjudged")
-        ending = ("ended_by", "omitted_changes")
+        judging = ("by_leader", "no_health", "ignore", "require_traffic")
+        ending = ("verdict", "waiting", "unjudged", "ended_by", "omitted_changes")
         return {name: getattr(self, name) for name in (*plain, *people, *judging, *ending)} | {
             "state": self.state_name,
             "canaries": [{"id": canary.id, "name": canary.name} for canary in self.canaries],
             "rejection": None if self.rejection is None else self.rejection.described(),
         }
+
+
+def check_supported(requested: Rollout, returned: Rollout | None) -> None:
+    """Raise ``KvError`` if an old member has ignored an option of a new rollout."""
+    # The oldest members return no rollout for a dry run.
+    returned = returned or Rollout()
+    if requested.by_leader and not returned.by_leader:
+        raise leader_unsupported()
+    if requested.has_traffic_options and not returned.has_traffic_options:
+        raise KvError(
+            Code.UNIMPLEMENTED,
+            "this member is too old for --ignore and --require-traffic; upgrade all members, and "
+            "run 'kvstore upgrade finalize'",
+        )
 
 
 class RolloutStatusRequest(Record):
@@ -302,6 +340,8 @@ class RolloutUpdateRequest(Record):
         has_check: For ``RESUME``, whether the caller will run a check.
         no_check: For ``RESUME``, continue without the check that the rollout had.
         unjudged: For ``STEP`` and ``COMMIT``, as in ``Rollout``.
+        verdict: For ``STEP``, ``COMMIT`` and ``ROLL_BACK``, as in ``Rollout``.
+        waiting: For ``STEP``, as in ``Rollout``.
     """
 
     prefix: bytes = b""
@@ -319,6 +359,8 @@ class RolloutUpdateRequest(Record):
     has_check: bool = False
     no_check: bool = False
     unjudged: str = ""
+    verdict: str = ""
+    waiting: str = ""
 
 
 class RolloutUpdateResponse(Record):

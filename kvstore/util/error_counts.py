@@ -23,20 +23,32 @@ class ErrorCount(NamedTuple):
         """The share of failures, which is 0 without requests."""
         return self.failures / max(self.requests, 1)
 
-    def is_clearly_above(self, other: "ErrorCount", evidence_min: float = EVIDENCE_MIN) -> bool:
-        """Return whether the share of failures exceeds another by more than chance explains."""
-        if self.requests < REQUESTS_MIN or self.share < other.share + MARGIN:
+    def without(self, part: "ErrorCount") -> "ErrorCount":
+        """Subtract a count."""
+        return ErrorCount(self.requests - part.requests, self.failures - part.failures)
+
+    def exceeds(self, other: "ErrorCount", margin: float, evidence_min: float) -> bool:
+        """Return whether the share of failures is higher by a margin, with this G statistic."""
+        if self.share < other.share + margin:
             return False
+        apart = _log_likelihood(self) + _log_likelihood(other)
+        return 2 * (apart - _log_likelihood(total((self, other)))) >= evidence_min
+
+    def is_clearly_above(self, other: "ErrorCount", evidence_min: float = EVIDENCE_MIN) -> bool:
+        """Like ``exceeds``, with the minimums for the counts of a single gateway process."""
         if not other.failures:
             # Without this, an instance that gets nearly all the traffic could never be judged.
             other = ErrorCount(max(other.requests, 2 * REQUESTS_MIN))
-        apart = _log_likelihood(self) + _log_likelihood(other)
-        return 2 * (apart - _log_likelihood(total((self, other)))) >= evidence_min
+        return self.requests >= REQUESTS_MIN and self.exceeds(other, MARGIN, evidence_min)
 
 
 def total(counts: Iterable[ErrorCount]) -> ErrorCount:
     """Add counts."""
-    return ErrorCount(*map(sum, zip(*counts, strict=True)))
+    requests = failures = 0
+    for each in counts:
+        requests += each.requests
+        failures += each.failures
+    return ErrorCount(requests, failures)
 
 
 def _log_likelihood(count: ErrorCount) -> float:

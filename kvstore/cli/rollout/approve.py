@@ -24,11 +24,20 @@ def show_review(rollout: t.Rollout) -> None:
         "steps": ",".join(rollout.steps),
         "bake": "" if rollout.steps == [t.NO_STEPS] else f"{rollout.bake_ms / 1000:g}s",
         "check": "a command that the author runs (--check)" if rollout.has_check else "none",
-        "health": "ignored (--no-health)" if rollout.no_health else "",
+        **judging_options(rollout),
     }
     write_lines(*(f"{name}: {escape_text(text)}" for name, text in details.items() if text))
     show_changes(rollout)
     write_lines(f"digest: {rollout.digest}")
+
+
+def judging_options(rollout: t.Rollout) -> dict[str, str]:
+    """Describe the options that change how canaries are judged. Unused ones are empty."""
+    return {
+        "health": "ignored (--no-health)" if rollout.no_health else "",
+        "ignored": escape_text(", ".join(rollout.ignore)),
+        "traffic": "required (--require-traffic)" if rollout.require_traffic else "",
+    }
 
 
 def show_changes(rollout: t.Rollout) -> None:

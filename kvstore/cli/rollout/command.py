@@ -39,7 +39,7 @@ from kvstore.cli.rollout.output import (
 )
 from kvstore.client import Client, Store, attributed
 from kvstore.client.lowlevel import run
-from kvstore.errors import ErrorKind, KvError
+from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.tools.common.quoting import escape_bytes, escape_text, some_of
 from kvstore.tools.common.retry import print_status, with_retries
 from kvstore.tools.common.rollouts import changes
@@ -86,6 +86,7 @@ class RolloutGroup(ClientGroup):
         "--keys-only",
         "--no-check",
         "--no-health",
+        "--require-traffic",
         "--detach",
         "--emergency",
         "--now",
@@ -113,7 +114,7 @@ def start(client: Client, location: Path, **options: Any) -> int:
 
     Each step gives the change to more instances, and continues when they have confirmed it and
     stayed alive for --bake. The change is rolled back if one rejects it, dies, becomes unhealthy
-    or fails more requests than the others, or if --check fails.
+    or serves requests worse than the others, or if --check fails.
     The real keys change in one transaction at the end.
     """
     _settings(options)
@@ -164,10 +165,11 @@ def roll_out(client: Client, plan: Plan, options: Mapping[str, Any], commit: str
     try:
         preview = store(dry_run=True)
     except KvError as error:
-        if not error.message.endswith(t.NARROW_THE_PREFIX):
-            raise
+        # Another rollout may have the same prefix. Any other obstacle is reported again.
         shared = os.path.commonprefix([each.key for each in plan.changes]) or b""  # noqa: RUF071
-        record.prefix = max(plan.prefix, shared[: shared.rfind(b"/") + 1], key=len)
+        record.prefix = shared[: shared.rfind(b"/") + 1]
+        if error.code is not Code.FAILED_PRECONDITION or len(record.prefix) <= len(plan.prefix):
+            raise
         preview = store(dry_run=True)
     if preview is not None:
         record.by_leader = preview.by_leader
@@ -330,6 +332,8 @@ def _settings(options: Mapping[str, Any]) -> t.Rollout:
         has_check=bool(options["check"]),
         by_leader=options["detach"] or steps == [t.NO_STEPS],
         no_health=options["no_health"],
+        ignore=list(options["ignore"]),
+        require_traffic=options["require_traffic"],
         checks_restarts=True,
     )
 
@@ -375,7 +379,7 @@ def _drive(api: RolloutApi, stored: t.Rollout, check: str) -> int:
         click.ClickException: The rollout was rolled back or aborted.
     """
     kind = Follower if stored.by_leader else Driver
-    driver = kind(api, stored, ShellCheck(check) if check else None, _say)
+    driver = kind(api, stored, ShellCheck(check) if check else None, _say, _warn)
     with terminable():
         try:
             ended = run(driver.drive())
@@ -386,16 +390,25 @@ def _drive(api: RolloutApi, stored: t.Rollout, check: str) -> int:
                 print_status(f"the rollout is paused unless it has ended; {resume_hint(stored)}")
                 run(driver.pause())
             raise
-    return _concluded(ended)
+    return _exit_status(ended)
 
 
 def _concluded(ended: t.Rollout) -> int:
+    """Report a rollout that this command has not followed."""
+    if ended.unjudged:
+        _warn(ended.unjudged)
+    return _exit_status(ended)
+
+
+def _exit_status(ended: t.Rollout) -> int:
     if ended.state is not t.RolloutState.COMMITTED:
         raise click.ClickException(outcome_of(ended))
-    if ended.unjudged:
-        print_status(f"warning: {escape_text(ended.unjudged)}")
     print(outcome_of(ended))
     return 0
+
+
+def _warn(warning: str) -> None:
+    print_status(f"warning: {escape_text(warning)}")
 
 
 def _say(line: str) -> None:

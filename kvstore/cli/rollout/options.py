@@ -11,7 +11,17 @@ import kvstore.types as t
 from kvstore.cli.common.global_options import DurationType, current_options
 from kvstore.cli.common.param_types import option_group
 
-_NAMES: Final = ("rollout", "steps", "bake", "timeout", "check", "no_health", "detach")
+_NAMES: Final = (
+    "rollout",
+    "steps",
+    "bake",
+    "timeout",
+    "check",
+    "no_health",
+    "ignore",
+    "require_traffic",
+    "detach",
+)
 
 check_option: Final = click.option(
     "--check",
@@ -46,7 +56,19 @@ rollout_options: Final = option_group(
     click.option(
         "--no-health",
         is_flag=True,
-        help="Do not judge canaries by their health checks, --ready probes and 5xx responses.",
+        help="Do not judge canaries by their health checks, --ready probes and traffic.",
+    ),
+    click.option(
+        "--ignore",
+        type=click.Choice(t.SIGNALS),
+        multiple=True,
+        help="Accept canaries that fail more requests, reject most of them, or are much slower. "
+        "Can be repeated.",
+    ),
+    click.option(
+        "--require-traffic",
+        is_flag=True,
+        help="Roll back if a step has too little traffic to judge its canaries.",
     ),
     detach_option,
 )

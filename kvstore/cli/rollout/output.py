@@ -9,7 +9,7 @@ from kvstore.cli.common.escaping import write_lines
 from kvstore.cli.common.global_options import current_options
 from kvstore.cli.common.output import counted, write_line
 from kvstore.cli.common.output_json import named
-from kvstore.cli.rollout.approve import show_changes
+from kvstore.cli.rollout.approve import judging_options, show_changes
 from kvstore.shared.runtime.json_log import timestamp
 from kvstore.tools.common.quoting import escape_bytes, escape_text, some_of
 from kvstore.tools.common.rollouts import next_steps, state_of
@@ -31,8 +31,7 @@ def outcome_of(rollout: t.Rollout) -> str:
 
 def is_returning(instance: t.InstanceReport, rollout: t.Rollout) -> bool:
     """Return whether an instance still has candidates that were rolled back or aborted."""
-    is_withdrawn = rollout.state in (t.RolloutState.ROLLED_BACK, t.RolloutState.ABORTED)
-    return is_withdrawn and instance.has(rollout.id)
+    return rollout.is_withdrawn and instance.has(rollout.id)
 
 
 def resume_hint(rollout: t.Rollout) -> str:
@@ -94,7 +93,9 @@ def _lines_of(rollout: t.Rollout) -> list[str]:
         "user": escape_text(rollout.user),
         "approved by": escape_text(rollout.approved_by),
         "driver": "the leader" if rollout.by_leader and rollout.in_progress else "",
-        "health": "ignored (--no-health)" if rollout.no_health else "",
+        **judging_options(rollout),
+        "verdict": escape_text(rollout.verdict),
+        "waiting": escape_text(rollout.waiting),
         "warning": escape_text(rollout.unjudged),
         "message": escape_text(rollout.message),
         "commit": escape_text(rollout.commit),

@@ -10,7 +10,7 @@ import msgspec
 from kvstore.client.models import Item, Pages, range_of
 from kvstore.client.transport.base import Failover
 from kvstore.client.watch.wait import wait_event
-from kvstore.types import WatchCreateRequest
+from kvstore.types import Traffic, WatchCreateRequest
 
 GATEWAYS: Final = "gateway/members/"
 
@@ -38,6 +38,11 @@ class Gateway(msgspec.Struct, frozen=True, omit_defaults=True):
         kept: The keys of instances that it still uses, although they are no longer registered.
         expired: The values of the expired instances that pass their checks, by key, whether or not
             it needs them. None before version 0.5.0.
+        kept: The keys of instances that it still uses, although they expired during an outage.
+        traffic: For services that have canaries, each instance's traffic during the rollout and
+            before it, by key.
+        sticky: Those of these services that have sticky clients.
+        counts_traffic: Whether it publishes ``traffic``, as from version 0.5.0.
     """
 
     name: str = ""
@@ -57,6 +62,9 @@ class Gateway(msgspec.Struct, frozen=True, omit_defaults=True):
     counts_errors: bool = False
     kept: list[str] = []
     expired: dict[str, str] | None = None
+    traffic: dict[str, tuple[Traffic, Traffic]] = {}
+    sticky: list[str] = []
+    counts_traffic: bool = False
 
     @classmethod
     def of(cls, item: Item) -> Gateway | None:

@@ -21,6 +21,7 @@ from kvstore.gateway.proxy.load_balancer import InstanceState, LoadBalancer
 from kvstore.gateway.proxy.response_edits import NOT_ON_OWN_RESPONSES
 from kvstore.gateway.routing.policy import Decision
 from kvstore.gateway.telemetry.instance_errors import InstanceErrors
+from kvstore.gateway.telemetry.instance_traffic import InstanceTraffic
 from kvstore.gateway.telemetry.metrics import increase
 from kvstore.gateway.telemetry.recorder import Recorder
 from kvstore.gateway.telemetry.request_record import RequestOutcome
@@ -82,7 +83,8 @@ class Dispatcher:
         self._records = records
         self.balancer = LoadBalancer()
         self.errors = InstanceErrors()
-        self._waits = Waits(self.errors)
+        self.traffic = InstanceTraffic()
+        self._waits = Waits(self.errors, self.traffic)
         self.now = loop.time
         self.clock = time.perf_counter
         """More precise than the loop's clock, which has millisecond resolution on uvloop."""
@@ -124,6 +126,7 @@ class Dispatcher:
         group = self.balancer.group(decision.instances)
         if decision.affinity is None:
             return group.choose(self.now(), self.draw(), tried)
+        self.traffic.on_sticky(decision.service)
         return group.choose_sticky(self.now(), decision.affinity, tried)
 
     def may_retry(self) -> bool:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from kvstore.gateway.telemetry.instance_errors import IDLE_SECONDS, InstanceErrors
+from kvstore.gateway.telemetry.instance_traffic import InstanceTraffic
 from kvstore.gateway.telemetry.request_record import RequestOutcome, is_failure
 
 SLOW_SECONDS: Final = 0.5
@@ -12,13 +13,19 @@ SLOW_SECONDS: Final = 0.5
 HUNG_SECONDS: Final = 5.0
 """A request fails while it still waits after this long, unless its service was recently as slow."""
 _NONE: Final = (0.0, 0.0)
+_BROKEN: Final = ("backend_lost", "timeout")
+"""The labels of responses that the instance did not finish after their status line."""
+_SWITCHING: Final = 101
+_CLIENT_ERRORS: Final = 400
+_GRPC_ACCEPTED: Final = ("", "OK", "CANCELLED")
 
 
 class Waits:
     """Counts each request once: when it ends, or earlier if it hangs."""
 
-    def __init__(self, errors: InstanceErrors) -> None:
+    def __init__(self, errors: InstanceErrors, traffic: InstanceTraffic) -> None:
         self._errors = errors
+        self._traffic = traffic
         self._now = 0.0
         self._slow: dict[object, tuple[float, bool]] = {}
         """How long each slow request has waited for its response, and whether it was counted."""
@@ -33,15 +40,27 @@ class Waits:
         slowest, _ = self._slowest.get(service, _NONE)
         is_hung = seconds > max(HUNG_SECONDS, 2 * slowest)
         if is_hung and not is_counted:
-            self._errors.count(service, instance, 1)
+            self._count(service, instance, has_failed=True)
         self._slow[request] = seconds, is_counted or is_hung
 
     def on_ended(self, request: object, outcome: RequestOutcome) -> None:
         """Count a request, unless its client left early or it has been counted."""
         seconds, is_counted = self._slow.pop(request, (0.0, False))
-        has_failed = not outcome.status or is_failure(outcome.status, outcome.grpc_status)
-        if outcome.instance and (outcome.status or seconds) and not is_counted:
-            self._errors.count(outcome.service, outcome.instance, has_failed)
+        service, instance, status = outcome.service, outcome.instance, outcome.status
+        for attempt in outcome.retries:
+            # A retry hides the failure only while other instances work.
+            if attempt.why != "refused_unread":
+                self._traffic.count(service, attempt.instance, has_failed=True, is_rejected=False)
+        # The gateway itself ends the streams of a draining instance.
+        if not instance or not (status or seconds) or outcome.error == "left":
+            return
+        is_broken = outcome.error in _BROKEN and status != _SWITCHING
+        has_failed = not status or is_broken or is_failure(status, outcome.grpc_status)
+        is_accepted = status < _CLIENT_ERRORS and outcome.grpc_status in _GRPC_ACCEPTED
+        if not is_counted:
+            self._count(service, instance, has_failed, is_rejected=not (has_failed or is_accepted))
+        if is_accepted and not (has_failed or outcome.error) and status != _SWITCHING:
+            self._traffic.count_latency(service, instance, outcome.instance_seconds)
         if seconds and not has_failed:
             slowest, _ = self._slowest.get(outcome.service, _NONE)
             if 2 * seconds >= slowest:
@@ -51,3 +70,7 @@ class Waits:
         """Forget the slow responses that are no longer recent."""
         self._now = now
         self._slowest = {name: each for name, each in self._slowest.items() if each[1] > now}
+
+    def _count(self, service: str, name: str, has_failed: bool, is_rejected: bool = False) -> None:
+        self._errors.count(service, name, has_failed)
+        self._traffic.count(service, name, has_failed, is_rejected)

@@ -5,6 +5,7 @@ Callers need no permission on those records, and learn only about the instances 
 
 from collections.abc import Iterable
 from typing import Annotated, Final, TypeAlias
+from zlib import crc32
 
 import msgspec
 
@@ -17,6 +18,10 @@ SERVICES: Final = "services/"
 
 _Count: TypeAlias = Annotated[int, msgspec.Meta(ge=0, le=2**48)]
 _Rate: TypeAlias = Annotated[float, msgspec.Meta(ge=0, le=2**32)]
+_Latencies: TypeAlias = Annotated[
+    list[_Count], msgspec.Meta(max_length=len(t.LATENCY_BOUNDS_SECONDS) + 1)
+]
+_Traffic: TypeAlias = tuple[_Count, _Count, _Count, _Latencies]
 
 
 class _Status(msgspec.Struct):
@@ -29,6 +34,9 @@ class _Status(msgspec.Struct):
     errors: dict[str, tuple[_Count, _Count, _Count, _Count]] = {}
     rates: dict[str, tuple[_Rate, float]] = {}
     counts_errors: bool = False
+    traffic: dict[str, tuple[_Traffic, _Traffic]] = {}
+    sticky: frozenset[str] = frozenset()
+    counts_traffic: bool = False
     stale: str = ""
     is_truncated: bool = False
 
@@ -52,10 +60,12 @@ class GatewayReports:
         self._parsed: dict[tuple[bytes, int], _Status | None] = {}
         self._gateways: dict[bytes, list[_Status]] = {}
         """The processes by the name of their gateway."""
+        self._source = 0
 
     def update(self, records: Iterable[t.KeyValue]) -> None:
         """Take the current records under ``GATEWAYS``. Only changed ones are parsed."""
         known, self._parsed, self._gateways = self._parsed, {}, {}
+        self._source = 0
         for record in records:
             version = record.key, record.mod_revision
             try:
@@ -67,13 +77,19 @@ class GatewayReports:
             if status is not None and record.lease and not status.stale:
                 name = record.key.removeprefix(GATEWAYS).partition(b"/")[0]
                 self._gateways.setdefault(name, []).append(status)
+                self._source = crc32(record.key, self._source)
 
     def _state_of(self, key: str, created: int) -> str:
-        """Return the worst state that half of the gateways see: a single one may be cut off."""
+        """Return the worst state that half of the gateways see.
+
+        A failed check needs a majority, because one of two gateways may be cut off.
+        """
         ranks = sorted(
             min(_WORST_FIRST.index(each.state_of(key, created)) for each in workers)
             for workers in self._gateways.values()
         )
+        if 2 * (failing := ranks.count(0)) <= len(ranks):
+            del ranks[:failing]
         return _WORST_FIRST[ranks[(len(ranks) - 1) // 2]] if ranks else ""
 
     def health_of(self, store: Store, key: str) -> t.InstanceHealth | None:
@@ -82,14 +98,28 @@ class GatewayReports:
         if record is None:
             return None
         state = self._state_of(key, record.create_revision)
-        counting = [
-            each for group in self._gateways.values() for each in group if each.counts_errors
-        ]
+        processes = [each for group in self._gateways.values() for each in group]
+        counting = [each for each in processes if each.counts_errors]
         counts = [each.errors[key] for each in counting if key in each.errors]
         service = key.split("/")[1]
         start = f"{SERVICES}{service}/".encode()
         rate = sum(each.rates[service][0] for each in counting if service in each.rates)
         per_hour = round(3600 * rate / max(store.count_keys(start, prefix_end(start)), 1))
-        return t.InstanceHealth(
-            state, bool(counting), per_hour, *map(sum, zip(*counts, strict=True))
-        )
+        health = t.InstanceHealth(state, bool(counting), per_hour)
+        for requests, failures, earlier_requests, earlier_failures in counts:
+            health.requests += requests
+            health.failures += failures
+            health.earlier_requests += earlier_requests
+            health.earlier_failures += earlier_failures
+        if processes and all(each.counts_traffic for each in processes):
+            pairs = [each.traffic[key] for each in processes if key in each.traffic]
+            health.traffic = _total(during for during, _ in pairs)
+            health.earlier_traffic = _total(before for _, before in pairs)
+            health.source = self._source
+            health.is_sticky = any(service in each.sticky for each in processes)
+        return health
+
+
+def _total(counts: Iterable[_Traffic]) -> t.Traffic:
+    total = sum((t.Traffic(*each) for each in counts), t.Traffic())
+    return total if total.is_valid else t.Traffic()

@@ -35,6 +35,7 @@ class RpcMethods:
         self.config_report = handlers.rollouts.config_report
         self.rollout_status = handlers.rollouts.rollout_status
         self.rollout_start = handlers.rollouts.rollout_start
+        self.rollout_services = handlers.rollouts.rollout_services
         self.rollout_update = handlers.rollouts.rollout_update
 
         self.config_apply = partial(handlers.document_edits.config_apply, self)

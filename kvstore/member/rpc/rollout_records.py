@@ -72,11 +72,9 @@ class StoredRollout(NamedTuple):
         changes = [(each.key, each.base_revision, each.deleted) for each in rollout.changes]
         fields = (rollout.id, self.record.create_revision, changes, rollout.steps, rollout.bake_ms)
         # Older members compute the same digest, unless it has a field that they would ignore.
-        judging = (b"no_health" if rollout.no_health else b"") + (
-            b"has_check" if rollout.has_check else b""
-        )
-        hints = [(each.key, each.hint) for each in rollout.changes if each.hint]
-        judging += encode(hints) if hints else b""
+        switches = ("no_health", "has_check", "require_traffic")
+        options = [name for name in switches if getattr(rollout, name)] + rollout.ignore
+        judging = "".join(options).encode()
         return hashlib.blake2b(encode(fields) + judging, digest_size=16).hexdigest()
 
     def conflict(self, store: Store) -> str:

@@ -57,6 +57,7 @@ from kvstore.types import (
     RangeRequest,
     Record,
     ResignRequest,
+    RolloutServicesRequest,
     RolloutStartRequest,
     RolloutStatusRequest,
     RolloutUpdateRequest,
@@ -261,7 +262,7 @@ def _whole_prefix(
 def _below(
     auth: AuthStore,
     identity: Identity,
-    request: ChildrenRequest | SearchRequest | RolloutStatusRequest,
+    request: ChildrenRequest | SearchRequest | RolloutStatusRequest | RolloutServicesRequest,
     _: LeaseKeys,
 ) -> None:
     # Access to some of the keys is enough, because the response is filtered.

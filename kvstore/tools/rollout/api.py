@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Final, Protocol, TypeVar
 
+from msgspec.structs import replace
+
 import kvstore.types as t
 from kvstore.client import is_transient
 from kvstore.client.lowlevel import Failover
@@ -107,13 +109,20 @@ class RolloutApi:
         try:
             response = await self._call(calls.ROLLOUT_START, request)
         except KvError as error:
-            if rollout.steps == [t.NO_STEPS] and error.message.startswith("steps must be "):
+            is_invalid = rollout.steps == [t.NO_STEPS] and error.code is Code.INVALID_ARGUMENT
+            if is_invalid and await self._ignores_leader(rollout):
                 raise t.leader_unsupported() from error
             raise
-        # An old member ignores ``by_leader``, and returns no rollout for a dry run.
-        if rollout.by_leader and not (response.rollout and response.rollout.by_leader):
-            raise t.leader_unsupported()
+        t.check_supported(rollout, response.rollout)
         return response
+
+    async def _ignores_leader(self, rollout: t.Rollout) -> bool:
+        """Return whether the member is too old, from a dry run with the default steps."""
+        request = t.RolloutStartRequest(replace(rollout, steps=list(t.DEFAULT_STEPS)), dry_run=True)
+        try:
+            return (await self._call(calls.ROLLOUT_START, request)).rollout is None
+        except KvError:
+            return False
 
     async def update(self, request: t.RolloutUpdateRequest) -> t.Rollout:
         """Act on a rollout, and return it."""
@@ -122,7 +131,7 @@ class RolloutApi:
         except KvError as error:
             # An old member reads an unknown action as DRIVE, which needs a driver.
             is_new = request.action in (t.RolloutAction.APPROVE, t.RolloutAction.RESUME)
-            if is_new and error.message.startswith("driver must be "):
+            if is_new and error.code is Code.INVALID_ARGUMENT:
                 raise t.leader_unsupported() from error
             raise
         assert response.rollout is not None, "response has no rollout"

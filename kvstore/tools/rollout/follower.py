@@ -8,8 +8,11 @@ from typing import Final
 import kvstore.types as t
 from kvstore.errors import Code, KvError
 from kvstore.tools.common.quoting import counted, escape_bytes, escape_text, some_of
-from kvstore.tools.rollout.api import POLL_SECONDS, after_takeover
-from kvstore.tools.rollout.session import Ended, Session
+from kvstore.tools.rollout.api import POLL_SECONDS
+from kvstore.tools.rollout.machine.check_run import CheckRun
+from kvstore.tools.rollout.machine.effects import RollBack, StartCheck
+from kvstore.tools.rollout.messages import step_label
+from kvstore.tools.rollout.session import Session
 
 APPROVAL_POLL_SECONDS: Final = 1.0
 
@@ -21,32 +24,50 @@ class Follower(Session):
 
     async def _run(self) -> None:
         if self._check is not None:
-            await after_takeover(self._api, lambda: self._update(t.RolloutAction.DRIVE), self._say)
+            await self._take_over()
         while self._rollout.in_progress:
-            await self._refresh()
-            if self._check is not None and (run := self._rollout.check_run):
-                await self._await_check(self._check, self._refresh)
-                await self._update(t.RolloutAction.PASS_CHECK, check_run=run)
-            is_idle = self._rollout.awaits_approval
-            await self._api.pause(APPROVAL_POLL_SECONDS if is_idle else POLL_SECONDS)
+            status = await self._refresh()
+            if self._check is not None and self._rollout.check_run:
+                await self._run_check(status)
+            if self._rollout.in_progress:
+                is_idle = self._rollout.awaits_approval
+                await self._api.pause(APPROVAL_POLL_SECONDS if is_idle else POLL_SECONDS)
+        self._note_unjudged(self._rollout.unjudged)
 
-    async def _refresh(self) -> None:
-        """Read the rollout and show its progress, or raise ``Ended``."""
+    async def _run_check(self, status: t.RolloutStatusResponse) -> None:
+        """Run the check once, and pass its result on to the leader."""
+        number, run = self._rollout.check_run, CheckRun(self._api.clock())
+        while self._rollout.in_progress:
+            match run.step(self._observation(status), self._api.clock()):
+                case StartCheck() as effect:
+                    self._start_check(effect)
+                case RollBack() as effect:
+                    await self._roll_back(effect)
+                case None if run.has_passed:
+                    await self._update(t.RolloutAction.PASS_CHECK, check_run=number)
+                    return
+                case None:
+                    await self._api.pause(POLL_SECONDS / 2)
+                    status = await self._refresh()
+
+    async def _refresh(self) -> t.RolloutStatusResponse:
+        """Read the rollout and show its progress."""
         prefix, wanted = self._rollout.prefix, self._rollout.id
         status = await self._retry(lambda: self._api.status(prefix))
-        self._instances = status.instances
         current = [each for each in status.rollouts if (each.prefix, each.id) == (prefix, wanted)]
         if not current:
             message = "the rollout has ended; for its result, see 'kvstore rollout list'"
             raise KvError(Code.FAILED_PRECONDITION, message)
         self._rollout = current[0]
+        self._note_unjudged(self._rollout.unjudged)
         if not self._rollout.in_progress:
-            raise Ended
-        if self._check is not None and self._clock() >= self._renew_at:
-            await self._update(t.RolloutAction.DRIVE)
+            return status
         if (progress := _progress(self._rollout)) != self._progress:
             self._progress = progress
             self._say(progress)
+        if self._check is not None and self._api.clock() >= self._renew_at:
+            await self._update(t.RolloutAction.DRIVE)
+        return status
 
 
 def approval_hint(rollout: t.Rollout) -> str:
@@ -66,5 +87,5 @@ def _progress(rollout: t.Rollout) -> str:
         )
         return f"{approval}the leader drives the rollout"
     names = some_of([canary.name for canary in rollout.canaries])
-    label = f"step {rollout.step} of {len(rollout.steps)} ({rollout.steps[rollout.step - 1]})"
-    return escape_text(f"{label}: {counted(len(rollout.canaries), 'instance')}: {names}")
+    canaries = f"{counted(len(rollout.canaries), 'instance')}: {names}"
+    return escape_text(f"{step_label(rollout)}: {rollout.waiting or canaries}")

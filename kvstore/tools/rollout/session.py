@@ -1,4 +1,4 @@
-"""The part of attending a rollout that a driver and a follower share."""
+"""The I/O that a rollout's driver and its follower share."""
 
 from __future__ import annotations
 
@@ -7,22 +7,17 @@ import contextlib
 import math
 import secrets
 from collections.abc import Awaitable, Callable
-from typing import Any, Final, TypeVar
+from typing import Any, TypeVar
 
 import kvstore.types as t
 from kvstore.errors import KvError
-from kvstore.tools.rollout.api import POLL_SECONDS, Rollouts, through_outage
-from kvstore.tools.rollout.canaries import RollBack, is_between_workers, running
+from kvstore.tools.rollout import messages
+from kvstore.tools.rollout.api import Rollouts, after_takeover, through_outage
 from kvstore.tools.rollout.check import Check
+from kvstore.tools.rollout.machine.effects import Observation, RollBack, StartCheck
+from kvstore.tools.rollout.machine.findings import Harm, verdict_of
 
 T = TypeVar("T")
-
-RECOVERY_SECONDS: Final = 15.0
-"""How long after an outage or election a canary may still be reconnecting."""
-
-
-class Ended(Exception):
-    """The rollout is no longer in progress."""
 
 
 class Session(abc.ABC):
@@ -33,16 +28,23 @@ class Session(abc.ABC):
         rollout: The stored rollout.
         check: The health check, if this session runs one.
         say: Receives a line of progress.
+        warn: Receives the warning that canaries were not judged by traffic.
     """
 
     def __init__(
-        self, api: Rollouts, rollout: t.Rollout, check: Check | None, say: Callable[[str], None]
+        self,
+        api: Rollouts,
+        rollout: t.Rollout,
+        check: Check | None,
+        say: Callable[[str], None],
+        warn: Callable[[str], None],
     ) -> None:
-        self._api, self._rollout, self._check, self._say = api, rollout, check, say
-        self._clock = api.clock
+        self._api, self._rollout, self._check = api, rollout, check
+        self._say, self._warn = say, warn
         self._token = secrets.token_hex(8)
-        self._renew_at = self._recovering_until = -math.inf
-        self._instances: list[t.InstanceReport] = []
+        self._renew_at = -math.inf
+        self._unjudged = ""
+        self._had_outage = self._is_checking = False
 
     async def drive(self) -> t.Rollout:
         """Stay with the rollout to its end, and return its final record.
@@ -50,15 +52,11 @@ class Session(abc.ABC):
         Raises:
             KvError: Another command holds it, or the cluster is unavailable. It is not ended.
         """
-        with contextlib.suppress(Ended):
-            try:
-                await self._run()
-            except RollBack as failure:
-                fields = {"reason": failure.reason, "rejection": failure.rejection}
-                await self._update(t.RolloutAction.ROLL_BACK, **fields)
-            finally:
-                if self._check is not None:
-                    self._check.stop()
+        self._note_unjudged(self._rollout.unjudged)
+        try:
+            await self._run()
+        finally:
+            self._stop_check()
         return self._rollout
 
     async def pause(self) -> None:
@@ -68,43 +66,53 @@ class Session(abc.ABC):
 
     @abc.abstractmethod
     async def _run(self) -> None:
-        """Work until the rollout ends, or raise ``RollBack``."""
+        """Work until the rollout ends."""
 
-    async def _await_check(
-        self, check: Check, observe: Callable[[], Awaitable[object]], *, has_timeout: bool = True
-    ) -> None:
-        """Run the check once while observing the rollout, and raise ``RollBack`` if it fails."""
-        timeout = self._rollout.timeout_ms / 1000
-        deadline = self._clock() + timeout
-        while is_between_workers(self._rollout, self._instances) and self._clock() < deadline:
-            await self._api.pause(POLL_SECONDS / 2)
-            await observe()
-        deadline = self._clock() + timeout
-        check.start(running(self._rollout, self._instances))
-        while (failure := check.poll()) is None:
-            if has_timeout and self._clock() >= deadline:
-                raise RollBack(f"the check did not finish within {timeout:g}s")
-            await self._api.pause(POLL_SECONDS / 2)
-            await observe()
-        if failure:
-            raise RollBack(f"the check {failure}")
+    async def _take_over(self) -> None:
+        await after_takeover(self._api, lambda: self._update(t.RolloutAction.DRIVE), self._say)
+
+    def _observation(self, status: t.RolloutStatusResponse) -> Observation:
+        result = None
+        if self._check is not None and self._is_checking:
+            result = self._check.poll()
+        had_outage, self._had_outage = self._had_outage, False
+        return Observation(self._rollout, status, result, had_outage)
+
+    def _start_check(self, effect: StartCheck) -> None:
+        assert self._check is not None, "this session has no check"
+        self._check.start(effect.canaries)
+        self._is_checking = True
+
+    def _stop_check(self) -> None:
+        self._is_checking = False
+        if self._check is not None:
+            self._check.stop()
+
+    def _note_unjudged(self, warning: str) -> None:
+        if warning and not self._unjudged:
+            self._unjudged = warning
+            self._warn(warning)
+
+    async def _roll_back(self, effect: RollBack) -> None:
+        first = effect.findings[0]
+        await self._update(
+            t.RolloutAction.ROLL_BACK,
+            reason=messages.rollback_reason(effect.findings),
+            rejection=first.report if first.cause in (Harm.REJECTED, Harm.CRASHED) else None,
+            verdict=verdict_of(effect.findings).value,
+        )
 
     def _request(self, action: t.RolloutAction, **fields: Any) -> t.RolloutUpdateRequest:
         rollout = self._rollout
         return t.RolloutUpdateRequest(rollout.prefix, rollout.id, action, self._token, **fields)
 
     async def _update(self, action: t.RolloutAction, **fields: Any) -> None:
-        """Act on the rollout, and raise ``Ended`` if it is then no longer in progress."""
-        sent, request = self._clock(), self._request(action, **fields)
+        sent, request = self._api.clock(), self._request(action, **fields)
         self._rollout = await self._retry(lambda: self._api.update(request))
-        if not self._rollout.in_progress:
-            raise Ended
         if action is t.RolloutAction.DRIVE:
             self._renew_at = sent + t.DRIVER_TTL_SECONDS / 4
 
     async def _retry(self, call: Callable[[], Awaitable[T]]) -> T:
-        """Repeat a call through an outage, which then counts against no canary."""
         result, was_unavailable = await through_outage(self._api, call, self._say)
-        if was_unavailable:
-            self._recovering_until = self._clock() + RECOVERY_SECONDS
+        self._had_outage |= was_unavailable
         return result

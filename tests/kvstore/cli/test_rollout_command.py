@@ -11,7 +11,7 @@ from kvstore.client.recipes.config_feed import BaseConfigFeed
 from kvstore.client.transport.sync_bridge import run as finish
 from kvstore.errors import KvError
 from kvstore.testing.fixtures import kvstore_server as kvstore_server
-from kvstore.tools.rollout import driver, session, wait
+from kvstore.tools.rollout import driver, follower, wait
 from kvstore.tools.rollout.api import RolloutApi
 from kvstore.tools.rollout.check import ShellCheck
 from kvstore.tools.rollout.wait import NotConfirmedError, wait_for_instances
@@ -21,7 +21,7 @@ from kvstore.types import calls
 @pytest.fixture
 def instance(db, monkeypatch):
     """Return a function that starts an instance. It rejects ``bad``, and ignores ``slow``."""
-    for module in (driver, session, wait):
+    for module in (driver, follower, wait):
         monkeypatch.setattr(module, "POLL_SECONDS", 0.005)
     db.put("shop/rps", "1")
     started = []

@@ -38,7 +38,8 @@ async def detach(host: Host, value: bytes, **fields: Any) -> t.Rollout:
 
 
 def follow(fleet: Fleet, rollout: t.Rollout, check: Any = None) -> asyncio.Task[t.Rollout]:
-    return asyncio.create_task(Follower(fleet.api, rollout, check, fleet.lines.append).drive())
+    follower = Follower(fleet.api, rollout, check, fleet.lines.append, fleet.warnings.append)
+    return asyncio.create_task(follower.drive())
 
 
 @scenario(1, 2)

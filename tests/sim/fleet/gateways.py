@@ -1,53 +1,232 @@
-"""Modeled gateways, which send traffic, check health, and publish their status."""
+"""Clients and gateway processes, in a time of their own and without sockets.
+
+Balancing, ejection, health states and all counting are the production ``Dispatcher`` and its parts.
+Only the relay of bytes is a model.
+"""
 
 from __future__ import annotations
 
 import asyncio
-import contextlib
-from typing import TYPE_CHECKING
-
-import msgspec
+import heapq
+import itertools
+import math
+import random
+from collections.abc import Callable, Sequence
+from functools import partial
+from types import SimpleNamespace
+from typing import Any, NamedTuple, Protocol
+from unittest import mock
 
 from kvstore import types as t
 from kvstore.client.recipes.gateway_status import GATEWAYS, Gateway
-from kvstore.errors import KvError
-from kvstore.gateway.telemetry.instance_errors import InstanceErrors
-from kvstore.types import calls
-from tests.sim.fleet.instances import ONSET_SECONDS
-from tests.sim.fleet.transport import DirectTransport
+from kvstore.gateway.discovery.health import HealthResults
+from kvstore.gateway.discovery.instances import ServiceInstance, instance_id
+from kvstore.gateway.proxy.dispatcher import Dispatcher
+from kvstore.gateway.proxy.retries import Attempts
+from kvstore.gateway.routing.policy import Decision
+from kvstore.gateway.telemetry.request_rates import Rates
+from kvstore.gateway.telemetry.request_record import RequestOutcome
+from kvstore.types.health_check import HealthState
 
-if TYPE_CHECKING:
-    from tests.sim.fleet.world import World
+CLIENTS = 64
+CLIENT_TIMEOUT_SECONDS = 30.0
+_UNUSED: Any = None
 
 
-async def run_gateway(world: World, name: str) -> None:
-    """Send each registered instance its share of the requests, once per second."""
-    plan, draw = world.plan, world.rng.random
-    transport = DirectTransport(world, "gateway")
-    world.errors.append(errors := InstanceErrors())
-    written, lease = None, 0
-    rates = {each.name: (each.size * plan.rate / plan.gateways, 0.0) for each in plan.services}
-    await asyncio.sleep(draw())
-    while True:
-        serving = [each for each in world.instances.values() if each.is_registered]
-        for each in serving if (requests := plan.rate // plan.gateways) else ():
-            share = plan.background_share + each.suffers("errors") * plan.failure_share
-            failures = sum(draw() < share for _ in range(requests)) if share else 0
-            errors.count(each.service.name, each.name, failures, requests)
-        unhealthy = [each.key for each in serving if each.suffers("unhealthy", ONSET_SECONDS)]
-        status = Gateway(
-            revisions={"services/": world.registry_revision},
-            aside=unhealthy,
-            rates=rates if plan.rate else {},
-            unhealthy=unhealthy,
-            errors=errors.measure(world.loop.now),
-            counts_errors=True,
+class Response(NamedTuple):
+    """An instance's response. ``error`` is the relay's label if it is not completed."""
+
+    status: int
+    seconds: float
+    error: str = ""
+
+
+class Backend(Protocol):
+    """A modeled program."""
+
+    def respond(self, client: int) -> Response: ...
+
+    def passes_check(self) -> bool: ...
+
+
+class Timers:
+    """The part of an event loop that a dispatcher uses, at a fraction of the cost."""
+
+    def __init__(self) -> None:
+        self.now = 0.0
+        self._due: list[tuple[float, int, Callable[[], None]]] = []
+        self._order = itertools.count()
+
+    def time(self) -> float:
+        return self.now
+
+    def call_soon(self, callback: Callable[[], None]) -> None:
+        self.call_later(0, callback)
+
+    def call_later(self, seconds: float, callback: Callable[[], None]) -> None:
+        heapq.heappush(self._due, (self.now + seconds, next(self._order), callback))
+
+    def run_until(self, end: float) -> None:
+        while self._due and self._due[0][0] <= end:
+            self.now, _, callback = heapq.heappop(self._due)
+            callback()
+        self.now = end
+
+
+class Process:
+    """One gateway process. Its recorder keeps only the totals for the rates."""
+
+    def __init__(self, name: str, timers: Timers, rng: random.Random) -> None:
+        self.key = (GATEWAYS + name).encode()
+        recorder: Any = SimpleNamespace(
+            begin=bool, end=self._record, counts=SimpleNamespace(ejections={})
         )
-        if status != written:
-            key, value = f"{GATEWAYS}{name}/1".encode(), msgspec.json.encode(status)
-            with contextlib.suppress(KvError):
-                grant = t.LeaseGrantRequest(3600)
-                lease = lease or (await transport.invoke(calls.LEASE_GRANT, grant)).ID
-                await transport.invoke(calls.PUT, t.PutRequest(key, value, lease))
-                written = status
-        await asyncio.sleep(1)
+        with mock.patch.object(asyncio, "get_running_loop", return_value=timers):
+            self.dispatcher = Dispatcher(_UNUSED, recorder, rng, int)
+        self.dispatcher.clock = timers.time
+        self._rates = Rates()
+        self._totals: dict[tuple[str, bool], int] = {}
+
+    def _record(self, outcome: RequestOutcome) -> None:
+        key = outcome.service, False
+        self._totals[key] = self._totals.get(key, 0) + 1
+
+    def describe(
+        self, instances: Sequence[ServiceInstance], rollouts: list[t.RolloutService], revision: int
+    ) -> Gateway:
+        """Return the status record after a poll for the services that have canaries."""
+        dispatcher, now = self.dispatcher, self.dispatcher.now()
+        dispatcher.traffic.update(rollouts, now)
+        health = dispatcher.balancer.health
+        return Gateway(
+            revisions={"services/": revision},
+            aside=dispatcher.balancer.ejected_keys(now),
+            rates=self._rates.measure(lambda: self._totals, now),
+            starting=[_key(each) for each in health.unchecked(instances)],
+            unhealthy=[_key(each) for each in instances if health.is_unhealthy(each)],
+            errors=dispatcher.errors.measure(now),
+            counts_errors=True,
+            traffic=dispatcher.traffic.published,
+            sticky=dispatcher.traffic.sticky,
+            counts_traffic=True,
+        )
+
+
+class _Request:
+    """The part of ``Relay`` that the dispatcher uses."""
+
+    stream_kind = ""
+
+    def __init__(self, dispatcher: Dispatcher, decision: Decision) -> None:
+        self._dispatcher, self._service = dispatcher, decision.service
+        self.attempts = Attempts(dispatcher)
+        self.attempts.begin(decision)
+        dispatcher.on_begun(self, ())
+
+    def wait(self, now: float) -> tuple[str, str, float]:
+        return self._service, self.attempts.instance, self.attempts.seconds(now)
+
+    def is_overdue(self, now: float) -> bool:
+        return False
+
+    def expire(self) -> None:
+        raise AssertionError("clients give up before the gateway does")
+
+    def finish(self, response: Response) -> None:
+        status, seconds, error = response
+        if error in ("backend_lost", "timeout"):
+            self.attempts.end(error)
+        self.attempts.complete(status)
+        outcome = RequestOutcome(
+            _UNUSED,
+            _UNUSED,
+            0,
+            seconds,
+            status,
+            service=self._service,
+            instance=self.attempts.instance,
+            instance_seconds=seconds,
+            error=error,
+        )
+        self._dispatcher.on_ended(self, outcome)
+
+
+class Gateways:
+    """All gateway processes, and the clients that call services through them."""
+
+    def __init__(
+        self, rng: random.Random, gateways: int, processes: int, check_seconds: float
+    ) -> None:
+        self.timers = Timers()
+        self.processes = [
+            Process(f"gateway-{number % gateways}/{number}", self.timers, rng)
+            for number in range(processes)
+        ]
+        self._rng, self._check_seconds = rng, check_seconds
+        self._services: dict[str, tuple[ServiceInstance, ...]] = {}
+        self._backends: dict[str, Backend] = {}
+        self._health: dict[str, HealthState] = {}
+
+    @property
+    def instances(self) -> list[ServiceInstance]:
+        return [each for group in self._services.values() for each in group]
+
+    def register(self, service: str, name: str, backend: Backend) -> None:
+        self.deregister(service, name)
+        instance = ServiceInstance(service, name, "host:80", health="/health")
+        self._services[service] += (instance,)
+        self._backends[name], self._health[name] = backend, HealthState()
+        first_check = partial(self._check, name, self._health[name])
+        self.timers.call_later(self._rng.uniform(0, 0.5), first_check)
+
+    def deregister(self, service: str, name: str) -> None:
+        others = (each for each in self._services.get(service, ()) if each.name != name)
+        self._services[service] = tuple(others)
+        if self._health.pop(name, None) is None:
+            return
+        removal = {f"services/{service}/{name}".encode(): None}
+        for each in self.processes:
+            each.dispatcher.errors.forget(service, name)
+            each.dispatcher.balancer.follow(_UNUSED, removal, self.timers.now)
+        self._share_health()
+
+    def send(self, service: str, rate: float, *, is_sticky: bool = False) -> None:
+        """Keep sending requests at random moments, at an average rate per second."""
+        draw, later = self._rng.random, self.timers.call_later
+
+        def send_one() -> None:
+            later(-math.log(1 - draw()) / rate, send_one)
+            if not (instances := self._services.get(service)):
+                return
+            client = int(draw() * CLIENTS)
+            affinity = client if is_sticky else None
+            decision = Decision("", service, instances, b"/", _UNUSED, affinity=affinity)
+            process = self.processes[int(draw() * len(self.processes))]
+            request = _Request(process.dispatcher, decision)
+            response = self._backends[request.attempts.instance].respond(client)
+            if response.seconds > CLIENT_TIMEOUT_SECONDS:
+                response = Response(0, CLIENT_TIMEOUT_SECONDS, "client_lost")
+            later(response.seconds, partial(request.finish, response))
+
+        if rate and self.processes:
+            send_one()
+
+    def _check(self, name: str, state: HealthState) -> None:
+        if self._health.get(name) is state:
+            was_new = state.is_new
+            if state.record(is_healthy=self._backends[name].passes_check()) or was_new:
+                self._share_health()
+            self.timers.call_later(self._check_seconds, partial(self._check, name, state))
+
+    def _share_health(self) -> None:
+        states = {instance_id(each): self._health[each.name] for each in self.instances}
+        results = HealthResults(
+            passed=frozenset(key for key, state in states.items() if not state.is_new),
+            unhealthy=frozenset(key for key, state in states.items() if not state.is_healthy),
+        )
+        for each in self.processes:
+            each.dispatcher.balancer.set_health(results)
+
+
+def _key(instance: ServiceInstance) -> str:
+    return f"services/{instance.service}/{instance.name}"

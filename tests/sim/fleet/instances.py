@@ -21,6 +21,7 @@ from kvstore.errors import KvError
 from kvstore.tools.processes.readiness import Readiness
 from kvstore.tools.programs.feed import Feed, Rejected, merged_keys
 from kvstore.tools.programs.supervisor import RunOptions, Supervisor
+from tests.sim.fleet.gateways import Response
 from tests.sim.fleet.transport import DirectFeed, DirectTransport
 
 if TYPE_CHECKING:
@@ -77,6 +78,14 @@ class Instance:
             return "connection refused"
         return "status 503" if self.suffers("unready", ONSET_SECONDS) else ""
 
+    def passes_check(self) -> bool:
+        return not self.suffers("unhealthy", ONSET_SECONDS)
+
+    def respond(self, client: int) -> Response:
+        plan, rng = self.world.plan, self.world.traffic_rng
+        share = plan.background_share + self.suffers("errors") * plan.failure_share
+        return Response(500 if rng.random() < share else 200, rng.lognormvariate(-4.5, 0.8))
+
     def register(self) -> None:
         self.is_registered, self.is_stopped = True, False
         self.world.on_registration(self)
@@ -94,6 +103,7 @@ class Instance:
         self.task.cancel()
 
     def load(self, variables: Mapping[str, str]) -> None:
+        self.world.send_traffic()
         self.value, self._since = NEW if NEW in variables.values() else OLD, self.world.loop.now
         self.has_had_change |= self.value == NEW
         self.world.promises.on_loaded(self)

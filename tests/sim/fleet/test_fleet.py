@@ -12,7 +12,7 @@ from kvstore import types as t
 from kvstore.member.rpc.rollouts import transactions
 from kvstore.member.rpc.rollouts.turns import TurnKeeper
 from kvstore.tools.programs.supervisor import Supervisor
-from kvstore.tools.rollout import health
+from kvstore.tools.rollout.machine.evidence import ServiceEvidence
 from kvstore.util.error_counts import ErrorCount
 from tests.sim.fleet.world import run
 from tests.sim.mutants.planting import Mutant, Original, mutant
@@ -61,13 +61,13 @@ def test_reason_gives_the_figures() -> None:
     assert " requests failed, against " in ended.reason
 
 
-@mutant("containment", health._errors)
-def traffic_is_ignored(*_: Any) -> str:
+@mutant("containment", ServiceEvidence._judge_signal)
+def traffic_is_ignored(*_: Any, **__: Any) -> list[Any]:
     """Only crashes and checks stop a rollout."""
-    return ""
+    return []
 
 
-@mutant("progress", ErrorCount.is_clearly_above)
+@mutant("progress", ErrorCount.exceeds)
 def any_difference_counts(_: Original, self: ErrorCount, other: ErrorCount, *_rest: float) -> bool:
     """A canary is blamed for background errors."""
     return self.share > other.share

@@ -11,12 +11,12 @@ from types import SimpleNamespace
 from typing import Any, NamedTuple
 from unittest import mock
 
+import msgspec
 from msgspec.structs import replace
 
 from kvstore import types as t
 from kvstore.client.recipes import config_reporter, turns
 from kvstore.errors import KvError
-from kvstore.gateway.telemetry.instance_errors import InstanceErrors
 from kvstore.member.rpc.context import CallContext
 from kvstore.store.apply.snapshot_format import FORMAT
 from kvstore.store.mvcc.keyrange import prefix_end
@@ -29,7 +29,7 @@ from kvstore.types import calls
 from tests.checking.violation import ViolationError
 from tests.kvstore.member.rpc.keyring import READ, READWRITE, WRITE, add_user, enable, log_in
 from tests.kvstore.member.rpc.rollouts.support import planned
-from tests.sim.fleet.gateways import run_gateway
+from tests.sim.fleet.gateways import Gateways, Process
 from tests.sim.fleet.instances import NEW, OLD, Check, Instance
 from tests.sim.fleet.plan import PLANS, Plan, Service
 from tests.sim.fleet.promises import Promises
@@ -78,7 +78,9 @@ class World:
         self.is_cut = False
         self.deployed: Instance | None = None
         self.registry_revision = 0
-        self.errors: list[InstanceErrors] = []
+        self.traffic_rng = random.Random(seed)
+        processes = plan.gateways * self.traffic_rng.randint(1, 2)
+        self._gateways = Gateways(self.traffic_rng, plan.gateways, processes, check_seconds=0.3)
         self._maintenance = asyncio.Lock()
         self._tasks: list[asyncio.Task[Any]] = []
         self._command: asyncio.Task[t.Rollout] | None = None
@@ -106,8 +108,34 @@ class World:
                     return
 
         self._spawn(write())
-        for errors in self.errors if not instance.is_registered else ():
-            errors.forget(instance.service.name, instance.name)
+        self.send_traffic()
+        if instance.is_registered:
+            self._gateways.register(instance.service.name, instance.name, instance)
+        else:
+            self._gateways.deregister(instance.service.name, instance.name)
+
+    def send_traffic(self) -> None:
+        """Let the gateways catch up with the loop's time."""
+        self._gateways.timers.run_until(self.loop.now)
+
+    async def _publish(self, process: Process) -> None:
+        """Keep a gateway process's status record up to date."""
+        transport, poll = DirectTransport(self, "gateway"), t.RolloutServicesRequest(b"services/")
+        written, lease = None, 0
+        await asyncio.sleep(self.traffic_rng.random())
+        while True:
+            with contextlib.suppress(KvError):
+                services = (await transport.invoke(calls.ROLLOUT_SERVICES, poll)).services
+                self.send_traffic()
+                status = process.describe(
+                    self._gateways.instances, services, self.registry_revision
+                )
+                if status != written:
+                    grant, value = t.LeaseGrantRequest(3600), msgspec.json.encode(status)
+                    lease = lease or (await transport.invoke(calls.LEASE_GRANT, grant)).ID
+                    await transport.invoke(calls.PUT, t.PutRequest(process.key, value, lease))
+                    written = status
+            await asyncio.sleep(1)
 
     async def run(self) -> Result:
         with self._patched():
@@ -176,8 +204,11 @@ class World:
         for number in range(MAIL.size if plan.has("crash-loop") else 0):
             self.start_instance(MAIL, f"mail-{number}", is_broken=True)
             await asyncio.sleep(1)
-        for number in range(plan.gateways):
-            self._spawn(run_gateway(self, f"gateway-{number}"))
+        self.send_traffic()
+        for service in plan.services:
+            self._gateways.send(service.name, service.size * plan.rate)
+        for process in self._gateways.processes:
+            self._spawn(self._publish(process))
         await asyncio.sleep(4)
 
     async def _fail_once(self) -> None:
@@ -245,7 +276,8 @@ class World:
         while rollout.in_progress:
             kind = Follower if rollout.by_leader else Driver
             check: Any = Check(self) if rollout.has_check else None
-            self._command = self._spawn(kind(self._api("alice"), rollout, check, _ignore).drive())
+            command = kind(self._api("alice"), rollout, check, _ignore, _ignore)
+            self._command = self._spawn(command.drive())
             await asyncio.wait([self._command])
             if not self._command.cancelled():
                 return self._command.result()

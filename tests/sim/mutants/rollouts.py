@@ -13,7 +13,9 @@ from kvstore.member.rpc.rollout_records import StoredRollout
 from kvstore.member.rpc.rollouts import requirements
 from kvstore.member.rpc.rollouts.control import RolloutControl
 from kvstore.store.auth.identity import Identity
-from kvstore.tools.rollout.driver import Driver
+from kvstore.tools.rollout.machine import steps
+from kvstore.tools.rollout.machine.effects import Commit, Observation
+from kvstore.tools.rollout.machine.state import State
 from tests.sim.mutants.planting import Original, mutant
 
 
@@ -58,11 +60,13 @@ async def client_advances_the_leaders_rollout(
     return await original(self, request, caller, stored, identity)
 
 
-@mutant("rollout", Driver._run_steps, "rollouts")
-async def new_leader_skips_the_bake(original: Original, self: Driver) -> None:
+@mutant("rollout", steps._choose, "rollouts")
+def new_leader_skips_the_bake(
+    original: Original, state: State, seen: Observation, now: float
+) -> Any:
     """A new leader takes the step that it finds for finished, and commits."""
-    if not self._rollout.step:
-        await original(self)
+    is_new_leader = seen.rollout.step and not state.has_begun
+    return [Commit(None)] if is_new_leader else original(state, seen, now)
 
 
 @mutant("liveness", LeaderRollouts._drive, "rollouts")

@@ -46,6 +46,8 @@ class _PatchQuery(Query, frozen=True):
     timeout: Annotated[Seconds, "with 'steps', how long canaries may take to confirm"] = 60.0
     id: Annotated[_Text, "with 'steps', the rollout's ID, which makes a retry safe"] = ""
     no_health: Annotated[Flag, "with 'steps', ignore the canaries' health and traffic"] = False
+    ignore: Annotated[_Text, "with 'steps', the signals not to judge by (comma-separated)"] = ""
+    require_traffic: Annotated[Flag, "with 'steps', roll back without enough traffic"] = False
 
 
 class _PutQuery(_PatchQuery, frozen=True):
@@ -163,6 +165,8 @@ def _rollout(query: _PatchQuery) -> t.Rollout | None:
         bake_ms=math.ceil(query.bake * 1000),
         timeout_ms=math.ceil(query.timeout * 1000),
         no_health=query.no_health,
+        ignore=query.ignore.split(",") if query.ignore else [],
+        require_traffic=query.require_traffic,
     )
 
 

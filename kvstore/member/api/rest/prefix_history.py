@@ -54,6 +54,8 @@ class _RevertQuery(_PointQuery, frozen=True):
     steps: Annotated[Bytes, "start a rollout with these steps (comma-separated) instead"] = b""
     bake: Annotated[Seconds, "with 'steps', the bake time of each step"] = 60.0
     no_health: Annotated[Flag, "with 'steps', ignore the canaries' health and traffic"] = False
+    ignore: Annotated[Bytes, "with 'steps', the signals not to judge by (comma-separated)"] = b""
+    require_traffic: Annotated[Flag, "with 'steps', roll back without enough traffic"] = False
 
 
 class PrefixHistory(msgspec.Struct, kw_only=True):
@@ -148,7 +150,7 @@ class RestPrefixHistory(Handlers):
         """Restore the keys that a prefix had at a revision or time, directly or as a rollout."""
         if not (query.revision or query.time):
             raise bad_request("parameter 'revision' or 'time' is missing")
-        for name in ("bake", "no_health"):
+        for name in ("bake", "no_health", "ignore", "require_traffic"):
             if name in query.given and "steps" not in query.given:
                 raise bad_request(f"parameter {name!r} requires 'steps'")
         read = _state_request(request, query)
@@ -168,7 +170,9 @@ class RestPrefixHistory(Handlers):
             steps, bake_ms = query.steps.decode(errors="replace").split(","), query.bake * 1000
             body.rollout = secrets.token_hex(8)
             rollout = t.reverting_rollout(read.prefix, keys, body.rollout, steps, round(bake_ms))
-            rollout.no_health = query.no_health
+            rollout.no_health, rollout.require_traffic = query.no_health, query.require_traffic
+            if query.ignore:
+                rollout.ignore = query.ignore.decode(errors="replace").split(",")
             start = t.RolloutStartRequest(rollout)
             started = await response_to(self._service.rollout_start, start, caller)
             body.revision = revision_of(started)

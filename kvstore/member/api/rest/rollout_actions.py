@@ -35,6 +35,8 @@ class NewRollout(msgspec.Struct, forbid_unknown_fields=True):
     timeout_ms: Count = 60_000
     id: str = ""
     no_health: bool = False
+    ignore: Maybe[list[str]] = UNSET
+    require_traffic: bool = False
 
 
 class RolloutCommand(msgspec.Struct, forbid_unknown_fields=True):
@@ -60,6 +62,8 @@ def parse_rollout(prefix: bytes, body: bytes) -> t.Rollout:
         given.timeout_ms,
         by_leader=True,
         no_health=given.no_health,
+        ignore=given.ignore or [],
+        require_traffic=given.require_traffic,
     )
 
 

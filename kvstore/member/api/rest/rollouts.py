@@ -200,6 +200,10 @@ class StagedRollout(msgspec.Struct, kw_only=True):
     commit: str
     by_leader: bool
     no_health: bool
+    ignore: list[str]
+    require_traffic: bool
+    verdict: Literal["healthy", "harmful", "inconclusive", ""]
+    waiting: str
     unjudged: str
     needs_approval: bool
     approved_by: str

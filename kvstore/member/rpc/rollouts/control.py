@@ -46,6 +46,8 @@ ATTEMPTS_MAX: Final = 8
 """How often to read the record again after a concurrent update."""
 LEADER_ROLLOUTS_MAX: Final = 256
 """How many rollouts the leader drives or holds for approval at a time."""
+EXPOSED_MAX: Final = 200
+"""A result names at most this many canaries. Beyond that, all instances count as exposed."""
 
 _WITHOUT_DRIVER: Final = (t.RolloutAction.ABORT, t.RolloutAction.APPROVE, t.RolloutAction.RESUME)
 _NOT_AUTHORIZED: Final = (*STALE, ErrorKind.PERMISSION_DENIED.error())
@@ -260,6 +262,7 @@ class RolloutControl:
                 "only the leader advances and commits this rollout; to follow it, upgrade the "
                 "kvstore command",
             )
+        requirements.check_driver(rollout, request)
         key = DRIVERS + rollout.prefix
         driver = access.store.get(key)
         guards = [transactions.unchanged(key, 0 if driver is None else driver.mod_revision)]
@@ -543,7 +546,11 @@ class RolloutControl:
 def _ended(stored: StoredRollout, request: t.RolloutUpdateRequest, identity: Identity) -> t.Rollout:
     result = replace(stored.rollout, state=ENDINGS[request.action], rejection=request.rejection)
     result.reason, result.immediate = request.reason[: t.REASON_LENGTH_MAX], request.immediate
-    result.ended_by = identity.name
+    result.ended_by, result.verdict, result.waiting = identity.name, request.verdict, ""
+    if len(result.canaries) <= EXPOSED_MAX:
+        result.exposed = [
+            each.name for each in result.canaries if not (each.before and each.before.is_failing)
+        ]
     return result
 
 
@@ -553,9 +560,11 @@ def _hastens(request: t.RolloutUpdateRequest, ended: t.Rollout) -> bool:
 
 
 def _noted(stored: StoredRollout, request: t.RolloutUpdateRequest) -> StoredRollout:
-    """Add a driver's note about canaries that were not judged. The first note is kept."""
+    """Add a driver's verdict. Of its notes about canaries that were not judged, keep the first."""
     note = stored.rollout.unjudged or request.unjudged[: t.REASON_LENGTH_MAX]
-    return stored._replace(rollout=replace(stored.rollout, unjudged=note))
+    waiting = request.waiting[: t.REASON_LENGTH_MAX]
+    rollout = replace(stored.rollout, unjudged=note, verdict=request.verdict, waiting=waiting)
+    return stored._replace(rollout=rollout)
 
 
 def _without_message(caller: CallContext) -> CallContext:

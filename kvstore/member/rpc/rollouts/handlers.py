@@ -13,6 +13,7 @@ from kvstore.member.rpc.rollouts.control import RolloutControl
 from kvstore.member.rpc.rollouts.poll import ViewPoll
 from kvstore.member.rpc.rollouts.report_index import ReportIndex
 from kvstore.member.rpc.rollouts.reports import Reports
+from kvstore.member.rpc.rollouts.services import RolloutServices
 from kvstore.member.rpc.rollouts.snapshot import Changes
 from kvstore.member.rpc.rollouts.views import ConfigViews
 from kvstore.member.rpc.waiter import Tasks
@@ -39,6 +40,7 @@ class RolloutHandlers:
         )
         self._reports = Reports(access, self._views)
         self._index = ReportIndex(access, hub)
+        self._services = RolloutServices(access)
         self.control = RolloutControl(access, kv, policies, self._index)
 
     def config_view(
@@ -74,6 +76,15 @@ class RolloutHandlers:
     ) -> None:
         """List the instances and rollouts under a prefix."""
         self._tasks.start(self.control.status(request, caller), reply)
+
+    def rollout_services(
+        self,
+        request: t.RolloutServicesRequest,
+        caller: CallContext,
+        reply: Reply[t.RolloutServicesResponse],
+    ) -> None:
+        """List the registered services that have canaries."""
+        self._tasks.start(self._services.read(request, caller), reply)
 
     def rollout_start(
         self,

@@ -29,7 +29,8 @@ async def additions(
     access: SystemAccess, stored: StoredRollout, result: t.Rollout
 ) -> list[t.RequestOp]:
     """Return the operations that add a rollout's result, and delete the entries over the limit."""
-    entry = summarized(access.backend.machine, replace(result, canaries=[], exited=[], author=None))
+    bare = replace(result, canaries=[], exited=[], exposed=[], author=None)
+    entry = summarized(access.backend.machine, bare)
     if len(encode(entry.rejection)) > REJECTION_BYTES_MAX:
         entry.rejection = None
     key = _key(result.prefix, stored.record.create_revision)

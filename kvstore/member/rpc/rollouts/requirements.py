@@ -15,9 +15,11 @@ from kvstore.store.apply import StateMachine
 from kvstore.store.auth.identity import Identity, name_of
 from kvstore.store.commands import FORMAT_WITH_LEADER_ROLLOUTS
 from kvstore.store.mvcc.policies import PolicyTable
-from kvstore.tools.rollout.steps import choose
+from kvstore.tools.rollout.machine.findings import Verdict
+from kvstore.tools.rollout.machine.selection import choose
 
 STEPS_MAX: Final = 100
+FORMAT_WITH_TRAFFIC_OPTIONS: Final = 7
 TOKEN: Final = re.compile(r"[0-9a-f]{8,32}")
 
 
@@ -45,7 +47,11 @@ def new_rollout(
         caller.commit,
         no_health=given.no_health,
         checks_restarts=given.checks_restarts,
+        ignore=sorted(set(given.ignore)),
+        require_traffic=given.require_traffic,
     )
+    if rollout.has_traffic_options:
+        _require_format(machine, FORMAT_WITH_TRAFFIC_OPTIONS, "--ignore and --require-traffic work")
     policy = _strictest(machine.policies, rollout)
     if policy is not None:
         auth = machine.auth
@@ -124,6 +130,20 @@ def check_canary_step(
             )
 
 
+def check_driver(rollout: t.Rollout, request: t.RolloutUpdateRequest) -> None:
+    """Reject an unknown verdict, and an older command that would ignore the rollout's options."""
+    verdicts = [each.value for each in Verdict]
+    if request.verdict and request.verdict not in verdicts:
+        raise KvError(Code.INVALID_ARGUMENT, f"verdict must be one of {', '.join(verdicts)}")
+    advances = request.action in (t.RolloutAction.STEP, t.RolloutAction.COMMIT)
+    if advances and rollout.has_traffic_options and not request.verdict:
+        raise KvError(
+            Code.FAILED_PRECONDITION,
+            "this rollout has --ignore or --require-traffic; to resume it, upgrade the kvstore "
+            "command, or use --detach",
+        )
+
+
 def approved(
     machine: StateMachine, stored: StoredRollout, digest: str, identity: Identity
 ) -> t.Rollout:
@@ -191,8 +211,18 @@ def _check_fields(given: t.Rollout) -> None:
         problem = "the bake time and the timeout must be at most 30 days"
     elif given.has_check and given.steps == [t.NO_STEPS]:
         problem = "a check runs while canaries bake, so it needs steps other than 'none'"
-    if problem := problem or t.steps_problem(given.steps):
+    if problem := problem or t.steps_problem(given.steps) or _traffic_problem(given):
         raise KvError(Code.INVALID_ARGUMENT, problem)
+
+
+def _traffic_problem(given: t.Rollout) -> str:
+    if unknown := [each for each in given.ignore if each not in t.SIGNALS]:
+        return f"unknown signal {unknown[0][:64]!r}; expected one of {', '.join(t.SIGNALS)}"
+    if set(given.ignore) == set(t.SIGNALS):
+        return "at least one signal must be judged; to ignore them all, use --no-health"
+    if given.has_traffic_options and (given.no_health or given.steps == [t.NO_STEPS]):
+        return "--ignore and --require-traffic cannot be used with --no-health or steps 'none'"
+    return ""
 
 
 def _strictest(policies: PolicyTable, rollout: t.Rollout) -> t.Policy | None:
@@ -201,12 +231,16 @@ def _strictest(policies: PolicyTable, rollout: t.Rollout) -> t.Policy | None:
     return max(ruling, key=lambda policy: policy.require_approval, default=None)
 
 
-def _require_format(machine: StateMachine) -> None:
-    """Keep the leader's records from older members, which would drop their newer fields."""
-    if machine.state_format < FORMAT_WITH_LEADER_ROLLOUTS:
+def _require_format(
+    machine: StateMachine,
+    state_format: int = FORMAT_WITH_LEADER_ROLLOUTS,
+    feature: str = "the leader drives rollouts",
+) -> None:
+    """Keep a record from older members, which would drop its newer fields."""
+    if machine.state_format < state_format:
         raise KvError(
             Code.FAILED_PRECONDITION,
-            f"the leader drives rollouts only from state format {FORMAT_WITH_LEADER_ROLLOUTS}, and "
+            f"{feature} only from state format {state_format}, and "
             f"this cluster uses {machine.state_format}; upgrade all members, and run "
             "'kvstore upgrade finalize'",
         )

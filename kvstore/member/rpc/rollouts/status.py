@@ -139,6 +139,7 @@ class StatusReader:
         may_have_more = rollout.omitted_changes and not self._may_read([rollout.prefix])
         if may_have_more or len(rollout.changes) < len(stored.rollout.changes):
             rollout.reason, rollout.unjudged = rollout.reason and HIDDEN, ""
+            rollout.waiting, rollout.exposed = "", []
         if rollout.rejection is not None and not self._may_read(rollout.rejection.prefixes):
             rollout.rejection = replace(rollout.rejection, error=HIDDEN)
         return rollout

@@ -7,7 +7,10 @@ from unittest import mock
 
 import pytest
 
+from kvstore import types as t
 from kvstore.gateway.telemetry.instance_errors import IDLE_SECONDS
+from kvstore.gateway.telemetry.instance_traffic import InstanceTraffic
+from kvstore.gateway.telemetry.request_record import FailedAttempt
 from kvstore.gateway.telemetry.waits import Waits
 from tests.kvstore.gateway.outcomes import outcome
 from tests.kvstore.gateway.support import FakeInstance, Reader, Writer, gateway
@@ -34,12 +37,36 @@ def send(waits: Waits, seconds: float, status: int) -> None:
     ],
 )
 def test_request_counts_at_most_once(seconds: float, status: int, expected: list[int]) -> None:
-    send(Waits(errors := mock.Mock()), seconds, status)
+    send(Waits(errors := mock.Mock(), InstanceTraffic()), seconds, status)
     assert failures(errors) == expected
 
 
+@pytest.mark.parametrize(
+    ("fields", "expected"),
+    [
+        ({"status": 302, "instance_seconds": 0.03}, t.Traffic(1, latencies=[0, 1])),
+        ({"status": 401}, t.Traffic(1, rejections=1)),
+        ({"grpc_status": "UNAUTHENTICATED"}, t.Traffic(1, rejections=1)),
+        ({"error": "backend_lost"}, t.Traffic(1, failures=1)),
+        ({"error": "timeout"}, t.Traffic(1, failures=1)),
+        ({"error": "client_lost"}, t.Traffic(1)),
+        ({"status": 101, "error": "backend_lost"}, t.Traffic(1)),
+        ({"error": "left", "grpc_status": "UNAVAILABLE"}, None),
+        (
+            {"instance": "web-2", "retries": (FailedAttempt(0, "web-1", "connection_refused"),)},
+            t.Traffic(1, failures=1),
+        ),
+    ],
+    ids=str,
+)
+def test_outcome_is_classified(fields: dict[str, object], expected: t.Traffic | None) -> None:
+    Waits(mock.Mock(), traffic := InstanceTraffic()).on_ended("request", outcome(**fields))
+    traffic.update([t.RolloutService("web")], 0)
+    assert traffic.published.get("services/web/web-1", [None])[0] == expected
+
+
 def test_wait_is_no_failure_while_the_service_is_usually_as_slow() -> None:
-    waits = Waits(errors := mock.Mock())
+    waits = Waits(errors := mock.Mock(), InstanceTraffic())
     for number, seconds in enumerate((30, 29, 28, 1, 1, 20)):
         waits.on_tick(number * 0.6 * IDLE_SECONDS)
         send(waits, seconds, 200)

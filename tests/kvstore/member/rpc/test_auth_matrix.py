@@ -103,6 +103,8 @@ ROWS: list[tuple[str, Any, Iterable[str]]] = [
     ("config_apply", t.ConfigApplyRequest(b"z"), ROOT),
     ("rollout_start", t.RolloutStartRequest(t.Rollout(b"k")), WRITERS),
     ("rollout_start", t.RolloutStartRequest(), ROOT),
+    ("rollout_services", t.RolloutServicesRequest(b"k"), READERS),
+    ("rollout_services", t.RolloutServicesRequest(b"z"), ROOT),
     ("rollout_update", t.RolloutUpdateRequest(b"k", action=t.RolloutAction.ABORT), WRITERS),
     ("rollout_update", t.RolloutUpdateRequest(b"z", action=t.RolloutAction.ABORT), ROOT),
     ("compact", t.CompactionRequest(1 << 40), ROOT),

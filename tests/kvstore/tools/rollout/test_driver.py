@@ -62,6 +62,7 @@ class Fleet:
         self.instances: dict[str, Instance] = {}
         self.api = RolloutApi(VirtualTransport(hosts))
         self.lines: list[str] = []
+        self.warnings: list[str] = []
 
     async def add(self, name: str) -> None:
         self.instances[name] = instance = Instance(self.hosts, name)
@@ -78,7 +79,8 @@ class Fleet:
 
     def drive(self, rollout: t.Rollout, check: Any = None) -> asyncio.Task[t.Rollout]:
         self.lines.clear()
-        return asyncio.create_task(Driver(self.api, rollout, check, self.lines.append).drive())
+        driver = Driver(self.api, rollout, check, self.lines.append, self.warnings.append)
+        return asyncio.create_task(driver.drive())
 
     async def baking(self) -> str:
         """Wait until the first step bakes, and return its canary's name."""

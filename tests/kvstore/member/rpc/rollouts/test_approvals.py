@@ -214,5 +214,6 @@ def test_digest_covers_how_the_change_is_tried() -> None:
     plain, record = t.Rollout(steps=["1"]), t.KeyValue()
     variants: list[dict[str, Any]] = [{}, {"steps": ["2"]}, {"bake_ms": 1}]
     variants += [{"has_check": True}, {"no_health": True}]
+    variants += [{"require_traffic": True}, {"ignore": ["errors"]}, {"ignore": ["latency"]}]
     digests = {StoredRollout(replace(plain, **each), record).digest() for each in variants}
     assert len(digests) == len(variants)

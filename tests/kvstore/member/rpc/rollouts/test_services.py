@@ -135,5 +135,5 @@ async def test_leader_rolls_back_a_paused_rollout_whose_canary_fails(cluster: Cl
     host.kill()
     assert (await ended(await cluster.wait_leader())).reason == (
         "a (also a canary of another rollout): 48 of 50 requests failed, against 0 of 90 before "
-        "the change, while the rollout was paused"
+        "the change (if intended, use --ignore errors), while the rollout was paused"
     )

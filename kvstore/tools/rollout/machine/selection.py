@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 import hashlib
-import re
 from collections import Counter
 from collections.abc import Sequence
 from typing import Final
+
+from msgspec.structs import replace
 
 import kvstore.types as t
 
 LEFTOVER_MS: Final = 600_000
 """How long after a rollback the gateways may still count the failures that caused it."""
+IN_FLIGHT_MS: Final = 30_000
+"""How long after a rollback such failures may still be on their way into the counts."""
 
 
 def choose(rollout: t.Rollout, step: int, status: t.RolloutStatusResponse) -> list[t.Canary]:
@@ -48,6 +51,17 @@ def replacements(
     for canary in added[: max(vacancies, 0)]:
         canary.is_replacement = True
     return added
+
+
+def was_exposed(
+    instance: t.InstanceReport, rollout: t.Rollout, status: t.RolloutStatusResponse, within_ms: int
+) -> bool:
+    """Return whether an instance has candidates, or recently had some that were withdrawn."""
+    return bool(instance.rollout) or any(
+        instance.name in each.exposed or not each.exposed
+        for each in status.rollouts
+        if each.is_withdrawn and each.step and rollout.time - each.time < within_ms
+    )
 
 
 def _services(
@@ -101,13 +115,16 @@ def _size(step: str, instances: int) -> int:
 def _canary(
     instance: t.InstanceReport, service: str, rollout: t.Rollout, status: t.RolloutStatusResponse
 ) -> t.Canary:
-    canary, health = t.Canary(instance.id, instance.name, service=service), instance.health
-    if health is not None and (health.is_failing or health.failures):
-        recent = (each for each in status.rollouts if rollout.time - each.time < LEFTOVER_MS)
-        name = re.compile(rf"(?<!\S){re.escape(instance.name)}[,:]?(?!\S)")
-        # Failures under the candidates of another rollout excuse nothing.
-        if instance.rollout or any(name.search(each.reason) for each in recent):
-            canary.leftover = health
-        else:
-            canary.before = health
+    canary = t.Canary(
+        instance.id, instance.name, service=service, registration=instance.registration
+    )
+    if instance.health is None:
+        return canary
+    health = replace(instance.health, traffic=None, earlier_traffic=None)
+    has_failures = health.is_failing or health.failures
+    # Failures under the candidates of another rollout excuse nothing.
+    if was_exposed(instance, rollout, status, LEFTOVER_MS if has_failures else IN_FLIGHT_MS):
+        canary.leftover = health
+    elif has_failures:
+        canary.before = health
     return canary

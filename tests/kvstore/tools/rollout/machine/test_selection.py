@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from kvstore import types as t
-from kvstore.tools.rollout.steps import choose, newcomers
+from kvstore.tools.rollout.machine.selection import LEFTOVER_MS, choose, newcomers
 
 
 def test_only_peer_of_a_missing_canary_is_not_a_new_service() -> None:
@@ -24,25 +24,25 @@ def test_only_peer_of_a_missing_canary_is_not_a_new_service() -> None:
 
 
 @pytest.mark.parametrize(
-    ("reason", "is_leftover"),
+    ("state", "exposed", "age_ms", "is_leftover"),
     [
-        ("shop-1: 48 of 50 requests failed", True),
-        ("shop-0, shop-1, shop-2 rejected the change", True),
-        ("gateways ejected shop-1 after consecutive failed requests", True),
-        ("shop-10: 48 of 50 requests failed", False),
-        ("workshop-1 fails its health check", False),
-        ("shop-1:8080 fails its health check", False),
+        (t.RolloutState.ROLLED_BACK, ["shop-0", "shop-1"], 0, True),
+        (t.RolloutState.ABORTED, ["shop-1"], LEFTOVER_MS - 1, True),
+        (t.RolloutState.ROLLED_BACK, [], 0, True),
+        (t.RolloutState.ROLLED_BACK, ["shop-10", "workshop-1"], 0, False),
+        (t.RolloutState.ROLLED_BACK, ["shop-1"], LEFTOVER_MS, False),
+        (t.RolloutState.COMMITTED, [], 0, False),
     ],
 )
-def test_rollback_explains_only_the_failures_of_instances_that_it_names(
-    reason: str, is_leftover: bool
+def test_rollback_explains_only_the_failures_of_its_canaries(
+    state: t.RolloutState, exposed: list[str], age_ms: int, is_leftover: bool
 ) -> None:
     health = t.InstanceHealth(t.HEALTH_PASSING, True, 72_000, 50, 48)
     instance = t.InstanceReport(
         id="a", name="shop-1", applied_revision=1, affected=True, health=health
     )
     status = t.RolloutStatusResponse(
-        instances=[instance], rollouts=[t.Rollout(b"shop/", reason=reason)]
+        instances=[instance], rollouts=[t.Rollout(b"shop/", step=1, state=state, exposed=exposed)]
     )
-    [canary] = choose(t.Rollout(b"shop/", steps=["1"]), 1, status)
+    [canary] = choose(t.Rollout(b"shop/", steps=["1"], time=age_ms), 1, status)
     assert (canary.leftover, canary.before) == ((health, None) if is_leftover else (None, health))

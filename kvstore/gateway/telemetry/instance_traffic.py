@@ -1,0 +1,185 @@
+"""Each instance's traffic, which rollouts judge their canaries by.
+
+A worker always counts, so that it knows a service's recent past when a rollout starts. It publishes
+a service's counts only while the cluster lists it as having canaries. It decides nothing: members
+add up the counts of all workers, and the rollout's driver compares them.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from bisect import bisect_left
+from collections import defaultdict
+from collections.abc import Callable, Sequence
+from itertools import islice
+from typing import Any, Final, TypeAlias
+
+import kvstore.types as t
+from kvstore.client import KvError, is_transient
+from kvstore.client.lowlevel import Failover
+from kvstore.gateway.discovery.instances import SERVICES
+from kvstore.types import calls
+
+POLL_SECONDS: Final = 1.0
+UNSUPPORTED_POLL_SECONDS: Final = 30.0
+"""The interval while the store is etcd, or a member that cannot list the services."""
+PUBLISH_SECONDS_MAX: Final = 10.0
+BACKOFF_FACTOR: Final = 100
+"""Counts are published at intervals of a step's age over this, so that long bakes write less."""
+PUBLISHED_MAX: Final = 1000
+SPAN_SECONDS_MIN: Final = 15.0
+SPAN_SECONDS_MAX: Final = 300.0
+SPAN_REQUESTS: Final = 200
+"""The recent past is the last two spans. A span ends with this many requests, within its limits."""
+RETURN_SECONDS: Final = 30.0
+"""How long after a rollback its canaries may still fail."""
+
+_NO_TRAFFIC: Final = t.Traffic()
+
+_Counts: TypeAlias = dict[str, t.Traffic]
+Published: TypeAlias = dict[str, tuple[t.Traffic, t.Traffic]]
+"""The traffic during the rollout and before it, by the instance's key."""
+
+
+class _Span:
+    """A service's traffic since a moment."""
+
+    def __init__(self, began: float) -> None:
+        self.began = began
+        self.requests = 0
+        self.counts: _Counts = {}
+
+    def add(self, counts: _Counts) -> None:
+        for name, traffic in counts.items():
+            self.counts[name] = self.counts.get(name, _NO_TRAFFIC) + traffic
+            self.requests += traffic.requests
+
+    def is_over(self, now: float) -> bool:
+        is_full = self.requests >= SPAN_REQUESTS
+        return now - self.began >= (SPAN_SECONDS_MIN if is_full else SPAN_SECONDS_MAX)
+
+
+class _Service:
+    """One service's recent past, and its traffic during a rollout."""
+
+    def __init__(self, now: float) -> None:
+        self.published: Published = {}
+        self._older, self._newer = _Span(now), _Span(now)
+        self._before: _Counts = {}
+        self._during: _Counts = {}
+        self._rollout = t.RolloutService()
+        self._listed_at = self._updated_at = self._published_at = -math.inf
+
+    @property
+    def is_idle(self) -> bool:
+        return not (self._older.counts or self._newer.counts or self.published)
+
+    def update(self, counts: _Counts, rollout: t.RolloutService | None, now: float) -> None:
+        if rollout is None:
+            self._during, self.published = {}, {}
+        else:
+            self._follow(rollout, now)
+            self._publish(counts, now)
+        self._newer.add(counts)
+        if self._newer.is_over(now):
+            self._older, self._newer = self._newer, _Span(now)
+
+    def _follow(self, rollout: t.RolloutService, now: float) -> None:
+        # Failures that a rollout has caused must not become the standard for its retry.
+        includes_rollout = self._older.began < self._listed_at + RETURN_SECONDS
+        is_tainted = rollout.follows_rollback and includes_rollout
+        if rollout.started != self._rollout.started and not is_tainted:
+            past = _Span(now)
+            past.add(self._older.counts)
+            past.add(self._newer.counts)
+            self._before = past.counts
+        if rollout.updated != self._rollout.updated:
+            self._updated_at = now
+        self._rollout, self._listed_at = rollout, now
+
+    def _publish(self, counts: _Counts, now: float) -> None:
+        known, canaries = {*self._before, *self._during, *counts}, set(self._rollout.canaries)
+        names = sorted(known & canaries) + sorted(known - canaries)[: t.COUNTED_CANARIES_MAX]
+        self._during = {
+            name: self._during.get(name, _NO_TRAFFIC) + counts.get(name, _NO_TRAFFIC)
+            for name in names
+        }
+        interval = min((now - self._updated_at) / BACKOFF_FACTOR, PUBLISH_SECONDS_MAX)
+        if now >= self._published_at + interval:
+            prefix = f"{SERVICES.decode()}{self._rollout.name}/"
+            self._published_at = now
+            self.published = {
+                prefix + name: (traffic, self._before.get(name, _NO_TRAFFIC))
+                for name, traffic in self._during.items()
+            }
+
+
+class InstanceTraffic:
+    """Counts the requests of each instance.
+
+    Attributes:
+        published: The counts for the worker's status record.
+        sticky: The published services that have had sticky clients.
+        is_supported: Whether the cluster can list the services that have canaries.
+    """
+
+    def __init__(self) -> None:
+        self.published: Published = {}
+        self.sticky: list[str] = []
+        self.is_supported = True
+        self._new: defaultdict[str, _Counts] = defaultdict(lambda: defaultdict(t.Traffic))
+        """The counts since the last update, during which a rollout may have started."""
+        self._services: dict[str, _Service] = {}
+        self._sticky: set[str] = set()
+
+    def count(self, service: str, name: str, has_failed: bool, is_rejected: bool) -> None:
+        """Count a request."""
+        traffic = self._new[service][name]
+        traffic.requests += 1
+        traffic.failures += has_failed
+        traffic.rejections += is_rejected
+
+    def count_latency(self, service: str, name: str, seconds: float) -> None:
+        """Count the duration of a successful response."""
+        latencies = self._new[service][name].latencies
+        bucket = bisect_left(t.LATENCY_BOUNDS_SECONDS, seconds)
+        while len(latencies) <= bucket:
+            latencies.append(0)
+        latencies[bucket] += 1
+
+    def on_sticky(self, service: str) -> None:
+        """Note that a service has a client that stays with one instance."""
+        self._sticky.add(service)
+
+    def update(self, rollouts: Sequence[t.RolloutService], now: float) -> None:
+        """Take the current list of services that have canaries, and refresh ``published``."""
+        by_name = {each.name: each for each in rollouts}
+        for name in self._new:
+            if name not in self._services:
+                self._services[name] = _Service(now)
+        for name, service in list(self._services.items()):
+            service.update(self._new.pop(name, {}), by_name.get(name), now)
+            if service.is_idle:
+                del self._services[name]
+                self._sticky.discard(name)
+        entries = (entry for each in self._services.values() for entry in each.published.items())
+        self.published = dict(islice(entries, PUBLISHED_MAX))
+        self.sticky = sorted(self._sticky.intersection(by_name))
+
+    async def follow(self, transport: Failover[Any], on_changed: Callable[[], None]) -> None:
+        """Poll the cluster for the services that have canaries, until canceled."""
+        request = t.RolloutServicesRequest(SERVICES)
+        rollouts: list[t.RolloutService] = []
+        while True:
+            try:
+                rollouts = (await transport.invoke(calls.ROLLOUT_SERVICES, request)).services
+                self.is_supported = True
+            except KvError as error:
+                if not is_transient(error):
+                    rollouts, self.is_supported = [], False
+            before = self.published
+            self.update(rollouts, transport.clock())
+            if self.published != before:
+                on_changed()
+            await asyncio.sleep(POLL_SECONDS if self.is_supported else UNSUPPORTED_POLL_SECONDS)

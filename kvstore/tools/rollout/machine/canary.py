@@ -1,0 +1,230 @@
+"""The state of one canary, from its reports and its health.
+
+::
+
+                 runs the                passes its first          fails a check,
+                 candidates              health check              or is ejected
+    LOADING ───────────────▶ STARTING ──────────────────▶ SERVING ───────────────▶ FAILING
+     │   ▲                                                    ▲                       │
+     ▼   │ gets its turn, or a new worker                     └────── recovers ───────┘
+    QUEUED
+
+    any phase ── its report disappears ──▶ EXITED after a planned exit, and otherwise MISSING
+
+A rejection or a crash is harmful in any phase. So is too much time in LOADING, STARTING, FAILING or
+MISSING. Time in STARTING and FAILING has a separate, longer bound while stable instances fail too.
+"""
+
+from __future__ import annotations
+
+import enum
+import math
+from collections.abc import Sequence
+from typing import NamedTuple
+
+import kvstore.types as t
+from kvstore.tools.rollout.machine import timing
+from kvstore.tools.rollout.machine.findings import Doubt, Finding, Harm
+
+
+class Phase(enum.Enum):
+    """The position of a canary in the diagram above."""
+
+    LOADING = enum.auto()
+    QUEUED = enum.auto()
+    STARTING = enum.auto()
+    SERVING = enum.auto()
+    FAILING = enum.auto()
+    MISSING = enum.auto()
+    EXITED = enum.auto()
+
+
+class Tick(NamedTuple):
+    """The circumstances of one observation.
+
+    Attributes:
+        seconds: The time since the previous one.
+        is_recovering: Whether leases may have expired because of an outage.
+    """
+
+    rollout: t.Rollout
+    now: float
+    seconds: float
+    is_recovering: bool
+
+
+class Peers(enum.Enum):
+    """The health of the stable instances of a canary's service."""
+
+    NONE = enum.auto()
+    PASSING = enum.auto()
+    FAILING = enum.auto()
+
+
+class Ejection(enum.Enum):
+    """The traffic's account of why gateways have ejected a canary."""
+
+    UNEXPLAINED = enum.auto()
+    EXPLAINED = enum.auto()
+    """Requests also fail without the change."""
+    CONFIRMED = enum.auto()
+    """Most of its latest requests have failed."""
+
+
+class CanaryState:
+    """One canary.
+
+    Args:
+        record: Its entry in the rollout's record.
+        earlier_exits: Its processes that exited without having had the change.
+
+    Attributes:
+        report: Its latest report, which outlives it.
+        is_confirmed: Whether it has reported on the current version of the record.
+        serving_since: When it began to serve with the candidates, or infinity.
+    """
+
+    def __init__(self, record: t.Canary, earlier_exits: Sequence[t.InstanceReport]) -> None:
+        self.record = record
+        self.phase = Phase.LOADING
+        self.report = t.InstanceReport(record.id, record.name)
+        self.is_confirmed = False
+        self.serving_since = math.inf
+        self._earlier_exits = {process for each in earlier_exits for process in each.processes}
+        self._processes: set[str] | None = None
+        self._is_stopping = False
+        self._has_passed = False
+        self._was_failing = record.before is not None and record.before.is_failing
+        self._is_ejection_excused = False
+        self._unconfirmed_seconds = self._unhealthy_seconds = self._shared_seconds = 0.0
+
+    @property
+    def has_run(self) -> bool:
+        """Whether it has had a process. Its last worker may have exited before it was chosen."""
+        return self._processes is not None or self._is_stopping
+
+    def warm_at(self, signal: str) -> float:
+        """Return when a signal begins to count against it."""
+        is_cold = self.report.reload == t.RELOAD_RESTART or self.record.leftover is not None
+        return self.serving_since + (timing.WARM_UP_SECONDS[signal] if is_cold else 0)
+
+    # --- Reports ----------------------------------------------------------------------------------
+
+    def on_exits(self, exits: Sequence[t.InstanceReport]) -> Finding | None:
+        """Take the last reports of its processes that have exited."""
+        for each in exits:
+            if each.error and each.processes[0] not in self._earlier_exits:
+                harm = Harm.CRASHED if each.crashed else Harm.REJECTED
+                return Finding(harm, [each.label], report=each)
+            self._is_stopping |= not each.workers and not each.error
+            if self._processes is not None:
+                self._processes.difference_update(each.processes)
+        return None
+
+    def on_absent(self, tick: Tick, *, has_namesake: bool) -> Finding | None:
+        """Note that it has no report, although another process may have one under its name."""
+        self.is_confirmed = False
+        if self._is_stopping or self.report.recycling:
+            self.phase = Phase.EXITED
+            return None
+        was_missing, self.phase = self.phase is Phase.MISSING, Phase.MISSING
+        if has_namesake:
+            return Finding(Harm.RESTARTED, [self.record.name])
+        if was_missing and not tick.is_recovering:
+            return Finding(Harm.DIED, [self.record.name])
+        return None
+
+    def on_report(self, report: t.InstanceReport, tick: Tick) -> Finding | None:
+        """Take its current report."""
+        rollout, self.report = tick.rollout, report
+        is_current = report.has(rollout.id) and report.revision >= rollout.revision
+        self.is_confirmed = is_current and not report.is_waiting
+        if not report.runs(rollout.id):
+            self.phase = Phase.QUEUED if self._is_queued else Phase.LOADING
+        elif self.phase not in (Phase.SERVING, Phase.FAILING):
+            self.phase = Phase.SERVING if rollout.no_health else Phase.STARTING
+        if report.turn == t.TURN_DOWN:
+            self.serving_since, self._has_passed = math.inf, False
+
+        lost = (self._processes or set()).difference(report.processes)
+        if self.has_run or report.rollout or not report.recycling:
+            self._processes = set(report.processes)
+        if report.error and report.has(rollout.id):
+            return Finding(Harm.REJECTED, [report.label], report=report)
+        # A main process may kill its workers when it shuts down.
+        if lost and not (self._is_stopping or tick.is_recovering):
+            return Finding(Harm.PROCESS_DIED, [report.label])
+        return None
+
+    def await_confirmation(self, tick: Tick) -> Finding | None:
+        """Count the time for which the step has waited for it."""
+        if self.is_confirmed:
+            self._unconfirmed_seconds = 0.0
+        elif not self._is_queued:
+            self._unconfirmed_seconds += tick.seconds
+        timeout = tick.rollout.timeout_ms / 1000
+        if self._unconfirmed_seconds >= timeout and not tick.is_recovering:
+            return Finding(Harm.NOT_CONFIRMED, [self.record.name], seconds=timeout)
+        return None
+
+    @property
+    def _is_queued(self) -> bool:
+        return self.report.is_waiting or self.report.recycling
+
+    # --- Health -----------------------------------------------------------------------------------
+
+    def judge_health(self, peers: Peers, ejection: Ejection, tick: Tick) -> Finding | None:
+        """Compare its health with that of the stable instances."""
+        if self.phase not in (Phase.STARTING, Phase.SERVING, Phase.FAILING):
+            return None
+        symptom = self._symptom(ejection, tick.now)
+        if symptom is None:
+            if self.phase is Phase.STARTING:
+                self._unhealthy_seconds = 0.0
+            self.phase, self.serving_since = Phase.SERVING, min(self.serving_since, tick.now)
+            return None
+        if self._has_passed or symptom is Harm.NOT_READY:
+            self.phase = Phase.FAILING
+            limit = 0.0 if peers is Peers.NONE else timing.UNHEALTHY_SECONDS
+        else:
+            self.phase, self.serving_since = Phase.STARTING, math.inf
+            limit = math.inf if tick.is_recovering else timing.first_pass_seconds(tick.rollout)
+        if peers is Peers.FAILING:
+            return self._await_peers(tick)
+        self._unhealthy_seconds += tick.seconds
+        cause = symptom if self._unhealthy_seconds >= limit else Doubt.UNHEALTHY
+        return Finding(cause, [self.report.label], report=self.report)
+
+    def _await_peers(self, tick: Tick) -> Finding:
+        self._unhealthy_seconds = 0.0
+        self._shared_seconds += tick.seconds
+        patience = timing.patience_seconds(tick.rollout)
+        is_lasting = self._shared_seconds >= patience
+        cause = Doubt.LASTING_SHARED_FAILURE if is_lasting else Doubt.SHARED_FAILURE
+        return Finding(cause, [self.report.label], seconds=patience)
+
+    def _symptom(self, ejection: Ejection, now: float) -> Harm | None:
+        """Follow the gateways' view of it, and return the problem that is new with the change."""
+        state = self.report.health.state if self.report.health else ""
+        self._has_passed |= state in (t.HEALTH_PASSING, t.HEALTH_EJECTED)
+        if state == t.HEALTH_PASSING:
+            self._was_failing = self._is_ejection_excused = False
+        if self.report.unready:
+            return Harm.NOT_READY
+        if self._was_failing:
+            return None
+        if state == t.HEALTH_FAILING:
+            return Harm.FAILS_HEALTH_CHECK
+        if state == t.HEALTH_STARTING and not self._has_passed:
+            return Harm.NEVER_PASSED
+        if state == t.HEALTH_EJECTED and self._is_to_blame(ejection, now):
+            return Harm.EJECTED
+        return None
+
+    def _is_to_blame(self, ejection: Ejection, now: float) -> bool:
+        """Judge an ejection. It lasts for 30 seconds or more, so it may outlive its excuse."""
+        self.serving_since = min(self.serving_since, now)
+        if ejection is Ejection.EXPLAINED or now < self.warm_at(t.SIGNAL_ERRORS):
+            self._is_ejection_excused, self._unhealthy_seconds = True, 0.0
+            return False
+        return ejection is Ejection.CONFIRMED or not self._is_ejection_excused

@@ -1,0 +1,76 @@
+"""Turns the gateways' running totals into the traffic of periods that all instances share."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final
+
+import kvstore.types as t
+from kvstore.tools.rollout.machine.comparison import Counts
+
+RECENT_SECONDS: Final = 10.0
+"""The recent part of a period is between one and two times this long."""
+
+_NO_TRAFFIC: Final = t.Traffic()
+
+
+class Ledger:
+    """A service's traffic since this driver first saw it.
+
+    The gateways' totals fall when a process leaves, and jump when it returns. The ledger adds only
+    the differences between two listings from the same processes, so its own totals never do.
+
+    Attributes:
+        totals: Replaced and never changed, so that a period can keep it as its starting point.
+        before: The traffic before the rollout.
+    """
+
+    def __init__(self) -> None:
+        self.totals: Counts = {}
+        self.before: dict[str, t.Traffic] = {}
+        self._listed: dict[str, tuple[int, t.Traffic]] = {}
+
+    def add(self, instances: Iterable[t.InstanceReport]) -> None:
+        """Take a listing."""
+        totals, previous, self._listed = dict(self.totals), self._listed, {}
+        for each in instances:
+            name, health = each.registration, each.health
+            if health is None or health.traffic is None:
+                continue
+            self._listed[name] = health.source, health.traffic
+            self.before[name] = health.earlier_traffic or _NO_TRAFFIC
+            source, traffic = previous.get(name, self._listed[name])
+            if source == health.source and (new := health.traffic - traffic).is_valid:
+                totals[name] = self.totals.get(name, _NO_TRAFFIC) + new
+        self.totals = totals
+
+
+class Period:
+    """The time since a moment, and its recent part, in which a long bake dilutes nothing.
+
+    Attributes:
+        includes_warm_up: Whether a canary looked worse in it while warming up.
+    """
+
+    def __init__(self, ledger: Ledger, now: float) -> None:
+        self.began = self._marked_at = now
+        self.includes_warm_up = False
+        self._ledger = ledger
+        self._start = self._recent_start = self._mark = ledger.totals
+
+    def advance(self, now: float) -> None:
+        """Move the recent part forward."""
+        if now >= self._marked_at + RECENT_SECONDS:
+            self._recent_start, self._mark, self._marked_at = self._mark, self._ledger.totals, now
+
+    def whole(self) -> Counts:
+        """Return the traffic of the whole period."""
+        return self._since(self._start)
+
+    def recent(self) -> Counts:
+        """Return the traffic of the recent part."""
+        return self._since(self._recent_start)
+
+    def _since(self, start: Counts) -> Counts:
+        totals = self._ledger.totals
+        return {name: each - start.get(name, _NO_TRAFFIC) for name, each in totals.items()}

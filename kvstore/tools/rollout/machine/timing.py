@@ -1,0 +1,36 @@
+"""The time limits of a rollout."""
+
+from typing import Final
+
+import kvstore.types as t
+
+RECOVERY_SECONDS: Final = 15.0
+"""How long after an outage or election canaries and gateways may still be reconnecting."""
+CHECK_INTERVAL_SECONDS: Final = 10.0
+LAG_SECONDS: Final = 2.0
+"""How long a request takes to appear in the gateways' counts."""
+WARM_UP_SECONDS: Final = {
+    t.SIGNAL_ERRORS: 5.0 + LAG_SECONDS,
+    t.SIGNAL_REJECTIONS: 5.0 + LAG_SECONDS,
+    t.SIGNAL_LATENCY: 30.0 + LAG_SECONDS,
+}
+"""How long a signal does not count against a canary that has restarted."""
+UNHEALTHY_SECONDS: Final = 8.0
+"""How long a canary may be unhealthy alone. The checks of stable instances run at other moments,
+5 seconds apart by default, so they may not show a shared failure yet.
+"""
+FIRST_PASS_SECONDS_MIN: Final = 15.0
+PATIENCE_BAKES: Final = 4
+PATIENCE_SECONDS_MIN: Final = 60.0
+PATIENCE_SECONDS_MAX: Final = 600.0
+
+
+def first_pass_seconds(rollout: t.Rollout) -> float:
+    """Return how long a canary may take to pass its first health check."""
+    return min(max(rollout.bake_ms / 1000, FIRST_PASS_SECONDS_MIN), rollout.timeout_ms / 1000)
+
+
+def patience_seconds(rollout: t.Rollout) -> float:
+    """Return how long a step waits for more evidence, or for the end of a shared failure."""
+    seconds = PATIENCE_BAKES * rollout.bake_ms / 1000
+    return min(max(seconds, PATIENCE_SECONDS_MIN), PATIENCE_SECONDS_MAX)

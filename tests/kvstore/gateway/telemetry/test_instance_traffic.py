@@ -1,0 +1,71 @@
+"""Tests for the traffic that gateways publish during a rollout."""
+
+from __future__ import annotations
+
+import pytest
+
+from kvstore import types as t
+from kvstore.gateway.telemetry.instance_traffic import PUBLISHED_MAX, InstanceTraffic, Published
+
+KEY = "services/shop/a"
+FIRST = t.RolloutService("shop", started=1, updated=1)
+
+
+class Worker:
+    def __init__(self) -> None:
+        self.traffic, self.now = InstanceTraffic(), 0
+
+    def send(self, seconds: int, *listed: t.RolloutService, fails: bool = False) -> list[Published]:
+        """Count 20 requests per second, and return each second's publication."""
+        published = []
+        for _ in range(seconds):
+            for _ in range(20):
+                self.traffic.count("shop", "a", fails, is_rejected=False)
+            self.now += 1
+            self.traffic.update(listed, self.now)
+            published.append(self.traffic.published)
+        return published
+
+
+def test_service_is_published_only_during_its_rollout() -> None:
+    worker = Worker()
+    worker.traffic.on_sticky("shop")
+    assert not any(worker.send(5, t.RolloutService("other")))
+    assert worker.send(1, FIRST, fails=True) == [{KEY: (t.Traffic(20, 20), t.Traffic(100))}]
+    assert worker.traffic.sticky == ["shop"]
+    assert (worker.send(1, fails=True), worker.traffic.sticky) == ([{}], [])
+
+
+def test_long_step_is_published_less_often() -> None:
+    published = list(map(str, Worker().send(1200, FIRST)))
+    assert (len(set(published[:100])), len(set(published[-91:]))) == (100, 10)
+
+
+@pytest.mark.parametrize(
+    ("follows_rollback", "pause", "has_failures"),
+    [(True, 0, False), (True, 30, False), (True, 70, True), (False, 0, True)],
+)
+def test_past_omits_a_rollout_that_was_just_withdrawn(
+    follows_rollback: bool, pause: int, has_failures: bool
+) -> None:
+    worker = Worker()
+    worker.send(20)
+    worker.send(20, FIRST, fails=True)
+    worker.send(pause, fails=True)
+    [published] = worker.send(1, t.RolloutService("shop", 2, 2, follows_rollback))
+    assert bool(published[KEY][1].failures) == has_failures
+
+
+def test_large_fleets_are_sampled_and_idle_ones_forgotten() -> None:
+    traffic = InstanceTraffic()
+    services = [t.RolloutService(f"s{number}", canaries=["99"]) for number in range(11)]
+    for service in services:
+        for number in range(300):
+            traffic.count(service.name, str(number), has_failed=False, is_rejected=False)
+    traffic.update(services, 0)
+    assert len(traffic.published) == PUBLISHED_MAX
+    assert sum("/s0/" in key for key in traffic.published) == 1 + t.COUNTED_CANARIES_MAX
+    assert "services/s0/99" in traffic.published
+    for now in (300, 600):
+        traffic.update([], now)
+    assert not traffic._services

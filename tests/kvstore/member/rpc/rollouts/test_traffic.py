@@ -1,0 +1,126 @@
+"""The member's part in judging by traffic: the services to count, their sums, and the options."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+import msgspec
+import pytest
+
+from kvstore import types as t
+from kvstore.client.recipes.gateway_status import Gateway
+from kvstore.errors import KvError
+from tests.kvstore.member.api.rest_client import RestClient
+from tests.kvstore.member.rpc.keyring import READ, add_user, enable, log_in
+from tests.kvstore.member.rpc.rollouts.support import (
+    ended,
+    planned,
+    report,
+    start,
+    status,
+    target_all,
+    update,
+    upgraded,
+)
+from tests.kvstore.tools.rollout.test_driver import running
+from tests.support.cluster import Cluster
+from tests.support.scenario import scenario
+from tests.support.upgrades import run_upgraded
+
+KEY = "services/shop/a"
+CHANGE = {b"shop/rps": b"2"}
+
+
+@scenario(size=1)
+async def test_gateways_learn_the_readable_services_that_have_canaries(cluster: Cluster) -> None:
+    host = await upgraded(cluster)
+    await add_user(host, "gateway", (READ, b"services/shop/", b"services/shop0"))
+    root, gateway = await enable(host), await log_in(host, "gateway")
+
+    async def listed() -> list[tuple[str, bool, list[str]]]:
+        request = t.RolloutServicesRequest(b"services/")
+        services = (await host.call("rollout_services", request, gateway)).services
+        return [(each.name, each.follows_rollback, each.canaries) for each in services]
+
+    canaries = [
+        t.Canary("1", "a", registration=KEY),
+        t.Canary("2", "b", registration="services/x/b"),
+    ]
+    for is_retry in (False, True):
+        await start(host, planned(host, CHANGE), root)
+        assert await listed() == []
+        await update(host, t.RolloutAction.STEP, root, step=1, canaries=canaries)
+        assert await listed() == [("shop", is_retry, ["a"])]
+        assert (await update(host, t.RolloutAction.ABORT, root)).exposed == ["a", "b"]
+        assert await listed() == []
+
+
+@scenario(size=1)
+async def test_counts_are_summed_over_all_processes_unless_one_is_old(cluster: Cluster) -> None:
+    host = await upgraded(cluster)
+    await host.put(KEY.encode(), b"host:80")
+    await report(host, service="shop")
+    lease = (await host.grant(60)).ID
+
+    async def publish(name: bytes, **fields: Any) -> t.InstanceHealth:
+        record = Gateway(revisions={"services/": 100}, counts_errors=True, **fields)
+        await host.put(b"gateway/members/" + name, msgspec.json.encode(record), lease=lease)
+        return (await status(host)).instances[0].health or t.InstanceHealth()
+
+    traffic = {KEY: (t.Traffic(4, 2, 1, [1]), t.Traffic(9))}
+    first = await publish(b"g/1", traffic=traffic, counts_traffic=True, unhealthy=[KEY])
+    both = await publish(b"h/1", traffic=traffic, counts_traffic=True)
+    assert (both.traffic, both.earlier_traffic) == (t.Traffic(8, 4, 2, [2]), t.Traffic(18))
+    assert first.source != both.source
+    assert (first.state, both.state) == (t.HEALTH_FAILING, t.HEALTH_PASSING)
+    assert (await publish(b"old/1")).traffic is None
+
+
+@scenario(size=1)
+async def test_record_warns_before_the_commit_unless_traffic_is_required(cluster: Cluster) -> None:
+    async with running(cluster, 2) as fleet:
+        host, driving = cluster[0], await fleet.begin(b"2")
+        await cluster.wait(lambda: any("step 2" in line for line in fleet.lines))
+        [current] = (await status(host)).rollouts
+        assert (current.in_progress, [current.unjudged]) == (True, fleet.warnings)
+        assert (await driving).verdict == "inconclusive"
+
+        body = {"changes": [{"key": "shop/rps", "value": "3"}], "bake_ms": 0}
+        options = {"ignore": ["latency"], "require_traffic": True}
+        rest = RestClient(host)
+        started = await rest("POST", "/v1/rollouts/shop/", json.dumps(body | options).encode())
+        assert started.json | options == started.json
+        result = await ended(host)
+        assert (result.state_name, result.verdict) == ("rolled_back", "inconclusive")
+        assert result.reason.endswith("(no registration is known), and --require-traffic is set")
+
+
+@scenario(size=1)
+async def test_invalid_options_and_older_commands_are_rejected(cluster: Cluster) -> None:
+    host = await upgraded(cluster)
+    invalid: dict[str, dict[str, Any]] = {
+        "unknown signal 'speed'": {"ignore": ["speed"]},
+        "at least one signal": {"ignore": list(t.SIGNALS)},
+        "cannot be used with --no-health": {"require_traffic": True, "no_health": True},
+    }
+    for message, options in invalid.items():
+        with pytest.raises(KvError, match=message):
+            await start(host, planned(host, CHANGE, **options))
+    await start(host, planned(host, CHANGE, require_traffic=True))
+    with pytest.raises(KvError, match="upgrade the kvstore command"):
+        await target_all(host)
+    with pytest.raises(KvError, match="verdict must be one of"):
+        await target_all(host, verdict="fine")
+
+
+@pytest.mark.parametrize("options", [{"ignore": ["latency"]}, {"require_traffic": True}], ids=str)
+def test_older_member_never_drops_an_option_silently(options: dict[str, Any]) -> None:
+    async def check(cluster: Cluster) -> None:
+        host = await cluster.wait_leader()
+        with pytest.raises(KvError, match="only from state format 7"):
+            await start(host, planned(host, CHANGE, **options))
+
+    run_upgraded(check, 6, size=1)
+    with pytest.raises(KvError, match="this member is too old"):
+        t.check_supported(t.Rollout(**options), t.Rollout())

@@ -1,0 +1,90 @@
+"""A scripted service for the state machine, with exact counts and one observation per second."""
+
+from __future__ import annotations
+
+import math
+from typing import Any
+
+from msgspec.structs import replace
+
+from kvstore import types as t
+from kvstore.tools.rollout import messages
+from kvstore.tools.rollout.machine.effects import (
+    Commit,
+    Observation,
+    RollBack,
+    Wait,
+    Warn,
+    WriteStep,
+)
+from kvstore.tools.rollout.machine.state import State
+from kvstore.tools.rollout.machine.steps import step
+
+IDLE = t.Traffic()
+GOOD = t.Traffic(10, latencies=[10])
+FAILING = t.Traffic(10, failures=10)
+REJECTING = t.Traffic(10, rejections=10)
+SLOW = t.Traffic(10, latencies=[0] * 10 + [10])
+
+
+class Script:
+    """A rollout with one step, whose canary is ``a``.
+
+    Attributes:
+        health: The gateways' view of each instance, by name.
+        ending: ``committed``, the reason for the rollback, or empty.
+    """
+
+    def __init__(self, names: str = "abc", reload: str = t.RELOAD_LIVE, **options: Any) -> None:
+        canary = t.Canary("a", "a", registration="services/shop/a")
+        rollout = t.Rollout(id="1", steps=["1"], bake_ms=10_000, timeout_ms=60_000, step=1)
+        self.rollout = replace(rollout, canaries=[canary], **options)
+        past = t.Traffic(200, latencies=[200])
+        self.health = {
+            name: t.InstanceHealth(t.HEALTH_PASSING, True, traffic=IDLE, earlier_traffic=past)
+            for name in names
+        }
+        self.now = 0
+        self.ending = self.warning = ""
+        self._reload = reload
+        self._state = State(self.rollout)
+        self._observe()
+
+    def run(self, seconds: float = math.inf, usual: t.Traffic = GOOD, **own: t.Traffic) -> str:
+        """Give each instance some traffic every second, and return the ending so far."""
+        until = min(self.now + seconds, 10_000)
+        while self.now < until and not self.ending:
+            self.now += 1
+            for name, health in self.health.items():
+                if health.traffic is not None:
+                    health.traffic += own.get(name, usual)
+            self._observe()
+        return self.ending
+
+    def _observe(self) -> None:
+        reports = [
+            t.InstanceReport(
+                name,
+                name,
+                applied_revision=1,
+                rollout="1" if name == "a" else "",
+                reload=self._reload,
+                registration=f"services/shop/{name}",
+                health=replace(health),
+            )
+            for name, health in self.health.items()
+        ]
+        status = t.RolloutStatusResponse(instances=reports)
+        while not self.ending:
+            for effect in step(self._state, Observation(self.rollout, status), self.now):
+                match effect:
+                    case Wait():
+                        return
+                    case WriteStep(canaries=canaries):
+                        self.rollout.canaries = canaries
+                    case Warn(findings):
+                        self.warning = messages.unjudged(findings)
+                    case RollBack(findings):
+                        self.ending = messages.rollback_reason(findings)
+                    case Commit():
+                        self.ending = "committed"
