@@ -366,6 +366,27 @@ def test_history_and_menu_show_requests_and_endings(shop: Shop) -> None:
     expect(page.get_by_role("dialog")).to_contain_text("requests are ignored. No check runs")
 
 
+def test_verdict_and_its_options_are_shown_before_the_commit(shop: Shop) -> None:
+    prefix, driver = shop.prefix.encode(), "0" * 8
+    change = t.RolloutChange(prefix + b"rps", t.CURRENT_REVISION, value=b"300")
+    rollout = t.Rollout(prefix, driver, [change], ["1"], 1000, 1000, ignore=["latency"])
+    shop.root.call(calls.ROLLOUT_START, t.RolloutStartRequest(rollout))
+    step = t.RolloutUpdateRequest(prefix, rollout.id, t.RolloutAction.STEP, driver, step=1)
+    step.verdict, step.waiting, step.unjudged = "inconclusive", MARKUP, "not judged by traffic"
+    shop.root.call(calls.ROLLOUT_UPDATE, step)
+    page = shop.open("bob", "instances")
+    card = page.get_by_role("region", name="Rollout to")
+    expected = f"Verdict so far: inconclusive; {MARKUP}Warning: not judged by traffic"
+    expect(card).to_contain_text("Ignored: latency.")
+    expect(card).to_contain_text(expected)
+    go(page, f"rollouts/{shop.prefix}")
+    expect(page.get_by_role("main")).to_contain_text(expected)
+    step.action, step.verdict = t.RolloutAction.ROLL_BACK, "harmful"
+    shop.root.call(calls.ROLLOUT_UPDATE, step)
+    expect(page.get_by_role("main")).to_contain_text("Verdict: harmful")
+    assert faults(page) == []
+
+
 def test_minimum_bake_time_is_set_and_offered(shop: Shop) -> None:
     shop.require()
     page = shop.open("root", "policies", "?do=edit")

@@ -12,6 +12,7 @@ import { canAccessPrefix } from "./prefix.js";
 import { effectOn, headline } from "./rollout_notice.js";
 
 const SECONDS_MAX = 30 * 86400;
+const SIGNALS = ["errors", "rejections", "latency"];
 const LABELS = { direct: "Write directly", rollout: "Start a rollout", emergency: "Emergency: write directly and bypass the policy" };
 
 function durationField(name, secondsMin) {
@@ -35,11 +36,15 @@ export class WriteMethod {
   #bake = durationField("bake", 0);
   #timeout = durationField("timeout", 1);
   #noHealth = h("input", { name: "no-health", type: "checkbox" });
+  #ignored = SIGNALS.map((signal) => h("input", { name: "ignore", value: signal, type: "checkbox" }));
+  #requireTraffic = h("input", { name: "require-traffic", type: "checkbox" });
   #about = h("p.quiet");
   #settings = h(
     "fieldset.rollout-settings",
     { "aria-label": "Rollout settings" },
     h("div", {}, h("label", {}, "Steps", this.#steps), h("label", {}, "Bake", this.#bake), h("label", {}, "Timeout", this.#timeout)),
+    h("label.inline", {}, this.#requireTraffic, "Roll back if there is too little traffic to judge"),
+    this.#ignored.map((input) => h("label.inline", {}, input, `Ignore ${input.value}`)),
     h("label.inline", {}, this.#noHealth, "Ignore the canaries’ health checks and failed requests"),
     this.#about,
   );
@@ -91,7 +96,15 @@ export class WriteMethod {
   /** Return the settings of the rollout, for `startRollout`. */
   settings() {
     const milliseconds = (input) => Math.round(parseDuration(input.value) * 1000);
-    return { steps: this.#steps.value.split(",").map((step) => step.trim()), bake_ms: milliseconds(this.#bake), timeout_ms: milliseconds(this.#timeout), ...(this.#noHealth.checked && { no_health: true }) };
+    const ignore = this.#ignored.filter(({ checked }) => checked).map(({ value }) => value);
+    return {
+      steps: this.#steps.value.split(",").map((step) => step.trim()),
+      bake_ms: milliseconds(this.#bake),
+      timeout_ms: milliseconds(this.#timeout),
+      ...(this.#noHealth.checked && { no_health: true }),
+      ...(ignore.length > 0 && { ignore }),
+      ...(this.#requireTraffic.checked && { require_traffic: true }),
+    };
   }
 
   #warning(rollout) {

@@ -18,7 +18,11 @@ const REASON_LENGTH_MAX = 200;
 
 const nameOf = (rollout) => prefixName(bytesField(rollout, "prefix"));
 
-export const healthNote = ({ no_health: isIgnored }) => (isIgnored ? " Health checks and failed requests are ignored." : "");
+/** Describe the options that change how canaries are judged. */
+export function healthNote({ no_health: isIgnored, ignore, require_traffic: isRequired }) {
+  if (isIgnored) return " Health checks and failed requests are ignored.";
+  return (ignore.length ? ` Ignored: ${ignore.join(", ")}.` : "") + (isRequired ? " Too little traffic rolls it back." : "");
+}
 
 export const hasNoSteps = ({ steps }) => steps[0] === "none";
 

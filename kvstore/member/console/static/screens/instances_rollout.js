@@ -49,7 +49,7 @@ export class RolloutCard {
     const live = new Map(instances.map((instance) => [instance.id, instance]));
     const states = rollout.canaries.map(({ id }) => (live.has(id) ? progressOf(live.get(id), rollout) : "not reporting"));
     const signature = JSON.stringify([rollout.state, rollout.revision, states]);
-    if (signature !== this.signature) fill(this.progress, steps(rollout), canaryCounts(rollout, states), unjudged(rollout), hold(rollout));
+    if (signature !== this.signature) fill(this.progress, steps(rollout), canaryCounts(rollout, states), verdict(rollout), hold(rollout));
     this.signature = signature;
   }
 
@@ -62,7 +62,16 @@ export class RolloutCard {
 
 export const approval = ({ approved_by: user }) => (user ? h("span.quiet", {}, ` (approved by ${printable(user)})`) : null);
 
-const unjudged = ({ unjudged: text }) => (text ? h("p.warning", {}, `Warning: ${printable(text)}`) : null);
+/** Show the verdict, why the bake is extended, and which canaries were not judged. */
+function verdict({ state, verdict: name, waiting, unjudged }) {
+  const label = state in RESULTS ? "Verdict" : "Verdict so far";
+  return h(
+    "div",
+    {},
+    name ? h("p", {}, `${label}: `, h("strong", {}, name), waiting ? `; ${printable(waiting)}` : "") : null,
+    unjudged ? h("p.warning", {}, `Warning: ${printable(unjudged)}`) : null,
+  );
+}
 
 function hold({ state }) {
   const [title, text] = HOLDS[state] ?? [];
@@ -103,7 +112,7 @@ export function endedRow(rollout) {
       [
         h(`span.lamp.${tone}`, {}, h("span", {}, rollout.state === "committed" ? `${result} as revision ${count(revision)}` : result + endedBy(rollout))),
         reason ? h("pre.reason", {}, reason, isQuoted ? "" : `: ${rejection.error}`) : null,
-        unjudged(rollout),
+        verdict(rollout),
       ],
       [author(rollout), approval(rollout)],
       relativeTime(rollout.time),
