@@ -1,0 +1,73 @@
+"""Seeds of each kind of the traffic simulation, and planted bugs that it must notice."""
+
+from __future__ import annotations
+
+from typing import Any
+from unittest import mock
+
+import pytest
+
+from kvstore import types as t
+from kvstore.tools.rollout.machine import comparison, evidence, steps
+from kvstore.tools.rollout.machine.canary import CanaryState
+from tests.sim.mutants.planting import Mutant, Original, mutant
+from tests.sim.traffic.plan import KINDS
+from tests.sim.traffic.score import Score, broken_promise
+from tests.sim.traffic.world import run
+from tests.support.length import only_long, only_search
+
+
+@pytest.mark.parametrize("seeds", [1, *only_long([8]), *only_search([200])])
+@pytest.mark.parametrize("kind", KINDS)
+def test_verdicts_are_right(kind: str, seeds: int) -> None:
+    score = Score(kind, seeds)
+    assert score.is_acceptable, score.failures
+
+
+def test_idle_service_commits_after_the_bake_time() -> None:
+    result = run("background", 1, rate=1e-9, restarts=False, steps=("100%",))
+    assert (result.ended.state, result.warned_in_time) == (t.RolloutState.COMMITTED, True)
+    assert result.seconds < result.plan.bake_seconds + 3
+
+
+@mutant("containment", steps._extend_after_outage)
+def bake_ends_during_an_outage(*_: Any) -> None:
+    """A step passes before the gateways can report what happened."""
+
+
+@mutant("progress", CanaryState.warm_at)
+def warm_up_counts(_: Original, self: CanaryState, _signal: str) -> float:
+    """A canary is judged from its first request after a restart."""
+    return self.serving_since
+
+
+@mutant("containment", comparison._outliers)
+def sick_instance_is_a_reference(*_: Any) -> list[str]:
+    """All stable instances are added up."""
+    return []
+
+
+def is_found(kind: str, checker: str) -> bool:
+    return any(broken_promise(run(kind, seed)) == checker for seed in range(1, 40))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("bug", "kind"),
+    [
+        (bake_ends_during_an_outage, "during-outage"),
+        (warm_up_counts, "warm-up"),
+        (sick_instance_is_a_reference, "beside-sick"),
+    ],
+)
+def test_planted_bug_is_found(bug: Mutant, kind: str) -> None:
+    with bug.planted():
+        assert is_found(kind, bug.checker)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("factor", [1000, 0.001])
+def test_wrong_threshold_for_enough_traffic_is_found(factor: float) -> None:
+    threshold = comparison.HEALTHY_REQUESTS_MIN * factor
+    with mock.patch.object(evidence, "HEALTHY_REQUESTS_MIN", threshold):
+        assert is_found("background", "outcome")
