@@ -77,8 +77,9 @@ def move_aside(folder: Path) -> Path:
 def with_endpoints(path: Path, endpoints: Sequence[str]) -> bytes:
     """Return a client configuration with other endpoints, and the rest of its text unchanged."""
     text = decode_text(path.read_bytes(), str(path))
-    settings = yaml.compose(text, yaml.SafeLoader).value
-    key, value = next(pair for pair in settings if pair[0].value.lower() == "endpoints")
+    settings = yaml.compose(text, yaml.SafeLoader)
+    assert settings is not None, "the client has already read its endpoints from this file"
+    key, value = next(pair for pair in settings.value if pair[0].value.lower() == "endpoints")
     if isinstance(value, yaml.SequenceNode) and not value.flow_style:
         # A block sequence ends only at the next setting, after any comments.
         value = value.value[-1]

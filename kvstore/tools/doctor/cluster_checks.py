@@ -56,7 +56,7 @@ def problems(cluster: ClusterHealth, client: ClientView | None = None) -> tuple[
         cluster: The health report. It has no members if none responded.
         client: The client's own observations, if any.
     """
-    result = [*_of_cluster(cluster)]
+    result = [*_single_voter(cluster, client), *_of_cluster(cluster)]
     for member in cluster.members:
         result += check_member(cluster, member)
     if client is not None:
@@ -127,6 +127,24 @@ def _majority(cluster: ClusterHealth) -> Iterator[Problem]:
             command="kvstore endpoint health --cluster",
             runbook="docs/runbooks/members.md#etcdmembersdown",
         )
+
+
+def _single_voter(cluster: ClusterHealth, client: ClientView | None) -> Iterator[Problem]:
+    voters = [member for member in cluster.members if member.votes]
+    # A cluster that was created with one member is meant to have one, and so may a restored one,
+    # unless the client still lists other endpoints.
+    if len(voters) != 1 or not voters[0].is_restored:
+        return
+    expects_more = client is not None and any(each.error for each in client.endpoints)
+    yield Problem(
+        id="single-voter",
+        severity="warning" if expects_more else "info",
+        title=f"Only one voter remains: if {voters[0].display_name} fails, the cluster stops",
+        advice="Add any lost members again, one at a time. In a cluster that 'kvstore init' did "
+        "not create, use 'kvstore member add NAME --peer-urls=URL --promote'.",
+        command="kvstore init member DIR NAME=HOST --replace NAME",
+        runbook="docs/operations/recovery.md#recovering-from-a-surviving-member",
+    )
 
 
 def _alarms(cluster: ClusterHealth) -> Iterator[Problem]:

@@ -18,12 +18,11 @@ _GENERATED_CA: Final = "CN=kvstore CA "
 
 
 def setup_warnings(cluster: ClusterHealth) -> tuple[Problem, ...]:
-    """Warn about missing redundancy, protection, backups or compaction, and differing settings."""
+    """Warn about missing protection, backups or compaction, and differing settings."""
     members = [member for member in cluster.members if member.up_seconds is not None]
     if not members:
         return ()
     return (
-        *_single_voter(cluster),
         *exposure_warnings(members),
         *_no_backup(cluster, members),
         *_no_compaction(members),
@@ -31,21 +30,6 @@ def setup_warnings(cluster: ClusterHealth) -> tuple[Problem, ...]:
         *encryption_warnings(members),
         *_unfinished_ca_rotation(members),
     )
-
-
-def _single_voter(cluster: ClusterHealth) -> Iterator[Problem]:
-    voters = [member for member in cluster.members if member.votes]
-    # A cluster that was created with one member is meant to have one.
-    if len(voters) == 1 and voters[0].is_restored:
-        yield warning(
-            id="single-voter",
-            title=f"Only one voter remains, {voters[0].display_name}, so any failure stops the "
-            "cluster",
-            advice="Add the lost members again, one at a time. In a cluster that 'kvstore init' "
-            "did not create, use 'kvstore member add NAME --peer-urls=URL --promote'.",
-            command="kvstore init member DIR NAME=HOST --replace NAME",
-            runbook="docs/operations/membership.md#changing-the-members",
-        )
 
 
 def _unfinished_ca_rotation(members: list[MemberHealth]) -> Iterator[Problem]:

@@ -85,7 +85,7 @@ def find_lost(
                 f"member remove {old.ID:x}'"
             )
         elif old.isReplica != new.is_replica:
-            # After the removal, only the command line tells a second run the role.
+            # After the removal, a second run knows the role only from its command line.
             fix = "is a read replica; pass" if old.isReplica else "is not a read replica; omit"
             raise ConfigError(f"member {old_name} {fix} --replica. Nothing was changed")
         else:

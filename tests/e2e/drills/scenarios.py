@@ -25,7 +25,12 @@ RECOVERY: Final = "operations/recovery.md"
 UPGRADES: Final = "operations/upgrades.md"
 
 
-def wait_refusal(machine: Machine, reason: str) -> None:
+def wait_output(machine: Machine, text: str) -> None:
+    """Wait until the unit's latest process has printed this text."""
+    wait_for(text, lambda: text in machine.output(), READY_SECONDS)
+
+
+def wait_failure(machine: Machine, reason: str) -> None:
     """Wait until the unit has failed for this reason."""
     wait_for(reason, lambda: machine.failures and reason in machine.journal(), READY_SECONDS)
 
@@ -40,7 +45,7 @@ def lost_disk(site: Site) -> None:
         n2 = site.machines["n2"]
         n2.lose_disk()
         n2.boot()
-        wait_refusal(n2, "is known to its cluster")
+        wait_failure(n2, "is known to its cluster")
         assert "'kvstore member replace n2'" in site.first_advice("quorum-at-risk")
         site.operator.follow(MEMBERSHIP, "Replacing a member that lost its disk")
 
@@ -54,7 +59,7 @@ def dead_machine(site: Site) -> None:
         n3.systemctl("start")
         site.operator.run(["sed -i '\\,^listen,s,0.3:,0.4:,' /etc/kvstore/kvstore.yaml # on n4"])
         n4.boot()
-        wait_refusal(n4, "is a copy")
+        wait_failure(n4, "is a copy")
         n4.lose_disk()
         assert not n3.failures
 
@@ -81,28 +86,31 @@ def lost_majority(site: Site) -> None:
         n3.lose_disk()
         n1.cut_power()
         n2.boot()
-        wait_for("a blank log", lambda: "log at index 0" in n2.output(), READY_SECONDS)
+        wait_output(n2, "log at index 0")
         n1.boot()
-        wait_refusal(n2, "its log is empty")
+        wait_failure(n2, "its log is empty")
         n3.boot()
-        wait_refusal(n3, "is known to its cluster")
+        wait_failure(n3, "is known to its cluster")
         assert "'kvstore recover'" in site.first_advice("quorum-lost")
         n1.cut_power()
         for machine in (n2, n3):
-            wait_refusal(machine, "an earlier start found that the cluster exists")
+            wait_failure(machine, "an earlier start found that the cluster exists")
         _recover(site)
 
 
 def lost_majority_with_the_survivor_down(site: Site) -> None:
     """No reinstalled machine ever learns of the cluster."""
     with site.in_production():
+        site.operator.follow("operations/machines.md", "Prevent an empty cluster")
         n1, n2, n3 = site.founders
         n1.cut_power()
         n2.lose_disk()
         n3.lose_disk()
         assert "'kvstore recover'" in site.first_advice("no-endpoint")
         n2.boot()
-        wait_for("a blank log", lambda: "log at index 0" in n2.output(), READY_SECONDS)
+        n3.boot()
+        for machine in (n2, n3):
+            wait_output(machine, "none of the other members")
         _recover(site)
 
 
@@ -116,7 +124,7 @@ def restore(site: Site) -> None:
         _, copy, [command], _ = blocks(RECOVERY, "Restoring")
         site.operator.run([*copy, re.sub(r"--data-dir=\S+|, n2 and n3", "", command)])
         site.founders[0].boot()
-        wait_refusal(site.founders[0], "would create an empty cluster")
+        wait_failure(site.founders[0], "would create an empty cluster")
         site.operator.follow(RECOVERY, "Restoring")
 
 
@@ -138,7 +146,7 @@ def expired_certificates(site: Site) -> None:
         for machine in site.founders[1:]:
             machine.cut_power()
             machine.boot()
-        wait_for("a failure", lambda: "expired" in site.founders[1].output(), READY_SECONDS)
+        wait_output(site.founders[1], "certificate has expired")
         assert has_expired()
         site.operator.run(commands)
 

@@ -33,7 +33,6 @@ class Report(msgspec.Struct):
     """The output of ``kvstore doctor -w json``."""
 
     problems: list[Problem]
-    warnings: list[Problem]
     members: list[MemberHealth]
 
 
@@ -82,8 +81,7 @@ class Site:
         """Wait until ``doctor`` puts this finding first, and return its advice and command."""
 
         def poll() -> Problem | None:
-            report = self._doctor()
-            first = [*report.problems, *report.warnings][:1]
+            first = self._doctor().problems[:1]
             return next((each for each in first if each.id == problem_id), None)
 
         first = wait_for(f"doctor begins with {problem_id}", poll, READY_SECONDS, interval=1.0)

@@ -508,7 +508,7 @@ class HttpNetwork:
             elif rejection != OUTDATED_INTRODUCTION:
                 self._log_peer_error(member, f"connection rejected: {rejection}", logging.ERROR)
             removed = not foreign and self._receiver.was_removed(member)
-            headers = (removed_header(member),) if removed else ()
+            headers: tuple[str, ...] = (removed_header(member),) if removed else ()
             own = self._receiver.introduction()
             if own.replace_me and handshake.headers.get("kvstore-to") == f"{self._member_id:x}":
                 headers = (*headers, *introduction_headers(own))

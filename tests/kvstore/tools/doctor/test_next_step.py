@@ -5,13 +5,13 @@ import pytest
 from kvstore.member.node.startup.join import REPLACE
 from kvstore.tools.doctor.cluster_checks import problems
 from kvstore.tools.doctor.models import Certificate, ClientView, ClusterHealth, EndpointStatus
-from kvstore.tools.doctor.setup_warnings import setup_warnings
 from tests.kvstore.tools.doctor.test_cluster_checks import (
     BAD_CERTIFICATE,
     a_cluster,
     a_member,
     down,
     failing,
+    reported,
 )
 
 
@@ -46,5 +46,8 @@ def test_full_disk_is_not_fixed_by_deleting_keys():
 
 def test_only_a_recovered_single_voter_is_reported():
     recovered = a_member(1, is_restored=True)
-    assert [each.id for each in setup_warnings(a_cluster(recovered, count=1))] == ["single-voter"]
-    assert setup_warnings(a_cluster(recovered)) == setup_warnings(a_cluster(count=1)) == ()
+    alone = a_cluster(recovered, count=1)
+    assert reported(alone) == [("single-voter", "info", "")]
+    endpoints = EndpointStatus(url="https://n1"), EndpointStatus(url="https://n2", error="down")
+    assert reported(alone, ClientView(endpoints=endpoints))[0] == ("single-voter", "warning", "")
+    assert problems(a_cluster(recovered)) == problems(a_cluster(count=1)) == ()
