@@ -110,6 +110,7 @@ from kvstore.types import (
     RevisionsRequest,
     Rollout,
     RolloutChange,
+    RolloutServicesRequest,
     RolloutStartRequest,
     RolloutStatusRequest,
     RolloutUpdateRequest,
