@@ -109,7 +109,7 @@ def test_proxies_without_a_gateway(tmp_path: Path) -> None:
         ("kubernetes.yaml", r'sleep, "(\d+)"'),
     ],
 )
-def test_recipes_drain_as_long_as_the_guide_says(recipe: str, limit: str) -> None:
+def test_recipes_drain_as_long_as_the_guide_requires(recipe: str, limit: str) -> None:
     (seconds,) = re.findall(r"--min-drain (\d+)s", blocks("Register the instances")[0])
     text = (DEPLOY / "services" / recipe).read_text()
     assert f"--min-drain={seconds}s" in text

@@ -158,8 +158,7 @@ class InstanceGroup:
 
     def __init__(self, states: Sequence[InstanceState]) -> None:
         self._states = states
-        weights = [state.instance.weight for state in states]
-        self._bounds = list(accumulate(weights if any(weights) else [1] * len(weights)))
+        self._bounds = _weight_bounds(states)
         self._preferred: dict[int, InstanceState] = {}
         """The first instance in the ranking, by affinity."""
 
@@ -192,7 +191,11 @@ class InstanceGroup:
         untried = self._candidates(now, tried)
         if tried:
             untried = [state for state in untried if not state.is_down] or untried
-        return untried[int(draw * len(untried))] if untried else None
+        if not untried:
+            return None
+        # The leading digits selected the unusable instance, so they would select its neighbor.
+        bounds = _weight_bounds(untried)
+        return untried[bisect_right(bounds, draw * 251 % 1 * bounds[-1])]
 
     def choose_sticky(
         self, now: float, affinity: int, tried: Collection[InstanceState]
@@ -378,6 +381,11 @@ class LoadBalancer:
         for protocol in self._http2.protocols:
             protocol.flush()
             protocol.abort()
+
+
+def _weight_bounds(states: Sequence[InstanceState]) -> list[int]:
+    weights = [state.instance.weight for state in states]
+    return list(accumulate(weights if any(weights) else [1] * len(weights)))
 
 
 def _pools(

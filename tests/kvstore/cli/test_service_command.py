@@ -207,7 +207,7 @@ def test_gateways_that_do_not_drain_in_time_are_named(run, db, ran):
     "command", ["leave {} web a", "drain {} web a", "register {} --name=web --address=a:2 serve"]
 )
 def test_minimum_drain_outlasts_the_timeout(run, db, monkeypatch, command):
-    draining = []
+    draining: list[object] = []
 
     async def pause(_transport, _seconds):
         draining.extend(each for each in db.instances("web") if each.draining)

@@ -193,3 +193,12 @@ async def test_sticky_retry_goes_where_the_client_would_move():
     group, tried = balancer.group(three), (balancer.of(three[0]),)
     retried = [group.choose_sticky(0.0, affinity, tried) for affinity in range(3000)]
     assert [state.instance.name for state in retried if state] == _pinned(three[1:])
+
+
+async def test_share_of_an_ejected_instance_is_spread_by_weight():
+    balancer = LoadBalancer()
+    instances = instance("1", weight=3), instance("2"), instance("3", weight=4)
+    heavy, light, ejected = map(balancer.of, instances)
+    ejected.ejected_until = EJECTION_SECONDS
+    counts = Counter(balancer.group(instances).choose(1.0, n / 10_000, ()) for n in range(10_000))
+    assert (round(counts[heavy], -2), round(counts[light], -2)) == (7500, 2500)
