@@ -1,6 +1,5 @@
 """Certificate verification for collectors and issuers, by the same rules as for members."""
 
-import functools
 import ssl
 
 
@@ -16,9 +15,8 @@ def verifying_context() -> ssl.SSLContext:
     return context
 
 
-@functools.cache
 def system_context() -> ssl.SSLContext:
-    """Return the shared client context that trusts the system's CAs."""
+    """Create a client context that trusts the system's CAs. This reads files."""
     context = verifying_context()
     context.load_default_certs()
     return context
