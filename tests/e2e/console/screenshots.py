@@ -87,14 +87,15 @@ def start_rollouts(cluster: Cluster) -> None:
 def take_screenshots(page: Page, cluster: Cluster, folder: Path) -> None:
     """Write ``console-NAME.png`` for each screen that the guides show."""
 
-    def capture(name: str, *texts: str) -> None:
-        for text in texts:
+    def capture(name: str, *expected: str) -> None:
+        for text in expected:
             expect(page.locator("body")).to_contain_text(text, timeout=60_000)
         page.mouse.move(0, 0)
         page.screenshot(path=folder / f"console-{name}.png", full_page=True, animations="disabled")
 
+    follower = cluster.followers()[-1]
     populate(cluster)
-    page.set_viewport_size({"width": 1200, "height": 700})
+    page.set_viewport_size({"width": 1200, "height": 800})
     page.goto(f"{cluster.urls[0]}/ui/#/key/{SHOP}limits/rps")
     log_in(page, "root")
     page.locator(".versions summary").first.click()
@@ -114,7 +115,7 @@ def take_screenshots(page: Page, cluster: Cluster, folder: Path) -> None:
     go(page, f"instances/{SHOP}")
     capture("instances", "canary, confirmed")
 
-    next(each for each in cluster.followers() if each is not cluster.members[0]).kill()
+    follower.kill()
     go(page, "cluster/")
     capture("cluster", "unreachable")
 

@@ -62,20 +62,20 @@ def read_ini(text: str, warn: Callable[[str], None]) -> Table:
 def _statements(text: str) -> Iterator[tuple[int, list[str]]]:
     """Yield each header or assignment with its line number. Deeper lines continue a value."""
     lines: list[str] = []
-    start = start_indent = blanks = 0
+    start = start_indent = empty_lines = 0
     for number, line in enumerate(text.split("\n"), start=1):
         content = line.strip()
         if not content:
-            blanks += 1
+            empty_lines += 1
         elif not content.startswith((";", "#")):
             indent = len(line) - len(line.lstrip())
             if lines and indent > start_indent and not lines[0].startswith("["):
-                lines += [""] * blanks + [content]
+                lines += [""] * empty_lines + [content]
             else:
                 if lines:
                     yield start, lines
                 lines, start, start_indent = [content], number, indent
-            blanks = 0
+            empty_lines = 0
     if lines:
         yield start, lines
 

@@ -7,7 +7,6 @@ import { nameOf } from "./listing.js";
 import { session } from "./session.js";
 import { kvPath } from "./store.js";
 
-const CHECK_MS = 5000;
 const TYPE = /^[a-z]*/;
 
 export const typeIn = (hint = "") => TYPE.exec(hint)[0];
@@ -29,18 +28,6 @@ export const hintOf = ({ hint = "", type = "" }) => (session.current.has_hints ?
 export async function readType({ key, modRevision }) {
   const { versions } = await fetchJson("GET", kvPath(key, { history: true, revision: modRevision - 1, limit: 1 }));
   return versions[0]?.type ?? "";
-}
-
-/** Return the node's warning if a value does not fit a key's type; otherwise an empty string. */
-export async function typeWarning(key, value, signal) {
-  const limited = AbortSignal.any([signal, AbortSignal.timeout(CHECK_MS)]);
-  try {
-    const json = { puts: [{ key: toBase64(key), value: toBase64(value) }], types_only: true };
-    const { warnings = [] } = await fetchJson("POST", "/v3/policy/validate", { json, signal: limited, reads: true });
-    return warnings.join(" ");
-  } catch (error) {
-    return `the value's type was not checked: ${error.message}`;
-  }
 }
 
 /**

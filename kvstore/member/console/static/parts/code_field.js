@@ -1,4 +1,4 @@
-// A text area with line numbers, which can mark the lines that have errors.
+// A <textarea> with line numbers, which can mark the lines that have errors.
 
 import { fill, h } from "../lib/dom.js";
 

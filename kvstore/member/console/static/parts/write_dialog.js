@@ -14,13 +14,14 @@ import { WriteMethod } from "./write_method.js";
  * @param {object} options `title`; `content`; `label` names a direct write; `danger`; `message`: a `messageField`;
  *     `policies`; `signal`; `range`: the prefix, if a direct write deletes all of it; `onlyIfNeeded`: skip the dialog
  *     if there is no warning and no choice; `onRollout` is called before leaving the screen; `planned`: the node has
- *     planned the change and reported its consequences, and `planned.start` rolls it out to `planned.prefix`
+ *     planned the change and reported its consequences, and `planned.start` rolls it out to `planned.prefix`;
+ *     `check`: a pending `typeCheck`
  * @returns {Promise<{message, emergency}|null>} the options of a direct write; null if the caller must not write
  */
-export async function confirmWrite(entries, { title, content, label, danger = false, message, policies, signal, range, onlyIfNeeded, onRollout, planned }) {
+export async function confirmWrite(entries, { title, content, label, danger = false, message, policies, signal, range, onlyIfNeeded, onRollout, planned, check }) {
   const method = new WriteMethod(entries, { policies, range, onChange: showChoice });
   const effects = consequences(planned ? null : range ? prefixDeletion(range) : keyChanges(entries));
-  const warned = Promise.all([effects.warned, method.check().finally(showChoice)]).then((each) => each.includes(true));
+  const warned = Promise.all([effects.warned, check?.warned, method.check().finally(showChoice)]).then((each) => each.includes(true));
   const text = h("span");
   const start = planned?.start ?? ((settings, options) => startRollout(method.prefix, entries, settings, options));
   const id = newRolloutId();
@@ -46,7 +47,7 @@ export async function confirmWrite(entries, { title, content, label, danger = fa
     if (signal.aborted || document.querySelector("dialog[open]")) return null;
     danger ||= await warned;
   }
-  const chosen = showDialog(title, [effects.element, content, method.element, message.element], [{ text, run, danger }], "Cancel", onlyIfNeeded ? null : warned);
+  const chosen = showDialog(title, [effects.element, check?.element, content, method.element, message.element], [{ text, run, danger }], "Cancel", onlyIfNeeded ? null : warned);
   showChoice();
   if (!danger) message.input.focus();
   const write = await chosen;

@@ -3,7 +3,7 @@
 import { bytesOf, equal, printable } from "../lib/bytes.js";
 import { fill, h } from "../lib/dom.js";
 import { count } from "../lib/format.js";
-import { hintOf, typeChange, typeIn, typeWarning } from "../lib/hints.js";
+import { hintOf, typeChange, typeIn } from "../lib/hints.js";
 import { ApiError } from "../lib/http.js";
 import { pathTo } from "../lib/level.js";
 import { Policies } from "../lib/policies.js";
@@ -22,6 +22,7 @@ import { updateCountdowns } from "../parts/countdown.js";
 import { updateRelativeTimes } from "../parts/relative_time.js";
 import { revisionError } from "../parts/revision_error.js";
 import { mask, revealable } from "../parts/secret.js";
+import { typeCheck } from "../parts/type_check.js";
 import { download, showValue } from "../parts/value.js";
 import { valueDiff } from "../parts/value_diff.js";
 import { spanningWarning } from "../parts/violations.js";
@@ -238,20 +239,20 @@ class KeyScreen {
     const [{ value }, hint] = [version, hintOf(version)];
     // A type marker takes precedence over the restored hint.
     const keepsType = latest && (hint === undefined || (latest.type ?? "") !== typeIn(latest.hint));
-    const warning = keepsType ? await typeWarning(this.key, value, this.signal) : latest && typeChange(latest.type, version.type);
-    if (this.signal.aborted || document.querySelector("dialog[open]")) return;
+    const check = keepsType ? typeCheck(this.key, value) : null;
+    const warning = latest && !keepsType && typeChange(latest.type, version.type);
     const content = [warning ? warningBox([warning]) : null, this.#diff(item?.value ?? null, value)];
-    const direct = await this.#confirm("Restore this value?", content, "Restore", value, hint);
+    const direct = await this.#confirm("Restore this value?", content, "Restore", value, { hint, check });
     if (direct) await this.#write(value, item, { ...direct, hint }, "Restored");
   }
 
   /** Confirm writing a value, or deleting the key if it is null. See `confirmWrite` for the result. */
-  #confirm(title, text, label, value, hint) {
+  #confirm(title, text, label, value, { hint, check } = {}) {
     const { key, item, policies, signal } = this;
     const message = messageField(policies.requiresMessage(key));
     const content = [text, spanningWarning([{ key, value, hint }], policies, signal)];
     const entry = { key, before: item && { revision: item.modRevision }, after: value && { value, hint } };
-    return confirmWrite([entry], { title, content, label, danger: !value, message, policies, signal });
+    return confirmWrite([entry], { title, content, label, danger: !value, message, policies, signal, check });
   }
 
   /** Write only if the key still matches what the user saw. */

@@ -5,13 +5,13 @@ import { fill, h } from "../lib/dom.js";
 import { count, plural } from "../lib/format.js";
 import { formatJson } from "../lib/json.js";
 import { replace } from "../lib/guarded_write.js";
-import { typeWarning } from "../lib/hints.js";
 import { confirm } from "../parts/dialog.js";
 import { restoreLineEndings, toLf } from "../parts/line_endings.js";
 import { messageField } from "../parts/message_field.js";
-import { errorBox, notify, warningBox } from "../parts/notice.js";
+import { errorBox, notify } from "../parts/notice.js";
 import { revealable } from "../parts/secret.js";
 import { TextField } from "../parts/text_field.js";
+import { typeCheck } from "../parts/type_check.js";
 import { describeValue, formatOf, fromHex, hexText, showValue } from "../parts/value.js";
 import { valueDiff } from "../parts/value_diff.js";
 import { spanningWarning } from "../parts/violations.js";
@@ -220,15 +220,13 @@ export class Editor {
   }
 
   /** Show the diff, and ask for a message and confirmation. See `confirmWrite` for the result. */
-  async #confirmSave(value) {
+  #confirmSave(value) {
     const { key, item, message, policies, signal } = this;
     const entries = [{ key, before: item && { revision: item.modRevision }, after: { value } }];
     const options = { title: `Save ${printable(key)}?`, label: "Save", message, policies, signal, onRollout: () => this.done(this.newest) };
     if (!item) return message.input.reportValidity() && confirmWrite(entries, { ...options, content: valueDiff(null, value), onlyIfNeeded: true });
     const lease = item.lease === "0" ? null : h("p.quiet", {}, "The key stays attached to its lease and expires with it.");
-    const warning = await typeWarning(key, value, signal);
-    if (signal.aborted || !this.element.isConnected || document.querySelector("dialog[open]")) return null;
-    return confirmWrite(entries, { ...options, content: [warning ? warningBox([warning]) : null, valueDiff(item.value, value), lease, spanningWarning([{ key, value }], policies, signal)] });
+    return confirmWrite(entries, { ...options, check: typeCheck(key, value), content: [valueDiff(item.value, value), lease, spanningWarning([{ key, value }], policies, signal)] });
   }
 
   async #store(value, direct) {

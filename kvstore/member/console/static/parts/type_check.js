@@ -1,0 +1,28 @@
+// The warning that a new value does not fit its key's type.
+
+import { toBase64 } from "../lib/bytes.js";
+import { fill, h } from "../lib/dom.js";
+import { attemptOnce } from "../lib/http.js";
+import { warningBox } from "./notice.js";
+
+const CHECK_MS = 8000;
+
+/**
+ * Ask the node whether a value fits its key's type.
+ * @returns {{element, warned}} as for `consequences`
+ */
+export function typeCheck(key, value) {
+  const element = h("div", { "aria-live": "polite" });
+  const json = { puts: [{ key: toBase64(key), value: toBase64(value) }], types_only: true };
+  const warned = attemptOnce("POST", "/v3/policy/validate", { json, timeoutMs: CHECK_MS }).then(
+    ({ warnings = [] }) => {
+      fill(element, warningBox(warnings));
+      return warnings.length > 0;
+    },
+    (error) => {
+      fill(element, h("p.quiet", {}, `The value's type was not checked: ${error.message}`));
+      return false;
+    },
+  );
+  return { element, warned };
+}
