@@ -48,7 +48,7 @@ def encode_document(document: Mapping[str, Any], name: str, tick: _Tick = lambda
     return bytes(body)
 
 
-def variable_texts(document: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
+def variable_values(document: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
     """Yield the relative key and the text of each variable that the format ``env`` has."""
     for path, value in _leaves(document, (), lambda: None, in_lists=False):
         yield "/".join(map(str, path)), _text(value)

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Mapping, Sequence
+from functools import lru_cache
 from typing import Final, NamedTuple
 
 HINT_LENGTH_MAX: Final = 1024
@@ -19,6 +20,8 @@ _HINT: Final = re.compile(
     r"(boolean|json|null|number|string|)"
     r"(?::([0-9A-Za-z]*)(?::([0-9]{1,7}(?:,[0-9]{1,7})*|)(:dotted)?)?)?"
 )
+_CACHED_MAX: Final = 8192
+"""A document is rebuilt after each change, with mostly the same hints."""
 _AFTER_ALL_RANKS: Final = "~"
 
 
@@ -39,13 +42,16 @@ class Hint(NamedTuple):
     slashes: tuple[int, ...] = ()
     dotted: bool = False
 
-    @classmethod
-    def decode(cls, text: str) -> Hint:
+    @staticmethod
+    @lru_cache(_CACHED_MAX)
+    def decode(text: str) -> Hint:
         """Parse a hint, ignoring the parts that a newer version may have appended."""
         match = _HINT.match(text)
         assert match is not None, "every part is optional"
         kind, rank, slashes, dotted = match.groups("")
-        return cls(kind, rank, tuple(map(int, slashes.split(","))) if slashes else (), bool(dotted))
+        return Hint(
+            kind, rank, tuple(map(int, slashes.split(","))) if slashes else (), bool(dotted)
+        )
 
     def encode(self) -> str:
         """Return the stored form, which is empty if every field is."""

@@ -12,7 +12,7 @@ A marker takes precedence over its key's hint, because older clients still write
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from kvstore.util.hints import NO_HINT, Hint
@@ -51,11 +51,6 @@ def marker_of(key: bytes, value: bytes = b"") -> TypeMarker | None:
     if value or not key.endswith(b"/") or not (match := _MARKER.fullmatch(key)):
         return None
     return TypeMarker(match[1] + match[2], match[3].decode())
-
-
-def kinds_of(items: Iterable[tuple[bytes, bytes]]) -> dict[bytes, str]:
-    """Return the kind of each key that has a marker among some keys and values."""
-    return dict(filter(None, (marker_of(key, value) for key, value in items if not value)))
 
 
 def folded(

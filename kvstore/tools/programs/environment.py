@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from kvstore.client.models import quote_key
 from kvstore.client.recipes.config_feed import ConfigView
 from kvstore.tools.programs.feed import Rejected, merged_keys
-from kvstore.util.document_formats import variable_texts
+from kvstore.util.document_formats import variable_values
 from kvstore.util.dotted_keys import with_one_spelling
 from kvstore.util.hints import NO_HINT
 from kvstore.util.layered_document import Layer, typed_value, with_inherited_hints
@@ -29,11 +29,11 @@ TOTAL_BYTES_MAX: Final = 1024 * 1024
 def flat_keys(view: ConfigView) -> dict[bytes, bytes]:
     """Merge a view as ``format=env`` does, where a file's null is empty. Raises ``Rejected``."""
     layers = [_expanded(Layer.of(b"", *each)) for each in view.contents()]
-    texts = [
+    converted = [
         {key: _text(value, hints.get(key, NO_HINT).kind) for key, value in values.items()}
         for _, values, hints in with_inherited_hints(with_one_spelling(layers, is_flat=True))
     ]
-    return merged_keys(replace(view, layers=tuple(texts)))
+    return merged_keys(replace(view, layers=tuple(converted)))
 
 
 def _expanded(layer: Layer) -> Layer:
@@ -42,7 +42,7 @@ def _expanded(layer: Layer) -> Layer:
         document = parse_document(whole.decode()) if (whole := layer.values.get(b"")) else None
         if not isinstance(document, dict):
             return layer
-        values = {key.encode(): text.encode() for key, text in variable_texts(document)}
+        values = {key.encode(): text.encode() for key, text in variable_values(document)}
     except ValueError as error:
         reason = "it is not UTF-8 text" if isinstance(error, UnicodeError) else error
         raise Rejected(f"cannot read the file in the key that equals a prefix: {reason}") from None

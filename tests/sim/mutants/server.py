@@ -80,14 +80,19 @@ def late_reads_share_an_old_round(original: Original, self: Reads) -> int | None
 
 @mutant("linearizability", KvHandlers.txn)
 def compare_is_evaluated_before_proposing(
-    original: Original, self: KvHandlers, request: TxnRequest, caller: Any, reply: Any
+    original: Original,
+    self: KvHandlers,
+    request: TxnRequest,
+    caller: Any,
+    reply: Any,
+    ops_max: int = 0,
 ) -> None:
     """A transaction whose compares fail locally returns immediately, without first catching up
     with the acknowledged writes (etcd evaluates compares at apply time).
     """
     failure_branch = self._failing(request, 0)
     if failure_branch is None:
-        original(self, request, caller, reply)
+        original(self, request, caller, reply, ops_max)
     else:
         self._txn_here(failure_branch, caller, reply, original=request)
 

@@ -17,8 +17,8 @@ _HEADER_BYTES_MAX: Final = 600
 
 def with_warnings(response: HttpResponse, warnings: Sequence[str]) -> HttpResponse:
     """Add a header for each warning. Characters other than printable ASCII are escaped."""
-    texts = [each.encode("unicode_escape")[:_HEADER_BYTES_MAX] for each in warnings]
-    lines = [b"%b: %b\r\n" % (WARNING.encode(), text) for text in texts]
+    escaped = [each.encode("unicode_escape")[:_HEADER_BYTES_MAX] for each in warnings]
+    lines = [b"%b: %b\r\n" % (WARNING.encode(), text) for text in escaped]
     return replace(response, head=response.head + b"".join(lines))
 
 
