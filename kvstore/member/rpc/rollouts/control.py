@@ -68,6 +68,7 @@ class RolloutControl:
         self._reader = partial(StatusReader, access, index=index, gateways=GatewayReports())
         self._kv = kv
         self._policies = policies
+        self._retrying = asyncio.Lock()
         self.audit: Callable[[t.Rollout, str, str, t.TxnResponse | KvError], None] | None = None
         """Receives each start and ending that may have been applied, with its user and address."""
 
@@ -84,42 +85,54 @@ class RolloutControl:
         self, request: t.RolloutStartRequest, caller: CallContext
     ) -> t.RolloutStartResponse:
         """Check a change as its final transaction will be checked, and store the rollout."""
-        given, backend = request.rollout or t.Rollout(), self._access.backend
-        for _ in range(ATTEMPTS_MAX):
-            identity = await self._admit(request, caller)
-            rollout = requirements.new_rollout(backend.machine, given, identity, caller)
-            rollout.cluster_id = backend.cluster_id
-            if rollout.by_leader and not given.by_leader and not request.dry_run:
-                raise KvError(
-                    Code.FAILED_PRECONDITION,
-                    "a policy requires that the leader drives this rollout; upgrade the kvstore "
-                    "command, or run it again if the policy is new",
-                )
-            self._check_size(rollout)
-            # The candidates are validated with the hints that their keys will get.
-            caller = self._with_hints(caller, rollout.changes)
-            revision = self._access.store.revision
-            for stored in await self._in_progress(rollout.prefix):
-                if (stored.rollout.prefix, stored.rollout.id) == (rollout.prefix, rollout.id):
-                    return t.RolloutStartResponse(*self._described(stored, identity))
-                requirements.check_independent(rollout, stored.rollout)
-            # The leader may have finished it before the client repeated this call.
-            if given.by_leader and (result := self._stored(RESULTS, rollout)) is not None:
-                return t.RolloutStartResponse(*self._described(result, identity))
-            for change in rollout.changes:
-                if transactions.has_changed(self._access.store, change):
-                    message = f"{text_of(change.key)} changed since the plan was made; plan again"
-                    raise KvError(Code.ABORTED, message)
-            await self._check_policies(rollout.changes, caller)
-            if rollout.by_leader:
-                await self._check_for_leader(rollout)
-            if request.dry_run:
-                preview = replace(rollout, changes=[], author=None)
-                return t.RolloutStartResponse(backend.header(), preview)
-            audit = partial(self._audit, rollout, identity.name, caller.address)
-            if await self._write(transactions.start(rollout, revision), caller, identity, audit):
-                return t.RolloutStartResponse(*self._described(self._find(rollout), identity))
+        if response := await self._try_start(request, caller):
+            return response
+        # Of concurrent starts, only one succeeds. The others take turns instead of colliding again.
+        async with self._retrying:
+            for _ in range(ATTEMPTS_MAX):
+                if response := await self._try_start(request, caller):
+                    return response
         raise _contended()
+
+    async def _try_start(
+        self, request: t.RolloutStartRequest, caller: CallContext
+    ) -> t.RolloutStartResponse | None:
+        """Start a rollout, or return None if another one started in the meantime."""
+        given, backend = request.rollout or t.Rollout(), self._access.backend
+        identity = await self._admit(request, caller)
+        rollout = requirements.new_rollout(backend.machine, given, identity, caller)
+        rollout.cluster_id = backend.cluster_id
+        if rollout.by_leader and not given.by_leader and not request.dry_run:
+            raise KvError(
+                Code.FAILED_PRECONDITION,
+                "a policy requires that the leader drives this rollout; upgrade the kvstore "
+                "command, or run it again if the policy is new",
+            )
+        self._check_size(rollout)
+        # The candidates are validated with the hints that their keys will get.
+        caller = self._with_hints(caller, rollout.changes)
+        revision = self._access.store.revision
+        for stored in await self._in_progress(rollout.prefix):
+            if (stored.rollout.prefix, stored.rollout.id) == (rollout.prefix, rollout.id):
+                return t.RolloutStartResponse(*self._described(stored, identity))
+            requirements.check_independent(rollout, stored.rollout)
+        # The leader may have finished it before the client repeated this call.
+        if given.by_leader and (result := self._stored(RESULTS, rollout)) is not None:
+            return t.RolloutStartResponse(*self._described(result, identity))
+        for change in rollout.changes:
+            if transactions.has_changed(self._access.store, change):
+                message = f"{text_of(change.key)} changed since the plan was made; plan again"
+                raise KvError(Code.ABORTED, message)
+        await self._check_policies(rollout.changes, caller)
+        if rollout.by_leader:
+            await self._check_for_leader(rollout)
+        if request.dry_run:
+            preview = replace(rollout, changes=[], author=None)
+            return t.RolloutStartResponse(backend.header(), preview)
+        audit = partial(self._audit, rollout, identity.name, caller.address)
+        if await self._write(transactions.start(rollout, revision), caller, identity, audit):
+            return t.RolloutStartResponse(*self._described(self._find(rollout), identity))
+        return None
 
     async def update(
         self, request: t.RolloutUpdateRequest, caller: CallContext

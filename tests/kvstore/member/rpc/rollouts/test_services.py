@@ -67,6 +67,13 @@ async def test_teams_share_a_folder_but_not_keys(cluster: Cluster) -> None:
 
 
 @scenario(size=1)
+async def test_many_services_start_rollouts_at_the_same_moment(cluster: Cluster) -> None:
+    host, prefixes = await upgraded(cluster), [b"%d/" % number for number in range(20)]
+    await asyncio.gather(*(start(host, planned(host, {p + b"a": b"1"}, p)) for p in prefixes))
+    assert len((await status(host)).rollouts) == len(prefixes)
+
+
+@scenario(size=1)
 async def test_other_service_holds_no_turn(cluster: Cluster) -> None:
     host = await upgraded(cluster)
     for name in ("mail-1", "mail-2"):
