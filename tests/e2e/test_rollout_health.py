@@ -1,4 +1,4 @@
-"""Rollouts that real gateways judge, also together with processes of version 0.3.0."""
+"""Rollouts that real gateways judge, also together with processes of earlier versions."""
 
 from __future__ import annotations
 
@@ -41,11 +41,11 @@ def free_address() -> str:
 
 
 class Fleet:
-    """Processes of this version or of 0.3.0."""
+    """Processes of this version or of an earlier commit."""
 
-    def __init__(self, url: str, directory: Path, stack: contextlib.ExitStack) -> None:
+    def __init__(self, url: str, directory: Path, stack: contextlib.ExitStack, commit: str) -> None:
         self.url, self._directory, self._stack = url, directory, stack
-        self._former = source_of("55abdc3f", directory / "former")
+        self._former = source_of(commit, directory / "former")
 
     def start(self, *arguments: str, is_old: bool = False) -> subprocess.Popen[str]:
         source = {"PYTHONSAFEPATH": "1", "PYTHONPATH": str(self._former)} if is_old else {}
@@ -109,12 +109,14 @@ class Fleet:
 
 
 @pytest.fixture
-def fleet(new_cluster: ClusterMaker, tmp_path: Path) -> Iterator[Fleet]:
+def fleet(
+    new_cluster: ClusterMaker, tmp_path: Path, request: pytest.FixtureRequest
+) -> Iterator[Fleet]:
     url = new_cluster(size=1).members[0].client_url
     with contextlib.ExitStack() as stack:
         with connect(url) as db:
             db.put("shop/mode", "good")
-        yield Fleet(url, tmp_path, stack)
+        yield Fleet(url, tmp_path, stack, getattr(request, "param", "55abdc3f"))
 
 
 def test_failing_requests_roll_back_unless_health_is_ignored(fleet: Fleet) -> None:
@@ -143,6 +145,15 @@ def test_program_that_reads_a_rendered_file_is_judged(fleet: Fleet, tmp_path: Pa
 
     wait_for("both instances", is_ready, WAIT_SECONDS)
     assert " on stable instances" in fleet.roll_out("bad", "--bake", "60s")
+
+
+@pytest.mark.parametrize("fleet", ["9e9facf2"], indirect=True)
+@pytest.mark.parametrize("old", ["gateway", "command"])
+def test_failing_requests_roll_back_with_0_4_0(fleet: Fleet, old: str) -> None:
+    fleet.gateway(is_old=old == "gateway")
+    fleet.serve("shop-1", is_old=True)
+    fleet.serve("shop-2", is_old=True)
+    assert " requests failed, " in fleet.roll_out("bad", "--bake", "60s", is_old=old == "command")
 
 
 def test_instances_gateways_and_commands_of_0_3_0_keep_working(fleet: Fleet) -> None:

@@ -27,7 +27,7 @@ from kvstore.client import AsyncStore
 from kvstore.client.recipes.config_feed import ConfigFeed
 from kvstore.client.recipes.gateway_status import gateways
 from kvstore.client.recipes.turns import Turns
-from kvstore.tools.rollout.api import RolloutApi, through_outage
+from kvstore.tools.rollout.api import RolloutApi
 from kvstore.tools.rollout.driver import Driver
 from tests.e2e.cluster import Cluster, free_ports
 from tests.e2e.conftest import ClusterMaker
@@ -116,6 +116,9 @@ class Service:
     def __init__(self, kind: str, db: AsyncStore, gateway: str) -> None:
         self.name, self.db, self.rng = kind, db, random.Random(f"{kind} 1")
         plan = plan_of(kind, self.rng)
+        if kind == "slow":
+            # A busy machine delays all responses, which must not hide the ratio.
+            plan = replace(plan, median_seconds=0.4, spread=0.1)
         # Three failed health checks take 15 seconds.
         bake = 25 if kind in ("unhealthy", "shared-check") else 12
         self.plan = replace(plan, size=3, rate=12, bake_seconds=bake, disturbance=(4, bake))
@@ -149,9 +152,7 @@ class Service:
         change = t.RolloutChange(prefix + b"mode", t.CURRENT_REVISION, value=value.encode())
         bake_ms = self.plan.bake_seconds * 1000
         rollout = t.Rollout(prefix, secrets.token_hex(8), [change], list(steps), bake_ms, 60_000)
-        # Like the command, retry a start that collides with the others.
-        response, _ = await through_outage(api, lambda: api.start(rollout), self.lines.append)
-        stored = response.rollout
+        stored = (await api.start(rollout)).rollout
         assert stored is not None
         return await Driver(api, stored, None, self.lines.append, self.lines.append).drive()
 

@@ -121,5 +121,5 @@ class GatewayReports:
 
 
 def _total(counts: Iterable[_Traffic]) -> t.Traffic:
-    total = sum((t.Traffic(*each) for each in counts), t.Traffic())
-    return total if total.is_valid else t.Traffic()
+    traffic = (t.Traffic(*each) for each in counts)
+    return sum((each for each in traffic if each.is_valid), t.Traffic())

@@ -10,7 +10,7 @@ import msgspec
 from tests.sim.fleet.gateways import CLIENTS, Response
 
 HARMFUL = {
-    "errors": "30% or all of the requests get 500",
+    "errors": "30% or all of the requests get 500 or 503",
     "unavailable": "every request gets 503, so gateways eject the canary",
     "hangs": "30% or all of the requests get no response",
     "breaks-off": "30% or all of the responses end after their status line",
@@ -49,7 +49,7 @@ class Plan(msgspec.Struct, frozen=True):
     Attributes:
         rate: The service's requests per second.
         share: The share of requests that a harm or an incident affects.
-        status: The status of an incident, a warm-up or a sick instance.
+        status: The status of a failing change, an incident, a warm-up or a sick instance.
         background_share: The share of requests that fail anyway, for 20 s in every 40.
         rejected_share: The share of requests that get 404 anyway.
         median_seconds: With ``spread``, the parameters of the log-normal response times.
@@ -133,11 +133,12 @@ class Behavior:
         if (is_cold and age < 15) or (kind == "shared-slowness" and elapsed >= began):
             seconds = 6 * seconds + 0.3
         is_incident = kind in ("incident", "during-incident") and began <= elapsed < ended
-        if self._is_sick or (is_cold and age < 3) or (is_incident and draw() < plan.share):
+        is_hit = (is_incident or value == BAD) and draw() < plan.share
+        if is_hit or self._is_sick or (is_cold and age < 3):
             return Response(plan.status, seconds)
         is_doomed = kind == "sticky-client" and client < CLIENTS / 10
         is_background = elapsed % 40 < 20 and draw() < plan.background_share
-        if is_doomed or is_background or (value == BAD and draw() < plan.share):
+        if is_doomed or is_background:
             return Response(500, seconds)
         usual = Response(404 if draw() < plan.rejected_share else 200, seconds)
         return self._changed(usual) if value == NEW else usual
@@ -146,7 +147,7 @@ class Behavior:
         is_hit = self._rng.random() < self._plan.share
         match self._plan.kind:
             case kind if kind in _FAILING and is_hit:
-                return usual._replace(status=500)
+                return usual._replace(status=self._plan.status)
             case "unavailable":
                 return usual._replace(status=503)
             case "hangs" if is_hit:

@@ -92,12 +92,16 @@ class Comparison:
             self._slow_bucket = _slow_bucket(stable) or max(earlier, default=0)
         self._shares = self._measure(counts)
         self.canaries = _total(self._shares, roles.canaries)
-        peers = [name for name in roles.stable if not self._is_still_sick(name)]
-        typical = _typical({name: self._shares[name] for name in peers if name in self._shares})
+        peers = {*roles.stable}.difference(filter(self._is_still_sick, self._shares))
+        typical = _typical({name: each for name, each in self._shares.items() if name in peers})
         # Sticky clients or weights may send nearly all traffic to the canaries.
         is_starved = typical.requests < min(REQUESTS_MIN, self.canaries.requests // REQUESTS_MIN)
         self.is_past = not peers or (is_starved and not typical.failures)
         self.reference = self._usual if self.is_past else typical
+
+    def has_bad_requests(self, name: str) -> bool:
+        """Return whether an instance has enough bad requests to be harmful by itself."""
+        return name in self._shares and self._shares[name].failures >= BAD_REQUESTS_MIN
 
     def figures(self, group: Collection[str]) -> Figures:
         """Return the counts that some of the canaries are judged by."""

@@ -46,6 +46,7 @@ class ServiceEvidence:
         """The instances that have been unhealthy since before the rollout."""
         self._flapping: set[str] = set()
         """The instances that were unhealthy without the change, while their peers were not."""
+        self._sources: set[str] = set()
         self._ledger = Ledger()
         self._step = Period(self._ledger, now)
         self._periods = {signal: Period(self._ledger, now) for signal in t.SIGNALS}
@@ -66,11 +67,15 @@ class ServiceEvidence:
     ) -> None:
         """Take the service's part of a listing."""
         self._instances = instances
+        self._ledger.add(instances)
+        self._sources = set()
+        if any(each.health and each.health.is_sticky for each in instances):
+            failing = {each.registration for each in instances if _is_failing(each)}
+            self._sources = self._ledger.before.keys() - failing
         self._sick -= {each.id for each in stable if _state(each) and not _is_failing(each)}
         self._stable = [each for each in stable if each.id not in self._sick]
         if self._peers() is not Peers.FAILING and self._shared_since == math.inf:
             self._flapping |= {each.id for each in stable if _is_failing(each)}
-        self._ledger.add(instances)
         for period in self._periods.values():
             period.advance(now)
 
@@ -110,7 +115,7 @@ class ServiceEvidence:
             elif canary.phase is not Phase.STARTING:
                 counted.append(canary)
         yield from old_gateways.judge_failures(tick.rollout, uncounted, self._stable)
-        reliable = [each for each in counted if each.record.id not in self._flapping] or counted
+        reliable = [each for each in counted if not self._was_flapping(each)] or counted
         for signal in t.SIGNALS:
             if reliable and signal not in tick.rollout.ignore:
                 yield from self._judge_signal(signal, reliable, tick, is_final=is_final)
@@ -123,6 +128,9 @@ class ServiceEvidence:
         failing = sum(map(_is_failing, self._stable))
         return Peers.FAILING if 2 * failing > len(self._stable) else Peers.PASSING
 
+    def _was_flapping(self, canary: CanaryState) -> bool:
+        return canary.record.id in self._flapping and canary.record.leftover is None
+
     def _explain_ejections(
         self, canaries: Sequence[CanaryState], rollout: t.Rollout
     ) -> dict[str, Ejection]:
@@ -130,7 +138,8 @@ class ServiceEvidence:
         ejected = [each for each in canaries if _state(each.report) == t.HEALTH_EJECTED]
         if not ejected:
             return {}
-        recent = self._compare(t.SIGNAL_ERRORS, self._periods[t.SIGNAL_ERRORS].recent(), canaries)
+        counts = self._periods[t.SIGNAL_ERRORS].recent()
+        recent = self._compare(t.SIGNAL_ERRORS, counts, self._roles(canaries))
         is_expected = (
             t.SIGNAL_ERRORS in rollout.ignore
             or self._peers() is Peers.FAILING
@@ -142,7 +151,7 @@ class ServiceEvidence:
             name = each.report.registration
             # Old gateways do not tell whether an ejected canary has warmed up since.
             is_unverifiable = not _is_counted(each) and each.record.leftover is None
-            if is_expected or each.record.id in self._flapping or recent.stood_out(name):
+            if is_expected or self._was_flapping(each) or recent.stood_out(name):
                 ejections[each.record.id] = Ejection.EXPLAINED
             elif is_unverifiable or recent.figures([name]).canaries.share > 1 / 2:
                 ejections[each.record.id] = Ejection.CONFIRMED
@@ -154,9 +163,9 @@ class ServiceEvidence:
         self, signal: str, canaries: Sequence[CanaryState], tick: Tick, *, is_final: bool
     ) -> Iterator[Finding]:
         period = self._period(signal, canaries, tick.now)
-        counts = period.whole()
-        whole = self._compare(signal, counts, canaries)
-        recent = self._compare(signal, period.recent(), canaries)
+        counts, roles = period.whole(), self._roles(canaries)
+        whole = self._compare(signal, counts, roles)
+        recent = self._compare(signal, period.recent(), roles)
         names = [each.record.name for each in canaries]
         is_shared = False
         if signal == t.SIGNAL_ERRORS:
@@ -167,8 +176,7 @@ class ServiceEvidence:
             for each in _differences(comparison, canaries, level, tick.now, is_shared=is_shared):
                 period.includes_warm_up |= each.cause is Doubt.WARMING_UP
                 yield each
-        keys = {each.report.registration for each in canaries}
-        requests = sum(traffic.requests for key, traffic in counts.items() if key in keys)
+        requests = sum(traffic.requests for key, traffic in counts.items() if key in roles.canaries)
         if requests < HEALTHY_REQUESTS_MIN or tick.now < period.began + timing.LAG_SECONDS:
             yield Finding(Doubt.TOO_FEW_REQUESTS if self._has_traffic(tick) else Doubt.IDLE, names)
 
@@ -182,14 +190,14 @@ class ServiceEvidence:
             self._periods[signal] = Period(self._ledger, now)
         return self._periods[signal]
 
-    def _compare(self, signal: str, counts: Counts, canaries: Sequence[CanaryState]) -> Comparison:
-        is_sticky = any(each.health and each.health.is_sticky for each in self._instances)
-        failing = {each.registration for each in self._instances if _is_failing(each)}
-        roles = Roles(
+    def _roles(self, canaries: Sequence[CanaryState]) -> Roles:
+        return Roles(
             canaries={each.report.registration for each in canaries},
             stable={each.registration for each in self._stable if each.health is not None},
-            sources=self._ledger.before.keys() - failing if is_sticky else (),
+            sources=self._sources,
         )
+
+    def _compare(self, signal: str, counts: Counts, roles: Roles) -> Comparison:
         return Comparison(signal, counts, roles, [self._ledger.before, *self._earlier[signal]])
 
     def _follow_shared_failure(
@@ -230,7 +238,9 @@ def _differences(
     """Judge the canaries together, and each alone while there are stable instances."""
     groups = [canaries]
     if len(canaries) > 1 and not comparison.is_past:
-        groups += [[each] for each in canaries]
+        groups += [
+            [each] for each in canaries if comparison.has_bad_requests(each.report.registration)
+        ]
     for group in groups:
         is_all = group is canaries
         names = {each.report.registration for each in group}

@@ -29,6 +29,7 @@ class Ledger:
         self.totals: Counts = {}
         self.before: dict[str, t.Traffic] = {}
         self._listed: dict[str, tuple[int, t.Traffic]] = {}
+        """The source and the totals of each instance in the last listing."""
 
     def add(self, instances: Iterable[t.InstanceReport]) -> None:
         """Take a listing."""
@@ -38,9 +39,11 @@ class Ledger:
             if health is None or health.traffic is None:
                 continue
             self._listed[name] = health.source, health.traffic
-            self.before[name] = health.earlier_traffic or _NO_TRAFFIC
+            if health.earlier_traffic is not None and health.earlier_traffic.requests:
+                self.before[name] = health.earlier_traffic
             source, traffic = previous.get(name, self._listed[name])
-            if source == health.source and (new := health.traffic - traffic).is_valid:
+            has_grown = source == health.source and health.traffic != traffic
+            if has_grown and (new := health.traffic - traffic).is_valid:
                 totals[name] = self.totals.get(name, _NO_TRAFFIC) + new
         self.totals = totals
 
