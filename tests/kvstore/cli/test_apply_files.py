@@ -53,8 +53,8 @@ async def test_console_uses_the_default_prefix_only_if_the_file_names_none():
         "exact": False,
     }
     parsed = await parse(b"b.json={", ".env", default_prefix="b/")
-    assert (parsed["prefix"], parsed["warnings"][0][:24]) == ("Yi8=", "b.json is not valid JSON")
+    assert (parsed["prefix"], parsed["warnings"][0][-13:]) == ("Yi8=", "rename b.json")
     with pytest.raises(KvError, match="does not name a prefix"):
         await parse(b"b=1", ".env")
     with pytest.raises(KvError, match="unknown format"):
-        await parse(b"b=1", ".env", format="ini")
+        await parse(b"b=1", ".env", format="xml")

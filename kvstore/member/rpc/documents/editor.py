@@ -122,15 +122,16 @@ class DocumentEditor:
             )
         parse = partial(parse_body, request.document, request.format, request.profile)
         async with self._turn(request.prefix):
-            body: Body | None = None
+            if self._backend.loop.time() >= deadline:
+                raise _contended()
+            body = await reader.compute(parse)
             for _ in range(ATTEMPTS_MAX):
-                if self._backend.loop.time() >= deadline:
-                    break
-                body = body or await reader.compute(parse)
                 if response := await self._attempt(reader, request, body, identity):
                     response.header = self._backend.header(response.revision)
                     return response
-        raise KvError(Code.ABORTED, "nothing was written: there are too many other writes; retry")
+                if self._backend.loop.time() >= deadline:
+                    break
+        raise _contended()
 
     async def _attempt(
         self, reader: PrefixReader, request: t.ConfigApplyRequest, body: Body, identity: Identity
@@ -203,6 +204,10 @@ class DocumentEditor:
             result = await call_async(reader.rpc.policy_validate, request, reader.caller)
             if result.violations:
                 raise BodyViolationError(result.violations, write.lines)
+
+
+def _contended() -> KvError:
+    return KvError(Code.ABORTED, "nothing was written: there are too many other writes; retry")
 
 
 def _check_format(name: str, formats: Sequence[str]) -> None:

@@ -17,7 +17,10 @@ WRITE = t.TxnRequest(success=[t.RequestOp(request_put=t.PutRequest(b"a"))])
 SINGLE = sorted(
     {(row.method, row.request) for row in CALLS if not row.shape.is_stream}, key=lambda row: row[0]
 )
-MAY = {"authenticate"} | {row.method for row in CALLS if row.is_read} - {"config_report"}
+MAY = {"authenticate"} | {row.method for row in CALLS if row.is_read} - {
+    "config_report",
+    "health_report",
+}
 
 
 class Recorder(SimpleNamespace):
@@ -45,6 +48,8 @@ def test_read_only_console_rejects_every_call_that_may_write(method, request_typ
     request = WRITE if request_type is t.TxnRequest else request_type()
     if request_type is t.AlarmRequest:
         request = t.AlarmRequest(t.AlarmAction.DEACTIVATE)
+    elif request_type is t.BatchRequest:
+        request = t.BatchRequest(success=WRITE.success)
     elif request_type is t.LogLevelRequest:
         request = t.LogLevelRequest("debug")
     elif request_type is t.UpgradeRequest:
