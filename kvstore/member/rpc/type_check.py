@@ -38,8 +38,10 @@ class TypeCheck:
 
     def may_have_type(self, replaced: t.KeyValue) -> bool:
         """Return whether the put that replaced a version needs ``check``. This is a hot path."""
-        hints = self._applier.machine.store.hints
-        return replaced.key in hints or _MAY_HAVE_MARKER(replaced.value) is not None
+        store = self._applier.machine.store
+        if replaced.key not in store.hints and not _MAY_HAVE_MARKER(replaced.value):
+            return False
+        return bool(current_type(store, replaced.key))
 
     def check(
         self, puts: Sequence[t.PutRequest], caller: CallContext, reply: Reply[list[str]]
