@@ -196,7 +196,7 @@ class KeptInstances:
         )
 
     async def _passing(self, aged: Iterable[tuple[t.KeyValue, float]]) -> list[t.KeyValue]:
-        """Return the instances that pass their checks, given how many seconds ago each vanished."""
+        """Return the instances that pass their checks, given how many seconds ago each expired."""
         now = self._now()
         for version in [each for each in self._checks if self._deadlines.get(each, now) <= now]:
             self._checks.pop(version).task.cancel()

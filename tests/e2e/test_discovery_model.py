@@ -40,8 +40,9 @@ from kvstore.gateway.discovery.health import HealthResults
 from kvstore.types import HealthReportRequest
 from tests.e2e import processes
 from tests.e2e.cluster import Cluster
+from tests.e2e.commands import kvstore
 from tests.e2e.conftest import ClusterMaker
-from tests.e2e.test_restore import kvstore, restore
+from tests.e2e.test_restore import restore
 from tests.kvstore.gateway.support import FakeInstance
 from tests.kvstore.gateway.workers import Gateways, RunningWorker, until
 
@@ -560,7 +561,13 @@ PLANTED = {
         ["drain", "outage"],
         "REST",
     ),
-    "expiries apply at once": (ExpiredInstances, "_route", lambda *_: {}, ["outage"], "uses only"),
+    "expiries apply immediately": (
+        ExpiredInstances,
+        "_route",
+        lambda *_: {},
+        ["outage"],
+        "uses only",
+    ),
     "the gateway keeps only for itself": (
         ExpiredInstances,
         "passing",

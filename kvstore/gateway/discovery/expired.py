@@ -1,7 +1,7 @@
 """Instances that a gateway keeps for a while after their keys are gone.
 
 The store's events do not tell an expiry from a deregistration. A deleted instance therefore becomes
-a candidate at once, which leaves no gap, and the gateway then asks a member why it is gone. If the
+a candidate immediately, which leaves no gap, and the gateway asks a member why it is gone. If the
 member does not know, as on etcd or after a restore, the deletion counts as an expiry if it arrived
 as the gateway caught up after an outage, the lease is gone, and the history shows no drain.
 
@@ -61,7 +61,7 @@ class _Candidate(msgspec.Struct, eq=False):
     Attributes:
         key: Its key in the routing table. That of ``item`` differs if a restore displaced it.
         revision: The gateway has seen the key's changes up to this revision.
-        follows_outage: Whether it vanished while the gateway was not following the store.
+        follows_outage: Whether it was deleted while the gateway was not following the store.
         is_failing: Whether it is only remembered, so that it still fails if it registers again.
     """
 
@@ -115,7 +115,7 @@ class ExpiredInstances:
         cache, services = self._cache, self._services()
         if self._outage != cache.outages:
             self._outage, self._written = cache.outages, set()
-        new = [*self._vanished(entries, services, is_event=is_event)]
+        new = [*self._new_candidates(entries, services, is_event=is_event)]
         self._revision = cache.revision
         if cache.is_recovering:
             self._written.update(key for key, entry in entries.items() if entry is not None)
@@ -163,7 +163,7 @@ class ExpiredInstances:
             for each in list(self._candidates.values()):
                 self._forget(each, "the gateway is stopping")
 
-    def _vanished(
+    def _new_candidates(
         self, entries: Entries, services: KnownServices, *, is_event: bool
     ) -> Iterator[_Candidate]:
         cache = self._cache
@@ -274,7 +274,7 @@ class ExpiredInstances:
                 result = await run_probe(probe, send_async)
                 state.record(is_healthy=not result.fault)
                 if result.fault and not (instance.health and state.is_healthy):
-                    # Without a response, the program has stopped, and its successor starts afresh.
+                    # Without a response, the program has stopped, and its successor may be healthy.
                     candidate.is_failing = bool(result.status)
                     return result.fault
             await asyncio.sleep(min(PROBE_SECONDS, instance.check.interval))

@@ -11,14 +11,18 @@ from kvstore.member.rpc.context import CallContext, Reply
 from kvstore.member.rpc.discovery.departures import Departures
 from kvstore.member.rpc.discovery.health_reports import store_report
 from kvstore.member.rpc.discovery.statuses import Statuses
+from kvstore.member.rpc.discovery.verdicts import Verdicts
 from kvstore.member.rpc.kv import KvHandlers
 from kvstore.member.rpc.rollouts.access import SystemAccess
 from kvstore.member.rpc.waiter import Tasks
+from kvstore.store.mvcc.key_index import size_of
 from kvstore.store.mvcc.keyrange import prefix_end
 
 INSTANCES_MAX: Final = 1000
 """The limit on a response's instances, whose statuses are computed without a pause."""
 POLL_SECONDS: Final = 0.2
+CACHED_PAGES_MAX: Final = 128
+CACHED_PAGE_BYTES_MAX: Final = 128 * 1024
 
 
 class LookupHandlers:
@@ -34,6 +38,7 @@ class LookupHandlers:
         self._kv = kv
         self._tasks = tasks
         self._subscribers: dict[Callable[[object], None], None] = {}
+        self._pages: dict[bytes, tuple[tuple[list[t.KeyValue], Verdicts], list[str]]] = {}
         self._version: object = None
         self._timer: asyncio.TimerHandle | None = None
         self._statuses = Statuses(access.backend)
@@ -51,12 +56,25 @@ class LookupHandlers:
             assert page.header is not None, "the handler sets the header"
             end = page.kvs[-1].key + b"\0" if page.more else request.range_end
             verdicts = self.verdicts(read.revision or page.header.revision, request.key, end)
-            statuses = list(map(verdicts.status_of, page.kvs))
+            statuses = self._statuses_of(page.kvs, verdicts)
             reply(t.LookupResponse(page.header, page.kvs, statuses, page.more, [*verdicts.kept]))
 
         limit = request.limit if 0 < request.limit < INSTANCES_MAX else INSTANCES_MAX
         read = t.RangeRequest(request.key, request.range_end, limit, max(request.revision, 0))
         self._kv.range(read, caller, on_read)
+
+    def _statuses_of(self, items: list[t.KeyValue], verdicts: Verdicts) -> list[str]:
+        """Return a page's statuses. Polls repeat pages, whose records compare by identity."""
+        first = items[0].key if items else b""
+        cached = self._pages.get(first)
+        if cached is not None and cached[0] == (items, verdicts):
+            return cached[1]
+        statuses = list(map(verdicts.status_of, items))
+        if len(self._pages) >= CACHED_PAGES_MAX:
+            self._pages.clear()
+        if size_of(items) <= CACHED_PAGE_BYTES_MAX:
+            self._pages[first] = (list(items), verdicts), statuses
+        return statuses
 
     def health_report(
         self,
@@ -79,7 +97,7 @@ class LookupHandlers:
         await self._access.admit_current(request, caller)
         if len(request.missing) > t.KEPT_MAX:
             raise KvError(
-                Code.INVALID_ARGUMENT, f"ask about at most {t.KEPT_MAX} instances at once"
+                Code.INVALID_ARGUMENT, f"ask about at most {t.KEPT_MAX} instances per call"
             )
         backend, revision = self._backend, self._access.store.readable(request.revision)
         now = int(1000 * backend.authorizer.wall_clock())

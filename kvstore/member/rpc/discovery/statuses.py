@@ -52,6 +52,8 @@ class Statuses:
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
         self._revision = 0
+        self._by_range: dict[tuple[bytes, bytes], Verdicts] = {}
+        """The verdicts at that revision."""
         self._records: list[t.KeyValue] = []
         self._parsed: dict[tuple[bytes, int], CheckResults | None] = {}
         self._gateways = Verdicts()
@@ -68,6 +70,8 @@ class Statuses:
 
     def verdicts(self, revision: int, start: bytes, end: bytes) -> Verdicts:
         """Return the verdicts on a range at an applied revision, or else the oldest one."""
+        if revision == self._revision and (cached := self._by_range.get((start, end))):
+            return cached
         machine = self._backend.machine
         store = machine.store
         if revision != store.revision:
@@ -81,6 +85,8 @@ class Statuses:
             passing, failing = self._reports_in(revision, start, end)
             verdicts = replace(verdicts, own_passing=passing, own_failing=failing)
         if not (self._may_keep or self._is_lost):
+            if (start, end) in self._reports and len(self._by_range) < CACHED_RANGES_MAX:
+                self._by_range[start, end] = verdicts
             return verdicts
         # These parts also depend on the time, and on commands that create no revision.
         now = int(self._backend.authorizer.wall_clock())
@@ -116,7 +122,7 @@ class Statuses:
 
     def _follow_gateways(self, revision: int) -> None:
         records = self._read(GATEWAYS, _GATEWAYS_END, revision, PROCESSES_MAX)
-        self._revision = revision
+        self._revision, self._by_range = revision, {}
         if records != self._records:
             self._records, known, self._parsed = records, self._parsed, {}
             for record in self._not_restored(records):

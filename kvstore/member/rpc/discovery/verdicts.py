@@ -17,6 +17,7 @@ from functools import lru_cache
 from typing import Final
 
 import msgspec
+from msgspec.structs import replace
 
 from kvstore import types as t
 from kvstore.member.rpc.gateway_reports import GATEWAYS, SERVICES
@@ -120,16 +121,15 @@ class Verdicts(msgspec.Struct, frozen=True, cache_hash=True):
 
         It stays equal while only other services change.
         """
-        return Verdicts(
-            self.failing and _under(self.failing, prefix),
-            self.starting and _under(self.starting, prefix),
-            min(self.revision, newest),
-            self.is_complete,
-            self.tied and _under(self.tied, prefix),
-            self.last_failing,
-            self.own_passing,
-            self.own_failing,
-            self.kept,
+        revision = min(self.revision, newest)
+        if not (self.failing or self.starting or self.tied):
+            return replace(self, revision=revision)
+        return replace(
+            self,
+            failing=_under(self.failing, prefix),
+            starting=_under(self.starting, prefix),
+            tied=_under(self.tied, prefix),
+            revision=revision,
         )
 
 

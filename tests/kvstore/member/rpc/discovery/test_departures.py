@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 import pytest
 
 from kvstore import types as t
-from kvstore.client import Client
+from kvstore.client import Client, Store
 from kvstore.store.apply import expiries
 from kvstore.testing import MemoryServer
 from kvstore.types import calls
@@ -21,7 +21,7 @@ ACTIONS: dict[str, Callable[[Client], object]] = {
     "expired: the token is rotated": lambda root: root.call(
         calls.TOKEN_ROTATE, t.TokenRotateRequest("app", overlap=60)
     ),
-    "expired: compaction": lambda root: root.compact(root.put("a", "b").header.revision),
+    "expired: compaction": lambda root: root.compact(Store(root.transport).put("a", "b")),
     "removed: the token is revoked": lambda root: root.token_revoke("app"),
     "removed: its secret is replaced": lambda root: root.call(
         calls.TOKEN_ROTATE, t.TokenRotateRequest("app", overlap=0)

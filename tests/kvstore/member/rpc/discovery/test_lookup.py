@@ -43,7 +43,7 @@ async def gateway(cluster: Cluster, ttl: int = 600, **fields: object) -> int:
 
 @scenario()
 async def test_own_result_applies_only_to_its_registration(cluster: Cluster) -> None:
-    lease = await register(cluster, 600)
+    lease, written = await register(cluster, 600), 0
     before = await cluster[0].range(b"services/", b"services0")
     for status in ("passing", "failing"):
         report = t.HealthReportRequest(KEY.encode(), lease, status == "failing")
