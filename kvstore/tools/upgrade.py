@@ -70,7 +70,7 @@ def _upgrade_step(members: Sequence[MemberHealth], member: MemberHealth, target:
         return f"repair {name}, which would not restart: {'; '.join(member.startup_errors)}"
     step = f"install {target} on {name}, and restart it"
     if member.votes and sum(each.votes for each in members) < 3:
-        return f"{step}; with fewer than three voters, the cluster is unavailable meanwhile"
+        return f"{step}; with fewer than three voters, the cluster is briefly unavailable"
     if obstacle := stop_obstacle(members, member):
         return f"run 'kvstore doctor', because {name} cannot be stopped: {obstacle}"
     return step

@@ -68,7 +68,7 @@ def test_responding_is_not_enough_to_count_toward_the_quorum(fault, reason):
         (({}, {"version": "1.0.0"}, {}), "install 1.0.0 on n3,"),
         (({}, NEW, NEW | {"not_linked": ("n2",)}), "n1 cannot be stopped"),
         (({}, {"startup_errors": ("no key",)}, {}), "n2, which would not restart: no key"),
-        (({},), "unavailable meanwhile"),
+        (({},), "briefly unavailable"),
         ((NEW, NEW, NEW, {"role": "replica"}), "install 0.10.0 on n4,"),
         ((NEW, NEW, NEW), "kvstore upgrade finalize"),
         ((NEW | {"state_format": 7},), "nothing"),
