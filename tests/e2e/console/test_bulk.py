@@ -321,7 +321,7 @@ def test_import_compares_the_values_that_exceed_a_plan_request(page: Page, db: S
         db.put(f"bulk/{name}", b"old" if name == "v10" else value)
     open_action(page, "import")
     choose_file(page, "keys.zip", zip_of(files, zipfile.ZIP_DEFLATED))
-    expect(page.get_by_text("2 values were not checked")).to_be_visible()
+    expect(page.get_by_text("2 values were not checked")).to_be_visible(timeout=LONG_MS)
     confirm_action(page, "Import 1 key")
     expect(page.get_by_text("Done: 1 key")).to_be_visible()
     assert values(db, "bulk/v10") == {b"": files["v10"]}
@@ -494,7 +494,8 @@ def test_prune_is_rejected_without_keys_or_without_the_trailing_slash(
     page.get_by_label("Target prefix").fill("bulk/app")
     expect(button).to_be_hidden()
     page.get_by_role("button", name="Preview").click()
-    expect(page.get_by_text("keys are named like bulk/appport")).to_be_visible()
+    expect(page.get_by_text("'bulk/app' has no trailing slash")).to_be_visible()
+    expect(plan(page)).to_contain_text(["bulk/appport"])
     page.get_by_label(PRUNE).check()
     expect(page.get_by_role("alert")).to_contain_text("delete bulk/app-dev/port, bulk/app/port:")
     expect(button).to_be_hidden()

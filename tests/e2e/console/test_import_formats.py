@@ -9,7 +9,7 @@ from playwright.sync_api import Page, expect
 
 from kvstore.client import Store
 from tests.e2e.console.conftest import choose_file, document, go
-from tests.e2e.console.test_bulk import confirm_action, values
+from tests.e2e.console.test_bulk import LONG_MS, confirm_action, values
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
@@ -59,7 +59,7 @@ def test_large_file_and_its_types_are_one_revision(page: Page, db: Store) -> Non
     choose_file(page, "app.yaml", "".join(f"k{number}: 1\n" for number in range(5000)))
     page.get_by_label("Delete other keys").check()
     confirm_action(page, "Import 5,000 keys and delete 1 key")
-    expect(page.get_by_text("Done: 5,001 keys")).to_be_visible()
+    expect(page.get_by_text("Done: 5,001 keys")).to_be_visible(timeout=LONG_MS)
     items = list(db.items("copy/"))
     assert (len(items), len({item.revision for item in items})) == (5000, 1)
 

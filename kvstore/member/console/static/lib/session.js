@@ -20,7 +20,9 @@ export async function touchSession() {
   if (Date.now() < used + USE_MS) return;
   used = Infinity;
   try {
-    await Promise.all([fetchJson("GET", "/ui/session"), readMembers()]);
+    const [latest] = await Promise.all([fetchJson("GET", "/ui/session"), readMembers()]);
+    // An upgrade may be finalized while the page is open.
+    session.current.has_hints = latest.has_hints;
   } finally {
     used = Date.now();
   }
