@@ -125,9 +125,10 @@ def test_guide_commands_print_documented_output(
         r"^```sh\n(.*?)^```$(?:\n\n```text\n(.*?)^```$)?", PAGE.read_text(), re.M | re.S
     )
     assert len(blocks) == 3
+    script = "echo ----\n".join(block for block, _ in blocks)
     # A reader would notice any failing line, so exit on the first failure.
     done = subprocess.run(
-        ["bash", "-euo", "pipefail", "-c", "echo ----\n".join(block for block, _ in blocks)],
+        ["bash", "-euo", "pipefail", "-c", f". .venv/bin/activate\n{script}"],
         cwd=ROOT,
         env=variables(tmp_path, shared_cluster.urls) | {"TMPDIR": str(tmp_path)},
         capture_output=True,

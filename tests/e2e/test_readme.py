@@ -107,7 +107,6 @@ curl http://127.0.0.1:2379/v3/auth/role/list -d '{}'
 
 CANARY: Final = """
 unset CURL_HOME
-. .venv/bin/activate
 kvstore gateway --workers 1 2>/dev/null &
 trap 'kill $!; wait' EXIT
 examples/canary.sh 0.6
@@ -147,9 +146,9 @@ class Network:
         wait_for(f"the text {READY!r}", is_ready, START_SECONDS)
 
     def run(self, block: str) -> str:
-        """Run a block in a new shell in the checkout and return its output."""
+        """Run a block in a new shell with kvstore on its path, and return its output."""
         done = subprocess.run(
-            [*self._enter, *SHELL, block],
+            [*self._enter, *SHELL, f". .venv/bin/activate\n{block}"],
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
@@ -253,7 +252,7 @@ def test_service_guides_run_in_one_terminal(network: Network, tmp_path: Path) ->
 def test_operations_commands_run_in_one_terminal(network: Network) -> None:
     text = (ROOT / "docs" / "operations" / "health.md").read_text()
     blocks = re.findall(r"^ *```sh\n(.*?)^ *```$", text, re.MULTILINE | re.DOTALL)
-    printed = network.run("\n".join([". .venv/bin/activate", *blocks]))
+    printed = network.run("\n".join(blocks))
     for shown in OPERATIONS:
         assert shown in printed, f"{shown!r} is missing from the output:\n{printed}"
 
@@ -263,7 +262,7 @@ def test_operations_commands_run_in_one_terminal(network: Network) -> None:
 def test_runbook_commands_run(network: Network, path: Path) -> None:
     text = path.read_text()
     blocks = re.findall(r"^ *```sh\n(.*?)^ *```$", text, re.MULTILINE | re.DOTALL)
-    network.run("\n".join([". .venv/bin/activate", *blocks]))
+    network.run("\n".join(blocks))
 
 
 def test_rest_guide_curl_examples_send_files_and_credentials(network: Network) -> None:
@@ -292,6 +291,13 @@ def test_install_and_start_blocks_are_recognized() -> None:
         assert INSTALLS_OR_STARTS.search(f"true\n{line}\n"), line
     for line in ("kvstore put make run", "curl http://a/make", ". .venv/bin/activate"):
         assert not INSTALLS_OR_STARTS.search(line), line
+
+
+def test_user_pages_run_nothing_from_the_virtual_environment_of_a_clone() -> None:
+    for page in (ROOT / "README.md", *(ROOT / "docs").rglob("*.md")):
+        if "internals" not in page.parts:
+            for block, _ in BLOCK.findall(page.read_text()):
+                assert not re.search(r"(?m)^[^#\n]*\.venv/", block), page
 
 
 def test_links_between_pages_resolve() -> None:

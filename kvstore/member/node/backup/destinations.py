@@ -283,7 +283,8 @@ def _open_url(url: str) -> tuple[Any, str]:
     except ImportError as error:
         raise ConfigError(
             f"{scheme}:// needs a library that is not installed ({error}); "
-            "for s3://, install kvstore with the 'backup' extra"
+            "for s3://, install kvstore with the 'backup' extra "
+            "(from its repository: the kvstore on PyPI is an unrelated package)"
         ) from error
     except ValueError as error:
         raise ConfigError(f"{url}: {error}") from error
