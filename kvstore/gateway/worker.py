@@ -25,7 +25,6 @@ from kvstore.gateway.auth.consumer_registry import ConsumerRegistry
 from kvstore.gateway.auth.issuers import ISSUERS
 from kvstore.gateway.config.active_documents import ActiveDocuments
 from kvstore.gateway.config.route_parser import ROUTES
-from kvstore.gateway.discovery.expired import Entries, ExpiredInstances
 from kvstore.gateway.discovery.instances import (
     SERVICES,
     InvalidInstance,
@@ -40,6 +39,7 @@ from kvstore.gateway.errors import GatewayError
 from kvstore.gateway.listeners import NO_SOCKETS, ListeningSockets, ListenOptions
 from kvstore.gateway.proxy.client_ip import Networks
 from kvstore.gateway.proxy.dispatcher import Dispatcher, closing_error_response
+from kvstore.gateway.proxy.expired import Entries, ExpiredInstances
 from kvstore.gateway.proxy.handler import Proxy
 from kvstore.gateway.proxy.health_checks import CONCURRENT_CHECKS_MAX, HealthChecks, follow_health
 from kvstore.gateway.proxy.listener_handler import ListenerHandler

@@ -32,12 +32,12 @@ from kvstore.member.metrics import of_node as metrics_of
 from kvstore.member.metrics import traces as trace_metrics
 from kvstore.member.node import initial_password, root_reset
 from kvstore.member.node.auto_replace import NodeOpener
+from kvstore.member.node.copy_check import fail_if_copy, watch_for_original
 from kvstore.member.node.identity import MemberIdentity
 from kvstore.member.node.node import Environment, Node
+from kvstore.member.node.overridden_data import check_overridden_data
 from kvstore.member.node.sliced_task import READING_SECONDS
 from kvstore.member.node.startup.cluster_query import over_http
-from kvstore.member.node.startup.copy_check import fail_if_copy, watch_for_original
-from kvstore.member.node.startup.overridden_data import check_overridden_data
 from kvstore.member.node.startup_files import watch_files
 from kvstore.member.node.storage.data_dir import check_not_foreign
 from kvstore.member.node.tracing import Traces

@@ -90,6 +90,22 @@ class DurationType(click.ParamType[float]):
         return min(seconds, client_config.DURATION_SECONDS_MAX)
 
 
+class _SecondsType(DurationType):
+    """A duration between zero and one day."""
+
+    def convert(
+        self, value: Any, param: click.Parameter | None, ctx: click.Context | None
+    ) -> float:
+        """Parse a duration into seconds."""
+        seconds = super().convert(value, param, ctx)
+        if not 0 <= seconds <= 24 * 3600:
+            self.fail(f"must be between 0s and 24h, not {value!r}", param, ctx)
+        return seconds
+
+
+SECONDS: Final = _SecondsType()
+
+
 class TtlType(DurationType):
     """A duration in whole seconds, as leases need. Fractions are rounded up."""
 

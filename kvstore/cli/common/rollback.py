@@ -6,6 +6,7 @@ import sys
 from typing import Final
 
 import click
+from click.core import ParameterSource
 
 from kvstore.client import Client
 from kvstore.client.lowlevel import is_unknown_call, run
@@ -25,6 +26,19 @@ OPTION_FORMATS: Final = {
     "min_bake": 6,
 }
 """The state format that an option needs in any command, by parameter name."""
+
+ROLLOUT_OPTIONS: Final = (
+    "rollout",
+    "steps",
+    "bake",
+    "timeout",
+    "check",
+    "no_health",
+    "ignore",
+    "require_traffic",
+    "detach",
+)
+"""The options that turn a write into a rollout, by parameter name."""
 
 QUERY_SECONDS_MIN: Final = 6.0
 """The query waits up to four seconds for a member that is down, which must not fail a command."""
@@ -50,13 +64,15 @@ def check_command(client: Client, ctx: click.Context) -> None:
         confirm_raise(formats.state_format, needed, yes=bool(ctx.params.get("yes")))
 
 
+def has_rollout_option(ctx: click.Context) -> bool:
+    """Return whether the command line has one of ``ROLLOUT_OPTIONS``."""
+    return ParameterSource.COMMANDLINE in map(ctx.get_parameter_source, ROLLOUT_OPTIONS)
+
+
 def _needed_format(ctx: click.Context) -> int:
     command = f"{ctx.parent.command.name if ctx.parent else ''} {ctx.command.name}"
-    if "rollout" in ctx.params:
-        from kvstore.cli.rollout.options import wants_rollout  # It imports this module.
-
-        if wants_rollout():
-            command = "rollout start"
+    if "rollout" in ctx.params and has_rollout_option(ctx):
+        command = "rollout start"
     options = [number for name, number in OPTION_FORMATS.items() if ctx.params.get(name)]
     return max([COMMAND_FORMATS.get(command, 0), *options])
 

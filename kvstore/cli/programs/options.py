@@ -5,30 +5,13 @@ from __future__ import annotations
 import os
 import socket
 from collections.abc import Callable
-from typing import Any, Final, TypeVar
+from typing import Any, TypeVar
 
 import click
 
-from kvstore.cli.common.global_options import DurationType
 from kvstore.client.settings.layers import layer_prefix
 
 F = TypeVar("F", bound=Callable[..., Any])
-
-
-class _SecondsType(DurationType):
-    """A duration between zero and one day."""
-
-    def convert(
-        self, value: Any, param: click.Parameter | None, ctx: click.Context | None
-    ) -> float:
-        """Parse a duration into seconds."""
-        seconds = super().convert(value, param, ctx)
-        if not 0 <= seconds <= 24 * 3600:
-            self.fail(f"must be between 0s and 24h, not {value!r}", param, ctx)
-        return seconds
-
-
-SECONDS: Final = _SecondsType()
 
 
 def feed_options(command: F) -> F:

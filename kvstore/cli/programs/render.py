@@ -12,9 +12,9 @@ from typing import Any
 
 import click
 
-from kvstore.cli.common.global_options import ClientCommand, client_command
+from kvstore.cli.common.global_options import SECONDS, ClientCommand, client_command
 from kvstore.cli.common.startup_files import watch_files
-from kvstore.cli.programs.options import SECONDS, feed_options, instance_name
+from kvstore.cli.programs.options import feed_options, instance_name
 from kvstore.client import Client
 from kvstore.client.recipes.config_cache import ConfigCache
 from kvstore.client.recipes.config_feed import ConfigView

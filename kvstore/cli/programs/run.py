@@ -14,9 +14,9 @@ from typing import Any
 import click
 from click.core import ParameterSource
 
-from kvstore.cli.common.global_options import ClientCommand, client_command
+from kvstore.cli.common.global_options import SECONDS, ClientCommand, client_command
 from kvstore.cli.common.startup_files import watch_files
-from kvstore.cli.programs.options import SECONDS, feed_options, instance_name
+from kvstore.cli.programs.options import feed_options, instance_name
 from kvstore.cli.services.instance_options import TEXT, instance_options
 from kvstore.client import Client
 from kvstore.client.recipes.config_feed import ConfigView

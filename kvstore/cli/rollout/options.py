@@ -5,23 +5,11 @@ from __future__ import annotations
 from typing import Final
 
 import click
-from click.core import ParameterSource
 
 import kvstore.types as t
 from kvstore.cli.common.global_options import DurationType, current_options
 from kvstore.cli.common.param_types import option_group
-
-_NAMES: Final = (
-    "rollout",
-    "steps",
-    "bake",
-    "timeout",
-    "check",
-    "no_health",
-    "ignore",
-    "require_traffic",
-    "detach",
-)
+from kvstore.cli.common.rollback import has_rollout_option
 
 check_option: Final = click.option(
     "--check",
@@ -81,8 +69,7 @@ def wants_rollout() -> bool:
     Raises:
         click.UsageError: It also asks for JSON.
     """
-    sources = map(click.get_current_context().get_parameter_source, _NAMES)
-    is_wanted = ParameterSource.COMMANDLINE in sources
+    is_wanted = has_rollout_option(click.get_current_context())
     if is_wanted and current_options().write_out == "json":
         raise click.UsageError("a rollout has no JSON output; use 'kvstore rollout status -w json'")
     return is_wanted

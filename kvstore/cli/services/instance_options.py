@@ -8,8 +8,7 @@ from typing import Any, Final, TypeVar
 
 import click
 
-from kvstore.cli.common.global_options import DurationType, TtlType
-from kvstore.cli.programs.options import SECONDS
+from kvstore.cli.common.global_options import SECONDS, DurationType, TtlType
 from kvstore.tools.programs.registration import DRAIN_SECONDS
 from kvstore.types.health_check import INTERVAL_SECONDS, TIMEOUT_SECONDS
 

@@ -10,7 +10,7 @@ from kvstore.cli.backup.restore import no_loop
 from kvstore.errors import ConfigError
 from kvstore.member.config.sources import data_directories, load
 from kvstore.member.node.node import Environment
-from kvstore.member.node.startup.overridden_data import check_overridden_data
+from kvstore.member.node.overridden_data import check_overridden_data
 from tests.kvstore.member.node.test_backup import SENT
 from wal.disk import OsDisk
 

@@ -8,7 +8,8 @@ import pytest
 
 from kvstore.client.recipes.drain import deregister, drain_expired
 from kvstore.errors import Code, KvError
-from kvstore.gateway.discovery import expired, store_cache
+from kvstore.gateway.discovery import store_cache
+from kvstore.gateway.proxy import expired
 from kvstore.types import LeaseGrantRequest, LeaseRevokeRequest, PutRequest, calls
 from kvstore.types.service_drain import mark_draining
 from tests.kvstore.gateway.support import FakeInstance, echo_request
