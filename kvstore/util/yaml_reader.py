@@ -6,7 +6,6 @@ bounded, which PyYAML's own composers do not do.
 
 import re
 from collections.abc import Callable, Iterator
-from contextlib import suppress
 from typing import Any, Final
 
 import msgspec
@@ -16,6 +15,8 @@ DEPTH_MAX: Final = 64
 """The maximum nesting of mappings and sequences."""
 ALIAS_BYTES_MAX: Final = 16 * 1024 * 1024
 """The default for the size that aliases may add to a document."""
+REPARSED_CHARACTERS_MAX: Final = 16 * 1024
+"""The longest invalid text that the slow parser reads again, only for a better error message."""
 TAG: Final = "tag:yaml.org,2002:"
 """The prefix of the standard tags."""
 
@@ -23,16 +24,21 @@ _NODE_BYTES: Final = 64
 """The size charged per node in addition to its text, so that empty nodes count too."""
 _NULLS: Final = frozenset({"", "~", "null", "Null", "NULL"})
 _SURROGATE_PAIR: Final = re.compile("[\ud800-\udbff][\udc00-\udfff]")
+_LIBYAML_REJECTS: Final = re.compile(r"\\u[dD][89abAB]|:[,?\[\]{}]|^%|^ +\t")
+"""Valid lines: with a surrogate pair, ``{a:}``, a directive, or a block that starts with a tab."""
+_USE_SPACES: Final = "use spaces instead of tabs"
 _HINTS: Final = {
-    "'\\t' that cannot start any token": "use spaces instead of tabs",
+    "'\\t' that cannot start any token": _USE_SPACES,
     "that cannot start any token": "a string that starts with this character needs quotes",
     "expected alphabetic or numeric character": "a string that starts with * or & needs quotes",
-    "mapping values are not allowed here": (
+    "mapping values are not allowed": (
         "check the indentation and look for a missing space after a colon above; "
         "a string that contains ': ' needs quotes"
     ),
     "could not find expected ':'": "write 'setting: value'",
     "expected <block end>": "indent it like the lines above",
+    "did not find expected key": "indent it like the lines above",
+    "found a tab character": _USE_SPACES,
     "expected '<document start>'": "indent it like the lines above",
     "found unexpected end of stream": "an earlier quote or bracket is not closed",
 }
@@ -122,8 +128,11 @@ def read_yaml(
     try:
         # libyaml is ten times faster. But its errors are poorer, and it rejects some valid JSON.
         if not is_secret:
-            with suppress(yaml.YAMLError, UnicodeError):
+            try:
                 return _Composer(yaml_events(text), alias_bytes_max, tick).documents()
+            except (yaml.YAMLError, UnicodeError) as error:
+                if len(text) > REPARSED_CHARACTERS_MAX and _is_conclusive(error, text):
+                    raise
         events = yaml_events(text) if is_secret else _python_events(text)
         return _Composer(events, alias_bytes_max, tick).documents()
     except yaml.MarkedYAMLError as error:
@@ -155,6 +164,16 @@ def space_hint(text: str, line: int) -> str:
     return ""
 
 
+def _is_conclusive(error: Exception, text: str) -> bool:
+    """Check whether libyaml stopped at a line that the Python parser would reject too."""
+    if not isinstance(error, yaml.MarkedYAMLError) or error.problem_mark is None:
+        return False
+    number = error.problem_mark.line
+    line = "".join(text.splitlines()[number : number + 1])
+    is_json_with_tab = "\t" in line and text.lstrip().startswith("{")
+    return not is_json_with_tab and not _LIBYAML_REJECTS.search(line)
+
+
 def _python_events(text: str) -> Iterator[Any]:
     """Parse with the Python parser, and allow for JSON's tabs and escaped surrogate pairs."""
     if text.lstrip().startswith("{"):
@@ -176,6 +195,9 @@ def _syntax_error(error: yaml.MarkedYAMLError, text: str, *, is_secret: bool) ->
     mark = token_start or error.problem_mark
     line, column = (mark.line + 1, mark.column + 1) if mark else (1, 1)
     hint = space_hint(text, line) or next((h for part, h in _HINTS.items() if part in problem), "")
+    if mark and text[mark.index : mark.index + 1] == "\t":
+        # libyaml does not name the character.
+        hint = _USE_SPACES
     if is_secret and not hasattr(yaml, "CSafeLoader"):
         # Only libyaml's problems never quote the text.
         problem = "syntax error"

@@ -2,6 +2,7 @@
 
 import json
 from typing import Any
+from unittest import mock
 
 import pytest
 import yaml
@@ -10,6 +11,7 @@ from hypothesis import strategies as st
 
 from kvstore.util.yaml_reader import (
     DEPTH_MAX,
+    REPARSED_CHARACTERS_MAX,
     Mapping,
     Node,
     Scalar,
@@ -50,3 +52,24 @@ def test_aliases_cannot_exceed_the_depth_limit() -> None:
     assert read_yaml(chain(DEPTH_MAX - 1))
     with pytest.raises(YamlError, match="nested more than"):
         read_yaml(chain(DEPTH_MAX))
+
+
+@pytest.mark.parametrize("excess", [0, 1])
+@pytest.mark.parametrize(
+    ("mistake", "advice"), [("b: c: d", "needs quotes"), ("\tb: 1", "tabs"), ("- b", "indent it")]
+)
+def test_long_invalid_text_is_parsed_once(mistake: str, advice: str, excess: int) -> None:
+    text = f"\na: [1]\n{mistake}".rjust(REPARSED_CHARACTERS_MAX + excess, "#")
+    with (
+        mock.patch.object(yaml, "parse", wraps=yaml.parse) as parse,
+        pytest.raises(YamlError, match=advice) as raised,
+    ):
+        read_yaml(text)
+    assert (raised.value.line, parse.call_count) == (3, 1 if excess else 2)
+
+
+@pytest.mark.parametrize(
+    "text", ['a: "\\ud83d\\ude00"', '\t{"a": 1}', "a: {b:}", "a: |\n  \tb", "%X\n---\na: 1"]
+)
+def test_long_text_that_only_libyaml_rejects_is_read(text: str) -> None:
+    assert read_yaml(text + "\n" + "#" * REPARSED_CHARACTERS_MAX)
