@@ -111,6 +111,18 @@ class _StartQuery(Query, frozen=True):
     dry_run: Annotated[Flag, "only check the rollout"] = False
 
 
+class _Item(msgspec.Struct):
+    key: bytes
+    value: bytes
+    secret: bool
+    hint: str | msgspec.UnsetType = UNSET
+
+
+class _Layer(msgspec.Struct):
+    prefix: bytes
+    items: list[_Item]
+
+
 class ConfigView(msgspec.Struct):
     """An instance's values at one revision."""
 
@@ -119,7 +131,7 @@ class ConfigView(msgspec.Struct):
     rollout: str
     unchanged: bool
     violations: list[RestViolation]
-    layers: list[t.ConfigLayer]
+    layers: list[_Layer]
 
 
 class Report(msgspec.Struct, forbid_unknown_fields=True):

@@ -40,6 +40,10 @@ def check_exchange(
         if operation["operationId"] == "get_key" and response.status == 200:
             for name in LISTINGS.keys() & given.keys():
                 schema = {"$ref": f"#/components/schemas/{LISTINGS[name]}"}
+        is_view = operation["operationId"] == "get_config" and "format" not in given
+        if is_view and response.status == 200:
+            # The operation declares any object, so that generated clients can read documents.
+            schema = {"$ref": "#/components/schemas/ConfigView"}
         assert faults(json.loads(response.body), schema, DOCUMENT) == [], target
 
 
