@@ -311,7 +311,7 @@ class _RevisionLookup:
     ) -> Sliced[None]:
         store, compacted = self._store, self._store.compacted_revision
         count = REVERT_VERSIONS_MAX if request.for_revert else VERSIONS_MAX
-        changes, response.more = changes_at(store, revision, count)
+        changes, response.more = yield from changes_at(store, revision, count, budget)
         readable = {new.record.key: (new, old) for new, old in changes if self._may_read(new)}
         hidden = [new.record.key for new, _ in changes if new.record.key not in readable]
         # A rollout's commit also writes reserved keys, on which its author has no permission.
@@ -339,7 +339,7 @@ class _RevisionLookup:
                 yield
         if store.compacted_revision != compacted:
             # This raises if the versions, and so their hints, were dropped in the meantime.
-            changes_at(store, revision, count)
+            yield from changes_at(store, revision, count, budget)
 
     def _may_read(self, version: PastVersion) -> bool:
         key = version.record.key

@@ -4,6 +4,7 @@ from kvstore.errors import ErrorKind
 from kvstore.store.mvcc.retained import PastVersion
 from kvstore.store.mvcc.store import Store
 from kvstore.types import SYSTEM_PREFIX, KeyValue
+from kvstore.util.time_slicing import Budget, Sliced
 
 
 def versions_of(store: Store, key: bytes, first: int, count: int) -> list[PastVersion]:
@@ -50,8 +51,8 @@ def written_at(store: Store, revision: int, count: int) -> list[PastVersion]:
 
 
 def changes_at(
-    store: Store, revision: int, count: int
-) -> tuple[list[tuple[PastVersion, PastVersion | None]], bool]:
+    store: Store, revision: int, count: int, budget: Budget
+) -> Sliced[tuple[list[tuple[PastVersion, PastVersion | None]], bool]]:
     """Return up to ``count`` versions that a revision wrote, each with the one that it replaced.
 
     Returns:
@@ -68,6 +69,11 @@ def changes_at(
         for version in written:
             record = store.get(version.record.key, revision - 1)
             changes.append((version, None if record is None else _with_details(store, record)))
+            if budget.spent():
+                yield
+                if revision <= store.compacted_revision:
+                    # A policy may have retained the versions.
+                    return (yield from changes_at(store, revision, count, budget))
         return changes, store.log_position(revision + 1) - store.log_position(revision) > count
     # Reserved keys are never retained, so the attribution does not count them.
     written = [each for each in written if not each.record.key.startswith(SYSTEM_PREFIX)]
@@ -80,6 +86,8 @@ def changes_at(
         if previous is None and not is_new:
             raise ErrorKind.COMPACTED.error()
         changes.append((version, previous))
+        if budget.spent():
+            yield
     return changes, attribution.versions > count
 
 

@@ -111,7 +111,8 @@ def check_changes(model: Model, rig: PolicyRig) -> None:
             expected.setdefault(write.revision, []).append((key, before.value if before else None))
     for revision, replaced in expected.items():
         try:
-            changes, _ = changes_at(rig.machine.store, revision, 10)
+            budget = CountedBudget(1)
+            changes, _ = finish(changes_at(rig.machine.store, revision, 10, budget), budget)
         except KvError:
             assert revision <= model.compacted
         else:
