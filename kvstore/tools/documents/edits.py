@@ -2,29 +2,56 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from contextlib import suppress
+from collections.abc import Callable, Sequence
 
 from kvstore.tools.common.quoting import escape_bytes
-from kvstore.tools.documents.stored import Leaf, ShapeError, Tree, leaves_of, tree_of
+from kvstore.tools.documents.stored import Leaf, Tree, leaves_of, tree_of
+from kvstore.tools.documents.whole_values import holds_object, patched_value, unpatchable
 from kvstore.tools.gitops.formats.nested import DEPTH_MAX, NamePath
 from kvstore.util.hints import Hint, slashes_of
 from kvstore.util.layered_document import type_warning
-from kvstore.util.values import parse_document
 
 
-def patched(stored: Tree, patch: Sequence[Leaf]) -> list[Leaf]:
+def patched(stored: Tree, patch: Sequence[Leaf], is_secret: Callable[[bytes], bool]) -> list[Leaf]:
     """Apply a JSON Merge Patch (RFC 7396), and return the resulting leaves.
 
+    Args:
+        stored: The stored document.
+        patch: The leaves of the patch.
+        is_secret: Checks a key, without the prefix.
+
     Raises:
-        ShapeError: The patch reaches into a value that is a whole document.
+        ShapeError: The patch reaches into a value that cannot be rewritten safely.
     """
-    if isinstance(whole := stored.get(b""), Leaf):
-        _check_replaceable(whole)
-    return list(leaves_of(_merged(stored, tree_of(patch), ())))
+    if isinstance(whole := stored.get(b""), Leaf) and holds_object(whole):
+        inside = [leaf for leaf in patch if not _replaces_override(stored, whole, leaf)]
+        patch = [leaf for leaf in patch if _replaces_override(stored, whole, leaf)]
+        stored = stored | {b"": patched_value(whole, tree_of(inside), is_secret)}
+    return list(leaves_of(_merged(stored, tree_of(patch), (), is_secret)))
 
 
-def _merged(target: Tree, patch: Tree, parent: NamePath) -> Tree:
+def _replaces_override(stored: Tree, whole: Leaf, change: Leaf) -> bool:
+    """Check whether a change sets a key that overrides part of a whole file.
+
+    Raises:
+        ShapeError: The change concerns both the file and an override.
+    """
+    node: Tree | Leaf = stored
+    for name in change.path:
+        if isinstance(node, Leaf):
+            break
+        if name not in node:
+            return False
+        node = node[name]
+    is_value = change.hint.kind != "null" and not change.is_empty_object
+    if is_value and isinstance(node, Leaf) and node.path == change.path:
+        return True
+    raise unpatchable(whole, f"another key overrides {escape_bytes(change.name)}")
+
+
+def _merged(
+    target: Tree, patch: Tree, parent: NamePath, is_secret: Callable[[bytes], bool]
+) -> Tree:
     result = dict(target)
     dotted = {
         name.partition(b".")[0]
@@ -37,19 +64,22 @@ def _merged(target: Tree, patch: Tree, parent: NamePath) -> Tree:
             for leaf in leaves_of(change):
                 path = (*parent, b".".join(leaf.path[len(parent) :]))
                 hint = leaf.hint._replace(slashes=slashes_of(path), dotted=True)
-                _apply(result, path, leaf._replace(path=path, hint=hint))
+                _apply(result, path, leaf._replace(path=path, hint=hint), is_secret)
         else:
-            _apply(result, (*parent, name), change)
+            _apply(result, (*parent, name), change, is_secret)
     return result
 
 
-def _apply(mapping: Tree, path: NamePath, change: Tree | Leaf) -> None:
+def _apply(
+    mapping: Tree, path: NamePath, change: Tree | Leaf, is_secret: Callable[[bytes], bool]
+) -> None:
     name = path[-1]
     old = mapping.get(name, {})
-    if not isinstance(change, Leaf) or (change.hint.kind, change.value) == ("json", b"{}"):
-        if isinstance(old, Leaf):
-            _check_replaceable(old)
-        merged = _merged(_children(old), _children(change), path)
+    if not isinstance(change, Leaf) or change.is_empty_object:
+        if isinstance(old, Leaf) and holds_object(old):
+            mapping[name] = patched_value(old, _children(change), is_secret)
+            return
+        merged = _merged(_children(old), _children(change), path, is_secret)
         mapping[name] = merged or Leaf(path, b"{}", Hint("json", slashes=slashes_of(path)))
     elif change.hint.kind == "null":
         mapping.pop(name, None)
@@ -61,18 +91,6 @@ def _apply(mapping: Tree, path: NamePath, change: Tree | Leaf) -> None:
 
 def _children(node: Tree | Leaf) -> Tree:
     return {} if isinstance(node, Leaf) else node
-
-
-def _check_replaceable(leaf: Leaf) -> None:
-    """Raise ``ShapeError`` if a value may be read as an object, whose members would be lost."""
-    with suppress(ValueError):
-        document = None if leaf.hint.kind == "string" else parse_document(leaf.value.decode())
-        if isinstance(document, dict) and document:
-            subject = escape_bytes(leaf.name) or "the key that equals the prefix"
-            raise ShapeError(
-                f"{subject} holds a whole object as one value, which a patch cannot change in "
-                "part; write that key, or replace the document with PUT"
-            )
 
 
 def edited(stored: Tree, shown: Sequence[Leaf], saved: Sequence[Leaf]) -> list[Leaf]:

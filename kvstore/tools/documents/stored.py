@@ -53,6 +53,11 @@ class Leaf(NamedTuple):
         """The key, without the prefix."""
         return b"/".join(self.path)
 
+    @property
+    def is_empty_object(self) -> bool:
+        """Whether this is ``{}``, which a patch merges like any other object."""
+        return (self.hint.kind, self.value) == ("json", b"{}")
+
 
 Tree: TypeAlias = "dict[bytes, Tree | Leaf]"
 
@@ -120,8 +125,10 @@ def stored_text(prefix: bytes, tree: Tree, policies: Policies, text_format: str)
         except UnicodeDecodeError:
             key = escape_bytes(prefix + node.name)
             raise ShapeError(f"{key} is binary; use a longer prefix, or 'kvstore export'") from None
-        return text if text_format == "properties" else _typed(text, node.hint.kind)
+        return text if text_format == "properties" else typed(text, node.hint.kind)
 
+    if text_format == "properties":
+        _check_distinct_properties(tree)
     try:
         body = encode_document(convert(tree), text_format)
     except UnicodeDecodeError:
@@ -131,11 +138,20 @@ def stored_text(prefix: bytes, tree: Tree, policies: Policies, text_format: str)
     return msgspec.json.format(body) + b"\n" if text_format == "json" else body
 
 
+def _check_distinct_properties(tree: Tree) -> None:
+    """Reject two keys that would share a line, because saving it would delete one of them."""
+    owners: dict[bytes, Leaf] = {}
+    for leaf in leaves_of(tree):
+        if (other := owners.setdefault(b".".join(leaf.path), leaf)) is not leaf:
+            names = f"{escape_bytes(other.name)} and {escape_bytes(leaf.name)}"
+            raise ShapeError(f"{names} are the same property; delete one, or use YAML or JSON")
+
+
 def _nested(leaf: Leaf) -> ShapeError:
     return ShapeError(f"{escape_bytes(leaf.name)} has both a value and keys below it; delete one")
 
 
-def _typed(text: str, kind: str) -> Any:
+def typed(text: str, kind: str) -> Any:
     """Read text as its type, keeping the digits of numbers. Text that does not fit is a string."""
     try:
         value = typed_value(text, kind or "string")
@@ -143,13 +159,14 @@ def _typed(text: str, kind: str) -> Any:
         return text
     if kind == "json":
         with suppress(FormatError):
-            return _with_digits(parse_file(text.encode(), "json", lambda _: None))
+            return with_digits(parse_file(text.encode(), "json", lambda _: None))
     return msgspec.Raw(text) if kind == "number" and unquoted(text).literal else value
 
 
-def _with_digits(node: Node) -> Any:
+def with_digits(node: Node) -> Any:
+    """Convert a parsed file for ``encode_document``, keeping the digits of its numbers."""
     if isinstance(node, Table):
-        return {entry.name.decode(): _with_digits(entry.value) for entry in node.entries}
+        return {entry.name.decode(): with_digits(entry.value) for entry in node.entries}
     if isinstance(node, list):
-        return list(map(_with_digits, node))
+        return list(map(with_digits, node))
     return msgspec.Raw(node.literal) if node.literal else node.text.decode()

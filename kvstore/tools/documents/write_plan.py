@@ -10,7 +10,7 @@ from kvstore import types as t
 from kvstore.client import prefix_end
 from kvstore.tools.common.policies import Policies
 from kvstore.tools.common.quoting import escape_bytes
-from kvstore.tools.common.rollouts import PrefixActivity
+from kvstore.tools.common.rollouts import PrefixActivity, abort_warning
 from kvstore.tools.documents.body import Body, parse_body, source_of
 from kvstore.tools.documents.edits import edited, edited_properties, patched
 from kvstore.tools.documents.stored import Leaf, document_keys, stored_text, stored_tree
@@ -19,11 +19,14 @@ from kvstore.tools.gitops.formats.nested import FormatError
 from kvstore.tools.gitops.hint_plan import FirstHints, PlanOptions, stored_hints
 from kvstore.tools.gitops.past import Listing
 from kvstore.tools.gitops.plan import Plan
-from kvstore.tools.gitops.planner import plan_changes
+from kvstore.tools.gitops.planner import ChangeSet, plan_changes
 from kvstore.util.hints import NO_HINT, Hint
 
 STATE_TAG_START: Final = "s-"
 """Distinguishes the tag of stored keys from the hash of a merged document."""
+
+_INNER_MASK: Final = b'"%b"' % t.MASK
+"""A mask inside a list or an object."""
 
 
 class WritePlan(NamedTuple):
@@ -68,17 +71,22 @@ def plan_write(
     options = PlanOptions(prune, first_hints, is_forbidden=is_forbidden)
     result = plan_changes(source_of(prefix, leaves, body.warnings), managed, policies, options)
     if request.patch:
-        result = result._replace(wanted=frozenset(prefix + leaf.name for leaf in body.leaves))
+        # A name in the patch may belong to another key, which then has its line.
+        named = [*body.leaves, *(leaf for leaf in leaves if leaf.line)]
+        result = result._replace(wanted=frozenset(prefix + leaf.name for leaf in named))
     plan = Plan.of(
         prefix, listing.revision, result, policies, activity, prune=prune and not request.patch
     )
+    # Starting a rollout aborts none: the request is either a retry, or is rejected.
+    untrue = [abort_warning(each) for each in activity.rollouts if request.rollout is not None]
+    warnings = [notice.removeprefix("warning: ") for notice in plan.notices]
     response = t.ConfigApplyResponse(
         revision=listing.revision,
         etag=state_tag(listing),
         changes=[_described(change, policies) for change in plan.changes if not change.marker],
-        warnings=[notice.removeprefix("warning: ") for notice in plan.notices],
+        warnings=[warning for warning in warnings if warning not in untrue],
     )
-    batch = batch_of(plan.changes, _conditions(request, listing, plan.changes))
+    batch = batch_of(plan.changes, _conditions(request, listing, result))
     return WritePlan(plan, batch, response, {prefix + leaf.name: leaf.line for leaf in leaves})
 
 
@@ -97,7 +105,7 @@ def _leaves(
         return body.leaves
     tree = stored_tree(request.prefix, listing)
     if request.patch:
-        return patched(tree, body.leaves)
+        return patched(tree, body.leaves, lambda name: policies.is_secret(request.prefix + name))
     # This also rejects keys that the text could not show, and which saving it would delete.
     text = stored_text(request.prefix, tree, policies, request.format)
     if request.format == "properties":
@@ -113,11 +121,15 @@ def _unmasked(
     for leaf in leaves:
         key = request.prefix + leaf.name
         may_be_secret = policies.is_secret(key) if key in listing.items else policies.has_secrets
+        stored = listing.items[key].value if key in listing.items else b""
+        if policies.is_secret(key) and leaf.value.count(_INNER_MASK) > stored.count(_INNER_MASK):
+            problem = f"{escape_bytes(key)} is one secret, so a mask cannot stand for a part of it"
+            raise FormatError(f"{problem}; send the real value", leaf.line)
         if leaf.value != t.MASK or not (request.stored or may_be_secret):
             result.append(leaf)
         elif key in listing.items:
             hint = leaf.hint._replace(kind=hints.get(key, NO_HINT).kind)
-            result.append(leaf._replace(value=listing.items[key].value, hint=hint))
+            result.append(leaf._replace(value=stored, hint=hint))
         else:
             # Probably a renamed secret, whose old key would be pruned.
             problem = f"{escape_bytes(key)} is masked, but has no stored value; send its real value"
@@ -126,14 +138,14 @@ def _unmasked(
 
 
 def _conditions(
-    request: t.ConfigApplyRequest, listing: Listing, changes: Sequence[PlannedChange]
+    request: t.ConfigApplyRequest, listing: Listing, result: ChangeSet
 ) -> list[t.Compare]:
     """Require that no key was created, and that those which the plan depends on are unchanged."""
+    guarded = [PlannedChange(key, item, None) for key, item in listing.items.items()]
     if request.patch and not (request.if_match or request.if_none_match):
         # Frequent writes to other keys must not starve a patch.
-        guarded = [change for change in changes if change.before]
-    else:
-        guarded = [PlannedChange(key, item, None) for key, item in listing.items.items()]
+        keys = result.wanted | {change.key for change in result.changes}
+        guarded = [change for change in guarded if change.key in keys]
     none_created = t.Compare(
         t.CompareResult.LESS,
         t.CompareTarget.CREATE,

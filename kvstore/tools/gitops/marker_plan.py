@@ -55,7 +55,7 @@ def plan_markers(
 ) -> tuple[list[PlannedChange], list[str]]:
     """Return the changes followed by those to their markers, and warnings about omitted ones."""
     if not options.state_format:
-        return list(changes), []
+        return list(changes), _unsupported(hints, changes) if options.types else []
     stored, written = listing.items, {change.key for change in changes}
     wanted = dict.fromkeys(markers_for(hints.wanted, hints.prefix), b"")
     markers = {key: item for key, item in stored.items() if marker_of(key, item.value)}
@@ -88,3 +88,18 @@ def plan_markers(
     if changes and options.types and not is_in_order(hints.order, hints.wanted):
         warnings.append(f"documents will be sorted by name; to keep the file's order, {_FINALIZE}")
     return [*changes, *(change for change in planned if change.key not in fixes)], warnings
+
+
+def _unsupported(hints: KeyHints, changes: Sequence[PlannedChange]) -> list[str]:
+    """Warn about the written keys that read back differently from a server such as etcd."""
+    keys = [
+        escape_bytes(change.key)
+        for change in changes
+        if (hint := hints.wanted.get(change.key))
+        and (hint.slashes or hint.kind not in ("", "string"))
+    ]
+    problem = (
+        "this server stores only text, so values read back as strings, and a slash in a name as "
+        "nesting; pass --no-types if that is intended"
+    )
+    return [f"{some_of(keys)}: {problem}"] if keys else []

@@ -87,7 +87,8 @@ def plan_changes(
     warnings += _type_warnings(written, stored, hints)
     if source.has_types:
         warnings += _nesting_warnings(wanted, kept_keys, {**hints.stored, **hints.wanted})
-    notices += [f"warning: {each}" for each in (*syntax_warnings(written), *warnings)]
+    files = {key: value for key, value in written.items() if _may_be_file(value, hints.wanted[key])}
+    notices += [f"warning: {each}" for each in (*syntax_warnings(files), *warnings)]
     return ChangeSet(
         changes,
         kept_keys,
@@ -97,6 +98,11 @@ def plan_changes(
         wanted=frozenset(wanted.keys() - omitted),
         omitted=omitted,
     )
+
+
+def _may_be_file(value: bytes, hint: Hint) -> bool:
+    """Exclude a document's plain strings, such as the path in ``"./a.json": "./dist/a.json"``."""
+    return hint.kind != "string" or b"\n" in value or value.lstrip().startswith((b"{", b"["))
 
 
 def _type_warnings(

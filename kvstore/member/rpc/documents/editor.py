@@ -33,6 +33,7 @@ from kvstore.member.rpc.waiter import call_async
 from kvstore.shared.policy.checker import checks_values
 from kvstore.shared.policy.workers import Workers
 from kvstore.store.auth.identity import Identity
+from kvstore.tools.common.quoting import escape_bytes, some_of
 from kvstore.tools.documents.body import Body, parse_body
 from kvstore.tools.documents.stored import TEXT_FORMATS, document_keys, stored_text, stored_tree
 from kvstore.tools.documents.write_plan import STATE_TAG_START, WritePlan, plan_write, state_tag
@@ -153,6 +154,7 @@ class DocumentEditor:
             raise DocumentConflictError(str(error)) from None
         if not plan.changes:
             return response
+        await self._authorize(write, reader.caller, identity)
         await self._check(reader, write)
         response.warnings += await reader.consequences(plan.changes)
         if request.rollout is not None:
@@ -193,9 +195,19 @@ class DocumentEditor:
                 return True
         return False
 
+    async def _authorize(self, write: WritePlan, caller: CallContext, identity: Identity) -> None:
+        """Check the write permissions. The error names the keys, which the caller may read."""
+        try:
+            await self._access.admit(write.batch, caller)
+        except KvError as error:
+            if ErrorKind.PERMISSION_DENIED.matches(error):
+                keys = filter(self._forbidden(identity), (each.key for each in write.plan.changes))
+                if names := list(map(escape_bytes, keys)):
+                    error.hint = f"this change needs write permission on {some_of(names)}"
+            raise
+
     async def _check(self, reader: PrefixReader, write: WritePlan) -> None:
-        """Check permissions, the size, and the schemas, including the rules that span keys."""
-        await self._access.admit(write.batch, reader.caller)
+        """Check the size and the schemas, including the rules that span keys."""
         size = await reader.compute(partial(txn_bytes, write.batch))
         if size + ENVELOPE_BYTES > self._backend.config.max_request_bytes:
             raise too_large(size, self._backend.config.max_request_bytes)

@@ -105,13 +105,14 @@ class PrefixReader:
             values = ((each.key, each.value) for each in changes if each.changes_value)
             return warnings_for(Reader(send), KeyChanges.of(values))
 
-        for _ in range(CHECK_READS_MAX + 1):
+        while True:
             try:
                 return await self.compute(check)
             except _UnreadError as unread:
                 method, request = getattr(self.rpc, unread.row.method), unread.request
+            if len(responses) == CHECK_READS_MAX:
+                return ["cannot check all consequences of this change; 'kvstore diff' can"]
             try:
                 responses[repr(request)] = await call_async(method, request, self.caller)
             except KvError as error:
                 responses[repr(request)] = error
-        return ["cannot check all consequences of this change; 'kvstore diff' can"]

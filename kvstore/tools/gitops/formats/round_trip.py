@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import re
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Mapping
 from typing import Final
 
 from kvstore.tools.common.quoting import escape_bytes, some_of
-from kvstore.tools.gitops.formats.nested import Entry, Node, Scalar, Table
+from kvstore.tools.gitops.formats.nested import Entry, Node, Scalar, Table, leaves
 from kvstore.util.layered_document import EXTENSIONS, typed_value
 from kvstore.util.values import parse_scalar, without_newline
 
@@ -18,6 +18,9 @@ _EMPTY_NAME: Final = (
 )
 _BINARY: Final = "a document cannot hold binary data: remove !!binary to store the base64 text"
 _TOO_LARGE: Final = "too large to read back with its type: quote the number, or split the list"
+_TWO_SPELLINGS: Final = (
+    "set twice, with dots and with nesting, which 'run' and the flat formats may reject: remove one"
+)
 _LIKE_DOCUMENT: Final = re.compile(r"\A\s*\Z|^[ \t]*[-[{?!&]|:(?:\s|\Z)", re.MULTILINE)
 """Text that a schema's arbitrary value could read as null, a list or an object."""
 
@@ -46,7 +49,7 @@ def file_types(
             if isinstance(node, Table) and node.entries:
                 pending.append((key + b"/", node))
                 continue
-            for caveat in _caveats(node):
+            for caveat in caveats_of(node):
                 problems[caveat][key] = None
             try:
                 if kind := _kind(key, node, is_flat=is_flat):
@@ -56,6 +59,9 @@ def file_types(
                 problems[_BINARY][key] = None
             except ValueError:
                 problems[_TOO_LARGE][key] = None
+    properties = Counter(b".".join(path) for path, _ in leaves(root))
+    if repeated := [name for name, count in properties.items() if count > 1]:
+        problems[_TWO_SPELLINGS] = dict.fromkeys(repeated)
     for problem, keys in problems.items():
         warn(f"{some_of(list(map(escape_bytes, keys)))}: {problem}")
     return kinds
@@ -72,9 +78,10 @@ def _kind(key: bytes, node: Node, *, is_flat: bool) -> str:
     return "string" if is_altered or (looks_typed and not is_flat) else ""
 
 
-def _caveats(node: Node | Entry) -> Iterator[str]:
+def caveats_of(node: Node | Entry) -> Iterator[str]:
+    """Yield the reasons why the names and values in a node read back differently."""
     if isinstance(node, Scalar | Entry) and node.caveat:
         yield node.caveat
     children = node.entries if isinstance(node, Table) else node if isinstance(node, list) else ()
     for child in [node.value] if isinstance(node, Entry) else children:
-        yield from _caveats(child)
+        yield from caveats_of(child)

@@ -4,13 +4,14 @@ import json
 from typing import Any
 
 import pytest
+import yaml
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from kvstore.client import Item
 from kvstore.tools.common.policies import Policies
 from kvstore.tools.common.rollouts import PrefixActivity
-from kvstore.tools.documents.body import parse_body
+from kvstore.tools.documents.body import parse_body, source_of
 from kvstore.tools.documents.stored import (
     TEXT_FORMATS,
     ShapeError,
@@ -19,8 +20,10 @@ from kvstore.tools.documents.stored import (
     stored_tree,
 )
 from kvstore.tools.documents.write_plan import plan_write
+from kvstore.tools.gitops.hint_plan import PlanOptions
 from kvstore.tools.gitops.past import Listing
-from kvstore.types import ConfigApplyRequest
+from kvstore.tools.gitops.planner import plan_changes
+from kvstore.types import ConfigApplyRequest, Rollout, RolloutChange
 
 PREFIX = b"p/"
 NAMES = st.sampled_from(["c", "a", "b", "x.io/y", "/api/", "no", "f.json"])
@@ -122,10 +125,40 @@ def test_patch_uses_the_spelling_of_a_properties_file():
     assert prefix.write({"db": {"port": 2}}, patch=True) == ["changed db.port"]
 
 
-@pytest.mark.parametrize("values", [{"": "a: {b: 1}"}, {"a": '{"b": 1}'}, {"a": "1", "a/b": "1"}])
+@pytest.mark.parametrize(
+    "values",
+    [
+        {"": "a: {b: 1} # why"},
+        {"a": "b: no"},
+        {"": "a: 1\n---\nb: 2"},
+        {"": "a: {b: 1}", "a": "1"},
+        {"": "a: {b: 1}", "a/c/d": "1"},
+        {"a": "1", "a/b": "1"},
+    ],
+)
 def test_patch_never_discards_part_of_a_value(values):
     with pytest.raises(ShapeError):
         Prefix(values).write({"a": {"c": 1}}, patch=True)
+
+
+@settings(max_examples=80)
+@given(DOCUMENTS, DOCUMENTS, st.sampled_from(["", "app.yaml", "db"]), st.booleans())
+def test_patch_merges_into_an_object_that_is_one_value(document, patch, name, is_json):
+    dump, load = (json.dumps, json.loads) if is_json else (yaml.safe_dump, yaml.safe_load)
+    prefix, body = Prefix({name: dump(document, sort_keys=False)}), {name: patch} if name else patch
+    prefix.write(body, patch=True)
+    assert list(prefix.values) == [key := PREFIX + name.encode()]
+    assert json.dumps(load(prefix.values[key])) == json.dumps(merge_patch(document, patch))
+    assert prefix.write(body, patch=True) == []
+
+
+def test_patch_of_a_whole_file_keeps_its_digits_and_sets_its_overrides():
+    prefix = Prefix({"": '{"v": 1.10, "db": {"port": 1}}', "db/port": "2"})
+    prefix.write('{"db": {"port": 3, "rate": 2.50}}', patch=True)
+    whole = b'{"v": 1.10, "db": {"port": 1, "rate": 2.50}}'
+    assert prefix.values == {b"p/": whole, b"p/db/port": b"3"}
+    with pytest.raises(ShapeError, match="overrides db/port"):
+        prefix.write({"db": {"port": None}}, patch=True)
 
 
 def test_edit_as_properties_keeps_types_nesting_and_digits():
@@ -135,3 +168,20 @@ def test_edit_as_properties_keeps_types_nesting_and_digits():
     assert prefix.write(text, "properties", stored=True) == ["changed db/port", "added db/tls/mode"]
     expected = 'db:\n  port: 2\n  tls:\n    mode: "on"\nversion: 1.10\nrates:\n  - 1.50\n'
     assert prefix.text("yaml") == expected
+
+
+def test_retried_rollout_is_not_reported_as_a_direct_write():
+    rollout = Rollout(PREFIX, "abcdef12", changes=[RolloutChange(b"p/a")])
+    state = Prefix().listing(), Policies(), PrefixActivity(rollouts=(rollout,))
+    for started, count in ((None, 1), (rollout, 0)):
+        request = ConfigApplyRequest(PREFIX, b"a: 1", "yaml", rollout=started)
+        write = plan_write(request, parse_body(b"a: 1", "yaml"), *state, lambda _: False)
+        assert len(write.response.warnings) == count
+
+
+@pytest.mark.parametrize(("types", "named"), [(True, ["p/b, p/c/d"]), (False, [])])
+def test_plan_for_etcd_names_the_keys_that_read_back_differently(types, named):
+    source = source_of(PREFIX, parse_body(b"a: '1'\nb: 1\nc/d: x", "yaml").leaves, [])
+    options = PlanOptions(prune=False, types=types, state_format=0)
+    result = plan_changes(source, Prefix().listing(), Policies(), options)
+    assert [notice.split(": ")[1] for notice in result.notices] == named

@@ -178,7 +178,9 @@ def test_write_permission_on_the_changed_keys_is_enough() -> None:
         response = await client("PUT", YAML, b"replicas: 3\nimage: v2")
         assert changes(response) == ["changed shop/image"]
         assert "needs write permission" in response.json["warnings"][0]
-        assert (await client("PATCH", f"{URL}&dry_run", b'{"replicas": 4}')).status == 403
+        denied = await client("PATCH", f"{URL}&dry_run", b'{"replicas": 4, "image": "v3"}')
+        assert denied.status == 403
+        assert denied.json["detail"].endswith("write permission on shop/replicas")
         assert (await blind("PATCH", URL, b'{"image": "v3"}')).status == 403
         assert (await blind("GET", f"{JSON}&stored")).status == 403
 
@@ -213,3 +215,57 @@ def test_write_never_finalizes_an_upgrade() -> None:
         assert "upgrade finalize" in response.json["message"]
 
     run_upgraded(work, 6)
+
+
+def test_patch_of_a_whole_file_neither_exposes_nor_overwrites_a_secret() -> None:
+    async def work(cluster: Cluster) -> None:
+        client = RestClient(await upgraded(cluster))
+        await client("PUT", "/v1/kv/shop/", b"port: 80\ndb: {pin: a}")
+        await client("PUT", "/v1/policies/shop/db/", b'{"secret": true}')
+        assert (await client("PATCH", URL, b'{"db": {"pin": "b"}}')).status == 409
+        await client("PUT", "/v1/policies/shop/", b'{"secret": true}')
+        assert (await client("PATCH", URL, b'{"db": {"pin": "********"}}')).status == 400
+        assert (await client("PUT", YAML, b"pins: ['********', b]")).status == 400
+        (change,) = (await client("PATCH", URL, b'{"db": {"pin": "b"}}')).json["changes"]
+        assert change["old_value"] == change["value"] == t.MASK.decode()
+        assert (await client("GET", JSON)).body == b'{"port":80,"db":{"pin":"b"}}\n'
+
+    run_scenario(work, 1)
+
+
+def test_patch_sets_a_value_that_was_equal_until_a_concurrent_write() -> None:
+    async def work(cluster: Cluster) -> None:
+        client, values = await shop(cluster), [b"81"]
+
+        async def interfere(*_: object) -> list[str]:
+            if values:
+                await client("PUT", "/v1/kv/shop/port", values.pop())
+            return []
+
+        with mock.patch.object(PrefixReader, "consequences", interfere):
+            response = await client("PATCH", URL, b'{"port": 80, "tls": false}')
+        assert changes(response) == ["changed shop/port", "added shop/tls"]
+
+    run_scenario(work, 1)
+
+
+def test_property_with_two_spellings_is_served_if_they_agree() -> None:
+    async def work(cluster: Cluster) -> None:
+        client, properties = await shop(cluster), f"{URL}&format=properties"
+        (warning,) = (await client("PUT", YAML, b"a.b: 1\na: {b: 1}")).json["warnings"]
+        assert warning.startswith("a.b: set twice")
+        assert (await client("GET", properties)).body == b"a.b=1\n"
+        assert (await client("GET", f"{properties}&stored")).status == 409
+        await client("PATCH", URL, b'{"a.b": 2}')
+        assert (await client("GET", properties)).status == 409
+
+    run_scenario(work, 1)
+
+
+def test_plain_string_is_not_checked_as_a_file() -> None:
+    async def work(cluster: Cluster) -> None:
+        client = await shop(cluster)
+        (warning,) = (await client("PUT", YAML, b"a.json: ./a.json\nb.json: '{'")).json["warnings"]
+        assert warning.startswith("shop/b.json is not valid JSON")
+
+    run_scenario(work, 1)
