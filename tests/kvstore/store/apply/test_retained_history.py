@@ -314,3 +314,17 @@ def test_replaced_store_frees_retained_history_in_slices() -> None:
     store = rig.machine.store
     finish(store.dismantle(CountedBudget(1)), CountedBudget(1))
     assert not store.retained
+
+
+def test_listing_of_a_revision_continues_from_retained_history_after_a_compaction() -> None:
+    rig = PolicyRig()
+    rig.set(b"a/", keep_seconds=60)
+    for key in (b"a/1", b"a/2"):
+        rig.put(key, b"old")
+    rig.write(DeleteRangeRequest(b"a/", b"a0"))
+    store, budget = rig.machine.store, CountedBudget(1)
+    listing = changes_at(store, store.revision, 10, budget)
+    next(listing)
+    rig.compact()
+    changes, _ = finish(listing, budget)
+    assert [old and old.record.value for _, old in changes] == [b"old", b"old"]
