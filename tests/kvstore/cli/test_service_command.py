@@ -19,6 +19,7 @@ from kvstore.tools.common import retry
 from kvstore.tools.processes import child_process
 from kvstore.tools.programs import registrar
 from kvstore.types.service_drain import merge_registration
+from tests.e2e.cluster import free_ports
 from tests.e2e.processes import wait_for
 
 pytest_plugins = ["kvstore.testing.fixtures"]
@@ -59,11 +60,12 @@ def test_instance_is_registered_until_the_command_is_signaled(run, ran):
 
 
 def test_health_check_options_are_registered(run, ran):
-    options = ["--health=/up", "--health-host=a.test", "--health-port=9090"]
+    (port,) = free_ports(1)
+    options = ["--health=/up", "--health-host=a.test", f"--health-port={port}"]
     options += ["--health-interval=1m", "--health-timeout=0.5"]
-    assert run(*REGISTER, "--address=a:1", *options, "serve")[0] == 7
+    assert run(*REGISTER, "--address=127.0.0.1:1", *options, "serve")[0] == 7
     (_, [instance]), _ = ran
-    assert (instance.health, instance.health_host, instance.health_port) == ("/up", "a.test", 9090)
+    assert (instance.health, instance.health_host, instance.health_port) == ("/up", "a.test", port)
     assert (instance.health_interval, instance.health_timeout) == (60, 0.5)
 
 
@@ -352,7 +354,9 @@ def test_watch_prints_status_changes(db, monkeypatch, capsys):
 
 def test_instance_is_started_only_once_it_is_registered(run, db, monkeypatch, tmp_path):
     file, states = tmp_path / "registered", []
-    options = [*REGISTER, "--address=a:1", "--health=/up", "--when-ready", f"--ready-file={file}"]
+    address = f"127.0.0.1:{free_ports(1)[0]}"
+    options = [*REGISTER, f"--address={address}", "--health=/up"]
+    options += ["--when-ready", f"--ready-file={file}"]
 
     def check(url, _host):
         states.append(url.geturl())
@@ -365,7 +369,7 @@ def test_instance_is_started_only_once_it_is_registered(run, db, monkeypatch, tm
         signal.raise_signal(signal.SIGTERM)
 
     monkeypatch.setattr("kvstore.shared.runtime.sd_notify.notify", notify)
-    assert (run(*options)[0], states) == (0, ["http://a:1/up", "READY=1"])
+    assert (run(*options)[0], states) == (0, [f"http://{address}/up", "READY=1"])
     file.touch()
     denied = KvError(Code.PERMISSION_DENIED, "denied")
     monkeypatch.setattr(Registration, "__enter__", Mock(side_effect=denied))

@@ -9,13 +9,15 @@ import pytest
 from kvstore.client import Instance
 from kvstore.gateway.discovery.instances import ServiceInstance, read_instance
 from kvstore.testing import MemoryServer
+from tests.e2e.cluster import free_ports
 
 
 def test_tcp_health_check_is_stored_in_a_form_that_older_gateways_accept() -> None:
-    with MemoryServer() as server, server.connect() as db, db.register("db", "a:1", health="tcp"):
-        assert db.instances("db") == [Instance(name="a:1", address="a:1", health="tcp")]
+    address = f"127.0.0.1:{free_ports(1)[0]}"
+    with MemoryServer() as server, server.connect() as db, db.register("db", address, health="tcp"):
+        assert db.instances("db") == [Instance(name=address, address=address, health="tcp")]
         (item,) = db.items("services/")
-    assert item.value == b'{"address":"a:1","metadata":{"health_check":"tcp"}}'
+    assert item.value == b'{"address":"%b","metadata":{"health_check":"tcp"}}' % address.encode()
     for value in (item.value, b'{"address":"a:1","health":"tcp"}'):
         instance = read_instance(item.key_bytes, value)
         assert isinstance(instance, ServiceInstance)
