@@ -16,7 +16,7 @@ from kvstore.tools.rollout.machine.effects import (
     StepRepeated,
 )
 from kvstore.tools.rollout.machine.findings import Doubt, Figures, Finding, Harm
-from kvstore.tools.rollout.machine.timing import patience_seconds
+from kvstore.tools.rollout.machine.timing import extension_seconds
 
 _REASONS: Final = {
     Harm.REJECTED: "{all} rejected the change",
@@ -83,7 +83,7 @@ def unjudged(doubts: Sequence[Finding]) -> str:
 
 def extension(rollout: t.Rollout, doubts: Sequence[Finding]) -> str:
     """Say why a bake is extended."""
-    return f"baking for up to {patience_seconds(rollout):g}s longer: {_doubts(doubts)}"
+    return f"baking for up to {extension_seconds(rollout):g}s longer: {_doubts(doubts)}"
 
 
 def step_label(rollout: t.Rollout) -> str:

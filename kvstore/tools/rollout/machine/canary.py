@@ -198,10 +198,10 @@ class CanaryState:
     def _await_peers(self, tick: Tick) -> Finding:
         self._unhealthy_seconds = 0.0
         self._shared_seconds += tick.seconds
-        patience = timing.patience_seconds(tick.rollout)
-        is_lasting = self._shared_seconds >= patience
+        limit = timing.extension_seconds(tick.rollout)
+        is_lasting = self._shared_seconds >= limit
         cause = Doubt.LASTING_SHARED_FAILURE if is_lasting else Doubt.SHARED_FAILURE
-        return Finding(cause, [self.report.label], seconds=patience)
+        return Finding(cause, [self.report.label], seconds=limit)
 
     def _symptom(self, ejection: Ejection, now: float) -> Harm | None:
         """Follow the gateways' view of it, and return the problem that is new with the change."""

@@ -4,7 +4,7 @@ Each signal becomes a share of bad requests: failed, rejected or slow ones. Cana
 their share exceeds that of the *reference* by a margin that matters, and by more than chance
 explains (a G-test). The reference is the stable instances, or the service's past if there are none.
 
-An instance that stands out from its peers is left out of the reference. For example::
+An instance that stands out from its peers is omitted from the reference. For example::
 
     shop-1 (canary)   18 of 60 failed      30% against 1.7%, with G = 32: harmful.
     shop-2, shop-3     2 of 120
@@ -100,7 +100,7 @@ class Comparison:
         self.reference = self._usual if self.is_past else typical
 
     def has_bad_requests(self, name: str) -> bool:
-        """Return whether an instance has enough bad requests to be harmful by itself."""
+        """Return whether an instance has enough bad requests to be harmful alone."""
         return name in self._shares and self._shares[name].failures >= BAD_REQUESTS_MIN
 
     def figures(self, group: Collection[str]) -> Figures:

@@ -170,7 +170,7 @@ class ServiceEvidence:
         is_shared = False
         if signal == t.SIGNAL_ERRORS:
             if doubt := self._follow_shared_failure(whole, recent, tick):
-                yield Finding(doubt, names, seconds=timing.patience_seconds(tick.rollout))
+                yield Finding(doubt, names, seconds=timing.extension_seconds(tick.rollout))
             is_shared = doubt is not None
         for comparison, level in ((whole, CLEAR if is_final else CERTAIN), (recent, CERTAIN)):
             for each in _differences(comparison, canaries, level, tick.now, is_shared=is_shared):
@@ -204,16 +204,16 @@ class ServiceEvidence:
         self, whole: Comparison, recent: Comparison, tick: Tick
     ) -> Doubt | None:
         """Discard the counts of a time in which stable instances fail too, and await its end."""
-        now, patience = tick.now, timing.patience_seconds(tick.rollout)
+        now, limit = tick.now, timing.extension_seconds(tick.rollout)
         if whole.is_shared(CLEAR) or recent.is_shared(CLEAR):
             self._shared_since = min(self._shared_since, now)
             self._periods[t.SIGNAL_ERRORS] = Period(self._ledger, now)
-            is_lasting = now >= self._shared_since + patience
+            is_lasting = now >= self._shared_since + limit
             return Doubt.LASTING_SHARED_FAILURE if is_lasting else Doubt.SHARED_FAILURE
         if self._shared_since == math.inf:
             is_possible = whole.is_shared(POSSIBLE) or recent.is_shared(POSSIBLE)
             return Doubt.UNCLEAR if is_possible else None
-        is_silent = now >= self._periods[t.SIGNAL_ERRORS].began + patience
+        is_silent = now >= self._periods[t.SIGNAL_ERRORS].began + limit
         if whole.has_recovered or recent.has_recovered or is_silent:
             self._shared_since = math.inf
             self._periods[t.SIGNAL_ERRORS] = Period(self._ledger, now)

@@ -57,7 +57,7 @@ class Doubt(enum.Enum):
 
 
 NEEDS_TIME: Final = (Doubt.TOO_FEW_REQUESTS, Doubt.UNCLEAR, Doubt.WARMING_UP)
-"""These extend the bake up to its bound. The rollout then continues, and says so."""
+"""These extend the bake up to its bound. The rollout then continues with a warning."""
 BLOCKING: Final = (Doubt.UNHEALTHY, Doubt.SHARED_FAILURE)
 """A step never passes with these. Each has its own bound, at which it rolls the change back."""
 

@@ -237,7 +237,7 @@ def _extend_after_outage(state: State, rollout: t.Rollout) -> None:
 def _bake_limit(state: State, rollout: t.Rollout) -> float:
     """Return when the step stops waiting for evidence."""
     wants_evidence = rollout.bake_ms or rollout.require_traffic
-    return state.bake_until + (timing.patience_seconds(rollout) if wants_evidence else 0)
+    return state.bake_until + (timing.extension_seconds(rollout) if wants_evidence else 0)
 
 
 def _end_bake(state: State, rollout: t.Rollout, doubts: list[Finding]) -> list[Effect]:

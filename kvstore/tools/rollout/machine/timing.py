@@ -20,9 +20,9 @@ UNHEALTHY_SECONDS: Final = 8.0
 5 seconds apart by default, so they may not show a shared failure yet.
 """
 FIRST_PASS_SECONDS_MIN: Final = 15.0
-PATIENCE_BAKES: Final = 4
-PATIENCE_SECONDS_MIN: Final = 60.0
-PATIENCE_SECONDS_MAX: Final = 600.0
+EXTENSION_BAKES: Final = 4
+EXTENSION_SECONDS_MIN: Final = 60.0
+EXTENSION_SECONDS_MAX: Final = 600.0
 
 
 def first_pass_seconds(rollout: t.Rollout) -> float:
@@ -30,7 +30,7 @@ def first_pass_seconds(rollout: t.Rollout) -> float:
     return min(max(rollout.bake_ms / 1000, FIRST_PASS_SECONDS_MIN), rollout.timeout_ms / 1000)
 
 
-def patience_seconds(rollout: t.Rollout) -> float:
+def extension_seconds(rollout: t.Rollout) -> float:
     """Return how long a step waits for more evidence, or for the end of a shared failure."""
-    seconds = PATIENCE_BAKES * rollout.bake_ms / 1000
-    return min(max(seconds, PATIENCE_SECONDS_MIN), PATIENCE_SECONDS_MAX)
+    seconds = EXTENSION_BAKES * rollout.bake_ms / 1000
+    return min(max(seconds, EXTENSION_SECONDS_MIN), EXTENSION_SECONDS_MAX)

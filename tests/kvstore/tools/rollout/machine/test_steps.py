@@ -56,7 +56,7 @@ def test_bake_continues_until_thirty_requests() -> None:
 
 
 @pytest.mark.parametrize(("bake", "seconds"), [(10, 70), (60, 300), (200, 800)])
-def test_extension_is_bounded_and_the_commit_says_so(bake: int, seconds: int) -> None:
+def test_extension_is_bounded_and_the_commit_warns(bake: int, seconds: int) -> None:
     script = Script(bake_ms=bake * 1000)
     assert (script.run(a=IDLE), script.now) == ("committed", seconds)
     assert script.warning == "not judged by traffic: a (too few requests in the bake time)"
