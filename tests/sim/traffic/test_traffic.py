@@ -24,6 +24,21 @@ def test_verdicts_are_right(kind: str, seeds: int) -> None:
     assert score.is_acceptable, score.failures
 
 
+@pytest.mark.parametrize(
+    ("kind", "seed"),
+    [
+        # The failures of a warm-up seem to confirm the ejection that they caused.
+        ("warm-up", 21),
+        # A shared failure lasts for three of the canary's checks, but only two of the others'.
+        ("shared-check", 39),
+        # With little traffic, the sick instance is chosen as the first canary.
+        ("beside-sick", 241),
+    ],
+)
+def test_regression(kind: str, seed: int) -> None:
+    assert broken_promise(run(kind, seed)) == ""
+
+
 def test_idle_service_commits_after_the_bake_time() -> None:
     result = run("background", 1, rate=1e-9, restarts=False, steps=("100%",))
     assert (result.ended.state, result.warned_in_time) == (t.RolloutState.COMMITTED, True)

@@ -185,7 +185,9 @@ class CanaryState:
             return None
         if self._has_passed or symptom is Harm.NOT_READY:
             self.phase = Phase.FAILING
-            limit = 0.0 if peers is Peers.NONE else timing.UNHEALTHY_SECONDS
+            is_check = symptom is Harm.FAILS_HEALTH_CHECK
+            grace = timing.FAILED_CHECK_SECONDS if is_check else timing.UNHEALTHY_SECONDS
+            limit = 0.0 if peers is Peers.NONE else grace
         else:
             self.phase, self.serving_since = Phase.STARTING, math.inf
             limit = math.inf if tick.is_recovering else timing.first_pass_seconds(tick.rollout)

@@ -98,7 +98,7 @@ class ServiceEvidence:
             is_final: Whether the step will not wait for more evidence.
         """
         peers = self._peers()
-        ejections = self._explain_ejections(canaries, tick.rollout)
+        ejections = self._explain_ejections(canaries, tick)
         counted, uncounted = [], []
         for canary in canaries:
             ejection = ejections.get(canary.record.id, Ejection.UNEXPLAINED)
@@ -132,28 +132,30 @@ class ServiceEvidence:
         return canary.record.id in self._flapping and canary.record.leftover is None
 
     def _explain_ejections(
-        self, canaries: Sequence[CanaryState], rollout: t.Rollout
+        self, canaries: Sequence[CanaryState], tick: Tick
     ) -> dict[str, Ejection]:
         """Return the traffic's account of each ejected canary, by its ID."""
         ejected = [each for each in canaries if _state(each.report) == t.HEALTH_EJECTED]
         if not ejected:
             return {}
-        counts = self._periods[t.SIGNAL_ERRORS].recent()
-        recent = self._compare(t.SIGNAL_ERRORS, counts, self._roles(canaries))
+        period = self._periods[t.SIGNAL_ERRORS]
+        recent = self._compare(t.SIGNAL_ERRORS, period.recent(), self._roles(canaries))
         is_expected = (
-            t.SIGNAL_ERRORS in rollout.ignore
+            t.SIGNAL_ERRORS in tick.rollout.ignore
             or self._peers() is Peers.FAILING
             or self._shared_since < math.inf
             or recent.reference.share >= SHARED_MARGIN
         )
         ejections = {}
         for each in ejected:
-            name = each.report.registration
+            name, warm_at = each.report.registration, each.warm_at(t.SIGNAL_ERRORS)
+            period.includes_warm_up |= tick.now < warm_at
+            keeps_failing = period.began >= warm_at and recent.figures([name]).canaries.share > 0.5
             # Old gateways do not tell whether an ejected canary has warmed up since.
             is_unverifiable = not _is_counted(each) and each.record.leftover is None
             if is_expected or self._was_flapping(each) or recent.stood_out(name):
                 ejections[each.record.id] = Ejection.EXPLAINED
-            elif is_unverifiable or recent.figures([name]).canaries.share > 1 / 2:
+            elif is_unverifiable or keeps_failing:
                 ejections[each.record.id] = Ejection.CONFIRMED
         return ejections
 
@@ -177,6 +179,9 @@ class ServiceEvidence:
                 period.includes_warm_up |= each.cause is Doubt.WARMING_UP
                 yield each
         requests = sum(traffic.requests for key, traffic in counts.items() if key in roles.canaries)
+        if signal == t.SIGNAL_ERRORS:
+            # A canary that already failed every request is no worse, but proves nothing.
+            requests -= whole.canaries.failures
         if requests < HEALTHY_REQUESTS_MIN or tick.now < period.began + timing.LAG_SECONDS:
             yield Finding(Doubt.TOO_FEW_REQUESTS if self._has_traffic(tick) else Doubt.IDLE, names)
 

@@ -16,8 +16,10 @@ WARM_UP_SECONDS: Final = {
 }
 """How long a signal does not count against a canary that has restarted."""
 UNHEALTHY_SECONDS: Final = 8.0
-"""How long a canary may be unhealthy alone. The checks of stable instances run at other moments,
-5 seconds apart by default, so they may not show a shared failure yet.
+"""How long a canary may be unhealthy alone. Stable instances may show a shared failure later."""
+FAILED_CHECK_SECONDS: Final = 12.0
+"""The same for a failed health check. A brief shared failure may take out only the canary, which
+then needs two more checks to recover.
 """
 FIRST_PASS_SECONDS_MIN: Final = 15.0
 EXTENSION_BAKES: Final = 4

@@ -91,8 +91,8 @@ def test_shared_failure_is_awaited_up_to_the_bound() -> None:
     ("names", "failing", "seconds", "reason"),
     [
         ("a", "a", 1, "a fails its health check"),
-        ("abc", "a", 8, "a fails its health check"),
-        ("abc", "ab", 8, "a fails its health check"),
+        ("abc", "a", 12, "a fails its health check"),
+        ("abc", "ab", 12, "a fails its health check"),
         ("abc", "abc", 60, "a could not be judged"),
     ],
 )
