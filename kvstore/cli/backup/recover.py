@@ -15,6 +15,7 @@ from kvstore.cli.backup.keys import decryption_option, reading_keys, writing_key
 from kvstore.cli.backup.restore import (
     cluster_options,
     disk_errors,
+    inherit_owner,
     no_loop,
     print_restored,
     print_start_command,
@@ -115,6 +116,7 @@ def recover(
         restored = restore_state(
             disk, backup, config, rng, bump_revision=bump_revision, keys=new_keys
         )
+        inherit_owner(config.data_dir)
     print_restored(Path(survivor.data_dir), config, restored)
     is_in_place = not any(text for name, text in member.items() if name != "encryption_key_file")
     if is_in_place and has_tls:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import random
 import secrets
 import shlex
@@ -87,9 +88,28 @@ def restore_member(
             source_keys=reading_keys(key_files, config),
             keys=writing_keys(config),
         )
+        inherit_owner(config.data_dir)
     print_restored(file, config, restored)
     print_start_command(config, options)
     return restored
+
+
+def inherit_owner(data_dir: str) -> None:
+    """Give the files that root restored to the data directory's owner, who runs the member."""
+    owner = Path(data_dir).stat()
+    if os.geteuid() != 0 or owner.st_uid == 0:
+        return
+    try:
+        # Bottom-up, so that the owner cannot change a directory while it is being walked.
+        for _, _, names, parent in os.fwalk(Path(data_dir, "member"), topdown=False):
+            for name in (*names, "."):
+                os.chown(name, owner.st_uid, owner.st_gid, dir_fd=parent, follow_symlinks=False)
+    except OSError as error:
+        print(
+            f"warning: cannot change the owner of the files in {data_dir}: {error.strerror}. The "
+            "member's user must own them (chown -R)",
+            file=sys.stderr,
+        )
 
 
 def print_restored(file: Path | str, config: ServerConfig, restored: Restored) -> None:
