@@ -56,7 +56,7 @@ def problems(cluster: ClusterHealth, client: ClientView | None = None) -> tuple[
         cluster: The health report. It has no members if none responded.
         client: The client's own observations, if any.
     """
-    result = [*_single_voter(cluster, client), *_of_cluster(cluster)]
+    result = [*_unfinished_recovery(cluster, client), *_of_cluster(cluster)]
     for member in cluster.members:
         result += check_member(cluster, member)
     if client is not None:
@@ -129,17 +129,26 @@ def _majority(cluster: ClusterHealth) -> Iterator[Problem]:
         )
 
 
-def _single_voter(cluster: ClusterHealth, client: ClientView | None) -> Iterator[Problem]:
+def _unfinished_recovery(cluster: ClusterHealth, client: ClientView | None) -> Iterator[Problem]:
     voters = [member for member in cluster.members if member.votes]
     # A cluster that was created with one member is meant to have one, and so may a restored one,
     # unless the client still lists other endpoints.
-    if len(voters) != 1 or not voters[0].is_restored:
+    if len(voters) > 2 or not any(voter.is_restored for voter in voters):
         return
     expects_more = client is not None and any(each.error for each in client.endpoints)
+    has_learner = any(member.role == "learner" for member in cluster.members)
+    if len(voters) == 1:
+        problem_id = "single-voter"
+        title = f"Only one voter remains: if {voters[0].display_name} fails, the cluster stops"
+    elif expects_more and cluster.has_quorum and not has_learner:
+        problem_id = "two-voters"
+        title = "There are only two voters: if either fails, the cluster stops"
+    else:
+        return
     yield Problem(
-        id="single-voter",
+        id=problem_id,
         severity="warning" if expects_more else "info",
-        title=f"Only one voter remains: if {voters[0].display_name} fails, the cluster stops",
+        title=title,
         advice="Add any lost members again, one at a time. In a cluster that 'kvstore init' did "
         "not create, use 'kvstore member add NAME --peer-urls=URL --promote'.",
         command="kvstore init member DIR NAME=HOST --replace NAME",

@@ -96,8 +96,8 @@ def unreachable_member(cluster: ClusterHealth, member: MemberHealth) -> Problem:
             id="member-not-started",
             title=f"Member {name} was added but has not been started",
             advice=f"It is expected at {listed(list(member.peer_urls)) or 'its peer URL'}. Run the "
-            "command that 'kvstore member add' printed; if it exits, its log has the cause. If the "
-            "URL is wrong or the member is not needed, remove it.",
+            "command that 'kvstore member add' or 'kvstore init member' printed; if it exits, its "
+            "log has the cause. If the URL is wrong or the member is not needed, remove it.",
             command=f"kvstore member remove {member.id}",
             runbook="docs/runbooks/damage.md#kvstorelearnerwaits",
         )

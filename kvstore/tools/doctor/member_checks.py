@@ -37,6 +37,8 @@ CA_WARNING_SECONDS: Final = 28 * DAY
 """Replacing a CA takes longer, because every client needs the new one."""
 CERTIFICATE_CRITICAL_SECONDS: Final = 3 * DAY
 LEARNER_SECONDS: Final = 30 * MINUTE
+THIRD_VOTER_SECONDS: Final = 30.0
+"""The limit for a learner beside two voters, which tolerate no failure until it is promoted."""
 
 _FIXED_BY_MEMBERSHIP_CHANGE: Final = (
     "files-damaged",
@@ -81,7 +83,7 @@ def _problems(cluster: ClusterHealth, member: MemberHealth) -> Iterator[Problem]
     yield from _certificates(member)
     yield from _startup_files(member)
     yield from _issuers(member)
-    yield from _learner(member)
+    yield from _learner(cluster, member)
 
 
 def _leader(cluster: ClusterHealth, member: MemberHealth) -> Iterator[Problem]:
@@ -397,9 +399,11 @@ def _issuers(member: MemberHealth) -> Iterator[Problem]:
         )
 
 
-def _learner(member: MemberHealth) -> Iterator[Problem]:
+def _learner(cluster: ClusterHealth, member: MemberHealth) -> Iterator[Problem]:
     seconds = member.learner_seconds or 0.0
-    if member.role == "learner" and seconds > LEARNER_SECONDS:
+    is_third = sum(each.votes for each in cluster.members) == 2
+    seconds_max = THIRD_VOTER_SECONDS if is_third else LEARNER_SECONDS
+    if member.role == "learner" and seconds > seconds_max:
         yield warning(
             id="learner-waits",
             title=f"{member.display_name} has been a learner for {format_duration(seconds)}",

@@ -51,3 +51,15 @@ def test_only_a_recovered_single_voter_is_reported():
     endpoints = EndpointStatus(url="https://n1"), EndpointStatus(url="https://n2", error="down")
     assert reported(alone, ClientView(endpoints=endpoints))[0] == ("single-voter", "warning", "")
     assert problems(a_cluster(recovered)) == problems(a_cluster(count=1)) == ()
+
+
+def test_recovery_is_unfinished_until_the_third_member_votes():
+    recovered = a_member(1, is_restored=True)
+    view = ClientView(
+        endpoints=(EndpointStatus(url="https://n1"), EndpointStatus(url="https://n3", error="down"))
+    )
+    assert reported(a_cluster(recovered, count=2), view)[0] == ("two-voters", "warning", "")
+    without_quorum = problems(a_cluster(recovered, down(2), count=2), view)
+    assert all(each.id != "two-voters" for each in without_quorum)
+    learner = a_member(3, role="learner", learner_seconds=31.0)
+    assert problems(a_cluster(recovered, learner), view)[0].command == "kvstore member promote 3"
