@@ -14,6 +14,7 @@ from kvstore.member.config.urls import have_common_url
 from kvstore.tools.authority import Authority
 from kvstore.tools.common.consequences.cluster import CERTIFICATE_STAYS_VALID
 from kvstore.tools.membership.new_machine import NewMachine, check_unclaimed, find_lost
+from kvstore.tools.membership.replace import current_members
 from kvstore.types import Member
 
 
@@ -110,7 +111,7 @@ class JoiningMember:
     def _look_up(self) -> tuple[list[Member], NewMachine]:
         address = self._address
         peer_url, client_url = address.url(address.peer_port), address.url(address.client_port)
-        members = self._admin.member_list(linearizable=True).members
+        members = current_members(self._admin)
         listed = next((row for row in members if have_common_url([peer_url], row.peerURLs)), None)
         return members, NewMachine(address.name, peer_url, client_url, self._is_replica, listed)
 

@@ -15,15 +15,25 @@ from typing import Final
 
 import click
 
-from kvstore.client import Client
+from kvstore.client import Client, is_transient
 from kvstore.errors import ErrorKind, KvError, UnknownOutcomeError
 from kvstore.tools.common.consequences.cluster import CERTIFICATE_STAYS_VALID
-from kvstore.types import Member
+from kvstore.types import Member, StatusResponse
 
 DEFAULT_WAIT_SECONDS: Final = 600.0
 POLL_SECONDS: Final = 0.5
 
 _NOT_READY = ErrorKind.LEARNER_NOT_READY.error()
+
+
+def current_members(client: Client) -> list[Member]:
+    """Return the member list, as confirmed by a quorum."""
+    try:
+        return client.member_list(linearizable=True).members
+    except KvError as error:
+        if is_transient(error) and not error.hint:
+            error.hint = "changing the members needs a quorum; run 'kvstore doctor --cluster'"
+        raise
 
 
 def start_instructions(name: str, member: Member, members: Sequence[Member]) -> str:
@@ -97,7 +107,7 @@ class Replacement:
             KvError: The cluster rejected a step.
         """
         while True:
-            members = self._client.member_list(linearizable=True).members
+            members = current_members(self._client)
             try:
                 if self._step(members):
                     return
@@ -116,7 +126,7 @@ class Replacement:
         Raises:
             click.ClickException: The replacement is impossible.
         """
-        members = self._client.member_list(linearizable=True).members
+        members = current_members(self._client)
         new, old = self._find_new(members), self._find_old(members)
         self._note_role(new or old)
         if new is not None:
@@ -243,8 +253,7 @@ class Replacement:
             f"removing member {old.ID:x} ({old.name}), which had the peer URLs "
             f"{','.join(old.peerURLs)}"
         )
-        if self._is_replica:
-            self._report(f"if interrupted, resume with: {self._resume_command(self._peer_urls)}")
+        self._report(f"if interrupted, resume with: {self._resume_command(self._peer_urls)}")
         self._client.member_remove(old.ID)
         self._removed.add(old.ID)
         if any(url.startswith("https:") for url in old.peerURLs):
@@ -261,14 +270,20 @@ class Replacement:
     def _is_alive(self, old: Member) -> bool:
         if not old.clientURLs:
             return False
-        with self._client.clone(list(old.clientURLs)) as member_client:
-            try:
-                status = member_client.status()
-            except KvError:
-                return False
+        try:
+            status = self._status(old)
+        except KvError:
+            return False
         # A member that restarted without its data also responds, but knows no leader.
         is_same_member = status.header is not None and status.header.member_id == old.ID
         return is_same_member and status.leader != 0
+
+    def _status(self, member: Member) -> StatusResponse:
+        with self._client.clone(list(member.clientURLs)) as member_client:
+            if login := member_client.transport.login:
+                # A learner rejects logins, but accepts a token that a voter issued.
+                login.token = self._client.transport.token()
+            return member_client.status()
 
     def _promote(self, new: Member, members: list[Member]) -> bool:
         if not new.isLearner:
@@ -289,8 +304,8 @@ class Replacement:
             # Once promoted, it would count toward the quorum even though it is down.
             raise click.ClickException(
                 f"learner {new.ID:x} ({new.name}) is not responding at {','.join(new.clientURLs)}"
-                ", so nothing was changed. Start it and run this again; or, if it is lost too, "
-                f"replace it by ID: kvstore member replace {new.ID:x}"
+                ", so nothing was changed. Start it, let it catch up, and run this again; or, if "
+                f"it is lost too, replace it by ID: kvstore member replace {new.ID:x}"
             )
         self._new_member_id = new.ID
         try:
@@ -308,8 +323,7 @@ class Replacement:
     def _progress(self, new: Member) -> str:
         try:
             goal = self._client.status().raftIndex
-            with self._client.clone(list(new.clientURLs)) as member_client:
-                applied = member_client.status().raftAppliedIndex
+            applied = self._status(new).raftAppliedIndex
         except KvError:
             return ""
         return f": at entry {applied} of {goal}"

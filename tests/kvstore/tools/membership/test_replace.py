@@ -2,12 +2,13 @@
 
 from types import SimpleNamespace
 from typing import cast
+from unittest.mock import Mock
 
 import click
 import pytest
 
-from kvstore.client import Client
-from kvstore.errors import ErrorKind, KvError
+from kvstore.client import Client, UnreachableError
+from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.tools.membership.replace import Addition, Replacement
 from kvstore.types import Member, ResponseHeader, StatusResponse
 
@@ -57,6 +58,7 @@ class FakeMember:
     def __init__(self, member: int, *, is_running: bool) -> None:
         self.member = member
         self.is_running = is_running
+        self.transport = SimpleNamespace(login=None)
 
     def __enter__(self) -> "FakeMember":
         return self
@@ -207,3 +209,20 @@ def test_add_never_removes_a_member():
     with pytest.raises(click.ClickException, match="already has this name, with the peer URLs"):
         add(cluster, "m2", "http://elsewhere:2380")
     assert cluster.calls == []
+
+
+def test_resume_command_is_printed_before_the_removal(monkeypatch, capsys):
+    cluster = FakeCluster(VOTERS, {1})
+    monkeypatch.setattr(cluster, "member_remove", Mock(side_effect=KeyboardInterrupt))
+    with pytest.raises(KeyboardInterrupt):
+        replace(cluster, "m2")
+    assert "kvstore member replace m2 --peer-urls=http://m2:2380" in capsys.readouterr().out
+
+
+def test_replacement_without_a_quorum_suggests_doctor(monkeypatch):
+    cluster = FakeCluster(VOTERS, {1})
+    error = UnreachableError(Code.UNAVAILABLE, "timed out")
+    monkeypatch.setattr(cluster, "member_list", Mock(side_effect=error))
+    with pytest.raises(UnreachableError):
+        replace(cluster, "m2")
+    assert "needs a quorum" in error.hint
