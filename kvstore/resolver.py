@@ -13,16 +13,16 @@ import math
 import os
 import re
 import socket
-import ssl
 import sys
 import threading
 import time
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterable
-from concurrent.futures import Future
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, TypeVar
+
+from kvstore._lazy import futures, is_ssl_error, ssl
 
 T = TypeVar("T")
 
@@ -70,7 +70,7 @@ class Name:
     """Whether a caller has logged that the name has no address."""
     checked_at: float = -math.inf
     refresh_seconds: float = REFRESH_SECONDS
-    lookup: Future[None] | None = None
+    lookup: futures.Future[None] | None = None
     """The lookup in flight."""
     failures: tuple[tuple[str, int], ...] = ()
     """The addresses and ports that have failed, oldest first."""
@@ -166,7 +166,7 @@ class Resolver:
         self._threads = 0
         self._pid = os.getpid()
 
-    def peek(self, host: str) -> tuple[Name, Future[None] | None]:
+    def peek(self, host: str) -> tuple[Name, futures.Future[None] | None]:
         """Start a lookup if one is due. Return the name, and the lookup if the name is stale."""
         if self._pid != os.getpid():
             # Threads do not survive a fork, and uWSGI bypasses Python's fork handlers.
@@ -186,7 +186,7 @@ class Resolver:
             age = self.clock() - name.checked_at
             needs_thread = False
             if age >= name.refresh_seconds and name.lookup is None:
-                name.lookup = Future()
+                name.lookup = futures.Future()
                 # A caller that gives up must not cancel the lookup for the others.
                 name.lookup.set_running_or_notify_cancel()
                 self._queue.append(name)
@@ -222,7 +222,7 @@ class Resolver:
             if lookup is not None:
                 lookup.set_result(None)
 
-    def _begin(self, host: str, seconds: float) -> tuple[Name, Future[None] | None, float]:
+    def _begin(self, host: str, seconds: float) -> tuple[Name, futures.Future[None] | None, float]:
         """Return the name, the lookup to wait for, and how long to wait."""
         name, lookup = self.peek(host)
         if name.addresses:
@@ -340,7 +340,7 @@ def open_socket(
 
 def _take_most_relevant(errors: list[OSError]) -> OSError:
     """Prefer the error of a server that was reached to that of an unused address family."""
-    error = max(errors, key=lambda e: (isinstance(e, ssl.SSLError), isinstance(e, ConnectionError)))
+    error = max(errors, key=lambda e: (is_ssl_error(e), isinstance(e, ConnectionError)))
     # The list would form a cycle with the tracebacks, which keeps their TLS sessions alive.
     errors.clear()
     return error

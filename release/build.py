@@ -18,6 +18,7 @@ CLIENT_FILES: Final = (
     "kvstore/errors.py",
     "kvstore/py.typed",
     "kvstore/resolver.py",
+    "kvstore/_lazy.py",
     "kvstore/testing/__init__.py",
     "kvstore/types",
     "kvstore/util/__init__.py",

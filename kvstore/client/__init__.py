@@ -56,7 +56,7 @@ if TYPE_CHECKING:
     from kvstore.client.settings.live import AsyncLiveSettings, LiveSettings
     from kvstore.client.store import Store
     from kvstore.client.watch.changes import AsyncChanges, Changes
-    from kvstore.client.watch.watcher import ClusterChangedError
+    from kvstore.client.watch.errors import ClusterChangedError
 else:
     _SOURCES = (
         "async_store",

@@ -7,7 +7,7 @@ from kvstore.client.recipes.queue import NoTaskError
 from kvstore.client.settings.errors import SettingsError
 from kvstore.client.transport.retry import UnreachableError
 from kvstore.client.transport.tls import TlsError
-from kvstore.client.watch.watcher import ClusterChangedError, WatchCanceledError
+from kvstore.client.watch.errors import ClusterChangedError, WatchCanceledError
 from kvstore.errors import Code, ErrorKind, KvError, UnknownOutcomeError
 
 # Aliases kept for backward compatibility.

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import os
 import threading
 import time
@@ -9,7 +10,8 @@ from collections.abc import Callable
 from typing import Final
 
 from kvstore.client.transport.sync_bridge import forbids_threads, run_callback
-from kvstore.client.watch.status import log
+
+log = logging.getLogger("kvstore.client")
 
 WRITE_SECONDS: Final = 2.0
 """How long a write may delay the program."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import os
 import zlib
 from collections.abc import Sequence
@@ -14,7 +15,8 @@ import msgspec
 from kvstore.atomic_file import replace_file
 from kvstore.client.models import quote_key
 from kvstore.client.recipes.config_view import ConfigView
-from kvstore.client.watch.status import log
+
+log = logging.getLogger("kvstore.client")
 
 FORMAT: Final = 1
 FILE_BYTES_MAX: Final = 256 * 1024 * 1024

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import os
 import threading
 from collections.abc import Callable, Sequence
@@ -20,8 +21,10 @@ from kvstore.client.transport.json_codec import Data, as_bytes
 from kvstore.client.transport.retry import UnreachableError
 from kvstore.client.transport.sync import Transport, detect_fork
 from kvstore.client.transport.sync_bridge import AsyncIteratorBase, AsyncScope, forbids_threads
-from kvstore.client.watch.status import FollowStatus, OnStatus, log
+from kvstore.client.watch.status import FollowStatus, OnStatus
 from kvstore.errors import Code, KvError
+
+log = logging.getLogger("kvstore.client")
 
 __all__ = ["BaseConfigFeed", "ConfigFeed", "ConfigView"]
 

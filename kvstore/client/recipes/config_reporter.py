@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+import logging
 import os
 from typing import Any, Final
 
@@ -17,9 +18,10 @@ from kvstore.client.transport.base import Failover, Rest
 from kvstore.client.transport.retry import is_transient
 from kvstore.client.transport.sync import Transport
 from kvstore.client.transport.sync_bridge import run
-from kvstore.client.watch.status import log
 from kvstore.errors import KvError
 from kvstore.types import calls
+
+log = logging.getLogger("kvstore.client")
 
 REMOVE_SECONDS: Final = 2.0
 """How long an exiting instance tries to remove its report, which expires anyway."""

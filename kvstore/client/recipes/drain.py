@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import math
 from collections.abc import Callable
 from functools import partial
@@ -13,10 +14,11 @@ from kvstore.client.models import Item
 from kvstore.client.recipes.gateway_status import GATEWAYS, Gateway, gateways
 from kvstore.client.transport.base import Failover, Rest
 from kvstore.client.transport.retry import is_transient
-from kvstore.client.watch.status import log
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.types import calls
 from kvstore.types.service_drain import OUTAGE_SECONDS_MAX, draining, last_write
+
+log = logging.getLogger("kvstore.client")
 
 POLL_SECONDS: Final = 0.1
 DNS_MARGIN_SECONDS: Final = 2.0

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import math
 from collections.abc import Callable
 from typing import Any, Final
@@ -13,11 +14,12 @@ from kvstore.client.models import Item
 from kvstore.client.transport.base import Failover, Rest
 from kvstore.client.transport.retry import is_transient
 from kvstore.client.transport.sync_bridge import AsyncScope
-from kvstore.client.watch.status import log
 from kvstore.client.watch.wait import first_event
 from kvstore.client.watch.watcher import ResumingWatch
 from kvstore.errors import ErrorKind, KvError
 from kvstore.types import FilterType, PutRequest, RequestOp, WatchCreateRequest, calls
+
+log = logging.getLogger("kvstore.client")
 
 RETRY_SECONDS: Final = 1.0
 

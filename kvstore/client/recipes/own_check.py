@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import math
 from collections.abc import Callable
 from contextlib import suppress
@@ -10,11 +11,12 @@ from typing import Any, Final
 from kvstore.client.recipes.probe import Send, probe_of, run_probe
 from kvstore.client.transport.base import Failover, Rest
 from kvstore.client.transport.retry import is_transient, is_unknown_call
-from kvstore.client.watch.status import log
 from kvstore.errors import KvError
 from kvstore.types import HealthReportRequest, calls
 from kvstore.types.health_check import HealthState
 from kvstore.types.service_instance import ServiceInstance
+
+log = logging.getLogger("kvstore.client")
 
 RENEWAL_SECONDS: Final = 10.0
 POLL_SECONDS: Final = 0.25

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import logging
 import math
 import random
 import threading
@@ -11,7 +12,8 @@ from collections.abc import Callable
 from typing import Final
 
 import kvstore.types as t
-from kvstore.client.watch.status import log
+
+log = logging.getLogger("kvstore.client")
 
 __all__ = ["Turns"]
 

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import os
-import ssl
 from collections.abc import Sequence
 from typing import Self
 
+from kvstore._lazy import ssl
 from kvstore.client.base import ClientMethods
 from kvstore.client.browse import BrowsingMethods
 from kvstore.client.rpc.auth import AuthMethods

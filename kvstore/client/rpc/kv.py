@@ -3,16 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
 import kvstore.types as t
 from kvstore.client.base import ClientMethods, record
+from kvstore.client.rpc.watch import Watch
 from kvstore.client.transport.json_codec import Data
 from kvstore.client.watch.status import IDLE_SECONDS, OnStatus
 from kvstore.types import calls
-
-if TYPE_CHECKING:
-    from kvstore.client.rpc.watch import Watch
 
 
 class KvMethods(ClientMethods):
@@ -117,8 +114,6 @@ class KvMethods(ClientMethods):
             prev_kv=prev_kv,
             filters=list(filters),
         )
-        from kvstore.client.rpc.watch import Watch  # Imported lazily for startup time.
-
         return Watch(
             self.transport,
             request,

@@ -8,8 +8,8 @@ from typing import Self
 
 from kvstore.client.transport.sync import Transport
 from kvstore.client.transport.sync_bridge import run
+from kvstore.client.watch.errors import WatchCanceledError
 from kvstore.client.watch.status import IDLE_SECONDS, FollowStatus, OnStatus
-from kvstore.client.watch.watcher import ResumingWatch, WatchCanceledError
 from kvstore.errors import KvError
 from kvstore.types import WatchCreateRequest, WatchResponse
 
@@ -35,6 +35,8 @@ class Watch:
         clock: Callable[[], float] = time.monotonic,
         pause: Callable[[float], None] = time.sleep,
     ) -> None:
+        from kvstore.client.watch.watcher import ResumingWatch  # Slow to import.
+
         async def wait(seconds: float) -> None:
             pause(seconds)
 

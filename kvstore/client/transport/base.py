@@ -18,7 +18,6 @@ from __future__ import annotations
 import contextlib
 import http
 import itertools
-import logging
 import math
 import sys
 import threading
@@ -29,6 +28,7 @@ from typing import Any, ClassVar, Final, Generic, Protocol, TypeVar
 
 import msgspec
 
+from kvstore._lazy import logging
 from kvstore.client.transport.address import Address, OpenStream
 from kvstore.client.transport.attribution import MESSAGE_HEADER, attribution_headers
 from kvstore.client.transport.error_text import describe_error, is_certificate_alert, is_tls_error

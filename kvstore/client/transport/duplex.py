@@ -5,11 +5,12 @@ from __future__ import annotations
 import contextlib
 import selectors
 import socket
-import ssl
 import threading
 import time
 from collections import deque
 from typing import Final
+
+from kvstore._lazy import ssl
 
 CHUNK_BYTES: Final = 64 * 1024
 

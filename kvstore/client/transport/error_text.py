@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import re
-import ssl
 from typing import Any, Final
+
+from kvstore._lazy import is_ssl_error, ssl
 
 _NOT_TRUSTED: Final = "server certificate is not trusted"
 _TLS_ERROR: Final = "TLS error"
@@ -17,7 +18,7 @@ def is_certificate_alert(error: Exception) -> bool:
 
     With TLS 1.3, the client sees the alert only after sending its request, which is never read.
     """
-    code = getattr(error, "reason", None) if isinstance(error, ssl.SSLError) else None
+    code = getattr(error, "reason", None) if is_ssl_error(error) else None
     reason = str(code or "")
     return "ALERT" in reason and ("CERTIFICATE" in reason or "UNKNOWN_CA" in reason)
 
@@ -34,9 +35,9 @@ def is_tls_error(message: str) -> bool:
 
 def describe_error(error: Any) -> str:
     """Return a short description of an error."""
-    if isinstance(error, ssl.SSLCertVerificationError):
+    if is_ssl_error(error) and isinstance(error, ssl.SSLCertVerificationError):
         return f"{_NOT_TRUSTED}: {error.verify_message}"
-    if isinstance(error, ssl.SSLError) and getattr(error, "reason", None):
+    if is_ssl_error(error) and getattr(error, "reason", None):
         # For example TLSV13_ALERT_CERTIFICATE_REQUIRED, sent by the server.
         return f"{_TLS_ERROR}: {error.reason.lower().replace('_', ' ')}"
     message = getattr(error, "strerror", None) or str(error) or type(error).__name__

@@ -5,12 +5,12 @@ from __future__ import annotations
 import contextlib
 import select
 import socket
-import ssl
 import threading
 import time
 from collections.abc import Callable, Iterator
 from typing import Final
 
+from kvstore._lazy import ssl
 from kvstore.client.transport.address import Address
 from kvstore.client.transport.error_text import is_certificate_alert
 from kvstore.client.transport.http1 import CHUNK_BYTES, HttpConnection

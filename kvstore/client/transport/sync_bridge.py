@@ -6,12 +6,13 @@ Each object is written once, as coroutines. These base classes add the methods f
 
 from __future__ import annotations
 
-import logging
 import os
 import sys
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Coroutine
 from typing import Any, Generic, Self, TypeVar
+
+from kvstore._lazy import logging
 
 T = TypeVar("T")
 
@@ -31,7 +32,7 @@ def run_callback(function: Callable[..., object], *values: Any) -> None:
     """Call a user callback, logging any exception instead of propagating it."""
     try:
         function(*values)
-    except Exception:  # user code may raise anything
+    except Exception:  # noqa: BLE001 - user code may raise anything
         logging.getLogger("kvstore.client").exception("%r failed", function)
 
 

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-import ssl
 from pathlib import Path
 from typing import TypeAlias
 
 import msgspec
+
+from kvstore._lazy import ssl
 
 
 class TlsError(ValueError):
@@ -79,7 +80,7 @@ class Tls(msgspec.Struct, frozen=True, kw_only=True):
             raise TlsError(f"the files {self.cert_file} and {self.key_file} {problem}") from error
 
 
-TlsOption: TypeAlias = Tls | ssl.SSLContext
+TlsOption: TypeAlias = "Tls | ssl.SSLContext"
 
 
 def context_of(tls: TlsOption | None) -> ssl.SSLContext:

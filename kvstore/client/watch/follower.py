@@ -7,8 +7,9 @@ from typing import Any, Final, TypeAlias
 
 from kvstore.client.models import Change, Pages, Resynced, change_of
 from kvstore.client.transport.base import Failover, Rest
+from kvstore.client.watch.errors import ClusterChangedError, WatchCanceledError
 from kvstore.client.watch.status import FollowStatus
-from kvstore.client.watch.watcher import ClusterChangedError, ResumingWatch, WatchCanceledError
+from kvstore.client.watch.watcher import ResumingWatch
 from kvstore.errors import KvError
 from kvstore.types import WatchCreateRequest
 

@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 import inspect
-import logging
 from collections.abc import Callable
 from typing import Final, TypeAlias
 
+from kvstore._lazy import logging
 from kvstore.client.transport.sync_bridge import run_callback
 from kvstore.errors import KvError
-
-log: Final = logging.getLogger("kvstore.client")
 
 IDLE_SECONDS: Final = 4.0
 """How long a watch may be silent before its member is checked."""
@@ -44,7 +42,8 @@ class FollowStatus:
     def report(self, error: KvError | None) -> None:
         """Record the error that made the watch or mirror stale, or None if it is healthy."""
         previous, self.error = self.error, error
-        if self._logs:
+        if self._logs and error is not previous:
+            log = logging.getLogger("kvstore.client")
             if error is not None and (previous is None or previous.code != error.code):
                 log.warning("%s stopped following the cluster: %s", self._subject, error.message)
             elif error is None and previous is not None:

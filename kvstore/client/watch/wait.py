@@ -6,8 +6,9 @@ from typing import Any
 
 from kvstore.client.transport.base import PAUSE_SECONDS_MAX, Failover
 from kvstore.client.transport.retry import is_transient
+from kvstore.client.watch.errors import ClusterChangedError, WatchCanceledError
 from kvstore.client.watch.status import FollowStatus
-from kvstore.client.watch.watcher import ClusterChangedError, ResumingWatch, WatchCanceledError
+from kvstore.client.watch.watcher import ResumingWatch
 from kvstore.errors import KvError
 from kvstore.types import WatchCreateRequest
 

@@ -28,6 +28,7 @@ from kvstore.client.transport.retry import (
     is_transient,
 )
 from kvstore.client.transport.websocket import NoWebsocketError
+from kvstore.client.watch.errors import ClusterChangedError, WatchCanceledError
 from kvstore.client.watch.multiplexer import ALL_WATCHES, ASK_PROGRESS
 from kvstore.client.watch.shared_stream import SharedConnection
 from kvstore.client.watch.status import IDLE_SECONDS, FollowStatus
@@ -35,25 +36,6 @@ from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.types import ResponseHeader, WatchCreateRequest, WatchRequest, WatchResponse, calls
 
 LINE_BYTES_MAX: Final = 256 * 1024 * 1024
-
-
-class WatchCanceledError(KvError):
-    """The server canceled the watch. ``compact_revision`` is set if a compaction was the cause."""
-
-    def __init__(self, code: Code, message: str, compact_revision: int) -> None:
-        super().__init__(code, message)
-        self.compact_revision = compact_revision
-
-
-class ClusterChangedError(WatchCanceledError):
-    """The cluster was replaced or restored from a backup, so earlier revisions do not apply."""
-
-    def __init__(self, evidence: str) -> None:
-        message = (
-            f"the cluster was replaced or restored from a backup ({evidence}); "
-            "read the keys again and watch from their revision"
-        )
-        super().__init__(Code.FAILED_PRECONDITION, message, 0)
 
 
 class StreamLost(Exception):

@@ -413,6 +413,7 @@ def test_serve_rejects_an_incomplete_key_pair_and_an_unknown_flag(run):
     [
         (["--help"], ["msgspec", "kvstore.client", "subprocess"]),
         (["get", "--help"], ["kvstore.client.store", "kvstore.client.watch.watcher", "subprocess"]),
+        (["get", "--help"], ["ssl", "logging", "concurrent.futures"]),
     ],
 )
 def test_short_commands_import_only_what_they_use(arguments, unused):
