@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import sys
 import time
 from collections.abc import Mapping
@@ -63,6 +64,13 @@ def put(client: Client, **options: Any) -> None:
     content = sys.stdin.buffer.read() if from_stdin else None
     if content == b"" and options["value"] is None:
         print("warning: no VALUE and no input: storing an empty value", file=sys.stderr)
+    value = options["value"] or ""
+    if value.startswith("@") and is_interactive() and os.access(value[1:], os.F_OK):
+        # Consul and curl read @FILE. etcdctl stores the text.
+        print(
+            f"warning: storing the text {value!r}; to store the file, use 'kvstore put KEY < FILE'",
+            file=sys.stderr,
+        )
     request = put_request(options, content)
     if not request.ignore_value:
         changes = KeyChanges.of([(request.key, request.value)])

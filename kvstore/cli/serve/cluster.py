@@ -117,6 +117,11 @@ def cluster(
     after -- are passed to each node's `kvstore serve`, as in
     `kvstore cluster -- --log-level=debug`.
     """
+    if serve_options and not serve_options[0].startswith("-"):
+        raise click.UsageError(
+            f"unexpected argument {serve_options[0]!r}: 'kvstore cluster' starts a local cluster, "
+            "and Ctrl-C stops it. To check a running cluster, use 'kvstore doctor'"
+        )
     nodes = plan(base_dir, client_ports, peer_ports)
     check_ports(nodes)
     view = LiveView() if sys.stdout.isatty() else PlainView()

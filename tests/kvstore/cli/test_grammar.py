@@ -53,6 +53,9 @@ def test_argument_can_be_given_as_an_option(name, argument, option, run, monkeyp
         ("get -detailed app/port", "use --write-out=json"),
         ("get -http-addr=host app/port", "use --endpoints"),
         ("put -modify-index=2 app/port 1", "'kvstore txn'"),
+        ("cluster status", "'kvstore doctor'"),
+        ("watch -type=key -key=a", "'kvstore service watch NAME'"),
+        ("demo", "'make demo'"),
         ("agent -dev", "'kvstore cluster'"),
         ("get --prefix=app/", "kvstore get --prefix config/"),
         ("apply app.yaml app/", "kvstore apply -f shop.yaml --prefix"),
@@ -71,6 +74,18 @@ def test_mistake_changes_nothing_and_gets_advice(typed, advice, db, run):
     assert code
     assert advice in err
     assert db.get("app/port").revision == revision
+
+
+@pytest.mark.parametrize("is_terminal", [False, True])
+def test_valid_command_with_a_likely_mistake_gets_advice_on_a_terminal(
+    is_terminal, db, run, monkeypatch
+):
+    for module in ("get", "kv"):
+        monkeypatch.setattr(f"kvstore.cli.keys.{module}.is_interactive", lambda: is_terminal)
+    assert ("< FILE" in run("put", "app/file", f"@{__file__}")[2]) == is_terminal
+    assert db.get("app/file").text == f"@{__file__}"
+    assert ("--prefix" in run("get", "app/")[2]) == is_terminal
+    assert run("put", "app/owner", "@alice")[2] == run("get", "--prefix", "none/")[2] == ""
 
 
 def test_every_command_shows_an_example_and_one_line_of_global_options(run):
