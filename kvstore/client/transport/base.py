@@ -370,16 +370,19 @@ class Failover(ABC, Generic[A]):
         if isinstance(login, Bearer):
             return login.current(stale)
 
-        async def authenticate() -> str:
+        async def authenticate(endpoint: A | None = only) -> str:
             # A member accepts a token only after applying it. A request pinned to one member also
             # logs in there, because that member may be lagging.
             try:
                 response = await self._send_with_failover(
-                    LOG_IN, login.request, "", deadline, safe=True, only=only
+                    LOG_IN, login.request, "", deadline, safe=True, only=endpoint
                 )
             except KvError as error:
                 if error == ErrorKind.AUTH_NOT_ENABLED.error():
                     return ""
+                if endpoint is not None and is_from_learner(error):
+                    # A learner rejects logins, but accepts a token that a voter issued.
+                    return await authenticate(None)
                 raise
             with contextlib.suppress(msgspec.DecodeError, AttributeError):
                 return str(msgspec.json.decode(response).get("token", ""))

@@ -66,7 +66,14 @@ def dead_machine(site: Site) -> None:
         n3.cut_power()
         assert "init member DIR NAME=HOST --replace n3" in site.first_advice("quorum-at-risk")
         [commands] = blocks(MEMBERSHIP, "Replacing a dead machine")
-        assert "stays valid" in site.operator.run(commands)
+        # The command gives up before the new member starts, and is repeated afterward.
+        assert "stays valid" in site.operator.run([f"! {commands[0]} --wait=0s", *commands[1:]])
+        wait_output(n4, "ready to serve")
+        # The learner comes first, so the command has no token yet.
+        site.operator.run(
+            ["kvstore endpoint status --endpoints=https://10.0.0.4:2379,https://10.0.0.1:2379"]
+        )
+        assert "was promoted" in site.operator.run(commands[:1])
         assert "is a voting member" in site.operator.run(commands[:1])
 
 
@@ -74,8 +81,9 @@ def _recover(site: Site) -> None:
     stop, recover, replace = blocks(RECOVERY, "Recovering from a surviving member")
     assert "'systemctl start kvstore'" in site.operator.run(stop + recover)
     assert "init member DIR NAME=HOST --replace NAME" in site.first_advice("single-voter")
-    for name in ("n2", "n3"):
-        site.operator.run(for_member(name, replace))
+    site.operator.run(replace)
+    assert "init member DIR NAME=HOST --replace NAME" in site.first_advice("two-voters")
+    site.operator.run(for_member("n3", replace))
 
 
 def lost_majority(site: Site) -> None:
