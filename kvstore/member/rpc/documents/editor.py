@@ -11,7 +11,7 @@ import secrets
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager
 from functools import partial
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 from weakref import WeakValueDictionary
 
 from msgspec.structs import replace
@@ -19,6 +19,7 @@ from msgspec.structs import replace
 from kvstore import types as t
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.member.rpc.context import CallContext
+from kvstore.member.rpc.documents.calls import DocumentCalls
 from kvstore.member.rpc.documents.errors import (
     BodyViolationError,
     DocumentConflictError,
@@ -43,9 +44,6 @@ from kvstore.tools.gitops.past import Listing
 from kvstore.tools.gitops.plan import Plan, RolloutInProgressError
 from kvstore.util.document_formats import FORMATS as MERGED_FORMATS
 from kvstore.util.schema_shape import completed_prefix
-
-if TYPE_CHECKING:
-    from kvstore.member.rpc.methods import RpcMethods
 
 PENDING_MAX: Final = 256
 RUNNING_MAX: Final = 8
@@ -76,7 +74,7 @@ class DocumentEditor:
         self._locks: WeakValueDictionary[bytes, asyncio.Lock] = WeakValueDictionary()
 
     async def read(
-        self, rpc: RpcMethods, prefix: bytes, text_format: str, caller: CallContext
+        self, rpc: DocumentCalls, prefix: bytes, text_format: str, caller: CallContext
     ) -> StoredText:
         """Read a prefix as text in which secrets are masked."""
         _check_format(text_format, TEXT_FORMATS)
@@ -107,7 +105,7 @@ class DocumentEditor:
             self._pending -= 1
 
     async def apply(
-        self, rpc: RpcMethods, request: t.ConfigApplyRequest, caller: CallContext
+        self, rpc: DocumentCalls, request: t.ConfigApplyRequest, caller: CallContext
     ) -> t.ConfigApplyResponse:
         """Write a document or a patch, planning again whenever another write interferes."""
         deadline = self._backend.deadline(caller)

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, TypeVar
 
 from kvstore import types as t
 from kvstore.member.rpc.context import CallContext, Reply
+from kvstore.member.rpc.documents.calls import DocumentCalls
 from kvstore.member.rpc.rollouts.access import SystemAccess
 from kvstore.member.rpc.rollouts.documents import Documents
 from kvstore.member.rpc.waiter import Tasks
@@ -14,7 +15,6 @@ from kvstore.shared.policy.workers import Workers
 
 if TYPE_CHECKING:
     from kvstore.member.rpc.documents.editor import DocumentEditor, StoredText
-    from kvstore.member.rpc.methods import RpcMethods
 
 T = TypeVar("T")
 
@@ -33,7 +33,7 @@ class DocumentHandlers:
 
     def config_apply(
         self,
-        rpc: RpcMethods,
+        rpc: DocumentCalls,
         request: t.ConfigApplyRequest,
         caller: CallContext,
         reply: Reply[t.ConfigApplyResponse],
@@ -43,7 +43,7 @@ class DocumentHandlers:
 
     def stored_text(
         self,
-        rpc: RpcMethods,
+        rpc: DocumentCalls,
         text_format: str,
         request: t.PrefixStateRequest,
         caller: CallContext,

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import Any, Final, TypeVar
 
 from kvstore import types as t
 from kvstore.errors import Code, KvError
 from kvstore.member.rpc.context import CallContext
+from kvstore.member.rpc.documents.calls import DocumentCalls
 from kvstore.member.rpc.documents.worker import compute
 from kvstore.member.rpc.waiter import call_async
 from kvstore.shared.policy.workers import Workers
@@ -20,9 +21,6 @@ from kvstore.tools.gitops.apply_plan import PlannedChange
 from kvstore.tools.gitops.past import Listing
 from kvstore.types.rows import Row
 from kvstore.util.document_formats import DOCUMENT_BYTES_MAX
-
-if TYPE_CHECKING:
-    from kvstore.member.rpc.methods import RpcMethods
 
 T = TypeVar("T")
 
@@ -43,7 +41,7 @@ class PrefixReader:
     """A caller's access to the prefix of a document. Every failure is a ``KvError``."""
 
     def __init__(
-        self, rpc: RpcMethods, workers: Workers, prefix: bytes, caller: CallContext
+        self, rpc: DocumentCalls, workers: Workers, prefix: bytes, caller: CallContext
     ) -> None:
         self.prefix = prefix
         if t.SYSTEM_PREFIX.startswith(self.prefix) or self.prefix.startswith(t.SYSTEM_PREFIX):
