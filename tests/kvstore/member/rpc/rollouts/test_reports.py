@@ -6,6 +6,7 @@ import asyncio
 import json
 from unittest import mock
 
+import msgspec
 import pytest
 
 from kvstore import types as t
@@ -52,10 +53,16 @@ def test_records_keep_their_format() -> None:
         [t.Canary("i", "n")],
     )
     assert records.encode(rollout) == (
+        b'["cC8=","r",[["cC9r",4,false,"",false,"",false,"",false,""]],["1"],5,6,true,"u","m","c",'
+        b'1,[["i","n",false,"",null,null,""]],0,"",null,0,0,[],false,0,false,null,false,"",false,'
+        b'"",0,false,"",false,"",0,[],false,"","",[]]'
+    )
+    from_0_4 = (
         b'["cC8=","r",[["cC9r",4,false,"",false,"",false]],["1"],5,6,true,"u","m","c",1,'
         b'[["i","n",false,"",null,null]],0,"",null,0,0,[],false,0,false,null,false,"",false,"",0,'
         b'false,"",false,"",0]'
     )
+    assert msgspec.json.decode(from_0_4, type=t.Rollout) == rollout
 
 
 @scenario()
