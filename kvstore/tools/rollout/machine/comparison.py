@@ -92,7 +92,7 @@ class Comparison:
             self._slow_bucket = _slow_bucket(stable) or max(earlier, default=0)
         self._shares = self._measure(counts)
         self.canaries = _total(self._shares, roles.canaries)
-        peers = {*roles.stable}.difference(filter(self._is_still_sick, self._shares))
+        peers = set(roles.stable) - {name for name in self._shares if self._is_still_sick(name)}
         typical = _typical({name: each for name, each in self._shares.items() if name in peers})
         # Sticky clients or weights may send nearly all traffic to the canaries.
         is_starved = typical.requests < min(REQUESTS_MIN, self.canaries.requests // REQUESTS_MIN)
