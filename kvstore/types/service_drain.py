@@ -5,6 +5,9 @@ manual drain also sets a mark in ``metadata``, and re-registration preserves it.
 drains itself before shutdown has no mark, so its successor with the same name receives requests
 immediately.
 
+A record of etcd's Go package gets the mark beside ``Metadata``, unless that already has entries.
+Its resolver may pass that field to gRPC, which panics when it compares two maps (etcd#19700).
+
 All other fields are preserved byte for byte, because programs store numbers there that would not
 survive a decode and re-encode. If undoing a manual drain would still not give the same bytes, the
 drained value also carries the original.
@@ -26,6 +29,7 @@ _MARK_BYTES: Final = MARK.encode()
 _CRITICAL: Final = rb"\"status\":\"critical\""
 """A critical check in the agent's JSON text. Inside a string, the quotes would be escaped twice."""
 _TRUE: Final = msgspec.Raw(b"true")
+_MANUAL: Final = msgspec.Raw(msgspec.json.encode(MANUAL))
 _decode_fields: Final = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 _encode: Final = msgspec.json.Encoder().encode
 
@@ -60,11 +64,11 @@ def _marked(fields: dict[str, msgspec.Raw], extra: dict[str, msgspec.Raw]) -> by
     name = _name(fields, "metadata")
     fields = _without_mark(fields)
     metadata = _metadata(fields.get(name))
-    if metadata is None:
-        fields |= extra
+    mark = {MARK: _MANUAL} | extra
+    if metadata is None or (not metadata and _name(fields, "addr") in fields):
+        fields |= mark
     else:
-        mark = {MARK: msgspec.Raw(_encode(MANUAL))}
-        fields[name] = msgspec.Raw(_encode(metadata | mark | extra))
+        fields[name] = msgspec.Raw(_encode(metadata | mark))
     return _encode(fields | {"draining": _TRUE})
 
 
@@ -109,7 +113,9 @@ def merge_registration(before: bytes, after: bytes) -> bytes:
     try:
         fields, new = _read(before), _read(after)
         metadata = _metadata(fields.get(_name(fields, "metadata"))) or {}
-        if MARK not in metadata or _name(new, "draining") in new:
+        # Version 0.4.0 leaves a mark outside the metadata in place when it undoes a drain.
+        is_marked = MARK in metadata or (fields.get(MARK) == _MANUAL and "draining" in fields)
+        if not is_marked or _name(new, "draining") in new:
             return after
         return mark_draining(after)
     except (ValueError, RecursionError):
@@ -156,6 +162,8 @@ def _metadata(raw: msgspec.Raw | None) -> dict[str, msgspec.Raw] | None:
 def _without_mark(fields: dict[str, msgspec.Raw]) -> dict[str, msgspec.Raw]:
     remaining = {name: raw for name, raw in fields.items() if name.lower() != "draining"}
     remaining.pop(ORIGINAL, None)
+    if remaining.get(MARK) == _MANUAL:
+        del remaining[MARK]
     name = _name(remaining, "metadata")
     metadata = _metadata(remaining.get(name))
     if metadata is not None and MARK in metadata:

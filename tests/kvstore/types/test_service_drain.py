@@ -36,13 +36,24 @@ def test_gateways_see_drain_and_undrain(value: bytes) -> None:
     assert "drained" not in clear_draining(mark_draining(value)).decode()
 
 
-@pytest.mark.parametrize("value", VALUES[:4])
+@pytest.mark.parametrize("value", VALUES)
 def test_reregistration_preserves_a_manual_drain(value: bytes) -> None:
     drained = mark_draining(value)
     # The values are equal, so nothing is written.
     assert merge_registration(drained, value) == drained
     moved = json.loads(merge_registration(drained, b"10.0.0.8:80"))
     assert (moved["address"], moved["draining"]) == ("10.0.0.8:80", True)
+
+
+@pytest.mark.parametrize("value", [b'{"Op":0,"Addr":"a:1","Metadata":null}', b'{"Addr": "a:1"}'])
+def test_drain_adds_no_metadata_for_go_clients_to_compare(value: bytes) -> None:
+    assert "metadata" not in {
+        name.lower() for name, field in json.loads(mark_draining(value)).items() if field
+    }
+
+
+def test_mark_left_by_an_older_undo_does_not_drain_again() -> None:
+    assert merge_registration(b'{"Addr":"a:1","drained":"by hand"}', b"a:1") == b"a:1"
 
 
 def test_explicit_draining_field_takes_precedence() -> None:
