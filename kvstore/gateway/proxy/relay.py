@@ -531,5 +531,6 @@ class Relay:
             peer.is_tls,
             grpc_status.name_of(self._grpc_code, self.status) if self.request.is_grpc else "",
             b"" if self.origin is None else self.origin.request_id,
+            self._stream is not None,
         )
         self._dispatcher.on_ended(self, outcome)

@@ -71,6 +71,7 @@ class RequestOutcome(msgspec.Struct, frozen=True, gc=False):
         client: The client's address, without the port.
         grpc_status: The gRPC status name, or empty if the request is not gRPC.
         request_id: A trusted proxy's ``X-Request-Id``, or empty.
+        is_stream: Whether the response is a WebSocket or an event stream.
     """
 
     head: RequestHead
@@ -91,6 +92,7 @@ class RequestOutcome(msgspec.Struct, frozen=True, gc=False):
     is_tls: bool = False
     grpc_status: str = ""
     request_id: bytes = b""
+    is_stream: bool = False
 
     @property
     def has_failed(self) -> bool:

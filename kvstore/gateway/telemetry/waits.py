@@ -59,7 +59,7 @@ class Waits:
         is_accepted = status < _CLIENT_ERRORS and outcome.grpc_status in _GRPC_ACCEPTED
         if not is_counted:
             self._count(service, instance, has_failed, is_rejected=not (has_failed or is_accepted))
-        if is_accepted and not (has_failed or outcome.error) and status != _SWITCHING:
+        if is_accepted and not has_failed and _has_latency(outcome):
             self._traffic.count_latency(service, instance, outcome.instance_seconds)
         if seconds and not has_failed:
             slowest, _ = self._slowest.get(outcome.service, _NONE)
@@ -74,3 +74,11 @@ class Waits:
     def _count(self, service: str, name: str, has_failed: bool, is_rejected: bool = False) -> None:
         self._errors.count(service, name, has_failed)
         self._traffic.count(service, name, has_failed, is_rejected)
+
+
+def _has_latency(outcome: RequestOutcome) -> bool:
+    """Return whether a response's duration is time that its client spent waiting."""
+    if outcome.error == "client_lost":
+        # Most clients give up on a stalled body before the gateway does. Streams end this way too.
+        return not (outcome.is_stream or outcome.grpc_status)
+    return not outcome.error and outcome.status != _SWITCHING

@@ -49,7 +49,9 @@ def test_request_counts_at_most_once(seconds: float, status: int, expected: list
         ({"grpc_status": "UNAUTHENTICATED"}, t.Traffic(1, rejections=1)),
         ({"error": "backend_lost"}, t.Traffic(1, failures=1)),
         ({"error": "timeout"}, t.Traffic(1, failures=1)),
-        ({"error": "client_lost"}, t.Traffic(1)),
+        ({"error": "client_lost", "instance_seconds": 0.03}, t.Traffic(1, latencies=[0, 1])),
+        ({"error": "client_lost", "is_stream": True}, t.Traffic(1)),
+        ({"error": "client_lost", "grpc_status": "CANCELLED"}, t.Traffic(1)),
         ({"status": 101, "error": "backend_lost"}, t.Traffic(1)),
         ({"error": "left", "grpc_status": "UNAVAILABLE"}, None),
         (
