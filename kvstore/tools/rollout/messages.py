@@ -48,6 +48,7 @@ _DOUBTS: Final[dict[Harm | Doubt, str]] = {
     Doubt.WARMING_UP: "warming up",
     Doubt.UNCLEAR: "no clear result",
     Doubt.TOO_FEW_REQUESTS: "too few requests in the bake time",
+    Doubt.NO_REFERENCE: "rejected or slow requests, and too few without the change to compare",
     Doubt.IDLE: "no requests in the bake time",
     Doubt.NO_REGISTRATION: "no registration is known",
     Doubt.NO_GATEWAY: "no gateway is running",

@@ -83,6 +83,7 @@ class Comparison:
 
     def __init__(self, signal: str, counts: Counts, roles: Roles, pasts: Sequence[Counts]) -> None:
         self._signal = signal
+        self._counts = counts
         self._roles = roles
         self._past_counts = pasts
         self._slow_bucket = 0
@@ -148,6 +149,18 @@ class Comparison:
             each.requests >= HEALTHY_REQUESTS_MIN and each.share < self._usual.share + MARGIN
             for each in (self.canaries, self.reference)
         )
+
+    @property
+    def lacks_reference(self) -> bool:
+        """Whether the canaries reject or delay requests, and nothing shows if that is usual."""
+        if self._signal == t.SIGNAL_ERRORS or self.reference.requests >= BAD_REQUESTS_MIN:
+            return False
+        if self._signal == t.SIGNAL_REJECTIONS:
+            return self.canaries.share >= self._margin
+        own = (each for name, each in self._counts.items() if name in self._roles.canaries)
+        latencies = sum(own, t.Traffic()).latencies
+        noticeable = bisect_left(t.LATENCY_BOUNDS_SECONDS, SLOW_SECONDS_MIN) + 1
+        return ErrorCount(sum(latencies), sum(latencies[noticeable:])).share >= self._margin
 
     def stood_out(self, name: str) -> bool:
         """Return whether an instance was clearly worse than its peers without the change."""

@@ -184,6 +184,8 @@ class ServiceEvidence:
             requests -= whole.canaries.failures
         if requests < HEALTHY_REQUESTS_MIN or tick.now < period.began + timing.LAG_SECONDS:
             yield Finding(Doubt.TOO_FEW_REQUESTS if self._has_traffic(tick) else Doubt.IDLE, names)
+        elif whole.lacks_reference:
+            yield Finding(Doubt.NO_REFERENCE, names)
 
     def _period(self, signal: str, canaries: Sequence[CanaryState], now: float) -> Period:
         """Return the period since a canary last began to serve, or ended a visible warm-up."""

@@ -48,6 +48,7 @@ class Doubt(enum.Enum):
     OLD_GATEWAYS = enum.auto()
     IDLE = enum.auto()
     TOO_FEW_REQUESTS = enum.auto()
+    NO_REFERENCE = enum.auto()
     UNCLEAR = enum.auto()
     WARMING_UP = enum.auto()
     UNHEALTHY = enum.auto()

@@ -35,11 +35,13 @@ class Script:
         ending: ``committed``, the reason for the rollback, or empty.
     """
 
-    def __init__(self, names: str = "abc", reload: str = t.RELOAD_LIVE, **options: Any) -> None:
+    def __init__(
+        self, names: str = "abc", reload: str = t.RELOAD_LIVE, earlier: int = 200, **options: Any
+    ) -> None:
         canary = t.Canary("a", "a", registration="services/shop/a")
         rollout = t.Rollout(id="1", steps=["1"], bake_ms=10_000, timeout_ms=60_000, step=1)
         self.rollout = replace(rollout, canaries=[canary], **options)
-        past = t.Traffic(200, latencies=[200])
+        past = t.Traffic(earlier, latencies=[earlier])
         self.health = {
             name: t.InstanceHealth(t.HEALTH_PASSING, True, traffic=IDLE, earlier_traffic=past)
             for name in names

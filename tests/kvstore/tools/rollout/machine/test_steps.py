@@ -74,6 +74,15 @@ def test_require_traffic_rolls_back_instead(usual: t.Traffic) -> None:
     assert Script(require_traffic=True, bake_ms=0).run() == "committed"
 
 
+@pytest.mark.parametrize(("traffic", "earlier"), [(REJECTING, 0), (SLOW, 0), (SLOW, 4)])
+def test_bad_requests_without_a_reference_are_not_healthy(traffic: t.Traffic, earlier: int) -> None:
+    script = Script("a", earlier=earlier)
+    assert script.run(10, traffic) == "committed"
+    assert "too few without the change to compare" in script.warning
+    assert Script("a", earlier=earlier, require_traffic=True).run(a=traffic) != "committed"
+    assert Script("a", earlier=earlier, require_traffic=True).run() == "committed"
+
+
 def test_late_failures_are_not_diluted_by_a_long_bake() -> None:
     script = Script(bake_ms=600_000)
     script.run(595)
