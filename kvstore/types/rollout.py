@@ -342,6 +342,7 @@ class RolloutUpdateRequest(Record):
         unjudged: For ``STEP`` and ``COMMIT``, as in ``Rollout``.
         verdict: For ``STEP``, ``COMMIT`` and ``ROLL_BACK``, as in ``Rollout``.
         waiting: For ``STEP``, as in ``Rollout``.
+        reviewed_ignore: For ``APPROVE``, whether the reviewer saw the rollout's ignored signals.
     """
 
     prefix: bytes = b""
@@ -361,6 +362,7 @@ class RolloutUpdateRequest(Record):
     unjudged: str = ""
     verdict: str = ""
     waiting: str = ""
+    reviewed_ignore: bool = False
 
 
 class RolloutUpdateResponse(Record):

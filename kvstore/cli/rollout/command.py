@@ -274,7 +274,11 @@ def approve(client: Client, prefix: bytes, digest: str, **options: bool) -> None
     if not digest and not options["yes"]:
         confirm_review(current)
     request = t.RolloutUpdateRequest(
-        current.prefix, current.id, t.RolloutAction.APPROVE, digest=digest or current.digest
+        current.prefix,
+        current.id,
+        t.RolloutAction.APPROVE,
+        digest=digest or current.digest,
+        reviewed_ignore=bool(current.ignore),
     )
     approved = run(api.update(request))
     print(f"approved the rollout of '{escape_bytes(current.prefix)}'")

@@ -80,6 +80,8 @@ def parse_action(prefix: bytes, body: bytes) -> t.RolloutUpdateRequest:
         digest=given.digest,
         no_check=given.no_check,
         immediate=given.now,
+        # The response that has the digest also lists the ignored signals.
+        reviewed_ignore=True,
     )
 
 

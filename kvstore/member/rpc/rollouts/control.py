@@ -329,6 +329,7 @@ class RolloutControl:
         """Return the record after a step, an approval or a handover to the leader."""
         machine, rollout = self._access.backend.machine, stored.rollout
         if request.action == t.RolloutAction.APPROVE:
+            requirements.check_review(stored.rollout, request)
             return requirements.approved(machine, stored, request.digest, identity)
         if request.action == t.RolloutAction.RESUME:
             return requirements.resumed(machine, rollout, request, identity)

@@ -144,6 +144,16 @@ def check_driver(rollout: t.Rollout, request: t.RolloutUpdateRequest) -> None:
         )
 
 
+def check_review(rollout: t.Rollout, request: t.RolloutUpdateRequest) -> None:
+    """Reject an approval from an older command, which does not show the ignored signals."""
+    if rollout.ignore and not request.reviewed_ignore:
+        raise KvError(
+            Code.FAILED_PRECONDITION,
+            f"this rollout ignores {' and '.join(rollout.ignore)}, which the review did not show; "
+            "upgrade the kvstore command, or approve it in the console",
+        )
+
+
 def approved(
     machine: StateMachine, stored: StoredRollout, digest: str, identity: Identity
 ) -> t.Rollout:
