@@ -163,7 +163,7 @@ def test_instances_gateways_and_commands_of_0_3_0_keep_working(fleet: Fleet) -> 
     output = fleet.roll_out("second", "--bake", "0s", "--steps", "100%")
     assert "was committed" in output
     assert "old (no registration is known)" in output
-    assert "new (the gateways need an upgrade)" in output
+    assert "new (gateways or members need an upgrade)" in output
     assert "was committed" in fleet.roll_out("third", "--bake", "0s", is_old=True)
     assert fleet.output("rollout", "status", "shop/", is_old=True).count("applied revision") == 2
 

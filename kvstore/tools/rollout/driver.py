@@ -81,7 +81,8 @@ class Driver(Session):
         waiting = ""
         if effect.awaited:
             waiting = messages.extension(self._rollout, effect.awaited)
-            self._say(escape_text(f"{messages.step_label(self._rollout)}: {waiting}"))
+            if waiting != self._rollout.waiting:
+                self._say(escape_text(f"{messages.step_label(self._rollout)}: {waiting}"))
         await self._update(
             t.RolloutAction.STEP,
             step=effect.step,

@@ -24,7 +24,7 @@ def test_only_instance_is_compared_with_its_past(
     script = Script("a")
     script.health["a"] = t.InstanceHealth(t.HEALTH_PASSING, True, 72_000, *counts)
     assert (script.run(10) != "committed") == is_blamed
-    assert is_blamed or script.warning.endswith("a (the gateways need an upgrade)")
+    assert is_blamed or script.warning.endswith("a (gateways or members need an upgrade)")
 
 
 @pytest.mark.parametrize(
