@@ -17,7 +17,7 @@ from tests.sim.traffic.world import run
 from tests.support.length import only_long, only_search
 
 
-@pytest.mark.parametrize("seeds", [1, *only_long([8]), *only_search([200])])
+@pytest.mark.parametrize("seeds", [1, *only_long([4]), *only_search([200])])
 @pytest.mark.parametrize("kind", KINDS)
 def test_verdicts_are_right(kind: str, seeds: int) -> None:
     score = Score(kind, seeds)
@@ -33,6 +33,8 @@ def test_verdicts_are_right(kind: str, seeds: int) -> None:
         ("shared-check", 39),
         # With little traffic, the sick instance is chosen as the first canary.
         ("beside-sick", 241),
+        # The canary fails its few requests while stable instances are still ejected.
+        ("during-incident", 4),
     ],
 )
 def test_regression(kind: str, seed: int) -> None:

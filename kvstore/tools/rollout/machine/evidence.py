@@ -146,11 +146,14 @@ class ServiceEvidence:
             or self._shared_since < math.inf
             or recent.reference.share >= SHARED_MARGIN
         )
-        ejections = {}
+        whole, ejections = period.whole(), {}
         for each in ejected:
             name, warm_at = each.report.registration, each.warm_at(t.SIGNAL_ERRORS)
             period.includes_warm_up |= tick.now < warm_at
-            keeps_failing = period.began >= warm_at and recent.figures([name]).canaries.share > 0.5
+            # A long ejection leaves it without recent requests.
+            always_fails = name in whole and 1 < whole[name].failures == whole[name].requests
+            mostly_fails = always_fails or recent.figures([name]).canaries.share > 0.5
+            keeps_failing = mostly_fails and period.began >= warm_at
             # Old gateways do not tell whether an ejected canary has warmed up since.
             is_unverifiable = not _is_counted(each) and each.record.leftover is None
             if is_expected or self._was_flapping(each) or recent.stood_out(name):
