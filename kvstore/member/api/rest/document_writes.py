@@ -140,14 +140,14 @@ def _write_of(request: RestRequest, query: _PatchQuery, file_format: str) -> t.C
         request.body,
         file_format,
         dry_run=query.dry_run,
-        if_match=_tags(request, "If-Match"),
-        if_none_match=_tags(request, "If-None-Match"),
+        if_match=_tags(request.header("If-Match"), "If-Match"),
+        if_none_match=_tags(request.header("If-None-Match"), "If-None-Match"),
         rollout=_rollout(query),
     )
 
 
-def _tags(request: RestRequest, header: str) -> list[str]:
-    tags = opaque_tags(request.header(header), header)
+def _tags(value: str, header: str) -> list[str]:
+    tags = opaque_tags(value, header)
     return ["*"] if tags is None else tags
 
 

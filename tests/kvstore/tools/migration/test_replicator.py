@@ -214,6 +214,7 @@ def test_command_prints_the_bump_step_and_the_loss_of_leases(fake, run):
         status=[RangeResponse(ResponseHeader(cluster_id=each)) for each in (1, 2)],
         get=RangeResponse(ResponseHeader(cluster_id=1, revision=81230)),
         lease_list=denied,
+        prefix_state=denied,
         watch=ClusterChangedError("another cluster ID"),
     )
     code, _, err = run("make-mirror", "b:2")
