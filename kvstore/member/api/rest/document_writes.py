@@ -146,7 +146,7 @@ def _write_of(request: RestRequest, query: _PatchQuery, file_format: str) -> t.C
     )
 
 
-def _tags(value: str, header: str) -> list[str]:
+def _tags(value: str | None, header: str) -> list[str]:
     tags = opaque_tags(value, header)
     return ["*"] if tags is None else tags
 
