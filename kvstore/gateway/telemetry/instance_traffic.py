@@ -24,6 +24,8 @@ from kvstore.types import calls
 POLL_SECONDS: Final = 1.0
 UNSUPPORTED_POLL_SECONDS: Final = 30.0
 """The interval while the store is etcd, or a member that cannot list the services."""
+RESPONSE_SECONDS_MAX: Final = 2.0
+"""A list that takes longer to arrive may lack a rollout that has started since."""
 PUBLISH_SECONDS_MAX: Final = 10.0
 BACKOFF_FACTOR: Final = 100
 """Counts are published at intervals of a step's age over this, so that long bakes write less."""
@@ -75,13 +77,16 @@ class _Service:
     def is_idle(self) -> bool:
         return not (self._older.counts or self._newer.counts or self.published)
 
-    def update(self, counts: _Counts, rollout: t.RolloutService | None, now: float) -> None:
+    def update(
+        self, counts: _Counts, rollout: t.RolloutService | None, now: float, *, is_current: bool
+    ) -> None:
         if rollout is None:
             self._during, self.published = {}, {}
         else:
             self._follow(rollout, now)
             self._publish(counts, now)
-        self._newer.add(counts)
+        if is_current:
+            self._newer.add(counts)
         if self._newer.is_over(now):
             self._older, self._newer = self._newer, _Span(now)
 
@@ -152,14 +157,20 @@ class InstanceTraffic:
         """Note that a service has a client that stays with one instance."""
         self._sticky.add(service)
 
-    def update(self, rollouts: Sequence[t.RolloutService], now: float) -> None:
-        """Take the current list of services that have canaries, and refresh ``published``."""
+    def update(
+        self, rollouts: Sequence[t.RolloutService], now: float, *, is_current: bool = True
+    ) -> None:
+        """Take the latest list of services that have canaries, and refresh ``published``.
+
+        Unless the list is current, the new counts do not become part of any service's past. They
+        may include the failures of an unlisted canary, which would then seem to be usual.
+        """
         by_name = {each.name: each for each in rollouts}
         for name in self._new:
             if name not in self._services:
                 self._services[name] = _Service(now)
         for name, service in list(self._services.items()):
-            service.update(self._new.pop(name, {}), by_name.get(name), now)
+            service.update(self._new.pop(name, {}), by_name.get(name), now, is_current=is_current)
             if service.is_idle:
                 del self._services[name]
                 self._sticky.discard(name)
@@ -172,14 +183,16 @@ class InstanceTraffic:
         request = t.RolloutServicesRequest(SERVICES)
         rollouts: list[t.RolloutService] = []
         while True:
+            sent_at, is_current = transport.clock(), False
             try:
                 rollouts = (await transport.invoke(calls.ROLLOUT_SERVICES, request)).services
+                is_current = transport.clock() - sent_at <= RESPONSE_SECONDS_MAX
                 self.is_supported = True
             except KvError as error:
                 if not is_transient(error):
                     rollouts, self.is_supported = [], False
             before = self.published
-            self.update(rollouts, transport.clock())
+            self.update(rollouts, transport.clock(), is_current=is_current)
             if self.published != before:
                 on_changed()
             await asyncio.sleep(POLL_SECONDS if self.is_supported else UNSUPPORTED_POLL_SECONDS)

@@ -84,6 +84,7 @@ class Process:
         with mock.patch.object(asyncio, "get_running_loop", return_value=timers):
             self.dispatcher = Dispatcher(_UNUSED, recorder, rng, int)
         self.dispatcher.clock = timers.time
+        self._rollouts: list[t.RolloutService] = []
         self._rates = Rates()
         self._totals: dict[tuple[str, bool], int] = {}
 
@@ -92,11 +93,16 @@ class Process:
         self._totals[key] = self._totals.get(key, 0) + 1
 
     def describe(
-        self, instances: Sequence[ServiceInstance], rollouts: list[t.RolloutService], revision: int
+        self,
+        instances: Sequence[ServiceInstance],
+        rollouts: list[t.RolloutService] | None,
+        revision: int,
     ) -> Gateway:
-        """Return the status record after a poll for the services that have canaries."""
+        """Return the record after a poll for the services with canaries; None if it failed."""
         dispatcher, now = self.dispatcher, self.dispatcher.now()
-        dispatcher.traffic.update(rollouts, now)
+        if rollouts is not None:
+            self._rollouts = rollouts
+        dispatcher.traffic.update(self._rollouts, now, is_current=rollouts is not None)
         health = dispatcher.balancer.health
         return Gateway(
             revisions={"services/": revision},

@@ -8,6 +8,7 @@ from unittest import mock
 import pytest
 
 from kvstore import types as t
+from kvstore.gateway.telemetry.instance_traffic import InstanceTraffic
 from kvstore.tools.rollout.machine import comparison, evidence, steps
 from kvstore.tools.rollout.machine.canary import CanaryState
 from tests.sim.mutants.planting import Mutant, Original, mutant
@@ -64,6 +65,12 @@ def sick_instance_is_a_reference(*_: Any) -> list[str]:
     return []
 
 
+@mutant("containment", InstanceTraffic.update)
+def outage_counts_as_the_past(original: Original, *arguments: Any, **_: Any) -> None:
+    """A gateway that has missed a rollout's start takes the canary's failures for usual ones."""
+    original(*arguments)
+
+
 def is_found(kind: str, checker: str) -> bool:
     return any(broken_promise(run(kind, seed)) == checker for seed in range(1, 40))
 
@@ -73,6 +80,7 @@ def is_found(kind: str, checker: str) -> bool:
     ("bug", "kind"),
     [
         (bake_ends_during_an_outage, "during-outage"),
+        (outage_counts_as_the_past, "during-outage"),
         (warm_up_counts, "warm-up"),
         (sick_instance_is_a_reference, "beside-sick"),
     ],

@@ -163,12 +163,14 @@ class World:
         self.notify()
 
     def _is_down(self, extra_seconds: float = 0.0) -> bool:
-        end = self.plan.bake_seconds + 5 + extra_seconds
-        return self.plan.kind == "during-outage" and 4 <= self.elapsed < end
+        # It may begin before the gateways have learned of the rollout.
+        begin, end = self.plan.disturbance[0] / 5, self.plan.bake_seconds + 5 + extra_seconds
+        return self.plan.kind == "during-outage" and begin <= self.elapsed < end
 
     def _publish(self, process: Process) -> None:
         self._timers.call_later(1, partial(self._publish, process))
-        status = process.describe(self.gateways.instances, self._services, self.revision)
+        services = None if self._is_down() else self._services
+        status = process.describe(self.gateways.instances, services, self.revision)
         self.revision += 1
         value = msgspec.json.encode(status)
         self._records[process.key] = t.KeyValue(process.key, 1, self.revision, 1, value, lease=1)

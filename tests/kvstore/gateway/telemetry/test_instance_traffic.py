@@ -2,9 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
+from types import SimpleNamespace
+
 import pytest
 
 from kvstore import types as t
+from kvstore.errors import ErrorKind
+from kvstore.gateway.telemetry import instance_traffic
 from kvstore.gateway.telemetry.instance_traffic import PUBLISHED_MAX, InstanceTraffic, Published
 
 KEY = "services/shop/a"
@@ -54,6 +59,32 @@ def test_past_omits_a_rollout_that_was_just_withdrawn(
     worker.send(pause, fails=True)
     [published] = worker.send(1, t.RolloutService("shop", 2, 2, follows_rollback))
     assert bool(published[KEY][1].failures) == has_failures
+
+
+@pytest.mark.parametrize("is_late", [False, True])
+async def test_past_omits_the_time_without_a_current_list(
+    is_late: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The rollout starts while a poll fails, or while its response is delayed."""
+    monkeypatch.setattr(instance_traffic, "POLL_SECONDS", 0)
+    worker, changed = Worker(), asyncio.Event()
+    worker.send(5)
+
+    async def invoke(*_: object) -> t.RolloutServicesResponse:
+        worker.traffic.count("shop", "a", has_failed=True, is_rejected=False)
+        if worker.now > 5:
+            return t.RolloutServicesResponse(None, [FIRST])
+        worker.now += 10 if is_late else 1
+        if is_late:
+            return t.RolloutServicesResponse()
+        raise ErrorKind.NO_LEADER.error()
+
+    transport = SimpleNamespace(invoke=invoke, clock=lambda: worker.now)
+    task = asyncio.create_task(worker.traffic.follow(transport, changed.set))
+    await changed.wait()
+    task.cancel()
+    await asyncio.wait([task])
+    assert worker.traffic.published[KEY][1] == t.Traffic(100)
 
 
 def test_large_fleets_are_sampled_and_idle_ones_forgotten() -> None:
