@@ -250,6 +250,25 @@ def test_plain_http_gets_https_hint_and_is_counted(strict: MutualTlsNode) -> Non
     wait_for("the count", lambda: strict.member.metrics()[HANDSHAKES_FAILED] == failed + 1, SECONDS)
 
 
+def test_client_that_left_the_accept_queue_gets_no_handshake(strict: MutualTlsNode) -> None:
+    hello = ssl.MemoryBIO()
+    client = ssl.create_default_context().wrap_bio(ssl.MemoryBIO(), hello, server_hostname="node")
+    with pytest.raises(ssl.SSLWantReadError):
+        client.do_handshake()
+    with socket.socket() as plain:
+        plain.settimeout(SECONDS)
+        strict.member.pause()
+        try:
+            plain.connect(("127.0.0.1", strict.member.node.client_port))
+            plain.sendall(hello.read())
+            plain.shutdown(socket.SHUT_WR)
+        finally:
+            strict.member.resume()
+        with pytest.raises(ConnectionResetError):
+            plain.recv(1)
+    assert strict.accepts(strict.tls)
+
+
 def test_unfinished_handshake_counts_as_connection(strict: MutualTlsNode) -> None:
     wait_for("earlier handshakes", lambda: strict.member.metrics()[HANDSHAKES_OPEN] == 0, SECONDS)
     with contextlib.ExitStack() as stack:

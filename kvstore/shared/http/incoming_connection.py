@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import select
 import socket
 import ssl
 import time
@@ -144,6 +145,11 @@ class IncomingConnection(asyncio.Protocol):
         await asyncio.get_running_loop().connect_accepted_socket(lambda: protocol, self._accepted)
 
     async def _handshake(self, tls: IncomingTls) -> None:
+        # After a stall, the accept queue is full of clients that gave up. Handshakes with them
+        # would delay the others until they gave up too.
+        if _has_peer_closed(self._accepted):
+            self._accepted.close()
+            raise ConnectionResetError("the connection was closed before the TLS handshake")
         self._connection_limit.handshakes_open += 1
         try:
             await TlsTransport(self, tls.context(), None).establish(self._connect)
@@ -182,3 +188,11 @@ class IncomingConnection(asyncio.Protocol):
     def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002
         """Record that a rejected connection has closed."""
         self._closed.set()
+
+
+def _has_peer_closed(accepted: socket.socket) -> bool:
+    """Return whether the client has closed its side, even if its data is still unread."""
+    poller = select.poll()
+    # Only Linux has this event. Elsewhere, at least a reset is reported.
+    poller.register(accepted, getattr(select, "POLLRDHUP", select.POLLHUP))
+    return bool(poller.poll(0))
