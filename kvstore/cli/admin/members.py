@@ -113,7 +113,7 @@ def add(
     if replica and (learner or promote):
         raise click.UsageError("--replica cannot be combined with --learner or --promote")
     if promote:
-        Addition(client, name, _peer_urls(peer_urls), wait_seconds).run()
+        Addition(client, name, _peer_urls(peer_urls), wait_seconds, on_progress=click.echo).run()
         return
     response = client.member_add(_peer_urls(peer_urls), learner=learner, replica=replica)
     assert response.member is not None, "the response names the new member"
@@ -187,7 +187,9 @@ def replace(
     to identify the replacement. A read replica is replaced by a replica, which is not promoted.
     """
     urls = _peer_urls(peer_urls) if peer_urls else []
-    replacement = Replacement(client, member, urls, wait_seconds, is_replica=replica)
+    replacement = Replacement(
+        client, member, urls, wait_seconds, on_progress=click.echo, is_replica=replica
+    )
     if dry_run:
         check_root(client)
         replacement.preview()

@@ -17,6 +17,7 @@ import click
 
 from kvstore.cli.common.examples import CommandWithExample, example_section
 from kvstore.cli.common.platforms import check_supported
+from kvstore.tools.errors import ArgumentError, ToolError
 
 _BOOLEANS: Final = {"1": True, "0": False, "t": True, "f": False, "true": True, "false": False}
 _TYPOGRAPHIC_DASHES: Final = ("–", "—")
@@ -80,6 +81,15 @@ class FlagsCommand(CommandWithExample):
                 raise  # A line of input, as in a transaction.
             message = f"{error.format_message()}\n\n{example_section(ctx)}"
             raise click.UsageError(message.rstrip(), ctx) from error
+
+    def invoke(self, ctx: click.Context) -> Any:
+        """Run the command, and report a tool's error like the command's own."""
+        try:
+            return super().invoke(ctx)
+        except ArgumentError as error:
+            raise click.UsageError(error.message, ctx) from error
+        except ToolError as error:
+            raise click.ClickException(error.message) from error
 
     def _normalize(self, options: Mapping[str, click.Option], args: list[str]) -> list[str]:
         normalized: list[str] = []

@@ -243,7 +243,7 @@ def member(
         else:
             endpoints = _admin_settings(directory)["endpoints"].split(",")
             new = joining.take_place_of(old_name, endpoints)
-            Succession(admin, new, wait_seconds, instructions).run()
+            Succession(admin, new, wait_seconds, instructions, on_progress=click.echo).run()
     print(f"Add {parsed.url(parsed.client_port)} to the endpoints in your client configurations.")
 
 

@@ -14,6 +14,7 @@ from typing import Final, Self
 import click
 
 from kvstore.shared.runtime.portable import is_posix
+from kvstore.tools.errors import ToolError
 from kvstore.tools.processes.child_process import ChildProcess
 
 EDITORS: Final = ("VISUAL", "EDITOR")
@@ -87,7 +88,7 @@ class Draft:
             with ChildProcess(owns_descendants=False) as child:
                 child.start(command, {})
                 code = child.finish()
-        except (ValueError, click.ClickException) as error:
+        except (ValueError, ToolError) as error:
             raise click.ClickException(
                 f"cannot start the editor; set VISUAL or EDITOR: {error}"
             ) from error

@@ -21,6 +21,7 @@ from kvstore.client import Client, ClusterChangedError, Watch
 from kvstore.errors import KvstoreError
 from kvstore.tools.common.following import StatusReporter
 from kvstore.tools.common.quoting import quoted
+from kvstore.tools.errors import ToolError
 from kvstore.tools.processes.child_process import start
 from kvstore.types import Event, EventType, WatchResponse
 from kvstore.util.text_encoding import decode_text
@@ -175,7 +176,7 @@ def _watch_lines(client: Client) -> int:
         with context.scope(cleanup=False):
             try:
                 _follow(stream, to_run, status, progress=progress)
-            except (KvstoreError, click.ClickException) as error:
+            except (KvstoreError, ToolError, click.ClickException) as error:
                 _print_error(error)
                 if isinstance(error, ClusterChangedError):
                     replaced.set()
@@ -202,6 +203,6 @@ def _watch_lines(client: Client) -> int:
     return int(replaced.is_set())
 
 
-def _print_error(error: KvstoreError | click.ClickException) -> None:
+def _print_error(error: KvstoreError | ToolError | click.ClickException) -> None:
     message = error.format_message() if isinstance(error, click.ClickException) else error
     print(f"error: {message}", file=sys.stderr)

@@ -5,7 +5,7 @@ Each step follows from the member list, so an interrupted command can be run aga
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
 from kvstore.client import Client
@@ -128,10 +128,18 @@ class Succession(Replacement):
     """
 
     def __init__(
-        self, client: Client, new: NewMachine, wait_seconds: float, instructions: str
+        self,
+        client: Client,
+        new: NewMachine,
+        wait_seconds: float,
+        instructions: str,
+        *,
+        on_progress: Callable[[str], None],
     ) -> None:
         urls = new.listed.peerURLs if new.listed else (new.peer_url,)
-        super().__init__(client, new.name, urls, wait_seconds, is_replica=new.is_replica)
+        super().__init__(
+            client, new.name, urls, wait_seconds, on_progress=on_progress, is_replica=new.is_replica
+        )
         self._instructions = instructions
 
     def _find_old(self, _members: list[Member], /) -> None:

@@ -13,11 +13,10 @@ import time
 from collections.abc import Callable, Sequence
 from typing import Final
 
-import click
-
 from kvstore.client import Client, is_transient
 from kvstore.errors import ErrorKind, KvError, UnknownOutcomeError
 from kvstore.tools.common.consequences.cluster import CERTIFICATE_STAYS_VALID
+from kvstore.tools.errors import ToolError
 from kvstore.types import Member, StatusResponse
 
 DEFAULT_WAIT_SECONDS: Final = 600.0
@@ -72,6 +71,7 @@ class Replacement:
         wait_seconds: How long the new member may take to start and catch up.
         sleep: Sleeps for a number of seconds.
         clock: A monotonic clock.
+        on_progress: Receives a description of each step.
         is_replica: Whether the old member was a replica, in case it is no longer listed.
     """
 
@@ -84,8 +84,10 @@ class Replacement:
         sleep: Callable[[float], None] = time.sleep,
         clock: Callable[[], float] = time.monotonic,
         *,
+        on_progress: Callable[[str], None],
         is_replica: bool = False,
     ) -> None:
+        self._on_progress = on_progress
         self._is_replica = is_replica
         self._client = client
         self._member = member
@@ -103,7 +105,7 @@ class Replacement:
         """Perform the remaining steps.
 
         Raises:
-            click.ClickException: The replacement is impossible or timed out.
+            ToolError: The replacement is impossible or timed out.
             KvError: The cluster rejected a step.
         """
         while True:
@@ -114,17 +116,17 @@ class Replacement:
             except UnknownOutcomeError as error:
                 self._report(f"checking the outcome: {error.message}")
             if self._clock() >= self._deadline:
-                raise click.ClickException(
+                raise ToolError(
                     "the new member did not catch up in time (is it running?): to keep waiting, "
                     f"run {self._resume_command(self._peer_urls)}"
                 )
             self._sleep(POLL_SECONDS)
 
     def preview(self) -> None:
-        """Print what ``run`` would do, without doing it.
+        """Report what ``run`` would do, without doing it.
 
         Raises:
-            click.ClickException: The replacement is impossible.
+            ToolError: The replacement is impossible.
         """
         members = current_members(self._client)
         new, old = self._find_new(members), self._find_old(members)
@@ -152,7 +154,7 @@ class Replacement:
         if member is None:
             return
         if self._is_replica and not member.isReplica:
-            raise click.ClickException(
+            raise ToolError(
                 f"member {member.ID:x} ({member.name}) is not a replica: omit --replica"
             )
         self._is_replica = member.isReplica
@@ -160,7 +162,7 @@ class Replacement:
     def _report(self, message: str) -> None:
         if message != self._last_message:
             self._last_message = message
-            click.echo(message)
+            self._on_progress(message)
 
     def _step(self, members: list[Member]) -> bool:
         """Perform one step, and return whether the replacement is complete."""
@@ -194,13 +196,13 @@ class Replacement:
         flag = " --replica" if self._is_replica else ""
         return f"kvstore member replace {member} --peer-urls={urls}{flag}"
 
-    def _unknown_member(self, members: list[Member]) -> click.ClickException:
+    def _unknown_member(self, members: list[Member]) -> ToolError:
         """Build the error. Unnamed learners are only suggested: they may replace other members."""
         rows = [
             f"{row.ID:x} ({row.name or 'not started'}, {','.join(row.peerURLs)})" for row in members
         ]
         urls = [url for row in members if row.isLearner and not row.name for url in row.peerURLs]
-        return click.ClickException(
+        return ToolError(
             f"no member {self._member}; the members are {', '.join(rows)}. Nothing was changed. "
             "If an interrupted replacement already removed it, pass the new peer URLs (and "
             "--replica if it was a replica): " + self._resume_command(urls)
@@ -261,7 +263,7 @@ class Replacement:
 
     def _check_not_alive(self, old: Member) -> None:
         if self._is_alive(old):
-            raise click.ClickException(
+            raise ToolError(
                 f"member {old.ID:x} ({old.name}) is still running at {','.join(old.clientURLs)}, "
                 "so nothing was changed. To remove a working member, run 'kvstore member "
                 f"remove {old.ID:x}'"
@@ -293,7 +295,7 @@ class Replacement:
         if not new.name:
             if self._new_member_id != new.ID:
                 self._new_member_id = new.ID
-                click.echo(f"\n{self._how_to_start(new, members)}")
+                self._on_progress(f"\n{self._how_to_start(new, members)}")
             self._report(f"waiting for member {new.ID:x} to start")
             return False
         if new.isReplica:
@@ -302,7 +304,7 @@ class Replacement:
         # A learner that started during this run may be too far behind to check credentials.
         if new.ID not in (self._added_id, self._new_member_id) and not self._is_alive(new):
             # Once promoted, it would count toward the quorum even though it is down.
-            raise click.ClickException(
+            raise ToolError(
                 f"learner {new.ID:x} ({new.name}) is not responding at {','.join(new.clientURLs)}"
                 ", so nothing was changed. Start it, let it catch up, and run this again; or, if "
                 f"it is lost too, replace it by ID: kvstore member replace {new.ID:x}"
@@ -345,7 +347,7 @@ class Addition(Replacement):
         return row.peerURLs == self._peer_urls
 
     def _remove(self, old: Member) -> None:
-        raise click.ClickException(
+        raise ToolError(
             f"member {old.ID:x} ({old.name}) already has this name, with the peer URLs "
             f"{','.join(old.peerURLs)}: nothing was changed. If it lost its data, run "
             f"'kvstore member replace {shlex.quote(self._member)}'"

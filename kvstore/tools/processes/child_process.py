@@ -14,10 +14,9 @@ from collections.abc import Callable, Mapping, Sequence
 from queue import Empty, SimpleQueue
 from typing import Any, Final, Self
 
-import click
-
 from kvstore.shared.runtime.portable import is_posix, kill_group
 from kvstore.tools.common.retry import print_status
+from kvstore.tools.errors import ToolError
 from kvstore.tools.processes import signals
 from kvstore.tools.processes.process_tree import ProcessId, ProcessTree, adopting_orphans
 
@@ -39,7 +38,7 @@ def start(
     """Start a program, or a shell command if it is a string, with extra environment variables.
 
     Raises:
-        click.ClickException: The command cannot be started.
+        ToolError: The command cannot be started.
     """
     is_shell = isinstance(command, str)
     try:
@@ -49,7 +48,7 @@ def start(
         process = subprocess.Popen(command, shell=is_shell, env=os.environ | variables, **options)
     except OSError as error:
         name = command if is_shell else command[0]
-        raise click.ClickException(f"{name}: {error.strerror}") from error
+        raise ToolError(f"{name}: {error.strerror}") from error
     _STARTED[process.pid] = process
     return process
 
@@ -125,7 +124,7 @@ class ChildProcess:
         """Start a command with extra environment variables, unless this process is ending.
 
         Raises:
-            click.ClickException: The command cannot be started.
+            ToolError: The command cannot be started.
         """
         if self.sleep(0):
             self._process, self._name = start(command, variables), command[0]

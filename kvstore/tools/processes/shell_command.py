@@ -9,9 +9,8 @@ import time
 from collections.abc import Mapping
 from typing import Final
 
-import click
-
 from kvstore.shared.runtime.portable import kill_group
+from kvstore.tools.errors import ToolError
 from kvstore.tools.processes import child_process
 
 OUTPUT_BYTES_MAX: Final = 4096
@@ -37,7 +36,7 @@ class ShellCommand:
             self._process = child_process.start(
                 command, variables, start_new_session=True, **streams
             )
-        except (OSError, click.ClickException) as error:
+        except (OSError, ToolError) as error:
             self._problem = f"cannot be started: {error}"
             self.cancel()
 

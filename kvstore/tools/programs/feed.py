@@ -7,8 +7,6 @@ import logging
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-import click
-
 from kvstore.client import Client
 from kvstore.client.lowlevel import run
 from kvstore.client.recipes.config_feed import BaseConfigFeed, ConfigView
@@ -17,12 +15,13 @@ from kvstore.client.settings.layers import describe_violations, is_folder_marker
 from kvstore.tools.common.following import client_log_on_stderr
 from kvstore.tools.common.quoting import escape_bytes
 from kvstore.tools.common.retry import print_status, with_retries
+from kvstore.tools.errors import ArgumentError, ToolError
 
 START_SECONDS: Final = 60.0
 """How long to wait for a store that is still starting."""
 
 
-class Rejected(click.ClickException):
+class Rejected(ToolError):
     """The values cannot be used. This ends the command at startup, and rejects a later change."""
 
 
@@ -73,7 +72,7 @@ def open_feed(
     """Follow prefixes. The feed has a first view, unless ``is_optional`` and the cluster is down.
 
     Raises:
-        click.UsageError: A prefix or the instance name is invalid.
+        ArgumentError: A prefix or the instance name is invalid.
         Rejected: The block raised it; secret values are removed from its message.
         KvError: The keys cannot be read.
     """
@@ -82,7 +81,7 @@ def open_feed(
             client.transport, prefixes, instance=instance, cache=cache, turns=turns, service=service
         )
     except ValueError as error:
-        raise click.UsageError(str(error)) from error
+        raise ArgumentError(str(error)) from error
     feed = Feed(source, turns)
     with client_log_on_stderr(_LogHandler()):
         with_retries(

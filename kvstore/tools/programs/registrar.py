@@ -10,13 +10,13 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
 
-import click
 import msgspec
 
 from kvstore.client import Client, Registration, Store
 from kvstore.errors import Code, KvError
 from kvstore.shared.runtime import sd_notify
 from kvstore.tools.common.retry import may_repeat, print_status
+from kvstore.tools.errors import ArgumentError
 from kvstore.tools.processes.readiness import Readiness
 from kvstore.tools.programs.registration import report_busy, without_ipv4_brackets, without_wildcard
 from kvstore.types.service_instance import parse_instance
@@ -47,7 +47,7 @@ class Registrar:
         notifies: Whether to tell systemd that the unit has started once it is registered.
 
     Raises:
-        click.UsageError: The instance is invalid.
+        ArgumentError: The instance is invalid.
     """
 
     def __init__(
@@ -83,7 +83,7 @@ class Registrar:
             with contextlib.suppress(KvError):  # Without a route, a wildcard is replaced later.
                 self._new_registration()
         except ValueError as error:
-            raise click.UsageError(str(error)) from error
+            raise ArgumentError(str(error)) from error
         # A killed predecessor may have left the file.
         self._mark(is_ready=False)
 
@@ -107,20 +107,20 @@ class Registrar:
         """Return the URL that accepts connections once the program listens.
 
         Raises:
-            click.UsageError: The address has no port, which ``option`` requires.
+            ArgumentError: The address has no port, which ``option`` requires.
         """
         host, _, port = self._address.rpartition("//")[2].partition("/")[0].rpartition(":")
         host = host if self._is_resolved else "localhost"
         if not host or not port.isdecimal():
             message = f"{option} requires an address with a port, not {self._address!r}"
-            raise click.UsageError(message)
+            raise ArgumentError(message)
         return f"tcp://{host}:{port}"
 
     def readiness(self, option: str) -> Readiness:
         """Return the instance's HTTP/1 health check, or else a check that its port is open.
 
         Raises:
-            click.UsageError: The address has no port, which ``option`` requires.
+            ArgumentError: The address has no port, which ``option`` requires.
         """
         url, details = self.tcp_url(option), self._details
         fields = {name: value for name, value in details.items() if value}

@@ -11,9 +11,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-import click
-
 from kvstore.client.recipes.config_feed import ConfigView
+from kvstore.tools.errors import ToolError
 from kvstore.tools.processes.child_process import ChildProcess
 from kvstore.tools.processes.readiness import Readiness
 from kvstore.tools.processes.signals import QUIT
@@ -86,7 +85,7 @@ class Supervisor:
         """Run the command until it exits for a reason other than a change, and return its code.
 
         Raises:
-            click.ClickException: The first values are invalid, or the command cannot be started.
+            ToolError: The first values are invalid, or the command cannot be started.
         """
         child = self._child
         self._view = view
@@ -320,7 +319,7 @@ class Supervisor:
             extra[ENV_FILE_VARIABLE] = str(self._env_file)
         try:
             self._child.start(self._options.command, {**variables, **extra})
-        except click.ClickException as error:
+        except ToolError as error:
             raise Rejected(error.message) from error
         self._current = variables
 

@@ -7,8 +7,9 @@ import pytest
 from kvstore.client import Client
 from kvstore.client.recipes import config_feed
 from kvstore.errors import ErrorKind
-from kvstore.testing.fixtures import kvstore_server  # noqa: F401  # a fixture
 from kvstore.types import Policy
+
+pytest_plugins = ["kvstore.testing.fixtures"]
 
 
 @pytest.fixture
@@ -46,6 +47,7 @@ def test_run_passes_layers_and_forwards_the_exit_code(keys, run):
 def test_invalid_options_fail_before_the_command_runs(keys, run, options, message):
     code, output, error = run("run", "--prefix=a/", *options, "echo", "started")
     assert (code, output, message in error) == (2, b"", True)
+    assert error.startswith("Usage: kvstore run ")
 
 
 def test_render_writes_the_file_or_fails_without_touching_it(keys, run, tmp_path):

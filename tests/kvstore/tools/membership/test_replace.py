@@ -4,11 +4,11 @@ from types import SimpleNamespace
 from typing import cast
 from unittest.mock import Mock
 
-import click
 import pytest
 
 from kvstore.client import Client, UnreachableError
 from kvstore.errors import Code, ErrorKind, KvError
+from kvstore.tools.errors import ToolError
 from kvstore.tools.membership.replace import Addition, Replacement
 from kvstore.types import Member, ResponseHeader, StatusResponse
 
@@ -74,7 +74,15 @@ class FakeMember:
 
 def replace(cluster: FakeCluster, member: str, *urls: str, wait_seconds: float = 60.0) -> None:
     client = cast(Client, cluster)
-    Replacement(client, member, urls, wait_seconds, sleep=lambda _: None, clock=lambda: 0.0).run()
+    Replacement(
+        client,
+        member,
+        urls,
+        wait_seconds,
+        sleep=lambda _: None,
+        clock=lambda: 0.0,
+        on_progress=print,
+    ).run()
 
 
 def test_lost_voter_is_removed_and_its_replacement_promoted():
@@ -91,20 +99,22 @@ def test_dry_run_prints_the_steps_without_taking_them(capsys):
         ([*VOTERS, LEARNER], "m3", [], "would wait for member 10 to catch up, and promote it"),
     ):
         cluster = FakeCluster(members, {1, 2})
-        Replacement(cast(Client, cluster), member, urls, 60.0).preview()
+        Replacement(cast(Client, cluster), member, urls, 60.0, on_progress=print).preview()
         assert capsys.readouterr().out.startswith(expected)
         assert cluster.calls == []
-    with pytest.raises(click.ClickException, match="is still running"):
-        Replacement(cast(Client, FakeCluster(VOTERS, {1, 2})), "m2", [], 60.0).preview()
-    with pytest.raises(click.ClickException, match="no member m9"):
-        Replacement(cast(Client, FakeCluster(VOTERS, {1, 2})), "m9", [], 60.0).preview()
+    with pytest.raises(ToolError, match="is still running"):
+        Replacement(
+            cast(Client, FakeCluster(VOTERS, {1, 2})), "m2", [], 60.0, on_progress=print
+        ).preview()
+    with pytest.raises(ToolError, match="no member m9"):
+        Replacement(
+            cast(Client, FakeCluster(VOTERS, {1, 2})), "m9", [], 60.0, on_progress=print
+        ).preview()
 
 
 def test_running_member_is_not_replaced():
     cluster = FakeCluster(VOTERS, {1, 2})
-    with pytest.raises(
-        click.ClickException, match=r"is still running at .*, so nothing was changed"
-    ):
+    with pytest.raises(ToolError, match=r"is still running at .*, so nothing was changed"):
         replace(cluster, "m2")
     assert cluster.calls == []
 
@@ -117,7 +127,7 @@ def test_running_learner_is_promoted():
 
 def test_unresponsive_learner_is_not_promoted():
     cluster = FakeCluster([*VOTERS, LEARNER], {1, 2})
-    with pytest.raises(click.ClickException, match=r"kvstore member replace 10$"):
+    with pytest.raises(ToolError, match=r"kvstore member replace 10$"):
         replace(cluster, "m3")
     assert cluster.calls == []
 
@@ -149,17 +159,19 @@ def test_lost_replica_is_replaced_by_a_replica(member, urls):
 def test_interrupted_replacement_of_a_replica_resumes_without_a_promotion():
     cluster = FakeCluster(VOTERS, {1, 2})
     client = cast(Client, cluster)
-    Replacement(client, "m3", REPLICA.peerURLs, 60.0, lambda _: None, is_replica=True).run()
+    Replacement(
+        client, "m3", REPLICA.peerURLs, 60.0, lambda _: None, is_replica=True, on_progress=print
+    ).run()
     assert cluster.calls == ["add http://m3:2380"]
     assert cluster.members[32].isReplica
-    with pytest.raises(click.ClickException, match="is not a replica"):
-        Replacement(client, "m2", [], 60.0, is_replica=True).run()
+    with pytest.raises(ToolError, match="is not a replica"):
+        Replacement(client, "m2", [], 60.0, is_replica=True, on_progress=print).run()
 
 
 def test_addition_does_not_promote_a_replica():
     cluster = FakeCluster([*VOTERS, REPLICA], {1, 2, 16})
     with pytest.raises(KvError, match="a replica cannot be promoted"):
-        Addition(cast(Client, cluster), "m3", REPLICA.peerURLs, 60.0).run()
+        Addition(cast(Client, cluster), "m3", REPLICA.peerURLs, 60.0, on_progress=print).run()
     assert cluster.calls == []
 
 
@@ -168,7 +180,7 @@ UNSTARTED = Member(33, "", ("http://m4:2380",), (), isLearner=True)
 
 def test_mistyped_name_does_not_claim_an_unstarted_learner():
     cluster = FakeCluster([*VOTERS, UNSTARTED], {1, 2})
-    with pytest.raises(click.ClickException) as raised:
+    with pytest.raises(ToolError) as raised:
         replace(cluster, "m33")
     message = raised.value.message
     assert (
@@ -182,7 +194,7 @@ def test_mistyped_name_does_not_claim_an_unstarted_learner():
 @pytest.mark.parametrize(("member", "urls"), [("m4", ["http://m4:2380"]), ("21", [])])
 def test_unstarted_learner_is_matched_by_urls_or_id(member, urls, capsys):
     cluster = FakeCluster([*VOTERS, UNSTARTED], {1, 2})
-    with pytest.raises(click.ClickException) as late:
+    with pytest.raises(ToolError) as late:
         replace(cluster, member, *urls, wait_seconds=0.0)
     again = f"run kvstore member replace {member} --peer-urls=http://m4:2380"
     assert late.value.message.endswith(again)
@@ -192,7 +204,9 @@ def test_unstarted_learner_is_matched_by_urls_or_id(member, urls, capsys):
 
 def add(cluster: FakeCluster, member: str, *urls: str) -> None:
     client = cast(Client, cluster)
-    Addition(client, member, urls, 60.0, sleep=lambda _: None, clock=lambda: 0.0).run()
+    Addition(
+        client, member, urls, 60.0, sleep=lambda _: None, clock=lambda: 0.0, on_progress=print
+    ).run()
 
 
 def test_new_member_is_added_and_promoted_once():
@@ -206,7 +220,7 @@ def test_new_member_is_added_and_promoted_once():
 
 def test_add_never_removes_a_member():
     cluster = FakeCluster(VOTERS, {1})
-    with pytest.raises(click.ClickException, match="already has this name, with the peer URLs"):
+    with pytest.raises(ToolError, match="already has this name, with the peer URLs"):
         add(cluster, "m2", "http://elsewhere:2380")
     assert cluster.calls == []
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 import signal
 from typing import Any
 
-import click
 import pytest
 
 from kvstore.client.recipes.config_feed import ConfigView
+from kvstore.tools.errors import ToolError
 from kvstore.tools.processes import child_process, signals
 from kvstore.tools.processes.child_process import ChildProcess
 from kvstore.tools.programs import supervisor
@@ -71,7 +71,7 @@ class Scene:
 
     def start(self, command, variables):
         if variables["V"] == "missing":
-            raise click.ClickException("server: No such file or directory")
+            raise ToolError("server: No such file or directory")
         self.log.append(f"start {variables['V']}")
         self.process = Process(self, variables["V"])
         return self.process
