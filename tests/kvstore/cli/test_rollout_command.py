@@ -10,12 +10,13 @@ import kvstore.types as t
 from kvstore.client.recipes.config_feed import BaseConfigFeed
 from kvstore.client.transport.sync_bridge import run as finish
 from kvstore.errors import KvError
-from kvstore.testing.fixtures import kvstore_server as kvstore_server
 from kvstore.tools.rollout import driver, follower, wait
 from kvstore.tools.rollout.api import RolloutApi
 from kvstore.tools.rollout.check import ShellCheck
 from kvstore.tools.rollout.wait import NotConfirmedError, wait_for_instances
 from kvstore.types import calls
+
+pytest_plugins = ["kvstore.testing.fixtures"]
 
 
 @pytest.fixture
