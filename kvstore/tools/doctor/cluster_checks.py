@@ -86,19 +86,19 @@ def _majority(cluster: ClusterHealth) -> Iterator[Problem]:
     if not cluster.has_quorum:
         rejected = [m.display_name for m in voters if not m.reachable and is_rejected(cluster, m)]
         stopped = [name for name in unreachable if name not in rejected]
-        steps = [
-            renewal_advice(cluster),
-            f"Fix the rejected connections with {listed(rejected)}. " if rejected else "",
-            f"If stopped, start {listed(stopped)} with the same flags and data. "
-            if stopped
-            else "",
-        ]
+        steps = []
+        if renewal := renewal_advice(cluster):
+            steps.append(renewal)
+        if rejected:
+            steps.append(f"Fix the rejected connections with {listed(rejected)}.")
+        if stopped:
+            steps.append(f"If stopped, start {listed(stopped)} with the same flags and data.")
         yield Problem(
             id="quorum-lost",
             severity="critical",
             title=f"The cluster has lost quorum: {reachable} of {len(voters)} members respond",
             advice=f"Nothing can be written through {cluster.reporter}; {needed} members are "
-            f"needed. {''.join(steps)}The others may still have a majority among themselves: the "
+            f"needed. {' '.join(steps)} The others may still have a majority among themselves: the "
             "command below checks each one. Do not remove or replace members now. Use 'kvstore "
             "recover' only if the disks of a majority are lost: it can lose recent writes.",
             command="kvstore doctor --cluster",
@@ -118,7 +118,7 @@ def _majority(cluster: ClusterHealth) -> Iterator[Problem]:
         )
     if unreachable and reachable == needed:
         first = next(member for member in voters if not member.reachable)
-        step = renewal_advice(cluster).rstrip() or loss_advice(cluster, first)
+        step = renewal_advice(cluster) or loss_advice(cluster, first)
         yield warning(
             id="quorum-at-risk",
             title="One more failure stops the cluster",

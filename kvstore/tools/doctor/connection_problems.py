@@ -55,11 +55,9 @@ def is_rejected(cluster: ClusterHealth, member: MemberHealth) -> bool:
 
 
 def renewal_advice(cluster: ClusterHealth) -> str:
-    """Return the fix and a space if an expired certificate disconnects members, or else ""."""
+    """Return the fix if an expired certificate disconnects members, or else ""."""
     errors = [error for each in cluster.members for _, error in _errors_about(cluster, each)]
-    return (
-        f"A certificate has expired. {RENEWAL_NOTE} " if any(map(_EXPIRED.search, errors)) else ""
-    )
+    return f"A certificate has expired. {RENEWAL_NOTE}" if any(map(_EXPIRED.search, errors)) else ""
 
 
 def loss_advice(cluster: ClusterHealth, member: MemberHealth) -> str:
