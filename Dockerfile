@@ -17,6 +17,7 @@ COPY pyproject.toml LICENSE ./
 COPY raft raft
 COPY wal wal
 COPY kvstore kvstore
+COPY docs docs
 # `--build-arg EXTRAS=backup` adds the dependencies for backups to object storage.
 ARG EXTRAS=""
 RUN /opt/kvstore/bin/pip install --no-build-isolation ".${EXTRAS:+[$EXTRAS]}" \

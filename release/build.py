@@ -67,7 +67,7 @@ def copy_sources(names: Iterable[str], target: Path) -> None:
 def build_product(scratch: Path, output: Path) -> tuple[Path, Path]:
     """Build the sdist, then the wheel from the sdist, and return both."""
     source = scratch / "source"
-    copy_sources((*PACKAGES, "pyproject.toml", "LICENSE", "README.md"), source)
+    copy_sources((*PACKAGES, "docs", "pyproject.toml", "LICENSE", "README.md"), source)
     sdist = _build("sdist", source, output)
     with tarfile.open(sdist) as archive:
         for member in archive:

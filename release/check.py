@@ -31,6 +31,16 @@ for module in pkgutil.walk_packages(kvstore.__path__, "kvstore."):
 with kvstore.connect(sys.argv[1]) as db:
     db.put("greeting", "hello")
 """
+_CHECK_COMMANDS: Final = """
+import sys
+from kvstore.cli.command_table import COMMANDS
+from kvstore.cli.common.manual import locate_page
+from kvstore.cli.main import main
+# A command's help imports it, and so fails if a dependency is undeclared.
+for name in COMMANDS:
+    assert main([name, "--help"]) == 0, name
+assert locate_page("docs/runbooks/README.md").startswith(sys.prefix), "the runbooks are missing"
+"""
 
 
 def check_contents(wheel: Path, names: Iterable[str], directory: str = "") -> None:
@@ -62,8 +72,7 @@ def check_installed(scratch: Path, product: Path, client: Path) -> None:
             sys.exit(f"the installed command read {value!r} instead of the client's value")
         if b"<script" not in _get(f"{url}/ui/"):
             sys.exit("the installed node does not serve the console")
-        # The help imports every command, so it fails if a dependency is undeclared.
-        _run(scratch, kvstore, "--help")
+    _run(scratch, kvstore.with_name("python"), "-c", _CHECK_COMMANDS)
     _check_extensions(scratch / "with-product")
     _check_together(scratch / "with-product", client)
     _check_together(scratch / "with-client", product)

@@ -11,6 +11,7 @@ import msgspec
 
 from kvstore.cli.common.escaping import escape_text
 from kvstore.cli.common.global_options import ClientCommand, client_command, current_options
+from kvstore.cli.common.manual import locate_page
 from kvstore.cli.common.output import counted, write_line
 from kvstore.cli.common.param_types import cluster_option
 from kvstore.client import Client
@@ -50,14 +51,18 @@ def doctor(client: Client, *, cluster: bool) -> int:
 
 def _show(diagnosis: Diagnosis) -> None:
     width = min(shutil.get_terminal_size((WIDTH_MAX, 24)).columns, WIDTH_MAX)
+    # Flags, host names and URLs stay on one line, so that they can be copied.
+    wrapper = textwrap.TextWrapper(
+        max(width - 2, 20), break_long_words=False, break_on_hyphens=False
+    )
     warnings = diagnosis.warnings
     for problem in (*diagnosis.problems, *warnings):
         print(f"{problem.severity}: {escape_text(problem.title)}")
-        for line in textwrap.wrap(escape_text(problem.advice), max(width - 2, 20)):
+        for line in wrapper.wrap(escape_text(problem.advice)):
             print(f"  {line}")
         if problem.command:
             print(f"  $ {escape_text(problem.command)}")
-        print(f"  {problem.runbook}\n")
+        print(f"  {locate_page(problem.runbook)}\n")
     for member in diagnosis.members:
         state = member.role or "member"
         if not member.reachable:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 import json
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -100,8 +101,18 @@ def test_doctor_prints_the_fix_and_fails(reports, run):
     assert code == 1
     assert text.startswith("warning: One more failure stops the cluster\n")
     assert "warning: n2 has not responded for 5 minutes\n" in text
-    assert "  $ journalctl -u kvstore -e\n  docs/runbooks/members.md#etcdmembersdown\n" in text
-    assert max(map(len, text.splitlines())) <= 100
+    docs = Path(__file__).parents[3] / "docs"
+    runbook = f"{docs}/runbooks/members.md (section etcdmembersdown)"
+    assert f"  $ journalctl -u kvstore -e\n  {runbook}\n" in text
+    assert max(map(len, text.replace(str(docs), "docs").splitlines())) <= 100
+
+
+def test_doctor_does_not_split_a_word_of_its_advice(reports, run, monkeypatch):
+    name = "kvstore-member-two.eu-west.example.com"
+    down = member(2, name=name, reachable=False, unreachable_seconds=300)
+    reports["http://127.0.0.1:2379"] = health(member(1, role="leader"), down, member(3))
+    monkeypatch.setenv("COLUMNS", "30")
+    assert f"'kvstore member replace {name}'" in " ".join(run("doctor")[1].decode().split())
 
 
 def test_doctor_fails_on_endpoints_of_two_clusters(reports, run):
