@@ -9,8 +9,8 @@ import asyncio
 import contextlib
 import logging
 import os
-import threading
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from pathlib import Path
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Final, TypeAlias
@@ -21,6 +21,7 @@ from kvstore.atomic_file import replace_file
 from kvstore.client import KvError, Resynced
 from kvstore.client.lowlevel import FollowStatus, RangeFollower
 from kvstore.client.models import range_of
+from kvstore.client.recipes.cache_thread import CacheThread
 from kvstore.shared.http.tls.server import wall_clock
 
 if TYPE_CHECKING:
@@ -49,6 +50,9 @@ class PrefixCopy(msgspec.Struct):
     items: dict[str, bytes]
 
 
+_decode_copies: Final = msgspec.msgpack.Decoder(dict[str, PrefixCopy]).decode
+
+
 class PrefixCache:
     """A cache of all keys under a prefix, as of one revision.
 
@@ -56,7 +60,7 @@ class PrefixCache:
         db: The store.
         prefix: The key prefix, such as ``services/``.
         on_changed: Called with the initial contents and with each change.
-        instead: Values to save in place of the cached ones: the last valid versions of invalid
+        overrides: Values to save in place of the cached ones: the last valid versions of invalid
             documents.
 
     Attributes:
@@ -247,26 +251,34 @@ async def confirm(db: AsyncStore, followed: Sequence[PrefixCache]) -> None:
 
 
 class CacheFile:
-    """Saves prefix caches to a file and restores them."""
+    """Saves prefix caches to a file and restores them, waiting only briefly for a hung disk."""
 
     def __init__(self, file: Path, followed: list[PrefixCache]) -> None:
         self._file = file
         self._followed = followed
         self._saved: list[object] = []
         self._has_failed = False
-        self._writing = threading.Lock()
+        self._thread = CacheThread(file)
 
     def restore(self) -> None:
         """Restore the caches from the file, if it exists and is readable."""
-        try:
-            seen_at = self._file.stat().st_mtime
-            data = self._file.read_bytes()
-            copies = msgspec.msgpack.decode(data, type=dict[str, PrefixCopy])
-        except FileNotFoundError:
+        loaded: list[tuple[dict[str, PrefixCopy], float]] = []
+
+        def load() -> None:
+            try:
+                modified_at = self._file.stat().st_mtime
+                data = self._file.read_bytes()
+                loaded.append((_decode_copies(data), modified_at))
+            except FileNotFoundError:
+                pass
+            except (OSError, msgspec.DecodeError) as error:
+                log.warning("cannot read %s; it will be rewritten: %s", self._file, error)
+
+        self._thread.submit(load)
+        self._thread.wait(is_read=True)
+        if not loaded:
             return
-        except (OSError, msgspec.DecodeError) as error:
-            log.warning("cannot read %s; it will be rewritten: %s", self._file, error)
-            return
+        copies, seen_at = loaded[0]
         for each in self._followed:
             if each.prefix in copies:
                 each.restore(copies[each.prefix], seen_at)
@@ -285,25 +297,27 @@ class CacheFile:
         seen_at = min(each.seen_at for each in self._followed)
         if stamps == self._saved:
             if all(each.is_current for each in self._followed):
-                with contextlib.suppress(OSError):
-                    await asyncio.to_thread(os.utime, self._file, (seen_at, seen_at))
+                self._thread.submit(partial(self._touch, seen_at))
         elif all(each.known.is_set() for each in self._followed):
             data = msgspec.msgpack.encode({each.prefix: each.copy() for each in self._followed})
-            try:
-                await asyncio.to_thread(self._write, data, seen_at)
-            except OSError as error:
-                if not self._has_failed:
-                    log.warning("cannot write %s: %s", self._file, error)
-                self._has_failed = True
-            else:
-                self._saved, self._has_failed = stamps, False
+            self._thread.submit(partial(self._write, data, seen_at, stamps))
+        await asyncio.to_thread(self._thread.wait)
 
-    def _write(self, data: bytes, seen_at: float) -> None:
+    def _touch(self, seen_at: float) -> None:
+        with contextlib.suppress(OSError):
+            os.utime(self._file, (seen_at, seen_at))
+
+    def _write(self, data: bytes, seen_at: float, stamps: list[object]) -> None:
         """Replace the file atomically, so that a crash leaves the previous version."""
-        self._file.parent.mkdir(parents=True, exist_ok=True)
-        # The final save may overlap a canceled one.
-        with self._writing:
+        try:
+            self._file.parent.mkdir(parents=True, exist_ok=True)
             # After a restart, the modification time gives the age of the state.
             replace_file(
                 self._file, data, before_replace=lambda new: os.utime(new, (seen_at, seen_at))
             )
+        except OSError as error:
+            if not self._has_failed:
+                log.warning("cannot write %s: %s", self._file, error)
+            self._has_failed = True
+        else:
+            self._saved, self._has_failed = stamps, False

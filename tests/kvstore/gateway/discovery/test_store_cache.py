@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import os
+import threading
 import time
 from pathlib import Path
 
 import pytest
 
 from kvstore.client import op
+from kvstore.client.recipes import cache_thread
 from kvstore.errors import Code, KvError
 from kvstore.gateway.discovery import store_cache
 from kvstore.gateway.discovery.store_cache import (
@@ -156,3 +158,39 @@ async def test_change_that_cannot_be_applied_is_followed_by_a_reload(
             await until(lambda: len(cache.copy().items) == 2 and cache.is_current)
             following.cancel()
     assert caplog.text.count("failed to apply changes under services/") == 1
+
+
+@pytest.mark.parametrize(("owner", "call"), [(Path, "read_bytes"), (os, "utime"), (os, "fsync")])
+async def test_hung_disk_blocks_neither_restoring_nor_saving(
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    caplog: pytest.LogCaptureFixture,
+    owner: object,
+    call: str,
+) -> None:
+    path, thawed, original = tmp_path / "copy", threading.Event(), getattr(owner, call)
+
+    def hang(*arguments: object) -> object:
+        assert thawed.wait(60), "the gateway waited for the disk"
+        return original(*arguments)
+
+    monkeypatch.setattr(PrefixCache, "is_current", True)
+    with MemoryServer() as server:
+        cache = PrefixCache(server.aconnect(), "services/", lambda *_: None)
+    cache.restore(PrefixCopy(1, {}), 1.0)
+    file = CacheFile(path, [cache])
+    await file.save()
+    await until(path.exists)
+    caplog.clear()
+
+    monkeypatch.setattr(owner, call, hang)
+    monkeypatch.setattr(cache_thread, "WRITE_SECONDS", 0.01)
+    monkeypatch.setattr(cache_thread, "READ_SECONDS", 0.01)
+    file.restore()
+    await file.save()  # Nothing has changed, so this only sets the file's time.
+    for revision in (2, 3):
+        cache.restore(PrefixCopy(revision, {"services/web/1": b"web:%d" % revision}), 1.0)
+        await file.save()
+    assert "has not responded" in caplog.text
+    thawed.set()
+    await until(lambda: b"web:3" in path.read_bytes())
