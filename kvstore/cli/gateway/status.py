@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from typing import Any, Final
 
 import click
@@ -15,6 +16,7 @@ from kvstore.client import Client, Item, KvError, Store, is_transient
 from kvstore.client.lowlevel import KeyOperations, run
 from kvstore.client.models import item_of, range_of
 from kvstore.client.recipes.gateway_status import GATEWAYS, Gateway, gateways, wait_gateways
+from kvstore.client.recipes.registry import Lookup
 from kvstore.gateway.config.document_types import READERS, name_of, validation_error
 from kvstore.gateway.config.last_known_good import last_valid_value
 from kvstore.gateway.discovery.instances import (
@@ -25,6 +27,7 @@ from kvstore.gateway.discovery.instances import (
     read_instance,
 )
 from kvstore.tools.common.retry import print_status
+from kvstore.types.service_health import FAILING
 
 LATE_SECONDS: Final = 2.0
 """Gateways report most changes once per second; one that takes longer than this is behind."""
@@ -97,10 +100,10 @@ def _collect(store: Store, service: str | None) -> Status:
 
     run(wait_gateways(store.transport, is_current, store.transport.clock() + LATE_SECONDS))
     running, revision = run(gateways(store.transport))
-    stored[SERVICES.decode()] = list(store.items(SERVICES, revision=revision))
-    return _status(
-        revision, stored, running, service, state, lambda key: _in_effect(store, key, running)
-    )
+    lookup = Lookup(store.transport, *range_of(SERVICES), revision=revision)
+    stored[SERVICES.decode()] = run(lookup.all())
+    in_effect = partial(_in_effect, store, running=running)
+    return _status(revision, stored, lookup.statuses, running, service, state, in_effect)
 
 
 def _collect_stale(client: Client, service: str | None, error: KvError) -> Status:
@@ -112,13 +115,14 @@ def _collect_stale(client: Client, service: str | None, error: KvError) -> Statu
         revision = response.header.revision if response.header else revision
     running = [gateway for item in stored[GATEWAYS] if (gateway := Gateway.of(item))]
     state = "stale: the store is unavailable"
-    report = _status(revision, stored, running, service, lambda _: state, lambda _: "unknown")
+    report = _status(revision, stored, {}, running, service, lambda _: state, lambda _: "unknown")
     return msgspec.structs.replace(report, stale=error.message)
 
 
 def _status(
     revision: int,
     stored: Mapping[str, Sequence[Item]],
+    statuses: Mapping[bytes, str],
     running: Sequence[Gateway],
     service: str | None,
     state: Callable[[Gateway], str],
@@ -131,7 +135,7 @@ def _status(
     instances = [
         row
         for key, entry in entries.items()
-        if service in (None, (row := _instance(key, entry, running))["service"])
+        if service in (None, (row := _instance(key, entry, statuses.get(key), running))["service"])
     ]
     rows = [
         {
@@ -167,7 +171,10 @@ def _in_effect(store: Store, key: bytes, running: Sequence[Gateway]) -> str:
 
 
 def _instance(
-    key: bytes, entry: ServiceInstance | InvalidInstance, running: Sequence[Gateway]
+    key: bytes,
+    entry: ServiceInstance | InvalidInstance,
+    health: str | None,
+    running: Sequence[Gateway],
 ) -> dict[str, Any]:
     name = key.decode(errors="replace")
     if isinstance(entry, InvalidInstance):
@@ -178,7 +185,8 @@ def _instance(
         state = f"unreadable: {entry.reason}"
         return {"service": service, "instance": instance, "address": "", "state": state}
     in_flight = sum(gateway.requests.get(name, 0) for gateway in running)
-    ejections = sum(name in gateway.aside for gateway in running)
+    ejecting = [each for each in running if name in each.aside]
+    ejections = f"ejected by {len(ejecting)} of {len(running)} processes"
     faults = [gateway.faults[name] for gateway in running if name in gateway.faults]
     state = "up"
     if entry.draining:
@@ -187,8 +195,10 @@ def _instance(
         )
     elif not entry.weight:
         state = "disabled: its weight is 0"
-    elif ejections:
-        state = f"failed, ejected by {ejections} of {len(running)} processes"
+    elif health == FAILING or 2 * _count_gateways(ejecting) > _count_gateways(running):
+        state = f"failed, {ejections}" if ejecting else "failed its health check"
+    elif ejecting:
+        state = f"up, but {ejections}"
     elif entry.health and running and all(_is_starting(name, gateway) for gateway in running):
         state = "starting: awaiting its first health check"
     elif entry.health and running and all(gateway.is_truncated for gateway in running):
@@ -203,6 +213,10 @@ def _instance(
         "address": entry.address,
         "state": state,
     }
+
+
+def _count_gateways(processes: Sequence[Gateway]) -> int:
+    return len({each.gateway for each in processes})
 
 
 def _is_starting(key: str, gateway: Gateway) -> bool:

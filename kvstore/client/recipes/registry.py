@@ -131,9 +131,15 @@ class Lookup(Pages):
     """A paginated read of instances, which also collects their ``statuses`` by key."""
 
     def __init__(
-        self, transport: Failover[Any], start: bytes, end: bytes, *, seconds: float | None = None
+        self,
+        transport: Failover[Any],
+        start: bytes,
+        end: bytes,
+        *,
+        revision: int = 0,
+        seconds: float | None = None,
     ) -> None:
-        super().__init__(transport, start, end)
+        super().__init__(transport, start, end, revision=revision)
         self._seconds = seconds
         self._kept: list[Item] = []
         self.statuses: dict[bytes, str] = {}

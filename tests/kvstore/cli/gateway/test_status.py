@@ -5,9 +5,12 @@ from __future__ import annotations
 import json
 
 import msgspec
+import pytest
 
 from kvstore.cli.gateway import status
+from kvstore.client import lowlevel
 from kvstore.client.recipes.gateway_status import Gateway
+from kvstore.types import HealthReportRequest, calls
 
 pytest_plugins = ["kvstore.testing.fixtures"]
 
@@ -78,3 +81,28 @@ def test_instance_is_not_up_before_a_gateway_has_checked_it(run, db, monkeypatch
         report = json.loads(run("gateway", "status", "-w=json")[1])
         assert report["instances"][0]["state"].partition(":")[0] == state
         assert report["services"][0]["up"] == (state == "up")
+
+
+@pytest.mark.parametrize(
+    ("failing", "passing", "own_check_fails", "state"),
+    [
+        (["a/1"], ["b/1"], False, "up, but ejected by 1 of 2 processes"),
+        (["a/1", "a/2"], ["b/1"], False, "up, but ejected by 2 of 3 processes"),
+        (["a/1"], ["b/1"], True, "failed, ejected by 1 of 2 processes"),
+        (["a/1", "b/1"], ["c/1"], False, "failed, ejected by 2 of 3 processes"),
+        ([], [], True, "failed its health check"),
+    ],
+)
+def test_instance_state_agrees_with_lookups(run, db, failing, passing, own_check_fails, state):
+    key = "services/web/1"
+    with db.lease(600) as lease:
+        db.put(key, '{"address": "10.0.0.7:80", "health": "/up"}', lease=lease)
+        result = HealthReportRequest(key.encode(), lease.id, own_check_fails)
+        lowlevel.run(db.transport.invoke(calls.HEALTH_REPORT, result))
+        for name in (*failing, *passing):
+            keys = [key] if name in failing else []
+            record = Gateway(revisions={"": 99, "services/": 99}, aside=keys, unhealthy=keys)
+            db.put(f"gateway/members/{name}", msgspec.json.encode(record), lease=lease)
+        report = json.loads(run("gateway", "status", "-w=json")[1])
+        assert report["instances"][0]["state"] == state
+        assert report["services"][0]["up"] == len(db.instances("web", passing=True))
