@@ -90,7 +90,8 @@ class LocalService:
     def described(self, item: KeyValue | None) -> Instance:
         """Return the state with the latest outputs, any drain, and any rejection, given the key."""
         name, stored = self.definition.ID, item and decode_instance(item)
-        extra = stored.checks if stored else [maintenance_check(name)] if self.is_drained else []
+        drain = [maintenance_check(name)] if self.is_drained else []
+        extra = stored.checks if stored else drain
         checks = {each.id: each for each in extra if each.kind == "maintenance"}
         checks |= {n: replace(c.state, output=c.output) for n, c in self.checks.items()}
         if self.rejection:
