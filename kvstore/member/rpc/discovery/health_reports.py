@@ -6,6 +6,10 @@
     __kvstore/health/                                 empty, written with each result
 
 A result applies only while the registration has that lease, so a successor does not inherit it.
+
+A result may precede its registration, or else a failing instance would pass for a moment when it
+registers again. A member cannot verify such a key, because a restore erases its history. Those
+results therefore expire quickly, and cannot displace the results of other services' instances.
 """
 
 from collections.abc import Iterable
@@ -21,13 +25,17 @@ from kvstore.member.rpc.rollouts.transactions import put
 from kvstore.store.commands import Kind
 from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.store.mvcc.store import Store
-from kvstore.types.service_health import FAILING, PASSING
+from kvstore.types.service_health import FAILING, PASSING, service_prefix
 
-REPORTS_MAX: Final = 100_000
+SERVICE_SURPLUS_MAX: Final = 10_000
+"""How many more results than instances a service may have."""
+CLUSTER_SURPLUS_MAX: Final = 100_000
+"""The same for all services together. It rejects only the results for unregistered keys."""
 MARGIN_SECONDS: Final = 30
 """How much longer than its registration a result lasts without a renewal."""
 TTL_SECONDS_MAX: Final = 3600
 
+_SERVICES: Final = SERVICES.encode()
 _END: Final = prefix_end(t.HEALTH_PREFIX)
 
 
@@ -36,31 +44,48 @@ async def store_report(
 ) -> t.HealthReportResponse:
     """Store a result, or renew it if it is unchanged."""
     await access.admit_current(request, caller)
-    if not request.key.startswith(SERVICES.encode()) or len(request.key) > t.INSTANCE_KEY_BYTES_MAX:
-        message = f"the key must start with {SERVICES} and have at most"
-        raise KvError(Code.INVALID_ARGUMENT, f"{message} {t.INSTANCE_KEY_BYTES_MAX} bytes")
-    registered = access.backend.machine.lessor.get(t.LeaseId(request.lease))
-    if registered is None:
+    service = service_prefix(request.key)
+    if not (service.startswith(_SERVICES) and request.key.startswith(service)):
+        raise KvError(Code.INVALID_ARGUMENT, f"the key must start with {SERVICES}SERVICE/")
+    if len(request.key) > t.INSTANCE_KEY_BYTES_MAX:
+        message = f"the key must have at most {t.INSTANCE_KEY_BYTES_MAX} bytes"
+        raise KvError(Code.INVALID_ARGUMENT, message)
+    granted = access.backend.machine.lessor.get(t.LeaseId(request.lease))
+    if granted is None:
         raise ErrorKind.LEASE_NOT_FOUND.error()
     key = b"%b%b\0%d" % (t.HEALTH_PREFIX, request.key, request.lease)
     value = (FAILING if request.failing else PASSING).encode()
-    ttl = min(registered.ttl_seconds + MARGIN_SECONDS, TTL_SECONDS_MAX)
+    is_registered = access.store.get(request.key) is not None
+    ttl = MARGIN_SECONDS
+    if is_registered:
+        ttl = min(granted.ttl_seconds + MARGIN_SECONDS, TTL_SECONDS_MAX)
     record, lease = access.store.get(key), 0
     if record is not None and await access.renew(record.lease, ttl):
         lease = record.lease
         is_current = record.mod_revision > mod_revision(access.store, t.RESTORED_KEY)
         if is_current and record.value == value:
             return t.HealthReportResponse(access.backend.header())
-    if record is None and access.store.count_keys(t.HEALTH_PREFIX, _END) > REPORTS_MAX:
-        message = (
-            f"{REPORTS_MAX} instances already report their health; let gateways check the rest"
-        )
-        raise KvError(Code.RESOURCE_EXHAUSTED, message)
+    if record is None:
+        _check_surplus(access.store, service, SERVICE_SURPLUS_MAX)
+        if not is_registered:
+            _check_surplus(access.store, _SERVICES, CLUSTER_SURPLUS_MAX)
     if access.backend.machine.would_exceed(len(key) + len(value)):
         raise ErrorKind.NO_SPACE.error()
     writes = [put(key, value, lease or await access.grant(ttl)), put(t.HEALTH_PREFIX, b"", 0)]
     await access.propose(Kind.TXN, t.TxnRequest([], writes))
     return t.HealthReportResponse(access.backend.header())
+
+
+def _check_surplus(store: Store, prefix: bytes, surplus_max: int) -> None:
+    """Reject a new result if those under a prefix already outnumber its instances by the limit."""
+    end = prefix_end(prefix)
+    results = store.count_keys(t.HEALTH_PREFIX + prefix, t.HEALTH_PREFIX + end)
+    if results >= store.count_keys(prefix, end) + surplus_max:
+        raise KvError(
+            Code.RESOURCE_EXHAUSTED,
+            f"too many health results without a registration under "
+            f"{prefix.decode(errors='replace')!r} (limit {surplus_max}); retry once they expire",
+        )
 
 
 def change_stamp(store: Store) -> tuple[int, int]:

@@ -73,19 +73,51 @@ async def test_result_that_is_not_renewed_expires(cluster: Cluster) -> None:
 @scenario()
 async def test_requests_are_bounded(cluster: Cluster) -> None:
     lease, longest = await register(cluster, 600), KEY.encode().ljust(t.INSTANCE_KEY_BYTES_MAX)
-    with patch.object(health_reports, "REPORTS_MAX", 1):
+    with patch.object(health_reports, "SERVICE_SURPLUS_MAX", 0):
         await cluster[0].call("health_report", t.HealthReportRequest(longest, lease))
         for key, number, message in (
             (b"config/a", lease, "must start with services/"),
+            (b"services/web", lease, "must start with services/SERVICE/"),
             (longest + b"x", lease, "at most 1024 bytes"),
             (longest, 1, "lease not found"),
-            (KEY.encode(), lease, "already report"),
+            (KEY.encode(), lease, "too many health results"),
         ):
             with pytest.raises(KvError, match=message):
                 await cluster[0].call("health_report", t.HealthReportRequest(key, number))
     missing = [t.MissingInstance()] * (t.KEPT_MAX + 1)
     with pytest.raises(KvError, match="at most 1000"):
         await cluster[0].call("expiries", t.ExpiriesRequest(b"services/", missing))
+
+
+@scenario()
+async def test_one_service_cannot_use_up_the_results_of_another(cluster: Cluster) -> None:
+    lease = await register(cluster, 600)
+
+    async def report(key: str) -> None:
+        await cluster[0].call("health_report", t.HealthReportRequest(key.encode(), lease))
+
+    with patch.multiple(health_reports, SERVICE_SURPLUS_MAX=2, CLUSTER_SURPLUS_MAX=2):
+        for key in ("services/a/1", "services/a/2", "services/b/1"):
+            await report(key)
+        with pytest.raises(KvError, match="under 'services/a/'"):
+            await report("services/a/3")
+        with pytest.raises(KvError, match="under 'services/'"):
+            await report("services/b/2")
+        await report(KEY)
+    assert await selected(cluster) == {"1": "passing"}
+
+
+@scenario()
+async def test_early_result_expires_unless_its_instance_registers(cluster: Cluster) -> None:
+    lease = await register(cluster, 600)
+    report = t.HealthReportRequest(b"services/web/2", lease, failing=True)
+    await cluster[0].call("health_report", report)
+    await cluster[0].call("health_report", t.HealthReportRequest(b"services/web/3", lease))
+    await cluster[0].call("put", t.PutRequest(report.key, VALUE, lease))
+    await cluster[0].call("health_report", report)
+    await asyncio.sleep(health_reports.MARGIN_SECONDS + 5)
+    stored = await cluster[0].range(t.HEALTH_PREFIX + b"services/", t.HEALTH_PREFIX + b"services0")
+    assert [each.value for each in stored.kvs] == [b"failing"]
 
 
 @scenario()
