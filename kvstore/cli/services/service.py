@@ -23,7 +23,7 @@ from kvstore.cli.services.output import ChangePrinter, write_list, write_service
 from kvstore.client import Client, Item, KvError, Resynced, Store
 from kvstore.client.lowlevel import run
 from kvstore.client.models import range_of
-from kvstore.client.recipes.drain import drain_expired, wait_drained
+from kvstore.client.recipes.drain import drain_expired, plan_expired_drain, wait_drained
 from kvstore.client.recipes.registry import SERVICES, Lookup
 from kvstore.shared.runtime.queued_stderr import queue_stderr
 from kvstore.tools.common.consequences import KeyChanges
@@ -210,12 +210,16 @@ def _drain(
     """Mark an instance as draining and wait until gateways have no requests in flight to it."""
     # For traffic, draining an instance is the same as deleting it.
     warn_about(client.transport, KeyChanges.of([(key, None)]))
-    until = client.transport.clock() + seconds
-    revision = 0 if dry_run else run(drain_expired(client.transport, key, change))
-    revision = revision or _change(client, key, change, dry_run=dry_run)
     if dry_run:
+        if run(plan_expired_drain(client.transport, key, change)):
+            check_writable(client.transport, [key])
+        else:
+            _change(client, key, change, dry_run=True)
         write_lines(f"would stop new gateway requests to {escape_bytes(key)}")
         return 0
+    until = client.transport.clock() + seconds
+    revision = run(drain_expired(client.transport, key, change))
+    revision = revision or _change(client, key, change, dry_run=False)
     busy = run(
         wait_drained(client.transport, key.decode(errors="replace"), revision, until, min_seconds)
     )

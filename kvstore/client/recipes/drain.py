@@ -74,18 +74,25 @@ async def _write_briefly(transport: Failover[Any], put: t.PutRequest, seconds: f
     return result.header.revision if result.succeeded and result.header else 0
 
 
-async def drain_expired(
+async def plan_expired_drain(
     transport: Failover[Any], key: bytes, drain: Callable[[bytes], bytes]
-) -> int:
-    """Drain an instance that may be kept, and return the revision, or 0 if there is none."""
+) -> t.PutRequest | None:
+    """Return the write that drains an instance that may be kept, or None if there is none."""
     try:
         gone = await transport.invoke(calls.EXPIRIES, t.ExpiriesRequest(key))
     except KvError as error:
         if is_transient(error):
             raise
         # The caller may read only this one key, or the member is older than version 0.5.0.
-        return 0
-    put = last_write(key, gone, drain)
+        return None
+    return last_write(key, gone, drain)
+
+
+async def drain_expired(
+    transport: Failover[Any], key: bytes, drain: Callable[[bytes], bytes]
+) -> int:
+    """Drain an instance that may be kept, and return the revision, or 0 if there is none."""
+    put = await plan_expired_drain(transport, key, drain)
     return await _write_briefly(transport, put, transport.timeout_seconds) if put else 0
 
 

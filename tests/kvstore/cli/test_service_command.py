@@ -21,6 +21,7 @@ from kvstore.tools.programs import registrar
 from kvstore.types.service_drain import merge_registration
 from tests.e2e.cluster import free_ports
 from tests.e2e.processes import wait_for
+from tests.support.expiry import expire
 
 pytest_plugins = ["kvstore.testing.fixtures"]
 
@@ -376,3 +377,12 @@ def test_instance_is_started_only_once_it_is_registered(run, db, monkeypatch, tm
     code, _, err = run(*options)
     assert (code, states.count("READY=1"), file.exists()) == (1, 1, False)
     assert "cannot register the instance: denied" in err
+
+
+def test_dry_run_predicts_the_drain_of_an_expired_instance(run, db, kvstore_server):
+    with db.lease(600) as lease:
+        db.put("services/web/1", '{"address": "127.0.0.1:1", "health": "/"}', lease=lease)
+        expire(kvstore_server, lease.id)
+    drain = ("service", "drain", "web", "1")
+    for code in (0, 1):  # The first drain removes the instance.
+        assert (run(*drain, "--dry-run")[0], run(*drain)[0]) == (code, code)
