@@ -99,6 +99,10 @@ class JoiningMember:
         if old is not None:
             self._admin.member_remove(old.ID)
             print(f"Removed member {old.ID:x} ({old.name}).")
+        elif new.listed is None:
+            # The name may be that of a member that was replaced long ago.
+            names = ", ".join(row.name or f"{row.ID:x}" for row in members)
+            print(f"Member {old_name} is already removed, so {new.name} joins {names}.")
         _warn_of_certificate()
         if admin_text != admin_file.read_bytes():
             files.replace(admin_file, admin_text)

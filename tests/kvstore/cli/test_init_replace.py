@@ -128,6 +128,13 @@ def test_replica_is_replaced_by_id_and_not_promoted(run, cluster, tmp_path):
     assert not (tmp_path / "n3").exists()
 
 
+def test_replacing_a_former_member_reports_that_nothing_is_removed(run, cluster, tmp_path):
+    del cluster.members[3]
+    output = run("init", "member", str(tmp_path), "n4=new", "--replace=n3", "--wait=0s")[1]
+    assert b"Member n3 is already removed, so n4 joins n1, n2." in output
+    assert cluster.calls == ["add"]
+
+
 def test_addition_beside_a_dead_member_suggests_replacing_it(run, cluster, tmp_path):
     cluster.member_add = fail
     assert "--replace NAME" in run("init", "member", str(tmp_path), "n4=new")[2]
