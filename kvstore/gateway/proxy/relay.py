@@ -456,9 +456,10 @@ class Relay:
         if stream is not None:
             self._end()
             return
+        is_draining = self.request.is_grpc and self._must_drain_grpc(self._dispatcher.now())
         self._attempts.end("" if self.client.is_awaited else "response timed out")
         if self.status:
-            self._abort("left" if self.request.is_grpc else "timeout")
+            self._abort("left" if is_draining else "timeout")
             return
         elapsed = self._dispatcher.clock() - self._began
         if self.request.is_grpc and grpc_status.has_expired(

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from unittest import mock
 
 import grpc
 import grpc.aio
@@ -200,6 +201,23 @@ async def test_route_timeout_is_unavailable_until_the_client_deadline(
         assert [kind[3:] for kind in front.dispatcher._records.counts.requests] == [(504, code)]
 
 
+async def test_route_timeout_after_the_headers_counts_as_a_failure(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(dispatcher, "TICK_SECONDS", 0.01)
+    async with grpc_gateway() as (_, channel, front), asyncio.timeout(20):
+        route = read_route("web", b"host: web\nservice: web\ntimeouts: {total: 5m}")
+        front.proxy.table = front.proxy.table.with_routes({"web": route})
+        chat = channel.stream_stream("/a.B/Chat")()
+        await chat.write(b"one")
+        assert await chat.read() == b"ONE"
+        later = front.dispatcher.clock() + 3600
+        monkeypatch.setattr(front.dispatcher, "clock", lambda: later)
+        monkeypatch.setattr(front.dispatcher.traffic, "count", count := mock.Mock())
+        assert await chat.code() is grpc.StatusCode.UNAVAILABLE
+        count.assert_called_once_with("web", "0", True, False)
+
+
 @pytest.mark.parametrize(
     ("timeout", "expected"),
     [(b"1H", False), (b"1M", True), (b"61S", False), (b"59999m", True), (b"1", False)],
@@ -217,7 +235,7 @@ async def test_silent_stream_ends_when_the_gateway_drains(
         await chat.write(b"one")
         assert await chat.read() == b"ONE"
         front.dispatcher.draining_since = front.dispatcher.now()
-        with pytest.raises(grpc.aio.AioRpcError) as caught:
+        with pytest.raises(grpc.aio.AioRpcError, match=r"\(left\)") as caught:
             await chat.read()
         assert caught.value.code() is grpc.StatusCode.UNAVAILABLE
 

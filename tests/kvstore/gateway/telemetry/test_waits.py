@@ -12,6 +12,7 @@ from kvstore.gateway.telemetry.instance_errors import IDLE_SECONDS
 from kvstore.gateway.telemetry.instance_traffic import InstanceTraffic
 from kvstore.gateway.telemetry.request_record import FailedAttempt
 from kvstore.gateway.telemetry.waits import Waits
+from kvstore.shared.http.request_head import RequestHead
 from tests.kvstore.gateway.outcomes import outcome
 from tests.kvstore.gateway.support import FakeInstance, Reader, Writer, gateway
 
@@ -52,6 +53,8 @@ def test_request_counts_at_most_once(seconds: float, status: int, expected: list
         ({"error": "client_lost", "instance_seconds": 0.03}, t.Traffic(1, latencies=[0, 1])),
         ({"error": "client_lost", "is_stream": True}, t.Traffic(1)),
         ({"error": "client_lost", "grpc_status": "CANCELLED"}, t.Traffic(1)),
+        ({"error": "client_lost", "is_stream": True, "sent_bytes": 0}, None),
+        ({"error": "client_lost", "grpc_status": "CANCELLED", "sent_bytes": 0}, None),
         ({"status": 101, "error": "backend_lost"}, t.Traffic(1)),
         ({"error": "left", "grpc_status": "UNAVAILABLE"}, None),
         (
@@ -65,6 +68,30 @@ def test_outcome_is_classified(fields: dict[str, object], expected: t.Traffic | 
     Waits(mock.Mock(), traffic := InstanceTraffic()).on_ended("request", outcome(**fields))
     traffic.update([t.RolloutService("web")], 0)
     assert traffic.published.get("services/web/web-1", [None])[0] == expected
+
+
+@pytest.mark.parametrize(
+    ("timeout", "status", "seconds", "has_failed", "errors_counted"),
+    [
+        pytest.param(b"2S", 200, 1.98, True, [0], id="stalls after its headers"),
+        pytest.param(b"200m", 0, 0.2, True, [], id="short deadline"),
+        pytest.param(b"2S", 0, 2, True, [1], id="no response"),
+        pytest.param(b"9S", 0, 9, True, [1], id="already counted as hanging"),
+        pytest.param(b"1H", 200, 600, False, [0], id="canceled before its deadline"),
+    ],
+)
+def test_expired_grpc_deadline_is_one_failure(
+    timeout: bytes, status: int, seconds: float, has_failed: bool, errors_counted: list[int]
+) -> None:
+    waits = Waits(errors := mock.Mock(), traffic := InstanceTraffic())
+    head = RequestHead(b"POST", b"/a.B/Call", ((b"grpc-timeout", timeout),))
+    canceled = {"error": "client_lost", "grpc_status": "CANCELLED"}
+    if not status:
+        waits.on_waiting("request", "web", "web-1", seconds)
+    waits.on_ended("request", outcome(head=head, status=status, seconds=seconds, **canceled))
+    traffic.update([t.RolloutService("web")], 0)
+    assert traffic.published["services/web/web-1"][0] == t.Traffic(1, failures=has_failed)
+    assert failures(errors) == errors_counted
 
 
 def test_wait_is_no_failure_while_the_service_is_usually_as_slow() -> None:
