@@ -38,7 +38,6 @@ class Gateway(msgspec.Struct, frozen=True, omit_defaults=True):
         kept: The keys of instances that it still uses, although they are no longer registered.
         expired: The values of the expired instances that pass their checks, by key, whether or not
             it needs them. None before version 0.5.0.
-        kept: The keys of instances that it still uses, although they expired during an outage.
         traffic: For services that have canaries, each instance's traffic during the rollout and
             before it, by key.
         sticky: Those of these services that have sticky clients.

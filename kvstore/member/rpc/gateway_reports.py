@@ -38,7 +38,6 @@ class _Status(msgspec.Struct):
     sticky: frozenset[str] = frozenset()
     counts_traffic: bool = False
     stale: str = ""
-    is_truncated: bool = False
 
     def state_of(self, key: str, revision: int) -> str:
         if key in self.unhealthy:

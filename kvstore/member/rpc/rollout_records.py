@@ -62,9 +62,10 @@ class StoredRollout(NamedTuple):
         if not rollout.in_progress:
             return rollout.state
         needs_command = rollout.has_check or not rollout.by_leader
-        is_held = needs_command and store.get(DRIVERS + rollout.prefix, revision) is None
-        is_paused = is_held or rollout.awaits_approval
-        return t.RolloutState.PAUSED if is_paused else t.RolloutState.RUNNING
+        lacks_command = needs_command and store.get(DRIVERS + rollout.prefix, revision) is None
+        if lacks_command or rollout.awaits_approval:
+            return t.RolloutState.PAUSED
+        return t.RolloutState.RUNNING
 
     def digest(self) -> str:
         """Identify the diff and how it is tried. Revisions stand for values: see ``conflict``."""
@@ -72,9 +73,14 @@ class StoredRollout(NamedTuple):
         changes = [(each.key, each.base_revision, each.deleted) for each in rollout.changes]
         fields = (rollout.id, self.record.create_revision, changes, rollout.steps, rollout.bake_ms)
         # Older members compute the same digest, unless it has a field that they would ignore.
-        switches = ("no_health", "has_check", "require_traffic")
-        options = [name for name in switches if getattr(rollout, name)] + rollout.ignore
-        judging = "".join(options).encode()
+        options = []
+        if rollout.no_health:
+            options.append("no_health")
+        if rollout.has_check:
+            options.append("has_check")
+        if rollout.require_traffic:
+            options.append("require_traffic")
+        judging = "".join(options + rollout.ignore).encode()
         return hashlib.blake2b(encode(fields) + judging, digest_size=16).hexdigest()
 
     def conflict(self, store: Store) -> str:
@@ -114,8 +120,10 @@ def _hash(data: bytes) -> str:
 
 def report_in(record: t.KeyValue | None) -> t.InstanceReport | None:
     """Decode a report, or return None if there is none."""
+    if record is None:
+        return None
     try:
-        return None if record is None else _decode_report(record.value)
+        return _decode_report(record.value)
     except (ValueError, RecursionError):
         return None
 
@@ -135,13 +143,14 @@ def rollout_in(
     if key != namespace + rollout.prefix or stray_key(rollout) is not None:
         return None
     rollout.revision = record.mod_revision
-    is_foreign = bool(cluster_id) and rollout.cluster_id not in (0, cluster_id)
+    is_foreign = cluster_id != 0 and rollout.cluster_id not in (0, cluster_id)
     return StoredRollout(rollout, record, is_foreign)
 
 
 def logged_reason(rollout: t.Rollout) -> str:
     """Return why a rollout ended, without the values that a policy violation quotes."""
-    return "".join(rollout.reason.partition(ErrorKind.POLICY_VIOLATION.message)[:2])
+    before, violation, _ = rollout.reason.partition(ErrorKind.POLICY_VIOLATION.message)
+    return before + violation
 
 
 def stray_key(rollout: t.Rollout) -> bytes | None:

@@ -74,7 +74,11 @@ def check_independent(rollout: t.Rollout, other: t.Rollout) -> None:
     if shared is None and other.prefix != rollout.prefix:
         return
     advice = "wait for it, or use 'kvstore rollout resume' or 'kvstore rollout abort'"
-    advice += f": it also changes {text_of(shared)}" if shared else f", or {t.NARROW_THE_PREFIX}"
+    if shared is None:
+        # Commands up to version 0.4.0 recognize this ending.
+        advice += f", or {t.NARROW_THE_PREFIX}"
+    else:
+        advice += f": it also changes {text_of(shared)}"
     message = f"a rollout of {text_of(other.prefix)} is in progress; {advice}"
     raise KvError(Code.FAILED_PRECONDITION, message)
 
