@@ -128,7 +128,7 @@ def _figures(figures: Figures) -> str:
         t.SIGNAL_LATENCY: f"took more than {figures.slow_seconds:.2g}s",
     }[figures.signal]
     where = "before the change" if figures.is_past else "on stable instances"
-    return (
-        f"{count.failures} of {count.requests} requests {outcome}, "
-        f"against {reference.failures} of {reference.requests} {where}"
-    )
+    observed = f"{count.failures} of {count.requests} requests {outcome}"
+    if not reference.requests:
+        return f"{observed}, with no requests {where} to compare"
+    return f"{observed}, against {reference.failures} of {reference.requests} {where}"
