@@ -48,6 +48,8 @@ LEADER_ROLLOUTS_MAX: Final = 256
 """How many rollouts the leader drives or holds for approval at a time."""
 EXPOSED_MAX: Final = 200
 """A result names at most this many canaries. Beyond that, all instances count as exposed."""
+UNINTERRUPTED_CHANGES_MAX: Final = 256
+"""A rollout with more changes yields to the event loop between its checks."""
 
 _WITHOUT_DRIVER: Final = (t.RolloutAction.ABORT, t.RolloutAction.APPROVE, t.RolloutAction.RESUME)
 _NOT_AUTHORIZED: Final = (*STALE, ErrorKind.PERMISSION_DENIED.error())
@@ -108,9 +110,11 @@ class RolloutControl:
                 "a policy requires that the leader drives this rollout; upgrade the kvstore "
                 "command, or run it again if the policy is new",
             )
-        self._check_size(rollout)
+        await _yield_if_large(rollout.changes)
+        plain = transactions.plain(rollout.changes)
+        await self._check_size(rollout, plain)
         # The candidates are validated with the hints that their keys will get.
-        caller = self._with_hints(caller, rollout.changes)
+        caller = await self._with_hints(caller, rollout.changes, plain)
         revision = self._access.store.revision
         for stored in await self._in_progress(rollout.prefix):
             if (stored.rollout.prefix, stored.rollout.id) == (rollout.prefix, rollout.id):
@@ -123,14 +127,16 @@ class RolloutControl:
             if transactions.has_changed(self._access.store, change):
                 message = f"{text_of(change.key)} changed since the plan was made; plan again"
                 raise KvError(Code.ABORTED, message)
-        await self._check_policies(rollout.changes, caller)
+        await self._check_policies(rollout.changes, plain, caller)
         if rollout.by_leader:
             await self._check_for_leader(rollout)
         if request.dry_run:
             preview = replace(rollout, changes=[], author=None)
             return t.RolloutStartResponse(backend.header(), preview)
         audit = partial(self._audit, rollout, identity.name, caller.address)
-        if await self._write(transactions.start(rollout, revision), caller, identity, audit):
+        txn = transactions.start(rollout, revision)
+        await _yield_if_large(rollout.changes)
+        if await self._write(txn, caller, identity, audit):
             return t.RolloutStartResponse(*self._described(self._find(rollout), identity))
         return None
 
@@ -391,10 +397,12 @@ class RolloutControl:
     ) -> bool:
         rollout = stored.rollout
         changes = transactions.with_candidates(self._access.store, rollout.changes)
+        await _yield_if_large(changes)
+        plain = transactions.plain(changes)
         caller = replace(caller, message=rollout.message, commit=rollout.commit)
-        caller = self._with_hints(caller, changes)
+        caller = await self._with_hints(caller, changes, plain)
         # Policies and other keys may have changed since the start.
-        await self._check_policies(changes, caller)
+        await self._check_policies(changes, plain, caller)
         if rollout.by_leader:
             attributed = CallContext(
                 message=caller.message, commit=caller.commit, hints=caller.hints
@@ -403,6 +411,7 @@ class RolloutControl:
             caller = CommitContext.of(attributed, is_approved=is_approved)
         result = replace(rollout, state=t.RolloutState.COMMITTED)
         txn = transactions.commit(stored, changes, guards)
+        await _yield_if_large(changes)
         txn.success += await history.additions(self._access, stored, result)
         user = rollout.user if rollout.by_leader else identity.name
         audit = partial(self._audit, result, user, caller.address)
@@ -511,14 +520,17 @@ class RolloutControl:
         untried = reader.untried(keys, tried)
         return f"{text_of(untried[0])}, which requires a rollout" if untried else ""
 
-    def _with_hints(self, caller: CallContext, changes: list[t.RolloutChange]) -> CallContext:
-        hints, txn = transactions.hints_of(changes), transactions.plain(changes)
+    async def _with_hints(
+        self, caller: CallContext, changes: list[t.RolloutChange], txn: t.TxnRequest
+    ) -> CallContext:
+        await _yield_if_large(changes)
+        hints = transactions.hints_of(changes)
         state_format = self._access.backend.machine.state_format
         return replace(caller, hints=checked_hints(hints, txn, state_format))
 
-    def _check_size(self, rollout: t.Rollout) -> None:
+    async def _check_size(self, rollout: t.Rollout, txn: t.TxnRequest) -> None:
         """Check that the change would be accepted as one batch."""
-        txn, backend = transactions.plain(rollout.changes), self._access.backend
+        backend = self._access.backend
         ops_max = backend.config.max_txn_ops
         if backend.machine.state_format >= t.FORMAT_WITH_HINTS:
             ops_max = operations_max(txn, ops_max)
@@ -531,6 +543,7 @@ class RolloutControl:
             )
             raise error
         check_txn(txn, ops_max)
+        await _yield_if_large(rollout.changes)
         self._check_bytes(txn_bytes(txn) + sum(len(each.hint) for each in rollout.changes))
 
     def _check_update(self, txn: t.TxnRequest, stored: StoredRollout) -> None:
@@ -542,8 +555,10 @@ class RolloutControl:
         if size + ENVELOPE_BYTES > limit:
             raise too_large(size, limit)
 
-    async def _check_policies(self, changes: list[t.RolloutChange], caller: CallContext) -> None:
-        txn = transactions.plain(changes)
+    async def _check_policies(
+        self, changes: list[t.RolloutChange], txn: t.TxnRequest, caller: CallContext
+    ) -> None:
+        await _yield_if_large(changes)
         request = t.PolicyValidateRequest(
             [op.request_put for op in txn.success if op.request_put is not None],
             [op.request_delete_range for op in txn.success if op.request_delete_range is not None],
@@ -555,6 +570,12 @@ class RolloutControl:
         response = await call_async(self._policies.policy_validate, request, caller)
         if response.violations:
             raise ViolationError(response.violations)
+
+
+async def _yield_if_large(changes: list[t.RolloutChange]) -> None:
+    """Let other requests run. The transaction's conditions detect the writes that they make."""
+    if len(changes) > UNINTERRUPTED_CHANGES_MAX:
+        await asyncio.sleep(0)
 
 
 def _ended(stored: StoredRollout, request: t.RolloutUpdateRequest, identity: Identity) -> t.Rollout:
