@@ -138,6 +138,10 @@ def test_types_survive_an_upgrade_a_rollback_and_the_removal_of_markers(tmp_path
             assert (document(member, "copy/"), markers(member, "")) == (SHOP, [])
             run(member, "export", "shop/", new_export)
             assert "nothing to change" in former.kvstore("apply", "--yes", new_export)
+            former.kvstore("apply", "--yes", "--prefix=untyped/", new_export)
+            assert document(member, "untyped/")["db"]["port"] == "5432"
+            run(member, "apply", "--yes", "--prefix=untyped/", new_export)
+            assert json.dumps(document(member, "untyped/")) == json.dumps(SHOP)
             former.kvstore("apply", "--yes", "--force", "--prefix=shop/", file)
             assert markers(member, "shop/")
             writes.wait_progress()
