@@ -1,4 +1,4 @@
-"""Writes a batch to a member of any version, or to etcd."""
+"""Batch writes that work with a member of any version, and with etcd."""
 
 from typing import Any
 

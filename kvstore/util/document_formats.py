@@ -142,14 +142,14 @@ def _properties(document: Any, tick: _Tick) -> Iterator[str]:
     import javaproperties
 
     paths: dict[str, _Path] = {}
-    texts: dict[str, str] = {}
+    written: dict[str, str] = {}
     for path, value in _leaves(document, (), tick, in_lists=True):
         name = "".join(f"[{step}]" if isinstance(step, int) else f".{step}" for step in path)[1:]
         text = "" if value == [] else _text(value)
         # Spring accepts a file that has both a.b and a nested b. Equal values are not ambiguous.
-        if texts.get(name) != text:
+        if written.get(name) != text:
             _claim(paths, name, path)
-            texts[name] = text
+            written[name] = text
             yield javaproperties.join_key_value(name, text) + "\n"
 
 

@@ -181,8 +181,8 @@ def _ordered_entries(layer: Layer, shape: Shape, tick: Callable[[], None]) -> li
     for key, data in layer.values.items():
         tick()
         hint = layer.hints.get(key, NO_HINT)
-        # A file's name may end with a slash too.
-        if not is_folder_marker(key, data) or (key and hint.rank):
+        # A file's name may be empty, or end with a slash.
+        if not is_folder_marker(key, data) or (key and (hint.rank or hint.kind)):
             names = [name.decode(errors="replace") for name in hint.names(key)]
             entries.append(_Entry(shape.path_of(names), key, data, hint))
     entries.sort()

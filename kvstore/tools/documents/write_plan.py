@@ -16,6 +16,7 @@ from kvstore.tools.documents.edits import edited, edited_properties, patched
 from kvstore.tools.documents.stored import Leaf, document_keys, stored_text, stored_tree
 from kvstore.tools.gitops.apply_plan import PlannedChange, batch_of
 from kvstore.tools.gitops.formats.nested import FormatError
+from kvstore.tools.gitops.formats.round_trip import EMPTY_NAME
 from kvstore.tools.gitops.hint_plan import FirstHints, PlanOptions, stored_hints
 from kvstore.tools.gitops.past import Listing
 from kvstore.tools.gitops.plan import Plan
@@ -79,6 +80,9 @@ def plan_write(
     )
     # Starting a rollout aborts none: the request is either a retry, or is rejected.
     untrue = [abort_warning(each) for each in activity.rollouts if request.rollout is not None]
+    if request.stored and prefix in managed.items:
+        # The stored text shows a whole file under the empty name.
+        untrue.append(EMPTY_NAME)
     warnings = [notice.removeprefix("warning: ") for notice in plan.notices]
     response = t.ConfigApplyResponse(
         revision=listing.revision,
@@ -122,8 +126,9 @@ def _unmasked(
         key = request.prefix + leaf.name
         may_be_secret = policies.is_secret(key) if key in listing.items else policies.has_secrets
         stored = listing.items[key].value if key in listing.items else b""
-        if policies.is_secret(key) and leaf.value.count(_INNER_MASK) > stored.count(_INNER_MASK):
-            problem = f"{escape_bytes(key)} is one secret, so a mask cannot stand for a part of it"
+        # Even if this key is not secret, a secret that was moved into it would be pruned.
+        if policies.has_secrets and leaf.value.count(_INNER_MASK) > stored.count(_INNER_MASK):
+            problem = f"{escape_bytes(key)} is one value, so a mask cannot stand for a part of it"
             raise FormatError(f"{problem}; send the real value", leaf.line)
         if leaf.value != t.MASK or not (request.stored or may_be_secret):
             result.append(leaf)

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from kvstore.tools.gitops.past import Listing
     from kvstore.tools.gitops.sources import SourceKeys
 
-USE_FORCE: Final = "apply with --force to record them"
+USE_FORCE: Final = "run 'kvstore apply --force' to record them"
 NOT_PERMITTED: Final = "recording them needs write permission on more keys"
 
 
@@ -169,7 +169,7 @@ class HintPlanner:
         """Check whether a new hint only adds what earlier versions and plain puts do not record."""
         stored, mode = self._stored(key), self._options.first_hints
         if target._replace(dotted=stored.dotted) == stored:
-            return True
+            return mode is not FirstHints.IF_DIFFERENT
         if mode is FirstHints.NEVER:
             return not (self._is_retyped(key) or target.slashes != stored.slashes or stored.rank)
         is_recorded = stored.rank or (stored.kind and self._is_retyped(key))

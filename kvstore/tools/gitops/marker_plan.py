@@ -31,7 +31,7 @@ FORMAT_WITH_MARKERS: Final = 6
 
 _DOCUMENTS: Final = (b"gateway/", b"services/")
 """Gateways would read the marker of a document's text as another, invalid document."""
-_FINALIZE: Final = "run 'kvstore upgrade finalize', and apply with --force"
+_FINALIZE: Final = "run 'kvstore upgrade finalize', and then 'kvstore apply --force'"
 
 
 def markers_for(hints: Mapping[bytes, Hint], prefix: bytes = b"") -> list[bytes]:

@@ -1,6 +1,7 @@
 """The planner: computes the changes that make a prefix match a source, without any I/O.
 
-The CLI, REST, the console and the Python client all plan with ``plan_changes``.
+The CLI, REST, the console and the Python client all plan with ``plan_changes``, so the advice in
+its messages must not assume a command line.
 """
 
 from __future__ import annotations
@@ -132,7 +133,7 @@ def _nesting_warnings(
             is_plain = not values.get(parent, b"{").startswith(b"{")
             if is_plain and (key in wanted) != (parent in wanted):
                 names = f"{escape_bytes(key)} is below the value {escape_bytes(parent)}"
-                yield f"{names}, so /v1/config fails: use --prune, or delete the old key"
+                yield f"{names}, so /v1/config fails: delete or prune the old key"
 
 
 def _managed_items(
@@ -200,8 +201,8 @@ def _omission_notices(
         yield f"keeping the stored values of masked keys: {some_of(kept)}"
     if missing := [escape_bytes(key) for key in masked if key not in stored]:
         yield (
-            f"warning: not creating masked keys: {some_of(missing)}; store their real values with "
-            "'kvstore put', or export them with --reveal"
+            f"warning: not creating masked keys: {some_of(missing)}; store their real values, or "
+            "export them with 'kvstore export --reveal'"
         )
 
 
@@ -215,13 +216,13 @@ def _check_prefix(
     """
     prefix = escape_bytes(source.prefix)
     problem = f"prefix '{prefix}' has no trailing slash"
-    fix = f"write 'prefix: {prefix}/'"
+    fix = f"use the prefix '{prefix}/'"
     if suspects:
         names = some_of(list(map(escape_bytes, suspects)))
         if prune:
             raise ConfigError(
-                f"{problem}, so --prune would delete {names}: {fix}. If the prefix is right, "
-                "delete these keys with 'kvstore del'"
+                f"{problem}, so this would delete {names}: {fix}. If the prefix is right, "
+                "delete these keys first"
             )
         return [f"warning: {problem}, so it also covers {names}: {fix} unless that is intended"]
     joined = [name for name in source.values if joins_words(source.prefix, name)]

@@ -138,7 +138,7 @@ def _document(root: Node | None) -> Document:
         elif name != b"keys":
             raise key.error(
                 "expected prefix, keys or exact: put keys under 'keys:', "
-                "or pass --prefix and --format for a nested file"
+                "or set the prefix and format options for a nested file"
             )
         elif not isinstance(value, Scalar) or value.text:
             values = {name: _string(each) for name, _, each in _entries(value)}

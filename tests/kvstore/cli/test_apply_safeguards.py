@@ -138,7 +138,7 @@ def test_missing_slash_prevents_pruning(tmp_path, db, run, prefix, name, keys):
     before = fill(db, *keys)
     code, out, err = run(*PRUNE, str(place))
     assert (code != 0, out, stored(db)) == (True, b"", before)
-    assert f"write 'prefix: {prefix}/'" in err
+    assert f"use the prefix '{prefix}/'" in err
     assert run("diff", str(place)) == (2, b"", err)
     code, _, err = run("apply", "--dry-run", str(place))
     assert (code, err.startswith("warning: prefix "), "--prune" in err) == (0, True, False)
@@ -163,7 +163,7 @@ def test_intended_prefix_needs_no_slash(tmp_path, db, run, prefix, name, keys):
 
 def test_missing_slash_gives_a_warning_on_an_empty_store(top, db, run):
     write(top, {".kvstore.yaml": "prefix: app", "port": "1"})
-    assert "so keys are named like appport: write 'prefix: app/'" in run("diff", str(top))[2]
+    assert "so keys are named like appport: use the prefix 'app/'" in run("diff", str(top))[2]
 
 
 def test_changed_json_file_that_is_invalid_gives_a_warning(top, db, run):

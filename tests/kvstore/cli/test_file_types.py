@@ -276,7 +276,7 @@ def test_unchanged_file_of_an_earlier_version_writes_nothing(run, db, tmp_path, 
     before = stored(db)
     for command in (("apply", "-y", "--prune"), ("rollout",), ("diff",)):
         code, _, errors = run(*command, "--prefix=app/", str(file))
-        assert (code, "apply with --force" in errors) == (0, True), errors
+        assert (code, "kvstore apply --force" in errors) == (0, True), errors
     assert stored(db) == before
 
 
@@ -527,7 +527,7 @@ def test_properties_and_yaml_layers_override_each_other():
 @pytest.mark.parametrize(
     ("name", "text", "warning"),
     [
-        ("a.json", '{"a": {"": ""}}', "a/: an empty name"),
+        ("a.json", '{"": 1}', "a top-level value with an empty name"),
         ("a.yaml", "a: [no]\nb: 010\nc: 1_000\nd: 12:30\ne: 'no'", "a, b, c, d: YAML parsers"),
         ("a.yaml", "a: 1e3\nb: 0o17\nc: 1.0e+3\nd: 0x1F", "a, b: 1e3"),
         ("a.yaml", "a: .inf", "a: infinity"),
@@ -541,6 +541,11 @@ def test_properties_and_yaml_layers_override_each_other():
 def test_whatever_does_not_read_back_is_reported(name, text, warning):
     (actual,) = read_file(text.encode(), name, prefix=b"app/").warnings
     assert actual.startswith(warning)
+
+
+def test_nested_empty_names_read_back_with_type_markers():
+    text = '{"": {"a": 1}, "b": {"": ""}, "c": {"": {"d": 2}}}'
+    assert json.loads(built({"app/": layer_of("a.json", text)}, {})) == json.loads(text)
 
 
 def test_spring_documents_are_not_merged():

@@ -247,7 +247,7 @@ def _mapping(root: Node) -> Table:
     if not isinstance(root, Table):
         raise FormatError(
             f"expected 'name: value' lines; for another format ({', '.join(FORMATS[1:])}), "
-            "use its file extension or pass --format"
+            "use its file extension or set the format option"
         )
     return root
 

@@ -12,9 +12,9 @@ from kvstore.tools.gitops.formats.nested import Entry, Node, Scalar, Table, leav
 from kvstore.util.layered_document import EXTENSIONS, typed_value
 from kvstore.util.values import parse_scalar, without_newline
 
-_EMPTY_NAME: Final = (
-    "an empty name does not read back: rename it, or store a JSON or YAML file whole with "
-    "'kvstore put PREFIX/ < FILE'"
+EMPTY_NAME: Final = (
+    "a top-level value with an empty name reads back as the whole document: rename it, or store a "
+    "JSON or YAML file whole with 'kvstore put PREFIX/ < FILE'"
 )
 _BINARY: Final = "a document cannot hold binary data: remove !!binary to store the base64 text"
 _TOO_LARGE: Final = "too large to read back with its type: quote the number, or split the list"
@@ -44,8 +44,6 @@ def file_types(
             key = parent + name
             if caveat:
                 problems[caveat][key] = None
-            if not name:
-                problems[_EMPTY_NAME][key] = None
             if isinstance(node, Table) and node.entries:
                 pending.append((key + b"/", node))
                 continue
@@ -62,6 +60,8 @@ def file_types(
     properties = Counter(b".".join(path) for path, _ in leaves(root))
     if repeated := [name for name, count in properties.items() if count > 1]:
         problems[_TWO_SPELLINGS] = dict.fromkeys(repeated)
+    if b"" in values:
+        warn(EMPTY_NAME)
     for problem, keys in problems.items():
         warn(f"{some_of(list(map(escape_bytes, keys)))}: {problem}")
     return kinds

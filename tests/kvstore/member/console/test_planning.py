@@ -1,6 +1,7 @@
 """The console plans an import with the planner of ``kvstore apply``."""
 
 import json
+import re
 from base64 import b64decode
 
 import msgspec
@@ -68,6 +69,17 @@ def test_stored_keys_are_read_up_to_the_limit(monkeypatch):
     assert plan_import(store, b"", [(b"a/3", b"1")])["entries"]
     with pytest.raises(ConfigError, match="choose a longer prefix"):
         plan_import(store, b"", [(b"c", b"1")])
+
+
+def test_advice_does_not_assume_a_command_line():
+    store = PagedStore({b"app/db": b"1", b"app-dev/db": b"1"}, 6)
+    with pytest.raises(ConfigError) as raised:
+        plan_import(store, b"app", [(b"/db", b"1")], prune=True)
+    keys = [(b"db/port", b"1"), (b"pin", t.MASK), (b"a/b", b"x")]
+    plan = plan_import(store, b"app/", keys, hints=[(b"a/b", "::0")], has_types=True, masked=True)
+    assert len(plan["warnings"]) == 3
+    for message in (str(raised.value), *plan["warnings"]):
+        assert "--" not in re.sub(r"'kvstore [^']+'", "", message)
 
 
 NAMES = st.sets(st.sampled_from([b"", b"port", b"1", b"2/a", b"/port", b"-dev/port", b".a", b"_"]))

@@ -260,7 +260,7 @@ REJECTED = [
     ("a.toml", "a =\u00a01", "no-break space"),
     ("a.json", "```json\n{}\n```", "Markdown code fence"),
     ("a.json", '{"a": [NaN]}', "NaN is not allowed"),
-    ("a.txt", "A=1", "pass --format"),
+    ("a.txt", "A=1", "set the format option"),
 ]
 
 

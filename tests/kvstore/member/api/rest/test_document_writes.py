@@ -1,6 +1,7 @@
 """``PUT`` and ``PATCH /v1/config``, and the stored text that an editor starts from."""
 
 import asyncio
+import json
 from typing import Any
 from unittest import mock
 
@@ -267,5 +268,49 @@ def test_plain_string_is_not_checked_as_a_file() -> None:
         client = await shop(cluster)
         (warning,) = (await client("PUT", YAML, b"a.json: ./a.json\nb.json: '{'")).json["warnings"]
         assert warning.startswith("shop/b.json is not valid JSON")
+
+    run_scenario(work, 1)
+
+
+@pytest.mark.parametrize("method", ["PUT", "PATCH"])
+def test_nested_empty_names_read_back_without_a_warning(method: str) -> None:
+    async def work(cluster: Cluster) -> None:
+        await put(host := await upgraded(cluster), shop_plain="x")
+        client, body = RestClient(host), b'{"plain":"x","":{"a":1},"b":{"":""},"c/":""}'
+        response = await client(method, URL, body, Content_Type="application/json")
+        assert response.json["warnings"] == []
+        assert (await client("GET", JSON)).json == json.loads(body)
+
+    run_scenario(work, 1)
+
+
+def test_whole_file_is_edited_without_a_warning() -> None:
+    async def work(cluster: Cluster) -> None:
+        client, target = RestClient(await upgraded(cluster)), f"{YAML}&stored"
+        await client("PUT", "/v1/kv/shop/", b"port: 80")
+        text = (await client("GET", target)).body.replace(b"80", b"81")
+        assert (await client("PUT", target, text)).json["warnings"] == []
+        assert (await client("GET", JSON)).json == {"port": 81}
+
+    run_scenario(work, 1)
+
+
+def test_mask_that_was_moved_into_a_list_does_not_replace_its_secret() -> None:
+    async def work(cluster: Cluster) -> None:
+        client = await shop(cluster)
+        await client("PUT", "/v1/policies/shop/db/", b'{"secret": true}')
+        for method, target in [("PUT", JSON), ("PUT", f"{JSON}&stored"), ("PATCH", URL)]:
+            assert (await client(method, target, b'{"db": [{"pin": "********"}]}')).status == 400
+        assert (await client("GET", JSON)).body == MERGED
+
+    run_scenario(work, 1)
+
+
+def test_same_values_stored_as_properties_override_nested_ones() -> None:
+    async def work(cluster: Cluster) -> None:
+        client, target = await shop(cluster), "/v1/config?prefix=prod/&format="
+        await client("PUT", f"{target}yaml", b"db.pin: x")
+        assert (await client("PUT", f"{target}properties", b"db.pin=x")).json["warnings"] == []
+        assert (await client("GET", f"{JSON}&prefix=prod/")).json["db"]["pin"] == "x"
 
     run_scenario(work, 1)
