@@ -20,6 +20,7 @@ from kvstore.member.rpc.service import Service
 from kvstore.shared.runtime.json_log import encode
 from kvstore.types.calls import CALLS
 from tests.kvstore.member.rpc.keyring import READ, add_user, enable, log_in, password_of
+from tests.kvstore.member.rpc.rollouts.support import upgraded
 from tests.support.cluster import Cluster
 from tests.support.host import Host
 from tests.support.scenario import scenario
@@ -262,3 +263,20 @@ async def test_without_writes_only_administration_is_logged(cluster: Cluster) ->
     assert rejected[0]["arguments"]["name"] == "x" * 1024 + "… (5000 characters)"
     assert (added["call"], added["user"], added["skipped"]) == ("Auth/RoleAdd", "root", 5)
     assert (login["call"], login.get("skipped")) == ("Auth/Authenticate", None)
+
+
+@scenario(1)
+async def test_document_is_logged_with_its_keys_but_without_values(cluster: Cluster) -> None:
+    host, caller = await upgraded(cluster), CallContext(message="why")
+    request = partial(t.ConfigApplyRequest, b"shop/", format="yaml")
+    policy = t.Policy(b"shop/", '{"properties": {"port": {"type": "integer"}}}')
+    await host.call("policy_set", t.PolicySetRequest(policy))
+    with logged(host) as rows:
+        await host.call("config_apply", request(b"pin: hunter2", dry_run=True), caller)
+        await host.call("config_apply", request(b"pin: hunter2"), caller)
+        for invalid in (b"pin: *hunter2", b"port: hunter2"):
+            await error_of(host, "config_apply", request(invalid), caller)
+    batch, *documents = rows
+    assert ("shop/pin" in str(batch), batch["message"]) == (True, "why")
+    assert [(each["call"], each["key"]) for each in documents] == [("Documents/Apply", "shop/")] * 3
+    assert "hunter2" not in str(rows)
