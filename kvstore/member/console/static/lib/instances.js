@@ -67,7 +67,9 @@ export function stateOf(instance, gateways) {
   const fault = (gateways ?? []).map((gateway) => gateway.faults[instance.key]).find(Boolean);
   if (aside.length) {
     const where = `ejected by ${aside.length} of ${gateways.length} gateway processes`;
-    return { kind: "bad", label: "failed", more: fault ? `${where}: ${fault}` : where };
+    const more = fault ? `${where}: ${fault}` : where;
+    const hasFailed = instance.isFailing || 2 * countGateways(aside) > countGateways(gateways);
+    return hasFailed ? { kind: "bad", label: "failed", more } : { kind: "warning", label: "serving", more };
   }
   if (instance.isFailing) return { kind: "bad", label: "failed", more: "fails its health check" };
   if (instance.health && gateways?.length) {
@@ -80,6 +82,8 @@ export function stateOf(instance, gateways) {
   if (fault) return { kind: "warning", label: "serving", more: `last request failed: ${fault}` };
   return { kind: "good", label: "serving", more: "" };
 }
+
+const countGateways = (processes) => new Set(processes.map((process) => process.name?.split("/")[0])).size;
 
 function drainingState(instance, gateways) {
   if (!gateways?.length) return { kind: "warning", label: "draining", more: "" };
