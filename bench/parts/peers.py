@@ -1,4 +1,4 @@
-"""kvstore, etcd, ZooKeeper and NATS, each with its usual Go client. Takes about 5 minutes."""
+"""kvstore, etcd, ZooKeeper and NATS, each with its usual Go client. Takes about 6 minutes."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ GRPC: Final = "kvstore gRPC"
 REST: Final = "kvstore REST"
 NATS: Final = "NATS"
 PROGRAM: Final = go.PROGRAMS / "peers"
-JVM_WARM_SECONDS: Final = 5
+JVM_WARM_SECONDS: Final = 15
 RATE_GOALS: Final = {GRPC: 1.1, REST: 1.0}
 CAPTIONS: Final = {
     "put": "Puts per second, 64 callers.",

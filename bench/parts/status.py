@@ -24,7 +24,7 @@ PREFIXES: Final = ("config/app007/", "config/app007")
 TEXT: Final = f"""\
 Each fleet reports to its own node. Every service has {SERVICE_SIZE} instances, which read a shared
 prefix and their own. A client lists one service, as `kvstore rollout status` does. The instances
-send no renewals meanwhile, so the node's CPU time is that of the listing alone."""
+send no renewals during the run, so the node's CPU time is that of the listing alone."""
 
 
 def measure(options: Options, base_dir: Path) -> Section:
