@@ -398,16 +398,15 @@ class Failover(ABC, Generic[A]):
         is_read = safe and path not in WRITES
         shares_max = SHARES_MAX if safe and only is None else 1
         unknown: UnknownOutcomeError | None = None
+        reasons: dict[int, str] = {}
         while True:
             last_error: KvError | None = None
             was_lost = False
-            reasons = []
             for tried, endpoint in enumerate(order):
                 remaining = deadline - self.call_clock()
                 if remaining <= 0:
-                    skipped = order[tried:]
-                    reasons += [f"{each.url}: not tried before the timeout" for each in skipped]
-                    break
+                    reasons.setdefault(tried, f"{endpoint.url}: not tried before the timeout")
+                    continue
                 try:
                     seconds = remaining / (len(order) - tried) if safe else remaining
                     response = await self._attempt(
@@ -417,8 +416,11 @@ class Failover(ABC, Generic[A]):
                     self._prefetch_names()
                     return response
                 except UnreachableError as error:
-                    reasons.append(error.message)
-                    was_lost = was_lost or error.retryable
+                    reasons[tried] = error.message
+                    # Connecting has a short limit for the sake of failover. Lost packets or a pause
+                    # of this process must not end a call that still has time.
+                    is_slow = only is None and isinstance(error.__cause__, TimeoutError)
+                    was_lost = was_lost or error.retryable or is_slow
                 except UnknownOutcomeError as error:
                     # The member may be frozen. Trying it first again would make every later write
                     # wait for its whole timeout.
@@ -431,14 +433,14 @@ class Failover(ABC, Generic[A]):
                     if error.retryable:
                         last_error = error
                     elif is_from_learner(error) and len(order) > 1:
-                        reasons.append(f"{endpoint.url}: {error.message}")
+                        reasons[tried] = f"{endpoint.url}: {error.message}"
                     else:
                         raise
             if last_error is None and not was_lost:
-                raise unknown or self._unreachable(reasons)
+                raise unknown or self._unreachable([*reasons.values()])
             pause = next(pauses)
             if self.call_clock() + pause >= deadline:
-                raise unknown or last_error or self._unreachable(reasons)
+                raise unknown or last_error or self._unreachable([*reasons.values()])
             await self.pause(pause)
 
     def _prefetch_names(self) -> None:

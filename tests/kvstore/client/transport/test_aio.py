@@ -13,6 +13,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kvstore.client import UnreachableError
+from kvstore.client.transport import aio
 from kvstore.client.transport.aio import AsyncConnection, AsyncTransport
 from kvstore.client.transport.token import Login
 from kvstore.errors import Code, ErrorKind
@@ -166,3 +167,26 @@ async def test_waiting_for_another_tasks_login_respects_the_timeout(transport):
         await transport.log_in(authenticate, None, 0)
     proceed.set()
     assert await first == "t1"
+
+
+@pytest.mark.parametrize("safe", [True, False], ids=["read", "write"])
+async def test_connect_timeout_is_retried_within_the_timeout_of_the_call(monkeypatch, safe):
+    attempts, bodies, open_connection = itertools.count(), [], asyncio.open_connection
+
+    async def hang_twice(*address, **options):
+        if next(attempts) < 2:
+            await asyncio.Event().wait()
+        return await open_connection(*address, **options)
+
+    async def respond(reader, writer):
+        with contextlib.closing(writer), contextlib.suppress(asyncio.IncompleteReadError):
+            await reader.readuntil(b"\r\n\r\n")
+            bodies.append(await reader.readexactly(2))
+            writer.write(b"HTTP/1.0 200\r\n\r\nok")
+
+    monkeypatch.setattr(aio, "CONNECT_SECONDS", 0.1)
+    monkeypatch.setattr(asyncio, "open_connection", hang_twice)
+    async with await asyncio.start_server(respond, "127.0.0.1", 0) as server:
+        transport = AsyncTransport([f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"], 60)
+        assert await transport.request("/call", b"{}", safe=safe) == b"ok"
+    assert bodies == [b"{}"]
