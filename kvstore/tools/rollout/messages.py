@@ -52,6 +52,7 @@ _DOUBTS: Final[dict[Harm | Doubt, str]] = {
     Doubt.IDLE: "no requests in the bake time",
     Doubt.NO_REGISTRATION: "no registration is known",
     Doubt.NO_GATEWAY: "no gateway is running",
+    Doubt.LOST_GATEWAYS: "the gateways stopped reporting",
     Doubt.OLD_GATEWAYS: "gateways or members need an upgrade",
 }
 """A canary with several doubts is listed under the first."""

@@ -61,6 +61,7 @@ class ServiceEvidence:
         )
         self._shared_since = math.inf
         """When requests began to fail on the stable instances too."""
+        self._gateways_missed_at = -math.inf
 
     def observe(
         self, instances: Sequence[t.InstanceReport], stable: Sequence[t.InstanceReport], now: float
@@ -109,7 +110,9 @@ class ServiceEvidence:
             elif canary.report.health is None:
                 yield Finding(Doubt.NO_REGISTRATION, [canary.record.name])
             elif not canary.report.health.state:
-                yield Finding(Doubt.NO_GATEWAY, [canary.record.name])
+                yield Finding(self._note_missing_gateways(tick.now), [canary.record.name])
+            elif not _is_counted(canary) and self._awaits_gateways(tick.now):
+                yield Finding(Doubt.LOST_GATEWAYS, [canary.record.name])
             elif not _is_counted(canary):
                 uncounted.append(canary)
             elif canary.phase is not Phase.STARTING:
@@ -234,7 +237,19 @@ class ServiceEvidence:
             return True
         had_traffic = any(each.health and each.health.requests_per_hour for each in self._instances)
         is_early = tick.now < self._step.began + timing.LAG_SECONDS
-        return is_early and (had_traffic or tick.rollout.require_traffic)
+        is_expected = is_early and (had_traffic or tick.rollout.require_traffic)
+        return is_expected or self._awaits_gateways(tick.now)
+
+    def _note_missing_gateways(self, now: float) -> Doubt:
+        """Tell a service without gateways from one whose gateways may be restarting."""
+        if not (self._ledger.totals or self._ledger.before):
+            return Doubt.NO_GATEWAY
+        self._gateways_missed_at = now
+        return Doubt.LOST_GATEWAYS
+
+    def _awaits_gateways(self, now: float) -> bool:
+        """Return whether gateways have just returned, and may not have counted anything yet."""
+        return now < self._gateways_missed_at + timing.RECOVERY_SECONDS
 
 
 def _differences(

@@ -45,6 +45,7 @@ class Doubt(enum.Enum):
 
     NO_REGISTRATION = enum.auto()
     NO_GATEWAY = enum.auto()
+    LOST_GATEWAYS = enum.auto()
     OLD_GATEWAYS = enum.auto()
     IDLE = enum.auto()
     TOO_FEW_REQUESTS = enum.auto()
@@ -57,7 +58,7 @@ class Doubt(enum.Enum):
     NO_INSTANCE_LEFT = enum.auto()
 
 
-NEEDS_TIME: Final = (Doubt.TOO_FEW_REQUESTS, Doubt.UNCLEAR, Doubt.WARMING_UP)
+NEEDS_TIME: Final = (Doubt.TOO_FEW_REQUESTS, Doubt.UNCLEAR, Doubt.WARMING_UP, Doubt.LOST_GATEWAYS)
 """These extend the bake up to its bound. The rollout then continues with a warning."""
 BLOCKING: Final = (Doubt.UNHEALTHY, Doubt.SHARED_FAILURE)
 """A step never passes with these. Each has its own bound, at which it rolls the change back."""

@@ -83,6 +83,36 @@ def test_bad_requests_without_a_reference_are_not_healthy(traffic: t.Traffic, ea
     assert Script("a", earlier=earlier, require_traffic=True).run() == "committed"
 
 
+@pytest.mark.parametrize("require_traffic", [False, True])
+@pytest.mark.parametrize("seconds_before", [0, 4])
+@pytest.mark.parametrize(("traffic", "ending"), [(GOOD, "committed"), (FAILING, "requests failed")])
+def test_step_waits_for_a_restarting_gateway(
+    traffic: t.Traffic, ending: str, seconds_before: int, require_traffic: bool
+) -> None:
+    script = Script(require_traffic=require_traffic)
+    script.run(seconds_before, a=t.Traffic(1, latencies=[1]))
+    script.health = {name: t.InstanceHealth() for name in script.health}
+    assert not script.run(20)
+    script.health = {name: t.InstanceHealth(t.HEALTH_PASSING, True) for name in script.health}
+    assert not script.run(1)
+    for health in script.health.values():
+        health.source, health.traffic = 1, IDLE
+    assert not script.run(3, IDLE)
+    assert ending in script.run(a=traffic)
+    assert not script.warning
+
+
+@pytest.mark.parametrize(
+    ("earlier", "seconds", "reason"),
+    [(200, 70, "the gateways stopped reporting"), (0, 10, "no gateway is running")],
+)
+def test_wait_for_gateways_is_bounded(earlier: int, seconds: int, reason: str) -> None:
+    script = Script(earlier=earlier)
+    script.health = {name: t.InstanceHealth() for name in script.health}
+    assert (script.run(), script.now) == ("committed", seconds)
+    assert script.warning == f"not judged by traffic: a ({reason})"
+
+
 def test_late_failures_are_not_diluted_by_a_long_bake() -> None:
     script = Script(bake_ms=600_000)
     script.run(595)
