@@ -69,10 +69,12 @@ class Waits:
         if not (status or seconds):
             return
         is_broken = outcome.error in _BROKEN and status != _SWITCHING
-        has_failed = not status or is_broken or is_failure(status, outcome.grpc_status)
+        is_error = not status or is_failure(status, outcome.grpc_status)
+        has_failed = is_error or is_broken
         is_accepted = status < _CLIENT_ERRORS and outcome.grpc_status in _GRPC_ACCEPTED
         if not is_counted:
-            self._errors.count(service, instance, has_failed)
+            # These counts cause writes outside rollouts too, and healthy streams may time out.
+            self._errors.count(service, instance, is_error)
             if not (is_late or _is_silent_stream(outcome)):
                 is_rejected = not (has_failed or is_accepted)
                 self._traffic.count(service, instance, has_failed, is_rejected)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from types import SimpleNamespace
+from typing import Any
 
 import pytest
 
@@ -79,7 +80,7 @@ async def test_past_omits_the_time_without_a_current_list(
             return t.RolloutServicesResponse()
         raise ErrorKind.NO_LEADER.error()
 
-    transport = SimpleNamespace(invoke=invoke, clock=lambda: worker.now)
+    transport: Any = SimpleNamespace(invoke=invoke, clock=lambda: worker.now)
     task = asyncio.create_task(worker.traffic.follow(transport, changed.set))
     await changed.wait()
     task.cancel()

@@ -42,6 +42,12 @@ def test_request_counts_at_most_once(seconds: float, status: int, expected: list
     assert failures(errors) == expected
 
 
+@pytest.mark.parametrize("error", ["backend_lost", "timeout"])
+def test_broken_response_causes_no_write_outside_rollouts(error: str) -> None:
+    Waits(errors := mock.Mock(), InstanceTraffic()).on_ended("request", outcome(error=error))
+    assert failures(errors) == [0]
+
+
 @pytest.mark.parametrize(
     ("fields", "expected"),
     [
