@@ -28,6 +28,21 @@ func retry(call func(context.Context) error) (err error) {
 	return err
 }
 
+// lagTolerant restarts etcd's compaction loop, which picks a revision between the cluster's last compaction and the
+// first member's local revision. It panics on the empty range if that member lags, for example in a partition.
+type lagTolerant struct{ traffic.Traffic }
+
+func (t lagTolerant) RunCompactLoop(ctx context.Context, c *client.RecordingClient, param traffic.RunCompactLoopParam) {
+	defer func() {
+		if cause := recover(); cause == "invalid argument to Int63n" {
+			t.RunCompactLoop(ctx, c, param)
+		} else if cause != nil {
+			panic(cause)
+		}
+	}()
+	t.Traffic.RunCompactLoop(ctx, c, param)
+}
+
 // record sends traffic until standard input closes, and saves the history.
 func record(workload traffic.Traffic, endpoints []string) {
 	ids, base, finish := identity.NewIDProvider(), time.Now(), make(chan struct{})
@@ -47,7 +62,7 @@ func record(workload traffic.Traffic, endpoints []string) {
 		NonUniqueRequestConcurrencyLimiter: traffic.NewConcurrencyLimiter(kv.MaxNonUniqueRequestConcurrency)}))
 	check(traffic.SimulateWatchTraffic(ctx, &wg, &traffic.WatchDefault, endpoints, set, workload, traffic.RunWatchLoopParam{
 		Config: traffic.WatchDefault, QPSLimiter: limiter, KeyStore: keys, Storage: objects, Finish: finish, Logger: logger}))
-	check(traffic.SimulateCompactionTraffic(ctx, &wg, &traffic.CompactionDefault, endpoints, set, workload, traffic.RunCompactLoopParam{
+	check(traffic.SimulateCompactionTraffic(ctx, &wg, &traffic.CompactionDefault, endpoints, set, lagTolerant{workload}, traffic.RunCompactLoopParam{
 		Period: traffic.CompactionDefault.Period, Finish: finish}))
 	stale := make([]report.ClientReport, len(endpoints))
 	for i := range endpoints {
