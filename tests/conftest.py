@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import logging
 import os
 import re
@@ -94,6 +95,12 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
             item.add_marker("long")
     sizes = Counter(item.path for item in items if item.get_closest_marker("e2e"))
     items.sort(key=lambda item: sizes[item.path] if item.get_closest_marker("e2e") else 0)
+
+
+def pytest_collection_finish() -> None:
+    """Exempt the collected tests from garbage collection, whose pauses delay servers in tests."""
+    gc.collect()
+    gc.freeze()
 
 
 @pytest.hookimpl(wrapper=True)
