@@ -41,6 +41,8 @@ class BaseEphemeralKey(BaseLease):
         super().__init__(transport, ttl, on_lost)
         self.key = key
         self.value = value
+        self._established_lease = 0
+        """The lease with which to restore the key. ``_write_again`` must use a new one first."""
         self._stop_restoring: Callable[[], None] | None = None
         self._watcher: ResumingWatch | None = None
 
@@ -80,11 +82,11 @@ class BaseEphemeralKey(BaseLease):
 
     async def _write_if_missing(self) -> int:
         """Write the key if it is missing, and return a revision at which it exists."""
-        keys = KeyOperations(self._transport)
+        keys, lease = KeyOperations(self._transport), self._established_lease
         result = await keys.txn([op.exists(self.key)], [op.get(self.key)], idempotent=True)
         value = self._restored(result.items[0] if result else None)
         if not result:
-            put = RequestOp(request_put=PutRequest(self.key.encode(), value, self.id))
+            put = RequestOp(request_put=PutRequest(self.key.encode(), value, lease))
             result = await keys.txn([op.missing(self.key)], [put], idempotent=True)
         return result.revision
 
@@ -92,6 +94,7 @@ class BaseEphemeralKey(BaseLease):
         is_first = not self.id
         await super()._establish()
         await (self._write() if is_first else self._write_again())
+        self._established_lease = self.id
 
     def _restored(self, stored: Item | None) -> bytes:
         """Return the value with which to restore the key, given its current state."""

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import ssl
-from collections.abc import Iterator
+from collections.abc import AsyncIterator, Iterator
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -12,10 +13,13 @@ import pytest
 from kvstore.client.lowlevel import run
 from kvstore.client.recipes import own_check
 from kvstore.client.recipes.probe import probe_of, run_probe, send_async, send_blocking
+from kvstore.client.recipes.registry import BaseRegistration
+from kvstore.errors import KvError
 from kvstore.testing import MemoryServer
 from kvstore.tools.doctor.service_checks import check_services
-from kvstore.types import LookupRequest, calls
+from kvstore.types import LookupRequest, PutRequest, calls
 from kvstore.types.health_check import CheckOptions, HealthState
+from kvstore.types.service_drain import draining
 from kvstore.types.service_instance import ServiceInstance
 from tests.kvstore.gateway.support import FakeInstance, Reader, Writer, echo_request
 from tests.kvstore.gateway.test_grpc_status import GrpcInstance
@@ -91,8 +95,17 @@ def server(monkeypatch: pytest.MonkeyPatch) -> Iterator[MemoryServer]:
         yield server
 
 
-async def test_results_are_published_from_the_first_success(server: MemoryServer) -> None:
-    program, db = await Program(BUSY).start(), server.connect()
+@pytest.fixture
+async def program() -> AsyncIterator[Program]:
+    program = await Program(BUSY).start()
+    yield program
+    await program.stop()
+
+
+async def test_results_are_published_from_the_first_success(
+    server: MemoryServer, program: Program
+) -> None:
+    db = server.connect()
 
     def statuses() -> list[str]:
         return [each.status for each in db.instances("web")]
@@ -112,4 +125,38 @@ async def test_results_are_published_from_the_first_success(server: MemoryServer
         (item,) = db.items(key)
         first = LookupRequest(key.encode(), revision=item.revision)
         assert run(db.transport.invoke(calls.LOOKUP, first)).statuses == ["failing"]
-    await program.stop()
+
+
+@pytest.mark.parametrize("status", ["failing", "draining"])
+async def test_restoring_the_key_does_not_overtake_a_new_registration(
+    server: MemoryServer, program: Program, monkeypatch: pytest.MonkeyPatch, status: str
+) -> None:
+    db, write_again = server.connect(), BaseRegistration._write_again
+
+    async def idle(*_: object) -> None:
+        """Stand in for the background jobs, whose steps this test puts in order."""
+
+    async def restore_first(self: BaseRegistration) -> int:
+        with suppress(KvError):
+            await self._write_if_missing()
+        return await write_again(self)
+
+    monkeypatch.setattr(own_check.OwnCheck, "_report", idle)
+    monkeypatch.setattr(BaseRegistration, "_restore", idle)
+    monkeypatch.setattr(BaseRegistration, "_write_again", restore_first)
+    program.response = OK
+    with db.register("web", f"127.0.0.1:{program.port}", health="/", ttl=3) as registration:
+        assert registration._check is not None
+        key, state = registration.key, registration._check._state
+        await until(lambda: not state.is_new)
+        if status == "failing":
+            program.response = BUSY
+            await until(lambda: not state.is_healthy)
+        else:
+            drain = PutRequest(key.encode(), draining(registration.value), registration.id)
+            run(db.transport.invoke(calls.PUT, drain))
+        expire(server, registration.id)
+        await until(lambda: db.instances("web"))
+        (item,) = run(db.transport.invoke(calls.LOOKUP, LookupRequest(key.encode()))).kvs
+        first = LookupRequest(key.encode(), revision=item.create_revision)
+        assert run(db.transport.invoke(calls.LOOKUP, first)).statuses == [status]
