@@ -107,7 +107,8 @@ class WorkerRegistration:
                 counted_at = now()
                 await self._count()
             with suppress(TimeoutError):
-                await asyncio.wait_for(self.changed.wait(), POLL_SECONDS)
+                async with asyncio.timeout(POLL_SECONDS):
+                    await self.changed.wait()
 
     async def _count(self) -> None:
         with suppress(KvError):
