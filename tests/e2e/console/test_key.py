@@ -68,6 +68,16 @@ def test_markup_is_escaped(page: Page, shared_cluster: Cluster) -> None:
     assert page.locator("main img").count() == 0
 
 
+def test_value_is_readable_before_the_next_frame(page: Page) -> None:
+    script = """async () => {
+        const { showValue } = await import("./parts/value.js");
+        const value = showValue(new TextEncoder().encode("the value"));
+        document.body.append(value);
+        return value.querySelector(".content").innerText;
+    }"""
+    assert page.evaluate(script) == "the value"
+
+
 def test_read_only_console_explains_itself(
     open_page: Callable[..., Page], shared_cluster: Cluster
 ) -> None:
