@@ -447,21 +447,19 @@ class World:
         }
         if self._has_gateway:
             query = dns.message.make_query("web.internal", "SRV")
-            records = (await dns.asyncquery.udp(query, "127.0.0.1", 30, self._dns_port)).answer
+            # On Python 3.11, dnspython's own timeout can swallow the cancellation by an outer one.
+            async with asyncio.timeout(30):
+                records = (await dns.asyncquery.udp(query, "127.0.0.1", port=self._dns_port)).answer
             views["DNS"] = {record.port for each in records for record in each}
         return views
 
     async def converge(self, seconds: float) -> dict[str, object]:
         """Wait for the callers to agree with the model, and return those that do not."""
-        wrong: dict[str, object] = {"all": "no response"}
-
-        async def have_converged() -> bool:
-            nonlocal wrong
-            wrong = await self._disagreements()
-            return not wrong
-
-        with suppress(TimeoutError):
-            await _eventually(have_converged, seconds)
+        now = asyncio.get_running_loop().time
+        deadline = now() + seconds
+        async with asyncio.timeout(seconds + CONVERGE_SECONDS):
+            while (wrong := await self._disagreements()) and now() < deadline:  # noqa: ASYNC110
+                await asyncio.sleep(0.1)
         return wrong
 
     async def _disagreements(self) -> dict[str, object]:
