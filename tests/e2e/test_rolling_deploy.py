@@ -6,15 +6,18 @@ unit's ``ExecStart``, and signals only the main process, as ``KillMode=mixed`` d
 
 from __future__ import annotations
 
+import json
 import re
 import shlex
 import shutil
+from base64 import b64decode
 from collections import Counter
+from collections.abc import Callable
 from contextlib import ExitStack, closing, suppress
 from functools import partial
 from http.client import HTTPConnection, HTTPException
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 import pytest
 
@@ -103,6 +106,24 @@ class Load:
         return name in self.bodies
 
 
+def wait_for_all_workers(run: Callable[..., str]) -> None:
+    """Wait until every gateway worker knows the instances. A response shows that only for one.
+
+    Args:
+        run: Runs ``kvstore`` with the given arguments, and returns its output.
+    """
+
+    def read(prefix: str) -> list[dict[str, Any]]:
+        return json.loads(run("get", "--prefix", prefix, "--write-out=json")).get("kvs", [])
+
+    def have_applied() -> bool:
+        workers = [json.loads(b64decode(each["value"])) for each in read("gateway/members/")]
+        return bool(workers) and all(each["revisions"]["services/"] >= revision for each in workers)
+
+    revision = max(int(each["mod_revision"]) for each in read("services/"))
+    wait_for("all workers know the instances", have_applied, READY_SECONDS)
+
+
 def is_gateway_ready() -> bool:
     with suppress(OSError):
         read_url("http://127.0.0.1:9100/readyz")
@@ -142,6 +163,7 @@ def test_rolling_deploy_fails_no_request(tmp_path: Path) -> None:
         for load in loads:
             for port in instances:
                 wait_for(f"{port} gets requests", partial(load.reaches, port), READY_SECONDS)
+        wait_for_all_workers(site.run)
 
         with repeating(loads[0].send), repeating(loads[1].send):
             for old, new in (("9001", "9003"), ("9002", "9004")):

@@ -17,7 +17,7 @@ from tests.e2e.pods import Compose, Namespace, Pod, in_namespaces
 from tests.e2e.processes import Program, wait_for
 from tests.e2e.test_containers import SECONDS, end, log_in_as_root, succeeds
 from tests.e2e.test_init import repeating
-from tests.e2e.test_rolling_deploy import GATEWAY_PORT, Load, nginx
+from tests.e2e.test_rolling_deploy import GATEWAY_PORT, Load, nginx, wait_for_all_workers
 from tests.support import chart
 
 pytestmark = [
@@ -46,6 +46,7 @@ def test_compose_replaces_an_instance_without_failing_a_request(tmp_path: Path) 
         return pod
 
     old = start("old")
+    wait_for_all_workers(partial(nodes[0].execute, "kvstore"))
     with repeating(load.send):
         new = start("new")
         old.delete()
@@ -111,6 +112,7 @@ def test_encrypted_release_replaces_a_pod_without_failing_a_request(tmp_path: Pa
         return pod, sidecar
 
     old = start("old")
+    wait_for_all_workers(run)
     with repeating(load.send), ThreadPoolExecutor() as pool:
         new = start("new")
         # The kubelet stops a pod's containers concurrently.
