@@ -39,7 +39,7 @@ def log_in(page: Page, name: str, password: str) -> None:
 
 
 def press(page: Page, button: str, *fields: tuple[str, str], done: str) -> None:
-    """Click a button, fill in its dialog, and confirm."""
+    """Click a button, fill in its dialog, and confirm. The request may still be in flight."""
     page.get_by_role("button", name=button).click()
     dialog = page.get_by_role("dialog")
     for label, text in fields:
@@ -150,10 +150,13 @@ def test_users_roles_and_permissions_can_be_removed(
     page = open_page(one.urls[0], "#/users/")
     expect(page.get_by_text("read and write all keys")).to_be_visible()
     press(page, "Revoke: read and write all keys", done="Revoke")
+    expect(page.get_by_text("read and write all keys")).to_have_count(0)
     assert client.role_get("web").perm == []
     press(page, "Revoke the role web from ada", done="Revoke")
+    expect(page.get_by_role("button", name="Revoke the role web from ada")).to_have_count(0)
     assert client.user_get("ada").roles == []
     press(page, "Delete the role web", done="Delete")
+    expect(page.get_by_role("button", name="Delete the role web")).to_have_count(0)
     press(page, "Change the password of ada", ("New password", "other"), done="Change")
     press(page, "Delete the user ada", done="Delete")
     expect(page.get_by_text("There are no users.")).to_be_visible()
