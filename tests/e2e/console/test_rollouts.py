@@ -397,6 +397,10 @@ def test_minimum_bake_time_is_set_and_offered(shop: Shop) -> None:
     dialog = save(page, "200")
     expect(dialog.get_by_label("Bake")).to_have_value("300s")
     dialog.get_by_label("Bake").fill("1s")
+    # This renders the settings again, as the end of the dialog's checks does.
+    dialog.get_by_role("radio").last.check()
+    dialog.get_by_role("radio").first.check()
+    assert dialog.get_by_label("Bake").input_value() == "1s"
     button(dialog, "Start rollout").click()
     expect(dialog.get_by_role("alert")).to_contain_text("a bake time of at least 300s")
 

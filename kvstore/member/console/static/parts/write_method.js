@@ -34,6 +34,7 @@ export class WriteMethod {
   #group = h("div.methods", { role: "radiogroup", "aria-label": "How to apply" });
   #steps = h("input.mono", { name: "steps", value: "1,25%,100%", required: true });
   #bake = durationField("bake", 0);
+  #isBakeEdited = false;
   #timeout = durationField("timeout", 1);
   #noHealth = h("input", { name: "no-health", type: "checkbox" });
   #ignored = SIGNALS.map((signal) => h("input", { name: "ignore", value: signal, type: "checkbox" }));
@@ -64,6 +65,7 @@ export class WriteMethod {
     /** "direct", "rollout" or "emergency". */
     this.value = "direct";
     this.element = h("div.write-method", {}, this.#warnings, this.#choices);
+    this.#bake.addEventListener("input", () => (this.#isBakeEdited = true));
     this.#render();
   }
 
@@ -159,7 +161,7 @@ export class WriteMethod {
     // A disabled field is not validated.
     this.#settings.disabled = this.#settings.hidden || this.isBlocked;
     const minimum = this.policies.minBakeSeconds(this.keys);
-    if (parseDuration(this.#bake.value) < minimum) this.#bake.value = `${minimum}s`;
+    if (!this.#isBakeEdited && parseDuration(this.#bake.value) < minimum) this.#bake.value = `${minimum}s`;
     const none = minimum ? ` The policy requires a canary step, and a bake time of at least ${minimum} seconds.` : this.rule?.requireApproval ? " With the step “none”, the change is committed as soon as it is approved." : "";
     const about = `Each step gives the change to a number or percentage of the instances, which must confirm it within the timeout.${none}`;
     fill(this.#about, this.isBlocked ? h("strong.bad", {}, this.#obstacle()) : about);
