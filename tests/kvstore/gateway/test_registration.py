@@ -71,17 +71,18 @@ async def test_registration_keeps_retrying_without_a_store(caplog):
 
 
 @pytest.mark.parametrize("iterations", range(4))
-async def test_record_is_deleted_if_a_change_coincides_with_the_shutdown(iterations: int) -> None:
-    with MemoryServer() as server:
-        async with server.aconnect() as db:
-            counted = asyncio.Event()
-            record = WorkerRegistration(db, "a/1", Gateway, lambda _: counted.set())
-            task = asyncio.create_task(record.run())
-            await counted.wait()
-            record.changed.set()
-            for _ in range(iterations):
-                await asyncio.sleep(0)
-            task.cancel()
-            await asyncio.wait([task], timeout=10)
-            assert task.cancelled()
-            assert [each async for each in db.items(GATEWAYS)] == []
+async def test_record_is_deleted_if_a_change_coincides_with_the_shutdown(
+    kvstore_server: MemoryServer, iterations: int
+) -> None:
+    async with kvstore_server.aconnect() as db:
+        counted = asyncio.Event()
+        record = WorkerRegistration(db, "a/1", Gateway, lambda _: counted.set())
+        task = asyncio.create_task(record.run())
+        await counted.wait()
+        record.changed.set()
+        for _ in range(iterations):
+            await asyncio.sleep(0)
+        task.cancel()
+        await asyncio.wait([task], timeout=10)
+        assert task.cancelled()
+        assert [each async for each in db.items(GATEWAYS)] == []
