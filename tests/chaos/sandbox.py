@@ -29,6 +29,10 @@ END_SECONDS: Final = 60.0
 ENDING: Final = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 """The signals that interrupt a run."""
 BRIDGE: Final = "chaos0"
+BRIDGE_MAC: Final = "02:77:00:00:00:01"
+"""Without its own address, a bridge takes the lowest one among its links. A new link could change
+it, and packets to the host would be lost until the members' ARP entries expire.
+"""
 NETWORK: Final = "10.77.0"
 OUR_HOST: Final = f"{NETWORK}.1"
 FIRST_HOST: Final = 10
@@ -118,7 +122,7 @@ def can_change_clocks() -> bool:
 def prepare() -> None:
     """Create the bridge that connects the members' networks."""
     _run("sh", "-c", _PREPARE)
-    _run("ip", "link", "add", BRIDGE, "type", "bridge")
+    _run("ip", "link", "add", BRIDGE, "address", BRIDGE_MAC, "type", "bridge")
     _run("ip", "address", "add", f"{OUR_HOST}/24", "dev", BRIDGE)
     _run("ip", "link", "set", BRIDGE, "up")
 
