@@ -67,9 +67,9 @@ def loss_advice(cluster: ClusterHealth, member: MemberHealth) -> str:
     name = argument(member.name, member.id)
     replica = " --replica" if member.role == "replica" else ""
     return (
-        f"If the data of {member.display_name} is lost, run 'kvstore member replace {name}'. For a "
-        "new address in a cluster from 'kvstore init', run 'kvstore init member DIR NAME=HOST "
-        f"--replace {name}{replica}' instead."
+        f"If the disk or machine of {member.display_name} is lost, run 'kvstore init member DIR "
+        f"NAME=HOST --replace {name}{replica}', or 'kvstore member replace {name}' in a cluster "
+        "that 'kvstore init' did not create."
     )
 
 

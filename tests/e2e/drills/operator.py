@@ -18,7 +18,9 @@ from tests.e2e.drills.machine import ROOT, Machine
 from tests.e2e.processes import READY_SECONDS, environment, wait_for
 
 _COMMAND: Final = re.compile(r"^ *\$ (.*)$", re.MULTILINE)
-_OTHER_USER: Final = re.compile("runuser -u kvstore -- |--chown=kvstore:kvstore |-[og] kvstore ")
+_OTHER_USER: Final = re.compile(
+    "runuser -u kvstore -- |(?<=-r)og(?= )|-og |--chown=kvstore:kvstore |-[og] kvstore "
+)
 _REMOTE_PATH: Final = re.compile(r"root@([^:]+):")
 _WAITING: Final = re.compile(r"waiting for member \w+ to start")
 

@@ -21,6 +21,7 @@ from tests.e2e.drills.site import Site
 from tests.e2e.processes import READY_SECONDS, wait_for
 
 MEMBERSHIP: Final = "operations/membership.md"
+REPLACING: Final = "Replacing a member that lost its disk or machine"
 RECOVERY: Final = "operations/recovery.md"
 UPGRADES: Final = "operations/upgrades.md"
 
@@ -40,14 +41,19 @@ def for_member(name: str, lines: list[str]) -> list[str]:
     return [line.replace("n2", name).replace("10.0.0.2", f"10.0.0.{name[1]}") for line in lines]
 
 
+def on_spare_machine(old_name: str, lines: list[str]) -> list[str]:
+    """Adapt the commands that replace n2 in place, so that n4 replaces a member."""
+    return [it.replace("--replace n4", f"--replace {old_name}") for it in for_member("n4", lines)]
+
+
 def lost_disk(site: Site) -> None:
     with site.in_production():
         n2 = site.machines["n2"]
         n2.lose_disk()
         n2.boot()
         wait_failure(n2, "is known to its cluster")
-        assert "'kvstore member replace n2'" in site.first_advice("quorum-at-risk")
-        site.operator.follow(MEMBERSHIP, "Replacing a member that lost its disk")
+        assert "init member DIR NAME=HOST --replace n2" in site.first_advice("quorum-at-risk")
+        site.operator.follow(MEMBERSHIP, REPLACING)
 
 
 def dead_machine(site: Site) -> None:
@@ -65,7 +71,7 @@ def dead_machine(site: Site) -> None:
 
         n3.cut_power()
         assert "init member DIR NAME=HOST --replace n3" in site.first_advice("quorum-at-risk")
-        [commands] = blocks(MEMBERSHIP, "Replacing a dead machine")
+        commands = on_spare_machine("n3", blocks(MEMBERSHIP, REPLACING)[1])
         # The command gives up before the new member starts, and is repeated afterward.
         assert "stays valid" in site.operator.run([f"! {commands[0]} --wait=0s", *commands[1:]])
         wait_output(n4, "ready to serve")
