@@ -37,6 +37,13 @@ MOVED = {
     "kvstore.tools.migration.bbolt": "kvstore.member.etcd_import.bbolt",
     "kvstore.tools.migration.etcd": "kvstore.member.etcd_import.etcd",
     "kvstore.tools.rollout.leader": "kvstore.member.rollout_leader",
+    "kvstore.tools.common.quoting": "kvstore.util.quoting",
+    "kvstore.util.document_formats": "kvstore.documents.output",
+    "kvstore.util.layered_document": "kvstore.documents.layers",
+    "kvstore.util.schema_shape": "kvstore.documents.schema_shape",
+    "kvstore.util.type_markers": "kvstore.documents.type_markers",
+    "kvstore.util.values": "kvstore.documents.values",
+    "kvstore.util.variable_names": "kvstore.documents.variable_names",
 }
 """The new path of each module or package. Submodules move with their package."""
 

@@ -21,8 +21,8 @@ from kvstore.cli.rollout.command import roll_out
 from kvstore.cli.rollout.options import rollout_options, wants_rollout
 from kvstore.client import Client, Store
 from kvstore.tools.common.consequences import KeyChanges
+from kvstore.tools.common.plan import Plan
 from kvstore.tools.common.retry import print_status
-from kvstore.tools.gitops.plan import Plan
 from kvstore.tools.gitops.prefix_revert import plan_prefix_revert
 from kvstore.tools.gitops.revert import plan_revert, write_revert
 

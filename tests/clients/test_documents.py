@@ -14,7 +14,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from kvstore import connect
-from kvstore.util.document_formats import encode_document
+from kvstore.documents.output import encode_document
 from tests.clients.test_typescript import MODULES, OPTIONS, node
 from tests.e2e.cluster import HOST, Cluster, free_ports
 from tests.e2e.commands import kvstore

@@ -40,7 +40,7 @@ def test_each_old_path_is_the_new_module_and_warns():
     [
         "from kvstore import commands",
         "from kvstore.rollout import leader",
-        "import kvstore.util.values, kvstore.mvcc.store; kvstore.mvcc.store.Store",
+        "import kvstore.util.sizes, kvstore.mvcc.store; kvstore.mvcc.store.Store",
     ],
 )
 def test_warning_points_at_the_import_statement(statement):

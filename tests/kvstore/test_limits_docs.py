@@ -3,6 +3,7 @@
 import re
 from pathlib import Path
 
+from kvstore.documents.editing.body import KEYS_BYTES_MAX, SEPARATORS_MAX
 from kvstore.member.api.grpc import decode, stream_calls
 from kvstore.member.api.json import encode, streams
 from kvstore.member.api.limits import DOCUMENT_VALUES_MAX, ApiLimits
@@ -24,7 +25,6 @@ from kvstore.shared.http.tls.transport import HANDSHAKE_SECONDS_MAX
 from kvstore.shared.runtime.throttled_log import INTERVAL_SECONDS
 from kvstore.store.auth.service_accounts import RETIRED_MAX
 from kvstore.store.watch.limits import WatchLimits
-from kvstore.tools.documents.body import KEYS_BYTES_MAX, SEPARATORS_MAX
 from kvstore.types import BATCH_CHANGES_MAX, DOCUMENT_LEAVES_MAX
 
 PAGE = (Path(__file__).parents[2] / "docs" / "reference" / "limits.md").read_text()

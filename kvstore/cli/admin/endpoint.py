@@ -23,10 +23,10 @@ from kvstore.cli.common.output import duration_text, size_text, write_line, writ
 from kvstore.cli.common.param_types import cluster_option, target_client
 from kvstore.client import Client, Endpoint
 from kvstore.errors import KvError
-from kvstore.tools.common.quoting import quoted
 from kvstore.tools.common.retry import print_status
 from kvstore.types import StatusResponse
 from kvstore.types.maintenance import COMMITS_STALLED
+from kvstore.util.quoting import quoted
 
 
 @click.command(cls=ClientCommand, forms=("simple", "json", "fields"))

@@ -8,7 +8,7 @@ import re
 import sys
 from typing import Final, TextIO
 
-from kvstore.tools.common.quoting import escape_bytes, escape_text
+from kvstore.util.quoting import escape_bytes, escape_text
 
 __all__ = ["escape_bytes", "escape_text", "escape_truncated", "supports_unicode", "write_lines"]
 

@@ -6,9 +6,9 @@ import sys
 from collections.abc import Callable, Iterable, Sequence
 
 from kvstore.cli.common.global_options import current_options
-from kvstore.tools.common.quoting import counted as counted
-from kvstore.tools.common.quoting import quoted
 from kvstore.types import KeyValue, Record
+from kvstore.util.quoting import counted as counted
+from kvstore.util.quoting import quoted
 
 
 def show(response: Record, simple: Callable[[], None]) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 
 import kvstore.types as t
-from kvstore.tools.common.quoting import quoted
+from kvstore.util.quoting import quoted
 
 Lines = Iterable[str]
 

@@ -39,15 +39,16 @@ from kvstore.cli.gitops.common import (
 from kvstore.cli.keys.lock import terminable
 from kvstore.client import Client, Store, attributed
 from kvstore.errors import KvstoreError
-from kvstore.tools.common.quoting import some_of
+from kvstore.tools.common.plan import Plan
 from kvstore.tools.common.retry import print_status, with_retries
 from kvstore.tools.gitops.apply_watch import EVERY_SECONDS, ApplyLoop
-from kvstore.tools.gitops.plan import Plan, check_not_emptying, default_message, plan_for
+from kvstore.tools.gitops.plan import check_not_emptying, default_message, plan_for
 from kvstore.tools.gitops.plan_writer import ConcurrentChangeError, PlanWriter
 from kvstore.tools.gitops.sources import DIRTY, SourcePoller
 from kvstore.tools.gitops.validation import check_plan
 from kvstore.tools.rollout.wait import WAIT_SECONDS, require_instances, wait_for_instances
 from kvstore.types import InstanceReport
+from kvstore.util.quoting import some_of
 
 RETRY_TIMEOUT_SECONDS: Final = 30.0
 """How long to retry a transaction while no member responds."""

@@ -15,14 +15,15 @@ from kvstore.cli.common.output import write_line
 from kvstore.cli.common.output_json import encode_printable, named
 from kvstore.cli.common.param_types import encoded, with_options
 from kvstore.cli.keys.diff import difference, shortened
-from kvstore.tools.common.quoting import some_of
+from kvstore.documents.parsing.reader import FORMATS
+from kvstore.documents.planning.changes import PlannedChange
+from kvstore.documents.planning.source import SourceKeys
+from kvstore.tools.common.plan import Plan
 from kvstore.tools.common.retry import print_status
-from kvstore.tools.gitops.apply_plan import PlannedChange
 from kvstore.tools.gitops.baseline import write_baseline
-from kvstore.tools.gitops.formats.reader import FORMATS
-from kvstore.tools.gitops.plan import Plan
-from kvstore.tools.gitops.sources import ReadOptions, SourceKeys, read_keys
+from kvstore.tools.gitops.sources import ReadOptions, read_keys
 from kvstore.types import MASK
+from kvstore.util.quoting import some_of
 
 F = TypeVar("F", bound=Callable[..., Any])
 

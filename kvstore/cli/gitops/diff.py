@@ -9,7 +9,6 @@ from pathlib import Path
 from typing import Any, Final
 
 import click
-from msgspec.structs import replace
 
 from kvstore.cli.common.global_options import ClientCommand, client_command, current_options
 from kvstore.cli.common.param_types import encoded, reveal_option
@@ -23,16 +22,18 @@ from kvstore.cli.gitops.common import (
     source_options,
 )
 from kvstore.client import Client, Store
+from kvstore.documents.planning.changes import PlannedChange, changes_of
 from kvstore.errors import KvError, KvstoreError
 from kvstore.tools.common.hints import describe_error, print_error
 from kvstore.tools.common.permissions import check_writable
+from kvstore.tools.common.plan import Plan
 from kvstore.tools.common.policies import Policies
 from kvstore.tools.common.retry import print_status
 from kvstore.tools.common.rollouts import PrefixActivity
-from kvstore.tools.gitops.apply_plan import PlannedChange, changes_of
 from kvstore.tools.gitops.past import read_listing
-from kvstore.tools.gitops.plan import Plan, plan_for
+from kvstore.tools.gitops.plan import plan_for
 from kvstore.tools.gitops.validation import PolicyViolationError, check_plan
+from kvstore.types import KeyVersion
 
 DIFFERENT: Final = 1
 FAILED: Final = 2
@@ -101,7 +102,10 @@ def _changes_since(store: Store, prefix: bytes, at: int | datetime) -> Plan:
     activity = PrefixActivity.read(store.transport, prefix)
     then, now = read_listing(store, prefix, at), read_listing(store, prefix)
     values = {key: item.value for key, item in now.items.items()}
-    before = {key: replace(item, lease=0) for key, item in then.items.items()}
+    before = {
+        key: KeyVersion(revision=item.revision, value=item.value)
+        for key, item in then.items.items()
+    }
     notices = [f"warning: {each}" for each in (*then.warnings, *activity.warnings())]
     changes, policies = changes_of(values, before), Policies.read(store.transport, prefix)
     for key, item in before.items():

@@ -19,15 +19,15 @@ from kvstore.cli.common.output import counted
 from kvstore.cli.common.param_types import encoded, reveal_option
 from kvstore.cli.common.time_options import point_of, revision_option
 from kvstore.client import Client, Store
+from kvstore.documents.file_names import printable
+from kvstore.documents.parsing.key_file import Document
+from kvstore.documents.type_markers import marker_of
 from kvstore.tools.common.policies import Policies
-from kvstore.tools.common.quoting import some_of
 from kvstore.tools.common.retry import print_status
-from kvstore.tools.gitops.baseline import Baseline, write_baseline
-from kvstore.tools.gitops.escaping import printable
+from kvstore.tools.gitops.baseline import baseline_of, write_baseline
 from kvstore.tools.gitops.export import export_files, export_yaml
 from kvstore.tools.gitops.past import read_listing
-from kvstore.tools.gitops.yaml_file import Document
-from kvstore.util.type_markers import marker_of
+from kvstore.util.quoting import some_of
 
 FILES: Final = "files"
 YAML: Final = "yaml"
@@ -102,7 +102,7 @@ def export(
             )
         if not dry_run:
             # An export of the past is meant to undo later changes.
-            write_baseline(location, None if at else Baseline.of(store, start, listing))
+            write_baseline(location, None if at else baseline_of(store, start, listing))
     except OSError as error:
         name = printable(os.fsdecode(error.filename2 or error.filename or location))
         raise click.ClickException(f"{name}: {error.strerror}") from error

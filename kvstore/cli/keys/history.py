@@ -23,13 +23,13 @@ from kvstore.cli.keys.diff import difference
 from kvstore.client import Client, Item, KeyVersion, PrefixChange, Store
 from kvstore.client.batch import write_batch
 from kvstore.client.lowlevel import run
+from kvstore.documents.planning.changes import PlannedChange, batch_of
+from kvstore.documents.type_markers import DOTTED, marker_of
 from kvstore.errors import ErrorKind
 from kvstore.tools.common.consequences import KeyChanges
 from kvstore.tools.common.retry import print_status
-from kvstore.tools.gitops.apply_plan import PlannedChange, batch_of
 from kvstore.tools.gitops.past import requiring_prefix_history
 from kvstore.types import MASK, calls
-from kvstore.util.type_markers import DOTTED, marker_of
 
 VALUE_WIDTH: Final = 60
 _FULL_HASH: Final = re.compile(r"\A([0-9a-f]{12})[0-9a-f]{28,}")

@@ -20,10 +20,10 @@ from kvstore.cli.keys.txn_parser import words as words_of
 from kvstore.client import Client, ClusterChangedError, Watch
 from kvstore.errors import KvstoreError
 from kvstore.tools.common.following import StatusReporter
-from kvstore.tools.common.quoting import quoted
 from kvstore.tools.errors import ToolError
 from kvstore.tools.processes.child_process import start
 from kvstore.types import Event, EventType, WatchResponse
+from kvstore.util.quoting import quoted
 from kvstore.util.text_encoding import decode_text
 
 KEY_VARIABLES: Final = ("KVSTORE_WATCH_KEY", "ETCDCTL_WATCH_KEY")

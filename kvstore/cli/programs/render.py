@@ -19,6 +19,7 @@ from kvstore.client import Client
 from kvstore.client.recipes.config_cache import ConfigCache
 from kvstore.client.recipes.config_feed import ConfigView
 from kvstore.client.recipes.registry import SERVICES
+from kvstore.documents.output import FORMATS
 from kvstore.errors import ConfigError
 from kvstore.shared.runtime.file_checks import rereadable
 from kvstore.shared.runtime.queued_stderr import queue_stderr
@@ -29,7 +30,6 @@ from kvstore.tools.programs.files import file_errors
 from kvstore.tools.programs.renderer import Renderer
 from kvstore.tools.programs.services import ServiceStatuses
 from kvstore.types import INSTANCE_PREFIXES_MAX
-from kvstore.util.document_formats import FORMATS
 
 
 @click.command(cls=ClientCommand, forms=("simple",))

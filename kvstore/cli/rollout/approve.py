@@ -10,9 +10,9 @@ import click
 import kvstore.types as t
 from kvstore.cli.common.escaping import write_lines
 from kvstore.cli.keys.diff import difference
-from kvstore.tools.common.quoting import escape_bytes, escape_text
-from kvstore.util.hints import Hint
-from kvstore.util.type_markers import marker_of
+from kvstore.documents.hints import Hint
+from kvstore.documents.type_markers import marker_of
+from kvstore.util.quoting import escape_bytes, escape_text
 
 
 def show_review(rollout: t.Rollout) -> None:

@@ -40,15 +40,16 @@ from kvstore.cli.rollout.output import (
 from kvstore.client import Client, Store, attributed
 from kvstore.client.lowlevel import run
 from kvstore.errors import Code, ErrorKind, KvError
-from kvstore.tools.common.quoting import escape_bytes, escape_text, some_of
+from kvstore.tools.common.plan import Plan
 from kvstore.tools.common.retry import print_status, with_retries
 from kvstore.tools.common.rollouts import changes
-from kvstore.tools.gitops.plan import Plan, check_not_emptying, default_message, plan_for
+from kvstore.tools.gitops.plan import check_not_emptying, default_message, plan_for
 from kvstore.tools.rollout.api import RolloutApi, after_takeover
 from kvstore.tools.rollout.check import ShellCheck
 from kvstore.tools.rollout.driver import Driver
 from kvstore.tools.rollout.follower import Follower, approval_hint
 from kvstore.tools.rollout.wait import no_instances
+from kvstore.util.quoting import escape_bytes, escape_text, some_of
 
 RETRY_TIMEOUT_SECONDS: Final = 30.0
 DURATION_SECONDS_MAX: Final = t.ROLLOUT_MS_MAX // 1000

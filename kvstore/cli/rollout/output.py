@@ -10,10 +10,10 @@ from kvstore.cli.common.global_options import current_options
 from kvstore.cli.common.output import counted, write_line
 from kvstore.cli.common.output_json import named
 from kvstore.cli.rollout.approve import judging_options, show_changes
+from kvstore.documents.type_markers import marker_of
 from kvstore.shared.runtime.json_log import timestamp
-from kvstore.tools.common.quoting import escape_bytes, escape_text, some_of
 from kvstore.tools.common.rollouts import next_steps, state_of
-from kvstore.util.type_markers import marker_of
+from kvstore.util.quoting import escape_bytes, escape_text, some_of
 
 
 def outcome_of(rollout: t.Rollout) -> str:

@@ -68,9 +68,9 @@ def roll_out_key(
     """Roll out a key's new value, unless it is already stored."""
     # An ordinary put must not pay for these imports.
     from kvstore.cli.rollout.command import roll_out
+    from kvstore.documents.planning.changes import PlannedChange
+    from kvstore.tools.common.plan import Plan
     from kvstore.tools.common.rollouts import PrefixActivity, describe
-    from kvstore.tools.gitops.apply_plan import PlannedChange
-    from kvstore.tools.gitops.plan import Plan
 
     if before is not None and before.value == value:
         for each in PrefixActivity.read(client.transport, key).rollouts:

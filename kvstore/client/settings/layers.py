@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from kvstore.client.recipes.config_feed import ConfigView
 from kvstore.client.transport.json_codec import Data, as_bytes
-from kvstore.util.schema_shape import completed_prefix, is_folder_marker
+from kvstore.documents.keys import completed_prefix, is_folder_marker
 
 __all__ = ["describe_violations", "is_folder_marker", "layer_prefix"]
 

@@ -10,7 +10,7 @@ import msgspec
 from kvstore.client.pydantic_types import pydantic_decoder, pydantic_schema, uses_pydantic
 from kvstore.client.recipes.config_feed import ConfigView
 from kvstore.client.settings.layers import describe_violations
-from kvstore.util.schema_shape import Shape
+from kvstore.documents.schema_shape import Shape
 
 T = TypeVar("T")
 
@@ -49,7 +49,7 @@ class Model(Generic[T]):
             ValueError: The view violates a policy, or a value cannot be parsed.
         """
         # Imported here because it loads the YAML parser.
-        from kvstore.util.layered_document import Layer, merge_layers
+        from kvstore.documents.layers import Layer, merge_layers
 
         if view.violations:
             raise ValueError(describe_violations(view))

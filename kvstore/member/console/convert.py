@@ -106,7 +106,7 @@ class Converter:
 
 def _parse(body: bytes, name: str, query: Mapping[str, str]) -> bytes:
     # Imported on first use: most nodes never convert a file.
-    from kvstore.tools.gitops.formats.reader import (
+    from kvstore.documents.parsing.reader import (
         FORMATS,
         FileSyntaxError,
         MissingPrefixError,
@@ -163,7 +163,7 @@ def _apply_rule(name: str, body: bytes, calls: LoopCalls) -> bytes:
 
 
 def _render(body: bytes) -> bytes:
-    from kvstore.tools.gitops.yaml_file import Document, write_document
+    from kvstore.documents.parsing.key_file import Document, write_document
 
     try:
         keys = msgspec.json.decode(body, type=_Keys)

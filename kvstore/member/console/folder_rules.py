@@ -9,12 +9,13 @@ from typing import Any, Final
 
 import msgspec
 
-from kvstore.tools.gitops import safeguards, tree
+from kvstore.documents.hints import Hint
+from kvstore.documents.parsing.key_file import Document, write_document
+from kvstore.documents.planning import safeguards
+from kvstore.documents.planning.marker_plan import markers_for
+from kvstore.documents.planning.safeguards import SkippedFile
+from kvstore.tools.gitops import tree
 from kvstore.tools.gitops.layout import paths_of
-from kvstore.tools.gitops.marker_plan import markers_for
-from kvstore.tools.gitops.safeguards import SkippedFile
-from kvstore.tools.gitops.yaml_file import Document, write_document
-from kvstore.util.hints import Hint
 
 
 class _Folder(msgspec.Struct):

@@ -11,17 +11,17 @@ from typing import Any, Final
 import msgspec
 
 from kvstore import types as t
+from kvstore.documents.planning.changes import PlannedChange
+from kvstore.documents.planning.hint_plan import FirstHints, PlanOptions, stored_hints
+from kvstore.documents.planning.listing import Listing
+from kvstore.documents.planning.planner import plan_changes
+from kvstore.documents.planning.safeguards import SkippedFile
+from kvstore.documents.planning.source import SourceKeys
+from kvstore.documents.type_markers import marker_of
 from kvstore.errors import ConfigError
 from kvstore.member.console.loop_calls import LoopCalls
 from kvstore.tools.common.policies import Policies
-from kvstore.tools.gitops.apply_plan import PlannedChange
-from kvstore.tools.gitops.hint_plan import FirstHints, PlanOptions, stored_hints
-from kvstore.tools.gitops.past import Listing
-from kvstore.tools.gitops.planner import plan_changes
-from kvstore.tools.gitops.safeguards import SkippedFile
-from kvstore.tools.gitops.sources import SourceKeys
 from kvstore.types import calls
-from kvstore.util.type_markers import marker_of
 
 KEYS_MAX: Final = 100_000
 """The most stored keys that a plan reads. ``static/lib/listing.js`` has the same limit."""

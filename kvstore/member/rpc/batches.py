@@ -3,11 +3,11 @@
 from collections.abc import Iterable, Sequence
 
 from kvstore import types as t
+from kvstore.documents.hints import hint_problem
+from kvstore.documents.type_markers import counted_keys
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.shared.policy.checker import key_text
 from kvstore.store.commands import Hints
-from kvstore.util.hints import hint_problem
-from kvstore.util.type_markers import counted_keys
 
 
 def check_count(keys: Sequence[bytes], max_txn_ops: int) -> None:

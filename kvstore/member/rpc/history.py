@@ -11,6 +11,8 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from kvstore import types as t
+from kvstore.documents.hints import Hint
+from kvstore.documents.type_markers import DOTTED, marker_keys, marker_of
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.context import CallContext, Reply
@@ -29,9 +31,7 @@ from kvstore.store.mvcc.prefix_state import (
 from kvstore.store.mvcc.retained import PastVersion
 from kvstore.store.mvcc.store import Store
 from kvstore.store.mvcc.value_types import marked_type, restoring_hint
-from kvstore.util.hints import Hint
 from kvstore.util.time_slicing import Budget, Sliced
-from kvstore.util.type_markers import DOTTED, marker_keys, marker_of
 
 VERSIONS_MAX: Final = 1000
 """Maximum versions per response, whatever the requested limit."""

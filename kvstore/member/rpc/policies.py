@@ -7,6 +7,7 @@ from functools import partial
 from typing import Any, Final
 
 from kvstore import types as t
+from kvstore.documents.hints import HINT_LENGTH_MAX
 from kvstore.errors import ErrorKind, KvError
 from kvstore.member.node.sliced_task import run_sliced
 from kvstore.member.rpc.backend import Backend
@@ -36,7 +37,6 @@ from kvstore.store.auth.authorize import Identity
 from kvstore.store.auth.store import Access
 from kvstore.store.mvcc.keyrange import prefix_area
 from kvstore.store.mvcc.value_types import current_hint
-from kvstore.util.hints import HINT_LENGTH_MAX
 
 SCAN_SECONDS_MAX: Final = 60.0
 """The maximum duration of a call that validates stored values."""

@@ -7,11 +7,12 @@ from typing import Final, TypeAlias
 from msgspec.structs import replace
 
 from kvstore import types as t
+from kvstore.documents.keys import is_lock_key
 from kvstore.member.node.sliced_task import run_sliced
 from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.rollout_records import REPORTS, overlaps, report_in
 from kvstore.shared.policy.checker import Checker
-from kvstore.shared.policy.scope import PrefixValues, is_lock_key
+from kvstore.shared.policy.scope import PrefixValues
 from kvstore.store.mvcc.keyrange import KeyRanges, prefix_end, upper_bound
 from kvstore.store.mvcc.policy_changes import ChangedKeys
 

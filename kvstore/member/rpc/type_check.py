@@ -6,6 +6,7 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from kvstore import types as t
+from kvstore.documents.layers import type_warning
 from kvstore.errors import KvError
 from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.context import CallContext, Reply
@@ -13,7 +14,6 @@ from kvstore.member.rpc.waiter import Tasks
 from kvstore.shared.policy.checker import PREFIX_SECONDS, Checker, key_text
 from kvstore.shared.policy.time_limit import TimeLimit, TimeLimitExceeded
 from kvstore.store.mvcc.value_types import current_type
-from kvstore.util.layered_document import type_warning
 
 WARNINGS_MAX: Final = 5
 """REST sends each warning as a header, and proxies limit the size of those."""

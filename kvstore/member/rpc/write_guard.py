@@ -13,6 +13,7 @@ from typing import Any, Final, NamedTuple, TypeAlias
 import msgspec
 
 from kvstore import types as t
+from kvstore.documents.keys import is_lock_key
 from kvstore.errors import ErrorKind, KvError
 from kvstore.member.rpc.backend import Backend, PendingProposal
 from kvstore.member.rpc.context import CallContext, Reply
@@ -21,7 +22,6 @@ from kvstore.member.rpc.prefix_quota import quota_exceeded
 from kvstore.member.rpc.rollout_rules import check_rollout_rules
 from kvstore.member.rpc.waiter import Tasks
 from kvstore.shared.policy.checker import Checker, Value, ViolationError, checks_values, key_text
-from kvstore.shared.policy.scope import is_lock_key
 from kvstore.store.apply.policies import changed_since, is_affected
 from kvstore.store.auth.identity import Identity
 from kvstore.store.commands import NO_METADATA, Body, Kind, WriteMetadata

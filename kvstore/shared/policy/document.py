@@ -7,12 +7,12 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
+from kvstore.documents.layers import EXTENSIONS, Layer, merge_layers
+from kvstore.documents.output import encode_document
+from kvstore.documents.schema_shape import Shape
+from kvstore.documents.spelling import with_one_spelling, without_respelled
 from kvstore.shared.policy.time_limit import TimeLimit
 from kvstore.types import Policy, Violation
-from kvstore.util.document_formats import encode_document
-from kvstore.util.dotted_keys import with_one_spelling, without_respelled
-from kvstore.util.layered_document import EXTENSIONS, Layer, merge_layers
-from kvstore.util.schema_shape import Shape
 
 if TYPE_CHECKING:
     from kvstore.shared.policy.validator import PolicyValidator

@@ -11,10 +11,10 @@ from typing import Any, Final, NamedTuple, TypeAlias
 import jsonschema
 from jsonschema import ValidationError
 
+from kvstore.documents.layers import UNCHECKED
 from kvstore.shared.policy.formats import FORMATS
 from kvstore.shared.policy.schema import Node, Schema
 from kvstore.shared.policy.time_limit import TimeLimit, TimeLimitExceeded
-from kvstore.util.layered_document import UNCHECKED
 
 ERRORS_MAX: Final = 100
 """The maximum number of errors collected for a value, or for one alternative of a union."""

@@ -1,17 +1,9 @@
 """The keys that a policy's schema describes: all under its prefix but locks and nested policies."""
 
 from collections.abc import Mapping, Sequence
-from typing import Any, Final, NamedTuple
+from typing import Any, NamedTuple
 
 from kvstore.types import Policy
-
-LOCK_LEASE_MIN: Final = 0x1000_0000
-"""Clients can choose lease IDs, and a short one spells an ordinary name: 0xdb is ``db``."""
-
-
-def is_lock_key(key: bytes, lease: int) -> bool:
-    """Return whether a key is named after its lease, like those of locks and elections."""
-    return lease >= LOCK_LEASE_MIN and key.endswith(b"/%x" % lease)
 
 
 class PrefixValues:

@@ -8,6 +8,17 @@ from typing import Any, Final, TypeAlias
 
 from jsonschema import ValidationError
 
+from kvstore.documents.hints import NO_HINT, Hint
+from kvstore.documents.layers import NOT_AN_OBJECT, UNCHECKED, Tree, merged
+from kvstore.documents.schema_shape import Shape, type_name
+from kvstore.documents.type_markers import marker_of
+from kvstore.documents.values import (
+    DEPTH_MAX,
+    ParseError,
+    parse_document,
+    parse_scalar,
+    without_newline,
+)
 from kvstore.shared.policy.keywords import find_errors
 from kvstore.shared.policy.messages import describe, pointer, printable
 from kvstore.shared.policy.review import review_schema
@@ -16,11 +27,6 @@ from kvstore.shared.policy.scope import ParsedLayer
 from kvstore.shared.policy.subschemas import Navigator
 from kvstore.shared.policy.time_limit import TimeLimit
 from kvstore.types import Policy, Violation
-from kvstore.util.hints import NO_HINT, Hint
-from kvstore.util.layered_document import NOT_AN_OBJECT, UNCHECKED, Tree, merged
-from kvstore.util.schema_shape import Shape, type_name
-from kvstore.util.type_markers import marker_of
-from kvstore.util.values import DEPTH_MAX, ParseError, parse_document, parse_scalar, without_newline
 
 FormatCheck: TypeAlias = Callable[[bytes, bytes], str]
 """Returns why a key's value is not in a format, or an empty string if it is."""

@@ -10,6 +10,7 @@ that apply omits, or be called only from ``kvstore/member/rpc``.
 
 from typing import Final
 
+from kvstore.documents.type_markers import counted_keys
 from kvstore.errors import ErrorKind
 from kvstore.store.mvcc.keyrange import KeyRanges
 from kvstore.store.mvcc.revision_log import VERSION_OVERHEAD_BYTES
@@ -25,7 +26,6 @@ from kvstore.types import (
     SortTarget,
     TxnRequest,
 )
-from kvstore.util.type_markers import counted_keys
 
 TXN_DEPTH_MAX: Final = 64
 """Deeper nesting is rejected as TOO_MANY_OPS. Otherwise a raised operation limit could overflow the

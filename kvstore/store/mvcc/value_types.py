@@ -3,12 +3,12 @@
 from itertools import accumulate
 from typing import Final
 
+from kvstore.documents.hints import Hint
+from kvstore.documents.type_markers import DOTTED, TypeMarker, marker_keys
 from kvstore.store.mvcc.history import version_at
 from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.store.mvcc.store import Store
 from kvstore.types import KeyValue
-from kvstore.util.hints import Hint
-from kvstore.util.type_markers import DOTTED, TypeMarker, marker_keys
 
 _LEVELS_MAX: Final = 16
 """How deep to look for the prefix of a properties file."""

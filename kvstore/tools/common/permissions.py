@@ -8,8 +8,8 @@ from typing import Any, Final
 from kvstore.client import Client, prefix_end
 from kvstore.client.lowlevel import Failover, KeyOperations, run
 from kvstore.errors import ErrorKind, KvError
-from kvstore.tools.common.quoting import escape_bytes
 from kvstore.types import OPEN_END, DeleteRangeRequest, RequestOp
+from kvstore.util.quoting import escape_bytes
 
 BATCH_MAX: Final = 128
 """The servers' default limit on operations per transaction."""

@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING
 from kvstore.client import Client
 from kvstore.client.lowlevel import is_emergency, is_unknown_call
 from kvstore.errors import ErrorKind, KvError
-from kvstore.tools.common.quoting import escape_bytes
 from kvstore.types import (
     SYSTEM_PREFIX,
     Policy,
@@ -17,6 +16,7 @@ from kvstore.types import (
     rollout_required,
     strictest_rollout_policy,
 )
+from kvstore.util.quoting import escape_bytes
 
 if TYPE_CHECKING:
     from kvstore.client.lowlevel import Transport

@@ -11,8 +11,8 @@ import kvstore.types as t
 from kvstore.client.lowlevel import run
 from kvstore.client.recipes.config_view import is_unsupported
 from kvstore.errors import ErrorKind, KvError
-from kvstore.tools.common.quoting import counted, escape_bytes, escape_text, some_of
 from kvstore.types import calls
+from kvstore.util.quoting import counted, escape_bytes, escape_text, some_of
 
 if TYPE_CHECKING:
     from kvstore.client.lowlevel import Transport

@@ -3,11 +3,11 @@
 from collections.abc import Iterator
 
 from kvstore.client import Store
+from kvstore.documents.type_markers import marker_of
 from kvstore.errors import KvError
-from kvstore.tools.common.quoting import escape_bytes
 from kvstore.tools.doctor.models import Problem, warning
 from kvstore.types import FORMAT_WITH_HINTS, SYSTEM_PREFIX, SearchPlace
-from kvstore.util.type_markers import marker_of
+from kvstore.util.quoting import escape_bytes
 
 
 def check_markers(store: Store, state_format: int) -> Iterator[Problem]:

@@ -11,9 +11,10 @@ from typing import Final, TypeVar
 from kvstore.client import Store, attributed
 from kvstore.errors import KvstoreError
 from kvstore.tools.common.hints import describe_error
+from kvstore.tools.common.plan import Plan
 from kvstore.tools.common.retry import with_retries
 from kvstore.tools.gitops.baseline import read_header
-from kvstore.tools.gitops.plan import Plan, check_not_emptying, default_message, plan_for
+from kvstore.tools.gitops.plan import check_not_emptying, default_message, plan_for
 from kvstore.tools.gitops.plan_writer import PlanWriter
 from kvstore.tools.gitops.sources import SourcePoller, State
 from kvstore.tools.gitops.validation import check_plan

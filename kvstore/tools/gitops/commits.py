@@ -13,8 +13,8 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from kvstore.documents.file_names import printable
 from kvstore.errors import ConfigError
-from kvstore.tools.gitops.escaping import printable
 from kvstore.tools.gitops.git import LINK, SUBMODULE, GitError, IndexEntry, Repository
 from kvstore.tools.gitops.tree import is_key_file
 

@@ -11,10 +11,10 @@ from pathlib import Path
 from typing import Final, NamedTuple, NoReturn
 
 from kvstore.atomic_file import replace_file
+from kvstore.documents.file_names import printable
+from kvstore.documents.planning.safeguards import SPARSE, SkippedFile, skip_reason
 from kvstore.errors import ConfigError
 from kvstore.shared.runtime.portable import set_mode
-from kvstore.tools.gitops.escaping import printable
-from kvstore.tools.gitops.safeguards import SPARSE, SkippedFile, skip_reason
 from kvstore.tools.gitops.tree import SETTINGS
 from kvstore.tools.gitops.work_tree import WorkTree
 

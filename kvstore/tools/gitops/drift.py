@@ -9,12 +9,12 @@ from typing import Final, NamedTuple
 import kvstore.types as t
 from kvstore.client import Store
 from kvstore.client.lowlevel import run
+from kvstore.documents.planning.baseline import Baseline
+from kvstore.documents.planning.changes import PlannedChange
 from kvstore.errors import KvError
 from kvstore.tools.common.policies import Policies
-from kvstore.tools.common.quoting import counted, escape_bytes, escape_text
-from kvstore.tools.gitops.apply_plan import PlannedChange
-from kvstore.tools.gitops.baseline import Baseline
 from kvstore.types import calls
+from kvstore.util.quoting import counted, escape_bytes, escape_text
 
 LOOKUPS_MAX: Final = 200
 """The maximum number of keys per plan whose author is looked up, with one request each."""

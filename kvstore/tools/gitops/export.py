@@ -6,13 +6,13 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from kvstore.tools.common.quoting import counted, escape_bytes
+from kvstore.documents.file_names import VALUE, printable
+from kvstore.documents.parsing.key_file import Document, read_document, write_document
 from kvstore.tools.gitops.directory import KeyFolder
-from kvstore.tools.gitops.escaping import VALUE, printable
 from kvstore.tools.gitops.export_plan import only_in, plan_export, replacing, with_masks
 from kvstore.tools.gitops.tree import keys_of
 from kvstore.tools.gitops.work_tree import WorkTree
-from kvstore.tools.gitops.yaml_file import Document, read_document, write_document
+from kvstore.util.quoting import counted, escape_bytes
 
 ATTRIBUTES: Final = ".gitattributes"
 KEEP_EVERY_BYTE: Final = b"# These files are values: Git must not convert line endings.\n* -text\n"

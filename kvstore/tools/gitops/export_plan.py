@@ -6,14 +6,14 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
+from kvstore.documents.file_names import VALUE, key_of, printable
+from kvstore.documents.parsing.key_file import Document, read_document
+from kvstore.documents.type_markers import marker_of
 from kvstore.errors import ConfigError
-from kvstore.tools.gitops.escaping import VALUE, key_of, printable
 from kvstore.tools.gitops.layout import paths_of
 from kvstore.tools.gitops.normalize import value_of
 from kvstore.tools.gitops.tree import PROBLEMS_MAX, SETTINGS, files_of, keys_of
-from kvstore.tools.gitops.yaml_file import Document, read_document
 from kvstore.types import MASK
-from kvstore.util.type_markers import marker_of
 
 
 class ExportPlan(NamedTuple):

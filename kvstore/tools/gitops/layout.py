@@ -7,8 +7,8 @@ from collections import defaultdict
 from collections.abc import Iterable
 from typing import Final, TypeAlias
 
-from kvstore.tools.gitops.escaping import VALUE, escape_case, parts_of
-from kvstore.util.type_markers import marker_of
+from kvstore.documents.file_names import VALUE, escape_case, parts_of
+from kvstore.documents.type_markers import marker_of
 
 NAME_BYTES_MAX: Final = 200
 """Most file systems allow 255 bytes, some 143 characters. Temporary names need some slack."""

@@ -2,34 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from datetime import datetime
-from typing import NamedTuple
 
 from kvstore.client import Client, Item, Store
-from kvstore.client.browse import key_version_of
 from kvstore.client.lowlevel import is_unknown_call, run
 from kvstore.client.prefix_history import read_pages, state_request
+from kvstore.documents.planning.listing import Listing
 from kvstore.errors import Code, ErrorKind, KvError
-from kvstore.types import SYSTEM_PREFIX, PrefixStateRequest, PrefixStateResponse
-
-
-class Listing(NamedTuple):
-    """A prefix's unreserved keys and their hints at one revision, and why some may be missing."""
-
-    revision: int
-    items: Mapping[bytes, Item]
-    warnings: Sequence[str] = ()
-    hints: Mapping[bytes, str] = {}
-
-    @classmethod
-    def of(cls, state: PrefixStateResponse) -> Listing:
-        """Convert a state that has the keys of all its pages."""
-        versions = {each.key: each.past for each in state.keys if each.past}
-        items = _by_key(filter(None, (key_version_of(*pair).item for pair in versions.items())))
-        hints = {key: versions[key].hint for key in items if versions[key].hint}
-        return cls(state.revision, items, state.warnings, hints)
+from kvstore.types import SYSTEM_PREFIX, PrefixStateRequest
 
 
 def read_listing(store: Store, prefix: bytes, at: int | datetime = 0) -> Listing:

@@ -9,18 +9,19 @@ from typing import Any, Final
 from kvstore.client import Store
 from kvstore.client.batch import write_batch
 from kvstore.client.lowlevel import run
-from kvstore.errors import ErrorKind, KvError, KvstoreError
-from kvstore.tools.common.permissions import check_writable
-from kvstore.tools.common.quoting import escape_bytes
-from kvstore.tools.gitops.apply_plan import (
+from kvstore.documents.planning.changes import (
     PlannedChange,
     always_false,
     batch_of,
     in_batches,
     size_of,
 )
-from kvstore.tools.gitops.past import Listing, read_listing
+from kvstore.documents.planning.listing import Listing
+from kvstore.errors import ErrorKind, KvError, KvstoreError
+from kvstore.tools.common.permissions import check_writable
+from kvstore.tools.gitops.past import read_listing
 from kvstore.types import Compare, TxnResponse
+from kvstore.util.quoting import escape_bytes
 
 OPERATIONS_MAX: Final = 128
 BYTES_MAX: Final = 1024 * 1024

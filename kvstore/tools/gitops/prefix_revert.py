@@ -8,13 +8,14 @@ from kvstore.client import Item, Store
 from kvstore.client.browse import key_version_of
 from kvstore.client.lowlevel import run
 from kvstore.client.prefix_history import plan_revert
+from kvstore.tools.common.plan import Plan
 from kvstore.tools.common.policies import Policies
-from kvstore.tools.common.quoting import escape_bytes, some_of
 from kvstore.tools.common.rollouts import PrefixActivity
 from kvstore.tools.gitops.past import requiring_prefix_history
-from kvstore.tools.gitops.plan import Plan, consequences_of
+from kvstore.tools.gitops.plan import consequences_of
 from kvstore.tools.gitops.revert import restoring
 from kvstore.types import PastKey
+from kvstore.util.quoting import escape_bytes, some_of
 
 
 def plan_prefix_revert(store: Store, prefix: bytes, to: int | datetime) -> tuple[Plan, int]:

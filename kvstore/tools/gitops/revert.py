@@ -8,12 +8,11 @@ from typing import NamedTuple
 from kvstore.client import Client, Item, Outcome, op
 from kvstore.client.batch import batch_result
 from kvstore.client.lowlevel import run
+from kvstore.documents.planning.changes import PlannedChange, batch_of
 from kvstore.errors import ErrorKind, KvError, KvstoreError
 from kvstore.tools.common.permissions import check_writable
+from kvstore.tools.common.plan import Plan
 from kvstore.tools.common.policies import Policies
-from kvstore.tools.common.quoting import escape_bytes, some_of
-from kvstore.tools.gitops.apply_plan import PlannedChange, batch_of
-from kvstore.tools.gitops.plan import Plan
 from kvstore.tools.gitops.plan_writer import is_too_large
 from kvstore.types import (
     SYSTEM_PREFIX,
@@ -26,6 +25,7 @@ from kvstore.types import (
     RevisionsRequest,
     calls,
 )
+from kvstore.util.quoting import escape_bytes, some_of
 
 
 class RevertError(KvstoreError):

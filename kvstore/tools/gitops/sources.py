@@ -3,20 +3,20 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from kvstore.documents.file_names import printable
+from kvstore.documents.parsing.reader import read_file
+from kvstore.documents.planning.source import SourceKeys
 from kvstore.errors import ConfigError
-from kvstore.tools.gitops.baseline import Baseline, read_baseline
+from kvstore.tools.gitops.baseline import read_baseline
 from kvstore.tools.gitops.commits import Commit
 from kvstore.tools.gitops.directory import KeyFolder, Scan
-from kvstore.tools.gitops.escaping import printable
-from kvstore.tools.gitops.formats.reader import read_file
 from kvstore.tools.gitops.git import GitError, Repository
-from kvstore.tools.gitops.safeguards import SkippedFile
 from kvstore.tools.gitops.tree import read_tree
 from kvstore.tools.gitops.work_tree import WorkTree
 
@@ -40,38 +40,6 @@ class ReadOptions(NamedTuple):
 
 
 DEFAULTS: Final = ReadOptions()
-
-
-class SourceKeys(NamedTuple):
-    """The keys of a folder, file or commit.
-
-    Attributes:
-        prefix: Common to all keys.
-        values: By key, without the prefix.
-        skipped: The files that were not read.
-        ignored: Selects the paths that match one of Git's ignore rules.
-        warnings: Problems that did not prevent reading.
-        is_prefix_inferred: Whether the prefix is only what the keys have in common.
-        has_masks: Whether the export replaced secret values with the mask.
-        has_types: Whether it decides the types of its keys, even of those without a hint.
-        hints: The encoded hints, by key without the prefix.
-        commit: The Git commit that the keys come from, if any.
-        subject: Reads the subject of that commit; empty if the files differ from it.
-        baseline: The versions that the files were exported from, if they were.
-    """
-
-    prefix: bytes
-    values: Mapping[bytes, bytes]
-    skipped: Sequence[SkippedFile] = ()
-    ignored: Callable[[Collection[str]], Collection[str]] = lambda _: ()
-    warnings: Sequence[str] = ()
-    is_prefix_inferred: bool = False
-    has_masks: bool = False
-    has_types: bool = False
-    hints: Mapping[bytes, str] = {}
-    commit: str = ""
-    subject: Callable[[], str] = str
-    baseline: Baseline | None = None
 
 
 def read_keys(location: Path, branch: str = "", options: ReadOptions = DEFAULTS) -> SourceKeys:

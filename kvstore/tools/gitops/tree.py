@@ -6,22 +6,17 @@ from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from typing import Final
 
+from kvstore.documents.file_names import EXACT, is_skipped_name, key_of, printable
+from kvstore.documents.parsing.key_file import Document, read_document, write_document
+from kvstore.documents.parsing.placeholders import placeholder_problem
 from kvstore.errors import ConfigError
-from kvstore.tools.gitops.escaping import EXACT, is_skipped_name, key_of, printable
 from kvstore.tools.gitops.layout import paths_of
 from kvstore.tools.gitops.normalize import needs_exactness, value_of
-from kvstore.tools.gitops.yaml_file import Document, read_document, write_document
 
 SETTINGS: Final = ".kvstore.yaml"
 """A folder's settings file: the prefix, the hints, and keys too long for a file name."""
 PROBLEMS_MAX: Final = 20
 """The maximum number of invalid files listed in an error."""
-
-_PLACEHOLDERS: Final = {
-    b"version https://git-lfs.github.com/spec/v1": "it is a Git LFS pointer: run 'git lfs pull'",
-    b"\0GITCRYPT\0": "it is encrypted: run 'git-crypt unlock'",
-}
-"""The first bytes of a file that was checked out without its filter, and the fix."""
 
 
 def files_of(
@@ -106,11 +101,6 @@ def _value(content: bytes, *, is_exact: bool) -> bytes:
     if problem := placeholder_problem(content):
         raise ConfigError(problem)
     return content if is_exact else value_of(content)
-
-
-def placeholder_problem(content: bytes) -> str | None:
-    """Return the problem and its fix if Git checked a file out without its filter."""
-    return next((text for start, text in _PLACEHOLDERS.items() if content.startswith(start)), None)
 
 
 def is_key_file(path: str) -> bool:

@@ -6,16 +6,17 @@ from collections.abc import Sequence
 from typing import Final
 
 from kvstore.client import Client, Store
+from kvstore.documents.keys import is_lock_key
+from kvstore.documents.planning.changes import PlannedChange, validation_of
 from kvstore.errors import ErrorKind, KvError, KvstoreError
-from kvstore.shared.policy.scope import PrefixValues, is_lock_key
+from kvstore.shared.policy.scope import PrefixValues
 from kvstore.shared.policy.time_limit import TimeLimit, TimeLimitExceeded
+from kvstore.tools.common.plan import Plan
 from kvstore.tools.common.policies import Policies
-from kvstore.tools.common.quoting import escape_bytes, escape_text
-from kvstore.tools.gitops.apply_plan import PlannedChange, validation_of
 from kvstore.tools.gitops.past import read_listing
-from kvstore.tools.gitops.plan import Plan
 from kvstore.tools.gitops.plan_writer import is_too_large
 from kvstore.types import SYSTEM_PREFIX, Policy, Violation, calls
+from kvstore.util.quoting import escape_bytes, escape_text
 
 LOCAL_SECONDS: Final = 60.0
 """The CPU time limit for checking one policy's rules that span keys in this process."""

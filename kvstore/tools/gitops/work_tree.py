@@ -10,10 +10,10 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from kvstore.documents.file_names import printable
+from kvstore.documents.planning.safeguards import IGNORED, SPARSE
 from kvstore.errors import ConfigError
-from kvstore.tools.gitops.escaping import printable
 from kvstore.tools.gitops.git import LINK, SUBMODULE, GitError, IndexEntry, Repository, records
-from kvstore.tools.gitops.safeguards import IGNORED, SPARSE
 from kvstore.tools.gitops.tree import SETTINGS, is_key_file
 
 _SUBMODULE_PATH: Final = re.compile(r'^\s*path\s*=\s*"?(.*?)"?\s*$', re.MULTILINE)

@@ -7,6 +7,7 @@ from functools import cache, partial
 
 from kvstore.client import Client
 from kvstore.client.recipes.config_feed import ConfigView
+from kvstore.documents.layers import Layer
 from kvstore.errors import KvError
 from kvstore.shared.policy.checker import summary_of
 from kvstore.shared.policy.document import (
@@ -19,7 +20,6 @@ from kvstore.shared.policy.time_limit import TimeLimit, TimeLimitExceeded
 from kvstore.tools.common.policies import Policies
 from kvstore.tools.programs.feed import Rejected, log
 from kvstore.types import Policy
-from kvstore.util.layered_document import Layer
 
 
 class DocumentWriter:

@@ -12,13 +12,13 @@ from msgspec.structs import replace
 
 from kvstore.client.models import quote_key
 from kvstore.client.recipes.config_feed import ConfigView
+from kvstore.documents.hints import NO_HINT
+from kvstore.documents.layers import Layer, typed_value, with_inherited_hints
+from kvstore.documents.output import variable_values
+from kvstore.documents.spelling import with_one_spelling
+from kvstore.documents.values import parse_document, parse_json, without_newline
+from kvstore.documents.variable_names import is_protected, is_variable_name, variable_name
 from kvstore.tools.programs.feed import Rejected, merged_keys
-from kvstore.util.document_formats import variable_values
-from kvstore.util.dotted_keys import with_one_spelling
-from kvstore.util.hints import NO_HINT
-from kvstore.util.layered_document import Layer, typed_value, with_inherited_hints
-from kvstore.util.values import parse_document, parse_json, without_newline
-from kvstore.util.variable_names import is_protected, is_variable_name, variable_name
 
 VARIABLE_BYTES_MAX: Final = 128 * 1024 - 1
 """Linux limits ``NAME=value`` and its terminator to 128 KiB (MAX_ARG_STRLEN, execve(2))."""

@@ -13,9 +13,9 @@ from kvstore.client.recipes.config_feed import BaseConfigFeed, ConfigView
 from kvstore.client.recipes.turns import Turns
 from kvstore.client.settings.layers import describe_violations, is_folder_marker
 from kvstore.tools.common.following import client_log_on_stderr
-from kvstore.tools.common.quoting import escape_bytes
 from kvstore.tools.common.retry import print_status, with_retries
 from kvstore.tools.errors import ArgumentError, ToolError
+from kvstore.util.quoting import escape_bytes
 
 START_SECONDS: Final = 60.0
 """How long to wait for a store that is still starting."""

@@ -18,9 +18,9 @@ from jinja2.sandbox import ImmutableSandboxedEnvironment
 from kvstore.client import Instance, Item
 from kvstore.client.models import quote_key
 from kvstore.client.recipes.registry import SERVICES
+from kvstore.documents.values import parse_document, without_newline
 from kvstore.tools.programs.feed import Rejected, log
 from kvstore.types.service_health import INVALID, select_passing
-from kvstore.util.values import parse_document, without_newline
 
 OUTPUT_BYTES_MAX: Final = 16 * 1024 * 1024
 RENDER_SECONDS_MAX: Final = 10.0

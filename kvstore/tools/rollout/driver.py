@@ -6,7 +6,6 @@ import os.path
 
 import kvstore.types as t
 from kvstore.errors import Code, ErrorKind, KvError
-from kvstore.tools.common.quoting import escape_text
 from kvstore.tools.rollout import messages
 from kvstore.tools.rollout.api import POLL_SECONDS
 from kvstore.tools.rollout.machine.effects import (
@@ -22,6 +21,7 @@ from kvstore.tools.rollout.machine.effects import (
 from kvstore.tools.rollout.machine.state import Stage, State
 from kvstore.tools.rollout.machine.steps import step
 from kvstore.tools.rollout.session import Session
+from kvstore.util.quoting import escape_text
 
 
 class Driver(Session):

@@ -7,12 +7,12 @@ from typing import Final
 
 import kvstore.types as t
 from kvstore.errors import Code, KvError
-from kvstore.tools.common.quoting import counted, escape_bytes, escape_text, some_of
 from kvstore.tools.rollout.api import POLL_SECONDS
 from kvstore.tools.rollout.machine.check_run import CheckRun
 from kvstore.tools.rollout.machine.effects import RollBack, StartCheck
 from kvstore.tools.rollout.messages import step_label
 from kvstore.tools.rollout.session import Session
+from kvstore.util.quoting import counted, escape_bytes, escape_text, some_of
 
 APPROVAL_POLL_SECONDS: Final = 1.0
 

@@ -7,7 +7,6 @@ from collections.abc import Sequence
 from typing import Final
 
 import kvstore.types as t
-from kvstore.tools.common.quoting import some_of
 from kvstore.tools.rollout.machine.effects import (
     BakeBegan,
     CanariesExited,
@@ -17,6 +16,7 @@ from kvstore.tools.rollout.machine.effects import (
 )
 from kvstore.tools.rollout.machine.findings import Doubt, Figures, Finding, Harm
 from kvstore.tools.rollout.machine.timing import extension_seconds
+from kvstore.util.quoting import some_of
 
 _REASONS: Final = {
     Harm.REJECTED: "{all} rejected the change",

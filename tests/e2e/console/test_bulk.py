@@ -12,9 +12,9 @@ import pytest
 from playwright.sync_api import FilePayload, Locator, Page, expect
 
 from kvstore.client import Store, op
+from kvstore.documents.parsing.key_file import Document, read_document, write_document
 from kvstore.member.console.convert import FILE_BYTES_MAX
 from kvstore.tools.gitops.tree import files_of, is_key_file, read_tree
-from kvstore.tools.gitops.yaml_file import Document, read_document, write_document
 from tests.e2e.cluster import Cluster
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]

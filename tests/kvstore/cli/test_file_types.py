@@ -20,17 +20,17 @@ from kvstore.client import op
 from kvstore.client.lowlevel import run as finish
 from kvstore.client.recipes.config_feed import BaseConfigFeed, ConfigView
 from kvstore.client.settings.model import Model
+from kvstore.documents.hints import Hint
+from kvstore.documents.parsing.reader import read_file
+from kvstore.documents.parsing.syntax import syntax_warnings
+from kvstore.documents.planning.marker_plan import markers_for
+from kvstore.documents.type_markers import RETYPED_MAX
 from kvstore.errors import ConfigError, KvError
 from kvstore.testing import MemoryServer
-from kvstore.tools.gitops.formats.reader import read_file
-from kvstore.tools.gitops.formats.syntax import syntax_warnings
-from kvstore.tools.gitops.marker_plan import markers_for
 from kvstore.tools.gitops.past import read_listing
 from kvstore.tools.programs.environment import flat_keys, variables_of
 from kvstore.tools.programs.feed import merged_keys
 from kvstore.tools.rollout.api import RolloutApi
-from kvstore.util.hints import Hint
-from kvstore.util.type_markers import RETYPED_MAX
 from tests.kvstore.cli.conftest import ask_in_memory
 from tests.kvstore.cli.test_safe_changes import set_policy
 from tests.kvstore.shared.policy.test_document import (

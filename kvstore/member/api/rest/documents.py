@@ -11,6 +11,9 @@ import msgspec
 from msgspec.structs import replace
 
 from kvstore import types as t
+from kvstore.documents.keys import completed_prefix
+from kvstore.documents.output import DOCUMENT_BYTES_MAX
+from kvstore.documents.type_markers import marker_of
 from kvstore.errors import Code, KvError
 from kvstore.member.api.await_reply import Waiter, response_to
 from kvstore.member.api.json.encode import SLICE_BYTES
@@ -26,9 +29,6 @@ from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.rollouts.documents import Document
 from kvstore.member.rpc.rollouts.views import SharedResult
 from kvstore.member.rpc.service import Service
-from kvstore.util.document_formats import DOCUMENT_BYTES_MAX
-from kvstore.util.schema_shape import completed_prefix
-from kvstore.util.type_markers import marker_of
 
 CACHE_BYTES_MAX: Final = 3 * DOCUMENT_BYTES_MAX
 KEEP_ALIVE_SECONDS: Final = 15.0

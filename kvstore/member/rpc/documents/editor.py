@@ -17,6 +17,13 @@ from weakref import WeakValueDictionary
 from msgspec.structs import replace
 
 from kvstore import types as t
+from kvstore.documents.editing.body import Body, parse_body
+from kvstore.documents.editing.stored import TEXT_FORMATS, document_keys, stored_text, stored_tree
+from kvstore.documents.keys import completed_prefix
+from kvstore.documents.output import FORMATS as MERGED_FORMATS
+from kvstore.documents.parsing.reader import FORMATS
+from kvstore.documents.planning.changes import validation_of
+from kvstore.documents.planning.listing import Listing
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.documents.calls import DocumentCalls
@@ -27,6 +34,12 @@ from kvstore.member.rpc.documents.errors import (
     StaleDocumentError,
 )
 from kvstore.member.rpc.documents.prefix import PrefixReader
+from kvstore.member.rpc.documents.write_plan import (
+    STATE_TAG_START,
+    WritePlan,
+    plan_write,
+    state_tag,
+)
 from kvstore.member.rpc.request_size import ENVELOPE_BYTES, too_large, txn_bytes
 from kvstore.member.rpc.rollouts.access import SystemAccess
 from kvstore.member.rpc.rollouts.documents import Documents
@@ -34,16 +47,8 @@ from kvstore.member.rpc.waiter import call_async
 from kvstore.shared.policy.checker import checks_values
 from kvstore.shared.policy.workers import Workers
 from kvstore.store.auth.identity import Identity
-from kvstore.tools.common.quoting import escape_bytes, some_of
-from kvstore.tools.documents.body import Body, parse_body
-from kvstore.tools.documents.stored import TEXT_FORMATS, document_keys, stored_text, stored_tree
-from kvstore.tools.documents.write_plan import STATE_TAG_START, WritePlan, plan_write, state_tag
-from kvstore.tools.gitops.apply_plan import validation_of
-from kvstore.tools.gitops.formats.reader import FORMATS
-from kvstore.tools.gitops.past import Listing
-from kvstore.tools.gitops.plan import Plan, RolloutInProgressError
-from kvstore.util.document_formats import FORMATS as MERGED_FORMATS
-from kvstore.util.schema_shape import completed_prefix
+from kvstore.tools.common.plan import Plan, RolloutInProgressError
+from kvstore.util.quoting import escape_bytes, some_of
 
 PENDING_MAX: Final = 256
 RUNNING_MAX: Final = 8

@@ -7,6 +7,10 @@ from functools import partial
 from typing import Any, Final, TypeVar
 
 from kvstore import types as t
+from kvstore.documents.editing.body import too_large
+from kvstore.documents.output import DOCUMENT_BYTES_MAX
+from kvstore.documents.planning.changes import PlannedChange
+from kvstore.documents.planning.listing import Listing
 from kvstore.errors import Code, KvError
 from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.documents.calls import DocumentCalls
@@ -16,11 +20,7 @@ from kvstore.shared.policy.workers import Workers
 from kvstore.tools.common.consequences import KeyChanges, Reader, warnings_for
 from kvstore.tools.common.policies import Policies
 from kvstore.tools.common.rollouts import PrefixActivity
-from kvstore.tools.documents.body import too_large
-from kvstore.tools.gitops.apply_plan import PlannedChange
-from kvstore.tools.gitops.past import Listing
 from kvstore.types.rows import Row
-from kvstore.util.document_formats import DOCUMENT_BYTES_MAX
 
 T = TypeVar("T")
 

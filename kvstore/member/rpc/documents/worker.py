@@ -4,12 +4,12 @@ import sys
 from collections.abc import Callable, Hashable
 from typing import TypeVar
 
+from kvstore.documents.editing.stored import ShapeError
+from kvstore.documents.parsing.nested import FormatError
 from kvstore.errors import ConfigError, KvError
 from kvstore.member.rpc.documents.errors import DocumentConflictError, InvalidBodyError
 from kvstore.shared.policy.time_limit import SLICE_SECONDS, TimeLimit
 from kvstore.shared.policy.workers import Workers
-from kvstore.tools.documents.stored import ShapeError
-from kvstore.tools.gitops.formats.nested import FormatError
 
 T = TypeVar("T")
 

@@ -8,6 +8,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from kvstore import types as t
+from kvstore.documents.type_markers import counted_keys
 from kvstore.errors import Code, ErrorKind, KvError, UnknownOutcomeError
 from kvstore.member.rpc.authorization import STALE, AuthorContext
 from kvstore.member.rpc.batches import checked_hints, operations_max
@@ -40,7 +41,6 @@ from kvstore.store.auth.authorize import authorize
 from kvstore.store.auth.identity import SYSTEM, Identity, delegated
 from kvstore.store.commands import Kind
 from kvstore.store.mvcc.validation import check_txn, request_cost
-from kvstore.util.type_markers import counted_keys
 
 ATTEMPTS_MAX: Final = 8
 """How often to read the record again after a concurrent update."""

@@ -7,6 +7,7 @@ from typing import NamedTuple
 import msgspec
 
 from kvstore import types as t
+from kvstore.documents.layers import Layer
 from kvstore.errors import Code, KvError
 from kvstore.member.rpc.rollouts.access import SystemAccess
 from kvstore.member.rpc.rollouts.views import SharedResult
@@ -20,7 +21,6 @@ from kvstore.shared.policy.document import (
     build_document,
 )
 from kvstore.shared.policy.time_limit import TimeLimit, TimeLimitExceeded
-from kvstore.util.layered_document import Layer
 
 
 class Document(NamedTuple):

@@ -6,16 +6,16 @@ from functools import partial
 from typing import Final, NamedTuple, TypeAlias
 
 from kvstore import types as t
+from kvstore.documents.hints import Hint
+from kvstore.documents.keys import is_lock_key
+from kvstore.documents.type_markers import DOTTED, TypeMarker, marker_keys
 from kvstore.errors import ErrorKind
 from kvstore.member.rpc.rollout_records import ROLLOUTS, StoredRollout, encode, overlaps, ranges_of
 from kvstore.member.rpc.rollouts.access import SystemAccess
 from kvstore.shared.policy.checker import checks_values
-from kvstore.shared.policy.scope import is_lock_key
 from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.store.watch.hub import WatchHub
-from kvstore.util.hints import Hint
 from kvstore.util.time_slicing import Budget, Sliced
-from kvstore.util.type_markers import DOTTED, TypeMarker, marker_keys
 
 TAKE_BYTES_MAX: Final = 1024 * 1024
 TAKES_MAX: Final = 8

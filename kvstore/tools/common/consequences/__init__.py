@@ -15,7 +15,7 @@ from kvstore import types as t
 from kvstore.tools.common.consequences.changes import Delete, KeyChanges, Put
 from kvstore.tools.common.consequences.keys import key_warnings, lease_warnings
 from kvstore.tools.common.consequences.reader import Reader
-from kvstore.tools.common.quoting import escape_text
+from kvstore.util.quoting import escape_text
 
 __all__ = ["Action", "Delete", "KeyChanges", "Put", "Reader", "summary_of", "warnings_for"]
 

@@ -12,7 +12,7 @@ from kvstore.tools.common.consequences import holders
 from kvstore.tools.common.consequences.holders import Holder
 from kvstore.tools.common.consequences.reader import Reader, checked
 from kvstore.tools.common.permissions import ROOT, describe_range
-from kvstore.tools.common.quoting import escape_bytes, some_of
+from kvstore.util.quoting import escape_bytes, some_of
 
 _KINDS: Final = {"read": t.PermissionType.READ, "write": t.PermissionType.WRITE}
 _MISSING: Final = (ErrorKind.USER_NOT_FOUND, ErrorKind.ROLE_NOT_FOUND)

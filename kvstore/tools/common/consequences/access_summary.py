@@ -9,7 +9,7 @@ from kvstore.errors import ErrorKind
 from kvstore.tools.common.consequences import holders
 from kvstore.tools.common.consequences.reader import Reader
 from kvstore.tools.common.permissions import ROOT, describe_range
-from kvstore.tools.common.quoting import escape_text
+from kvstore.util.quoting import escape_text
 
 
 def access_summary(reader: Reader, action: object) -> list[str]:

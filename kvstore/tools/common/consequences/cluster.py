@@ -7,7 +7,7 @@ from typing import Final
 
 from kvstore import types as t
 from kvstore.tools.common.consequences.reader import Reader, checked
-from kvstore.tools.common.quoting import counted
+from kvstore.util.quoting import counted
 
 CERTIFICATE_STAYS_VALID: Final = (
     "the member's peer certificate stays valid, and lets its holder read and change all data, "

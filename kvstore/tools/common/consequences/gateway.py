@@ -19,7 +19,7 @@ from kvstore.gateway.routing.exposure import exposure_warnings
 from kvstore.gateway.routing.table import RoutingTable
 from kvstore.tools.common.consequences.changes import KeyChanges
 from kvstore.tools.common.consequences.reader import Reader, checked
-from kvstore.tools.common.quoting import counted, escape_bytes, escape_text, some_of
+from kvstore.util.quoting import counted, escape_bytes, escape_text, some_of
 
 D = TypeVar("D")
 _Credential: TypeAlias = tuple[str, object]

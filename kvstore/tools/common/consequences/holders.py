@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 from kvstore import types as t
 from kvstore.tools.common.consequences.reader import Reader
-from kvstore.tools.common.quoting import escape_text
+from kvstore.util.quoting import escape_text
 
 
 class Holder(NamedTuple):

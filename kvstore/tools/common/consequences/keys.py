@@ -8,12 +8,12 @@ from collections.abc import Iterator
 from typing import Final
 
 from kvstore import types as t
-from kvstore.shared.policy.scope import is_lock_key
+from kvstore.documents.keys import is_lock_key
 from kvstore.tools.common.consequences.changes import KeyChanges
 from kvstore.tools.common.consequences.reader import Reader, checked
 from kvstore.tools.common.permissions import BATCH_MAX
 from kvstore.tools.common.policies import Policies
-from kvstore.tools.common.quoting import counted, escape_bytes, escape_text, some_of
+from kvstore.util.quoting import counted, escape_bytes, escape_text, some_of
 
 _GATEWAY: Final = b"gateway/"
 _SERVICES: Final = b"services/"

@@ -9,9 +9,9 @@ from kvstore import types as t
 from kvstore.client import UnreachableError, prefix_end
 from kvstore.client.lowlevel import is_unknown_call, run
 from kvstore.errors import Code, ErrorKind, KvError
-from kvstore.tools.common.quoting import escape_text
 from kvstore.types.calls import CALLS
 from kvstore.types.rows import Row
+from kvstore.util.quoting import escape_text
 
 if TYPE_CHECKING:
     from kvstore.client.lowlevel import Transport

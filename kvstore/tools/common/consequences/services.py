@@ -16,9 +16,9 @@ from kvstore.gateway.discovery.instances import (
 from kvstore.tools.common.consequences.changes import KeyChanges
 from kvstore.tools.common.consequences.gateway import routing_table
 from kvstore.tools.common.consequences.reader import Reader, checked
-from kvstore.tools.common.quoting import escape_bytes, escape_text
 from kvstore.types import LookupRequest, LookupResponse
 from kvstore.types.service_health import FAILING
+from kvstore.util.quoting import escape_bytes, escape_text
 
 
 def instance_warnings(reader: Reader, changes: KeyChanges) -> Iterator[str]:

@@ -21,9 +21,9 @@ from hypothesis import strategies as st
 from kvstore.client.recipes.config_feed import ConfigView
 from kvstore.client.settings.layers import layer_prefix
 from kvstore.client.settings.model import Model
+from kvstore.documents.parsing.reader import read_file
 from kvstore.shared.policy.time_limit import TimeLimit
 from kvstore.shared.policy.validator import PolicyValidator
-from kvstore.tools.gitops.formats.reader import read_file
 from kvstore.types import Policy, Violation
 
 

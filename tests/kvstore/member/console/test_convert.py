@@ -9,11 +9,11 @@ from unittest.mock import Mock
 
 import pytest
 
+from kvstore.documents.parsing.key_file import Document, write_document
 from kvstore.errors import Code, KvError
 from kvstore.member.api.response import HttpStatusError
 from kvstore.member.console import convert
 from kvstore.member.console.convert import PENDING_MAX, Converter
-from kvstore.tools.gitops.yaml_file import Document, write_document
 
 
 def test_parse_and_render_round_trip():

@@ -10,9 +10,9 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from kvstore import types as t
+from kvstore.documents.planning.safeguards import beyond_prefix
 from kvstore.errors import ConfigError
 from kvstore.member.console import planning
-from kvstore.tools.gitops.safeguards import beyond_prefix
 
 
 class PagedStore:

@@ -18,14 +18,14 @@ from hypothesis import strategies as st
 
 from kvstore.client.recipes.config_feed import ConfigView
 from kvstore.client.settings.model import Model
+from kvstore.documents import output
+from kvstore.documents.layers import Layer
+from kvstore.documents.output import FORMATS, encode_document
+from kvstore.documents.values import parse_document
 from kvstore.shared.policy.document import InvalidDocument, build_document
 from kvstore.shared.policy.time_limit import TimeLimit, TimeLimitExceeded
 from kvstore.shared.policy.validator import PolicyValidator
 from kvstore.types import Policy
-from kvstore.util import document_formats
-from kvstore.util.document_formats import FORMATS, encode_document
-from kvstore.util.layered_document import Layer
-from kvstore.util.values import parse_document
 
 
 class Db(msgspec.Struct):
@@ -215,7 +215,7 @@ def test_inherited_value_must_fit_the_schema_unless_it_is_overridden() -> None:
 
 
 def test_size_and_time_are_limited(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(document_formats, "DOCUMENT_BYTES_MAX", 10)
+    monkeypatch.setattr(output, "DOCUMENT_BYTES_MAX", 10)
     assert len(encode_document({"a": "x"}, "json")) == 10
     with pytest.raises(ValueError, match="larger than"):
         encode_document({"a": "xx"}, "json")

@@ -8,8 +8,8 @@ from typing import Annotated, Any, Literal
 import pytest
 from pydantic import BaseModel, Field
 
+from kvstore.documents.values import DEPTH_MAX
 from kvstore.shared.policy.time_limit import TimeLimit, TimeLimitExceeded
-from kvstore.util.values import DEPTH_MAX
 from tests.kvstore.shared.policy.test_validator import described, validator_of
 
 LEVELS = DEPTH_MAX // 2 - 1

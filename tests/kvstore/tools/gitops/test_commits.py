@@ -12,9 +12,10 @@ import pytest
 from hypothesis import Phase, given, seed, settings
 from hypothesis import strategies as st
 
+from kvstore.documents.planning.safeguards import protected_keys
+from kvstore.documents.planning.source import SourceKeys
 from kvstore.errors import ConfigError
-from kvstore.tools.gitops.safeguards import protected_keys
-from kvstore.tools.gitops.sources import SourceKeys, read_keys
+from kvstore.tools.gitops.sources import read_keys
 from tests.kvstore.tools.gitops.repositories import LFS, commit, git, isolate, write
 from tests.support.length import only_search
 

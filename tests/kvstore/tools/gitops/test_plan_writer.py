@@ -6,8 +6,8 @@ import pytest
 
 from kvstore.client import UnknownOutcomeError
 from kvstore.client.batch import write_batch
+from kvstore.documents.planning.changes import PlannedChange, changes_of
 from kvstore.errors import Code
-from kvstore.tools.gitops.apply_plan import PlannedChange, changes_of
 from kvstore.tools.gitops.plan_writer import ConcurrentChangeError, PlanWriter
 from kvstore.types import TxnRequest, calls
 

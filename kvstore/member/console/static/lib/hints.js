@@ -1,4 +1,4 @@
-// Hints: the type and the position that a key's version has in its document; see kvstore/util/hints.py.
+// Hints: the type and the position that a key's version has in its document; see kvstore/documents/hints.py.
 
 import { fromBase64, toBase64 } from "./bytes.js";
 import { convert, subjectOf } from "./files/document.js";

@@ -5,11 +5,11 @@ from unittest import mock
 import pytest
 
 from kvstore import types as t
+from kvstore.documents.editing.body import KEYS_BYTES_MAX, parse_body
 from kvstore.errors import KvError
 from kvstore.member.rpc.documents import prefix
 from kvstore.member.rpc.documents.editor import ATTEMPTS_MAX
 from kvstore.member.rpc.documents.prefix import CHECK_READS_MAX, PrefixReader
-from kvstore.tools.documents.body import KEYS_BYTES_MAX, parse_body
 from kvstore.types import calls
 from tests.kvstore.member.api.rest.test_document_writes import JSON, URL, shop
 from tests.support.cluster import Cluster

@@ -8,11 +8,11 @@ from unittest import mock
 import pytest
 
 from kvstore import types as t
+from kvstore.documents.editing.body import SEPARATORS_MAX
 from kvstore.member.node.membership.cluster_version import VersionNegotiator
 from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.documents import editor
 from kvstore.member.rpc.documents.prefix import PrefixReader
-from kvstore.tools.documents.body import SEPARATORS_MAX
 from tests.kvstore.member.api.rest.test_documents import PORT, put, set_schema
 from tests.kvstore.member.api.rest_client import RestClient
 from tests.kvstore.member.rpc.keyring import READ, WRITE, add_user, enable, log_in

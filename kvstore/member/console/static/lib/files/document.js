@@ -28,7 +28,7 @@ export class FileError extends Error {
   }
 }
 
-/** Return the key that a type marker describes, as a binary string, or null; see kvstore/util/type_markers.py. */
+/** Return the key that a type marker describes, as a binary string, or null; see kvstore/documents/type_markers.py. */
 export function subjectOf(key) {
   const match = key.at(-1) === 0x2f && /^(.*)\.types\/([^/]*)=(?:boolean|dotted|json|null|number|string)\/$/s.exec(nameOf(key));
   return match ? match[1] + match[2] : null;

@@ -1,0 +1,167 @@
+"""Applies a merge patch, or an edited text, to a stored document. Other leaves stay as they are."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+
+from kvstore.documents.editing.stored import Leaf, Tree, leaves_of, tree_of
+from kvstore.documents.editing.whole_values import holds_object, patched_value, unpatchable
+from kvstore.documents.hints import Hint, slashes_of
+from kvstore.documents.layers import type_warning
+from kvstore.documents.parsing.nested import DEPTH_MAX, NamePath
+from kvstore.util.quoting import escape_bytes
+
+
+def patched(stored: Tree, patch: Sequence[Leaf], is_secret: Callable[[bytes], bool]) -> list[Leaf]:
+    """Apply a JSON Merge Patch (RFC 7396), and return the resulting leaves.
+
+    Args:
+        stored: The stored document.
+        patch: The leaves of the patch.
+        is_secret: Checks a key, without the prefix.
+
+    Raises:
+        ShapeError: The patch reaches into a value that cannot be rewritten safely.
+    """
+    if isinstance(whole := stored.get(b""), Leaf) and holds_object(whole):
+        inside = [leaf for leaf in patch if not _replaces_override(stored, whole, leaf)]
+        patch = [leaf for leaf in patch if _replaces_override(stored, whole, leaf)]
+        stored = stored | {b"": patched_value(whole, tree_of(inside), is_secret)}
+    return list(leaves_of(_merged(stored, tree_of(patch), (), is_secret)))
+
+
+def _replaces_override(stored: Tree, whole: Leaf, change: Leaf) -> bool:
+    """Check whether a change sets a key that overrides part of a whole file.
+
+    Raises:
+        ShapeError: The change concerns both the file and an override.
+    """
+    node: Tree | Leaf = stored
+    for name in change.path:
+        if isinstance(node, Leaf):
+            break
+        if name not in node:
+            return False
+        node = node[name]
+    is_value = change.hint.kind != "null" and not change.is_empty_object
+    if is_value and isinstance(node, Leaf) and node.path == change.path:
+        return True
+    raise unpatchable(whole, f"another key overrides {escape_bytes(change.name)}")
+
+
+def _merged(
+    target: Tree, patch: Tree, parent: NamePath, is_secret: Callable[[bytes], bool]
+) -> Tree:
+    result = dict(target)
+    dotted = {
+        name.partition(b".")[0]
+        for name, child in target.items()
+        if isinstance(child, Leaf) and child.hint.dotted and b"." in name
+    }
+    for name, change in patch.items():
+        if not isinstance(change, Leaf) and name in dotted and name not in target:
+            # A second spelling of a properties file's keys would make the flat formats fail.
+            for leaf in leaves_of(change):
+                path = (*parent, b".".join(leaf.path[len(parent) :]))
+                hint = leaf.hint._replace(slashes=slashes_of(path), dotted=True)
+                _apply(result, path, leaf._replace(path=path, hint=hint), is_secret)
+        else:
+            _apply(result, (*parent, name), change, is_secret)
+    return result
+
+
+def _apply(
+    mapping: Tree, path: NamePath, change: Tree | Leaf, is_secret: Callable[[bytes], bool]
+) -> None:
+    name = path[-1]
+    old = mapping.get(name, {})
+    if not isinstance(change, Leaf) or change.is_empty_object:
+        if isinstance(old, Leaf) and holds_object(old):
+            mapping[name] = patched_value(old, _children(change), is_secret)
+            return
+        merged = _merged(_children(old), _children(change), path, is_secret)
+        mapping[name] = merged or Leaf(path, b"{}", Hint("json", slashes=slashes_of(path)))
+    elif change.hint.kind == "null":
+        mapping.pop(name, None)
+    elif isinstance(old, Leaf) and old.hint.dotted:
+        mapping[name] = change._replace(hint=change.hint._replace(dotted=True))
+    else:
+        mapping[name] = change
+
+
+def _children(node: Tree | Leaf) -> Tree:
+    return {} if isinstance(node, Leaf) else node
+
+
+def edited(stored: Tree, shown: Sequence[Leaf], saved: Sequence[Leaf]) -> list[Leaf]:
+    """Return the leaves after an edit as YAML or JSON.
+
+    Args:
+        stored: The stored document.
+        shown: Its text, parsed again. Values may be masked or respelled.
+        saved: The text after the edit.
+    """
+    originals = {leaf.path: leaf for leaf in leaves_of(stored)}
+    before, after = _by_owner(shown, originals), _by_owner(saved, originals)
+    result = []
+    for path, group in after.items():
+        original, first = originals.get(path), group[0]
+        if original is not None and _content(group) == _content(before[path]):
+            result.append(original._replace(line=first.line))
+        elif original is not None and first.path == path:
+            result.append(_replacing(original, first, first.hint.kind))
+        else:
+            result += group
+    return result
+
+
+def edited_properties(stored: Tree, saved: Sequence[Leaf]) -> list[Leaf]:
+    """Return the leaves after an edit as properties, which show neither types nor nesting."""
+    originals = {b".".join(leaf.path): leaf for leaf in leaves_of(stored)}
+    is_flat = not originals or any(leaf.hint.dotted for leaf in originals.values())
+    result = []
+    for leaf in saved:
+        original = originals.get(leaf.name)
+        if original is None:
+            path = leaf.path if is_flat else _nested_path(stored, leaf.name)
+            hint = Hint(leaf.hint.kind, "", slashes_of(path), is_flat and leaf.hint.dotted)
+            result.append(leaf._replace(path=path, hint=hint))
+        elif leaf.value == original.value:
+            result.append(original._replace(line=leaf.line))
+        else:
+            kind = "" if type_warning(original.hint.kind, leaf.value) else original.hint.kind
+            result.append(_replacing(original, leaf, kind or leaf.hint.kind))
+    return list(leaves_of(tree_of(result)))
+
+
+def _by_owner(
+    leaves: Sequence[Leaf], originals: dict[NamePath, Leaf]
+) -> dict[NamePath, list[Leaf]]:
+    """Group the leaves that are members of one stored value, which is then an object."""
+    groups: dict[NamePath, list[Leaf]] = {}
+    for leaf in leaves:
+        parents = (leaf.path[:depth] for depth in range(1, len(leaf.path)))
+        owner = next((path for path in parents if path in originals), leaf.path)
+        groups.setdefault(owner, []).append(leaf)
+    return groups
+
+
+def _content(leaves: Sequence[Leaf]) -> list[tuple[NamePath, bytes, str]]:
+    return [(leaf.path, leaf.value, leaf.hint.kind) for leaf in leaves]
+
+
+def _replacing(original: Leaf, new: Leaf, kind: str) -> Leaf:
+    if kind == "string" and not original.hint.kind:
+        # The text shows an untyped value in quotes, which must not end its inheriting a type, or
+        # being expanded as a file.
+        kind = ""
+    return Leaf(original.path, new.value, original.hint._replace(kind=kind), new.line)
+
+
+def _nested_path(tree: Tree, name: bytes) -> NamePath:
+    """Split a new property's name at its dots, except those in the names of stored mappings."""
+    parts = name.split(b".", DEPTH_MAX)
+    for end in range(len(parts) - 1, 0, -1):
+        if children := _children(tree.get(head := b".".join(parts[:end]), {})):
+            return (head, *_nested_path(children, name[len(head) + 1 :]))
+    return (name,) if parts[0] in tree else tuple(parts)

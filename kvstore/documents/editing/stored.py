@@ -1,0 +1,170 @@
+"""The stored keys of a prefix as a tree, and as text for an editor.
+
+Unlike the merged document, the text is lossless: ``1.10`` keeps its digits, a key such as
+``app.yaml`` is not expanded, and no schema applies.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from typing import Any, Final, NamedTuple, TypeAlias
+
+import msgspec
+
+from kvstore.documents.hints import NO_HINT, Hint, in_document_order
+from kvstore.documents.keys import is_folder_marker, is_lock_key
+from kvstore.documents.layers import typed_value
+from kvstore.documents.output import encode_document
+from kvstore.documents.parsing.nested import (
+    DEPTH_MAX,
+    FormatError,
+    NamePath,
+    Node,
+    Table,
+    unquoted,
+)
+from kvstore.documents.parsing.reader import parse_file
+from kvstore.documents.planning.hint_plan import stored_hints
+from kvstore.documents.planning.listing import KeyPolicies, Listing
+from kvstore.documents.type_markers import marker_of
+from kvstore.types import MASK
+from kvstore.util.quoting import escape_bytes
+
+TEXT_FORMATS: Final = ("yaml", "json", "properties")
+
+
+class ShapeError(Exception):
+    """Some keys do not form one document. The message never quotes a value."""
+
+
+class Leaf(NamedTuple):
+    """One key of a document. ``line`` is its line in a request's body, or 0."""
+
+    path: NamePath
+    value: bytes
+    hint: Hint
+    line: int = 0
+
+    @property
+    def name(self) -> bytes:
+        """The key, without the prefix."""
+        return b"/".join(self.path)
+
+    @property
+    def is_empty_object(self) -> bool:
+        """Whether this is ``{}``, which a patch merges like any other object."""
+        return (self.hint.kind, self.value) == ("json", b"{}")
+
+
+Tree: TypeAlias = "dict[bytes, Tree | Leaf]"
+
+
+def document_keys(prefix: bytes, listing: Listing) -> Listing:
+    """Omit locks and Consul's folders, which an edit neither shows nor deletes."""
+    items = {
+        key: item
+        for key, item in listing.items.items()
+        if key in listing.hints
+        or marker_of(key, item.value)
+        or not (is_lock_key(key, item.lease) or is_folder_marker(key[len(prefix) :], item.value))
+    }
+    return listing._replace(items=items)
+
+
+def stored_tree(prefix: bytes, listing: Listing) -> Tree:
+    """Return the result of ``document_keys`` as a tree. Raises ``ShapeError`` if it is none."""
+    hints = stored_hints(listing)
+    leaves = []
+    for key in in_document_order(listing.items, hints):
+        value, hint = listing.items[key].value, hints.get(key, NO_HINT)
+        if not marker_of(key, value):
+            leaves.append(Leaf(tuple(hint.names(key[len(prefix) :])) or (b"",), value, hint))
+    return tree_of(leaves)
+
+
+def tree_of(leaves: Iterable[Leaf]) -> Tree:
+    """Nest leaves by their paths. Raises ``ShapeError`` if one is below another."""
+    root: Tree = {}
+    for leaf in leaves:
+        if len(leaf.path) > DEPTH_MAX:
+            raise ShapeError(f"{escape_bytes(leaf.name)} has more than {DEPTH_MAX} levels")
+        parent = root
+        for name in leaf.path[:-1]:
+            child = parent.setdefault(name, {})
+            if isinstance(child, Leaf):
+                raise _nested(child)
+            parent = child
+        if parent.setdefault(leaf.path[-1], leaf) is not leaf:
+            raise _nested(leaf)
+    return root
+
+
+def leaves_of(tree: Tree) -> Iterator[Leaf]:
+    """Yield the leaves in the document's order."""
+    for child in tree.values():
+        yield from [child] if isinstance(child, Leaf) else leaves_of(child)
+
+
+def stored_text(prefix: bytes, tree: Tree, policies: KeyPolicies, text_format: str) -> bytes:
+    """Return a tree in one of ``TEXT_FORMATS``, with its secrets masked.
+
+    Raises:
+        ShapeError: The format cannot represent it.
+    """
+
+    def convert(node: Tree | Leaf) -> Any:
+        if not isinstance(node, Leaf):
+            return {name.decode(): convert(child) for name, child in node.items()}
+        if policies.is_secret(prefix + node.name):
+            return MASK.decode()
+        try:
+            text = node.value.decode()
+        except UnicodeDecodeError:
+            key = escape_bytes(prefix + node.name)
+            raise ShapeError(f"{key} is binary; use a longer prefix, or 'kvstore export'") from None
+        return text if text_format == "properties" else typed(text, node.hint.kind)
+
+    if text_format == "properties":
+        _check_distinct_properties(tree)
+    try:
+        body = encode_document(convert(tree), text_format)
+    except UnicodeDecodeError:
+        raise ShapeError("a key is not UTF-8 text; rename it, or use 'kvstore export'") from None
+    except ValueError as error:
+        raise ShapeError(str(error)) from None
+    return msgspec.json.format(body) + b"\n" if text_format == "json" else body
+
+
+def _check_distinct_properties(tree: Tree) -> None:
+    """Reject two keys that would share a line, because saving it would delete one of them."""
+    owners: dict[bytes, Leaf] = {}
+    for leaf in leaves_of(tree):
+        if (other := owners.setdefault(b".".join(leaf.path), leaf)) is not leaf:
+            names = f"{escape_bytes(other.name)} and {escape_bytes(leaf.name)}"
+            raise ShapeError(f"{names} are the same property; delete one, or use YAML or JSON")
+
+
+def _nested(leaf: Leaf) -> ShapeError:
+    return ShapeError(f"{escape_bytes(leaf.name)} has both a value and keys below it; delete one")
+
+
+def typed(text: str, kind: str) -> Any:
+    """Read text as its type, keeping the digits of numbers. Text that does not fit is a string."""
+    try:
+        value = typed_value(text, kind or "string")
+    except ValueError:
+        return text
+    if kind == "json":
+        with suppress(FormatError):
+            return with_digits(parse_file(text.encode(), "json", lambda _: None))
+    return msgspec.Raw(text) if kind == "number" and unquoted(text).literal else value
+
+
+def with_digits(node: Node) -> Any:
+    """Convert a parsed file for ``encode_document``, keeping the digits of its numbers."""
+    if isinstance(node, Table):
+        return {entry.name.decode(): with_digits(entry.value) for entry in node.entries}
+    if isinstance(node, list):
+        return list(map(with_digits, node))
+    return msgspec.Raw(node.literal) if node.literal else node.text.decode()

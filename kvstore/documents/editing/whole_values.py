@@ -1,0 +1,107 @@
+"""Patches an object that is stored as one JSON or YAML value, such as the key ``app.yaml``.
+
+The object stays in its key and its format, because other programs read that key as a file.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any, Final
+
+import msgspec
+
+from kvstore.documents.editing.stored import Leaf, ShapeError, Tree, leaves_of, typed, with_digits
+from kvstore.documents.layers import EXTENSIONS
+from kvstore.documents.output import encode_document
+from kvstore.documents.parsing.nested import FormatError
+from kvstore.documents.parsing.reader import parse_file
+from kvstore.documents.parsing.round_trip import caveats_of
+from kvstore.documents.values import parse_document
+from kvstore.util.quoting import escape_bytes
+
+_COMMENT: Final = re.compile(rb"(?:\A(?:\xef\xbb\xbf)?|\s)#")
+"""It also matches inside a string, where it only rejects a patch that was safe."""
+
+
+def holds_object(leaf: Leaf) -> bool:
+    """Check whether a value may be read as an object. Raises ``ShapeError`` for a broken file."""
+    if leaf.hint.kind == "string":
+        return False
+    try:
+        document = parse_document(leaf.value.decode())
+    except ValueError:
+        if _is_file(leaf):
+            raise unpatchable(leaf, "it is not one valid JSON or YAML document") from None
+        return False
+    return isinstance(document, dict) and (bool(document) or _is_file(leaf))
+
+
+def patched_value(leaf: Leaf, patch: Tree, is_secret: Callable[[bytes], bool]) -> Leaf:
+    """Merge a patch into a value for which ``holds_object`` is true.
+
+    Raises:
+        ShapeError: Rewriting the value would lose part of it, or expose a secret.
+    """
+    for change in leaves_of(patch):
+        if change.hint.kind != "null" and is_secret(change.name) and not is_secret(leaf.name):
+            raise unpatchable(leaf, f"it would expose the secret {escape_bytes(change.name)}")
+        leaf = leaf._replace(line=leaf.line or change.line)
+    text_format = _format_of(leaf.value)
+    try:
+        root = parse_file(leaf.value, text_format, lambda _: None)
+        before = with_digits(root)
+        after = _merged(before, patch)
+        if after == before:
+            return leaf
+        value = encode_document(after, text_format)
+        parse_document(value.decode())
+    except (FormatError, ValueError) as error:
+        raise unpatchable(leaf, str(error)) from None
+    if text_format == "json":
+        value = msgspec.json.format(value, indent=2 if b"\n" in leaf.value.strip() else 0)
+        value += b"\n" if leaf.value.endswith(b"\n") else b""
+    elif _COMMENT.search(leaf.value):
+        raise unpatchable(leaf, "its comments would be lost")
+    elif any(caveats_of(root)):
+        raise unpatchable(leaf, "YAML parsers disagree on some of its text, such as no or 010")
+    hint = leaf.hint if _is_file(leaf) else leaf.hint._replace(kind="json")
+    return leaf._replace(value=value, hint=hint)
+
+
+def unpatchable(leaf: Leaf, reason: str) -> ShapeError:
+    """Return the error for a value that cannot be changed in part."""
+    subject = escape_bytes(leaf.name) or "the key that equals the prefix"
+    return ShapeError(
+        f"a patch cannot rewrite {subject}: {reason}; write the key directly, or replace the "
+        "document with PUT"
+    )
+
+
+def _is_file(leaf: Leaf) -> bool:
+    """Check whether documents expand a value because of its name."""
+    name = leaf.name.decode(errors="replace").lower()
+    return not leaf.hint.kind and (not name or name.endswith(EXTENSIONS))
+
+
+def _format_of(value: bytes) -> str:
+    with suppress(msgspec.DecodeError):
+        msgspec.json.decode(value.removeprefix(b"\xef\xbb\xbf"), type=msgspec.Raw)
+        return "json"
+    return "yaml"
+
+
+def _merged(target: Any, patch: Tree) -> dict[str, Any]:
+    result = dict(target) if isinstance(target, dict) else {}
+    for key, change in patch.items():
+        name = key.decode()
+        if not isinstance(change, Leaf):
+            result[name] = _merged(result.get(name), change)
+        elif change.is_empty_object:
+            result[name] = _merged(result.get(name), {})
+        elif change.hint.kind == "null":
+            result.pop(name, None)
+        else:
+            result[name] = typed(change.value.decode(), change.hint.kind)
+    return result

@@ -1,0 +1,210 @@
+"""Encoders for a configuration document: JSON, YAML, Java properties and variables."""
+
+import re
+from collections.abc import Callable, Iterator, Mapping
+from functools import partial
+from typing import Any, Final, TypeAlias
+
+import msgspec
+
+from kvstore.documents.variable_names import is_protected, is_variable_name, variable_name
+
+DOCUMENT_BYTES_MAX: Final = 16 * 1024 * 1024
+
+_Path: TypeAlias = tuple[str | int, ...]
+_Tick: TypeAlias = Callable[[], None]
+
+_YAML_KEY_CHARACTERS_MAX: Final = 1000
+"""A key without ``?`` must end within 1,024 characters (YAML 1.2.2 §7.4.2)."""
+_YAML_PLAIN_KEY: Final = re.compile(
+    r"(?!(?i:y|n|yes|no|on|off|true|false|null|e[-0-9]+)\Z)[A-Za-z][A-Za-z0-9_-]*"
+)
+_YAML_ESCAPED: Final = re.compile("[\x7f-\x9f\u2028\u2029\ufeff\ufffe-\U0010ffff]")
+"""Characters that JSON leaves as they are, but YAML parsers reject or read as line breaks."""
+_SINGLE_QUOTE_ESCAPE: Final = re.compile(r"'|\\(?:\\|\Z)")
+_DOTENV_UNQUOTED: Final = re.compile(r"(?![\s\ufeff'\"`])[^#\n\u2028\u2029]*(?<![\s\ufeff])")
+_DOUBLE_QUOTE_SPECIAL: Final = re.compile(r'[\\"$`]')
+
+
+def encode_document(document: Mapping[str, Any], name: str, tick: _Tick = lambda: None) -> bytes:
+    """Encode an object in one of ``FORMATS``.
+
+    Args:
+        document: JSON-compatible values.
+        name: The format.
+        tick: Called for each step of the work. It may raise to stop the encoder.
+
+    Raises:
+        ValueError: The format cannot represent the document. The message quotes no value.
+    """
+    body = bytearray()
+    try:
+        for text in FORMATS[name](document, tick):
+            tick()
+            body += text.encode()
+            _check_size(len(body))
+    except UnicodeEncodeError:
+        raise ValueError("a JSON or YAML value escapes half of a surrogate pair") from None
+    return bytes(body)
+
+
+def variable_values(document: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
+    """Yield the relative key and the text of each variable that the format ``env`` has."""
+    for path, value in _leaves(document, (), lambda: None, in_lists=False):
+        yield "/".join(map(str, path)), _text(value)
+
+
+def _check_size(size: int) -> None:
+    if size > DOCUMENT_BYTES_MAX:
+        raise ValueError(f"it is larger than {DOCUMENT_BYTES_MAX >> 20} MiB; use longer prefixes")
+
+
+def _literal(value: object) -> str:
+    return msgspec.json.encode(value).decode()
+
+
+def _json_parts(value: Any) -> Iterator[str]:
+    """Encode in small steps, because YAML aliases can expand far beyond the size limit."""
+    if isinstance(value, dict) and value:
+        for position, (name, child) in enumerate(value.items()):
+            yield f"{',' if position else '{'}{_literal(name)}:"
+            yield from _json_parts(child)
+        yield "}"
+    elif isinstance(value, list) and value:
+        for position, child in enumerate(value):
+            yield "," if position else "["
+            yield from _json_parts(child)
+        yield "]"
+    else:
+        yield _literal(value)
+
+
+def _json(document: Any, _: _Tick) -> Iterator[str]:
+    yield from _json_parts(document)
+    yield "\n"
+
+
+def _yaml(document: Any, _: _Tick) -> Iterator[str]:
+    return _yaml_block(document, "") if document else iter(["{}\n"])
+
+
+def _yaml_block(value: Any, indent: str) -> Iterator[str]:
+    for name, child in value.items() if isinstance(value, dict) else enumerate(value):
+        start = f"{indent}-" if isinstance(name, int) else _yaml_key(name, indent)
+        if child and isinstance(child, dict | list):
+            yield f"{start}\n"
+            yield from _yaml_block(child, f"{indent}  ")
+        else:
+            yield f"{start} {_yaml_scalar(child)}\n"
+
+
+def _yaml_key(name: str, indent: str) -> str:
+    key = name if _YAML_PLAIN_KEY.fullmatch(name) else _yaml_scalar(name)
+    is_long = len(key.encode()) > _YAML_KEY_CHARACTERS_MAX
+    return f"{indent}? {key}\n{indent}:" if is_long else f"{indent}{key}:"
+
+
+def _yaml_scalar(value: object) -> str:
+    """Write a value so that YAML 1.1 and 1.2 agree on it."""
+    if isinstance(value, float):
+        # YAML 1.1 requires a dot, and a sign in the exponent.
+        text = repr(value)
+        return text if "." in text else text.replace("e", ".0e")
+    return _YAML_ESCAPED.sub(lambda match: f"\\U{ord(match[0]):08x}", _literal(value))
+
+
+def _leaves(value: Any, path: _Path, tick: _Tick, *, in_lists: bool) -> Iterator[tuple[_Path, Any]]:
+    tick()
+    if isinstance(value, dict) or (in_lists and value and isinstance(value, list)):
+        for step, child in value.items() if isinstance(value, dict) else enumerate(value):
+            yield from _leaves(child, (*path, step), tick, in_lists=in_lists)
+    else:
+        yield path, value
+
+
+def _text(value: object) -> str:
+    return value if isinstance(value, str) else "" if value is None else _literal(value)
+
+
+def _shown(path: _Path) -> str:
+    return repr("/".join(map(str, path))[:200])
+
+
+def _claim(paths: dict[str, _Path], name: str, path: _Path) -> None:
+    if (other := paths.setdefault(name, path)) != path:
+        raise ValueError(
+            f"{_shown(other)} and {_shown(path)} both set {name[:200]!r}; rename or delete one"
+        )
+
+
+def _properties(document: Any, tick: _Tick) -> Iterator[str]:
+    # Imported here because it loads an XML parser.
+    import javaproperties
+
+    paths: dict[str, _Path] = {}
+    written: dict[str, str] = {}
+    for path, value in _leaves(document, (), tick, in_lists=True):
+        name = "".join(f"[{step}]" if isinstance(step, int) else f".{step}" for step in path)[1:]
+        text = "" if value == [] else _text(value)
+        # Spring accepts a file that has both a.b and a nested b. Equal values are not ambiguous.
+        if written.get(name) != text:
+            _claim(paths, name, path)
+            written[name] = text
+            yield javaproperties.join_key_value(name, text) + "\n"
+
+
+def _env(quote: Callable[[str], str | None], document: Any, tick: _Tick) -> Iterator[str]:
+    paths: dict[str, _Path] = {}
+    for path, value in _leaves(document, (), tick, in_lists=False):
+        name = variable_name("_".join(map(str, path)).encode()).decode()
+        if not is_variable_name(name):
+            raise ValueError(
+                f"{_shown(path)} is not a valid variable name, which must be ASCII and cannot "
+                "start with a digit; rename the key"
+            )
+        if is_protected(name):
+            raise ValueError(
+                f"{_shown(path)} would set the protected variable {name[:200]}; rename the key, "
+                "or use 'kvstore run --allow'"
+            )
+        _claim(paths, name, path)
+        is_list = isinstance(value, list)
+        text = encode_document(value, "json", tick).decode()[:-1] if is_list else _text(value)
+        if "\0" in text:
+            raise ValueError(
+                f"{_shown(path)} contains a NUL byte, which a variable cannot hold; "
+                "encode the value, or use another format"
+            )
+        if (word := quote(text)) is None:
+            raise ValueError(
+                f"{_shown(path)} has a carriage return, or a mix of quotes and backslashes, that "
+                "dotenv parsers read differently; use the format json, or 'kvstore run'"
+            )
+        yield f"{name}={word}\n"
+
+
+def _shell_quoted(text: str) -> str:
+    """Quote as one word for a POSIX shell."""
+    if not _SINGLE_QUOTE_ESCAPE.search(text):
+        return f"'{text}'"
+    return '"' + _DOUBLE_QUOTE_SPECIAL.sub(lambda match: "\\" + match[0], text) + '"'
+
+
+def _dotenv_quoted(text: str) -> str | None:
+    """Quote without escapes, which Node.js keeps and python-dotenv decodes, if that is possible."""
+    if "\r" in text:
+        return None
+    if not _SINGLE_QUOTE_ESCAPE.search(text):
+        return f"'{text}'"
+    if '"' not in text and "\\" not in text:
+        return f'"{text}"'
+    return text if _DOTENV_UNQUOTED.fullmatch(text) else None
+
+
+FORMATS: Final[Mapping[str, Callable[[Any, _Tick], Iterator[str]]]] = {
+    "json": _json,
+    "yaml": _yaml,
+    "properties": _properties,
+    "env": partial(_env, _shell_quoted),
+    "dotenv": partial(_env, _dotenv_quoted),
+}

@@ -1,0 +1,105 @@
+"""Converts a YAML document to the tree from which nested keys are made."""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+from kvstore.documents.parsing.key_file import scalar_bytes
+from kvstore.documents.parsing.nested import (
+    NOT_FINITE,
+    Entry,
+    FormatError,
+    Node,
+    Scalar,
+    Table,
+    unquoted,
+)
+from kvstore.documents.parsing.profiles import FileDocument
+from kvstore.documents.values import BASED_INTEGER
+from kvstore.util import yaml_reader
+from kvstore.util.yaml_reader import TAG, YamlError
+
+_TYPED: Final = frozenset(TAG + name for name in ("int", "float", "bool", "null"))
+_UNTYPED: Final = frozenset(TAG + name for name in ("str", "binary", "timestamp", "map", "seq"))
+_BOOLEANS: Final = {"True": "true", "TRUE": "true", "False": "false", "FALSE": "false"}
+_NOT_FINITE: Final = re.compile(r"[-+]?\.(?:inf|Inf|INF)|\.(?:nan|NaN|NAN)")
+_DECIMAL: Final = re.compile(
+    r"(?:\+|(-))?(?=\.?[0-9])(0|[1-9][0-9]*)?(\.[0-9]*)?([eE][-+]?[0-9]+)?"
+)
+"""It excludes leading zeros, which are octal in YAML 1.1 and decimal in YAML 1.2."""
+_TYPED_IN_YAML_1_1: Final = re.compile(
+    r"""yes|Yes|YES|no|No|NO|on|On|ON|off|Off|OFF
+    | [0-9]{4}-[0-9]{2}-[0-9]{2} | [0-9]{4}-[0-9]{1,2}-[0-9]{1,2}[Tt\ ]+[0-9]+:[0-9]+:[0-9].*
+    | [-+]?(?:
+        0[0-9]+(?:\.[0-9]*)?(?:[eE][-+]?[0-9]+)? | 0b[01_]+ | 0x[0-9a-fA-F_]+
+        | (?=.*_)[0-9][0-9_]*(?:\.[0-9_]*(?:[eE][-+][0-9]+)?)?
+        | [1-9][0-9_]*(?::[0-5]?[0-9])+(?:\.[0-9_]*)?
+    )""",
+    re.VERBOSE,
+)
+_AMBIGUOUS: Final = (
+    "YAML parsers disagree on values such as no, on, 010, 1_000 and dates, which read back as "
+    "strings: quote them, or write true, false or a plain number"
+)
+_NEW_NUMBER: Final = "1e3 and 0o17 read back as numbers, unlike in YAML 1.1: quote or respell them"
+_TYPED_NAME: Final = "names such as 404, true and on read back as strings: quote them"
+
+
+def read_yaml(text: str) -> list[FileDocument]:
+    """Parse the YAML documents of a file, except empty ones.
+
+    Raises:
+        FormatError: The syntax is invalid.
+        YamlError: The document cannot be converted to keys.
+    """
+    try:
+        documents = yaml_reader.read_yaml(text)
+    except YamlError as error:
+        raise FormatError(f"invalid YAML: {error}", error.line) from None
+    filled = [each for each in documents if not isinstance(each, yaml_reader.Scalar) or each.text]
+    if not filled:
+        raise FormatError("the file is empty: expected 'name: value' lines")
+    return [FileDocument(_converted(each), each.line) for each in filled]
+
+
+def _converted(node: yaml_reader.Node) -> Node:
+    if node.tag not in ("", "!") and node.tag not in _TYPED | _UNTYPED:
+        raise node.error("unsupported tag: quote a value that starts with !")
+    if isinstance(node, yaml_reader.Sequence):
+        return [_converted(item) for item in node.items]
+    if isinstance(node, yaml_reader.Mapping):
+        return Table([_entry(key, value) for key, value in node.entries])
+    assert isinstance(node, yaml_reader.Scalar), "there are three kinds of node"
+    if node.tag in _TYPED or (node.is_plain and not node.tag):
+        return _typed(node)
+    return Scalar(scalar_bytes(node))
+
+
+def _typed(node: yaml_reader.Scalar) -> Scalar:
+    """Respell the nulls and numbers that only a YAML parser would understand (YAML 1.2 §10.3.2)."""
+    text = node.text
+    if node.is_null:
+        # An empty value is already null where a reader allows that, and an empty string elsewhere.
+        return Scalar(b"null" if text else b"", "null")
+    if BASED_INTEGER.fullmatch(text):
+        return unquoted(str(int(text, 0)))._replace(caveat=_NEW_NUMBER if "o" in text else "")
+    if _NOT_FINITE.fullmatch(text):
+        return Scalar(text.lower().replace(".", "").removeprefix("+").encode(), caveat=NOT_FINITE)
+    if _TYPED_IN_YAML_1_1.fullmatch(text):
+        return Scalar(text.encode(), caveat=_AMBIGUOUS)
+    if number := _DECIMAL.fullmatch(text):
+        sign, whole, fraction, exponent = number.groups("")
+        literal = f"{sign}{whole or 0}{'.0' if fraction == '.' else fraction}{exponent}"
+        is_new = exponent and not (fraction and exponent[1] in "+-")
+        return Scalar(text.encode(), literal, _NEW_NUMBER if is_new else "")
+    scalar = unquoted(text)
+    return Scalar(scalar.text, _BOOLEANS.get(text, scalar.literal))
+
+
+def _entry(key: yaml_reader.Scalar, value: yaml_reader.Node) -> Entry:
+    if key.text.startswith("\u00a0"):
+        raise key.error("indent with regular spaces, not no-break spaces")
+    name = _converted(key)
+    caveat = _TYPED_NAME if isinstance(name, Scalar) and (name.literal or name.caveat) else ""
+    return Entry(scalar_bytes(key), _converted(value), key.line, caveat)

@@ -1,0 +1,1 @@
+"""Computes the changes to keys and hints that make a prefix match a file or a folder."""

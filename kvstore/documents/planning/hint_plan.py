@@ -1,0 +1,231 @@
+"""Plans the changes to hints that accompany the changes to values (decision 18).
+
+Writing only a hint still wakes watchers and aborts rollouts. An unchanged key therefore gets its
+first hint, and loses its type marker, only along with another change or on request.
+"""
+
+from __future__ import annotations
+
+import enum
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from kvstore.documents.hints import NO_HINT, Hint, in_document_order
+from kvstore.documents.planning.changes import PlannedChange
+from kvstore.documents.planning.order_plan import is_in_order, reordered, with_new_keys
+from kvstore.documents.type_markers import DOTTED, RETYPED_MAX, folded
+from kvstore.types import FORMAT_WITH_HINTS
+from kvstore.util.quoting import escape_bytes, some_of
+
+if TYPE_CHECKING:
+    from kvstore.documents.planning.listing import KeyPolicies, Listing
+    from kvstore.documents.planning.source import SourceKeys
+
+USE_FORCE: Final = "run 'kvstore apply --force' to record them"
+NOT_PERMITTED: Final = "recording them needs write permission on more keys"
+
+
+class FirstHints(enum.Enum):
+    """When unchanged keys get the types and positions that they lack."""
+
+    NEVER = enum.auto()
+    """For a patch, which must not write the keys that it does not name."""
+    WITH_CHANGES = enum.auto()
+    """For ``apply``: a pipeline with an unchanged file must not start to write after an upgrade."""
+    IF_DIFFERENT = enum.auto()
+    """Whenever the document would otherwise differ from the source."""
+    ALWAYS = enum.auto()
+    """Even if that only replaces type markers."""
+
+
+class PlanOptions(NamedTuple):
+    """How to plan.
+
+    Attributes:
+        prune: Delete the other keys under the prefix, unless their files were skipped.
+        types: If false, record no types, and remove those of the source's keys.
+        state_format: The cluster's state format, or 0 if it has no documents, like etcd.
+        is_forbidden: Whether the user may not write a key. Its type and position are then skipped.
+    """
+
+    prune: bool = False
+    first_hints: FirstHints = FirstHints.WITH_CHANGES
+    types: bool = True
+    state_format: int = FORMAT_WITH_HINTS
+    is_forbidden: Callable[[bytes], bool] = lambda _: False
+
+
+class KeyHints(NamedTuple):
+    """The stored and the desired hints by full key, with type markers folded into both.
+
+    Attributes:
+        wanted: The hint for each of the source's keys, still with its stored rank.
+        order: The keys to which the source gives a position, in that order.
+        is_file: Whether the source is a configuration file, rather than an export.
+    """
+
+    prefix: bytes
+    stored: Mapping[bytes, Hint]
+    wanted: Mapping[bytes, Hint]
+    order: Sequence[bytes]
+    is_file: bool
+
+    @classmethod
+    def of(
+        cls,
+        source: SourceKeys,
+        listing: Listing,
+        keys: Sequence[bytes],
+        masked: Collection[bytes],
+        *,
+        types: bool,
+    ) -> KeyHints:
+        """Return the hints for some of a source's keys. Keys that it has none for keep theirs."""
+        prefix, stored = source.prefix, stored_hints(listing)
+        _, named = folded(source.values, _decoded(source.hints))
+        given = {prefix + name: hint for name, hint in named.items()}
+        wanted = {}
+        for key in keys:
+            old = stored.get(key, NO_HINT)
+            new = given.get(key, old)
+            # A mask has no type, and a marker does not record slashes.
+            kind = old.kind if source.has_types and key in masked else new.kind
+            slashes = new.slashes if key[len(prefix) :] in source.hints else old.slashes
+            wanted[key] = Hint(kind if types else "", old.rank, slashes, types and new.dotted)
+        order = in_document_order([key for key in keys if given.get(key, NO_HINT).rank], given)
+        return cls(prefix, stored, wanted, order, source.has_types)
+
+
+def stored_hints(listing: Listing) -> Mapping[bytes, Hint]:
+    """Return the hints of the listed keys, with their type markers folded in."""
+    values = {key: item.value for key, item in listing.items.items()}
+    return folded(values, _decoded(listing.hints))[1]
+
+
+def unrecorded(keys: Iterable[bytes], fix: str) -> str:
+    """Return the warning about keys whose types or positions are not written."""
+    names = some_of(list(map(escape_bytes, dict.fromkeys(keys))))
+    return f"{names}: not recording types and order, so documents may differ from the file; {fix}"
+
+
+class HintPlanner:
+    """Adds hints to the changes of values, and replaces type markers with them."""
+
+    def __init__(
+        self,
+        hints: KeyHints,
+        listing: Listing,
+        changes: Sequence[PlannedChange],
+        policies: KeyPolicies,
+        options: PlanOptions,
+    ) -> None:
+        self._hints = hints
+        self._listing = listing
+        self._changes = {change.key: change for change in changes}
+        self._policies = policies
+        self._options = options
+        self._ranks = {key: self._stored(key).rank for key in listing.items}
+        deletions = (PlannedChange(key, item, None) for key, item in listing.items.items())
+        self._markers = [change for change in deletions if change.marker]
+
+    def plan(self) -> tuple[list[PlannedChange], list[str]]:
+        """Return all changes, and warnings about the hints that are omitted."""
+        order = self._hints.order
+        targets = unmoved = self._ranked(with_new_keys(order, self._ranks))
+        if not is_in_order(order, unmoved):
+            targets = self._ranked(reordered(order, self._ranks, self._changes))
+        unwritten = [key for key in targets if key not in self._changes]
+        different = [key for key in unwritten if targets[key] != self._stored(key)]
+        missing = {key for key in different if self._is_missing(key, targets[key])}
+        has_changes = bool(self._changes) or len(missing) < len(different)
+        skipped = self._skipped(unwritten, missing, has_changes=has_changes)
+        skipped -= {key for key in different if key not in missing}
+        skipped |= set(filter(self._options.is_forbidden, unwritten))
+        warnings = list(self._warnings([key for key in different if key in skipped]))
+        if any(targets[key].rank != self._ranks[key] for key in skipped):
+            # Half of a reordering would give an order that nobody asked for.
+            targets = unmoved
+        targets = {key: hint for key, hint in targets.items() if key not in skipped}
+        changes = list(self._hinted(targets))
+        for marker in self._obsolete_markers(targets, has_changes=bool(changes)):
+            if not self._options.is_forbidden(marker.key):
+                changes.append(marker)
+            elif marker.subject in targets and self._is_retyped(marker.subject):
+                warnings.append(unrecorded([marker.subject], NOT_PERMITTED))
+        return changes, warnings
+
+    def _stored(self, key: bytes) -> Hint:
+        return self._hints.stored.get(key, NO_HINT)
+
+    def _is_retyped(self, key: bytes) -> bool:
+        return self._hints.wanted[key].kind != self._stored(key).kind
+
+    def _ranked(self, ranks: Mapping[bytes, str]) -> dict[bytes, Hint]:
+        wanted = self._hints.wanted.items()
+        return {key: hint._replace(rank=ranks.get(key, hint.rank)) for key, hint in wanted}
+
+    def _is_missing(self, key: bytes, target: Hint) -> bool:
+        """Check whether a new hint only adds what earlier versions and plain puts do not record."""
+        stored, mode = self._stored(key), self._options.first_hints
+        if target._replace(dotted=stored.dotted) == stored:
+            return mode is not FirstHints.IF_DIFFERENT
+        if mode is FirstHints.NEVER:
+            return not (self._is_retyped(key) or target.slashes != stored.slashes or stored.rank)
+        is_recorded = stored.rank or (stored.kind and self._is_retyped(key))
+        return mode is FirstHints.WITH_CHANGES and self._hints.is_file and not is_recorded
+
+    def _skipped(
+        self, unwritten: Sequence[bytes], missing: set[bytes], *, has_changes: bool
+    ) -> set[bytes]:
+        """Return the unchanged keys that do not get their first hints now."""
+        mode = self._options.first_hints
+        if mode is FirstHints.ALWAYS or (self._markers and not self._options.types):
+            return set()
+        if mode is FirstHints.NEVER or not has_changes:
+            return set(unwritten)
+        if len(missing) > RETYPED_MAX and not self._markers:
+            return set(missing)
+        # A rollout needs a canary for each key that requires one, and these may have none.
+        return set(filter(self._policies.rollout_policy, unwritten))
+
+    def _warnings(self, keys: Sequence[bytes]) -> Iterator[str]:
+        is_forbidden = self._options.is_forbidden
+        if self._options.first_hints is FirstHints.NEVER:
+            keys = list(filter(self._is_retyped, keys))
+        if forbidden := list(filter(is_forbidden, keys)):
+            yield unrecorded(forbidden, NOT_PERMITTED)
+        if deferred := [key for key in keys if not is_forbidden(key)]:
+            yield unrecorded(deferred, USE_FORCE)
+
+    def _hinted(self, targets: Mapping[bytes, Hint]) -> Iterator[PlannedChange]:
+        for key in sorted(targets.keys() | self._changes.keys()):
+            own = self._listing.hints.get(key, "")
+            old = self._stored(key).encode() if key in self._listing.items else ""
+            new = targets[key].encode() if key in targets else None
+            if change := self._changes.get(key):
+                yield change._replace(hint=None if new == own == old else new, old_hint=old)
+            elif new != own:
+                item = self._listing.items[key]
+                yield PlannedChange(key, item, item.value, new, old)
+
+    def _obsolete_markers(
+        self, targets: Collection[bytes], *, has_changes: bool
+    ) -> Iterator[PlannedChange]:
+        """Yield the deletion of each type marker on which no key depends afterward."""
+        mode, items = self._options.first_hints, self._listing.items
+        replaced = {*targets, *self._changes}
+        markers = {change.key for change in self._markers}
+        dependent = items.keys() - replaced - markers
+        tidies = has_changes and mode is not FirstHints.NEVER
+        tidies = tidies or mode is FirstHints.ALWAYS or not self._options.types
+        for change in self._markers:
+            subject = change.subject
+            if change.marker and change.marker.kind == DOTTED:
+                if tidies and not any(key.startswith(subject) for key in dependent):
+                    yield change
+            elif subject in replaced or (tidies and subject not in items):
+                yield change
+
+
+def _decoded(hints: Mapping[bytes, str]) -> dict[bytes, Hint]:
+    return {key: Hint.decode(hint) for key, hint in hints.items()}

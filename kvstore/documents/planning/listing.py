@@ -1,0 +1,58 @@
+"""The stored state that a plan is based on."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import NamedTuple, Protocol
+
+from kvstore.types import SYSTEM_PREFIX, KeyVersion, Policy, PrefixStateResponse
+
+
+class StoredValue(Protocol):
+    """One version of a key, such as the client's ``Item`` or the API's ``KeyVersion``."""
+
+    @property
+    def value(self) -> bytes:
+        """The value."""
+
+    @property
+    def revision(self) -> int:
+        """The revision at which it was written."""
+
+    @property
+    def lease(self) -> int:
+        """The ID of the attached lease, or 0."""
+
+
+class KeyPolicies(Protocol):
+    """The policies of a prefix's keys."""
+
+    @property
+    def has_secrets(self) -> bool:
+        """Whether any of the policies masks values."""
+
+    def is_secret(self, key: bytes) -> bool:
+        """Check whether the value of a key must be masked."""
+
+    def rollout_policy(self, key: bytes) -> Policy | None:
+        """Return the strictest policy that requires a rollout for a key, if any."""
+
+
+class Listing(NamedTuple):
+    """A prefix's unreserved keys and their hints at one revision, and why some may be missing."""
+
+    revision: int
+    items: Mapping[bytes, StoredValue]
+    warnings: Sequence[str] = ()
+    hints: Mapping[bytes, str] = {}
+
+    @classmethod
+    def of(cls, state: PrefixStateResponse) -> Listing:
+        """Convert a state that has the keys of all its pages."""
+        versions: dict[bytes, KeyVersion] = {
+            each.key: each.past
+            for each in state.keys
+            if each.past and not each.past.deleted and not each.key.startswith(SYSTEM_PREFIX)
+        }
+        hints = {key: version.hint for key, version in versions.items() if version.hint}
+        return cls(state.revision, versions, state.warnings, hints)

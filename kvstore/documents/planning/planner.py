@@ -1,0 +1,230 @@
+"""The planner: computes the changes that make a prefix match a source, without any I/O.
+
+The CLI, REST, the console and the Python client all plan with ``plan_changes``, so the advice in
+its messages must not assume a command line.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from itertools import accumulate
+from typing import TYPE_CHECKING, NamedTuple
+
+from kvstore.documents.file_names import printable
+from kvstore.documents.hints import NO_HINT, Hint
+from kvstore.documents.layers import type_warning
+from kvstore.documents.parsing.key_file import Document
+from kvstore.documents.parsing.nested import DEPTH_MAX
+from kvstore.documents.parsing.syntax import syntax_warnings
+from kvstore.documents.planning.changes import PlannedChange, changes_of, values_by_key
+from kvstore.documents.planning.hint_plan import HintPlanner, KeyHints, PlanOptions
+from kvstore.documents.planning.marker_plan import plan_markers
+from kvstore.documents.planning.safeguards import SPARSE, beyond_prefix, joins_words, protected_keys
+from kvstore.documents.type_markers import marker_of
+from kvstore.errors import ConfigError
+from kvstore.types import FORMAT_WITH_HINTS, MASK, SYSTEM_PREFIX
+from kvstore.util.quoting import escape_bytes, some_of
+
+if TYPE_CHECKING:
+    from kvstore.documents.planning.listing import KeyPolicies, Listing, StoredValue
+    from kvstore.documents.planning.source import SourceKeys
+
+
+class ChangeSet(NamedTuple):
+    """The planner's result.
+
+    Attributes:
+        changes: The changes to make, including those to type markers.
+        kept_keys: Keys that are not in the source but are kept.
+        is_emptying: Whether all keys would be deleted, and nothing written.
+        is_filling: Whether none of the keys that the source is responsible for exist yet.
+        notices: Skipped files, protected keys and warnings, one per line.
+        wanted: The keys for which the source has a value.
+        omitted: The source's reserved and masked keys.
+    """
+
+    changes: Sequence[PlannedChange]
+    kept_keys: Sequence[PlannedChange]
+    is_emptying: bool
+    is_filling: bool
+    notices: Sequence[str]
+    wanted: frozenset[bytes]
+    omitted: frozenset[bytes]
+
+    def manages(self, key: bytes, *, prune: bool) -> bool:
+        """Check whether the source has a value for a key under its prefix, or prunes it."""
+        return key not in self.omitted if prune else key in self.wanted
+
+
+def plan_changes(
+    source: SourceKeys, listing: Listing, policies: KeyPolicies, options: PlanOptions
+) -> ChangeSet:
+    """Compare a source with the stored keys. Masks and reserved keys are not written or pruned.
+
+    Raises:
+        ConfigError: A key is empty, or keys would be pruned because the prefix lacks its slash.
+    """
+    prune = options.prune
+    values = {name: value for name, value in source.values.items() if not marker_of(name, value)}
+    wanted = values_by_key(Document(source.prefix, values))
+    stored, scope_notices = _managed_items(source._replace(values=values), listing, prune=prune)
+    notices = [*_source_notices(source), *(f"warning: {each}" for each in listing.warnings)]
+    reserved, masked = _unwritable_keys(source, wanted, policies)
+    notices += [*scope_notices, *_omission_notices(reserved, masked, stored)]
+    omitted = frozenset({*reserved, *masked})
+    differences = [change for change in changes_of(wanted, stored) if change.key not in omitted]
+    changes = [change for change in differences if prune or change.value is not None]
+    kept_keys = [] if prune else [change for change in differences if change.value is None]
+    written = {change.key: change.value for change in changes if change.value is not None}
+
+    present = [key for key in wanted if key not in omitted or key in stored]
+    hints = KeyHints.of(source, listing, present, set(masked), types=options.types)
+    if options.state_format >= FORMAT_WITH_HINTS:
+        changes, warnings = HintPlanner(hints, listing, changes, policies, options).plan()
+    else:
+        changes, warnings = plan_markers(hints, listing, changes, policies, options)
+    warnings += _type_warnings(written, stored, hints)
+    if source.has_types:
+        warnings += _nesting_warnings(wanted, kept_keys, {**hints.stored, **hints.wanted})
+    files = {key: value for key, value in written.items() if _may_be_file(value, hints.wanted[key])}
+    notices += [f"warning: {each}" for each in (*syntax_warnings(files), *warnings)]
+    return ChangeSet(
+        changes,
+        kept_keys,
+        is_emptying=prune and len(wanted) == len(reserved) and bool(stored),
+        is_filling=not stored,
+        notices=notices,
+        wanted=frozenset(wanted.keys() - omitted),
+        omitted=omitted,
+    )
+
+
+def _may_be_file(value: bytes, hint: Hint) -> bool:
+    """Exclude a document's plain strings, such as the path in ``"./a.json": "./dist/a.json"``."""
+    return hint.kind != "string" or b"\n" in value or value.lstrip().startswith((b"{", b"["))
+
+
+def _type_warnings(
+    written: Mapping[bytes, bytes], stored: Collection[bytes], hints: KeyHints
+) -> Iterator[str]:
+    """Warn about new values that have another type than the old ones."""
+    problems: dict[str, list[str]] = {}
+    for key, value in written.items():
+        old, new = hints.stored.get(key, NO_HINT).kind, hints.wanted[key].kind or "string"
+        problem = "" if new == "string" else type_warning(new, value)
+        if not problem and key in stored and key in hints.stored and (old or "string") != new:
+            problem = f"the type changes from {old or 'string'} to {new}"
+        if problem:
+            problems.setdefault(problem, []).append(escape_bytes(key))
+    for problem, keys in problems.items():
+        yield f"{some_of(keys)}: {problem}"
+
+
+def _nesting_warnings(
+    wanted: Mapping[bytes, bytes], kept: Sequence[PlannedChange], hints: Mapping[bytes, Hint]
+) -> Iterator[str]:
+    """Warn if a kept key is above or below one of the file's plain values, or the reverse."""
+    values = {change.key: change.before.value for change in kept if change.before} | dict(wanted)
+    for key in values if kept else ():
+        folders = hints.get(key, NO_HINT).names(key)[:-1]
+        for parent in accumulate(folders[:DEPTH_MAX], lambda a, b: a + b"/" + b):
+            is_plain = not values.get(parent, b"{").startswith(b"{")
+            if is_plain and (key in wanted) != (parent in wanted):
+                names = f"{escape_bytes(key)} is below the value {escape_bytes(parent)}"
+                yield f"{names}, so /v1/config fails: delete or prune the old key"
+
+
+def _managed_items(
+    source: SourceKeys, listing: Listing, *, prune: bool
+) -> tuple[dict[bytes, StoredValue], list[str]]:
+    """Return the stored keys that the source is responsible for, and notices about the others.
+
+    ``--prune`` deletes only keys in this result.
+
+    Raises:
+        ConfigError: Pruning is unsafe, because the prefix is inferred or lacks its slash.
+    """
+    prefix = source.prefix
+    stored = {key: item for key, item in listing.items.items() if not marker_of(key, item.value)}
+    if source.is_prefix_inferred:
+        if prune:
+            raise ConfigError(
+                "an export of Consul or etcdctl does not say which prefix it covers: "
+                "omit --prune, or pass --prefix to move its keys under one"
+            )
+        stored = {key: item for key, item in stored.items() if key[len(prefix) :] in source.values}
+    names = {key[len(prefix) :] for key in stored}
+    notices = []
+    protected = protected_keys(names - source.values.keys(), source.skipped, source.ignored)
+    for name in sorted(protected):
+        del stored[prefix + name]
+        if prune:
+            notices.append(
+                f"not pruning {escape_bytes(prefix + name)}: its file is skipped or ignored"
+            )
+    suspects = [prefix + name for name in beyond_prefix(prefix, source.values, names - protected)]
+    notices += _check_prefix(source, suspects, is_new=names.isdisjoint(source.values), prune=prune)
+    for key in suspects:
+        del stored[key]
+    return stored, notices
+
+
+def _unwritable_keys(
+    source: SourceKeys, wanted: Mapping[bytes, bytes], policies: KeyPolicies
+) -> tuple[list[bytes], list[bytes]]:
+    """Return the source's reserved keys, and those whose value is only a mask."""
+    reserved = [key for key in wanted if key.startswith(SYSTEM_PREFIX)]
+    masked = [
+        key
+        for key, value in wanted.items()
+        if value == MASK and (source.has_masks or policies.is_secret(key))
+    ]
+    return reserved, masked
+
+
+def _source_notices(source: SourceKeys) -> Iterator[str]:
+    yield from (f"warning: {warning}" for warning in source.warnings)
+    for file in source.skipped:
+        if not file.is_metadata:
+            slash = "/" if file.may_be_folder and file.reason != SPARSE else ""
+            yield f"skipped {printable(file.path)}{slash} ({file.reason})"
+
+
+def _omission_notices(
+    reserved: Sequence[bytes], masked: Sequence[bytes], stored: Mapping[bytes, StoredValue]
+) -> Iterator[str]:
+    if reserved:
+        yield f"skipped the reserved keys {some_of(list(map(escape_bytes, reserved)))}"
+    if kept := [escape_bytes(key) for key in masked if key in stored]:
+        yield f"keeping the stored values of masked keys: {some_of(kept)}"
+    if missing := [escape_bytes(key) for key in masked if key not in stored]:
+        yield (
+            f"warning: not creating masked keys: {some_of(missing)}; store their real values, or "
+            "export them with 'kvstore export --reveal'"
+        )
+
+
+def _check_prefix(
+    source: SourceKeys, suspects: Sequence[bytes], *, is_new: bool, prune: bool
+) -> list[str]:
+    """Return a warning if the prefix seems to lack its slash.
+
+    Raises:
+        ConfigError: The missing slash would cause keys to be pruned.
+    """
+    prefix = escape_bytes(source.prefix)
+    problem = f"prefix '{prefix}' has no trailing slash"
+    fix = f"use the prefix '{prefix}/'"
+    if suspects:
+        names = some_of(list(map(escape_bytes, suspects)))
+        if prune:
+            raise ConfigError(
+                f"{problem}, so this would delete {names}: {fix}. If the prefix is right, "
+                "delete these keys first"
+            )
+        return [f"warning: {problem}, so it also covers {names}: {fix} unless that is intended"]
+    joined = [name for name in source.values if joins_words(source.prefix, name)]
+    if is_new and joined:
+        key = escape_bytes(source.prefix + min(joined))
+        return [f"warning: {problem}, so keys are named like {key}: {fix} unless that is intended"]
+    return []

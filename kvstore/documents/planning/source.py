@@ -1,0 +1,41 @@
+"""The keys that a prefix should have."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Mapping, Sequence
+from typing import NamedTuple
+
+from kvstore.documents.planning.baseline import Baseline
+from kvstore.documents.planning.safeguards import SkippedFile
+
+
+class SourceKeys(NamedTuple):
+    """The keys of a folder, file or commit.
+
+    Attributes:
+        prefix: Common to all keys.
+        values: By key, without the prefix.
+        skipped: The files that were not read.
+        ignored: Selects the paths that match one of Git's ignore rules.
+        warnings: Problems that did not prevent reading.
+        is_prefix_inferred: Whether the prefix is only what the keys have in common.
+        has_masks: Whether the export replaced secret values with the mask.
+        has_types: Whether it decides the types of its keys, even of those without a hint.
+        hints: The encoded hints, by key without the prefix.
+        commit: The Git commit that the keys come from, if any.
+        subject: Reads the subject of that commit; empty if the files differ from it.
+        baseline: The versions that the files were exported from, if they were.
+    """
+
+    prefix: bytes
+    values: Mapping[bytes, bytes]
+    skipped: Sequence[SkippedFile] = ()
+    ignored: Callable[[Collection[str]], Collection[str]] = lambda _: ()
+    warnings: Sequence[str] = ()
+    is_prefix_inferred: bool = False
+    has_masks: bool = False
+    has_types: bool = False
+    hints: Mapping[bytes, str] = {}
+    commit: str = ""
+    subject: Callable[[], str] = str
+    baseline: Baseline | None = None

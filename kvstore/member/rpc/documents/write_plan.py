@@ -1,0 +1,129 @@
+"""Plans a ``ConfigApplyRequest``: its changes, the conditions that guard them, and its response."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Callable, Sequence
+from typing import Final, NamedTuple
+
+from kvstore import types as t
+from kvstore.client import prefix_end
+from kvstore.documents.editing.body import Body, source_of
+from kvstore.documents.editing.request import requested_leaves
+from kvstore.documents.editing.stored import document_keys
+from kvstore.documents.hints import Hint
+from kvstore.documents.parsing.nested import FormatError
+from kvstore.documents.parsing.round_trip import EMPTY_NAME
+from kvstore.documents.planning.changes import PlannedChange, batch_of
+from kvstore.documents.planning.hint_plan import FirstHints, PlanOptions
+from kvstore.documents.planning.listing import Listing
+from kvstore.documents.planning.planner import ChangeSet, plan_changes
+from kvstore.tools.common.plan import Plan
+from kvstore.tools.common.policies import Policies
+from kvstore.tools.common.rollouts import PrefixActivity, abort_warning
+from kvstore.util.quoting import escape_bytes
+
+STATE_TAG_START: Final = "s-"
+"""Distinguishes the tag of stored keys from the hash of a merged document."""
+
+
+class WritePlan(NamedTuple):
+    """A planned request.
+
+    Attributes:
+        batch: Makes the changes, unless the keys have changed since they were read.
+        response: The response to a dry run.
+        lines: The line of each key in the request's document.
+    """
+
+    plan: Plan
+    batch: t.BatchRequest
+    response: t.ConfigApplyResponse
+    lines: dict[bytes, int]
+
+
+def plan_write(
+    request: t.ConfigApplyRequest,
+    body: Body,
+    listing: Listing,
+    policies: Policies,
+    activity: PrefixActivity,
+    is_forbidden: Callable[[bytes], bool],
+) -> WritePlan:
+    """Plan a request, given its parsed document and the state of its prefix.
+
+    Raises:
+        FormatError: The document cannot be stored.
+        ShapeError: The stored keys cannot be edited as a document.
+        ConfigError: Keys would be pruned because the prefix lacks its slash.
+    """
+    prefix, prune = request.prefix, not request.keep
+    managed = document_keys(prefix, listing) if request.patch or request.stored else listing
+    leaves = requested_leaves(request, body, managed, policies)
+    if not leaves and (managed.items or not request.patch):
+        raise FormatError(
+            "the document would have no values; to delete all of its keys, use "
+            f"DELETE /v1/kv/{escape_bytes(prefix)}?prefix"
+        )
+    first_hints = FirstHints.NEVER if request.patch else FirstHints.IF_DIFFERENT
+    options = PlanOptions(prune, first_hints, is_forbidden=is_forbidden)
+    result = plan_changes(source_of(prefix, leaves, body.warnings), managed, policies, options)
+    if request.patch:
+        # A name in the patch may belong to another key, which then has its line.
+        named = [*body.leaves, *(leaf for leaf in leaves if leaf.line)]
+        result = result._replace(wanted=frozenset(prefix + leaf.name for leaf in named))
+    plan = Plan.of(
+        prefix, listing.revision, result, policies, activity, prune=prune and not request.patch
+    )
+    # Starting a rollout aborts none: the request is either a retry, or is rejected.
+    untrue = [abort_warning(each) for each in activity.rollouts if request.rollout is not None]
+    if request.stored and prefix in managed.items:
+        # The stored text shows a whole file under the empty name.
+        untrue.append(EMPTY_NAME)
+    warnings = [notice.removeprefix("warning: ") for notice in plan.notices]
+    response = t.ConfigApplyResponse(
+        revision=listing.revision,
+        etag=state_tag(listing),
+        changes=[_described(change, policies) for change in plan.changes if not change.marker],
+        warnings=[warning for warning in warnings if warning not in untrue],
+    )
+    batch = batch_of(plan.changes, _conditions(request, listing, result))
+    return WritePlan(plan, batch, response, {prefix + leaf.name: leaf.line for leaf in leaves})
+
+
+def state_tag(listing: Listing, written: Sequence[PlannedChange] = (), revision: int = 0) -> str:
+    """Return the entity tag of some keys, after any changes. It reveals nothing about secrets."""
+    revisions = {key: item.revision for key, item in listing.items.items()}
+    revisions |= {change.key: 0 if change.value is None else revision for change in written}
+    versions = [b"%d %d %b" % (at, len(key), key) for key, at in sorted(revisions.items()) if at]
+    return STATE_TAG_START + hashlib.blake2b(b"".join(versions), digest_size=16).hexdigest()
+
+
+def _conditions(
+    request: t.ConfigApplyRequest, listing: Listing, result: ChangeSet
+) -> list[t.Compare]:
+    """Require that no key was created, and that those which the plan depends on are unchanged."""
+    guarded = [PlannedChange(key, item, None) for key, item in listing.items.items()]
+    if request.patch and not (request.if_match or request.if_none_match):
+        # Frequent writes to other keys must not starve a patch.
+        keys = result.wanted | {change.key for change in result.changes}
+        guarded = [change for change in guarded if change.key in keys]
+    none_created = t.Compare(
+        t.CompareResult.LESS,
+        t.CompareTarget.CREATE,
+        request.prefix,
+        create_revision=listing.revision + 1,
+        range_end=prefix_end(request.prefix),
+    )
+    return [none_created, *(change.condition() for change in guarded)]
+
+
+def _described(change: PlannedChange, policies: Policies) -> t.DocumentChange:
+    described = t.DocumentChange(change.kind, change.key, masked=policies.is_secret(change.key))
+    if change.before is not None:
+        described.old_value = t.MASK if described.masked else change.before.value
+        described.old_type = Hint.decode(change.old_hint).kind
+    if change.value is not None:
+        described.value = t.MASK if described.masked else change.value
+        described.type = change.new_type
+    return described

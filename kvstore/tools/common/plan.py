@@ -1,0 +1,139 @@
+"""A plan: the planner's changes, with the policies and rollouts that they must respect."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from kvstore.documents.planning.baseline import Baseline
+from kvstore.documents.planning.changes import PlannedChange
+from kvstore.documents.planning.planner import ChangeSet
+from kvstore.documents.type_markers import DOTTED
+from kvstore.errors import KvstoreError
+from kvstore.tools.common.policies import Policies
+from kvstore.tools.common.rollouts import PrefixActivity, abort_warning, describe
+from kvstore.types import InstanceReport, Rollout
+
+
+class RolloutInProgressError(KvstoreError):
+    """A rollout would keep instances on values other than the planned ones."""
+
+
+class Plan(NamedTuple):
+    """The changes that make the store match a source.
+
+    Attributes:
+        prefix: The prefix of all keys.
+        revision: The store revision that the source was compared with.
+        changes: The changes to make, including those to type markers.
+        kept_keys: Keys that are not in the source but are kept.
+        is_emptying: Whether all keys would be deleted, and nothing written.
+        notices: Skipped files, protected keys and warnings, one per line.
+        policies: The policies of the keys.
+        rollouts: The rollouts in progress that change a key under the prefix.
+        unmanaged: The keys of those rollouts for which the source neither has a value nor prunes.
+        rejecting: The instances that rejected the stored values.
+        baseline: The source's baseline, if it was exported from this prefix of this cluster.
+        stale_keys: The keys to change that someone else changed after that export.
+    """
+
+    prefix: bytes
+    revision: int
+    changes: Sequence[PlannedChange]
+    kept_keys: Sequence[PlannedChange]
+    is_emptying: bool
+    notices: Sequence[str]
+    policies: Policies = Policies()
+    rollouts: Sequence[Rollout] = ()
+    unmanaged: frozenset[bytes] = frozenset()
+    rejecting: Sequence[InstanceReport] = ()
+    baseline: Baseline | None = None
+    stale_keys: Sequence[bytes] = ()
+
+    @classmethod
+    def of(
+        cls,
+        prefix: bytes,
+        revision: int,
+        result: ChangeSet,
+        policies: Policies,
+        activity: PrefixActivity,
+        *,
+        prune: bool,
+    ) -> Plan:
+        """Combine the planner's result with the rollouts in progress."""
+        rolled_out = (change.key for rollout in activity.rollouts for change in rollout.changes)
+        return cls(
+            prefix,
+            revision,
+            result.changes,
+            result.kept_keys,
+            result.is_emptying,
+            result.notices,
+            policies,
+            unmanaged=frozenset(key for key in rolled_out if not result.manages(key, prune=prune)),
+        ).accounting_for(activity)
+
+    def accounting_for(self, activity: PrefixActivity) -> Plan:
+        """Return the plan with the rollouts of its prefix, and warnings about them."""
+        aborted = [each for each in activity.rollouts if self._aborts(each)]
+        others = tuple(each for each in activity.rollouts if each not in aborted)
+        warnings = [*map(abort_warning, aborted), *activity._replace(rollouts=others).warnings()]
+        notices = [*self.notices, *(f"warning: {each}" for each in warnings)]
+        return self._replace(
+            rollouts=activity.rollouts, rejecting=activity.rejecting, notices=notices
+        )
+
+    def check_rollouts(self, *, any_key: bool = True) -> None:
+        """Check that no rollout outlives the plan. Writing one of a rollout's keys aborts it.
+
+        Args:
+            any_key: If false, ignore the rollouts that change only unmanaged keys.
+
+        Raises:
+            RolloutInProgressError: A rollout would remain in progress.
+        """
+        for rollout in self.rollouts:
+            is_managed = any(change.key not in self.unmanaged for change in rollout.changes)
+            if (any_key or is_managed) and not self._aborts(rollout):
+                raise RolloutInProgressError(f"nothing was written: {describe(rollout)}")
+
+    def _aborts(self, rollout: Rollout) -> bool:
+        keys = {change.key for change in rollout.changes}
+        return any(change.key in keys for change in self.changes)
+
+    def check_message(self, message: str) -> None:
+        """Raise a ``KvError`` if the message is empty and a policy requires one."""
+        self.policies.check_message((change.key for change in self.changes), message)
+
+    def check_direct(self, advice: str = "") -> None:
+        """Raise a ``KvError`` if a policy requires a rollout for one of the changes."""
+        self.policies.check_direct((change.key for change in self.changes), advice)
+
+    @property
+    def value_changes(self) -> list[PlannedChange]:
+        """The changes to more than a type or a position."""
+        return [change for change in self.changes if change.changes_value]
+
+    def retyped(self) -> dict[bytes, str]:
+        """Return the new type of each key whose type changes although its value does not."""
+        written = {change.key for change in self.changes if not change.marker}
+        kinds = {c.key: c.new_type or "untyped" for c in self.changes if c.kind == "retyped"}
+        for change in self.changes:
+            if (marker := change.marker) and marker.subject not in written:
+                kind = kinds.get(marker.subject, "untyped") if change.value is None else marker.kind
+                if marker.kind != DOTTED or not written:
+                    kinds[marker.subject] = kind
+        return kinds
+
+    def moved(self) -> list[bytes]:
+        """Return the keys of which only the position in their document changes."""
+        return [change.key for change in self.changes if change.kind == "moved"]
+
+    def counts(self) -> str:
+        """Summarize the changes: ``2 added, 1 changed``."""
+        kinds = [change.kind for change in self.value_changes]
+        counts = {kind: kinds.count(kind) for kind in ("added", "changed", "deleted")}
+        counts["retyped"] = len(self.retyped())
+        counts["moved"] = len(self.moved())
+        return ", ".join(f"{count} {kind}" for kind, count in counts.items() if count)

@@ -1,0 +1,187 @@
+"""Files, patches and edits give the requested document, and write as few keys as possible."""
+
+import json
+from typing import Any
+
+import pytest
+import yaml
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from kvstore.client import Item
+from kvstore.documents.editing.body import parse_body, source_of
+from kvstore.documents.editing.stored import (
+    TEXT_FORMATS,
+    ShapeError,
+    document_keys,
+    stored_text,
+    stored_tree,
+)
+from kvstore.documents.planning.hint_plan import PlanOptions
+from kvstore.documents.planning.listing import Listing
+from kvstore.documents.planning.planner import plan_changes
+from kvstore.member.rpc.documents.write_plan import plan_write
+from kvstore.tools.common.policies import Policies
+from kvstore.tools.common.rollouts import PrefixActivity
+from kvstore.types import ConfigApplyRequest, Rollout, RolloutChange
+
+PREFIX = b"p/"
+NAMES = st.sampled_from(["c", "a", "b", "x.io/y", "/api/", "no", "f.json"])
+LEAVES = st.sampled_from([1, 2.5, True, None, "", "1", "true", "text", "a: b", "ü\n", [], [1, "1"]])
+DOCUMENTS = st.dictionaries(
+    NAMES,
+    st.recursive(LEAVES, lambda inner: st.dictionaries(NAMES, inner, max_size=3), max_leaves=5),
+    min_size=1,
+    max_size=4,
+)
+
+
+def merge_patch(target: Any, patch: Any) -> Any:
+    """The reference for RFC 7396."""
+    if not isinstance(patch, dict):
+        return patch
+    old = target if isinstance(target, dict) else {}
+    merged = old | {name: merge_patch(old.get(name), value) for name, value in patch.items()}
+    return {name: value for name, value in merged.items() if patch.get(name, 0) is not None}
+
+
+class Prefix:
+    """The keys of a prefix, to which plans are applied."""
+
+    def __init__(self, values: dict[str, str] | None = None) -> None:
+        self.values = {PREFIX + k.encode(): v.encode() for k, v in (values or {}).items()}
+        self.hints: dict[bytes, str] = {}
+
+    def listing(self) -> Listing:
+        items = {key: Item(key, value, 1, 1, 1) for key, value in self.values.items()}
+        return Listing(1, items, (), {key: hint for key, hint in self.hints.items() if hint})
+
+    def text(self, name: str = "json") -> str:
+        tree = stored_tree(PREFIX, document_keys(PREFIX, self.listing()))
+        return stored_text(PREFIX, tree, Policies(), name).decode()
+
+    def equals(self, document: Any) -> bool:
+        return json.dumps(json.loads(self.text())) == json.dumps(document)
+
+    def write(self, document: Any, name: str = "json", **options: Any) -> list[str]:
+        data = (document if isinstance(document, str) else json.dumps(document)).encode()
+        request = ConfigApplyRequest(PREFIX, data, name, **options)
+        state = self.listing(), Policies(), PrefixActivity()
+        plan = plan_write(request, parse_body(data, name), *state, lambda _: False).plan
+        for key, _, value, hint, _ in plan.changes:
+            if value is None:
+                del self.values[key]
+                self.hints[key] = ""
+            else:
+                self.values[key] = value
+                self.hints |= {} if hint is None else {key: hint}
+        return [f"{each.kind} {each.key.removeprefix(PREFIX).decode()}" for each in plan.changes]
+
+
+@settings(max_examples=60)
+@given(st.lists(st.tuples(st.sampled_from(["file", "patch", "edit"]), DOCUMENTS), max_size=5))
+def test_any_sequence_of_writes_gives_the_document_in_order(steps):
+    prefix, model = Prefix(), dict[str, Any]()
+    for method, document in steps:
+        if expected := merge_patch(model, document) if method == "patch" else document:
+            model, options = expected, {"patch": method == "patch", "stored": method == "edit"}
+            prefix.write(document, **options)
+            assert prefix.equals(model)
+            assert prefix.write(document, **options) == []
+
+
+@settings(max_examples=40)
+@given(DOCUMENTS, st.data())
+def test_unchanged_text_writes_nothing_whatever_was_put(document, data):
+    prefix = Prefix()
+    prefix.write(document)
+    values = st.sampled_from(["1.10", "+5", "True", "81\n", "- a\n", '{"k":  1.0}']) | st.text()
+    for key in (*prefix.values, b"p/z/app.yaml", b"p/m"):
+        prefix.values[key] = data.draw(values).encode()
+    prefix.values |= {b"p/folder/": b"", b"p/.types/m=number/": b""}
+    for name in TEXT_FORMATS:
+        assert prefix.write(prefix.text(name), name, stored=True) == []
+
+
+def test_insertion_or_move_writes_one_key():
+    prefix = Prefix()
+    prefix.write(dict.fromkeys("dcba", 1))
+    assert prefix.write(dict.fromkeys("dxcba", 1)) == ["added x"]
+    assert prefix.write(dict.fromkeys("adxcb", 1)) == ["moved a"]
+    assert prefix.write(dict.fromkeys("daxcb", 1) | {"d": 2}) == ["changed d"]
+    prefix.write({"z": 1, "y": 1}, keep=True)
+    assert "".join(json.loads(prefix.text())) == "daxcbzy"
+
+
+def test_patch_writes_only_the_keys_that_it_names():
+    prefix = Prefix({"b": "1", "c": "2", "d": "3", ".types/c=number/": ""})
+    assert prefix.write({"a": 0, "d": 3}, patch=True) == ["added a", "retyped d"]
+    assert prefix.equals({"a": 0, "b": "1", "c": 2, "d": 3})
+
+
+def test_patch_uses_the_spelling_of_a_properties_file():
+    prefix = Prefix()
+    prefix.write("db.port=1\ndb.host=a", "properties")
+    assert prefix.write({"db": {"port": 2}}, patch=True) == ["changed db.port"]
+
+
+@pytest.mark.parametrize(
+    "values",
+    [
+        {"": "a: {b: 1} # why"},
+        {"a": "b: no"},
+        {"": "a: 1\n---\nb: 2"},
+        {"": "a: {b: 1}", "a": "1"},
+        {"": "a: {b: 1}", "a/c/d": "1"},
+        {"a": "1", "a/b": "1"},
+    ],
+)
+def test_patch_never_discards_part_of_a_value(values):
+    with pytest.raises(ShapeError):
+        Prefix(values).write({"a": {"c": 1}}, patch=True)
+
+
+@settings(max_examples=80)
+@given(DOCUMENTS, DOCUMENTS, st.sampled_from(["", "app.yaml", "db"]), st.booleans())
+def test_patch_merges_into_an_object_that_is_one_value(document, patch, name, is_json):
+    dump, load = (json.dumps, json.loads) if is_json else (yaml.safe_dump, yaml.safe_load)
+    prefix, body = Prefix({name: dump(document, sort_keys=False)}), {name: patch} if name else patch
+    prefix.write(body, patch=True)
+    assert list(prefix.values) == [key := PREFIX + name.encode()]
+    assert json.dumps(load(prefix.values[key])) == json.dumps(merge_patch(document, patch))
+    assert prefix.write(body, patch=True) == []
+
+
+def test_patch_of_a_whole_file_keeps_its_digits_and_sets_its_overrides():
+    prefix = Prefix({"": '{"v": 1.10, "db": {"port": 1}}', "db/port": "2"})
+    prefix.write('{"db": {"port": 3, "rate": 2.50}}', patch=True)
+    whole = b'{"v": 1.10, "db": {"port": 1, "rate": 2.50}}'
+    assert prefix.values == {b"p/": whole, b"p/db/port": b"3"}
+    with pytest.raises(ShapeError, match="overrides db/port"):
+        prefix.write({"db": {"port": None}}, patch=True)
+
+
+def test_edit_as_properties_keeps_types_nesting_and_digits():
+    prefix = Prefix()
+    prefix.write("db: {port: 1}\nversion: 1.10\nrates: [1.50]", "yaml")
+    text = prefix.text("properties").replace("port=1", "port=2") + "db.tls.mode=on\n"
+    assert prefix.write(text, "properties", stored=True) == ["changed db/port", "added db/tls/mode"]
+    expected = 'db:\n  port: 2\n  tls:\n    mode: "on"\nversion: 1.10\nrates:\n  - 1.50\n'
+    assert prefix.text("yaml") == expected
+
+
+def test_retried_rollout_is_not_reported_as_a_direct_write():
+    rollout = Rollout(PREFIX, "abcdef12", changes=[RolloutChange(b"p/a")])
+    state = Prefix().listing(), Policies(), PrefixActivity(rollouts=(rollout,))
+    for started, count in ((None, 1), (rollout, 0)):
+        request = ConfigApplyRequest(PREFIX, b"a: 1", "yaml", rollout=started)
+        write = plan_write(request, parse_body(b"a: 1", "yaml"), *state, lambda _: False)
+        assert len(write.response.warnings) == count
+
+
+@pytest.mark.parametrize(("types", "named"), [(True, ["p/b, p/c/d"]), (False, [])])
+def test_plan_for_etcd_names_the_keys_that_read_back_differently(types, named):
+    source = source_of(PREFIX, parse_body(b"a: '1'\nb: 1\nc/d: x", "yaml").leaves, [])
+    options = PlanOptions(prune=False, types=types, state_format=0)
+    result = plan_changes(source, Prefix().listing(), Policies(), options)
+    assert [notice.split(": ")[1] for notice in result.notices] == named
