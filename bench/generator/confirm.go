@@ -59,7 +59,7 @@ func (f *fleet) completed(call call, got response, at time.Duration) {
 	case got.status/100 != 2:
 		f.failed = fmt.Errorf("status %d: %s", got.status, got.body)
 	case call.number == 2*count:
-		f.operator = &response{status: got.status, body: bytes.Clone(got.body)}
+		f.operator = &response{status: got.status, body: append([]byte(nil), got.body...)}
 	case call.number >= count:
 		f.poll(call.number - count)
 	default:

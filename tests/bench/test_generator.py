@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
 import subprocess
 from pathlib import Path
 
@@ -14,6 +13,7 @@ from bench.figures import BenchError
 from bench.generator import Latency, Leases, Outcome, Puts, Watch
 from bench.parts import latency, leases, watch
 from bench.parts.watch import Turn
+from tests.support.tools import require_go
 
 PERCENTS = [1.0, 50.0, 90.0, 99.0, 99.9]
 GO_SECONDS_MAX = 240.0
@@ -144,11 +144,9 @@ def test_lease_goal_counts_wrong_responses() -> None:
     ],
 )
 def test_go_generator_passes_its_own_checks(sources: Path, arguments: list[str]) -> None:
-    program = shutil.which("go")
-    if program is None:
-        pytest.skip("Go is not installed: apt-get install golang-go")
+    require_go(sources)
     response = subprocess.run(
-        [program, *arguments],
+        ["go", *arguments],
         cwd=sources,
         capture_output=True,
         text=True,

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import shutil
 import subprocess
 from pathlib import Path
 from typing import Final
@@ -15,22 +14,22 @@ from tests.chaos.members import SETTLE_SECONDS, World
 from tests.chaos.report import say
 from tests.checking import duplicates
 from tests.checking.violation import ViolationError
+from tests.support.tools import go_problem
 
 SOURCE: Final = Path(__file__).parents[1] / "clients" / "go"
 BUILD_SECONDS: Final = 900.0
 
 
 def build(directory: Path) -> Path | None:
-    """Build the program and return its path, or None if Go is not installed.
+    """Build the program and return its path, or None if Go is missing or too old.
 
     Call this outside the sandbox, where Go can download its modules.
     """
-    go = shutil.which("go")
-    if go is None:
-        say("skipping the Go client: go is not installed")
+    if problem := go_problem(SOURCE):
+        say(f"skipping the Go client: {problem}")
         return None
     program = directory / "writer"
-    command = [go, "build", "-o", str(program), "./writer"]
+    command = ["go", "build", "-o", str(program), "./writer"]
     subprocess.run(command, cwd=SOURCE, check=True, timeout=BUILD_SECONDS)
     return program
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
@@ -11,6 +10,7 @@ import pytest
 
 from tests.e2e.cluster import Cluster
 from tests.e2e.processes import ETCD
+from tests.support.tools import require_go
 
 
 @pytest.fixture(scope="module", params=["kvstore", "etcd"])
@@ -31,10 +31,8 @@ def urls(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactor
 @pytest.fixture(scope="session")
 def go_programs(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Build the programs in ``go/`` and return their directory. A cold build takes minutes."""
-    go = shutil.which("go")
-    if go is None:
-        pytest.skip("go is not installed")
     directory = tmp_path_factory.mktemp("go")
     source = Path(__file__).with_name("go")
-    subprocess.run([go, "build", "-o", f"{directory}/", "./..."], cwd=source, check=True)
+    require_go(source)
+    subprocess.run(["go", "build", "-o", f"{directory}/", "./..."], cwd=source, check=True)
     return directory

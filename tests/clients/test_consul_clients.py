@@ -22,12 +22,13 @@ import yaml
 
 from kvstore import connect
 from kvstore.errors import KvError
-from tests.clients.test_typescript import MODULES, SOURCE
+from tests.clients.test_typescript import SOURCE
 from tests.e2e.agent import ConsulApi
 from tests.e2e.cluster import HOST, free_ports
 from tests.e2e.commands import KVSTORE
 from tests.e2e.processes import Program, wait_for
 from tests.e2e.test_init import NAMES, Site
+from tests.support.tools import require_go, require_java, require_node
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
@@ -212,13 +213,14 @@ class Change(NamedTuple):
 
 @pytest.fixture(scope="module")
 def system(tmp_path_factory: pytest.TempPathFactory) -> Iterator[System]:
-    for program in ("go", "java", "mvn", "node", "traefik"):
+    require_go(PROGRAMS / "go")
+    require_java()
+    require_node("consul")
+    for program in ("mvn", "traefik"):
         if shutil.which(program) is None:
             pytest.skip(f"{program} is not installed")
     if not PROMETHEUS:
         pytest.skip("needs CONSUL_SD_PROMETHEUS, the path of a Prometheus with Consul discovery")
-    if not (MODULES / "consul").exists():
-        pytest.skip("needs `npm ci` in tests/clients/typescript")
     directory = tmp_path_factory.mktemp("consul")
     # Both are quick after .ci/run has built them once.
     subprocess.run(["go", "build", "-o", directory / "stock"], cwd=PROGRAMS / "go", check=True)

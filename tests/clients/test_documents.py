@@ -20,15 +20,12 @@ from tests.e2e.cluster import HOST, Cluster, free_ports
 from tests.e2e.commands import kvstore
 from tests.e2e.processes import Program, read_url, wait_for
 from tests.kvstore.shared.policy.test_document import TRICKY, documents, strings
+from tests.support.tools import require_java, require_node
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
 EXAMPLES = Path(__file__).parents[2] / "examples"
 SECONDS = 120.0
-NEEDS_NODE = pytest.mark.skipif(
-    shutil.which("node") is None or not MODULES.exists(),
-    reason="needs Node.js, and `npm ci` in tests/clients/typescript",
-)
 NEEDS_GO = pytest.mark.skipif(shutil.which("go") is None, reason="go is not installed")
 READ_YAML = """
 const text = require("fs").readFileSync(0, "utf8");
@@ -68,16 +65,16 @@ def samples(strategy: st.SearchStrategy[Any]) -> list[Any]:
     return collected
 
 
-@NEEDS_NODE
 def test_yaml_1_2_parser_reads_the_same_document() -> None:
+    require_node("js-yaml")
     document = {"samples": samples(documents)} | {text: text for text in TRICKY}
     parsed = output_of(["node", "-e", READ_YAML], MODULES.parent, encode_document(document, "yaml"))
     # JavaScript has only floating-point numbers.
     assert json.loads(parsed, parse_int=float) == json.loads(json.dumps(document), parse_int=float)
 
 
-@NEEDS_NODE
 def test_node_reads_the_same_dotenv(tmp_path: Path) -> None:
+    require_node("typescript")
     document = {}
     for number, text in enumerate(
         [*TRICKY, "pa$$'w0rd", '["it\'s"]', "C:\\a\\", *samples(strings)]
@@ -92,8 +89,8 @@ def test_node_reads_the_same_dotenv(tmp_path: Path) -> None:
     assert {name: variables.get(name) for name in document} == document
 
 
-@pytest.mark.skipif(shutil.which("javac") is None, reason="a JDK is not installed")
 def test_java_reads_the_same_properties(tmp_path: Path) -> None:
+    require_java()
     document = dict(samples(st.tuples(strings, strings))) | {text: text for text in TRICKY}
     (tmp_path / "Read.java").write_text(READ_PROPERTIES)
     lines = output_of(["java", "Read.java"], tmp_path, encode_document(document, "properties"))
@@ -130,15 +127,14 @@ def build(language: str, directory: Path) -> list[str]:
     if language == "go":
         output_of(["go", "build", "-o", "service", EXAMPLES / "go/main.go"], directory)
         return [str(directory / "service")]
+    require_node("typescript")
     types = ("--typeRoots", MODULES / "@types", "--types", "node", "--skipLibCheck")
     source = EXAMPLES / "typescript/service.ts"
     node(directory, MODULES / ".bin/tsc", *OPTIONS, *types, "--outDir", ".", source)
     return ["node", str(directory / "service.js")]
 
 
-@pytest.mark.parametrize(
-    "language", [pytest.param("go", marks=NEEDS_GO), pytest.param("typescript", marks=NEEDS_NODE)]
-)
+@pytest.mark.parametrize("language", [pytest.param("go", marks=NEEDS_GO), "typescript"])
 def test_example_follows_confirms_and_registers(language: str, url: str, tmp_path: Path) -> None:
     dead, port = free_ports(2)
     variables = ["env", f"KVSTORE_ENDPOINTS=http://{HOST}:{dead},{url}", "KVSTORE_TOKEN="]

@@ -14,6 +14,7 @@ import pytest
 from tests.e2e.cluster import HOST, Cluster, free_ports
 from tests.e2e.commands import KVSTORE
 from tests.e2e.processes import Program, wait_for
+from tests.support.tools import require_java
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
@@ -46,7 +47,8 @@ def curl(*arguments: str | Path) -> str:
 
 @pytest.fixture
 def stack() -> Iterator[ExitStack]:
-    for program in ("curl", "java", "mvn", "traefik"):
+    require_java()
+    for program in ("curl", "mvn", "traefik"):
         if shutil.which(program) is None:
             pytest.skip(f"{program} is not installed")
     with ExitStack() as stack:

@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.cluster import Cluster
+from tests.support.tools import require_go
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
@@ -55,8 +56,7 @@ def test_python_client_returns_values_unchanged(url: str, tmp_path: Path) -> Non
 
 
 def test_go_client_compiles_and_returns_values_unchanged(url: str, tmp_path: Path) -> None:
-    if shutil.which("go") is None:
-        pytest.skip("go is not installed")
+    require_go(SOURCE / "go")
     shutil.copytree(SOURCE / "go", tmp_path, dirs_exist_ok=True)
     code = run(tmp_path, "go", "tool", "oapi-codegen", "-package", "api", "openapi.json")
     (tmp_path / "api/api.go").write_text(code)

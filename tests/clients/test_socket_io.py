@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import shutil
 from contextlib import ExitStack, suppress
 from functools import partial
 from pathlib import Path
@@ -11,10 +10,11 @@ from pathlib import Path
 import pytest
 
 from kvstore import connect
-from tests.clients.test_typescript import MODULES, SOURCE, node
+from tests.clients.test_typescript import SOURCE, node
 from tests.e2e.cluster import HOST, Cluster, free_ports
 from tests.e2e.commands import KVSTORE
 from tests.e2e.processes import Program, read_url, wait_for
+from tests.support.tools import require_node
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
@@ -26,8 +26,7 @@ def _is_ready(port: int) -> bool:
 
 
 def test_every_client_connects_and_upgrades(tmp_path: Path) -> None:
-    if shutil.which("node") is None or not (MODULES / "socket.io").exists():
-        pytest.skip("needs Node.js, and `npm ci` in tests/clients/typescript")
+    require_node("socket.io")
     ports = free_ports(7)
     instances, gateways = dict(zip("abc", ports[:3], strict=True)), ports[3:5]
     cluster = Cluster(tmp_path, size=1)

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.cluster import Cluster
+from tests.support.tools import require_node
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
@@ -26,8 +27,7 @@ def node(directory: Path, *arguments: str | Path) -> str:
 
 
 def test_generated_client_compiles_and_works(tmp_path: Path) -> None:
-    if shutil.which("node") is None or not MODULES.exists():
-        pytest.skip("needs Node.js, and `npm ci` in tests/clients/typescript")
+    require_node("typescript")
     for name in ("client.ts", "package.json"):
         shutil.copy(SOURCE / name, tmp_path)
     (tmp_path / "node_modules").symlink_to(MODULES)

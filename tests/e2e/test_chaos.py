@@ -8,7 +8,6 @@ from __future__ import annotations
 import contextlib
 import os
 import random
-import shutil
 import signal
 import subprocess
 import sys
@@ -16,8 +15,10 @@ from pathlib import Path
 
 import pytest
 
+from tests.chaos import go_client
 from tests.e2e.conftest import Record
 from tests.e2e.processes import READY_LINE, READY_SECONDS, wait_for
+from tests.support.tools import require_go
 
 ROOT = Path(__file__).resolve().parents[2]
 MINUTES = 2.0
@@ -52,8 +53,8 @@ def test_short_chaos_run_finds_no_violations(record_property: Record, tmp_path: 
 
 @pytest.mark.search
 @pytest.mark.timeout(RUN_SECONDS_MAX + 20)
-@pytest.mark.skipif(shutil.which("go") is None, reason="go is not installed")
 def test_chaos_detects_write_duplicated_by_go_client(tmp_path: Path) -> None:
+    require_go(go_client.SOURCE)
     done = subprocess.run(
         [
             *(sys.executable, "-m", "tests.chaos", "--minutes=1", "--faults=stall"),

@@ -2,7 +2,6 @@
 
 import contextlib
 import random
-import shutil
 import subprocess
 from collections.abc import Sequence
 from pathlib import Path
@@ -14,6 +13,7 @@ from tests.chaos.faults import FAULTS
 from tests.chaos.members import World, hold
 from tests.chaos.report import say
 from tests.e2e.processes import wait_for
+from tests.support.tools import require_go
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(1200)]
 
@@ -97,10 +97,10 @@ def assert_valid(history: History) -> None:
 
 @pytest.fixture(scope="module")
 def checker(tmp_path_factory) -> Path:
-    go = shutil.which("go") or pytest.skip("go is not installed")
     program = tmp_path_factory.mktemp("checker") / "checker"
     sources = Path(__file__).with_name("checker")
-    subprocess.run([go, "build", "-o", program, "."], cwd=sources, check=True)
+    require_go(sources)
+    subprocess.run(["go", "build", "-o", program, "."], cwd=sources, check=True)
     return program
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
 import socket
 import subprocess
 from collections.abc import Iterator
@@ -11,11 +10,12 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import Page, expect
 
-from tests.clients.test_typescript import MODULES, SOURCE
+from tests.clients.test_typescript import SOURCE
 from tests.e2e.cluster import Cluster, free_ports
 from tests.e2e.commands import kvstore
 from tests.e2e.console.conftest import OpenPage, go
 from tests.e2e.processes import wait_for
+from tests.support.tools import require_node
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
@@ -29,8 +29,7 @@ POST = """async ([url, json]) => {
 @pytest.fixture(scope="module")
 def provider(auth_cluster: Cluster) -> Iterator[str]:
     """Start the provider. As ``localhost``, it is another site than the members."""
-    if shutil.which("node") is None or not (MODULES / "oidc-provider").exists():
-        pytest.skip("needs Node.js, and `npm ci` in tests/clients/typescript")
+    require_node("oidc-provider")
     (port,) = free_ports(1)
     uris = [f"{url}/ui/signin/corp" for url in auth_cluster.urls]
 
