@@ -20,8 +20,12 @@ LOWEST := .make/lowest
 PYTHONS ?= 3.11 3.14
 ARGS ?=
 ON_ALL_CORES := -n auto --maxprocesses 8 --dist worksteal
-# Keep the test order set by tests/conftest.py.
-TWO_FILES := -n 2 --dist loadfile --no-loadscope-reorder
+# Run one file per core, and up to $(1) while they leave CPU idle; see tests/e2e/pacing.py.
+paced = -n $(1) --dist loadfile --no-loadscope-reorder --pace
+DURATIONS := .make/durations
+BASE ?= main
+# pytest's exit code if it selects no test.
+NO_TESTS := 5
 # Each worker imports every file it is given, so pass only the files it needs.
 QUICK := --ignore=tests/e2e -m "not e2e and not long"
 REAL = -m "e2e and not long" tests/e2e \
@@ -73,12 +77,17 @@ demo: $(RUN_STAMP) ## Show a good change committed and a bad one rolled back, un
 	@exec $(BIN)/python examples/demo/demo.py
 
 ##@ Check
-.PHONY: test test-extended test-searches test-long check lint lint-ci types layers pytest pytest-quick coverage coverage-core format
+.PHONY: test test-changed test-extended test-searches test-long check lint lint-ci types layers pytest pytest-quick coverage coverage-core durations format
 test: $(DEV_STAMP) ## Run lint, type checks, import contracts and all but the long tests
-	@$(call each,lint types layers pytest)
+	@$(call beside_static_checks,pytest)
+
+test-changed: $(DEV_STAMP) ## Run the tests of the folders that changed since BASE=main, except the long ones
+	@files=$$($(BIN)/python -m tests.support.changed '$(BASE)') || exit; \
+	[ -n "$$files" ] || { echo 'No tests cover the changes since $(BASE).'; exit 0; }; \
+	$(BIN)/python -m pytest $(ON_ALL_CORES) -m "not long" $$files $(ARGS) || [ $$? -eq $(NO_TESTS) ]
 
 check: $(DEV_STAMP) ## Like test, but skip the tests that start real processes
-	@$(call each,lint types layers pytest-quick)
+	@$(call beside_static_checks,pytest-quick)
 
 lint: $(DEV_STAMP) ## Check lint rules and formatting
 	@$(BIN)/ruff check --quiet --output-format concise .
@@ -95,12 +104,11 @@ layers: $(DEV_STAMP) ## Check import contracts and import cycles
 	@out=$$($(BIN)/lint-imports 2>&1) || { printf '%s\n' "$$out"; exit 1; }
 	@out=$$($(BIN)/lint-imports --config tests/import_cycles.toml 2>&1) || { printf '%s\n' "$$out"; exit 1; }
 
-# Tests with real processes run last, two at a time on any machine, because they mostly wait. With
-# ARGS, pytest runs once.
+# Tests with real processes run last. With ARGS, pytest runs once.
 ifeq ($(ARGS),)
 run_tests = status=0; \
-	$(1) -m pytest $(ON_ALL_CORES) $(QUICK) || status=1; \
-	$(1) -m pytest $(TWO_FILES) $(REAL) || status=1; \
+	$(1) -m pytest $(ON_ALL_CORES) $(QUICK) --record-durations=$(DURATIONS)/quick.tsv || status=1; \
+	$(1) -m pytest $(call paced,4) $(REAL) --record-durations=$(DURATIONS)/e2e.tsv || status=1; \
 	exit $$status
 else
 run_tests = $(1) -m pytest $(ARGS)
@@ -110,13 +118,14 @@ pytest: $(DEV_STAMP)
 	@$(call run_tests,$(BIN)/python)
 
 test-extended: $(DEV_STAMP) ## Run the long tests except the searches (CI does, after `make test`)
-	@$(BIN)/python -m pytest $(TWO_FILES) -m "long and not search" $(ARGS)
+	@$(BIN)/python -m pytest $(call paced,6) -m "long and not search" \
+		--record-durations=$(DURATIONS)/extended.tsv $(ARGS)
 
 test-searches: $(DEV_STAMP) ## Run the long tests that only add seeds or data (nightly)
-	@$(BIN)/python -m pytest $(TWO_FILES) -m search $(ARGS)
+	@$(BIN)/python -m pytest $(call paced,4) -m search --record-durations=$(DURATIONS)/searches.tsv $(ARGS)
 
 test-long: $(DEV_STAMP) ## Run every test that `make test` skips: the two targets above
-	@$(BIN)/python -m pytest $(TWO_FILES) -m long $(ARGS)
+	@$(BIN)/python -m pytest $(call paced,6) -m long $(ARGS)
 
 pytest-quick: $(DEV_STAMP)
 	@$(BIN)/python -m pytest $(ON_ALL_CORES) $(QUICK) $(ARGS)
@@ -133,20 +142,22 @@ coverage-core: $(DEV_STAMP) ## Require 95% coverage of raft, wal, mvcc and lease
 		tests/kvstore/store/apply tests/kvstore/member/node $(ARGS)
 	@$(BIN)/coverage combine -q && $(BIN)/coverage report --include='$(CORE)' --fail-under=95
 
+durations: $(DEV_STAMP) ## Update tests/durations.txt from the last runs of test and test-extended
+	@$(BIN)/python -m tests.support.durations $(DURATIONS)/e2e.tsv $(DURATIONS)/extended.tsv
+
 format: $(DEV_STAMP) ## Format the code and apply automatic lint fixes
 	@$(BIN)/ruff format --quiet .
 	@$(BIN)/ruff check --fix .
 
-# Run each target in turn, even after a failure, and fail if any failed. pytest runs last and prints
-# its own timing, so that its summary is the last line.
-define each
-status=0; failed=; \
-for part in $(1); do \
-	start=$$(date +%s); echo "== $$part"; \
-	$(MAKE) --no-print-directory "$$part" || { status=1; failed="$$failed $$part"; }; \
-	case $$part in pytest*) ;; *) echo "   $$part took $$(($$(date +%s) - start)) s" ;; esac; \
-done; \
-if [ $$status -ne 0 ]; then echo "failed:$$failed" >&2; fi; exit $$status
+# Run a target while the static checks run in the background, and fail if either fails. The checks
+# print their findings last, where they cannot scroll out of sight.
+define beside_static_checks
+findings=$$(mktemp) && trap 'rm -f "$$findings"' EXIT || exit; \
+$(MAKE) --no-print-directory --keep-going lint layers types >"$$findings" 2>&1 & checks=$$!; \
+status=0; \
+$(MAKE) --no-print-directory $(1) || status=1; \
+wait $$checks || status=1; \
+cat "$$findings"; exit $$status
 endef
 
 ##@ Benchmarks and extended tests

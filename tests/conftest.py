@@ -1,4 +1,4 @@
-"""Shared pytest configuration: Hypothesis profiles, markers, test order and timing by directory."""
+"""Shared pytest configuration: Hypothesis profiles, markers and test order."""
 
 from __future__ import annotations
 
@@ -8,7 +8,6 @@ import os
 import re
 import signal
 import threading
-from collections import Counter, defaultdict
 from collections.abc import Generator, Iterator
 from pathlib import Path
 
@@ -17,6 +16,8 @@ from hypothesis import HealthCheck, settings
 
 from kvstore.resolver import RESOLVER
 from tests.support.names import Names
+
+pytest_plugins = ["tests.support.durations", "tests.e2e.pacing"]
 
 TESTS = Path(__file__).parent
 MISSING_PREREQUISITE = re.compile(r"\bneeds\b|not installed|could not import|no commit|no \.venv")
@@ -52,9 +53,6 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
 if signal.getsignal(signal.SIGHUP) is signal.SIG_IGN:
     signal.signal(signal.SIGHUP, lambda *_: None)
 
-_seconds: defaultdict[str, float] = defaultdict(float)
-_tests: Counter[str] = Counter()
-
 
 @pytest.fixture
 def names(monkeypatch: pytest.MonkeyPatch) -> Iterator[Names]:
@@ -82,25 +80,26 @@ def _part(path: str | Path) -> str:
 # Run before pytest's own hook, which deselects by marker and must see the markers added here.
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Add the implied markers, and run slow tests last so that cheap failures show first.
-
-    Among the slow tests, files with few tests have the longest ones. They run first, so that no
-    core is left idle at the end.
-    """
+    """Add the implied markers, and run slow tests last so that cheap failures show first."""
     for item in items:
         is_suite = item.path.name.endswith("_suite.py")
         if is_suite or _part(item.path.relative_to(TESTS.parent)) == "e2e":
             item.add_marker("e2e")
         if is_suite or item.get_closest_marker("search"):
             item.add_marker("long")
-    sizes = Counter(item.path for item in items if item.get_closest_marker("e2e"))
-    items.sort(key=lambda item: sizes[item.path] if item.get_closest_marker("e2e") else 0)
+    items.sort(key=lambda item: item.get_closest_marker("e2e") is not None)
 
 
-def pytest_collection_finish() -> None:
+@pytest.hookimpl(wrapper=True)
+def pytest_collection() -> Generator[None, object, object]:
     """Exempt the collected tests from garbage collection, whose pauses delay servers in tests."""
-    gc.collect()
-    gc.freeze()
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.collect()
+        gc.freeze()
+        gc.enable()
 
 
 @pytest.hookimpl(wrapper=True)
@@ -116,20 +115,6 @@ def pytest_runtest_makereport(
             report.outcome = "failed"
             report.longrepr = f"{reason}; REQUIRE_TOOLS=1 does not allow skipping this test"
     return report
-
-
-def pytest_runtest_logreport(report: pytest.TestReport) -> None:
-    """Accumulate test time by directory, including setup and teardown."""
-    part = _part(report.nodeid.partition("::")[0])
-    _seconds[part] += report.duration
-    _tests[part] += report.when == "call"
-
-
-def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
-    """Print the time spent in each test directory."""
-    terminalreporter.section("time by part")
-    for part, seconds in sorted(_seconds.items(), key=lambda item: -item[1]):
-        terminalreporter.write_line(f"{part:<14}{_tests[part]:>6} tests {seconds:>8.1f} s")
 
 
 @pytest.fixture(autouse=True)

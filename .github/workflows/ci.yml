@@ -18,17 +18,17 @@ concurrency:
 
 jobs:
   run:
-    name: ${{ matrix.targets || 'tests' }}
+    name: ${{ matrix.targets }}
     strategy:
       fail-fast: false
       matrix:
-        # The arguments of .ci/run. Without any, it runs every test except the searches.
+        # The arguments of .ci/run, one job each. The first list covers its default targets.
         targets: >-
           ${{ fromJSON((github.event_name == 'push' || github.event_name == 'pull_request')
-          && '[""]'
+          && '["test", "lint-ci dist", "test-extended"]'
           || '["test-searches", "sim sim-mutants", "chaos client-chaos gateway-chaos", "fuzz etcdctl"]') }}
     runs-on: ubuntu-24.04
-    timeout-minutes: 60
+    timeout-minutes: 90
     # The tests need Debian's packages (Ubuntu's Chromium is a snap), root to install them, and Go.
     container:
       image: golang:1.26-bookworm
@@ -53,6 +53,14 @@ jobs:
         run: |
           read -ra targets <<<"$TARGETS"
           .ci/run "${targets[@]}"
+      - name: Keep the test durations
+        if: ${{ !cancelled() }}
+        uses: actions/upload-artifact@v4
+        with:
+          name: durations-${{ strategy.job-index }}
+          path: .make/durations
+          include-hidden-files: true
+          if-no-files-found: ignore
 
   image:
     runs-on: ubuntu-24.04

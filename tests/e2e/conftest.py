@@ -107,19 +107,24 @@ def cluster(new_cluster: ClusterMaker) -> Cluster:
     return new_cluster()
 
 
-@pytest.fixture(scope="session")
-def shared_cluster_of_session(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    """Start the three members behind ``shared_cluster``."""
-    with closing(Cluster(tmp_path_factory.mktemp("calm"), flags=["--bcrypt-cost=4"])) as cluster:
+@pytest.fixture(scope="module")
+def shared_cluster_of_module(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    """Start the three members behind ``shared_cluster``.
+
+    An idle cluster in every worker would cost more CPU than starting one for each file.
+    """
+    # By default, each member would write 192 MiB of empty log segments.
+    flags = ["--bcrypt-cost=4", f"--wal-segment-bytes={8 << 20}"]
+    with closing(Cluster(tmp_path_factory.mktemp("shared"), flags=flags)) as cluster:
         cluster.start()
         yield cluster
 
 
 @pytest.fixture
-def shared_cluster(shared_cluster_of_session: Cluster) -> Iterator[Cluster]:
+def shared_cluster(shared_cluster_of_module: Cluster) -> Iterator[Cluster]:
     """Provide the shared cluster. Tests must not disrupt it and must use their own keys."""
-    yield shared_cluster_of_session
-    print_logs(shared_cluster_of_session)
+    yield shared_cluster_of_module
+    print_logs(shared_cluster_of_module)
 
 
 @pytest.fixture

@@ -101,7 +101,9 @@ class Program:
         """Start a process."""
         assert not self.is_running, f"{self.name} is already running"
         self._log_start = self.log_path.stat().st_size if self.log_path.exists() else 0
-        self._child = NodeProcess(self.name, self._arguments, self.log_path, environment())
+        # No test trusts a public CA, and loading them all takes a sixth of a node's start.
+        variables = environment() | {"SSL_CERT_FILE": os.devnull}
+        self._child = NodeProcess(self.name, self._arguments, self.log_path, variables)
 
     def end(self, number: signal.Signals) -> int:
         """Send a terminating signal, wait for the process to exit, and return its exit code."""

@@ -35,9 +35,9 @@ PLACES = (
 
 
 @pytest.fixture(scope="module")
-def stored(shared_cluster_of_session: Cluster) -> Iterator[Cluster]:
+def stored(shared_cluster_of_module: Cluster) -> Iterator[Cluster]:
     """Create data for every screen."""
-    cluster = shared_cluster_of_session
+    cluster = shared_cluster_of_module
     with connect(cluster.urls) as db, cluster.client() as client:
         db.put("axe/value", '{"a": [1, true, null]}')
         db.put("axe/value", '{"a": [1, false, null]}')
