@@ -13,6 +13,7 @@ from urllib.parse import urlsplit
 
 import msgspec
 
+from kvstore.client.recipes.gateway_status import Gateway, instance_states
 from kvstore.errors import ConfigError
 from kvstore.gateway.auth.authenticator import Authenticator, KeyRefresh
 from kvstore.gateway.auth.consumer import CONSUMERS, Consumer, read_consumer
@@ -31,9 +32,9 @@ from kvstore.gateway.routing.table import RoutingTable
 from kvstore.shared.http.errors import HttpError
 from kvstore.shared.http.head_parser import read_request
 from kvstore.shared.http.request_head import RequestHead
+from kvstore.types import HEALTH_EJECTED, HEALTH_FAILING, HEALTH_STARTING, KeyValue
 
 if TYPE_CHECKING:
-    from kvstore.client.recipes.gateway_status import Gateway
     from kvstore.gateway.config.last_known_good import Versions
 
 Stored: TypeAlias = dict[bytes, bytes]
@@ -113,16 +114,23 @@ def build_table(stored: Stored) -> RoutingTable:
     return table
 
 
-def unhealthy_instances(running: Sequence[Gateway]) -> dict[bytes, str]:
+def unhealthy_instances(stored: Stored, running: Sequence[Gateway]) -> dict[bytes, str]:
     """Return why the running gateways avoid each ejected or starting instance, by key."""
-    starting = Counter(key for gateway in running for key in gateway.starting)
-    reasons = {key: STARTING for key, count in starting.items() if count == len(running)}
-    faults = {key: fault for gateway in running for key, fault in gateway.faults.items()}
-    for key, count in Counter(key for gateway in running for key in gateway.aside).items():
-        reasons[key] = f"it is ejected: it failed in {count} of {len(running)} gateway processes"
-        if key in faults:
-            reasons[key] += f" ({faults[key]})"
-    return {key.encode("utf-8", "surrogateescape"): reason for key, reason in reasons.items()}
+    listed = {name.encode() for each in running for name in (*each.aside, *each.starting)}
+    instances = [KeyValue(key, 1, value=value) for key, value in stored.items() if key in listed]
+    faults = {name: fault for gateway in running for name, fault in gateway.faults.items()}
+    reasons = {}
+    for key, state in instance_states(running, instances, {}).items():
+        if state == HEALTH_STARTING:
+            reasons[key] = STARTING
+        elif state in (HEALTH_FAILING, HEALTH_EJECTED):
+            name = key.decode()
+            count = sum(name in gateway.aside for gateway in running)
+            fault = f" ({faults[name]})" if name in faults else ""
+            reasons[key] = (
+                f"it is ejected: it failed in {count} of {len(running)} gateway processes{fault}"
+            )
+    return reasons
 
 
 def fallback_notes(stored: Stored, running: Sequence[Gateway]) -> list[str]:

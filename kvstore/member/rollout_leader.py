@@ -171,7 +171,8 @@ class _MemberApi:
 
     async def status(self, prefix: bytes, keys: Sequence[bytes] = ()) -> t.RolloutStatusResponse:
         began = self.clock()
-        status = await self._control.leader_status(t.RolloutStatusRequest(prefix, list(keys)))
+        request = t.RolloutStatusRequest(prefix, list(keys), own_checks=True)
+        status = await self._control.leader_status(request)
         self._idle_seconds = min((self.clock() - began) * IDLE_FACTOR, IDLE_SECONDS_MAX)
         return status
 

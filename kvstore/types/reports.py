@@ -203,11 +203,11 @@ class ConfigReportResponse(Record):
 
 
 class InstanceHealth(StoredRecord):
-    """The gateways' view of a registered instance.
+    """The health and traffic of a registered instance.
 
     Attributes:
         state: ``starting``, ``passing``, ``ejected`` after failed requests, ``failing`` its health
-            check, or empty if no gateway is running.
+            check, or empty if nobody reports the result of that check.
         is_counted: Whether a gateway is recent enough to count its failed requests.
         requests_per_hour: Its share of the service's recent traffic.
         requests: With ``failures``, set only while an instance of its service is clearly failing.
@@ -215,7 +215,7 @@ class InstanceHealth(StoredRecord):
         traffic: Its running totals while its service has canaries, summed over all gateway
             processes. It is unset if any of them is too old to publish those.
         earlier_traffic: Its traffic shortly before the rollout.
-        source: Identifies those processes. Totals from different sources are not comparable.
+        source: Identifies the gateway processes. Totals from different sources are not comparable.
         is_sticky: Whether its service has canaries, and clients that stay with one instance.
     """
 
@@ -232,8 +232,18 @@ class InstanceHealth(StoredRecord):
     is_sticky: bool = False
 
     @property
+    def has_gateway(self) -> bool:
+        """Whether a gateway is running."""
+        return self.is_counted or bool(self.source)
+
+    @property
+    def passes_own_check(self) -> bool:
+        """Whether it is passing, although no gateway checks it."""
+        return self.state == HEALTH_PASSING and not self.has_gateway
+
+    @property
     def is_failing(self) -> bool:
-        """Whether gateways avoid it because of its health check or its responses."""
+        """Whether it is avoided because of its health check or its responses."""
         return self.state in (HEALTH_EJECTED, HEALTH_FAILING)
 
 

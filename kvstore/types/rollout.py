@@ -97,8 +97,9 @@ class Canary(StoredRecord):
     """An instance that gets a rollout's candidates, perhaps in place of a canary that exited.
 
     Attributes:
-        service: Equal for the canaries of one service.
-        before: Its health when it was chosen, if it already had failures.
+        service: Its ``group``, under the name that the API first gave it.
+        before: Its health when it was chosen, if it already had failures, or if only its own check
+            showed that it passed.
         leftover: Takes the place of ``before`` if another rollout has just caused those failures.
         registration: Its key under ``services/``, which makes gateways publish that service.
     """
@@ -110,6 +111,11 @@ class Canary(StoredRecord):
     before: InstanceHealth | None = None
     leftover: InstanceHealth | None = None
     registration: str = ""
+
+    @property
+    def group(self) -> str:
+        """Equal for the canaries that have the same prefixes and the same registered service."""
+        return self.service
 
 
 class RolloutAuthor(StoredRecord):
@@ -265,6 +271,8 @@ class RolloutStatusRequest(Record):
         reveal: Do not mask secret values.
         history: List no instances, but the rollouts in progress and the last ``ROLLOUTS_KEPT``
             finished ones, newest first. Values are excerpts, and secret ones are always masked.
+        own_checks: Give the instances' states even while no gateway is running. Commands up to
+            version 0.5.0 do not set this, because they infer from a state that one is.
     """
 
     prefix: bytes = b""
@@ -272,6 +280,7 @@ class RolloutStatusRequest(Record):
     values: bool = False
     reveal: bool = False
     history: bool = False
+    own_checks: bool = False
 
 
 class RolloutStatusResponse(Record):

@@ -84,7 +84,12 @@ def explain(
         return asyncio.run(_authenticate(stored, head, is_open=is_open))
 
     consumer, explanation = explain_dry_run(
-        build_table(stored), head, named, identify, unhealthy_instances(running), is_public=public
+        build_table(stored),
+        head,
+        named,
+        identify,
+        unhealthy_instances(stored, running),
+        is_public=public,
     )
     if current_options().write_out == "json":
         output = {"consumer": consumer and consumer.name, **msgspec.to_builtins(explanation)}

@@ -15,7 +15,13 @@ from kvstore.cli.common.output import write_line, write_table
 from kvstore.client import Client, Item, KvError, Store, is_transient
 from kvstore.client.lowlevel import KeyOperations, run
 from kvstore.client.models import item_of, range_of
-from kvstore.client.recipes.gateway_status import GATEWAYS, Gateway, gateways, wait_gateways
+from kvstore.client.recipes.gateway_status import (
+    GATEWAYS,
+    Gateway,
+    gateways,
+    instance_states,
+    wait_gateways,
+)
 from kvstore.client.recipes.registry import Lookup
 from kvstore.gateway.config.document_types import READERS, name_of, validation_error
 from kvstore.gateway.config.last_known_good import last_valid_value
@@ -27,7 +33,7 @@ from kvstore.gateway.discovery.instances import (
     read_instance,
 )
 from kvstore.tools.common.retry import print_status
-from kvstore.types.service_health import FAILING
+from kvstore.types import HEALTH_EJECTED, HEALTH_FAILING, HEALTH_STARTING, KeyValue
 
 LATE_SECONDS: Final = 2.0
 """Gateways report most changes once per second; one that takes longer than this is behind."""
@@ -132,10 +138,15 @@ def _status(
         item.key_bytes: read_instance(item.key_bytes, item.value)
         for item in stored[SERVICES.decode()]
     }
+    registrations = [
+        KeyValue(item.key_bytes, item.created, value=item.value)
+        for item in stored[SERVICES.decode()]
+    ]
+    health = instance_states(running, registrations, statuses)
     instances = [
         row
         for key, entry in entries.items()
-        if service in (None, (row := _instance(key, entry, statuses.get(key), running))["service"])
+        if service in (None, (row := _instance(key, entry, health[key], running))["service"])
     ]
     rows = [
         {
@@ -173,7 +184,7 @@ def _in_effect(store: Store, key: bytes, running: Sequence[Gateway]) -> str:
 def _instance(
     key: bytes,
     entry: ServiceInstance | InvalidInstance,
-    health: str | None,
+    health: str,
     running: Sequence[Gateway],
 ) -> dict[str, Any]:
     name = key.decode(errors="replace")
@@ -195,13 +206,13 @@ def _instance(
         )
     elif not entry.weight:
         state = "disabled: its weight is 0"
-    elif health == FAILING or 2 * _count_gateways(ejecting) > _count_gateways(running):
+    elif health in (HEALTH_FAILING, HEALTH_EJECTED):
         state = f"failed, {ejections}" if ejecting else "failed its health check"
+    elif health == HEALTH_STARTING:
+        state = "starting: awaiting its first health check"
     elif ejecting:
         state = f"up, but {ejections}"
-    elif entry.health and running and all(_is_starting(name, gateway) for gateway in running):
-        state = "starting: awaiting its first health check"
-    elif entry.health and running and all(gateway.is_truncated for gateway in running):
+    elif not health and any(gateway.is_truncated for gateway in running):
         state = "unknown: too many instances are failing or starting to report"
     elif faults:
         state = "up, but its last request failed"
@@ -213,15 +224,6 @@ def _instance(
         "address": entry.address,
         "state": state,
     }
-
-
-def _count_gateways(processes: Sequence[Gateway]) -> int:
-    return len({each.gateway for each in processes})
-
-
-def _is_starting(key: str, gateway: Gateway) -> bool:
-    """Return whether a gateway process has no health check result for an instance yet."""
-    return key in gateway.starting or not gateway.has_applied(key, 1)
 
 
 def _services(

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Final
 
 import msgspec
@@ -10,7 +10,9 @@ import msgspec
 from kvstore.client.models import Item, Pages, range_of
 from kvstore.client.transport.base import Failover
 from kvstore.client.watch.wait import wait_event
-from kvstore.types import Traffic, WatchCreateRequest
+from kvstore.types import KeyValue, Traffic, WatchCreateRequest
+from kvstore.types.health_rule import CheckResults, combine, ejections, state_of
+from kvstore.types.service_health import UNCHECKED
 
 GATEWAYS: Final = "gateway/members/"
 
@@ -99,6 +101,31 @@ async def gateways(transport: Failover[Any]) -> tuple[list[Gateway], int]:
     pages = Pages(transport, *range_of(GATEWAYS))
     parsed = [Gateway.of(item) for item in await pages.all()]
     return [gateway for gateway in parsed if gateway is not None], pages.revision
+
+
+def instance_states(
+    running: Sequence[Gateway], instances: Iterable[KeyValue], statuses: Mapping[bytes, str]
+) -> dict[bytes, str]:
+    """Return the state of each instance, by key.
+
+    Args:
+        running: The gateway processes.
+        instances: The registrations.
+        statuses: The result of a lookup. Where it has none, as on etcd, the gateways decide.
+    """
+    processes = {
+        each.name.encode(): msgspec.convert(each, CheckResults, from_attributes=True)
+        for each in running
+    }
+    items = {each.key: each for each in instances}
+    verdicts = combine(processes, lambda key: items.get(key, KeyValue()).create_revision)
+    ejected, states = ejections(processes), {}
+    for key, item in items.items():
+        status = statuses.get(key, UNCHECKED)
+        if status == UNCHECKED:
+            status = verdicts.status_of(item)
+        states[key] = state_of(status, is_ejected=key in ejected)
+    return states
 
 
 async def wait_gateways(

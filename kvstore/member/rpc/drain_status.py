@@ -8,8 +8,8 @@ from kvstore import types as t
 from kvstore.errors import ErrorKind, KvError
 from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.context import CallContext, Reply
-from kvstore.member.rpc.gateway_reports import GATEWAYS
 from kvstore.store.mvcc.keyrange import prefix_end
+from kvstore.types.health_rule import GATEWAYS
 from kvstore.util.time_slicing import Budget, Sliced
 
 _Count: TypeAlias = Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)]

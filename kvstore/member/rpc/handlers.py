@@ -11,6 +11,7 @@ from kvstore.member.rpc.credentials.issuers import IssuerVerifier
 from kvstore.member.rpc.credentials.last_use import LastUse
 from kvstore.member.rpc.credentials.tokens import ServiceTokens
 from kvstore.member.rpc.discovery.lookup import LookupHandlers
+from kvstore.member.rpc.discovery.statuses import Statuses
 from kvstore.member.rpc.documents.handlers import DocumentHandlers
 from kvstore.member.rpc.drain_status import DrainHandlers
 from kvstore.member.rpc.election import ElectionHandlers
@@ -105,7 +106,8 @@ def create_handlers(node: Node, formats: Formats) -> ServiceHandlers:
     waiters = LockWaiters(backend, kv, lease, watch, node.replication.internal_proposals)
     node.before_stop.append(waiters.stop)
     access = SystemAccess(backend, node.coordination.leases, node.coordination.version_negotiator)
-    rollouts = RolloutHandlers(access, node.hub, watch, kv, policies)
+    statuses = Statuses(backend)
+    rollouts = RolloutHandlers(access, node.hub, watch, kv, policies, statuses)
     node.before_stop.append(rollouts.stop)
     scheduler = Scheduler(backend)
     node.before_stop.append(scheduler.stop)
@@ -140,7 +142,7 @@ def create_handlers(node: Node, formats: Formats) -> ServiceHandlers:
         scheduler,
         TopHandlers(backend, scheduler),
         DrainHandlers(backend),
-        LookupHandlers(access, kv, tasks),
+        LookupHandlers(access, kv, tasks, statuses),
     )
 
 

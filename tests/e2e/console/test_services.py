@@ -121,15 +121,16 @@ def test_only_healthy_instances_count_as_serving(page: Page, db: Store) -> None:
         "aside": ["services/checked/a"],
         "starting": ["services/checked/b"],
     }
-    db.put("gateway/members/checking/1", json.dumps(record))
     try:
-        show(page, "checked")
-        expect(page.get_by_text("3 instances, 1 serving")).to_be_visible()
-        expect(page.get_by_text("awaiting its first health check")).to_be_visible()
-        db.put("gateway/members/passing/1", json.dumps({"revisions": record["revisions"]}))
-        expect(page.get_by_text("3 instances, 3 serving")).to_be_visible()
-        expect(page.get_by_text("ejected by 1 of 2 gateway processes")).to_be_visible()
+        with db.lease(600) as lease:
+            db.put("gateway/members/checking/1", json.dumps(record), lease=lease)
+            show(page, "checked")
+            expect(page.get_by_text("3 instances, 1 serving")).to_be_visible()
+            expect(page.get_by_text("awaiting its first health check")).to_be_visible()
+            passing = json.dumps({"revisions": record["revisions"]})
+            db.put("gateway/members/passing/1", passing, lease=lease)
+            expect(page.get_by_text("3 instances, 3 serving")).to_be_visible()
+            expect(page.get_by_text("ejected by 1 of 2 gateway processes")).to_be_visible()
     finally:
-        db.delete("gateway/members/passing/1")
-        for key in ("gateway/members/checking/1", *(f"services/checked/{name}" for name in "abc")):
-            db.delete(key)
+        for name in "abc":
+            db.delete(f"services/checked/{name}")

@@ -30,6 +30,7 @@ from kvstore.types.health_check import HealthState
 
 CLIENTS = 64
 CLIENT_TIMEOUT_SECONDS = 30.0
+REGISTRATION = b'{"address":"host:80","health":"/health"}'
 _UNUSED: Any = None
 
 

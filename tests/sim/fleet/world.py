@@ -29,7 +29,7 @@ from kvstore.types import calls
 from tests.checking.violation import ViolationError
 from tests.kvstore.member.rpc.keyring import READ, READWRITE, WRITE, add_user, enable, log_in
 from tests.kvstore.member.rpc.rollouts.support import planned
-from tests.sim.fleet.gateways import Gateways, Process
+from tests.sim.fleet.gateways import REGISTRATION, Gateways, Process
 from tests.sim.fleet.instances import NEW, OLD, Check, Instance
 from tests.sim.fleet.plan import PLANS, Plan, Service
 from tests.sim.fleet.promises import Promises
@@ -101,7 +101,7 @@ class World:
             while True:
                 with contextlib.suppress(KvError):
                     if self.instances[instance.name].is_registered:
-                        done = await transport.invoke(calls.PUT, t.PutRequest(key, b"host:80"))
+                        done = await transport.invoke(calls.PUT, t.PutRequest(key, REGISTRATION))
                     else:
                         done = await transport.invoke(calls.DELETE_RANGE, t.DeleteRangeRequest(key))
                     self.registry_revision = max(self.registry_revision, done.header.revision)

@@ -21,7 +21,8 @@ from kvstore.member.rpc.gateway_reports import GatewayReports
 from kvstore.member.rpc.rollout_records import ENDINGS
 from kvstore.member.rpc.rollouts.services import RolloutSummary, services_of
 from kvstore.tools.rollout.driver import Driver
-from tests.sim.fleet.gateways import Gateways, Process, Response
+from kvstore.types import health_rule
+from tests.sim.fleet.gateways import REGISTRATION, Gateways, Process, Response
 from tests.sim.traffic.plan import BAD, NEW, OLD, Behavior, Plan, plan_of
 
 RESTART_SECONDS = 2.0
@@ -100,7 +101,7 @@ class Instance:
         world, key = self._world, self.report.registration.encode()
         self._load(value)
         world.revision += 1
-        world.registry[key] = t.KeyValue(key, world.revision)
+        world.registry[key] = t.KeyValue(key, world.revision, value=REGISTRATION)
         world.gateways.register("shop", self.report.name, self)
         world.notify()
 
@@ -121,6 +122,7 @@ class World:
         self._started_at = SECONDS_MAX
         self._services: list[t.RolloutService] = []
         self._records: dict[bytes, t.KeyValue] = {}
+        self._results: dict[bytes, health_rule.CheckResults] = {}
         self._reports = GatewayReports()
         self._warned_in_time = False
 
@@ -174,6 +176,22 @@ class World:
         self.revision += 1
         value = msgspec.json.encode(status)
         self._records[process.key] = t.KeyValue(process.key, 1, self.revision, 1, value, lease=1)
+        self._results[process.key] = msgspec.json.decode(value, type=health_rule.CheckResults)
+
+    def _health(self) -> dict[bytes, t.InstanceHealth]:
+        """Return the health of each registered instance, as a member would."""
+        has_records = not self._is_down(RECONNECT_SECONDS)
+        self._reports.update(self._records.values() if has_records else [])
+        results, registry = self._results if has_records else {}, self.registry
+        verdicts = health_rule.combine(
+            results, lambda key: registry[key].create_revision if key in registry else 0
+        )
+        ejected, health = health_rule.ejections(results), {}
+        store: Any = SimpleNamespace(count_keys=lambda *_: self.plan.size)
+        for key, item in registry.items():
+            state = health_rule.state_of(verdicts.status_of(item), is_ejected=key in ejected)
+            health[key] = self._reports.health_of(store, key.decode(), state)
+        return health
 
     # --- The driver's API -------------------------------------------------------------------------
 
@@ -188,10 +206,9 @@ class World:
     async def status(self, prefix: bytes, keys: Sequence[bytes] = ()) -> t.RolloutStatusResponse:
         if self._is_down():
             raise ErrorKind.NO_LEADER.error()
-        self._reports.update([] if self._is_down(RECONNECT_SECONDS) else self._records.values())
-        store: Any = SimpleNamespace(get=self.registry.get, count_keys=lambda *_: self.plan.size)
+        health = self._health()
         reports = [
-            replace(each.report, health=self._reports.health_of(store, each.report.registration))
+            replace(each.report, health=health.get(each.report.registration.encode()))
             for each in self.instances
         ]
         return t.RolloutStatusResponse(None, reports, [self.rollout, self._previous])

@@ -190,7 +190,7 @@ class RestGateway(Handlers):
                 head,
                 named,
                 lambda is_open: dry_run.authenticate(stored, head, wall_clock(), is_open=is_open),
-                dry_run.unhealthy_instances(running),
+                dry_run.unhealthy_instances(stored, running),
                 is_public=query.public,
             )
             body = msgspec.to_builtins(explanation)

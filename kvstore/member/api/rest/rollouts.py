@@ -340,7 +340,11 @@ class RestRollouts(Handlers):
         if query.history and query.reveal:
             raise bad_request("a history keeps no secret values, so 'reveal' does not apply")
         read = t.RolloutStatusRequest(
-            decode_key(request.path), [], not query.keys_only, query.reveal, query.history
+            decode_key(request.path),
+            values=not query.keys_only,
+            reveal=query.reveal,
+            history=query.history,
+            own_checks=True,
         )
         response = await response_to(self._service.rollout_status, read, caller)
         return json_as_of(revision_of(response), _status(response, read))

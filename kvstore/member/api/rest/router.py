@@ -19,6 +19,7 @@ from kvstore.member.api.rest.request import PATH, RestRequest
 from kvstore.member.api.rest.revisions import RestRevisions
 from kvstore.member.api.rest.rollouts import RestRollouts
 from kvstore.member.api.rest.route import Handlers, Response, Route
+from kvstore.member.api.rest.service_states import RestServiceStates
 from kvstore.member.api.rest.services import RestServices
 from kvstore.member.api.rest.top import RestTop
 from kvstore.member.api.rest.txn import RestTxn
@@ -36,6 +37,7 @@ GROUPS: Final[tuple[type[Handlers], ...]] = (
     RestKeys,
     RestTxn,
     RestServices,
+    RestServiceStates,
     RestPolicies,
     RestRollouts,
     RestDocumentWrites,

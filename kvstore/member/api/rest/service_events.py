@@ -8,9 +8,9 @@ from kvstore.member.api.await_reply import response_to
 from kvstore.member.api.rest.request import Range
 from kvstore.member.api.rest.service_selection import Filter
 from kvstore.member.rpc.context import CallContext
-from kvstore.member.rpc.discovery.verdicts import Verdicts
 from kvstore.member.rpc.service import Service
 from kvstore.types import Event, EventType, KeyValue, RangeRequest, RangeResponse
+from kvstore.types.health_rule import Verdicts
 from kvstore.types.service_health import KEPT, UNCHECKED, registered_status
 
 

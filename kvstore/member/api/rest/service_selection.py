@@ -5,8 +5,8 @@ from collections.abc import Callable, Iterable, Iterator
 import msgspec
 
 from kvstore.member.api.rest.serialize import slices
-from kvstore.member.rpc.discovery.verdicts import Verdicts
 from kvstore.types import KeyValue
+from kvstore.types.health_rule import Verdicts
 from kvstore.types.service_health import passing_statuses
 from kvstore.types.service_instance import selectable_values, stored_instance
 

@@ -18,13 +18,13 @@ from typing import Final
 from kvstore import types as t
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.member.rpc.context import CallContext
-from kvstore.member.rpc.gateway_reports import SERVICES
 from kvstore.member.rpc.rollout_records import mod_revision
 from kvstore.member.rpc.rollouts.access import SystemAccess
 from kvstore.member.rpc.rollouts.transactions import put
 from kvstore.store.commands import Kind
 from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.store.mvcc.store import Store
+from kvstore.types.health_rule import SERVICES
 from kvstore.types.service_health import FAILING, PASSING, service_prefix
 
 SERVICE_SURPLUS_MAX: Final = 10_000

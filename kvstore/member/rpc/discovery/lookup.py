@@ -11,12 +11,12 @@ from kvstore.member.rpc.context import CallContext, Reply
 from kvstore.member.rpc.discovery.departures import Departures
 from kvstore.member.rpc.discovery.health_reports import store_report
 from kvstore.member.rpc.discovery.statuses import Statuses
-from kvstore.member.rpc.discovery.verdicts import Verdicts
 from kvstore.member.rpc.kv import KvHandlers
 from kvstore.member.rpc.rollouts.access import SystemAccess
 from kvstore.member.rpc.waiter import Tasks
 from kvstore.store.mvcc.key_index import size_of
 from kvstore.store.mvcc.keyrange import prefix_end
+from kvstore.types.health_rule import Verdicts
 
 INSTANCES_MAX: Final = 1000
 """The limit on a response's instances, whose statuses are computed without a pause."""
@@ -30,9 +30,12 @@ class LookupHandlers:
 
     Attributes:
         verdicts: Returns the verdicts on a range at a revision.
+        states: Returns the current states of registered instances.
     """
 
-    def __init__(self, access: SystemAccess, kv: KvHandlers, tasks: Tasks) -> None:
+    def __init__(
+        self, access: SystemAccess, kv: KvHandlers, tasks: Tasks, statuses: Statuses
+    ) -> None:
         self._access = access
         self._backend = access.backend
         self._kv = kv
@@ -41,8 +44,9 @@ class LookupHandlers:
         self._pages: dict[bytes, tuple[tuple[list[t.KeyValue], Verdicts], list[str]]] = {}
         self._version: object = None
         self._timer: asyncio.TimerHandle | None = None
-        self._statuses = Statuses(access.backend)
-        self.verdicts = self._statuses.verdicts
+        self._statuses = statuses
+        self.verdicts = statuses.verdicts
+        self.states = statuses.states
 
     def lookup(
         self, request: t.LookupRequest, caller: CallContext, reply: Reply[t.LookupResponse]

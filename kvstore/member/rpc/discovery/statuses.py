@@ -3,7 +3,7 @@
 Callers need no permission on those records, and learn only about the instances that they ask for.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from functools import lru_cache
 from itertools import groupby, islice
 from typing import Final, TypeAlias
@@ -14,16 +14,19 @@ from kvstore import types as t
 from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.discovery.departures import Departures
 from kvstore.member.rpc.discovery.health_reports import change_stamp, reported
-from kvstore.member.rpc.discovery.verdicts import (
+from kvstore.member.rpc.rollout_records import mod_revision
+from kvstore.store.mvcc.keyrange import prefix_end
+from kvstore.types.health_rule import (
+    GATEWAYS,
+    SERVICES,
     CheckResults,
     Verdicts,
     combine,
+    ejections,
     failed_by_most,
     results_in,
+    state_of,
 )
-from kvstore.member.rpc.gateway_reports import GATEWAYS
-from kvstore.member.rpc.rollout_records import mod_revision
-from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.types.service_drain import OUTAGE_SECONDS_MAX
 from kvstore.types.service_health import (
     FAILING,
@@ -57,6 +60,7 @@ class Statuses:
         self._records: list[t.KeyValue] = []
         self._parsed: dict[tuple[bytes, int], CheckResults | None] = {}
         self._gateways = Verdicts()
+        self._ejected: frozenset[bytes] = frozenset()
         self._keepers: list[CheckResults] = []
         """The gateway processes that keep instances for other readers."""
         self._keepers_applied = 0
@@ -98,6 +102,16 @@ class Statuses:
             self._memo = inputs, replace(verdicts, kept=tuple(self._kept(start, end, now)))
         return self._memo[1]
 
+    def states(self, items: Sequence[t.KeyValue]) -> list[str]:
+        """Return the current state of each of some registered instances."""
+        services = {service_prefix(each.key) for each in items}
+        prefix = services.pop() if len(services) == 1 else SERVICES.encode()
+        verdicts = self.verdicts(self._backend.machine.store.revision, prefix, prefix_end(prefix))
+        return [
+            state_of(verdicts.status_of(each), is_ejected=each.key in self._ejected)
+            for each in items
+        ]
+
     def version(self) -> object:
         """Return a value that stays equal while no current verdict can have changed."""
         machine = self._backend.machine
@@ -130,6 +144,7 @@ class Statuses:
                 self._parsed[version] = known[version] if version in known else results_in(record)
             processes = {key: each for (key, _), each in self._parsed.items() if each}
             self._gateways = combine(processes, self._created)
+            self._ejected = ejections(processes)
             self._keepers = [each for each in processes.values() if each.expired is not None]
             applied = (-1 if each.expired else each.applied for each in self._keepers)
             self._keepers_applied = min(applied, default=2**63)

@@ -13,6 +13,7 @@ from kvstore.errors import Code, ErrorKind, KvError, UnknownOutcomeError
 from kvstore.member.rpc.authorization import STALE, AuthorContext
 from kvstore.member.rpc.batches import checked_hints, operations_max
 from kvstore.member.rpc.context import CallContext, CommitContext, Reply
+from kvstore.member.rpc.discovery.statuses import Statuses
 from kvstore.member.rpc.gateway_reports import GatewayReports
 from kvstore.member.rpc.kv import KvHandlers
 from kvstore.member.rpc.policies import PolicyHandlers
@@ -64,10 +65,17 @@ class RolloutControl:
     """
 
     def __init__(
-        self, access: SystemAccess, kv: KvHandlers, policies: PolicyHandlers, index: ReportIndex
+        self,
+        access: SystemAccess,
+        kv: KvHandlers,
+        policies: PolicyHandlers,
+        index: ReportIndex,
+        statuses: Statuses,
     ) -> None:
         self._access = access
-        self._reader = partial(StatusReader, access, index=index, gateways=GatewayReports())
+        self._reader = partial(
+            StatusReader, access, index=index, statuses=statuses, gateways=GatewayReports()
+        )
         self._kv = kv
         self._policies = policies
         self._retrying = asyncio.Lock()

@@ -5,6 +5,7 @@ from collections.abc import Callable, Mapping, Sequence
 from kvstore import types as t
 from kvstore.errors import KvError
 from kvstore.member.rpc.context import CallContext, Reply, nothing
+from kvstore.member.rpc.discovery.statuses import Statuses
 from kvstore.member.rpc.kv import KvHandlers
 from kvstore.member.rpc.policies import PolicyHandlers
 from kvstore.member.rpc.rollout_records import StoredRollout
@@ -31,6 +32,7 @@ class RolloutHandlers:
         watch: WatchHandlers,
         kv: KvHandlers,
         policies: PolicyHandlers,
+        statuses: Statuses,
     ) -> None:
         self.access = access
         self._tasks = Tasks()
@@ -41,7 +43,7 @@ class RolloutHandlers:
         self._reports = Reports(access, self._views)
         self._index = ReportIndex(access, hub)
         self._services = RolloutServices(access)
-        self.control = RolloutControl(access, kv, policies, self._index)
+        self.control = RolloutControl(access, kv, policies, self._index, statuses)
 
     def config_view(
         self, request: t.ConfigViewRequest, caller: CallContext, reply: Reply[t.ConfigViewResponse]

@@ -8,7 +8,6 @@ from kvstore import types as t
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.member.node.formatting import history_advice
 from kvstore.member.rpc.context import CallContext
-from kvstore.member.rpc.gateway_reports import SERVICES
 from kvstore.member.rpc.rollout_records import encode, report_in, report_key, reports_of
 from kvstore.member.rpc.rollouts.access import SystemAccess
 from kvstore.member.rpc.rollouts.transactions import delete, put, unchanged
@@ -19,6 +18,7 @@ from kvstore.store.auth.authorize import read_coverage
 from kvstore.store.auth.identity import Identity
 from kvstore.store.commands import Kind
 from kvstore.store.mvcc.keyrange import prefix_end
+from kvstore.types.health_rule import SERVICES
 
 REPORTS_PER_USER_MAX: Final = 20_000
 BURST_BYTES: Final = 32 * 1024 * 1024
@@ -55,7 +55,8 @@ class Reports:
         key = report_key(user, reporter)
         report = new_report(user, reporter, key)
         report.reload, report.address = request.reload, caller.address
-        report.program, report.registration = request.program, self._registration(request, identity)
+        report.program = request.program
+        report.registration = self._registration(request.service, report.name, identity)
         record = access.store.get(key)
         previous = report_in(record) if record is not None and record.lease else None
         if previous is not None and previous.processes != report.processes:
@@ -153,13 +154,12 @@ class Reports:
             report.error = t.redact(request.error, secrets)
             report.unready = t.redact(request.unready, secrets)
 
-    def _registration(self, request: t.ConfigReportRequest, identity: Identity) -> str:
+    def _registration(self, named: str, instance: str, identity: Identity) -> str:
         """Return the key that a report names, unless its health is hidden from the caller."""
-        if not request.service:
+        if not named:
             return ""
-        service, _, name = request.service.partition("/")
-        reporter = checked(request.reporter)
-        key = f"{SERVICES}{service}/{name or reporter.main_name or reporter.name}"
+        service, _, name = named.partition("/")
+        key = f"{SERVICES}{service}/{name or instance}"
         readable = read_coverage(self._access.backend.machine.auth, identity)
         return key if readable.covers(key.encode()) else ""
 

@@ -118,19 +118,19 @@ def bake_policy(policies: PolicyTable, rollout: t.Rollout) -> t.Policy | None:
 def check_canary_step(
     policies: PolicyTable, rollout: t.Rollout, status: t.RolloutStatusResponse
 ) -> None:
-    """Under a minimum bake time, check that the first step leaves a part of each service out."""
+    """Under a minimum bake time, check that the first step leaves a part of each group out."""
     if (policy := bake_policy(policies, rollout)) is None:
         return
     first, whole = (
-        Counter(each.service for each in choose(replace(rollout, steps=[step]), 1, status))
+        Counter(each.group for each in choose(replace(rollout, steps=[step]), 1, status))
         for step in (rollout.steps[0], "100%")
     )
-    for service, count in whole.items():
-        if first[service] == count > 1:
+    for group, count in whole.items():
+        if first[group] == count > 1:
             raise KvError(
                 Code.FAILED_PRECONDITION,
                 f"the policy of {text_of(policy.prefix)} requires a canary step, but step "
-                f"{rollout.steps[0]} includes all {count} instances of a service; begin with fewer",
+                f"{rollout.steps[0]} includes all {count} instances of a group; begin with fewer",
             )
 
 

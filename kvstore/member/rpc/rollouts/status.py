@@ -8,7 +8,8 @@ from msgspec.structs import replace
 
 from kvstore import types as t
 from kvstore.member.rpc.batches import check_count
-from kvstore.member.rpc.gateway_reports import GATEWAYS, GatewayReports
+from kvstore.member.rpc.discovery.statuses import Statuses
+from kvstore.member.rpc.gateway_reports import GatewayReports
 from kvstore.member.rpc.rollout_records import (
     CHECKS,
     HISTORY,
@@ -26,6 +27,7 @@ from kvstore.store.auth.authorize import Identity, read_coverage
 from kvstore.store.auth.ranges import Coverage
 from kvstore.store.mvcc.keyrange import prefix_area, prefix_end
 from kvstore.store.mvcc.value_types import current_hint
+from kvstore.types.health_rule import GATEWAYS
 from kvstore.util.time_slicing import Budget, Sliced
 
 HIDDEN: Final = "(hidden: it needs read permission on all prefixes involved)"
@@ -38,10 +40,16 @@ class StatusReader:
     """Reads instances and rollouts for one authorized caller."""
 
     def __init__(
-        self, access: SystemAccess, identity: Identity, index: ReportIndex, gateways: GatewayReports
+        self,
+        access: SystemAccess,
+        identity: Identity,
+        index: ReportIndex,
+        statuses: Statuses,
+        gateways: GatewayReports,
     ) -> None:
         self._access = access
         self._index = index
+        self._statuses = statuses
         self._gateways = gateways
         self._readable: Coverage = read_coverage(access.backend.machine.auth, identity)
 
@@ -65,7 +73,7 @@ class StatusReader:
         if registered := [each for each in instances if each.registration]:
             read = t.RangeRequest(GATEWAYS, prefix_end(GATEWAYS))
             self._gateways.update((await access.read(read)).kvs)
-            await access.sliced(partial(self._add_health, registered))
+            await access.sliced(partial(self._add_health, request, registered))
         visible = [rollout for rollout in rollouts if rollout.changes]
         return t.RolloutStatusResponse(access.backend.header(revision), instances, visible, exits)
 
@@ -157,11 +165,18 @@ class StatusReader:
             change, value=value, masked=is_secret, old_value=old_value, old_hint=old_hint
         )
 
-    def _add_health(self, instances: list[t.InstanceReport], budget: Budget) -> Sliced[None]:
+    def _add_health(
+        self, request: t.RolloutStatusRequest, instances: list[t.InstanceReport], budget: Budget
+    ) -> Sliced[None]:
+        store = self._access.store
         for count, each in enumerate(instances, 1):
             if not count % _STEP and budget.spent():
                 yield
-            each.health = self._gateways.health_of(self._access.store, each.registration)
+            if (item := store.get(each.registration.encode())) is not None:
+                [state] = self._statuses.states([item])
+                each.health = self._gateways.health_of(store, each.registration, state)
+                if not (request.own_checks or each.health.has_gateway):
+                    each.health.state = ""
 
     def _list(
         self, request: t.RolloutStatusRequest, keys: list[bytes], revision: int, budget: Budget

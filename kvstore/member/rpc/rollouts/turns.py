@@ -1,8 +1,8 @@
 """Restart turns, which limit how many instances are down at a time.
 
-An instance belongs to one *pool* for its service, which is its list of prefixes, and to one for its
-program in that service. It gets a turn when both have room. If it is alone in its service, its last
-prefix may be its host's own layer, so its program's pool without that prefix counts too.
+An instance belongs to a *pool* for its list of prefixes, and within that to one for its program and
+one for its registered service. It gets a turn when all have room. If no other instance has its
+prefixes, the last may be its host's own layer, so its program's pool without that one counts too.
 
 The state is in keys, so that any member can grant a turn, and
 counting them takes logarithmic time::
@@ -133,7 +133,7 @@ class TurnKeeper:
     ) -> list[bytes]:
         pools = _pools(report, request)
         is_alone = len(report.prefixes) > 1 and await self._count(pools[0] + b"all/") <= 1
-        return pools if is_alone else pools[:2]
+        return pools if is_alone else pools[:-1]
 
     async def _timer(self, report: t.InstanceReport, request: t.ConfigReportRequest) -> t.RequestOp:
         lease = await self._access.grant(request.hold_seconds or t.TURN_SECONDS)
@@ -168,9 +168,12 @@ class TurnKeeper:
 
 
 def _pools(report: t.InstanceReport, request: t.ConfigReportRequest) -> list[bytes]:
-    """Return the pools of an instance's service, of its program, and of that on all hosts."""
+    """Return an instance's pools. The first is for its prefixes, and the last spans hosts."""
     prefixes, program = report.prefixes, request.program
-    return [_pool([prefixes]), _pool([prefixes, program]), _pool([prefixes[:-1], program, "hosts"])]
+    names: list[object] = [[prefixes], [prefixes, program]]
+    if report.service:
+        names.append([prefixes, report.service, "service"])
+    return [*map(_pool, names), _pool([prefixes[:-1], program, "hosts"])]
 
 
 def _pool(name: object) -> bytes:

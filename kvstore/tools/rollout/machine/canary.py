@@ -95,6 +95,8 @@ class CanaryState:
         self._is_stopping = False
         self._has_passed = False
         self._was_failing = record.before is not None and record.before.is_failing
+        earlier = record.before or record.leftover
+        self._passed_own_check = earlier is not None and earlier.passes_own_check
         self._is_ejection_excused = False
         self._unconfirmed_seconds = self._unhealthy_seconds = self._shared_seconds = 0.0
 
@@ -206,8 +208,11 @@ class CanaryState:
         return Finding(cause, [self.report.label], seconds=limit)
 
     def _symptom(self, ejection: Ejection, now: float) -> Harm | None:
-        """Follow the gateways' view of it, and return the problem that is new with the change."""
+        """Follow its state, and return the problem that is new with the change."""
         state = self.report.health.state if self.report.health else ""
+        if not state and self._passed_own_check:
+            # An instance publishes nothing until its own check has passed once.
+            state = t.HEALTH_STARTING
         self._has_passed |= state in (t.HEALTH_PASSING, t.HEALTH_EJECTED)
         if state == t.HEALTH_PASSING:
             self._was_failing = self._is_ejection_excused = False

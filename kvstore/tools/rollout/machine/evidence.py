@@ -109,7 +109,7 @@ class ServiceEvidence:
                 yield Finding(Doubt.WARMING_UP, [canary.record.name])
             elif canary.report.health is None:
                 yield Finding(Doubt.NO_REGISTRATION, [canary.record.name])
-            elif not canary.report.health.state:
+            elif not canary.report.health.has_gateway:
                 yield Finding(self._note_missing_gateways(tick.now), [canary.record.name])
             elif not _is_counted(canary) and self._awaits_gateways(tick.now):
                 yield Finding(Doubt.LOST_GATEWAYS, [canary.record.name])

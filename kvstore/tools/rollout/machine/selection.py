@@ -1,4 +1,8 @@
-"""Chooses the canaries of a step. Each service gets its own share of them."""
+"""The choice of canaries.
+
+Steps count per *group*: the instances that have the same prefixes and the same registered service,
+if any. A *service* is always a name under ``services/``.
+"""
 
 from __future__ import annotations
 
@@ -20,34 +24,34 @@ IN_FLIGHT_MS: Final = 30_000
 def choose(rollout: t.Rollout, step: int, status: t.RolloutStatusResponse) -> list[t.Canary]:
     """Return the canaries to add for a step.
 
-    A service that has no canary yet gets only as many as the first step allows.
+    A group that has no canary yet gets only as many as the first step allows.
     """
     added: list[t.Canary] = []
-    for service, (chosen, others) in _services(rollout, status).items():
+    for group, (chosen, others) in _groups(rollout, status).items():
         count = _size(rollout.steps[step - 1 if chosen else 0], chosen + len(others))
         added += [
-            _canary(each, service, rollout, status) for each in others[: max(count - chosen, 0)]
+            _canary(each, group, rollout, status) for each in others[: max(count - chosen, 0)]
         ]
     return added
 
 
 def newcomers(rollout: t.Rollout, status: t.RolloutStatusResponse) -> list[t.Canary]:
-    """Return the first canaries of the services that have none, because they appeared late."""
-    tried = {service for service, (chosen, _) in _services(rollout, status).items() if chosen}
-    return [each for each in choose(rollout, 1, status) if each.service not in tried]
+    """Return the first canaries of the groups that have none, because they appeared late."""
+    tried = {group for group, (chosen, _) in _groups(rollout, status).items() if chosen}
+    return [each for each in choose(rollout, 1, status) if each.group not in tried]
 
 
 def replacements(
     rollout: t.Rollout, exited: Sequence[t.Canary], status: t.RolloutStatusResponse
 ) -> list[t.Canary]:
-    """Return the instances that take the places of canaries, each within its own service."""
-    lost = Counter(canary.service for canary in exited)
+    """Return the instances that take the places of canaries, each within its own group."""
+    lost = Counter(canary.group for canary in exited)
     vacancies = len(rollout.exited) - sum(canary.is_replacement for canary in rollout.canaries)
     added: list[t.Canary] = []
-    for service, (chosen, others) in _services(rollout, status).items():
+    for group, (chosen, others) in _groups(rollout, status).items():
         size = _size(rollout.steps[rollout.step - 1 if chosen else 0], chosen + len(others))
-        count = max(lost[service], min(size - chosen, vacancies - len(added)), not chosen)
-        added += [_canary(each, service, rollout, status) for each in others[:count]]
+        count = max(lost[group], min(size - chosen, vacancies - len(added)), not chosen)
+        added += [_canary(each, group, rollout, status) for each in others[:count]]
     for canary in added[: max(vacancies, 0)]:
         canary.is_replacement = True
     return added
@@ -64,19 +68,21 @@ def was_exposed(
     )
 
 
-def _services(
+def _groups(
     rollout: t.Rollout, status: t.RolloutStatusResponse
 ) -> dict[str, tuple[int, list[t.InstanceReport]]]:
-    """Return each service's number of canaries, and its other instances in the order of choice.
+    """Return each group's number of canaries, and its other instances in the order of choice.
 
     Healthy instances come first, so that a failure can be attributed to the change. The order is
     otherwise random for each rollout, so that one instance does not always take the risk.
     """
     affected = [each for each in status.instances if each.affected]
-    sizes = Counter(tuple(each.prefixes) for each in affected)
-    known = {canary.service for canary in rollout.canaries}
-    names = {each.id: _service_of(each, sizes[tuple(each.prefixes)], known) for each in affected}
-    chosen = Counter(names.get(canary.id, canary.service) for canary in rollout.canaries)
+    sizes = Counter((each.service, *each.prefixes) for each in affected)
+    known = {canary.group for canary in rollout.canaries}
+    names = {
+        each.id: _group_of(each, sizes[each.service, *each.prefixes], known) for each in affected
+    }
+    chosen = Counter(names.get(canary.id, canary.group) for canary in rollout.canaries)
     taken = {canary.id for canary in rollout.canaries}
     # An instance that has not started cannot confirm anything, and may be in a crash loop.
     started = {tuple(each.prefixes) for each in affected if each.applied_revision}
@@ -90,21 +96,23 @@ def _services(
             hashlib.blake2b(f"{rollout.id} {each.id}".encode()).digest(),
         )
     )
-    services: dict[str, tuple[int, list[t.InstanceReport]]] = {}
+    groups: dict[str, tuple[int, list[t.InstanceReport]]] = {}
     for each in affected:
-        _, others = services.setdefault(names[each.id], (chosen[names[each.id]], []))
+        _, others = groups.setdefault(names[each.id], (chosen[names[each.id]], []))
         is_needed = any(key.startswith(tuple(each.prefixes)) for key in untried)
         if each.id not in taken and (each.applied_revision or is_needed):
             others.append(each)
-    return services
+    return groups
 
 
-def _service_of(instance: t.InstanceReport, peers: int, known: set[str]) -> str:
-    """Identify a list of prefixes, without a last one that is only a host's own layer."""
+def _group_of(instance: t.InstanceReport, peers: int, known: set[str]) -> str:
+    """Identify a group, ignoring a last prefix that is only a host's own layer."""
     kind = instance.program or instance.service
-    names = instance.prefixes, (instance.prefixes[:-1], kind)
+    names: list[object] = [instance.prefixes, (instance.prefixes[:-1], kind)]
+    if instance.service:
+        names = [(each, instance.service) for each in names]
     whole, base = (hashlib.blake2b(repr(e).encode(), digest_size=4).hexdigest() for e in names)
-    # An instance whose only peer is a missing canary has not become a new service.
+    # An instance whose only peer is a missing canary has not become a new group.
     return base if kind and peers == 1 and whole not in known else whole
 
 
@@ -113,11 +121,9 @@ def _size(step: str, instances: int) -> int:
 
 
 def _canary(
-    instance: t.InstanceReport, service: str, rollout: t.Rollout, status: t.RolloutStatusResponse
+    instance: t.InstanceReport, group: str, rollout: t.Rollout, status: t.RolloutStatusResponse
 ) -> t.Canary:
-    canary = t.Canary(
-        instance.id, instance.name, service=service, registration=instance.registration
-    )
+    canary = t.Canary(instance.id, instance.name, service=group, registration=instance.registration)
     if instance.health is None:
         return canary
     health = replace(instance.health, traffic=None, earlier_traffic=None)
@@ -125,6 +131,6 @@ def _canary(
     # Failures under the candidates of another rollout excuse nothing.
     if was_exposed(instance, rollout, status, LEFTOVER_MS if has_failures else IN_FLIGHT_MS):
         canary.leftover = health
-    elif has_failures:
+    elif has_failures or health.passes_own_check:
         canary.before = health
     return canary

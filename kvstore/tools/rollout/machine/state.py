@@ -20,7 +20,7 @@ from kvstore.tools.rollout.machine.evidence import ServiceEvidence
 from kvstore.tools.rollout.machine.findings import Doubt, Finding, Harm
 
 LATE_ROUNDS_MAX: Final = 3
-"""How often a rollout goes back for services that appeared after its first step."""
+"""How often a rollout goes back for groups that appeared after its first step."""
 
 
 class Stage(enum.Enum):
@@ -148,6 +148,7 @@ class State:
 
 
 def _service_of(instance: t.InstanceReport) -> Hashable:
+    """Return its registered service. Unregistered instances are compared within their prefixes."""
     return instance.service or tuple(instance.prefixes)
 
 

@@ -73,7 +73,8 @@ def test_instance_is_not_up_before_a_gateway_has_checked_it(run, db, monkeypatch
     for records, state in (
         ([{}], "starting"),
         ([{}, loaded | {"starting": ["services/web/1"]}], "starting"),
-        ([{}, loaded], "up"),
+        ([{}, loaded], "starting"),
+        ([loaded, loaded], "up"),
         ([loaded | {"is_truncated": True}] * 2, "unknown"),
     ):
         for number, record in enumerate(records):

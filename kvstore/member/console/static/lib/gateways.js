@@ -30,7 +30,6 @@ function read(record) {
       revisions: status.revisions ?? {},
       requests: status.requests ?? {},
       aside: status.aside ?? [],
-      starting: status.starting ?? [],
       isTruncated: status.is_truncated === true,
       faults: status.faults ?? {},
       rates: status.rates ?? {},

@@ -2,6 +2,7 @@
 
 import { bytesField, printable, textOf } from "./bytes.js";
 import { plural } from "./format.js";
+import { fetchJson } from "./http.js";
 
 export const SERVICES = "services/";
 
@@ -10,7 +11,7 @@ const decoder = new TextDecoder();
 /**
  * Parse a key under services/. Its value is an address, or JSON in one of several schemas.
  * @returns {{bytes, key, service, name, address, zone, version, health, tags, weight, draining, byHand, lease,
- *     revision, created}} `bytes` is the key, and `key` its string form as gateways report it
+ *     revision}} `bytes` is the key, and `key` its string form as gateways report it
  */
 export function instanceOf(record) {
   const bytes = bytesField(record, "key");
@@ -36,7 +37,6 @@ export function instanceOf(record) {
     byHand: metadata.drained === "by hand",
     lease: record.lease ?? "0",
     revision: record.mod_revision,
-    created: record.create_revision,
   };
 }
 
@@ -56,34 +56,33 @@ function object(text) {
   }
 }
 
-/** Check whether an instance is healthy and accepts new requests. */
-export const isServing = (instance, gateways) => stateOf(instance, gateways).label === "serving";
+/** Ask the member for the health of instances, and return the states of those that are not passing, by key. */
+export async function readHealth(query, signal) {
+  const { states } = await fetchJson("GET", `/v1/service-states?${new URLSearchParams(query)}`, { signal });
+  return new Map(Object.entries(states));
+}
 
-/** Describe an instance's status as {kind, label, more}; `gateways` comes from `readGateways`. */
-export function stateOf(instance, gateways) {
+/** Check whether an instance is healthy and accepts new requests. */
+export const isServing = (instance, health, gateways) => stateOf(instance, health, gateways).label === "serving";
+
+/** Describe an instance as {kind, label, more}. `health`, from `readHealth`, decides; `gateways` only adds details. */
+export function stateOf(instance, health, gateways) {
   if (instance.draining) return drainingState(instance, gateways);
   if (instance.weight === 0) return { kind: "quiet", label: "not serving", more: "weight is 0" };
-  const aside = (gateways ?? []).filter((gateway) => gateway.aside.includes(instance.key));
+  const state = health.get(instance.key);
+  const ejecting = (gateways ?? []).filter((gateway) => gateway.aside.includes(instance.key)).length;
   const fault = (gateways ?? []).map((gateway) => gateway.faults[instance.key]).find(Boolean);
-  if (aside.length) {
-    const where = `ejected by ${aside.length} of ${gateways.length} gateway processes`;
-    const more = fault ? `${where}: ${fault}` : where;
-    const hasFailed = instance.isFailing || 2 * countGateways(aside) > countGateways(gateways);
-    return hasFailed ? { kind: "bad", label: "failed", more } : { kind: "warning", label: "serving", more };
-  }
-  if (instance.isFailing) return { kind: "bad", label: "failed", more: "fails its health check" };
-  if (instance.health && gateways?.length) {
-    const isStarting = (gateway) => gateway.starting.includes(instance.key) || (gateway.revisions[SERVICES] ?? 0) < instance.created;
-    if (gateways.every(isStarting)) return { kind: "warning", label: "starting", more: "awaiting its first health check" };
-    if (gateways.every((gateway) => gateway.isTruncated)) {
-      return { kind: "warning", label: "unknown", more: "too many instances are failing or starting to report" };
-    }
+  const ejection = ejecting ? `ejected by ${ejecting} of ${gateways.length} gateway processes${fault ? `: ${fault}` : ""}` : "";
+  if (state === "failing") return { kind: "bad", label: "failed", more: ejection || "fails its health check" };
+  if (state === "ejected") return { kind: "bad", label: "failed", more: ejection || "ejected after failed requests" };
+  if (state === "starting") return { kind: "warning", label: "starting", more: "awaiting its first health check" };
+  if (ejection) return { kind: "warning", label: "serving", more: ejection };
+  if (state === "unchecked" && gateways?.some((gateway) => gateway.isTruncated)) {
+    return { kind: "warning", label: "unknown", more: "too many instances are failing or starting to report" };
   }
   if (fault) return { kind: "warning", label: "serving", more: `last request failed: ${fault}` };
   return { kind: "good", label: "serving", more: "" };
 }
-
-const countGateways = (processes) => new Set(processes.map((process) => process.name?.split("/")[0])).size;
 
 function drainingState(instance, gateways) {
   if (!gateways?.length) return { kind: "warning", label: "draining", more: "" };

@@ -5,7 +5,7 @@ import { fill, h } from "../lib/dom.js";
 import { count, plural } from "../lib/format.js";
 import { ratesOf, readGateways } from "../lib/gateways.js";
 import { call, fetchJson } from "../lib/http.js";
-import { SERVICES, instanceOf, isServing, stateOf } from "../lib/instances.js";
+import { SERVICES, instanceOf, isServing, readHealth, stateOf } from "../lib/instances.js";
 import { link } from "../lib/router.js";
 import { command, curl, program, python } from "../lib/snippets.js";
 import { can } from "../lib/session.js";
@@ -39,22 +39,23 @@ async function openList({ view, signal, shortcut }) {
   const filter = h("input", { type: "search", name: "filter", placeholder: "Filter by name" });
   let result = null;
   let gateways = null;
+  let health = new Map();
 
   const show = () => {
     if (!result) return;
     const requested = result.services.filter(({ name }) => name.includes(filter.value));
-    rows.show(requested.slice(0, SERVICES_SHOWN).map((service) => serviceRow(service, gateways)));
+    rows.show(requested.slice(0, SERVICES_SHOWN).map((service) => serviceRow(service, health, gateways)));
     const all = plural(result.services.length, "service");
     fill(summary, filter.value ? `${count(requested.length)} of ${all}` : all);
     const more = requested.length - SERVICES_SHOWN;
     fill(further, more > 0 ? `${count(more)} more; filter by name to see them` : null, result.services.length ? null : none());
   };
   const poller = poll(GATEWAY_POLL_MS, signal, async () => {
-    gateways = await readGateways(signal);
+    [gateways, health] = await Promise.all([readGateways(signal), readHealth({}, signal)]);
     show();
   });
   const read = async () => {
-    result = await readServices(signal);
+    [result, health] = await Promise.all([readServices(signal), readHealth({}, signal)]);
     show();
   };
   filter.addEventListener("input", show);
@@ -89,10 +90,10 @@ async function readServices(signal) {
   return { revision: whole.revision, services: Array.from(services.values()) };
 }
 
-function serviceRow(service, gateways) {
-  const states = (service.instances ?? []).map((instance) => stateOf(instance, gateways));
+function serviceRow(service, health, gateways) {
+  const states = (service.instances ?? []).map((instance) => stateOf(instance, health, gateways));
   const [requests, errors] = ratesOf(gateways, service.name).map((rate) => rate.toFixed(1));
-  const ready = service.instances?.filter((instance) => isServing(instance, gateways)).length;
+  const ready = service.instances?.filter((instance) => isServing(instance, health, gateways)).length;
   const trouble = ["failed", "starting", "unknown", "draining", "drained"]
     .map((label) => [states.filter((state) => state.label === label).length, label])
     .filter(([number]) => number)
@@ -138,25 +139,24 @@ async function openService({ view, route, signal, title }) {
   const further = h("div");
   let instances = [];
   let gateways = null;
-  let failing = new Set();
+  let health = new Map();
+  const readPageHealth = () => (instances.length ? readHealth({ service: instances[0].service, start: instances[0].key }, signal) : new Map());
 
   const show = () => {
-    for (const instance of instances) instance.isFailing = failing.has(instance.name);
-    const ready = instances.filter((instance) => isServing(instance, gateways)).length;
-    rows.show(instances.map((instance) => instanceRow(instance, gateways, (draining) => drain(instance, draining))));
+    const ready = instances.filter((instance) => isServing(instance, health, gateways)).length;
+    rows.show(instances.map((instance) => instanceRow(instance, health, gateways, (draining) => drain(instance, draining))));
     const rates = gateways?.length ? `, ${ratesOf(gateways, name)[0].toFixed(1)} requests per second` : "";
     fill(summary, `${plural(instances.length, "instance")}, ${count(ready)} serving${rates}`);
   };
   const times = updateCountdowns(rows.element, signal);
   const poller = poll(GATEWAY_POLL_MS, signal, async () => {
-    gateways = await readGateways(signal);
-    const hasOwnChecks = !gateways?.length && instances.some((instance) => instance.health);
-    failing = new Set(hasOwnChecks ? await readFailing(name, signal) : []);
+    [gateways, health] = await Promise.all([readGateways(signal), readPageHealth()]);
     show();
   });
   const read = async () => {
     const result = await fetchJson("GET", kvPath(prefix, { prefix: true, limit: PAGE, from }), { signal });
     instances = result.kvs.map(instanceOf);
+    health = await readPageHealth();
     show();
     fill(further, instances.length ? null : notFound(name), furtherPages(result, route, from));
     await times.refresh();
@@ -185,12 +185,6 @@ async function openService({ view, route, signal, title }) {
   await poller.refresh();
 }
 
-/** List the names of a service's failing instances. Without a gateway, only a member knows them. */
-async function readFailing(name, signal) {
-  const { instances } = await fetchJson("GET", `/v1/services/${encodeURIComponent(name)}`, { signal });
-  return instances.filter(({ status }) => status === "failing").map(({ instance }) => instance);
-}
-
 function snippetsOf(name) {
   return {
     curl: curl("GET", `/v1/services/${encodeURIComponent(name)}`),
@@ -199,8 +193,8 @@ function snippetsOf(name) {
   };
 }
 
-function instanceRow(instance, gateways, drain) {
-  const { kind, label, more } = stateOf(instance, gateways);
+function instanceRow(instance, health, gateways, drain) {
+  const { kind, label, more } = stateOf(instance, health, gateways);
   const labels = [...instance.tags, instance.weight === 1 ? "" : `weight ${instance.weight}`].filter(Boolean);
   const cell = (text) => (text ? noWrap(printable(text)) : null);
   return {

@@ -11,8 +11,8 @@ from kvstore.member.api.json.encode import SLICE_RECORDS
 from kvstore.member.api.openapi import document
 from kvstore.member.api.rest.service_selection import Filter, Selection
 from kvstore.member.rpc import heartbeats
-from kvstore.member.rpc.discovery.verdicts import Verdicts
 from kvstore.types import CompactionRequest, KeyValue
+from kvstore.types.health_rule import Verdicts
 from tests.kvstore.member.api.json_schema import faults
 from tests.kvstore.member.api.rest_client import RestClient
 from tests.support.cluster import Cluster

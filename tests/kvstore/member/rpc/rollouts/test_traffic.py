@@ -59,7 +59,7 @@ async def test_gateways_learn_the_readable_services_that_have_canaries(cluster: 
 @scenario(size=1)
 async def test_counts_are_summed_over_all_processes_unless_one_is_old(cluster: Cluster) -> None:
     host = await upgraded(cluster)
-    await host.put(KEY.encode(), b"host:80")
+    await host.put(KEY.encode(), b'{"address":"host:80","health":"/"}')
     await report(host, service="shop")
     lease = (await host.grant(60)).ID
 

@@ -46,3 +46,27 @@ def test_rollback_explains_only_the_failures_of_its_canaries(
     )
     [canary] = choose(t.Rollout(b"shop/", steps=["1"], time=age_ms), 1, status)
     assert (canary.leftover, canary.before) == ((health, None) if is_leftover else (None, health))
+
+
+@pytest.mark.parametrize("count", [1, 2, 3])
+@pytest.mark.parametrize("has_host_layers", [False, True])
+def test_services_that_share_prefixes_each_get_a_canary(count: int, has_host_layers: bool) -> None:
+    instances = [
+        t.InstanceReport(
+            f"{service}-{number}",
+            prefixes=[b"base/", b"hosts/%d/" % number] if has_host_layers else [b"base/"],
+            program="serve",
+            registration=f"services/{service}/{number}",
+            applied_revision=1,
+            affected=True,
+        )
+        for service in ("mail", "shop")
+        for number in range(count)
+    ]
+    status, rollout = t.RolloutStatusResponse(instances=instances), t.Rollout(steps=["1"])
+    rollout.canaries = choose(rollout, 1, status)
+    assert sorted(each.id[:4] for each in rollout.canaries) == ["mail", "shop"]
+    # A command of version 0.5.0 named the groups differently.
+    for each in rollout.canaries:
+        each.service = "older"
+    assert newcomers(rollout, status) == []

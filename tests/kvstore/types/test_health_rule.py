@@ -5,8 +5,8 @@ from itertools import product
 import pytest
 from msgspec.structs import replace
 
-from kvstore.member.rpc.discovery.verdicts import CheckResults, combine
 from kvstore.types import KeyValue
+from kvstore.types.health_rule import CheckResults, combine, ejections
 
 NAME = "services/web/1"
 ITEM = KeyValue(NAME.encode(), 5, 5, 1, b'{"address":"a:1","health":"/"}', 7)
@@ -49,3 +49,21 @@ def test_workers_of_one_gateway_have_one_vote() -> None:
     processes = {b"gateway/members/a/%d" % pid: GATEWAYS["fails"] for pid in range(4)}
     verdicts = combine(processes | {b"gateway/members/b/1": CURRENT}, lambda _: 5)
     assert verdicts.status_of(ITEM) == "passing"
+
+
+@pytest.mark.parametrize(
+    ("gateways", "is_ejected"),
+    [
+        ("ejects", True),
+        ("ejects passes", True),
+        ("ejects passes passes", False),
+        ("avoids", True),
+        ("avoids passes", False),
+        ("avoids avoids passes", True),
+        ("avoids ejects passes", True),
+    ],
+)
+def test_half_of_the_gateways_eject_an_instance(gateways: str, is_ejected: bool) -> None:
+    kinds = GATEWAYS | {"avoids": replace(GATEWAYS["fails"], aside=frozenset({NAME}))}
+    processes = {b"%d/1" % n: kinds[each] for n, each in enumerate(gateways.split())}
+    assert (ITEM.key in ejections(processes)) == is_ejected

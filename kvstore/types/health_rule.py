@@ -1,4 +1,6 @@
-"""The rule that combines the results of an instance's health checks into its status.
+"""The one rule for an instance's health. Lookups, rollouts, commands and the console all use it.
+
+Its *status* combines the results of its health checks:
 
 ============================================  ================================================
 Gateways that have a result                   Status
@@ -10,6 +12,9 @@ none                                          that of its own check, else unchec
 ============================================  ================================================
 
 A gateway that has lost the store counts only if no other runs, and only for its failures.
+
+Its *state* adds the requests that it serves: an instance that passes is ``ejected`` if half of the
+gateways avoid it because its requests have failed.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -19,8 +24,8 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from kvstore import types as t
-from kvstore.member.rpc.gateway_reports import GATEWAYS, SERVICES
+from kvstore.types.base import KeyValue
+from kvstore.types.reports import HEALTH_EJECTED, HEALTH_FAILING, HEALTH_PASSING, HEALTH_STARTING
 from kvstore.types.service_health import (
     FAILING,
     KEPT,
@@ -30,9 +35,12 @@ from kvstore.types.service_health import (
     registered_status,
 )
 
+GATEWAYS: Final = b"gateway/members/"
+SERVICES: Final = "services/"
+
 
 class CheckResults(msgspec.Struct, frozen=True):
-    """The fields of a gateway's status (``client/recipes/gateway_status.py``) that lookups need."""
+    """The fields of a gateway's status (``client/recipes/gateway_status.py``) about health."""
 
     revisions: dict[str, int] = {}
     aside: frozenset[str] = frozenset()
@@ -62,7 +70,7 @@ class CheckResults(msgspec.Struct, frozen=True):
 _decode: Final = msgspec.json.Decoder(CheckResults).decode
 
 
-def results_in(record: t.KeyValue) -> CheckResults | None:
+def results_in(record: KeyValue) -> CheckResults | None:
     """Parse a gateway's record. One without a lease is a copy, which no gateway updates."""
     try:
         return _decode(record.value) if record.lease else None
@@ -93,9 +101,9 @@ class Verdicts(msgspec.Struct, frozen=True, cache_hash=True):
     last_failing: frozenset[bytes] = frozenset()
     own_passing: frozenset[tuple[bytes, int]] = frozenset()
     own_failing: frozenset[tuple[bytes, int]] = frozenset()
-    kept: tuple[t.KeyValue, ...] = ()
+    kept: tuple[KeyValue, ...] = ()
 
-    def status_of(self, item: t.KeyValue) -> str:
+    def status_of(self, item: KeyValue) -> str:
         """Return the status of a key under ``services/``, or of one of ``kept``."""
         key = item.key
         status = registered_status(key, item.value)
@@ -145,13 +153,9 @@ def combine(processes: Mapping[bytes, CheckResults], created: Callable[[bytes], 
         processes: The results of each gateway process, by the key of its record.
         created: Returns the revision at which an instance was created.
     """
-    gateways: dict[bytes, list[CheckResults]] = {}
-    for key, results in processes.items():
-        if not results.stale:
-            gateways.setdefault(key.removeprefix(GATEWAYS).partition(b"/")[0], []).append(results)
-    if not gateways:
+    groups = _by_gateway(processes)
+    if not groups:
         return Verdicts(last_failing=failed_by_most(list(processes.values())))
-    groups = gateways.values()
     failing, starting, tied = set[bytes](), set[bytes](), set[bytes]()
     for name in _union(each.failing | each.starting for group in groups for each in group):
         key = name.encode()
@@ -167,6 +171,39 @@ def combine(processes: Mapping[bytes, CheckResults], created: Callable[[bytes], 
     return Verdicts(
         frozenset(failing), frozenset(starting), applied, bool(complete), frozenset(tied)
     )
+
+
+def ejections(processes: Mapping[bytes, CheckResults]) -> frozenset[bytes]:
+    """Return the keys of the instances that half of the gateways avoid.
+
+    A gateway whose check of an instance fails may be cut off from it. It has no vote on that
+    instance, unless most gateways agree.
+    """
+    groups, ejected = _by_gateway(processes), set[bytes]()
+    for name in _union(each.aside for group in groups for each in group):
+        voters = [group for group in groups if not any(name in each.failing for each in group)]
+        votes = sum(any(name in each.aside for each in group) for group in voters)
+        if 2 * len(voters) < len(groups) or 2 * votes >= len(voters):
+            ejected.add(name.encode())
+    return frozenset(ejected)
+
+
+def state_of(status: str, *, is_ejected: bool) -> str:
+    """Return an instance's state, which is empty if nobody reports the result of its check."""
+    if status == FAILING:
+        return HEALTH_FAILING
+    if is_ejected:
+        return HEALTH_EJECTED
+    return {STARTING: HEALTH_STARTING, UNCHECKED: ""}.get(status, HEALTH_PASSING)
+
+
+def _by_gateway(processes: Mapping[bytes, CheckResults]) -> list[list[CheckResults]]:
+    """Group the processes that follow the store. Each gateway has one vote."""
+    gateways: dict[bytes, list[CheckResults]] = {}
+    for key, results in processes.items():
+        if not results.stale:
+            gateways.setdefault(key.removeprefix(GATEWAYS).partition(b"/")[0], []).append(results)
+    return list(gateways.values())
 
 
 def failed_by_most(processes: Sequence[CheckResults]) -> frozenset[bytes]:

@@ -1,0 +1,111 @@
+"""Rollouts, lookups, commands and the console agree about the health of an instance."""
+
+from __future__ import annotations
+
+from itertools import combinations_with_replacement, product
+from typing import Any
+from unittest import mock
+
+import msgspec
+
+from kvstore import types as t
+from kvstore.client.recipes.gateway_status import Gateway, instance_states
+from kvstore.gateway.dry_run import unhealthy_instances
+from kvstore.member.api.rest import service_states
+from tests.kvstore.member.api.rest_client import RestClient
+from tests.kvstore.member.rpc.keyring import READ, add_user, enable, log_in
+from tests.kvstore.member.rpc.rollouts.support import report, status, upgraded
+from tests.support.cluster import Cluster
+from tests.support.scenario import scenario
+
+NAME = "services/shop/a"
+KEY, VALUE = NAME.encode(), b'{"address":"host:80","health":"/"}'
+VIEWS: dict[str, dict[str, Any]] = {
+    "passes": {},
+    "starts": {"starting": [NAME]},
+    "ejects": {"aside": [NAME]},
+    "fails": {"aside": [NAME], "unhealthy": [NAME]},
+}
+
+
+@scenario(size=1)
+async def test_every_reader_sees_the_same_state(cluster: Cluster) -> None:
+    host = await upgraded(cluster)
+    await report(host, service="shop")
+    rest, seen = RestClient(host), set()
+    fleets = [each for size in range(4) for each in combinations_with_replacement(VIEWS, size)]
+    for views, own_fails in product(fleets, (None, False, True)):
+        lease = (await host.grant(60)).ID
+        await host.put(KEY, VALUE, lease=lease)
+        if own_fails is not None:
+            await host.call("health_report", t.HealthReportRequest(KEY, lease, own_fails))
+        running = [
+            Gateway(f"{number}/1", revisions={"services/": 10**6}, counts_errors=True, **VIEWS[v])
+            for number, v in enumerate(views)
+        ]
+        for each in running:
+            key = f"gateway/members/{each.name}".encode()
+            await host.put(key, msgspec.json.encode(each), lease=lease)
+
+        lookup = await host.call("lookup", t.LookupRequest(KEY))
+        health = (await status(host, own_checks=True)).instances[0].health
+        assert health is not None
+        state = health.state
+        assert (state == "failing") == (lookup.statuses == ["failing"])
+        assert health.has_gateway == bool(views)
+        assert instance_states(running, lookup.kvs, {KEY: lookup.statuses[0]}) == {KEY: state}
+        listed = (await rest("GET", "/v1/service-states?service=shop")).json["states"]
+        assert listed.get(NAME, "passing") == (state or "unchecked")
+        if not own_fails:
+            is_avoided = KEY in unhealthy_instances({KEY: VALUE}, running)
+            assert is_avoided == (state not in ("", "passing"))
+        # Commands of version 0.5.0 take a state as proof of a gateway.
+        older = (await status(host)).instances[0].health
+        assert older is not None
+        assert older.state == (state if views else "")
+        seen.add(state)
+        await host.call("lease_revoke", t.LeaseRevokeRequest(lease))
+    assert seen == {"", "starting", "passing", "ejected", "failing"}
+
+
+@scenario(size=1)
+async def test_states_are_paginated_and_need_read_permission(cluster: Cluster) -> None:
+    host = await upgraded(cluster)
+    for key in (b"services/mail/a", KEY, b"services/shop/b"):
+        await host.put(key, VALUE)
+    rest = RestClient(host)
+    with mock.patch.object(service_states, "INSTANCES_MAX", 2):
+        page = (await rest("GET", "/v1/service-states")).json
+        assert (len(page["states"]), page["next"]) == (2, "services/shop/b")
+        page = (await rest("GET", "/v1/service-states?start=services/shop/b")).json
+        assert (page["states"], page["next"]) == ({"services/shop/b": "unchecked"}, "")
+    await add_user(host, "ann", (READ, b"services/shop/", b"services/shop0"))
+    await enable(host)
+    rest.caller = await log_in(host, "ann")
+    for query, code in (("?service=shop", 200), ("?service=mail", 403), ("", 403)):
+        assert (await rest("GET", f"/v1/service-states{query}")).status == code
+
+
+@scenario(size=1)
+async def test_forked_worker_has_the_registration_of_its_instance(cluster: Cluster) -> None:
+    host = await upgraded(cluster)
+    await report(host, t.Reporter([b"shop/"], "shop-1-4711", "1", "", "program"), service="shop")
+    assert [each.registration for each in (await status(host)).instances] == [
+        "services/shop/shop-1"
+    ]
+
+
+@scenario(size=1)
+async def test_services_that_share_a_prefix_each_keep_an_instance(cluster: Cluster) -> None:
+    host = await upgraded(cluster)
+
+    async def send(name: str, turn: str = "") -> None:
+        fields = {"reload": "restart", "program": name, "service": name[:4], "turn": turn}
+        await report(host, t.Reporter([b"shop/"], name, "1"), **fields)
+
+    for name in ("shop-1", "shop-2", *(f"mail-{number}" for number in range(6))):
+        await send(name)
+    for name in ("shop-1", "shop-2", "mail-1") * 2:
+        await send(name, t.TURN_WANTED)
+    down = [each.name for each in (await status(host)).instances if each.turn == t.TURN_DOWN]
+    assert down == ["mail-1", "shop-1"]
