@@ -156,6 +156,16 @@ class Dispatcher:
         )
         increase(self._records.counts.ejections, (instance.service, reason))
 
+    def on_resting(self, instance: ServiceInstance) -> None:
+        """Log that an instance rests."""
+        log.warning(
+            "instance %s/%s (%s) returns only server errors, so it gets one request per second "
+            "until one succeeds; check its log",
+            instance.service,
+            instance.name,
+            instance.address,
+        )
+
     def open_streams(self) -> dict[str, int]:
         """Count the open long-lived streams by kind."""
         return dict(Counter(each.stream_kind for each in self._in_flight if each.stream_kind))

@@ -2,7 +2,8 @@
 
 Only the instances with the best ``Health`` are candidates. Among them, an instance is ejected
 temporarily after consecutive failed requests. If most are ejected, the fault probably lies
-elsewhere, so all candidates that accept connections are used.
+elsewhere, so all candidates that accept connections are used. Likewise, an instance that returns
+only server errors rests (``resting.py``), unless most candidates do.
 
 A sticky client goes to the candidate that ranks first for it (weighted rendezvous hashing). The
 ranking depends only on names and weights, so all gateways agree, and a change to one instance moves
@@ -19,6 +20,7 @@ from collections.abc import Collection, Mapping, Sequence
 from functools import partial
 from itertools import accumulate
 from typing import Final
+from weakref import WeakValueDictionary
 
 from kvstore.gateway.discovery.catalog import KnownServices
 from kvstore.gateway.discovery.health import STATUSES, Health, HealthResults
@@ -30,6 +32,7 @@ from kvstore.gateway.discovery.instances import (
     is_available,
     sticky_distance,
 )
+from kvstore.gateway.proxy.resting import ERRORS_MIN, Responses, Rest
 from kvstore.shared.http.client import Pool, TlsOptions
 from kvstore.shared.http.h2.client import Http2Pool
 from kvstore.shared.http.h2.limits import Http2Limits, StreamCounters
@@ -48,6 +51,7 @@ EJECTION_SECONDS: Final = 30.0
 EJECTION_SECONDS_MAX: Final = 300.0
 HTTP2_LIMITS: Final = Http2Limits(keepalive_interval_seconds=330.0, idle_connection_seconds=300.0)
 """gRPC servers close connections that ping more often than every five minutes."""
+RESTING: Final = "it returns only server errors, so it rests"
 _GROUP_CACHE_SIZE_MAX: Final = 10_000
 _WANTED: Final = [
     {each for each in Health if STATUSES[each] in passing_statuses([best], or_failing=True)}
@@ -67,6 +71,7 @@ class InstanceState:
         is_starting: Whether it awaits its first health check.
         fault: Why the last request or health check failed, or empty.
         draining_since: When the instance started draining, on the loop's clock.
+        rest: Its run of server errors.
     """
 
     def __init__(
@@ -75,6 +80,7 @@ class InstanceState:
         http2: Connections,
         head_cache: HeadCache[ResponseHead],
         tls: OutgoingTls,
+        responses: Responses,
     ) -> None:
         host, _, port = instance.address.rpartition(":")
         name = instance.tls_name
@@ -89,6 +95,7 @@ class InstanceState:
         self.draining_since = math.inf
         self.is_down = self.is_starting = False
         self.fault = ""
+        self.rest = Rest(responses)
         self._failures = 0
         """Consecutive failures."""
         self._ejections = 0
@@ -145,7 +152,7 @@ class InstanceState:
         return True
 
     def succeeded(self) -> None:
-        """Record a successful request."""
+        """Record that the instance is available, even if its response is an error."""
         if self._failures:
             self._failures = self._ejections = 0
             self.fault = ""
@@ -186,11 +193,13 @@ class InstanceGroup:
         second = states[bisect_right(bounds, draw * 65521 % 1 * total)]
         if second.in_flight < first.in_flight:
             first = second
-        if first.ejected_until <= now and not first.is_starting and first not in tried:
+        is_usable = first.ejected_until <= now and not first.is_starting and first not in tried
+        if is_usable and (not first.rest.errors or self._admits(first, now)):
             return first
         untried = self._candidates(now, tried)
         if tried:
             untried = [state for state in untried if not state.is_down] or untried
+        untried = self._without_resting(untried, now)
         if not untried:
             return None
         # The leading digits selected the unusable instance, so they would select its neighbor.
@@ -205,12 +214,29 @@ class InstanceGroup:
         if first is None and self._states:
             first = min(self._states, key=lambda state: sticky_distance(state.instance, affinity))
             self._preferred[affinity] = first
-        if first and first.ejected_until <= now and not first.is_starting and first not in tried:
+        if first is None:
+            return None
+        is_usable = first.ejected_until <= now and not first.is_starting and first not in tried
+        if is_usable and (not first.rest.errors or self._admits(first, now)):
             return first
-        untried = self._candidates(now, tried)
+        untried = self._without_resting(self._candidates(now, tried), now)
         return min(
             untried, key=lambda state: sticky_distance(state.instance, affinity), default=None
         )
+
+    def _admits(self, state: InstanceState, now: float) -> bool:
+        """Return whether an instance whose last response was a server error gets a request."""
+        return not state.rest.is_resting or state.rest.take_trial(now) or self._most_fail(now)
+
+    def _without_resting(self, states: list[InstanceState], now: float) -> list[InstanceState]:
+        """Omit the resting instances, unless they are needed."""
+        others = [state for state in states if not state.rest.is_resting]
+        return others if 0 < len(others) < len(states) and not self._most_fail(now) else states
+
+    def _most_fail(self, now: float) -> bool:
+        """Return whether most candidates return only server errors, so that none rests."""
+        candidates = self._candidates(now, ())
+        return 2 * sum(state.rest.errors >= ERRORS_MIN for state in candidates) > len(candidates)
 
     def _candidates(self, now: float, tried: Collection[InstanceState]) -> list[InstanceState]:
         """Return the untried instances that may get a request."""
@@ -246,6 +272,8 @@ class LoadBalancer:
         self._http2 = Connections(HTTP2_LIMITS, StreamCounters(), loop, budget)
         self._head_cache: HeadCache[ResponseHead] = HeadCache()
         self._by_key: dict[bytes, InstanceState] = {}
+        self._responses: WeakValueDictionary[str, Responses] = WeakValueDictionary()
+        """By service, for as long as one of its instances has a state."""
         self._retired: dict[InstanceState, bytes] = {}
         """Draining or removed instances that still have requests in flight, with their keys."""
         self.health = HealthResults()
@@ -261,8 +289,9 @@ class LoadBalancer:
         key = _key(instance)
         state = self._by_key.get(key)
         if state is None:
+            responses = self._responses.setdefault(instance.service, Responses())
             state = self._by_key[key] = InstanceState(
-                instance, self._http2, self._head_cache, self.tls
+                instance, self._http2, self._head_cache, self.tls, responses
             )
         state.instance = instance
         state.follow_health(self.health)
@@ -291,6 +320,7 @@ class LoadBalancer:
             if is_available(entry) and _connection_key(entry) == _connection_key(state.instance):
                 # The program may have restarted, so forget its past failures.
                 state.succeeded()
+                state.rest.end()
                 continue
             del self._by_key[key]
             state.close()
@@ -332,9 +362,9 @@ class LoadBalancer:
     def faults(self) -> dict[str, str]:
         """Return the last failure of each failing instance, by key."""
         return {
-            key.decode(errors="replace"): state.fault
+            key.decode(errors="replace"): state.fault or RESTING
             for key, state in self._by_key.items()
-            if state.fault
+            if state.fault or state.rest.is_resting
         }
 
     def group(self, instances: Sequence[ServiceInstance]) -> InstanceGroup:

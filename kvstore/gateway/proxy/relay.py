@@ -294,6 +294,7 @@ class Relay:
             upgrade = b"Connection: Upgrade\r\nUpgrade: %b\r\n" % self.request.upgrade
             self.client.begin_tunnel(head + upgrade)
             self._stream = Frames()
+            self._attempts.on_stream()
             self.on_response_body(first, is_last=False)
             return
         if self.request.is_grpc:
@@ -322,6 +323,7 @@ class Relay:
         ):
             self._stream = Events()
             self._stream.forward(first)
+            self._attempts.on_stream()
 
     def _with_public_location(self, head: bytes) -> bytes:
         decision, state = self._decision, self._attempts.state
@@ -511,7 +513,8 @@ class Relay:
             self.task.cancel()
         now = self._dispatcher.clock()
         attempts = self._attempts
-        attempts.complete(self.status)
+        code = grpc_status.name_of(self._grpc_code, self.status) if self.request.is_grpc else ""
+        attempts.complete(self.status, code)
         peer = self.client.peer
         outcome = RequestOutcome(
             self.request.head,
@@ -530,7 +533,7 @@ class Relay:
             self._error,
             (self.origin or peer).address.decode(),
             peer.is_tls,
-            grpc_status.name_of(self._grpc_code, self.status) if self.request.is_grpc else "",
+            code,
             b"" if self.origin is None else self.origin.request_id,
             self._stream is not None,
         )

@@ -6,7 +6,7 @@ import math
 from typing import TYPE_CHECKING, Final
 
 from kvstore.gateway.errors import GatewayError
-from kvstore.gateway.telemetry.request_record import FailedAttempt
+from kvstore.gateway.telemetry.request_record import FailedAttempt, is_failure
 
 if TYPE_CHECKING:
     from kvstore.gateway.proxy.dispatcher import Dispatcher
@@ -20,6 +20,7 @@ REPLAY_BYTES_MAX: Final = 64 * 1024
 """The longest request body that is kept for a retry."""
 REFUSALS_MAX: Final = 32
 """The refused connections per request that do not count as retries."""
+_SERVER_ERRORS: Final = 500
 _UNAVAILABLE: Final = frozenset({502, 503, 504})
 _NO_INSTANCE: Final = GatewayError(502, "No instance could be reached", "Check the instance logs.")
 
@@ -35,13 +36,15 @@ class Attempts:
     """
 
     __slots__ = (
-        "_began", "_dispatcher", "_refusals", "_tried", "failure", "retries", "state", "was_idle",
+        "_began", "_decision", "_dispatcher", "_refusals", "_tried", "failure", "retries", "state",
+        "was_idle",
     )  # fmt: skip
 
     def __init__(self, dispatcher: Dispatcher) -> None:
         self._dispatcher = dispatcher
         self._began = 0.0
         """When the last attempt started, on the dispatcher's clock."""
+        self._decision: Decision | None = None
         self._tried: tuple[InstanceState, ...] = ()
         self._refusals = 0
         self.was_idle = False
@@ -84,6 +87,7 @@ class Attempts:
         if reason:
             self.retries += (FailedAttempt(self._dispatcher.wall_clock(), self.instance, reason),)
         self.state = state
+        self._decision = decision
         self._tried += (state,)
         self._began = self._dispatcher.clock()
         state.in_flight += 1
@@ -130,16 +134,43 @@ class Attempts:
         self._refusals += 1
         return True
 
-    def complete(self, status: int) -> None:
-        """End the current attempt with the instance's status, or 0 if it has not responded."""
+    def on_stream(self) -> None:
+        """End the instance's rest as a stream begins, since the stream may last for hours."""
+        if self.state is not None:
+            self.state.rest.end()
+
+    def complete(self, status: int, grpc_status: str = "") -> None:
+        """End the current attempt.
+
+        Args:
+            status: The instance's status, or 0 if it has not responded.
+            grpc_status: The name of a gRPC call's status.
+        """
         state = self.state
+        if state is None or not status:
+            self.end()
+            return
+        rest = state.rest
+        if (status >= _SERVER_ERRORS or grpc_status) and is_failure(status, grpc_status):
+            self._record_error(state)
+        else:
+            rest.service.successes += 1
+            if rest.errors:
+                rest.end()
         if status in _UNAVAILABLE:
             self.end(f"it returned {status}")
-        elif state is not None:
+        else:
             self.state = None
             state.in_flight -= 1
-            if status:
-                state.succeeded()
+            state.succeeded()
+
+    def _record_error(self, state: InstanceState) -> None:
+        decision, dispatcher = self._decision, self._dispatcher
+        assert decision is not None, "an attempt is in progress"
+        # If no other instance gets such requests, nothing shows that they would succeed elsewhere.
+        has_peers = len(decision.instances) > 1
+        if has_peers and state.rest.record_error(dispatcher.now(), decision.affinity):
+            dispatcher.on_resting(state.instance)
 
     def end(self, fault: str = "") -> None:
         """End the current attempt. A ``fault`` counts as a failure of the instance."""

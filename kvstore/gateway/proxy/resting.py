@@ -1,0 +1,113 @@
+"""Resting: an instance that returns only server errors gets about one request per second.
+
+A 500 may be the fault of the instance or of the request. Bad requests are spread over all
+instances, so they fail on the others too. An instance therefore rests only while its run of errors
+is too long to be chance, given the other instances' responses since the run began::
+
+    its run      the others          chance
+    5 errors      0 of  10 failed    (1/12)^5 = 1 in 250,000    It rests.
+    20 errors    36 of  40 failed    (37/42)^20 = 1 in 13       It does not.
+
+A sticky client's requests are not spread, so its errors count once per run.
+
+Unlike an ejection, a rest never stops all requests. The remaining ones, its *trials*, end it at the
+first success, and give a rollout the evidence to roll a canary back. This module does no I/O and
+reads no clock.
+"""
+
+from __future__ import annotations
+
+import math
+from dataclasses import dataclass
+from typing import Final
+
+ERRORS_MIN: Final = 5
+"""No instance rests after a shorter run."""
+CHANCE_MAX: Final = 1e-5
+PAUSES_SECONDS: Final = (0.05, 0.25, 1.0)
+"""The pauses before successive trials; the last one repeats. A rest that began by chance, as one in
+100,000 runs may, thus costs almost no capacity.
+"""
+CLIENTS_MAX: Final = 100
+"""How many sticky clients a run remembers. The errors of further ones always count."""
+REPORT_SECONDS: Final = 60.0
+"""An instance that rests again and again is reported at most this often."""
+
+
+@dataclass(slots=True, weakref_slot=True)
+class Responses:
+    """The responses of all instances of one service."""
+
+    successes: int = 0
+    errors: int = 0
+
+
+class Rest:
+    """One instance's run of server errors, and whether it rests.
+
+    Args:
+        service: The counts that it shares with the other instances of its service.
+
+    Attributes:
+        errors: The length of the run, or 0 after a success.
+    """
+
+    def __init__(self, service: Responses) -> None:
+        self.service = service
+        self.errors = 0
+        self._before = Responses()
+        """The service's counts when the run began."""
+        self._clients: set[int] = set()
+        """The sticky clients that the run has counted."""
+        self._trials = 0
+        self._paused_at = 0.0
+        """The time of the last trial, or of the last error before the rest."""
+        self._reported_at = -math.inf
+
+    @property
+    def is_resting(self) -> bool:
+        """Whether the run is too long to be chance."""
+        if self.errors < ERRORS_MIN:
+            return False
+        successes = self.service.successes - self._before.successes
+        errors = self.service.errors - self._before.errors - self.errors
+        # Laplace's rule of succession, so that a few successes do not count as certainty.
+        share = (errors + 1) / (errors + successes + 2)
+        return successes > 0 and share**self.errors < CHANCE_MAX
+
+    def record_error(self, now: float, client: int | None = None) -> bool:
+        """Count a server error, and return whether to report that the instance rests.
+
+        Args:
+            now: The current time.
+            client: The affinity of a sticky client, or None.
+        """
+        if client in self._clients:
+            return False
+        if client is not None and len(self._clients) < CLIENTS_MAX:
+            self._clients.add(client)
+        if not self.errors:
+            self._before = Responses(self.service.successes, self.service.errors)
+        if not self._trials:
+            self._paused_at = now
+        self.errors += 1
+        self.service.errors += 1
+        is_lasting = self._trials >= len(PAUSES_SECONDS) - 1 and self.is_resting
+        if not is_lasting or now < self._reported_at + REPORT_SECONDS:
+            return False
+        self._reported_at = now
+        return True
+
+    def end(self) -> None:
+        """End the run, because a request has succeeded or the program has restarted."""
+        self.errors = self._trials = 0
+        self._clients.clear()
+
+    def take_trial(self, now: float) -> bool:
+        """Return whether a trial is due, and if so, begin the next pause."""
+        pause = PAUSES_SECONDS[min(self._trials, len(PAUSES_SECONDS) - 1)]
+        if now < self._paused_at + pause:
+            return False
+        self._trials += 1
+        self._paused_at = now
+        return True

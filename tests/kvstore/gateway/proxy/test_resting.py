@@ -1,0 +1,190 @@
+"""An instance that returns only server errors rests, and bad requests make none rest."""
+
+from __future__ import annotations
+
+import random
+from collections import Counter
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+
+from kvstore.gateway.discovery.instances import ServiceInstance
+from kvstore.gateway.proxy.load_balancer import RESTING
+from kvstore.gateway.proxy.resting import CLIENTS_MAX, ERRORS_MIN, Responses, Rest
+from kvstore.gateway.proxy.retries import Attempts
+from kvstore.gateway.routing.policy import Decision, Policy
+from kvstore.gateway.routing.table import RoutingTable
+from tests.kvstore.gateway.support import FakeInstance, Reader, Writer, echo_request, gateway
+from tests.sim.fleet.gateways import Process, Timers
+
+
+class Service:
+    """Instances with one-letter names behind a gateway process, in virtual time."""
+
+    def __init__(self, names: str, seed: int = 1) -> None:
+        self.timers, self.rng = Timers(), random.Random(seed)
+        self.dispatcher = Process("gateway/1", self.timers, self.rng).dispatcher
+        self.instances = tuple(ServiceInstance("web", name, "host:80") for name in names)
+
+    def send(self, status_of: Callable[[str], int], **fields: Any) -> str:
+        """Send a request, and return the name of its instance."""
+        fields = {"instances": self.instances} | fields
+        attempts = Attempts(self.dispatcher)
+        attempts.begin(Decision("", "web", target=b"/", policy=Policy(), **fields))
+        attempts.complete(status_of(attempts.instance))
+        return attempts.instance
+
+    def load(
+        self, seconds: int, failing: str, *, rate: int = 100, is_sticky: bool = False
+    ) -> Counter[str]:
+        """Send requests that fail on some instances, and count them by instance."""
+        counts: Counter[str] = Counter()
+        for _ in range(seconds * rate):
+            self.timers.now += 1 / rate
+            affinity = self.rng.randrange(200) if is_sticky else None
+            counts[self.send(lambda name: 500 if name in failing else 200, affinity=affinity)] += 1
+        return counts
+
+    @property
+    def resting(self) -> str:
+        faults = self.dispatcher.balancer.faults()
+        return "".join(sorted(key[-1] for key, fault in faults.items() if fault == RESTING))
+
+
+@pytest.mark.parametrize("is_sticky", [False, True])
+@pytest.mark.parametrize("rate", [60, 1000])
+@pytest.mark.parametrize(("names", "failing"), [("ab", "a"), ("abc", "a"), ("abcd", "ab")])
+async def test_failing_instance_gets_one_request_per_second_until_one_succeeds(
+    names: str, failing: str, rate: int, is_sticky: bool
+) -> None:
+    service = Service(names)
+    assert service.load(3, failing, rate=rate, is_sticky=is_sticky)["a"] <= 20
+    assert service.load(10, failing, rate=rate, is_sticky=is_sticky)["a"] in (9, 10)
+    assert service.resting == failing
+    # A rest is no ejection, which rollouts of earlier versions would judge differently.
+    assert service.dispatcher.balancer.ejected_keys(service.timers.now) == []
+    service.load(2, "", rate=rate, is_sticky=is_sticky)
+    assert service.resting == ""
+    assert service.load(5, "", rate=rate, is_sticky=is_sticky)["a"] > 3.5 * rate / len(names)
+
+
+@pytest.mark.parametrize("failing", ["ab", "abc"])
+async def test_all_instances_are_used_if_most_fail(failing: str) -> None:
+    service = Service("abc")
+    service.load(5, "a")
+    service.load(5, failing)
+    counts = service.load(9, failing)
+    assert min(counts[name] for name in "abc") > 250
+
+
+@pytest.mark.parametrize("bad_share", [0.1, 0.5, 0.9, 0.99])
+@pytest.mark.parametrize("client", ["spread", "sticky", "own route"])
+async def test_bad_requests_of_one_client_take_no_capacity_from_others(
+    client: str, bad_share: float
+) -> None:
+    service = Service("abc")
+    options: dict[str, dict[str, Any]] = {
+        "spread": {},
+        "sticky": {"affinity": 7},
+        "own route": {"instances": service.instances[:1]},
+    }
+    good: Counter[str] = Counter()
+    resting = 0
+    for _ in range(10_000):
+        service.timers.now += 0.001
+        if service.rng.random() < bad_share:
+            service.send(lambda _: 500, **options[client])
+        else:
+            good[service.send(lambda _: 200)] += 1
+        resting += bool(service.resting)
+    assert resting < 100
+    assert min(good[name] for name in "abc") > good.total() / 5
+
+
+async def test_trials_in_flight_do_not_admit_more_requests() -> None:
+    service = Service("abc")
+    service.load(5, "a")
+    service.timers.now += 1
+    group = service.dispatcher.balancer.group(service.instances)
+    chosen = [group.choose(service.timers.now, draw / 99, ()) for draw in range(99)]
+    assert [each.instance.name for each in chosen if each].count("a") == 1
+
+
+async def test_retry_uses_a_resting_instance_only_as_the_last_resort() -> None:
+    service = Service("abc")
+    service.load(5, "a")
+    balancer, now = service.dispatcher.balancer, service.timers.now
+    a, b, c = map(balancer.of, service.instances)
+    group = balancer.group(service.instances)
+    a.rest.take_trial(now)
+    assert {group.choose(now, draw / 99, (b,)) for draw in range(99)} == {c}
+    assert group.choose(now, 0.5, (b, c)) is a
+
+
+async def test_registering_again_ends_a_rest() -> None:
+    service = Service("abc")
+    service.load(5, "a")
+    entries = {f"services/web/{each.name}".encode(): each for each in service.instances}
+    service.dispatcher.balancer.follow(RoutingTable().with_instances(entries).services, entries, 5)
+    assert service.resting == ""
+
+
+@pytest.mark.parametrize(("code", "resting"), [("INTERNAL", "a"), ("NOT_FOUND", "")])
+async def test_grpc_server_errors_count(code: str, resting: str) -> None:
+    service = Service("ab")
+    decision = Decision("", "web", service.instances, b"/", Policy())
+    for _ in range(50):
+        attempts = Attempts(service.dispatcher)
+        attempts.begin(decision)
+        attempts.complete(200, code if attempts.instance == "a" else "OK")
+    assert service.resting == resting
+
+
+async def test_rest_is_logged_once_a_minute(caplog: pytest.LogCaptureFixture) -> None:
+    Service("abc").load(100, "a", rate=20)
+    assert caplog.text.count("instance web/a (host:80) returns only server errors") == 2
+
+
+def test_run_remembers_a_limited_number_of_clients() -> None:
+    rest = Rest(Responses())
+    for client in [*range(CLIENTS_MAX + 1)] * 2:
+        rest.record_error(0.0, client)
+    assert rest.errors == CLIENTS_MAX + 2
+
+
+@pytest.mark.parametrize(
+    "recovery",
+    [
+        b"HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\n\r\n",
+        b"HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\nTransfer-Encoding: chunked\r\n\r\n",
+    ],
+)
+async def test_proxy_rests_an_instance_until_it_responds_without_an_error(recovery: bytes) -> None:
+    response = b"HTTP/1.1 500 Broken\r\nContent-Length: 0\r\n\r\n"
+
+    async def respond(head: bytes, reader: Reader, writer: Writer) -> None:
+        del head, reader
+        writer.write(response)
+
+    request = b"GET / HTTP/1.1\r\nHost: web\r\nConnection: close\r\n\r\n"
+    broken = await FakeInstance(respond).start()
+    others = [await FakeInstance(echo_request).start() for _ in range(2)]
+    async with gateway(broken, *others) as proxy:
+        now = proxy.dispatcher.now()
+        proxy.dispatcher.now = lambda: now
+        for _ in range(100):
+            await proxy.send(request)
+        failures = len(broken.heads)
+        assert ERRORS_MIN <= failures <= 8
+        assert proxy.dispatcher.balancer.faults() == {"services/web/0": RESTING}
+        now, response = now + 1, recovery
+        for _ in range(100):
+            reader, writer = await proxy.open()
+            writer.write(request)
+            await reader.readuntil(b"\r\n\r\n")
+            faults = proxy.dispatcher.balancer.faults()
+            writer.close()
+            if len(broken.heads) > failures:
+                break
+        assert faults == {}
