@@ -89,7 +89,7 @@ METRICS: Final[tuple[Metric[Parts], ...]] = (
     ),
     counter(
         "kvstore_passwords_rejected_total",
-        "Logins and password changes rejected because too many were queued",
+        "Logins and password changes rejected because too many were queued, or abandoned there",
         lambda parts: parts.auth_worker.rejected_total,
         alert="any for minutes: a client is guessing passwords or logging in for every request",
     ),

@@ -7,8 +7,9 @@ from typing import TYPE_CHECKING, Any
 
 from kvstore.errors import ErrorKind, KvError
 from kvstore.member.node.internal_errors import INTERNAL_ERRORS
-from kvstore.member.node.login_queue import Login, LoginQueue
+from kvstore.member.node.login_queue import BATCH_MAX, Login, LoginQueue
 from kvstore.member.node.sliced_task import deliver
+from kvstore.member.node.verified_passwords import VerifiedPasswords
 from kvstore.store.auth.passwords import (
     SALT_BYTES,
     check_password,
@@ -27,6 +28,7 @@ log = logging.getLogger("kvstore.auth")
 
 HASHES_MAX = 64
 """The limit on queued password changes. At the default bcrypt cost, 64 take several seconds."""
+DIGEST_KEY_BYTES = 32
 
 
 class AuthWorker:
@@ -40,6 +42,7 @@ class AuthWorker:
         rng: The source of salts. It must be unpredictable.
         cost: The bcrypt cost of new hashes.
         clock: Returns monotonic time in seconds.
+        call_later: Schedules a callback after a number of seconds.
     """
 
     def __init__(
@@ -48,6 +51,7 @@ class AuthWorker:
         rng: random.Random,
         cost: int,
         clock: Callable[[], float],
+        call_later: Callable[[float, Callable[[], None]], object],
     ) -> None:
         self._new_lane = new_lane
         self._lane: Lane | None = None
@@ -57,6 +61,7 @@ class AuthWorker:
         self._decoy = ""
         self._hashes = 0
         self._is_checking = False
+        self._verified = VerifiedPasswords(rng.randbytes(DIGEST_KEY_BYTES), call_later)
         self.logins = LoginQueue()
         self.rejected_total = 0
 
@@ -90,41 +95,69 @@ class AuthWorker:
             self._reject(rejected.reply)
         self._check_next()
 
+    def abandon(self, login: Login) -> None:
+        """Reject a login whose caller has left, unless its check has started."""
+        if self.logins.abandon(login):
+            self._reject(login.reply)
+
     def _reject(self, reply: Callable[[KvError], None]) -> None:
         self.rejected_total += 1
         deliver(reply, ErrorKind.TOO_MANY_REQUESTS.error())
 
     def _check_next(self) -> None:
-        while self.logins and not self._is_checking:
-            batch = self.logins.take()
-            if self._clock() < batch[-1].deadline:
-                self._check_batch(batch)
-            else:
-                for login in batch:
-                    self._reject(login.reply)
+        """Accept the next logins whose passwords are remembered, up to one that needs bcrypt.
 
-    def _check_batch(self, batch: list[Login]) -> None:
-        password, hashed = batch[0].password, batch[0].hashed
+        A password is compared with the remembered ones only here, and a miss then occupies the
+        thread for a whole check. Guesses are therefore no faster than without that memory.
+        """
+        if self._is_checking or not self.logins:
+            return
+        self._is_checking = True
+        accepted = 0
+        while accepted < BATCH_MAX:
+            login, overdue = self.logins.take(self._clock())
+            for other in overdue:
+                self._reject(other.reply)
+            if login is None:
+                break
+            if login not in self._verified:
+                self._check_with_bcrypt(login)
+                return
+            accepted += 1
+            deliver(login.reply, True)
+        if accepted:
+            # Wait until their tokens are signed, which bounds the jobs on the thread.
+            self.run(lambda: None, lambda _: self._end_check())
+        else:
+            self._end_check()
+
+    def _check_with_bcrypt(self, login: Login) -> None:
         salt = self._rng.randbytes(SALT_BYTES)
 
         def job() -> bool:
-            if hashed:
-                return check_password(password, hashed)
+            if login.hashed:
+                return check_password(login.password, login.hashed)
             if self._decoy:
-                check_password(password, self._decoy)
+                check_password(login.password, self._decoy)
             else:
                 # Hashing takes as long as checking; doing both would make the first attempt slower.
                 self._decoy = hash_password("", salt, self._cost)
             return False
 
         def checked(is_valid: bool | KvError) -> None:
-            for login in batch:
-                deliver(login.reply, is_valid)
-            self._is_checking = False
-            self._check_next()
+            if is_valid is True:
+                self._verified.add(login)
+            # Only a failure is shared. A success would test every queued guess at once.
+            repeats = self.logins.take_repeats(login) if is_valid is False else []
+            for each in (login, *repeats):
+                deliver(each.reply, is_valid)
+            self._end_check()
 
-        self._is_checking = True
         self.run(job, checked)
+
+    def _end_check(self) -> None:
+        self._is_checking = False
+        self._check_next()
 
     def run(self, job: Callable[[], Any], reply: Callable[[Any], None]) -> None:
         """Queue a job, and call ``reply`` with its result or a ``KvError``.

@@ -9,10 +9,12 @@ from kvstore.errors import KvError
 
 LOGINS_MAX: Final = 2048
 BATCH_MAX: Final = 128
-"""The limit on logins that share one check. Each of them then needs a proposal or a signature."""
+"""The limit on logins that end together. Each of them then needs a proposal or a signature."""
+TURNS_PER_ROTATION: Final = 4
+"""While callers are giving up, one turn of this many still follows the rotation."""
 
 
-class Login(msgspec.Struct, eq=False):
+class Login(msgspec.Struct, eq=False, weakref=True):
     """A pending password check.
 
     Attributes:
@@ -38,17 +40,25 @@ class Login(msgspec.Struct, eq=False):
 class LoginQueue:
     """A round-robin queue over client addresses and, within an address, over user names.
 
-    Logins with the same address, name and password leave as one batch, so a login loop costs other
-    clients one check per turn, however many requests it has in flight.
+    When callers give up, the queue is longer than they wait, and the login whose turn has come is
+    about to be abandoned too. The newest login then goes first, because its caller still has time
+    to use the result. The rotation keeps some turns, so abandoning logins cannot starve others.
     """
 
     def __init__(self) -> None:
         self._logins: dict[str, dict[str, list[Login]]] = {}
+        """By address and name, both in the order of their turns."""
         self._counts: dict[str, int] = {}
-        self._total = 0
+        """The number of logins of each address."""
+        self._arrivals: dict[Login, None] = {}
+        """All logins, oldest first."""
+        self._turns_for_newest = 0
+        """The remaining turns of the newest login, before the rotation has the next one."""
+        self._was_abandoned = False
+        """Whether a caller has given up since the rotation's last turn."""
 
     def __len__(self) -> int:
-        return self._total
+        return len(self._arrivals)
 
     def add(self, login: Login) -> Login | None:
         """Queue a login. If the queue is full, remove and return the heaviest client's newest one.
@@ -57,35 +67,67 @@ class LoginQueue:
         """
         self._logins.setdefault(login.address, {}).setdefault(login.name, []).append(login)
         self._counts[login.address] = self._counts.get(login.address, 0) + 1
-        self._total += 1
-        if self._total <= LOGINS_MAX:
+        self._arrivals[login] = None
+        if len(self._arrivals) <= LOGINS_MAX:
             return None
         address = max(reversed(self._counts), key=self._counts.__getitem__)
-        logins = max(reversed(self._logins[address].values()), key=len)
-        rejected = logins.pop()
-        self._removed(rejected, 1)
+        rejected = max(reversed(self._logins[address].values()), key=len)[-1]
+        self._remove(rejected)
         return rejected
 
-    def take(self) -> list[Login]:
-        """Remove and return the next batch. The queue must not be empty."""
+    def abandon(self, login: Login) -> bool:
+        """Remove a login whose caller has left, and return whether it was still queued."""
+        if login not in self._arrivals:
+            return False
+        self._remove(login)
+        self._was_abandoned = True
+        return True
+
+    def take(self, now: float) -> tuple[Login | None, list[Login]]:
+        """Remove and return the next login, if any, and the overdue ones that preceded it."""
+        overdue: list[Login] = []
+        while self._arrivals:
+            login = next(reversed(self._arrivals)) if self._turns_for_newest else self._rotate()
+            if now >= login.deadline:
+                self.abandon(login)
+                overdue.append(login)
+                continue
+            self._remove(login)
+            self._end_turn()
+            return login, overdue
+        return None, overdue
+
+    def take_repeats(self, login: Login) -> list[Login]:
+        """Remove and return the logins with the same address, name, password and hash."""
+        repeats = [
+            other
+            for other in self._logins.get(login.address, {}).get(login.name, ())
+            if other.password == login.password and other.hashed == login.hashed
+        ][:BATCH_MAX]
+        for other in repeats:
+            self._remove(other)
+        return repeats
+
+    def _rotate(self) -> Login:
+        """Return the login whose turn it is, and move its address and name to the end."""
         address = next(iter(self._logins))
         names = self._logins[address] = self._logins.pop(address)
         name = next(iter(names))
-        logins = names.pop(name)
-        first = logins[0]
-        batch: list[Login] = []
-        remaining: list[Login] = []
-        for login in logins:
-            is_same = login.password == first.password and login.hashed == first.hashed
-            (batch if is_same and len(batch) < BATCH_MAX else remaining).append(login)
-        names[name] = remaining
-        self._removed(first, len(batch))
-        return batch
+        logins = names[name] = names.pop(name)
+        return logins[0]
 
-    def _removed(self, login: Login, count: int) -> None:
-        self._total -= count
-        self._counts[login.address] -= count
+    def _end_turn(self) -> None:
+        if self._turns_for_newest:
+            self._turns_for_newest -= 1
+        elif self._was_abandoned:
+            self._turns_for_newest = TURNS_PER_ROTATION - 1
+            self._was_abandoned = False
+
+    def _remove(self, login: Login) -> None:
+        del self._arrivals[login]
+        self._counts[login.address] -= 1
         names = self._logins[login.address]
+        names[login.name].remove(login)
         if not names[login.name]:
             del names[login.name]
         if not names:

@@ -117,7 +117,11 @@ class Node:
             config, environment.read_file, loop.time, self.credential_time, secret_rng
         )
         self.auth_worker = AuthWorker(
-            partial(disk.lane, "passwords"), secret_rng, config.bcrypt_cost, loop.time
+            partial(disk.lane, "passwords"),
+            secret_rng,
+            config.bcrypt_cost,
+            loop.time,
+            loop.call_later,
         )
         self.hub = WatchHub(_watch_limits(config))
         apply_budget = ClockBudget(clock)

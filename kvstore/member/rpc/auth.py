@@ -3,10 +3,14 @@
 from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Any
+from weakref import ref
+
+import msgspec
 
 from kvstore import types as t
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.member.node.auth_worker import AuthWorker
+from kvstore.member.node.login_queue import Login
 from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.context import CallContext, Reply, forward_errors
 from kvstore.member.rpc.credentials.tokens import is_token
@@ -40,6 +44,23 @@ REVOKING_KINDS = frozenset(
     }
 )
 """Commands that can reduce permissions. They are acknowledged only after reaching all members."""
+
+
+class _LoginCall(msgspec.Struct):
+    """One call of ``Authenticate``.
+
+    Attributes:
+        deadline: No attempt starts after this time.
+        has_left: Whether the caller has disconnected or canceled the call.
+        check: The latest password check. The reference is weak, since the check refers to the call.
+    """
+
+    request: t.AuthenticateRequest
+    caller: CallContext
+    reply: Reply[t.AuthenticateResponse]
+    deadline: float
+    has_left: bool = False
+    check: ref[Login] | None = None
 
 
 class AuthHandlers:
@@ -86,27 +107,28 @@ class AuthHandlers:
         request: t.AuthenticateRequest,
         caller: CallContext,
         reply: Reply[t.AuthenticateResponse],
-    ) -> None:
-        """Verify a password and issue a token."""
-        deadline = self._backend.deadline(caller)
+    ) -> Callable[[], None]:
+        """Verify a password and issue a token.
 
-        def attempt() -> None:
-            # Retried if users change after the password check, since its result may be stale. No
-            # token is issued after the deadline.
-            if self._backend.loop.time() >= deadline:
-                reply(self._backend.error_for(caller, deadline, ErrorKind.TIMEOUT.error()))
-            else:
-                self._check_password(request, caller, reply, attempt)
+        Returns:
+            A callback for when the caller leaves, after which no check starts.
+        """
+        call = _LoginCall(request, caller, reply, self._backend.deadline(caller))
+        self._backend.read(caller, reply, partial(self._log_in, call))
+        return partial(self._abandon, call)
 
-        self._backend.read(caller, reply, attempt)
+    def _abandon(self, call: _LoginCall) -> None:
+        call.has_left = True
+        login = call.check() if call.check else None
+        if login is not None:
+            self._worker.abandon(login)
 
-    def _check_password(
-        self,
-        request: t.AuthenticateRequest,
-        caller: CallContext,
-        reply: Reply[Any],
-        retry: Callable[[], None],
-    ) -> None:
+    def _log_in(self, call: _LoginCall) -> None:
+        """Attempt a login. It is repeated if users change after the password check."""
+        request, caller, reply = call.request, call.caller, call.reply
+        if call.has_left or self._backend.loop.time() >= call.deadline:
+            reply(self._backend.error_for(caller, call.deadline, ErrorKind.TIMEOUT.error()))
+            return
         auth = self._backend.machine.auth
         if not auth.enabled:
             reply(ErrorKind.AUTH_NOT_ENABLED.error())
@@ -131,16 +153,20 @@ class AuthHandlers:
         if user is not None and user.no_password:
             respond(ErrorKind.NO_PASSWORD_USER.error())
             return
-        revision = auth.revision
+        identity = Identity(request.name, auth.revision)
 
         def checked(is_valid: bool) -> None:
             if not is_valid:
                 reply(ErrorKind.AUTH_FAILED.error())
+            elif call.has_left:
+                reply(ErrorKind.TIMEOUT.error())
             else:
-                self._issue_token(Identity(request.name, revision), caller, reply, retry)
+                self._issue_token(identity, caller, reply, partial(self._log_in, call))
 
-        authorizer.check_password(
-            request.name, request.password, caller, forward_errors(checked, reply)
+        call.check = ref(
+            authorizer.check_password(
+                request.name, request.password, caller, forward_errors(checked, reply)
+            )
         )
 
     def _service_login(self, request: t.AuthenticateRequest) -> t.AuthenticateResponse | KvError:

@@ -37,6 +37,9 @@ RECHECK_SECONDS_MAX = 1.0
 Other requests wait until their deadline, because a slow link delays a new token by several seconds.
 """
 
+LOGIN_WAIT_SHARE_MAX = 0.75
+"""How much of its caller's timeout a login may wait. The check and the token need the rest."""
+
 _OUTDATED = ErrorKind.AUTH_OLD_REVISION.error()
 STALE = (_OUTDATED, ErrorKind.USER_EMPTY.error())
 """The errors that apply returns for an outdated or unknown identity."""
@@ -347,8 +350,12 @@ class Authorizer:
 
     def check_password(
         self, name: str, password: str, caller: CallContext, reply: Reply[bool]
-    ) -> None:
-        """Reply with whether a password is correct. A wrong one is logged, counted and slowed."""
+    ) -> Login:
+        """Reply with whether a password is correct. A wrong one is logged, counted and slowed.
+
+        Returns:
+            The check, which ``AuthWorker.abandon`` cancels.
+        """
 
         def checked(is_valid: bool | KvError) -> None:
             if is_valid is False:
@@ -358,9 +365,12 @@ class Authorizer:
 
         user = self._view.machine.auth.user(name)
         hashed = None if user is None else user.hashed_password
-        # Not the caller's deadline: a short one would cycle guesses through the queue for free.
-        deadline = self._view.now() + self._view.timeout_seconds
-        self._worker.check(Login(caller.address, name, password, hashed, deadline, checked))
+        seconds = self._view.timeout_seconds
+        if caller.timeout_seconds is not None:
+            seconds = min(seconds, caller.timeout_seconds * LOGIN_WAIT_SHARE_MAX)
+        login = Login(caller.address, name, password, hashed, self._view.now() + seconds, checked)
+        self._worker.check(login)
+        return login
 
     def token_expiries(self) -> list[TokenExpiry]:
         """Return the service tokens that are in use and have an expiry, soonest first."""

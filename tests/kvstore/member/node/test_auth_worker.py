@@ -1,14 +1,16 @@
 """Password checks are bounded and do not leak which users exist."""
 
 import random
+from collections.abc import Callable
 from typing import Any, cast
 
 import bcrypt
 import pytest
 
 from kvstore.errors import ErrorKind
+from kvstore.member.node import auth_worker
 from kvstore.member.node.auth_worker import HASHES_MAX, AuthWorker
-from kvstore.member.node.login_queue import BATCH_MAX, LOGINS_MAX, Login
+from kvstore.member.node.login_queue import BATCH_MAX, LOGINS_MAX, TURNS_PER_ROTATION, Login
 from kvstore.store.auth.passwords import SALT_BYTES, hash_password
 from wal.interfaces import Lane
 
@@ -44,7 +46,11 @@ def test_failed_login_costs_the_same_for_unknown_users(
     count("hashpw")
     count("checkpw")
     hashed = hash_password("right", b"s" * SALT_BYTES, 4)
-    work = AuthWorker(lambda: cast("Lane", ImmediateLane()), random.Random(1), 4, lambda: 0.0)
+    work = AuthWorker(
+        lambda: cast("Lane", ImmediateLane()), random.Random(1), 4, lambda: 0.0, lambda *_: None
+    )
+    # A remembered password must not make its user's failures any faster.
+    work.check(Login("", "alice", "right", hashed, 1.0, lambda _: None))
     for kept in (None, None, hashed, "", hashed):
         rounds.clear()
         responses: list[Any] = []
@@ -62,21 +68,42 @@ class Rig:
 
     def __init__(self) -> None:
         self.jobs: list[tuple[Any, Any]] = []
+        self.timers: list[tuple[float, Callable[[], None]]] = []
         self.now = 0.0
-        self.worker = AuthWorker(lambda: cast("Lane", self), random.Random(1), 4, lambda: self.now)
+        self.worker = AuthWorker(
+            lambda: cast("Lane", self), random.Random(1), 4, lambda: self.now, self.call_later
+        )
 
     def submit(self, job: Any, done: Any) -> None:
         self.jobs.append((job, done))
 
+    def call_later(self, seconds: float, callback: Callable[[], None]) -> None:
+        self.timers.append((seconds, callback))
+
     def step(self, count: int) -> None:
+        """Run at most ``count`` jobs."""
         for _ in range(count):
-            job, done = self.jobs.pop(0)
-            done(job())
+            if self.jobs:
+                job, done = self.jobs.pop(0)
+                done(job())
 
     def log_in(self, address: str, name: str, password: str) -> list[Any]:
         results: list[Any] = []
         self.worker.check(Login(address, name, password, HASHED, self.now + 5, results.append))
         return results
+
+
+@pytest.fixture
+def checks(monkeypatch: pytest.MonkeyPatch) -> list[str]:
+    """Replace bcrypt, and record the passwords that it checks. Those starting "right" match."""
+    passwords: list[str] = []
+
+    def check_password(password: str, _hashed: str) -> bool:
+        passwords.append(password)
+        return password.startswith("right")
+
+    monkeypatch.setattr(auth_worker, "check_password", check_password)
+    return passwords
 
 
 @pytest.mark.parametrize(
@@ -101,11 +128,109 @@ def test_login_loop_delays_another_client_by_two_checks(
     assert ([True] in loop) == (password == "right")
 
 
-def test_shared_check_is_bounded() -> None:
+def test_shared_password_is_checked_once_and_released_in_batches(checks: list[str]) -> None:
     rig = Rig()
-    logins = [rig.log_in("", "alice", "right") for _ in range(BATCH_MAX + 2)]
-    rig.step(2)
+    logins = [rig.log_in(f"host{number}", "alice", "right") for number in range(BATCH_MAX + 2)]
+    rig.step(1)
     assert logins == [[True]] * (BATCH_MAX + 1) + [[]]
+    rig.step(1)
+    assert (logins[-1], checks) == ([True], ["right"])
+
+
+def test_shared_failure_is_bounded() -> None:
+    rig = Rig()
+    logins = [rig.log_in("", "alice", "outdated") for _ in range(BATCH_MAX + 2)]
+    rig.step(1)
+    assert logins == [[False]] * (BATCH_MAX + 1) + [[]]
+
+
+@pytest.mark.parametrize("address", ["here", "host{}"])
+@pytest.mark.parametrize("is_remembered", [False, True])
+def test_right_guess_waits_for_a_full_check_of_each_earlier_guess(
+    checks: list[str], address: str, is_remembered: bool
+) -> None:
+    rig = Rig()
+    rig.log_in("here", "alice", "right")
+    rig.step(is_remembered)
+    guesses = [f"guess{number}" for number in range(30)]
+    for number, guess in enumerate(guesses):
+        rig.log_in(address.format(number), "alice", guess)
+    right = rig.log_in(address.format("last"), "alice", "right")
+    while not right:
+        rig.step(1)
+    assert (right, checks) == ([True], ["right", *guesses])
+
+
+def test_password_is_forgotten_after_a_minute(checks: list[str]) -> None:
+    rig = Rig()
+    for _ in range(2):
+        rig.log_in("", "alice", "right")
+        rig.step(1)
+    ((seconds, forget),) = rig.timers
+    assert (seconds, checks) == (60.0, ["right"])
+    forget()
+    rig.log_in("", "alice", "right")
+    rig.step(1)
+    assert checks == ["right", "right"]
+
+
+def test_abandoned_login_is_not_checked(checks: list[str]) -> None:
+    rig = Rig()
+    results: list[Any] = []
+    first, second = (Login("", "alice", f"right{n}", HASHED, 5.0, results.append) for n in (1, 2))
+    for action in (rig.worker.check, rig.worker.abandon):
+        action(first)
+        action(second)
+    rig.step(2)
+    assert (results, checks) == ([REJECTED, True], ["right1"])
+
+
+@pytest.mark.usefixtures("checks")
+@pytest.mark.parametrize("address_count", [1, 500])
+def test_impatient_clients_with_different_passwords_get_in_one_after_another(
+    address_count: int,
+) -> None:
+    """A check takes one tick, and a token one more. Clients wait 25 ticks, and retry after 20."""
+    rig, count = Rig(), 500
+    starts = {number: number % 45 for number in range(count)}
+    attempts: dict[int, Login] = {}
+    accepted_at: dict[Login, int] = {}
+
+    def start(number: int) -> Login:
+        def reply(result: Any) -> None:
+            if result is True:
+                accepted_at[login] = tick
+
+        address = f"host{number % address_count}"
+        login = Login(address, f"user{number}", f"right{number}", HASHED, 1e9, reply)
+        rig.worker.check(login)
+        return login
+
+    for tick in range(count * 3 // 2):
+        rig.step(1)
+        for number, started in list(starts.items()):
+            if tick == started:
+                attempts[number] = start(number)
+            elif tick == started + 25:
+                rig.worker.abandon(attempts[number])
+                starts[number] = tick + 20
+            elif tick > started and accepted_at.get(attempts[number], tick) < tick:
+                del starts[number]
+    assert not starts
+
+
+@pytest.mark.usefixtures("checks")
+def test_abandoning_logins_cannot_starve_other_clients() -> None:
+    rig = Rig()
+    rig.log_in("there", "bob", "guess")
+    others = [rig.log_in(f"host{number}", "alice", f"right{number}") for number in range(5)]
+    for number in range(len(others) * TURNS_PER_ROTATION):
+        abandoned = Login("there", "bob", "guess", HASHED, 5.0, lambda _: None)
+        rig.worker.check(abandoned)
+        rig.worker.abandon(abandoned)
+        rig.log_in("there", "bob", f"guess{number}")
+        rig.step(1)
+    assert others == [[True]] * 5
 
 
 def test_check_is_not_shared_across_a_password_change() -> None:

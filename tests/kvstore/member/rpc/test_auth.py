@@ -9,6 +9,7 @@ import pytest
 
 from kvstore import types as t
 from kvstore.errors import Code, ErrorKind, KvError
+from kvstore.member.node.verified_passwords import REMEMBER_SECONDS
 from kvstore.member.rpc.context import CallContext
 from tests.kvstore.member.rpc.keyring import READWRITE, add_user, enable, log_in, password_of
 from tests.support.cluster import Cluster
@@ -356,6 +357,55 @@ async def test_concurrent_logins_of_one_user_all_get_a_token(cluster: Cluster) -
     with pytest.raises(KvError) as raised:
         await wrong
     assert raised.value == ErrorKind.AUTH_FAILED.error()
+
+
+@scenario(1, size=1)
+async def test_caller_that_left_gets_neither_a_check_nor_a_token(cluster: Cluster) -> None:
+    host = cluster[0]
+    await prepared(cluster)
+    await asyncio.sleep(REMEMBER_SECONDS)
+    resume = host.disk.hang("passwords")
+    request = t.AuthenticateRequest("alice", password_of("alice"))
+    results: list[object] = []
+    leaves = [host.service.authenticate(request, CallContext(), results.append) for _ in range(3)]
+    leaves.pop()()
+    await cluster.wait(lambda: len(results) == 1 and len(host.node.auth_worker.logins) == 1)
+    for leave in leaves:
+        leave()
+    assert len(host.node.auth_worker.logins) == 0
+    resume()
+    await cluster.wait(lambda: len(results) == 3)
+    assert all(isinstance(result, KvError) for result in results)
+
+
+@scenario(1, size=1)
+async def test_login_is_rejected_when_its_caller_has_no_time_left(cluster: Cluster) -> None:
+    host = cluster[0]
+    await prepared(cluster)
+    resume = host.disk.hang("passwords")
+    host.begin("authenticate", t.AuthenticateRequest("nobody", "guess")).cancel()
+    request = t.AuthenticateRequest("alice", password_of("alice"))
+    hurried = host.begin("authenticate", request, CallContext(timeout_seconds=2.0))
+    patient = host.begin("authenticate", request)
+    await asyncio.sleep(1.9)
+    resume()
+    with pytest.raises(KvError) as raised:
+        await hurried
+    assert raised.value == ErrorKind.TOO_MANY_REQUESTS.error()
+    assert (await patient).token
+
+
+@scenario(1)
+async def test_remembered_password_ends_with_a_password_change(cluster: Cluster) -> None:
+    root, _ = await prepared(cluster)
+    for host in cluster.hosts:
+        await log_in(host, "alice")
+    change = t.AuthUserChangePasswordRequest("alice", "new")
+    await cluster[0].call("user_change_password", change, root)
+    old = t.AuthenticateRequest("alice", password_of("alice"))
+    for host in cluster.hosts:
+        error = await error_of(host, "authenticate", old, CallContext())
+        assert error == ErrorKind.AUTH_FAILED.error()
 
 
 @scenario(1)
