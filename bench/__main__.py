@@ -42,6 +42,7 @@ PARTS: Final = {
     "curves": "CPU per put as keys, watchers, leases and connections grow",
     "kubernetes": "a Kubernetes workload on one and three nodes",
     "lists": "page latency as a list grows",
+    "deletes": "the stall of other writes while 100,000 keys are deleted",
     "failover": "time from killing the leader to the next write",
     "startup": "startup time of the server and the CLI",
     "clients": "request rates of Python clients: kvstore, etcd3gw, aetcd and http.client",

@@ -1,4 +1,5 @@
-/* C implementations of `all_at` and `size_of` in key_index.py.
+/* C implementations of `all_at` and `size_of` in key_index.py, and of `_index_of` in
+   revision_log.py.
 
    Records are allocated in write order but listed in key order, so each lookup is a cache miss.
    Python finishes one key before starting the next. This module runs each step for a group of
@@ -133,6 +134,22 @@ static PyObject *size_of(PyObject *Py_UNUSED(module), PyObject *args) {
     return PyLong_FromSsize_t(size);
 }
 
+/* Like `list.index`, but by identity, so that the other items are never loaded. */
+static PyObject *index_of(PyObject *Py_UNUSED(module), PyObject *const *args, Py_ssize_t count) {
+    if (count != 4 || !PyList_Check(args[0])) {
+        PyErr_SetString(PyExc_TypeError, "expected a list, an item, a start and a stop");
+        return NULL;
+    }
+    Py_ssize_t start = PyLong_AsSsize_t(args[2]);
+    Py_ssize_t stop = PyErr_Occurred() ? -1 : PyLong_AsSsize_t(args[3]);
+    if (PyErr_Occurred()) return NULL;
+    for (Py_ssize_t at = Py_MAX(start, 0); at < Py_MIN(stop, PyList_GET_SIZE(args[0])); at++) {
+        if (PyList_GET_ITEM(args[0], at) == args[1]) return PyLong_FromSsize_t(at);
+    }
+    PyErr_SetString(PyExc_ValueError, "the item is not in the list");
+    return NULL;
+}
+
 /* --- The module -------------------------------------------------------------------------------- */
 
 /* Find a field's offset. Return 0 unless it is a slot, as all msgspec struct fields are. */
@@ -163,6 +180,7 @@ static PyObject *use_types(PyObject *Py_UNUSED(module), PyObject *args) {
 
 static PyMethodDef methods[] = {
     {"all_at", all_at, METH_VARARGS, "Return the records of indexed keys at a revision."},
+    {"index_of", (PyCFunction)(void (*)(void))index_of, METH_FASTCALL, "Find an item by identity."},
     {"size_of", size_of, METH_VARARGS, "Return the total size of the keys and values."},
     {"use_types", use_types, METH_VARARGS, "Register the types; return whether they are usable."},
     {NULL},

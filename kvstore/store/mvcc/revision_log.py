@@ -24,6 +24,7 @@ from weakref import WeakSet
 
 from kvstore.store.mvcc.incremental_free import empty_list
 from kvstore.types import FrozenRecord, KeyValue
+from kvstore.util.c_extensions import find
 from kvstore.util.time_slicing import Budget, Sliced
 
 BLOCK_BITS: Final = 12
@@ -38,6 +39,11 @@ in the log, history and index.
 
 _SHARED_MAX: Final = 4096
 """The number of distinct attributions without a message that are shared between revisions."""
+
+_index_of: Final[Callable[[list[KeyValue | None], KeyValue, int, int], int]] = getattr(
+    find("kvstore.store.mvcc._index"), "index_of", list.index
+)
+"""Finds a version in a list. Versions are unique, so the C function compares only addresses."""
 
 
 def version_bytes(record: KeyValue) -> int:
@@ -362,8 +368,7 @@ class RevisionLog:
             if block is not None:
                 low = bisect_left(block.revisions, revision)
                 try:
-                    # Versions are unique, so equality implies identity.
-                    at = block.records.index(record, low, low + slots)
+                    at = _index_of(block.records, record, low, low + slots)
                 except ValueError:
                     continue
                 return self._ordinal(index, block, at)

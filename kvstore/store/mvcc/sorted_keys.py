@@ -1,9 +1,12 @@
-"""A sorted list of keys with incremental bulk loading and teardown.
+"""A sorted list of keys with bulk insertion, and incremental loading and teardown.
 
 This is the only module that depends on the internals of sortedcontainers (2.4.0). The public API
-is too slow for both jobs. With 500,000 keys, ``update`` in batches takes 20 times as long and
+is too slow for these jobs. With 500,000 keys, ``update`` in batches takes 20 times as long and
 blocks for up to 11 ms; deleting slices takes 170 times as long; and ``clear`` blocks for 10 ms.
 """
+
+from bisect import bisect_left
+from collections.abc import Callable
 
 from sortedcontainers import SortedList
 
@@ -16,8 +19,10 @@ class SortedKeys(SortedList[bytes]):
 
     _lists: list[list[bytes]]
     _maxes: list[bytes]
+    _index: list[int]
     _load: int
     _len: int
+    _expand: Callable[[int], None]
 
     def append_sorted(self, keys: list[bytes], *, last: bool) -> list[bytes]:
         """Append sorted keys greater than all existing ones. Call before any positional lookup.
@@ -32,6 +37,22 @@ class SortedKeys(SortedList[bytes]):
             self._maxes.append(chunk[-1])
         self._len += end
         return keys[end:]
+
+    def add_sorted(self, keys: list[bytes]) -> None:
+        """Add sorted keys that are not in the list, in one step if no key lies between them."""
+        if keys and self._lists:
+            position = min(bisect_left(self._maxes, keys[0]), len(self._lists) - 1)
+            chunk = self._lists[position]
+            at = bisect_left(chunk, keys[0])
+            if len(keys) <= self._load and (at == len(chunk) or keys[-1] < chunk[at]):
+                chunk[at:at] = keys
+                self._maxes[position] = chunk[-1]
+                self._len += len(keys)
+                self._index.clear()
+                self._expand(position)
+                return
+        for key in keys:
+            self.add(key)
 
     def dismantle(self, budget: Budget) -> Sliced[None]:
         """Free the keys incrementally. The list is unusable once this starts."""

@@ -441,6 +441,28 @@ class Store:
         self.last = tombstone
         return newest
 
+    def delete_all(self, keys: list[bytes]) -> list[KeyValue]:
+        """Like ``delete`` for each of some indexed keys in ascending order, but in bulk.
+
+        Returns:
+            The deleted records.
+        """
+        revision, log, index = self.revision + 1, self._log, self._index
+        records = index.all_at(keys, revision)
+        if not records:
+            return records
+        live_keys = [record.key for record in records]
+        tombstones = [KeyValue(key, 0, revision, 0, b"", 0) for key in live_keys]
+        first = log.end
+        log.extend(tombstones, [revision] * len(records), [self.time] * len(records))
+        for ordinal, tombstone in enumerate(tombstones, first):
+            key = tombstone.key
+            index.add_next(index.shards[hash(key) & SHARD_MASK][key], tombstone, ordinal)
+        index.deleted.add_sorted(live_keys)
+        self.deletes_total += len(records)
+        self.last = tombstones[-1]
+        return records
+
     def attribute(self, start: int, count: int, attribution: Attribution) -> None:
         """Attribute a new revision, which has ``count`` versions from the ordinal ``start``."""
         self._log.attribute(start, start + count, attribution)

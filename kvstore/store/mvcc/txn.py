@@ -118,8 +118,11 @@ def delete_range(
     high = upper_bound(request.key, request.range_end)
     keys = store.known_keys(request.key, True, high, STEP)
     while keys:
-        for key in keys:
-            _delete(store, leases, key, deleted)
+        records = store.delete_all(keys)
+        deleted += records
+        for record in records:
+            if record.lease:
+                leases.detach(LeaseId(record.lease), record.key)
         if len(keys) < STEP:
             break
         if budget.spent():
