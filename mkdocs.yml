@@ -96,7 +96,7 @@ nav:
       - Limits: docs/reference/limits.md
       - docs/reference/versions.md
       - REST API: docs/reference/rest.md
-      - Consul agent: docs/reference/agent.md
+      - Agent: docs/reference/agent.md
       - etcd API: docs/reference/api.md
       - Python API: docs/reference/python-api.md
       - Low-level Python client: docs/reference/python-low-level.md

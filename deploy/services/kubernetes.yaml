@@ -1,4 +1,5 @@
 # Runs the service `web` from an unmodified image, and registers each pod from a second container.
+# The agent beside it serves its configuration (Kubernetes 1.29 or newer).
 # It needs the store of deploy/kubernetes/kvstore-gateway.yaml, and a Secret `web-kvstore` with the
 # keys `token` and `ca.crt`. See docs/operations/deployment.md.
 apiVersion: apps/v1
@@ -19,9 +20,38 @@ spec:
       labels: {app: web}
     spec:
       terminationGracePeriodSeconds: 45
+      initContainers:
+        # A native sidecar, so that the configuration URL works before `web` starts.
+        - name: agent
+          image: kvstore:0.5.0
+          restartPolicy: Always
+          command: [kvstore, agent]
+          args: [--data-dir=/var/lib/kvstore-agent/data, "--advertise=$(POD_IP)"]
+          # The kubelet cannot reach the pod's loopback address, so the probe runs inside.
+          startupProbe:
+            exec:
+              command: [python, -c, "import socket; socket.create_connection(('127.0.0.1', 8500))"]
+            periodSeconds: 1
+            timeoutSeconds: 5
+            failureThreshold: 60
+          env:
+            - name: POD_IP
+              valueFrom:
+                fieldRef: {fieldPath: status.podIP}
+            - {name: KVSTORE_ENDPOINTS, value: "https://kvstore.kvstore.svc.cluster.local:2379"}
+            - {name: KVSTORE_CACERT, value: /etc/kvstore/ca.crt}
+          volumeMounts:
+            - {name: kvstore, mountPath: /etc/kvstore, readOnly: true}
+            - {name: agent, mountPath: /var/lib/kvstore-agent}
       containers:
         - name: web
           image: nginx:1.28
+          env:
+            # The program reads this URL at startup, with the token as a Bearer token.
+            - {name: CONFIG_URL, value: "http://127.0.0.1:8500/v1/config?prefix=config/web/&format=json"}
+            - name: KVSTORE_TOKEN
+              valueFrom:
+                secretKeyRef: {name: web-kvstore, key: token}
           ports:
             - {name: http, containerPort: 80}
           readinessProbe:
@@ -54,3 +84,6 @@ spec:
       volumes:
         - name: kvstore
           secret: {secretName: web-kvstore}
+        # The agent's copies outlast restarts of the containers, but not the pod.
+        - name: agent
+          emptyDir: {}

@@ -1,1 +1,1 @@
-"""A local agent that serves Consul's HTTP API on top of the Python client."""
+"""A local agent that serves configuration documents and Consul's HTTP API."""

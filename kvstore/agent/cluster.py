@@ -68,12 +68,14 @@ class Cluster:
     """One client per token. The agent has no credentials of its own.
 
     Attributes:
+        urls: The members' client URLs.
+        tls: The TLS context for those that need one.
         permitted: By token, the prefixes of instances that it has read, and not been denied since.
     """
 
     def __init__(self, urls: Sequence[str], tls: ssl.SSLContext | None, timeout: float) -> None:
-        self._urls = urls
-        self._tls = tls
+        self.urls = urls
+        self.tls = tls
         self._timeout = timeout
         self._stores: dict[str, AsyncStore] = {}
         self._closing: set[asyncio.Task[None]] = set()
@@ -89,7 +91,7 @@ class Cluster:
         if store is None:
             try:
                 store = aconnect(
-                    self._urls, token=token, tls=self._tls, timeout=self._timeout, config=""
+                    self.urls, token=token, tls=self.tls, timeout=self._timeout, config=""
                 )
             except ValueError as error:
                 raise AgentError(f"Permission denied: {error}", 403) from None
@@ -231,7 +233,7 @@ class Cluster:
         async with aiohttp.ClientSession(connector=tcp_connector(), timeout=timeout) as session:
             for url in urls:
                 try:
-                    async with session.get(f"{url}/health", ssl=self._tls or True) as response:
+                    async with session.get(f"{url}/health", ssl=self.tls or True) as response:
                         if response.ok:
                             return url
                 except (aiohttp.ClientError, TimeoutError):

@@ -8,6 +8,7 @@ from typing import Final, Literal
 
 import msgspec
 
+from kvstore.agent.config_url.copies import Copies
 from kvstore.agent.definitions import CheckDefinition, CheckStatus, ServiceDefinition
 from kvstore.agent.indexes import Results, digest
 from kvstore.atomic_file import replace_file
@@ -17,6 +18,8 @@ from wal.errors import LockedError
 from wal.lock import OsLock
 
 log: Final = logging.getLogger("kvstore.agent")
+
+_ADDRESS: Final = "address"
 
 
 class SavedCheck(msgspec.Struct):
@@ -39,6 +42,14 @@ class SavedService(msgspec.Struct):
     is_drained: bool = False
 
 
+def last_address(path: Path) -> str | None:
+    """Return the address that the agent last advertised with this data directory, if any."""
+    try:
+        return (path / _ADDRESS).read_text()
+    except (OSError, ValueError):
+        return None
+
+
 class DataDirectory:
     """A locked directory that only its owner can read, because it contains tokens.
 
@@ -47,6 +58,7 @@ class DataDirectory:
     """
 
     def __init__(self, path: Path) -> None:
+        self._root = path
         self._services = path / "services"
         self._indexes = path / "indexes.json"
         try:
@@ -62,6 +74,29 @@ class DataDirectory:
     def close(self) -> None:
         """Unlock the directory."""
         self._lock.release()
+
+    def open_copies(self, *, is_enabled: bool) -> Copies | None:
+        """Return the copies of configuration documents, or delete them if they are disabled.
+
+        Raises:
+            ConfigError: Their directory is unusable.
+        """
+        path = self._root / "copies"
+        try:
+            copies = Copies(path)
+            if not is_enabled:
+                copies.clear()
+        except OSError as error:
+            raise ConfigError(f"cannot use {path}: {error.strerror}") from None
+        return copies if is_enabled else None
+
+    def save_address(self, address: str) -> None:
+        """Save the advertised address, for ``last_address``."""
+        try:
+            if address != last_address(self._root):
+                replace_file(self._root / _ADDRESS, address.encode())
+        except OSError as error:
+            log.warning("cannot write %s: %s", self._root / _ADDRESS, error.strerror)
 
     def services(self) -> list[SavedService]:
         """Return the saved registrations. Unreadable files are reported and skipped."""

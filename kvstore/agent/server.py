@@ -18,8 +18,10 @@ from aiohttp.http import HttpProcessingError
 
 from kvstore.agent.catalog import CatalogEndpoints
 from kvstore.agent.cluster import ANONYMOUS, Cluster
+from kvstore.agent.config_url.endpoints import ConfigEndpoints
+from kvstore.agent.config_url.members import Members
 from kvstore.agent.data_directory import DataDirectory
-from kvstore.agent.errors import AgentError, from_store, unsupported
+from kvstore.agent.errors import AgentError, from_store, is_denied, unsupported
 from kvstore.agent.indexes import Indexes
 from kvstore.agent.instances import Node
 from kvstore.agent.kept import KeptInstances
@@ -28,7 +30,7 @@ from kvstore.agent.local import LocalEndpoints
 from kvstore.agent.queries import Queries
 from kvstore.agent.registry import Registry
 from kvstore.agent.request import Call, Route
-from kvstore.errors import ConfigError, KvError
+from kvstore.errors import Code, ConfigError, KvError
 from kvstore.shared.http.connection_limit import TOO_MANY_CONNECTIONS, ConnectionLimit
 from kvstore.shared.http.listener import Listener
 from kvstore.shared.http.origins import foreign_origin
@@ -71,6 +73,7 @@ class AgentSettings(msgspec.Struct, frozen=True, kw_only=True):
     data_dir: Path
     allowed_hosts: Collection[str] = ()
     connections_max: int = CONNECTIONS_MAX
+    keeps_copies: bool = True
 
 
 class _Connection(web.RequestHandler):
@@ -96,33 +99,29 @@ class _Connection(web.RequestHandler):
 class _Router:
     """Checks each request, passes it to its route, and turns errors into responses."""
 
-    def __init__(self, settings: AgentSettings, routes: Sequence[Route]) -> None:
+    def __init__(
+        self, settings: AgentSettings, routes: Sequence[Route], config: ConfigEndpoints
+    ) -> None:
+        self._config = config
         self._routes = routes
         self._datacenter = settings.datacenter
         names = ("localhost", settings.host, settings.node.name, *settings.allowed_hosts)
         self._hosts = {name.lower().removesuffix(".") for name in names}
 
-    async def handle(self, request: web.Request) -> web.Response:
+    async def handle(self, request: web.Request) -> web.StreamResponse:
         """Respond to a request."""
         if request.method == "GET":
             return await self._respond(request)
         # A disconnect cancels the handler, but must not leave a change half done.
         return await asyncio.shield(self._respond(request))
 
-    async def _respond(self, request: web.Request) -> web.Response:
+    async def _respond(self, request: web.Request) -> web.StreamResponse:
         try:
             self._check_origin(request)
-            route = self._route(request)
-            call = Call(request, route)
-            if call.text("dc") not in ("", self._datacenter):
-                raise unsupported("other datacenters", f"this agent is in {self._datacenter!r}")
-            try:
-                response = await route.handler(call)
-            except KvError as error:
-                raise from_store(error, has_token=call.token != ANONYMOUS) from None
-            if call.has("pretty") and response.content_type == "application/json":
-                assert isinstance(response.body, bytes), "JSON responses have a body"
-                response.body = msgspec.json.format(response.body, indent=4) + b"\n"
+            if self._config.serves(request.rel_url.raw_path):
+                response = await self._config.handle(request)
+            else:
+                response = await self._call_consul_api(request)
         except AgentError as error:
             response = web.Response(status=error.status, text=str(error))
         except web.HTTPRequestEntityTooLarge:
@@ -133,6 +132,22 @@ class _Router:
             log.warning("cannot write to the data directory: %s", error)
             response = web.Response(status=500, text=f"cannot save the change: {error.strerror}")
         response.headers.update(_RESPONSE_HEADERS)
+        return response
+
+    async def _call_consul_api(self, request: web.Request) -> web.Response:
+        route = self._route(request)
+        call = Call(request, route)
+        if call.text("dc") not in ("", self._datacenter):
+            raise unsupported("other datacenters", f"this agent is in {self._datacenter!r}")
+        try:
+            response = await route.handler(call)
+        except KvError as error:
+            if is_denied(error) and error.code != Code.PERMISSION_DENIED:
+                await self._config.reject_token(call.token)
+            raise from_store(error, has_token=call.token != ANONYMOUS) from None
+        if call.has("pretty") and response.content_type == "application/json":
+            assert isinstance(response.body, bytes), "JSON responses have a body"
+            response.body = msgspec.json.format(response.body, indent=4) + b"\n"
         return response
 
     def _check_origin(self, request: web.Request) -> None:
@@ -182,6 +197,10 @@ async def running_agent(settings: AgentSettings, cluster: Cluster) -> AsyncItera
     async with contextlib.AsyncExitStack() as stack:
         stack.push_async_callback(cluster.close)
         directory = stack.enter_context(contextlib.closing(DataDirectory(settings.data_dir)))
+        directory.save_address(settings.node.address)
+        copies = directory.open_copies(is_enabled=settings.keeps_copies)
+        config = ConfigEndpoints(Members(cluster.urls, cluster.tls), copies)
+        stack.push_async_callback(config.close)
         indexes = Indexes(directory.take_indexes())
         stack.callback(directory.save_indexes, indexes.results)
         registry = Registry(cluster, settings.node, directory)
@@ -195,7 +214,9 @@ async def running_agent(settings: AgentSettings, cluster: Cluster) -> AsyncItera
             *LocalEndpoints(cluster, registry, settings.node, settings.datacenter).routes,
         ]
         application = web.Application(client_max_size=BODY_BYTES_MAX)
-        application.router.add_route("*", r"/{path:[\s\S]*}", _Router(settings, routes).handle)
+        router = _Router(settings, routes, config)
+        application.router.add_route("*", r"/{path:[\s\S]*}", router.handle)
+        application.on_shutdown.append(lambda _: config.disconnect())
         application.on_shutdown.append(lambda _: queries.close())
         log.addFilter(_omits_request)
         runner = web.AppRunner(

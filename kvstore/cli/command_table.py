@@ -69,7 +69,7 @@ SECTIONS: Final = {
         "service": Entry("services.service:service", "Register and discover service instances."),
         "gateway": Entry("gateway.commands:gateway", "Run and manage the API gateway."),
         "agent": Entry(
-            "services.agent:agent", "Serve Consul's HTTP API for keys, services and health checks."
+            "services.agent:agent", "Serve configuration and Consul's HTTP API to local services."
         ),
     },
     "Access control": {

@@ -81,13 +81,16 @@ def finish(connection: http.client.HTTPConnection) -> Reply:
 class Agent(Program):
     """An agent whose data directory and port persist across restarts."""
 
-    def __init__(self, directory: Path, urls: Sequence[str], node: str = "host1") -> None:
+    def __init__(
+        self, directory: Path, urls: Sequence[str], node: str = "host1", options: Sequence[str] = ()
+    ) -> None:
         (self.port,) = free_ports(1)
         self.data_dir = directory / node
         self.api = ConsulApi(self.port)
         arguments = [
             *(sys.executable, "-m", "kvstore", "agent", f"--endpoints={','.join(urls)}"),
             *(f"--listen=127.0.0.1:{self.port}", f"--data-dir={self.data_dir}", f"--node={node}"),
+            *options,
         ]
         super().__init__(f"agent {node}", arguments, directory / f"{node}.log")
 

@@ -96,8 +96,11 @@ def test_encrypted_release_replaces_a_pod_without_failing_a_request(tmp_path: Pa
     run = partial(space.members[0].execute, "kvstore")
     run("role", "add", "web")
     run("role", "grant-permission", "web", "readwrite", "--prefix", "services/web/")
+    run("role", "grant-permission", "web", "read", "--prefix", "config/web/")
+    run("put", "config/web/mode", "a")
     (secret := tmp_path / "web-kvstore").mkdir()
-    (secret / "token").write_text(run("token", "create", "web", "--role", "web"))
+    token = space.secrets["web-kvstore"] = run("token", "create", "web", "--role", "web").strip()
+    (secret / "token").write_text(token)
     shutil.copy(tmp_path / "kvstore-tls/ca.crt", secret)
     (recipe,) = chart.resources_of((chart.DEPLOY / "services/kubernetes.yaml").read_text())
     containers = recipe["spec"]["template"]["spec"]["containers"]
@@ -122,7 +125,11 @@ def test_encrypted_release_replaces_a_pod_without_failing_a_request(tmp_path: Pa
             deletion.result()
     listed = run("get", "--prefix", "--keys-only", "services/")
     assert listed.split() == [f"services/web/{new[0].address}:80"]
-    end([*reversed(new), gateway, *space.members])
+    agent = new[0].sidecar(recipe["spec"]["template"]["spec"]["initContainers"][0])
+    read = 'curl -sf -H "Authorization: Bearer $KVSTORE_TOKEN" "$CONFIG_URL" || true'
+    document = wait_for("the agent responds", partial(new[0].execute, "sh", "-c", read), SECONDS)
+    assert document.strip() == '{"mode":"a"}'
+    end([agent, *reversed(new), gateway, *space.members])
 
 
 @in_namespaces

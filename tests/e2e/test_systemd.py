@@ -45,6 +45,10 @@ def install_units(directory: Path) -> None:
     install("run@.service", f"{recipe}[Service]\nTimeoutStartSec={START_SECONDS}\n")
 
 
+def config_url() -> str:
+    return (DEPLOY / "services/web@.service").read_text().partition("CONFIG_URL=")[2].split()[0]
+
+
 def responds(port: int, path: str) -> bool:
     with suppress(OSError):
         read_url(f"http://127.0.0.1:{port}{path}")
@@ -78,6 +82,8 @@ def test_units_start_stop_cleanly_and_outlast_an_outage(tmp_path: Path) -> None:
         db.put("config/web/mode", "a")
         systemctl("start", *instances)
         assert len(db.instances("web")) == 2
+        # The recipe has started the agent.
+        assert read_url(config_url()) == b'{"mode":"a"}\n'
         systemctl("start", *others)
         for port, path in ((8080, "/web/healthz"), (8500, "/v1/agent/self"), (9379, "/metrics")):
             wait_for(f"port {port} responds", partial(responds, port, path), READY_SECONDS)
@@ -95,9 +101,10 @@ def test_units_start_stop_cleanly_and_outlast_an_outage(tmp_path: Path) -> None:
         assert responds(8001, "/healthz")
         state, status = show("run@8001", "SubState", "StatusText")
         assert (state, status) == ("start", "not registered yet: the store is unavailable")
+        assert read_url(config_url()) == b'{"mode":"a"}\n'
         stop_cleanly("run@8003")
         systemctl("start", "kvstore")
         wait_active("run@8001", restarts=0)
         assert show("run@8001", "StatusText") == [""]
         assert len(db.instances("web")) == 1
-        stop_cleanly("run@8001", "kvstore")
+        stop_cleanly("run@8001", "kvstore", "kvstore-agent")

@@ -43,7 +43,7 @@ log: Final = logging.getLogger("kvstore.agent")
     "--data-dir",
     type=click.Path(file_okay=False, path_type=Path),
     envvar="KVSTORE_AGENT_DATA_DIR",
-    help="Where registrations and their tokens are saved.  "
+    help="Where registrations, their tokens and copies of configuration are saved.  "
     "[default: ~/.local/state/kvstore/agent-PORT]",
 )
 @click.option(
@@ -74,6 +74,12 @@ log: Final = logging.getLogger("kvstore.agent")
     envvar="KVSTORE_AGENT_ALLOW_HOST",
     help="Accept this Host header, besides IP addresses, localhost and the node name. Repeatable.",
 )
+@click.option(
+    "--no-config-copies",
+    is_flag=True,
+    envvar="KVSTORE_AGENT_NO_CONFIG_COPIES",
+    help="Keep no copies of documents, so that /v1/config fails while the cluster is down.",
+)
 def agent(
     *,
     listen: str,
@@ -82,14 +88,17 @@ def agent(
     advertise: str | None,
     datacenter: str,
     allow_host: tuple[str, ...],
+    no_config_copies: bool,
 ) -> None:
-    """Serve Consul's HTTP API for keys, services and health checks.
+    """Serve configuration and Consul's HTTP API to local services.
 
-    Run one on each host, or as a sidecar. Each request uses its own Consul token as a kvstore
-    token; the agent takes only the endpoints and TLS settings from the global options.
+    Run one on each host, or as a sidecar. GET /v1/config fails over between members, and returns
+    the last document while the cluster is down. Each request uses its own token; the agent takes
+    only the endpoints and TLS settings from the global options.
     """
     # Imported lazily, so that help and completion do not load aiohttp.
     from kvstore.agent.cluster import Cluster
+    from kvstore.agent.data_directory import last_address
     from kvstore.agent.instances import Node
     from kvstore.agent.server import CONNECTIONS_MAX, AgentSettings
     from kvstore.cli.serve.serve import loop_factory
@@ -109,16 +118,22 @@ def agent(
         advertise = advertise or local_host(client.transport, (socket.AF_INET, socket.AF_INET6))
     tls = next((each.context for each in endpoints if each.context), None)
     state = Path(os.environ.get("XDG_STATE_HOME") or Path.home() / ".local" / "state")
+    data_dir = data_dir or state / "kvstore" / f"agent-{address[2]}"
+    # Services need their copies even if an outage includes DNS or the route to the cluster.
+    former_address = None if advertise else last_address(data_dir)
     settings = AgentSettings(
         host=address[1].strip("[]"),
         port=int(address[2]),
-        node=Node(node, _checked_advertise(advertise)),
+        node=Node(node, _checked_advertise(advertise or former_address)),
         datacenter=datacenter,
-        data_dir=data_dir or state / "kvstore" / f"agent-{address[2]}",
+        data_dir=data_dir,
+        keeps_copies=not no_config_copies,
         allowed_hosts=allow_host,
         connections_max=min(CONNECTIONS_MAX, relayed_connections_max(raise_fd_limit())),
     )
     logs.set_up("info", "text", sys.stderr)
+    if former_address:
+        log.warning("there is no route to the cluster; advertising %s as before", former_address)
     if options.user or options.token or options.token_file:
         log.warning("the configured credentials are not used; each request needs its own token")
     if not is_loopback(settings.host):

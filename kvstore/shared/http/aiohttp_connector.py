@@ -31,6 +31,6 @@ class _Resolver(AbstractResolver):
         """Do nothing, because the resolver is shared."""
 
 
-def tcp_connector() -> aiohttp.TCPConnector:
-    """Create a connector for one session."""
-    return aiohttp.TCPConnector(resolver=_Resolver(), use_dns_cache=False)
+def tcp_connector(connections_max: int = 100) -> aiohttp.TCPConnector:
+    """Create a connector for one session. A limit of 0 means none."""
+    return aiohttp.TCPConnector(resolver=_Resolver(), use_dns_cache=False, limit=connections_max)

@@ -1,0 +1,226 @@
+"""Failover for REST requests whose responses are relayed unchanged."""
+
+from __future__ import annotations
+
+import asyncio
+import ssl
+from collections.abc import AsyncGenerator, Mapping, Sequence
+from contextlib import AbstractAsyncContextManager
+from typing import Final, NamedTuple
+
+import aiohttp
+import msgspec
+from yarl import URL
+
+from kvstore.errors import KvstoreError
+from kvstore.shared.http.aiohttp_connector import tcp_connector
+
+HEDGE_SECONDS: Final = 0.5
+"""How long a member may be late before the next one is tried as well."""
+RETRY_SECONDS: Final = 2.5
+"""How long to retry members that respond with errors, which covers an election."""
+RETRY_PAUSE_SECONDS: Final = 0.25
+RESPONSE_SECONDS: Final = 12.0
+"""How long to wait for silent members. A member may take 10 s to build a document."""
+STREAM_SILENCE_SECONDS: Final = 20.0
+"""Members send a keep-alive comment every 15 s."""
+RESPONSE_BYTES_MAX: Final = 64 * 1024 * 1024
+
+_RELAYED_HEADERS: Final = (
+    "allow",
+    "cache-control",
+    "content-type",
+    "etag",
+    "retry-after",
+    "www-authenticate",
+    "x-content-type-options",
+    "x-kvstore-",
+)
+_TOO_MANY_REQUESTS: Final = 429
+
+
+class UnavailableError(KvstoreError):
+    """No member can serve a request. The message has each member's reason."""
+
+
+class Request(NamedTuple):
+    """A request to a member. ``target`` is the encoded path and query."""
+
+    method: str
+    target: str
+    headers: Mapping[str, str]
+    body: bytes | None = None
+
+
+class Wait(NamedTuple):
+    """A variant of a request that a member holds for up to ``seconds``."""
+
+    request: Request
+    seconds: float
+
+
+class Reply(NamedTuple):
+    """A member's response, with only the headers that are relayed.
+
+    Attributes:
+        has_waited: Whether it is the response to a ``Wait``.
+    """
+
+    url: str
+    status: int
+    headers: list[tuple[str, str]]
+    body: bytes
+    has_waited: bool
+
+
+class _ErrorBody(msgspec.Struct):
+    message: str
+
+
+class Members:
+    """Sends each request to the member that last responded, and then to the others."""
+
+    def __init__(self, urls: Sequence[str], tls: ssl.SSLContext | None) -> None:
+        self._urls = list(urls)
+        self._tls = tls
+        self._session = aiohttp.ClientSession(
+            # The agent limits its clients' connections, and a poll must not wait for another one.
+            connector=tcp_connector(connections_max=0),
+            cookie_jar=aiohttp.DummyCookieJar(),
+            skip_auto_headers=("Accept-Encoding", "Content-Type"),
+            timeout=aiohttp.ClientTimeout(
+                sock_connect=RESPONSE_SECONDS, sock_read=STREAM_SILENCE_SECONDS
+            ),
+        )
+
+    @property
+    def is_closed(self) -> bool:
+        """Whether ``close`` has been called."""
+        return self._session.closed
+
+    async def close(self) -> None:
+        """Close all connections, which fails the requests in flight."""
+        await self._session.close()
+
+    async def send(self, request: Request, wait: Wait | None = None) -> Reply:
+        """Return the first response that is not a member's own failure.
+
+        Args:
+            request: An idempotent request, because several members may get it.
+            wait: A long poll to send first. The members after that get ``request``.
+
+        Raises:
+            UnavailableError: No member can serve the request.
+        """
+        clock = asyncio.get_running_loop().time
+        failures: dict[str, Reply | str] = {}
+        reply = await self._try_all(request, wait, failures)
+        retry_until = clock() + RETRY_SECONDS
+        while reply is None and clock() < retry_until and _may_recover(failures):
+            await asyncio.sleep(RETRY_PAUSE_SECONDS)
+            reply = await self._try_all(request, None, failures)
+        if reply is None:
+            reasons = (f"{url}: {_reason(failure)}" for url, failure in failures.items())
+            raise UnavailableError("; ".join(reasons))
+        self._urls.remove(reply.url)
+        self._urls.insert(0, reply.url)
+        return reply
+
+    async def stream(self, url: str, request: Request) -> AsyncGenerator[bytes, None]:
+        """Yield the body of one member's successful response as it arrives.
+
+        Raises:
+            UnavailableError: The member failed or fell silent.
+        """
+        try:
+            async with self._open(url, request) as response:
+                response.raise_for_status()
+                async for chunk in response.content.iter_any():
+                    yield chunk
+        except (aiohttp.ClientError, OSError) as error:
+            raise UnavailableError(f"{url}: {_describe(error)}") from None
+
+    async def _try_all(
+        self, request: Request, wait: Wait | None, failures: dict[str, Reply | str]
+    ) -> Reply | None:
+        """Try each member once, moving on when one fails or is late. Late ones may still win."""
+        untried = list(self._urls)
+        attempts: dict[asyncio.Task[Reply | str], str] = {}
+        try:
+            while untried or attempts:
+                timeout = None
+                if untried:
+                    url = untried.pop(0)
+                    sent, seconds = wait or (request, 0.0)
+                    attempts[asyncio.create_task(self._attempt(url, sent, seconds))] = url
+                    wait, timeout = None, seconds + HEDGE_SECONDS
+                done, _ = await asyncio.wait(
+                    attempts, timeout=timeout, return_when=asyncio.FIRST_COMPLETED
+                )
+                for attempt in done:
+                    url, result = attempts.pop(attempt), attempt.result()
+                    if isinstance(result, Reply) and not _is_failure(result.status):
+                        return result
+                    failures[url] = result
+            return None
+        finally:
+            for attempt in attempts:
+                attempt.cancel()
+
+    async def _attempt(self, url: str, request: Request, wait_seconds: float) -> Reply | str:
+        """Return a member's response, or the reason why there is none."""
+        try:
+            async with (
+                asyncio.timeout(wait_seconds + RESPONSE_SECONDS),
+                self._open(url, request) as response,
+            ):
+                body = bytearray()
+                async for chunk in response.content.iter_any():
+                    body += chunk
+                    if len(body) > RESPONSE_BYTES_MAX:
+                        return f"the response exceeds {RESPONSE_BYTES_MAX} bytes"
+                headers = [
+                    (str(name), value)
+                    for name, value in response.headers.items()
+                    if name.lower().startswith(_RELAYED_HEADERS)
+                ]
+                return Reply(url, response.status, headers, bytes(body), wait_seconds > 0)
+        except (aiohttp.ClientError, OSError) as error:
+            return _describe(error)
+
+    def _open(
+        self, url: str, request: Request
+    ) -> AbstractAsyncContextManager[aiohttp.ClientResponse]:
+        if self.is_closed:
+            raise aiohttp.ClientConnectionError("the agent is stopping")
+        return self._session.request(
+            request.method,
+            URL(url + request.target, encoded=True),
+            headers=request.headers,
+            data=request.body,
+            ssl=self._tls or True,
+            allow_redirects=False,
+        )
+
+
+def _is_failure(status: int) -> bool:
+    return status >= 500 or status == _TOO_MANY_REQUESTS
+
+
+def _may_recover(failures: Mapping[str, Reply | str]) -> bool:
+    """Return whether a member is running but unavailable. Overload is not retried."""
+    return any(isinstance(each, Reply) and each.status >= 500 for each in failures.values())
+
+
+def _reason(failure: Reply | str) -> str:
+    if isinstance(failure, str):
+        return failure
+    try:
+        message = msgspec.json.decode(failure.body, type=_ErrorBody).message
+    except msgspec.DecodeError:
+        return f"status {failure.status}"
+    return f"{message[:200]} (status {failure.status})"
+
+
+def _describe(error: Exception) -> str:
+    return "no response in time" if isinstance(error, TimeoutError) else str(error)
