@@ -8,19 +8,13 @@ from typing import Any, Final, TypeAlias
 import msgspec
 
 from kvstore.documents.variable_names import is_protected, is_variable_name, variable_name
+from kvstore.documents.yaml_output import yaml_lines
 
 DOCUMENT_BYTES_MAX: Final = 16 * 1024 * 1024
 
 _Path: TypeAlias = tuple[str | int, ...]
 _Tick: TypeAlias = Callable[[], None]
 
-_YAML_KEY_CHARACTERS_MAX: Final = 1000
-"""A key without ``?`` must end within 1,024 characters (YAML 1.2.2 §7.4.2)."""
-_YAML_PLAIN_KEY: Final = re.compile(
-    r"(?!(?i:y|n|yes|no|on|off|true|false|null|e[-0-9]+)\Z)[A-Za-z][A-Za-z0-9_-]*"
-)
-_YAML_ESCAPED: Final = re.compile("[\x7f-\x9f\u2028\u2029\ufeff\ufffe-\U0010ffff]")
-"""Characters that JSON leaves as they are, but YAML parsers reject or read as line breaks."""
 _SINGLE_QUOTE_ESCAPE: Final = re.compile(r"'|\\(?:\\|\Z)")
 _DOTENV_UNQUOTED: Final = re.compile(r"(?![\s\ufeff'\"`])[^#\n\u2028\u2029]*(?<![\s\ufeff])")
 _DOUBLE_QUOTE_SPECIAL: Final = re.compile(r'[\\"$`]')
@@ -85,32 +79,7 @@ def _json(document: Any, _: _Tick) -> Iterator[str]:
 
 
 def _yaml(document: Any, _: _Tick) -> Iterator[str]:
-    return _yaml_block(document, "") if document else iter(["{}\n"])
-
-
-def _yaml_block(value: Any, indent: str) -> Iterator[str]:
-    for name, child in value.items() if isinstance(value, dict) else enumerate(value):
-        start = f"{indent}-" if isinstance(name, int) else _yaml_key(name, indent)
-        if child and isinstance(child, dict | list):
-            yield f"{start}\n"
-            yield from _yaml_block(child, f"{indent}  ")
-        else:
-            yield f"{start} {_yaml_scalar(child)}\n"
-
-
-def _yaml_key(name: str, indent: str) -> str:
-    key = name if _YAML_PLAIN_KEY.fullmatch(name) else _yaml_scalar(name)
-    is_long = len(key.encode()) > _YAML_KEY_CHARACTERS_MAX
-    return f"{indent}? {key}\n{indent}:" if is_long else f"{indent}{key}:"
-
-
-def _yaml_scalar(value: object) -> str:
-    """Write a value so that YAML 1.1 and 1.2 agree on it."""
-    if isinstance(value, float):
-        # YAML 1.1 requires a dot, and a sign in the exponent.
-        text = repr(value)
-        return text if "." in text else text.replace("e", ".0e")
-    return _YAML_ESCAPED.sub(lambda match: f"\\U{ord(match[0]):08x}", _literal(value))
+    return yaml_lines(document)
 
 
 def _leaves(value: Any, path: _Path, tick: _Tick, *, in_lists: bool) -> Iterator[tuple[_Path, Any]]:

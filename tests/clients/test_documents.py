@@ -19,6 +19,7 @@ from tests.clients.test_typescript import MODULES, OPTIONS, node
 from tests.e2e.cluster import HOST, Cluster, free_ports
 from tests.e2e.commands import kvstore
 from tests.e2e.processes import Program, read_url, wait_for
+from tests.kvstore.documents import test_yaml_output
 from tests.kvstore.shared.policy.test_document import TRICKY, documents, strings
 from tests.support.tools import require_java, require_node
 
@@ -30,6 +31,10 @@ NEEDS_GO = pytest.mark.skipif(shutil.which("go") is None, reason="go is not inst
 READ_YAML = """
 const text = require("fs").readFileSync(0, "utf8");
 console.log(JSON.stringify(require("js-yaml").load(text)));
+"""
+READ_STRICT_YAML = """
+const text = require("fs").readFileSync(0, "utf8");
+console.log(JSON.stringify(require("yaml").parse(text, { version: process.argv[1] })));
 """
 READ_PROPERTIES = """
 class Read {
@@ -52,11 +57,11 @@ def output_of(command: list[Any], directory: Path, stdin: bytes = b"") -> bytes:
     return done.stdout
 
 
-def samples(strategy: st.SearchStrategy[Any]) -> list[Any]:
+def samples(strategy: st.SearchStrategy[Any], count: int = 100) -> list[Any]:
     """Collect examples, so that a slow interpreter starts only once."""
     collected: list[Any] = []
 
-    @settings(max_examples=100)
+    @settings(max_examples=count)
     @given(strategy)
     def collect(example: Any) -> None:
         collected.append(example)
@@ -67,9 +72,19 @@ def samples(strategy: st.SearchStrategy[Any]) -> list[Any]:
 
 def test_yaml_1_2_parser_reads_the_same_document() -> None:
     require_node("js-yaml")
-    document = {"samples": samples(documents)} | {text: text for text in TRICKY}
+    generated = samples(documents | test_yaml_output.documents)
+    document = {"samples": generated} | {text: text for text in TRICKY}
     parsed = output_of(["node", "-e", READ_YAML], MODULES.parent, encode_document(document, "yaml"))
     # JavaScript has only floating-point numbers.
+    assert json.loads(parsed, parse_int=float) == json.loads(json.dumps(document), parse_int=float)
+
+
+@pytest.mark.parametrize("version", ["1.1", "1.2"])
+def test_strict_yaml_parser_reads_the_same_document(version: str) -> None:
+    require_node("yaml")
+    document = {"samples": samples(test_yaml_output.documents, 500)}
+    command = ["node", "-e", READ_STRICT_YAML, version]
+    parsed = output_of(command, MODULES.parent, encode_document(document, "yaml"))
     assert json.loads(parsed, parse_int=float) == json.loads(json.dumps(document), parse_int=float)
 
 
