@@ -20,6 +20,7 @@ class ConfigApplyRequest(Record):
         if_match: Write only if the stored document has one of these entity tags; ``*`` is any.
         if_none_match: Write only if it has none of these.
         rollout: Start a rollout with these settings, instead of writing directly.
+        whole: Store the document as one key, which equals the prefix. Secret keys are kept.
     """
 
     prefix: bytes = b""
@@ -33,6 +34,7 @@ class ConfigApplyRequest(Record):
     if_match: list[str] = []
     if_none_match: list[str] = []
     rollout: Rollout | None = None
+    whole: bool = False
 
     @property
     def is_read_only(self) -> bool:

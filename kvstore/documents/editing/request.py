@@ -9,6 +9,7 @@ from kvstore import types as t
 from kvstore.documents.editing.body import Body, parse_body
 from kvstore.documents.editing.edits import edited, edited_properties, patched
 from kvstore.documents.editing.stored import Leaf, stored_text, stored_tree
+from kvstore.documents.editing.whole_file import whole_file_leaves
 from kvstore.documents.hints import NO_HINT
 from kvstore.documents.parsing.nested import FormatError
 from kvstore.documents.planning.hint_plan import stored_hints
@@ -28,6 +29,8 @@ def requested_leaves(
         FormatError: The document cannot be stored.
         ShapeError: The stored keys cannot be edited as a document.
     """
+    if request.whole:
+        return whole_file_leaves(request, body, listing, policies)
     return _unmasked(request, _leaves(request, body, listing, policies), listing, policies)
 
 

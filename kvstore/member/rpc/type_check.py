@@ -1,4 +1,7 @@
-"""Warnings about puts whose text does not have the type of their key. Such puts succeed."""
+"""Warnings about puts whose text does not have the type of their key. Such puts succeed.
+
+A key that ends with a slash is a file that is stored whole, so its type is a JSON or YAML object.
+"""
 
 import re
 from collections.abc import Sequence
@@ -7,6 +10,7 @@ from typing import Final, NamedTuple
 
 from kvstore import types as t
 from kvstore.documents.layers import type_warning
+from kvstore.documents.whole_file import is_whole_file, whole_file_warning
 from kvstore.errors import KvError
 from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.context import CallContext, Reply
@@ -67,7 +71,7 @@ class TypeCheck:
         for put in puts:
             kind = "" if put.ignore_value else current_type(store, put.key)
             # Lists and objects are slow to parse, so they are left to the validation threads.
-            if kind == "json" or type_warning(kind, put.value):
+            if is_whole_file(put.key, put.value) or kind == "json" or type_warning(kind, put.value):
                 suspects.append(_Suspect(put, kind, store.policies.match(put.key)))
         return suspects
 
@@ -85,7 +89,11 @@ class TypeCheck:
             limit.tick()
             if policy and self._checker.validator(policy, limit).shape_at(put.key).names_type:
                 continue
-            if warning := type_warning(kind, put.value, limit.tick):
+            if is_whole_file(put.key, put.value):
+                warning = whole_file_warning(put.value, limit.tick)
+            else:
+                warning = type_warning(kind, put.value, limit.tick)
+            if warning:
                 warnings.append(f"{key_text(put.key)}: {warning}")
         if len(warnings) > WARNINGS_MAX:
             more = len(warnings) - WARNINGS_MAX + 1

@@ -59,6 +59,7 @@ class _PutQuery(_PatchQuery, frozen=True):
     profile: Annotated[_Text, "the Spring profile to read from a file with several documents"] = ""
     prune: Annotated[Flag, "if false, keep the keys that the document lacks"] = True
     stored: Annotated[Flag, "the body is an edit of the text from GET with 'stored'"] = False
+    whole: Annotated[Flag, "store a YAML or JSON body as one key, with its comments"] = False
 
 
 class _Change(msgspec.Struct, kw_only=True):
@@ -102,6 +103,7 @@ class RestDocumentWrites(Handlers):
         file_format = query.format or _FORMAT_OF.get(media_type, "")
         write = _write_of(request, query, "env" if file_format == "dotenv" else file_format)
         write.profile, write.keep, write.stored = query.profile, not query.prune, query.stored
+        write.whole = query.whole
         return await self._apply(write, caller)
 
     @route(

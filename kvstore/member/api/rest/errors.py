@@ -159,10 +159,22 @@ def rest_violations(
             location=it.location,
             rule=it.rule,
             message=it.message,
-            line=lines.get(it.key) or UNSET,
+            line=_line_of(it, lines) or UNSET,
         )
         for it in violations
     ]
+
+
+def _line_of(violation: Violation, lines: Mapping[bytes, int]) -> int:
+    """Return the line of a violation's key, or of its location in a file that is stored whole."""
+    if line := lines.get(violation.key):
+        return line
+    names = [each.replace("~1", "/").replace("~0", "~") for each in violation.location.split("/")]
+    # The location may be inside a list, which has one line.
+    for depth in range(len(names), 1, -1):
+        if line := lines.get(violation.key + "/".join(names[1:depth]).encode(errors="replace")):
+            return line
+    return 0
 
 
 def status_of(error: KvError) -> int:

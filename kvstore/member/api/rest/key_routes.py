@@ -148,7 +148,7 @@ class RestKeys(Handlers):
     @route(
         Rest("PUT", _KEY),
         Returns(None, (*TAGGED, WARNING), 200, "The key was written."),
-        Returns(None, TAGGED, 201, "The key was created."),
+        Returns(None, (*TAGGED, WARNING), 201, "The key was created."),
         body={"application/octet-stream": str},
         headers=WRITE_HEADERS,
         prepare=_prepare_put,
@@ -164,7 +164,7 @@ class RestKeys(Handlers):
         else:
             response = await _call(keys.put(service, request, query.lease, caller), caller)
         # ``ValueWrite`` checks the type of an unconditional put.
-        if response.status != 200 or conditions_of(request) == (None, None):
+        if response.status not in (200, 201) or conditions_of(request) == (None, None):
             return response
         put = PutRequest(required_key(request.path), request.body)
         return await with_type_warnings(response, service, [put], caller)

@@ -214,12 +214,13 @@ class _CheckedPut(PutResponse):
 class ValueWrite:
     """The ``PreparedCall`` that writes one key unconditionally."""
 
-    __slots__ = ("_lease", "_service", "key")
+    __slots__ = ("_lease", "_may_be_file", "_service", "key")
 
     def __init__(self, service: Service, request: RestRequest, lease: int) -> None:
         self._service = service
         self._lease = lease
         self.key = required_key(request.path)
+        self._may_be_file = self.key.endswith(b"/")
         check_body(request)
 
     def begin(self, body: bytes, caller: CallContext, reply: Reply) -> None:
@@ -230,7 +231,9 @@ class ValueWrite:
     def _written(self, body: bytes, caller: CallContext, reply: Reply, outcome: Outcome) -> None:
         if not isinstance(outcome, KvError):
             previous = outcome.prev_kv
-            if previous is not None and self._service.types.may_have_type(previous):
+            if self._may_be_file:
+                self._check_type(body, caller, reply, outcome, is_new=previous is None)
+            elif previous is not None and self._service.types.may_have_type(previous):
                 self._check_type(body, caller, reply, outcome)
             else:
                 reply(outcome)
@@ -241,11 +244,19 @@ class ValueWrite:
         else:
             reply(outcome)
 
-    def _check_type(self, body: bytes, caller: CallContext, reply: Reply, put: PutResponse) -> None:
-        """Reply that the put replaced a value, with any warning about its type."""
+    def _check_type(
+        self,
+        body: bytes,
+        caller: CallContext,
+        reply: Reply,
+        put: PutResponse,
+        *,
+        is_new: bool = False,
+    ) -> None:
+        """Reply that the put succeeded, with any warning about its type."""
 
         def checked(warnings: Outcome) -> None:
-            reply(_CheckedPut(put.header, KeyValue(), warnings))
+            reply(_CheckedPut(put.header, None if is_new else KeyValue(), warnings))
 
         self._service.types.check([PutRequest(self.key, body)], caller, checked)
 

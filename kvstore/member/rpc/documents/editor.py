@@ -118,7 +118,9 @@ class DocumentEditor:
         identity = await self._access.admit_current(request, caller)
         reader = PrefixReader(rpc, self._workers, request.prefix, caller)
         formats = ("json",) if request.patch else TEXT_FORMATS if request.stored else FORMATS
-        _check_format(request.format, formats)
+        if request.whole and (request.patch or request.stored or request.profile):
+            raise InvalidBodyError("'whole' cannot be combined with a patch, 'stored' or 'profile'")
+        _check_format(request.format, ("yaml", "json") if request.whole else formats)
         if self._backend.machine.state_format < t.FORMAT_WITH_HINTS:
             raise DocumentConflictError(
                 f"writing a document needs state format {t.FORMAT_WITH_HINTS}; run "

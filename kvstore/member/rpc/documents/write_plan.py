@@ -58,7 +58,8 @@ def plan_write(
         ConfigError: Keys would be pruned because the prefix lacks its slash.
     """
     prefix, prune = request.prefix, not request.keep
-    managed = document_keys(prefix, listing) if request.patch or request.stored else listing
+    is_edit = request.patch or request.stored or request.whole
+    managed = document_keys(prefix, listing) if is_edit else listing
     leaves = requested_leaves(request, body, managed, policies)
     if not leaves and (managed.items or not request.patch):
         raise FormatError(
@@ -88,7 +89,8 @@ def plan_write(
         warnings=[warning for warning in warnings if warning not in untrue],
     )
     batch = batch_of(plan.changes, _conditions(request, listing, result))
-    return WritePlan(plan, batch, response, {prefix + leaf.name: leaf.line for leaf in leaves})
+    lines = {prefix + leaf.name: leaf.line for leaf in (body.leaves if request.whole else leaves)}
+    return WritePlan(plan, batch, response, lines)
 
 
 def state_tag(listing: Listing, written: Sequence[PlannedChange] = (), revision: int = 0) -> str:

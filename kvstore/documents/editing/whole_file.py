@@ -1,0 +1,57 @@
+"""Stores a request's document as one key, which keeps its comments and every other byte."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from kvstore import types as t
+from kvstore.documents.editing.body import Body, parse_body
+from kvstore.documents.editing.stored import Leaf
+from kvstore.documents.hints import NO_HINT
+from kvstore.documents.parsing.nested import FormatError
+from kvstore.documents.planning.hint_plan import stored_hints
+from kvstore.documents.planning.listing import KeyPolicies, Listing
+from kvstore.documents.type_markers import marker_of
+from kvstore.documents.whole_file import whole_file_problem
+from kvstore.util.quoting import escape_bytes
+
+
+def whole_file_leaves(
+    request: t.ConfigApplyRequest, body: Body, listing: Listing, policies: KeyPolicies
+) -> list[Leaf]:
+    """Return the file as one leaf, followed by the secret keys, which stay and override it.
+
+    Raises:
+        FormatError: Readers could not read the file, or it would expose a secret or store a mask.
+    """
+    if problem := whole_file_problem(request.document):
+        raise FormatError(f"the file cannot be stored whole: {problem}")
+    prefix = request.prefix
+    is_secret_file = policies.is_secret(prefix)
+    stored_values = _stored_values(request, listing)
+    for leaf in body.leaves:
+        if stored_values.get(leaf.name) == leaf.value:
+            continue
+        key = prefix + leaf.name
+        if policies.is_secret(key) and not is_secret_file:
+            problem = f"{escape_bytes(key)} is secret, but the file is not"
+            raise FormatError(f"{problem}; remove this value, and keep it in its key", leaf.line)
+        if leaf.value == t.MASK or b'"%b"' % t.MASK in leaf.value:
+            problem = f"{escape_bytes(key)} is masked, but a file is stored as it is"
+            raise FormatError(f"{problem}; send the real value", leaf.line)
+    leaves = [Leaf((b"",), request.document, NO_HINT)]
+    if not (request.keep or is_secret_file):
+        hints = stored_hints(listing)
+        for key, item in listing.items.items():
+            if policies.is_secret(key) and not marker_of(key, item.value):
+                hint = hints.get(key, NO_HINT)
+                leaves.append(Leaf(tuple(hint.names(key[len(prefix) :])), item.value, hint))
+    return leaves
+
+
+def _stored_values(request: t.ConfigApplyRequest, listing: Listing) -> dict[bytes, bytes]:
+    """Return the values in the stored file, such as a placeholder that a secret key overrides."""
+    if (item := listing.items.get(request.prefix)) is not None:
+        with suppress(FormatError):
+            return {leaf.name: leaf.value for leaf in parse_body(item.value, request.format).leaves}
+    return {}
