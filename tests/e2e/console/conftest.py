@@ -116,4 +116,5 @@ def wait_for_preload(page: Page) -> None:
     """Wait until the page has preloaded all screens and the member list."""
     names = "performance.getEntriesByType('resource').map(({ name }) => name.split('/').at(-1))"
     last = {"cluster", *(path.name for path in (DIRECTORY / "screens").iterdir())}
+    last.remove("document_editor.js")  # loaded on demand
     wait_for("all screens are loaded", lambda: last <= set(page.evaluate(names)), 15.0)

@@ -18,6 +18,7 @@ from kvstore.client import Client
 from tests.e2e.cluster import Cluster
 from tests.e2e.conftest import add_users
 from tests.e2e.console.conftest import CHROMIUM, go, launch
+from tests.e2e.console.editor import set_text, text_of
 from tests.e2e.console.test_login import log_in
 from tests.e2e.processes import wait_for
 
@@ -102,11 +103,10 @@ def take_screenshots(page: Page, cluster: Cluster, folder: Path) -> None:
     capture("key", "Typenumber", "Last change", "Diff")
 
     go(page, f"document/{SHOP}")
-    editor = page.get_by_role("textbox", name="Document")
-    text = editor.input_value()
-    editor.fill(text.replace("250", "2500"))
+    text = text_of(page)
+    set_text(page, text.replace("250", "2500"))
     capture("document", "Line 6")
-    editor.fill(text)
+    set_text(page, text)
 
     start_rollouts(cluster)
     go(page, "rollouts/")

@@ -15,6 +15,22 @@ export async function readStored(prefix, format, signal) {
 }
 
 /**
+ * Read a prefix for the editor. If it is a file that is stored whole, the text is that file's own.
+ * @returns {Promise<object>} as for `readStored`, with `format`. For such a file also `isWhole`, and `overrides`: the
+ *     top-level names of the other keys
+ */
+export async function readEditable(prefix, format, signal) {
+  const json = await readStored(prefix, "json", signal);
+  const { "": file, ...others } = JSON.parse(json.text || "{}");
+  if (typeof file !== "string") return { ...(format === "json" ? json : await readStored(prefix, format, signal)), format };
+  const stored = { ...json, text: file, format: /^\s*\{\s*"/.test(file) ? "json" : "yaml", overrides: Object.keys(others) };
+  return asWholeFile(prefix, stored, { prune: false });
+}
+
+/** Make `writeStored` store a text as one key. With `prune`, that key replaces all others except secrets. */
+export const asWholeFile = (prefix, stored, { prune }) => ({ ...stored, isWhole: true, path: `${documentPath(prefix, stored.format)}&whole&prune=${prune}` });
+
+/**
  * Replace the result of `readStored` with a new text. The status is 412 if the document has changed since.
  * @param {object} options `query`: further parameters; for the others, see `call`
  * @returns {Promise<{revision, changes, warnings}>}

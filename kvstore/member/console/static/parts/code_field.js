@@ -1,55 +1,125 @@
-// A <textarea> with line numbers, which can mark the lines that have errors.
+// A code editor (CodeMirror), which can mark the lines that have errors.
+//
+// It lives in a shadow root. There CodeMirror uses a constructed style sheet, whereas the content security policy would
+// block the <style> element that it adds to a document.
 
-import { fill, h } from "../lib/dom.js";
+import { h } from "../lib/dom.js";
+import * as cm from "../vendor/codemirror/index.js";
 
-const ROWS_MIN = 12;
+const LANGUAGES = { yaml: cm.yaml, json: cm.json, properties: () => cm.StreamLanguage.define(cm.properties) };
+
+const { tags } = cm;
+const HIGHLIGHTS = cm.HighlightStyle.define([
+  { tag: [tags.propertyName, tags.definition(tags.variableName)], color: "var(--accent)" },
+  { tag: tags.string, color: "var(--good)" },
+  { tag: [tags.number, tags.bool, tags.null, tags.labelName, tags.typeName], color: "var(--warning)" },
+  { tag: tags.comment, color: "var(--quiet)", fontStyle: "italic" },
+]);
+
+const CONTROL = { font: "inherit", color: "var(--text)", background: "var(--raised)", border: "1px solid var(--line)", borderRadius: "6px" };
+const THEME = cm.EditorView.theme({
+  "&": { maxHeight: "max(18rem, 100vh - 28rem)" },
+  "&.cm-focused": { outline: "none" },
+  ".cm-scroller": { font: "14px/21px var(--mono)", overflow: "auto" },
+  ".cm-content, .cm-gutter": { minHeight: "16rem" },
+  ".cm-content": { caretColor: "var(--text)", padding: "8px 0" },
+  ".cm-gutters": { color: "var(--quiet)", background: "var(--raised)", borderColor: "var(--line)" },
+  ".cm-lineNumbers .cm-gutterElement": { minWidth: "4ch" },
+  ".cm-activeLineGutter, .cm-selectionMatch, &.cm-focused .cm-matchingBracket": { background: "var(--chosen)" },
+  ".cm-searchMatch": { background: "var(--chosen)", outline: "1px solid var(--quiet)" },
+  ".cm-searchMatch-selected": { outline: "2px solid var(--accent)" },
+  ".cm-specialChar": { color: "var(--danger)" },
+  ".cm-foldPlaceholder": CONTROL,
+  ".cm-panels": { color: "var(--text)", background: "var(--ground)", borderColor: "var(--line)", zIndex: 1 },
+  ".cm-textfield, .cm-button, .cm-button:active": CONTROL,
+  ".cm-panel.cm-search label": { fontSize: "inherit" },
+  ".cm-panel button[name=close], .cm-dialog-close": { color: "inherit" },
+  ".marked": { background: "var(--removed)", boxShadow: "inset 3px 0 var(--danger)" },
+});
+
+const setMarks = cm.StateEffect.define();
+const MARKS = cm.StateField.define({
+  create: () => cm.Decoration.none,
+  update: (marks, { effects, changes }) => effects.find((effect) => effect.is(setMarks))?.value ?? marks.map(changes),
+  provide: (field) => cm.EditorView.decorations.from(field),
+});
+const MARK = cm.Decoration.line({ class: "marked" });
 
 export class CodeField {
-  #numbers = h("pre");
-  #marks = h("div");
-  #gutter = h("div", {}, this.#marks, this.#numbers);
-  #lines = 0;
+  element = h("div.code-field");
+  #readOnly = new cm.Compartment();
+  #view;
 
-  /** @param {object} options `label`; `isReadOnly`; `describedBy`: the ID of the error messages; `onInput` */
-  constructor({ label, isReadOnly, describedBy, onInput }) {
-    const input = () => {
-      this.#number();
-      onInput();
+  /**
+   * @param {object} options `text`; `language`: a key of LANGUAGES; `label`; `isReadOnly`; `describedBy`: the elements with
+   *     help and errors; `onInput` is called for the user's changes; `onSubmit` for Ctrl+Enter
+   */
+  constructor({ text, language, label, isReadOnly, describedBy, onInput, onSubmit }) {
+    const submit = () => {
+      onSubmit();
+      return true;
     };
-    const scroll = () => this.#gutter.style.setProperty("translate", `0 ${-this.area.scrollTop}px`);
-    this.area = h("textarea", { wrap: "off", readonly: isReadOnly, "aria-label": label, "aria-describedby": describedBy, on: { input, scroll } });
-    this.element = h("div.code-field", {}, h("div.gutter", { "aria-hidden": "true" }, this.#gutter), this.area);
+    const extensions = [
+      cm.keymap.of([{ key: "Mod-Enter", run: submit }, ...cm.defaultKeymap, ...cm.searchKeymap, ...cm.historyKeymap, ...cm.foldKeymap, cm.indentWithTab]),
+      cm.lineNumbers(),
+      cm.foldGutter(),
+      cm.highlightActiveLineGutter(),
+      cm.highlightSpecialChars(),
+      cm.highlightSelectionMatches(),
+      cm.history(),
+      cm.indentOnInput(),
+      cm.bracketMatching(),
+      cm.search({ top: true }),
+      cm.syntaxHighlighting(HIGHLIGHTS),
+      LANGUAGES[language](),
+      THEME,
+      MARKS,
+      this.#readOnly.of(cm.EditorState.readOnly.of(isReadOnly)),
+      cm.EditorView.contentAttributes.compute([MARKS], (state) => ({ "aria-label": label, "aria-invalid": String(state.field(MARKS).size > 0) })),
+      cm.EditorView.updateListener.of(({ docChanged, transactions }) => docChanged && !transactions.some((each) => each.isUserEvent("replace")) && onInput()),
+    ];
+    this.#view = new cm.EditorView({ doc: text, extensions, parent: this.element.attachShadow({ mode: "open" }) });
+    // An ID cannot refer to an element outside the shadow root.
+    this.#view.contentDOM.ariaDescribedByElements = describedBy;
   }
 
+  /** The text, with LF line endings. */
   get value() {
-    return this.area.value;
+    return this.#view.state.doc.toString();
   }
 
   set value(text) {
-    this.area.value = text;
-    this.#number();
+    const { doc, selection } = this.#view.state;
+    const insert = this.#view.state.toText(text);
+    if (insert.eq(doc)) return;
+    const anchor = Math.min(selection.main.head, insert.length);
+    this.#view.dispatch({ changes: { from: 0, to: doc.length, insert }, selection: { anchor }, userEvent: "replace" });
+  }
+
+  set isReadOnly(isReadOnly) {
+    this.#view.dispatch({ effects: this.#readOnly.reconfigure(cm.EditorState.readOnly.of(isReadOnly)) });
   }
 
   /** Mark these lines, and no others. Lines count from 1. */
   mark(lines) {
-    fill(this.#marks, lines.map((line) => h("div.marked", { style: { top: `${line - 1}lh` } })));
-    this.area.setAttribute("aria-invalid", String(lines.length > 0));
+    const marks = lines.map((number) => MARK.range(this.#line(number).from));
+    this.#view.dispatch({ effects: setMarks.of(cm.Decoration.set(marks, true)) });
   }
 
   /** Select a line, and scroll to it. */
-  select(line) {
-    const lines = this.value.split("\n", line);
-    const end = lines.join("\n").length;
-    this.area.focus();
-    this.area.setSelectionRange(end - lines.at(-1).length, end);
-    this.area.scrollTop = (this.#numbers.offsetHeight / this.#lines) * line - this.area.clientHeight / 2;
+  select(number) {
+    const { from, to } = this.#line(number);
+    this.#view.dispatch({ selection: { anchor: from, head: to }, effects: cm.EditorView.scrollIntoView(from, { y: "center" }) });
+    this.#view.focus();
   }
 
-  #number() {
-    const lines = this.value.split("\n").length;
-    if (lines === this.#lines) return;
-    this.#lines = lines;
-    this.#numbers.textContent = Array.from({ length: lines }, (_, index) => index + 1).join("\n");
-    this.area.rows = Math.max(ROWS_MIN, lines + 1);
+  /** Remove the editor's listeners on the window. */
+  destroy() {
+    this.#view.destroy();
+  }
+
+  #line(number) {
+    const { doc } = this.#view.state;
+    return doc.line(Math.min(number, doc.lines));
   }
 }

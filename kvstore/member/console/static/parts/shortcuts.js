@@ -10,7 +10,8 @@ const SECOND_KEY_MS = 1500;
 let before = null;
 
 addEventListener("keydown", (event) => {
-  const typing = event.target.closest?.("input, textarea, select, [contenteditable]");
+  // The target of an event from a shadow root is only its host.
+  const typing = event.composedPath()[0].closest?.("input, textarea, select, [contenteditable]");
   if (event.ctrlKey || event.metaKey || event.altKey || typing || document.querySelector("dialog[open]")) return;
   const isSecond = before && event.timeStamp - before < SECOND_KEY_MS;
   const key = isSecond ? `g ${event.key}` : event.key;

@@ -1,4 +1,4 @@
-// The warning that a new value does not fit its key's type.
+// The warning that a new value does not fit its key's type, or is a whole file that cannot be read as a document.
 
 import { toBase64 } from "../lib/bytes.js";
 import { fill, h } from "../lib/dom.js";
