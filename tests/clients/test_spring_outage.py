@@ -14,11 +14,12 @@ from tests.e2e.agent import Agent
 from tests.e2e.cluster import HOST, free_ports
 from tests.e2e.processes import Program, read_url, wait_for
 from tests.e2e.test_init import NAMES, Site
+from tests.support.tools import require_java
 
 pytestmark = [
     pytest.mark.e2e,
     pytest.mark.long,
-    pytest.mark.skipif(shutil.which("mvn") is None, reason="needs Maven and a JDK"),
+    pytest.mark.skipif(shutil.which("mvn") is None, reason="needs Maven"),
 ]
 
 SECONDS = 180.0
@@ -62,6 +63,7 @@ def start_and_read(jar: Path, url: str, name: str) -> str:
 
 
 def test_spring_boot_starts_while_the_cluster_is_down(tmp_path: Path) -> None:
+    require_java()
     jar = build(tmp_path / "spring")
     with ExitStack() as stack:
         site = Site(tmp_path / "site", stack)

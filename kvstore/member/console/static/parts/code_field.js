@@ -32,6 +32,8 @@ const THEME = cm.EditorView.theme({
   ".cm-foldPlaceholder": CONTROL,
   ".cm-panels": { color: "var(--text)", background: "var(--ground)", borderColor: "var(--line)", zIndex: 1 },
   ".cm-textfield, .cm-button, .cm-button:active": CONTROL,
+  // "Select all matches" needs multiple selections, which the browser's own selection lacks.
+  ".cm-search button[name=select]": { display: "none" },
   ".cm-panel.cm-search label": { fontSize: "inherit" },
   ".cm-panel button[name=close], .cm-dialog-close": { color: "inherit" },
   ".marked": { background: "var(--removed)", boxShadow: "inset 3px 0 var(--danger)" },
@@ -75,7 +77,7 @@ export class CodeField {
       THEME,
       MARKS,
       this.#readOnly.of(cm.EditorState.readOnly.of(isReadOnly)),
-      cm.EditorView.contentAttributes.compute([MARKS], (state) => ({ "aria-label": label, "aria-invalid": String(state.field(MARKS).size > 0) })),
+      cm.EditorView.contentAttributes.compute([MARKS], (state) => ({ tabindex: "0", "aria-label": label, "aria-invalid": String(state.field(MARKS).size > 0) })),
       cm.EditorView.updateListener.of(({ docChanged, transactions }) => docChanged && !transactions.some((each) => each.isUserEvent("replace")) && onInput()),
     ];
     this.#view = new cm.EditorView({ doc: text, extensions, parent: this.element.attachShadow({ mode: "open" }) });

@@ -128,11 +128,9 @@ export class DocumentEditor {
     // The text must stay the one whose changes the user confirms.
     this.#isSaving = this.field.isReadOnly = true;
     try {
-      // Errors come before any question about comments.
-      let plan = await this.#plan(this.stored, this.signal);
       const target = this.#dropsComments() ? await this.#askAboutComments() : this.stored;
       if (!target) return;
-      if (target !== this.stored) plan = await this.#plan(target, this.signal);
+      const plan = await this.#plan(target, this.signal);
       this.#show(null);
       if (plan.changes.length) await this.#confirmAndWrite(target, plan);
       else this.#show([h("p", {}, "No changes to save."), warningBox(plan.warnings)]);

@@ -74,7 +74,9 @@ def test_secrets_stay_in_their_own_keys() -> None:
         for value in (t.MASK, b"007"):
             rejected = await client("PUT", WHOLE, b'port: 80\ndb: {pin: "%b"}' % value)
             assert (rejected.status, rejected.json["line"]) == (400, 2)
-        assert (await client("PUT", WHOLE, b"port: 80 # A comment.")).status == 200
+        await set_schema(client, {"required": ["db"], "properties": {"db": {"required": ["pin"]}}})
+        written = await client("PUT", WHOLE, b"port: 80 # A comment.")
+        assert written.status == 200, written.body
         assert (await client("GET", JSON)).json == {"port": 80, "db": {"pin": "007"}}
         await client("PUT", "/v1/kv/shop/", b"db: {pin: placeholder}")
         assert (await client("PUT", WHOLE, b"db: {pin: placeholder}\nport: 1")).status == 200
