@@ -83,8 +83,8 @@ class _Read:
 
     def is_valid(self) -> bool:
         """Return whether the request can be forwarded."""
-        texts = (self.upstream.target, *self.upstream.headers.values())
-        return all(text.isascii() and text.replace("\t", " ").isprintable() for text in texts)
+        strings = (self.upstream.target, *self.upstream.headers.values())
+        return all(text.isascii() and text.replace("\t", " ").isprintable() for text in strings)
 
     def waiting(self, seconds: float) -> Request:
         """Return the request with another duration in ``wait``."""

@@ -20,12 +20,12 @@ FRAGMENTS = (
     *("---", "...", "\n\n", "\n ", " \n", ".inf", ".NaN", "True", "Off", "1:30", "2001-1-1"),
     *(" 1:02:03", "0x1F", "<<<<<<< ", "word", "a line of ordinary text, forty characters\n"),
 )
-texts = st.lists(
+strings = st.lists(
     st.sampled_from(FRAGMENTS) | st.text(st.characters(codec="utf-8"), max_size=2), max_size=6
 ).map("".join)
-names = texts.filter(lambda name: not name.startswith("\xa0")) | st.just("k" * 1001)
+names = strings.filter(lambda name: not name.startswith("\xa0")) | st.just("k" * 1001)
 values = st.recursive(
-    texts | st.none() | st.booleans() | st.integers() | numbers,
+    strings | st.none() | st.booleans() | st.integers() | numbers,
     lambda inner: st.lists(inner, max_size=3) | st.dictionaries(names, inner, max_size=3),
     max_leaves=8,
 )
@@ -45,7 +45,7 @@ def test_both_versions_read_the_same_document(document: dict[str, Any]) -> None:
     assert json.dumps(parse_document(text)) == expected
 
 
-@given(st.dictionaries(st.just("a"), texts | st.lists(texts, max_size=2), min_size=1))
+@given(st.dictionaries(st.just("a"), strings | st.lists(strings, max_size=2), min_size=1))
 def test_output_is_imported_without_warnings(document: dict[str, Any]) -> None:
     warnings: list[str] = []
     root = parse_file(written(document).encode(), "yaml", warnings.append)
