@@ -22,6 +22,8 @@ pytest_plugins = ["tests.support.durations", "tests.e2e.pacing"]
 TESTS = Path(__file__).parent
 MISSING_PREREQUISITE = re.compile(r"\bneeds\b|not installed|could not import|no commit|no \.venv")
 """Matches the skip reasons that an installation can remove, unlike those about the kernel."""
+LOAD_WARNINGS = ("the event loop stalled", "slow request: ", "entry %d took")
+"""The log messages that any node emits when the machine is busy."""
 
 # Use the same examples on every machine and in every run, so that failures are reproducible. The
 # printed failure can be pasted into the test as a regression case.
@@ -68,6 +70,21 @@ def names(monkeypatch: pytest.MonkeyPatch) -> Iterator[Names]:
         if thread.name == "dns":
             thread.join()
     RESOLVER.reset()
+
+
+def _is_independent_of_load(record: logging.LogRecord) -> bool:
+    # Nodes in the main thread run in virtual time.
+    is_real_time = record.thread != threading.main_thread().ident
+    return not (is_real_time and str(record.msg).startswith(LOAD_WARNINGS))
+
+
+@pytest.fixture
+def caplog(caplog: pytest.LogCaptureFixture) -> Iterator[pytest.LogCaptureFixture]:
+    """Capture the log without the warnings that an in-process server emits on a busy machine."""
+    handler = caplog.handler
+    handler.addFilter(_is_independent_of_load)
+    yield caplog
+    handler.removeFilter(_is_independent_of_load)
 
 
 def _part(path: str | Path) -> str:
