@@ -121,7 +121,7 @@ test-extended: $(DEV_STAMP) ## Run the long tests except the searches (CI does, 
 	@$(BIN)/python -m pytest $(call paced,6) -m "long and not search" \
 		--record-durations=$(DURATIONS)/extended.tsv $(ARGS)
 
-test-searches: $(DEV_STAMP) ## Run the long tests that only add seeds or data (nightly)
+test-searches: $(DEV_STAMP) ## Run the long tests that only add seeds, data or planted bugs (nightly)
 	@$(BIN)/python -m pytest $(call paced,4) -m search --record-durations=$(DURATIONS)/searches.tsv $(ARGS)
 
 test-long: $(DEV_STAMP) ## Run every test that `make test` skips: the two targets above

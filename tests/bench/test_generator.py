@@ -13,6 +13,7 @@ from bench.figures import BenchError
 from bench.generator import Latency, Leases, Outcome, Puts, Watch
 from bench.parts import latency, leases, watch
 from bench.parts.watch import Turn
+from tests.support.length import only_long
 from tests.support.tools import require_go
 
 PERCENTS = [1.0, 50.0, 90.0, 99.0, 99.9]
@@ -134,7 +135,7 @@ def test_lease_goal_counts_wrong_responses() -> None:
 
 
 @pytest.mark.e2e
-@pytest.mark.parametrize("arguments", [["vet", "./..."], ["test", "./..."]])
+@pytest.mark.parametrize("arguments", [["vet", "./..."], *only_long([(["test", "./..."],)])])
 @pytest.mark.parametrize(
     "sources",
     [

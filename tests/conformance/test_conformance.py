@@ -59,6 +59,7 @@ def one_too_many(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Pair, "both", tampered)
 
 
+@pytest.mark.long
 def test_planted_difference_is_found(tmp_path: Path, one_too_many: None) -> None:
     with Search(tmp_path) as search:
         found = next(filter(None, (search.try_(sequence(seed)) for seed in SEEDS)))

@@ -31,9 +31,9 @@ def pytest_asyncio_loop_factories(item: pytest.Item) -> dict[str, LoopFactory]:
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
-    """Mark the asyncio loop variants ``long``, because uvloop is the default."""
+    """Mark the asyncio loop variants ``search``, because uvloop is the default."""
     if item.get_closest_marker("both_loops") and "asyncio" in item.name:
-        item.add_marker("long")
+        item.add_marker("search")
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:

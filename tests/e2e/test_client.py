@@ -173,6 +173,7 @@ def run_examples(cluster: Cluster) -> None:
         assert report.communicate(timeout=30)[0].startswith("writing the report, number ")
 
 
+@pytest.mark.long
 def test_examples_pass_type_checking(tmp_path: Path) -> None:
     files = [path for path in EXAMPLES.glob("*.py") if "fastapi" not in path.read_text()]
     assert files

@@ -36,7 +36,7 @@ from tests.e2e.processes import Member, Program
 from tests.kvstore.member.api.grpc.oracle import class_of
 from tests.kvstore.shared.http.h2.raw import reset
 
-pytestmark = pytest.mark.timeout(300)
+pytestmark = [pytest.mark.timeout(300), pytest.mark.long]
 
 LIMITS = ApiLimits()
 SECONDS = 120.0
@@ -202,7 +202,6 @@ async def test_oversized_stream_message_is_an_error(member: Member) -> None:
 # --- Many calls on one connection -----------------------------------------------------------------
 
 
-@pytest.mark.long
 async def test_thousands_of_streams_leave_room_for_calls(member: Member) -> None:
     """Clients such as jetcd and Node's etcd3 open a stream per watch or lease."""
     with member.client() as client:
@@ -226,7 +225,6 @@ async def test_thousands_of_streams_leave_room_for_calls(member: Member) -> None
     assert f"--max-watch-streams allows {streams_max}" in member.output()
 
 
-@pytest.mark.long
 async def test_burst_of_writes_waits_instead_of_failing(member: Member) -> None:
     async with channel_to(member) as channel:
         grant = channel.unary_unary("/etcdserverpb.Lease/LeaseGrant")

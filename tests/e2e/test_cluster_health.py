@@ -48,6 +48,7 @@ def test_doctor_tracks_cluster_from_healthy_to_down(cluster: Cluster) -> None:
     assert "Start at least a majority" in report["problems"][0]["remedy"]
 
 
+@pytest.mark.long
 def test_doctor_reports_full_quota_and_how_to_free_space(new_cluster: Any) -> None:
     cluster = new_cluster(flags=["--quota-backend-bytes=200000"])
     endpoint = f"--endpoints={cluster.urls[0]}"
@@ -67,6 +68,7 @@ def test_doctor_reports_full_quota_and_how_to_free_space(new_cluster: Any) -> No
         assert "Delete keys and compact" in doctor(endpoint)[1]["problems"][0]["remedy"]
 
 
+@pytest.mark.long
 def test_doctor_checks_member_certificate(new_cluster: Any, authority: Authority) -> None:
     import datetime
 
@@ -89,6 +91,7 @@ def top(cluster: Cluster, *options: str, **environ: str) -> Terminal:
     return Terminal([*KVSTORE, "top", f"--endpoints={','.join(cluster.urls)}", *options], environ)
 
 
+@pytest.mark.long
 def test_top_survives_member_failure_and_resize(cluster: Cluster) -> None:
     with top(cluster, "--interval=300ms") as terminal:
         terminal.wait("leader")

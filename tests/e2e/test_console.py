@@ -283,6 +283,7 @@ def test_proxy_must_forward_the_host_header(
             proxy.discard()
 
 
+@pytest.mark.long
 def test_wheel_contains_the_static_files(tmp_path: Path) -> None:
     """The wheel is built from a copy, to keep the source tree clean."""
     source = tmp_path / "source"

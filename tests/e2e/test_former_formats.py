@@ -25,6 +25,8 @@ from tests.e2e.commands import Foreground, kvstore
 from tests.e2e.former_formats.make import history
 from tests.e2e.processes import READY_LINE
 
+pytestmark = pytest.mark.long
+
 ARCHIVES = Path(__file__).with_name("former_formats")
 HAS_TIMES = {
     "first": False,

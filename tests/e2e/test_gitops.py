@@ -246,6 +246,7 @@ def test_argo_cd_hook_applies_its_config_map(cluster: Client, shell: Shell, tmp_
     assert shell(" ".join(command)).stdout == "nothing to change\n"
 
 
+@pytest.mark.long
 def test_checkout_stays_synced_through_leader_failures_and_outage(
     new_cluster: ClusterMaker, tmp_path: Path
 ) -> None:

@@ -23,9 +23,9 @@ from kvstore.types import (
 from tests.e2e.cluster import Cluster
 from tests.e2e.processes import Member
 from tests.kvstore.member.api.grpc.oracle import class_of
-from tests.support.length import only_long
+from tests.support.length import only_search
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
 STREAMS = 20
 MORE_STREAMS = 100
@@ -117,7 +117,7 @@ async def put(channel: grpc.aio.Channel, first: int) -> None:
 
 
 @pytest.mark.timeout(400)
-@pytest.mark.parametrize("streams", [STREAMS, *only_long([MORE_STREAMS])])
+@pytest.mark.parametrize("streams", [STREAMS, *only_search([MORE_STREAMS])])
 async def test_thousands_of_watches_lose_no_event_on_leader_kill(
     cluster: Cluster, streams: int
 ) -> None:

@@ -14,6 +14,8 @@ from tests.e2e.commands import KVSTORE
 from tests.e2e.processes import Program, read_url, wait_for
 from tests.e2e.test_workers import is_alive
 
+pytestmark = pytest.mark.long
+
 IGNORED = "ignoring SIGHUP"
 SECONDS = 60.0
 Start = Callable[..., Program]

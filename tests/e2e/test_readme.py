@@ -271,6 +271,7 @@ def test_rest_guide_curl_examples_send_files_and_credentials(network: Network) -
     assert '"users"' not in network.run(USERS_AND_ROLES)
 
 
+@pytest.mark.long
 def test_canary_example_shifts_traffic_without_failures(network: Network) -> None:
     printed = network.run(CANARY)
     responses = dict(re.findall(r"(\d+) %: ([12!]*)", printed))

@@ -13,6 +13,8 @@ from tests.e2e.processes import Member, wait_for
 from tests.e2e.recorder import Recorder, check_everywhere
 from tests.support.certificates import Authority
 
+pytestmark = pytest.mark.long
+
 SNAPSHOT_COUNT = 200
 INSTALLED = "kvstore_snapshots_installed_total"
 SECONDS = 30.0

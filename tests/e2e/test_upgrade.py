@@ -21,6 +21,7 @@ from tests.e2e.commands import kvstore
 from tests.e2e.conftest import Record
 from tests.e2e.processes import Member, wait_for
 from tests.e2e.recorder import Recorder, check_everywhere
+from tests.support.length import only_search
 from wal.disk import OsDisk
 
 pytestmark = pytest.mark.e2e
@@ -36,7 +37,6 @@ FORMER = {
 }
 """The commits to upgrade from, and their state formats."""
 
-ROUNDS = 24
 CLIENTS = 4
 PAUSE_SECONDS = 0.02
 """Pause between requests, to leave CPU for starting members."""
@@ -259,8 +259,9 @@ def restart_each(cluster: Cluster) -> None:
 
 @pytest.mark.long
 @pytest.mark.timeout(1200)
+@pytest.mark.parametrize("rounds", [6, *only_search([24])])
 async def test_rolling_restart_is_invisible_to_clients(
-    cluster: Cluster, record_property: Record
+    cluster: Cluster, record_property: Record, rounds: int
 ) -> None:
     urls = [[*cluster.urls[n:], *cluster.urls[:n]] for n in range(len(cluster.urls))]
     began = time.monotonic()
@@ -275,7 +276,7 @@ async def test_rolling_restart_is_invisible_to_clients(
             tasks.create_task(write_and_read(urls[number % len(urls)], str(number), done))
             for number in range(CLIENTS)
         ]
-        for _ in range(ROUNDS):
+        for _ in range(rounds):
             await asyncio.to_thread(restart_each, cluster)
         done.set()
         written = sorted([pair for task in writing for pair in await task])
@@ -293,5 +294,5 @@ async def test_rolling_restart_is_invisible_to_clients(
     assert len(hashes) == 1
     seconds = time.monotonic() - began
     record_property(
-        "upgrade", f"{ROUNDS} restarts in {seconds:.0f} s: {len(written)} writes, none failed"
+        "upgrade", f"{rounds} restarts in {seconds:.0f} s: {len(written)} writes, none failed"
     )

@@ -1,6 +1,6 @@
 """Tests that Debian's unmodified etcdctl behaves the same against kvstore and etcd.
 
-``make test`` runs one configuration and CI two more; ``make etcdctl`` runs all.
+CI runs three configurations; ``make etcdctl`` runs all.
 """
 
 from __future__ import annotations
@@ -14,25 +14,24 @@ from tests.e2e.cluster import Cluster
 from tests.e2e.conftest import add_users
 from tests.etcdctl.comparison import Setting, compare
 from tests.etcdctl.tool import ETCDCTL, Tool
-from tests.support.length import only_long
 
 pytestmark = [
     pytest.mark.e2e,
     pytest.mark.skipif(ETCDCTL is None, reason="etcdctl is not installed"),
+    pytest.mark.long,
 ]
 
 
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize(
     "setting",
-    [Setting(1, auth=True, tls=True), *only_long([Setting(3, auth=True), Setting(1)])],
+    [Setting(1, auth=True, tls=True), Setting(3, auth=True), Setting(1)],
     ids=str,
 )
 def test_every_subcommand_prints_the_same_as_with_etcd(setting: Setting, tmp_path: Path) -> None:
     assert not compare(setting, tmp_path)
 
 
-@pytest.mark.long
 def test_repeated_wrong_password_is_reported_as_such(tmp_path: Path) -> None:
     with closing(Cluster(tmp_path, size=1, flags=["--bcrypt-cost=4"])) as cluster:
         cluster.start()

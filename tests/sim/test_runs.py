@@ -44,6 +44,7 @@ def passes(report: Report) -> bool:
     return bool(report.history.operations)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("name", "seed"),
     [
@@ -56,6 +57,7 @@ def test_seed_passes_all_checkers(name: str, seed: int) -> None:
     assert passes(run(seed, PROFILES[name]))
 
 
+@pytest.mark.long
 def test_damaged_members_replace_themselves() -> None:
     """This uses the production startup path, without an operator."""
     report = run(104, PROFILES["disk"])
@@ -127,6 +129,7 @@ def test_minimizer_does_nothing_for_a_passing_seed() -> None:
 # --- reports and documentation --------------------------------------------------------------------
 
 
+@pytest.mark.long
 def test_campaign_reports_failures_and_unreached_situations() -> None:
     campaign = run_campaign(["disk"], range(1, 3), seconds_max=60.0, processes=1)
     assert campaign.counts["seeds"] == {"disk": 2}

@@ -15,7 +15,7 @@ from tests.e2e.cluster import Cluster
 if TYPE_CHECKING:
     from playwright.sync_api import Locator, Page
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
 MARKUP = "<img src=x onerror=alert(1)>"
 ROWS_MAX = 150
@@ -87,7 +87,6 @@ def test_unusual_names_are_escaped(page: Page, shared_cluster: Cluster) -> None:
     assert page.locator(".value .content").inner_text() == MARKUP
 
 
-@pytest.mark.long
 def test_keyboard_navigation(page: Page, shared_cluster: Cluster) -> None:
     with shared_cluster.client() as client:
         for key in ("walk/a/1", "walk/a/2", "walk/b/1"):
@@ -129,7 +128,6 @@ def test_large_level_is_virtualized(page: Page, shared_cluster: Cluster) -> None
     row(page, "many/00000").wait_for()
 
 
-@pytest.mark.long
 def test_filter_matches_by_prefix(page: Page, shared_cluster: Cluster) -> None:
     with shared_cluster.client() as client:
         for key in ("config/db/host", "config/debug", "config/port"):
@@ -145,7 +143,6 @@ def test_filter_matches_by_prefix(page: Page, shared_cluster: Cluster) -> None:
     page.get_by_role("link", name=re.compile("Search all keys")).wait_for()
 
 
-@pytest.mark.long
 def test_tree_updates_live(page: Page, shared_cluster: Cluster) -> None:
     with shared_cluster.client() as client:
         client.put("live/a", "")
@@ -159,7 +156,6 @@ def test_tree_updates_live(page: Page, shared_cluster: Cluster) -> None:
         row(page, "live/a").wait_for(state="detached")
 
 
-@pytest.mark.long
 def test_back_restores_the_expanded_tree(page: Page, shared_cluster: Cluster) -> None:
     with shared_cluster.client() as client:
         for key in ("a/1", "b/1"):
@@ -172,7 +168,6 @@ def test_back_restores_the_expanded_tree(page: Page, shared_cluster: Cluster) ->
     row(page, "b/1").wait_for()
 
 
-@pytest.mark.long
 def test_rapid_navigation_shows_the_last_level(page: Page, shared_cluster: Cluster) -> None:
     with shared_cluster.client() as client:
         client.put("quick/inner", "1")
@@ -211,7 +206,6 @@ def test_new_key_is_created_from_the_tree(page: Page, shared_cluster: Cluster) -
         assert client.get("config/new name").kvs[0].value == b"first"
 
 
-@pytest.mark.long
 def test_level_is_shown_at_a_past_revision(page: Page, shared_cluster: Cluster) -> None:
     with shared_cluster.client() as client:
         header = client.put("old/a", "").header

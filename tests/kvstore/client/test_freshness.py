@@ -145,6 +145,7 @@ async def enter(block: Any, name: str, order: list[str]) -> None:
         order.append(name)
 
 
+@pytest.mark.long
 def test_waiters_keep_their_place_without_a_leader_for_longer_than_their_ttl(caplog):
     caplog.set_level("INFO", "kvstore.client")
 

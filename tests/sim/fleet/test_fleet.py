@@ -20,7 +20,7 @@ from tests.support.length import only_long, only_search
 
 
 @pytest.mark.parametrize(
-    "seeds", [range(1, 6), *only_long([range(6, 80)]), *only_search([range(80, 400)])], ids=str
+    "seeds", [range(1, 6), *only_long([range(6, 30)]), *only_search([range(30, 400)])], ids=str
 )
 def test_promises_hold(seeds: range) -> None:
     assert {seed: broken for seed in seeds if (broken := run(seed).violations)} == {}
@@ -104,7 +104,7 @@ BUGS = (
 )
 
 
-@pytest.mark.long
+@pytest.mark.search
 @pytest.mark.parametrize("bug", BUGS, ids=lambda bug: bug.name)
 def test_planted_bug_is_found(bug: Mutant) -> None:
     with bug.planted():

@@ -15,10 +15,10 @@ from tests.sim.mutants.planting import Mutant, Original, mutant
 from tests.sim.traffic.plan import KINDS
 from tests.sim.traffic.score import Score, broken_promise
 from tests.sim.traffic.world import run
-from tests.support.length import only_long, only_search
+from tests.support.length import only_search
 
 
-@pytest.mark.parametrize("seeds", [1, *only_long([4]), *only_search([200])])
+@pytest.mark.parametrize("seeds", [1, *only_search([200])])
 @pytest.mark.parametrize("kind", KINDS)
 def test_verdicts_are_right(kind: str, seeds: int) -> None:
     score = Score(kind, seeds)
@@ -75,7 +75,7 @@ def is_found(kind: str, checker: str) -> bool:
     return any(broken_promise(run(kind, seed)) == checker for seed in range(1, 40))
 
 
-@pytest.mark.long
+@pytest.mark.search
 @pytest.mark.parametrize(
     ("bug", "kind"),
     [
@@ -90,7 +90,7 @@ def test_planted_bug_is_found(bug: Mutant, kind: str) -> None:
         assert is_found(kind, bug.checker)
 
 
-@pytest.mark.long
+@pytest.mark.search
 @pytest.mark.parametrize("factor", [1000, 0.001])
 def test_wrong_threshold_for_enough_traffic_is_found(factor: float) -> None:
     threshold = comparison.HEALTHY_REQUESTS_MIN * factor

@@ -72,6 +72,7 @@ def sliced(message):
     return b"".join(chunks)
 
 
+@pytest.mark.long
 @EVERY_RECORD
 @settings(max_examples=10)
 @given(data=st.data())

@@ -46,7 +46,7 @@ from tests.kvstore.member.rpc.rollouts.support import (
 )
 from tests.support.cluster import Cluster
 from tests.support.host import Host
-from tests.support.length import only_long
+from tests.support.length import only_search
 from tests.support.scenario import run_scenario
 
 
@@ -288,7 +288,8 @@ def compare_under_random_changes(seed: int, steps: int = 40) -> None:
     run_scenario(work, seed, **SMALL)
 
 
-@pytest.mark.parametrize("seed", [1, *only_long([2, 3])])
+@pytest.mark.long
+@pytest.mark.parametrize("seed", [1, *only_search([2, 3])])
 def test_cached_responses_equal_uncached_ones(seed: int) -> None:
     compare_under_random_changes(seed)
 

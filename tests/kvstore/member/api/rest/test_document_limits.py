@@ -25,6 +25,7 @@ def test_total_size_of_the_keys() -> None:
     assert "MiB of keys" in raised.value.hint
 
 
+@pytest.mark.long
 def test_number_of_stored_keys() -> None:
     async def work(cluster: Cluster) -> None:
         client, target = await shop(cluster), "/v1/config?prefix=big/"
