@@ -93,6 +93,14 @@ def main(arguments: list[str] | None = None) -> int:
         # reports another error when it flushes at exit.
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
         return EXIT_ERROR
+    except OSError as error:
+        # Commands report the failures that they expect. This covers the files that they do not.
+        if error.filename is None and not isinstance(error, FileNotFoundError):
+            raise
+        from kvstore.tools.common.hints import print_file_error
+
+        print_file_error(error)
+        return EXIT_ERROR
 
 
 def _exit_code(error: KvstoreError) -> int:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import sys
 from typing import Final
 
@@ -76,3 +77,18 @@ def print_error(error: KvstoreError) -> None:
     print(f"error: {message}", file=sys.stderr)
     if hint := hint_for(error):
         print(f"hint: {hint}", file=sys.stderr)
+
+
+def print_file_error(error: OSError) -> None:
+    """Print why a file or directory could not be used, and what to do."""
+    if error.filename is None:
+        # `tempfile` raises this after it has tried each directory.
+        print(f"error: {error.strerror}", file=sys.stderr)
+        hint = "Set TMPDIR to a writable directory. In a container, mount a tmpfs at /tmp."
+    else:
+        print(
+            f"error: cannot use {os.path.abspath(error.filename)}: {error.strerror}",
+            file=sys.stderr,
+        )
+        hint = "Check that this user can use the path, or choose another one."
+    print(f"hint: {hint}", file=sys.stderr)
