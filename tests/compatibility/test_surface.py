@@ -54,7 +54,7 @@ def current() -> dict[str, str]:
     return _parse(surface())
 
 
-@pytest.mark.parametrize("release", ["ccf8c53", "db2950f2", "8d448ae9", "55abdc3f"])
+@pytest.mark.parametrize("release", sorted(path.stem for path in RELEASES.glob("*.txt")))
 def test_release_surface_still_exists(release: str, current: dict[str, str]):
     released = _parse((RELEASES / f"{release}.txt").read_text().splitlines())
     kinds = {name.split()[0] for name in released}

@@ -4,7 +4,7 @@
 
 - ``first``: log 1, snapshot file 1, state 2, commands 1 and 2. Revisions have no timestamps.
 - ``second`` and ``third``: the same, but with state 3, which adds timestamps.
-- ``fourth``, ``fifth`` and ``sixth``: states 4, 5 and 6.
+- ``fourth`` to ``seventh``: states 4 to 7.
 """
 
 from __future__ import annotations
@@ -35,6 +35,7 @@ HAS_TIMES = {
     "fourth": True,
     "fifth": True,
     "sixth": True,
+    "seventh": True,
 }
 
 

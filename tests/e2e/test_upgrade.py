@@ -34,6 +34,7 @@ FORMER = {
     "8d448ae9": 4,
     "55abdc3f": 5,
     "9e9facf2": 6,
+    "a65fbefd": 7,
 }
 """The commits to upgrade from, and their state formats."""
 
