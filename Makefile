@@ -15,6 +15,7 @@ BENCH_STAMP := $(BENCH)/.stamp
 DOCS := .make/docs
 DOCS_STAMP := $(DOCS)/.stamp
 DIST := .make/dist
+DIST_STAMP := $(DIST)/.stamp
 GENERATORS := .make/generators
 LOWEST := .make/lowest
 PYTHONS ?= 3.11 3.14
@@ -77,7 +78,7 @@ demo: $(RUN_STAMP) ## Show a good change committed and a bad one rolled back, un
 	@exec $(BIN)/python examples/demo/demo.py
 
 ##@ Check
-.PHONY: test test-changed test-extended test-searches test-long check lint lint-ci types layers pytest pytest-quick coverage coverage-core durations format
+.PHONY: test test-changed test-extended test-containers test-searches test-long check lint lint-ci types layers pytest pytest-quick coverage coverage-core durations format
 test: $(DEV_STAMP) ## Run lint, type checks, import contracts and all but the long tests
 	@$(call beside_static_checks,pytest)
 
@@ -120,6 +121,9 @@ pytest: $(DEV_STAMP)
 test-extended: $(DEV_STAMP) ## Run the long tests except the searches (CI does, after `make test`)
 	@$(BIN)/python -m pytest $(call paced,6) -m "long and not search" \
 		--record-durations=$(DURATIONS)/extended.tsv $(ARGS)
+
+test-containers: $(DEV_STAMP) ## Build the image and run the Compose file (needs Docker, or Podman as root)
+	@REQUIRE_TOOLS=1 $(BIN)/python -m pytest tests/containers $(ARGS)
 
 test-searches: $(DEV_STAMP) ## Run the long tests that only add seeds, data or planted bugs (nightly)
 	@$(BIN)/python -m pytest $(call paced,4) -m search --record-durations=$(DURATIONS)/searches.tsv $(ARGS)
@@ -210,10 +214,16 @@ kubernetes: $(DEV_STAMP) ## Run kube-apiserver on three members, kill leaders, u
 	@REQUIRE_TOOLS=1 $(BIN)/python -m pytest tests/kubernetes $(ARGS)
 
 ##@ Release
-.PHONY: dist test-lowest test-pythons
-dist: | $(DIST)/bin/python ## Build the sdist and the wheels into dist/, and test them in clean environments
-	@$(DIST)/bin/python -m pip install $(INSTALL_FLAGS) --constraint requirements.lock setuptools
+.PHONY: release dist test-lowest test-pythons
+release: $(DIST_STAMP) ## Like dist, plus the Helm chart and checksums; check all versions (needs helm; TAG=v1.2.3)
+	@$(DIST)/bin/python -m release.bundle '$(TAG)'
+
+dist: $(DIST_STAMP) ## Build the sdist and the wheels into dist/, and test them in clean environments
 	@$(DIST)/bin/python -m release
+
+$(DIST_STAMP): requirements.lock | $(DIST)/bin/python
+	@$(DIST)/bin/python -m pip install $(INSTALL_FLAGS) --constraint requirements.lock setuptools
+	@touch $@
 
 test-lowest: $(LOWEST)/.stamp ## Run the tests with the oldest allowed version of each dependency
 	@$(call run_tests,$(LOWEST)/bin/python)

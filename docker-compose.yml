@@ -15,11 +15,11 @@
 #   docker compose cp secure1:/etc/kvstore/ca.pem . && curl --cacert ca.pem https://127.0.0.1:12379/health
 
 x-node: &node
-  build: .
-  image: kvstore:0.5.0 # the Dockerfile defines the health check
+  build: . # the Dockerfile defines the health check
   restart: unless-stopped
   init: true
   read_only: true
+  tmpfs: ["/tmp:mode=1777"]
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
   # Long enough for a node to transfer leadership, finish in-flight requests and close its log.
@@ -31,7 +31,7 @@ x-environment: &environment
   ETCD_LISTEN_CLIENT_URLS: http://0.0.0.0:2379
   ETCD_LISTEN_PEER_URLS: http://0.0.0.0:2380
   ETCD_INITIAL_CLUSTER: node1=http://node1:2380,node2=http://node2:2380,node3=http://node3:2380
-  ETCD_INITIAL_CLUSTER_STATE: new
+  ETCD_INITIAL_CLUSTER_STATE: ${CLUSTER_STATE:-new} # `existing` for a node that replaces another
   ETCD_INITIAL_CLUSTER_TOKEN: kvstore-compose
   ETCD_ENABLE_DISTRIBUTED_TRACING: ${TRACING:-false}
   ETCD_DISTRIBUTED_TRACING_ADDRESS: jaeger:4318
@@ -95,6 +95,7 @@ x-demo: &demo
 services:
   node1:
     <<: *node
+    image: kvstore:0.6.0 # only here, because parallel builds of one tag can fail
     hostname: node1
     environment:
       <<: *environment
@@ -227,7 +228,9 @@ services:
     healthcheck: {disable: true}
     command: [doctor]
     environment: {KVSTORE_CONFIG: /certificates/cluster/admin.yaml}
-    volumes: ["certificates:/certificates:ro"]
+    # Both last beyond `run --rm`. `init client` and `init member` write beside the CA.
+    volumes: ["certificates:/certificates", "admin:/var/lib/kvstore"]
+    working_dir: /var/lib/kvstore
 
 configs:
   prometheus:
@@ -267,5 +270,6 @@ volumes:
   secure2:
   secure3:
   certificates:
+  admin:
   prometheus:
   alertmanager:

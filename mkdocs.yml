@@ -53,6 +53,7 @@ nav:
       - docs/operations/installation.md
       - docs/operations/machines.md
       - docs/operations/deployment.md
+      - docs/operations/compose.md
       - Helm chart: deploy/helm/README.md
       - docs/operations/users.md
       - docs/operations/issuers.md

@@ -15,6 +15,7 @@ import yaml
 
 from kvstore.cli.gateway.commands import gateway
 from kvstore.member.config.sources import load
+from kvstore.version import KVSTORE_VERSION
 from tests.e2e.pods import container_env, container_from_compose, mounts_of
 from tests.kvstore.member.config.test_config import read_nothing
 from tests.support import chart
@@ -83,11 +84,18 @@ def test_each_node_has_its_own_data_volume(compose: dict[str, Any]) -> None:
         named = [mount for mount in mounts_of(service) if not mount.startswith(".")]
         writable = [mount.partition(":") for mount in named if not mount.endswith(":ro")]
         volumes += [name for name, _, _ in writable]
-        if service["image"].startswith("kvstore:"):
-            assert {target for _, _, target in writable} <= {data_directory[1]}
-    assert sorted(volumes) == sorted(compose["volumes"])
+        if "build" in service:
+            assert {target for _, _, target in writable} <= {data_directory[1], "/certificates"}
+    # `admin` adds clients and members to the folder that `certificates` creates.
+    assert sorted(volumes) == sorted([*compose["volumes"], "certificates"])
     for service in _nodes(compose).values():
         assert service["environment"]["ETCD_DATA_DIR"] == data_directory[1]
+
+
+def test_one_service_builds_each_tag(compose: dict[str, Any]) -> None:
+    # Docker builds services in parallel, and two exports of one tag can fail (docker/buildx#3576).
+    tags = [it["image"] for it in compose["services"].values() if {"build", "image"} <= it.keys()]
+    assert tags == [f"kvstore:{KVSTORE_VERSION}"]
 
 
 def test_nodes_publish_the_ports_of_make_run_on_loopback(

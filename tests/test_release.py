@@ -2,17 +2,22 @@
 
 import ast
 import re
+import shutil
+import subprocess
 import sys
 import tomllib
 from collections.abc import Iterator
 from pathlib import Path
 
+import pytest
 from packaging.requirements import Requirement
 
 import kvstore
 from kvstore.version import KVSTORE_VERSION
 from release.build import CLIENT_FILES, ROOT, source_files
+from release.bundle import CHECKSUMS, main, write_checksums
 from release.lowest import lowest_requirements
+from release.versions import package_version, require_version, tree_versions
 
 OPTIONAL_IMPORTS = {"opentelemetry", "pydantic", "pydantic_settings"}
 """The client uses these only if the application has installed them."""
@@ -51,3 +56,41 @@ def test_lowest_set_pins_every_dependency() -> None:
 
 def test_package_exposes_its_version() -> None:
     assert kvstore.__version__ == KVSTORE_VERSION
+
+
+def test_tree_names_one_version() -> None:
+    assert package_version(ROOT) == KVSTORE_VERSION
+    assert {version for _, version in tree_versions(ROOT)} == {KVSTORE_VERSION}
+
+
+@pytest.mark.parametrize(
+    "name",
+    [
+        "CHANGELOG.md",
+        "docker-compose.yml",
+        "deploy/helm/Chart.yaml",
+        "deploy/services/compose.yaml",
+    ],
+)
+def test_release_fails_and_names_a_file_with_another_version(name: str, tmp_path: Path) -> None:
+    shutil.copytree(ROOT / "deploy", tmp_path / "deploy")
+    for each in ("CHANGELOG.md", "docker-compose.yml"):
+        shutil.copy(ROOT / each, tmp_path)
+    (tmp_path / name).write_text((ROOT / name).read_text().replace(KVSTORE_VERSION, "0.0.1"))
+    with pytest.raises(SystemExit, match=f"{name} is 0.0.1"):
+        require_version(KVSTORE_VERSION, tree_versions(tmp_path))
+
+
+def test_release_fails_for_the_tag_of_another_version() -> None:
+    with pytest.raises(SystemExit, match=f"tag it v{KVSTORE_VERSION}"):
+        main("v0.0.1")
+
+
+@pytest.mark.skipif(not shutil.which("sha256sum"), reason="needs sha256sum")
+def test_checksums_detect_a_changed_file(tmp_path: Path) -> None:
+    (wheel := tmp_path / "a.whl").write_bytes(b"wheel")
+    write_checksums(tmp_path)
+    command = ("sha256sum", "--check", "--status", CHECKSUMS)
+    assert subprocess.run(command, cwd=tmp_path, check=False).returncode == 0
+    wheel.write_bytes(b"other")
+    assert subprocess.run(command, cwd=tmp_path, check=False).returncode == 1

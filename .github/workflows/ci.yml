@@ -25,7 +25,7 @@ jobs:
         # The arguments of .ci/run, one job each. The first list covers its default targets.
         targets: >-
           ${{ fromJSON((github.event_name == 'push' || github.event_name == 'pull_request')
-          && '["test", "lint-ci dist", "test-extended"]'
+          && '["test", "lint-ci release", "test-extended"]'
           || '["test-searches", "sim sim-mutants", "chaos client-chaos gateway-chaos", "fuzz etcdctl"]') }}
     runs-on: ubuntu-24.04
     timeout-minutes: 90
@@ -64,7 +64,7 @@ jobs:
 
   image:
     runs-on: ubuntu-24.04
-    timeout-minutes: 20
+    timeout-minutes: 30
     steps:
       - uses: actions/checkout@v5
         with:
@@ -78,6 +78,8 @@ jobs:
           timeout 60 sh -c 'until docker exec node kvstore put greeting hello; do sleep 1; done'
           timeout 60 sh -c 'until docker inspect --format "{{.State.Health.Status}}" node | grep -x healthy; do sleep 1; done'
           docker exec agent python -c "import urllib.request as u; u.urlopen(u.Request('http://127.0.0.1:8500/v1/kv/a', b'b', method='PUT'))"
+      - name: Run the Compose file with Docker and the official base image
+        run: make test-containers
       - name: Show the logs
         if: failure()
         run: docker logs node; docker logs agent

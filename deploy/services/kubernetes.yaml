@@ -63,7 +63,7 @@ spec:
                 command: [sleep, "10"]
         # Not an init container with `restartPolicy: Always`, which would get SIGTERM after `web`.
         - name: register
-          image: kvstore:0.5.0
+          image: kvstore:0.6.0
           command: [kvstore, service, register]
           # The brackets are for an IPv6 address; kvstore removes them from an IPv4 one.
           args: [--name=web, "--address=[$(POD_IP)]:80", --health=/, --when-ready, --min-drain=5s, --ready-file=/dev/shm/registered]

@@ -15,7 +15,7 @@ from kvstore.cli.common.manual import locate_page
 from kvstore.cli.common.output import counted, write_line
 from kvstore.cli.common.param_types import cluster_option
 from kvstore.client import Client
-from kvstore.tools.doctor.cluster_checks import rollback_range, state_formats
+from kvstore.tools.doctor.cluster_checks import OLDEST_VERSIONS, rollback_range, state_formats
 from kvstore.tools.doctor.diagnose import Diagnosis, diagnose
 from kvstore.tools.doctor.encryption import encryption_summary
 from kvstore.tools.doctor.formatting import format_duration
@@ -77,6 +77,8 @@ def _show(diagnosis: Diagnosis) -> None:
     current, newest = state_formats(diagnosis.members)
     if current:
         rollback = "to an earlier format is not possible"
+        if current in OLDEST_VERSIONS:
+            rollback += f"; {OLDEST_VERSIONS[current]} and later support this one"
         if current < newest:
             rollback = f"is still possible, but {rollback_range(current)}"
             if any(member.encryption_key or member.old_key_files for member in diagnosis.members):
