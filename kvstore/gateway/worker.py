@@ -160,7 +160,7 @@ class Worker:
         self.proxy.trusted_proxies = settings.trusted_proxies
         if settings.instance_tls is not None:
             self._dispatcher.balancer.tls = settings.instance_tls
-        self.proxy.is_loaded = False
+        self.proxy.is_loaded = self._dispatcher.balancer.has_started = False
         counts = self._records.counts
         self._connection_limit = limit = ConnectionLimit(
             settings.connections_max, closing_error_response(_FULL)
@@ -320,7 +320,7 @@ class Worker:
             if not pending:
                 break
             await asyncio.sleep(FIRST_CHECKS_POLL_SECONDS)
-        self._is_checked = True
+        self._is_checked = balancer.has_started = True
 
     def _on_documents(self) -> None:
         self._dispatcher.revision = max(each.revision for each in self._caches)

@@ -5,6 +5,8 @@ temporarily after consecutive failed requests. If most are ejected, the fault pr
 elsewhere, so all candidates that accept connections are used. Likewise, an instance that returns
 only server errors rests (``resting.py``), unless most candidates do.
 
+A new instance may start with a part of its weight (``slow_start.py``).
+
 A sticky client goes to the candidate that ranks first for it (weighted rendezvous hashing). The
 ranking depends only on names and weights, so all gateways agree, and a change to one instance moves
 only the clients that it gains or loses.
@@ -32,6 +34,7 @@ from kvstore.gateway.discovery.instances import (
     is_available,
     sticky_distance,
 )
+from kvstore.gateway.proxy import slow_start
 from kvstore.gateway.proxy.resting import ERRORS_MIN, Responses, Rest
 from kvstore.shared.http.client import Pool, TlsOptions
 from kvstore.shared.http.h2.client import Http2Pool
@@ -52,6 +55,8 @@ EJECTION_SECONDS_MAX: Final = 300.0
 HTTP2_LIMITS: Final = Http2Limits(keepalive_interval_seconds=330.0, idle_connection_seconds=300.0)
 """gRPC servers close connections that ping more often than every five minutes."""
 RESTING: Final = "it returns only server errors, so it rests"
+_SHARES_SECONDS: Final = 0.1
+"""How often a group looks at the progress of slow starts."""
 _GROUP_CACHE_SIZE_MAX: Final = 10_000
 _WANTED: Final = [
     {each for each in Health if STATUSES[each] in passing_statuses([best], or_failing=True)}
@@ -72,6 +77,10 @@ class InstanceState:
         fault: Why the last request or health check failed, or empty.
         draining_since: When the instance started draining, on the loop's clock.
         rest: Its run of server errors.
+        slow_start_seconds: Its slow start period, or 0.
+        ready_at: When it registered or began to pass its check, on the loop's clock. Instances that
+            were ready when the gateway started count as having always been.
+        share: The share of its weight that it had when its group last looked.
     """
 
     def __init__(
@@ -96,6 +105,9 @@ class InstanceState:
         self.is_down = self.is_starting = False
         self.fault = ""
         self.rest = Rest(responses)
+        self.slow_start_seconds = 0.0
+        self.ready_at = -math.inf
+        self.share = 1.0
         self._failures = 0
         """Consecutive failures."""
         self._ejections = 0
@@ -128,9 +140,11 @@ class InstanceState:
             pool.close()
             http2.close()
 
-    def follow_health(self, health: HealthResults) -> None:
-        """Apply the current health check results."""
-        self.health = health.of(self.instance)
+    def follow_health(self, health: HealthResults, ready_at: float) -> None:
+        """Apply the current health check results. If it now passes, it is ready at ``ready_at``."""
+        before, self.health = self.health, health.of(self.instance)
+        if self.health is Health.PASSING and before is not Health.PASSING:
+            self.ready_at = ready_at
         self.is_starting = self.health is Health.STARTING
         until = math.inf if self.health is Health.FAILING else 0.0
         if until != self._health_ejected_until:
@@ -138,6 +152,11 @@ class InstanceState:
             if not until:
                 self.fault = ""
                 self.is_down = False
+
+    def share_at(self, now: float) -> float:
+        """Return the share of its weight that slow start allows."""
+        age_seconds = now - self.ready_at if self.health is Health.PASSING else 0.0
+        return slow_start.weight_share(age_seconds, self.slow_start_seconds)
 
     def failed(self, now: float, fault: str) -> bool:
         """Record a failed request and return whether it ejects the instance."""
@@ -168,6 +187,10 @@ class InstanceGroup:
         self._bounds = _weight_bounds(states)
         self._preferred: dict[int, InstanceState] = {}
         """The first instance in the ranking, by affinity."""
+        self._has_slow_start = any(state.slow_start_seconds for state in states)
+        self._shares = [state.share for state in states]
+        """The shares from which the bounds and the ranking were computed."""
+        self._shares_due_at = -math.inf
 
     @property
     def health(self) -> Health:
@@ -186,12 +209,15 @@ class InstanceGroup:
         states = self._states
         if len(states) <= 1:
             return None if tried or not states else states[0]
+        if self._has_slow_start and now >= self._shares_due_at:
+            self._update_shares(now)
         bounds = self._bounds
         total = bounds[-1]
         first = states[bisect_right(bounds, draw * total)]
         # Derive the second choice from the low-order digits of the same number.
         second = states[bisect_right(bounds, draw * 65521 % 1 * total)]
-        if second.in_flight < first.in_flight:
+        # An instance in slow start is less busy by design, which must not win it more requests.
+        if second.in_flight < first.in_flight and second.share >= first.share:
             first = second
         is_usable = first.ejected_until <= now and not first.is_starting and first not in tried
         if is_usable and (not first.rest.errors or self._admits(first, now)):
@@ -210,9 +236,11 @@ class InstanceGroup:
         self, now: float, affinity: int, tried: Collection[InstanceState]
     ) -> InstanceState | None:
         """Choose the instance for a sticky client, or return None if all have been tried."""
+        if self._has_slow_start and now >= self._shares_due_at:
+            self._update_shares(now)
         first = self._preferred.get(affinity)
         if first is None and self._states:
-            first = min(self._states, key=lambda state: sticky_distance(state.instance, affinity))
+            first = min(self._states, key=partial(_distance, affinity))
             self._preferred[affinity] = first
         if first is None:
             return None
@@ -220,9 +248,16 @@ class InstanceGroup:
         if is_usable and (not first.rest.errors or self._admits(first, now)):
             return first
         untried = self._without_resting(self._candidates(now, tried), now)
-        return min(
-            untried, key=lambda state: sticky_distance(state.instance, affinity), default=None
-        )
+        return min(untried, key=partial(_distance, affinity), default=None)
+
+    def _update_shares(self, now: float) -> None:
+        self._shares_due_at = now + _SHARES_SECONDS
+        for state in self._states:
+            state.share = state.share_at(now)
+        shares = [state.share for state in self._states]
+        if shares != self._shares:
+            self._shares, self._bounds = shares, _weight_bounds(self._states)
+            self._preferred.clear()
 
     def _admits(self, state: InstanceState, now: float) -> bool:
         """Return whether an instance whose last response was a server error gets a request."""
@@ -263,11 +298,15 @@ class LoadBalancer:
     Attributes:
         tls: The TLS configuration for instances that use TLS.
         health: The current health check results. Change them with ``set_health``.
+        has_started: Whether the gateway has loaded and checked the instances. Until then, none is
+            new, so none gets a slow start.
     """
 
     def __init__(self) -> None:
         self.tls = OutgoingTls(TlsSettings(port="instance"))
         loop = asyncio.get_running_loop()
+        self._now = loop.time
+        self.has_started = True
         budget = ClockBudget(loop.time, READING_SECONDS)
         self._http2 = Connections(HTTP2_LIMITS, StreamCounters(), loop, budget)
         self._head_cache: HeadCache[ResponseHead] = HeadCache()
@@ -294,15 +333,19 @@ class LoadBalancer:
                 instance, self._http2, self._head_cache, self.tls, responses
             )
         state.instance = instance
-        state.follow_health(self.health)
+        state.follow_health(self.health, self._ready_at(self._now()))
         return state
 
     def set_health(self, health: HealthResults) -> None:
         """Replace the health check results."""
         self.health = health
         self._unchecked = None
+        ready_at = self._ready_at(self._now())
         for state in self._by_key.values():
-            state.follow_health(health)
+            state.follow_health(health, ready_at)
+
+    def _ready_at(self, now: float) -> float:
+        return now if self.has_started else -math.inf
 
     def follow(
         self,
@@ -314,21 +357,35 @@ class LoadBalancer:
         self._services = services
         self._unchecked = None
         for key, entry in changes.items():
-            state = self._by_key.get(key)
-            if state is None:
-                continue
-            if is_available(entry) and _connection_key(entry) == _connection_key(state.instance):
-                # The program may have restarted, so forget its past failures.
-                state.succeeded()
-                state.rest.end()
-                continue
-            del self._by_key[key]
-            state.close()
-            if isinstance(entry, ServiceInstance) and entry.draining:
-                # Only draining ends streams: a removed instance may merely have lost its lease.
-                state.draining_since = now
-            if state.in_flight:
-                self._retired[state] = key
+            is_new = self._follow_change(key, entry, now)
+            if is_available(entry) and (seconds := slow_start.period_seconds(entry)):
+                state = self.of(entry)
+                state.slow_start_seconds = seconds
+                if is_new:
+                    state.ready_at = self._ready_at(now)
+
+    def _follow_change(
+        self, key: bytes, entry: ServiceInstance | InvalidInstance | None, now: float
+    ) -> bool:
+        """Reset or retire an instance's state, and return whether the entry is a new program."""
+        state = self._by_key.get(key)
+        if state is None:
+            return True
+        if is_available(entry) and _connection_key(entry) == _connection_key(state.instance):
+            was_down = state.is_down
+            # The program may have restarted, so forget its past failures.
+            state.succeeded()
+            state.rest.end()
+            state.slow_start_seconds, state.share = 0.0, 1.0
+            return was_down
+        del self._by_key[key]
+        state.close()
+        if isinstance(entry, ServiceInstance) and entry.draining:
+            # Only draining ends streams: a removed instance may merely have lost its lease.
+            state.draining_since = now
+        if state.in_flight:
+            self._retired[state] = key
+        return True
 
     def requests_left(self) -> Counter[bytes]:
         """Count the in-flight requests of retired instances, by key."""
@@ -413,9 +470,13 @@ class LoadBalancer:
             protocol.abort()
 
 
-def _weight_bounds(states: Sequence[InstanceState]) -> list[int]:
-    weights = [state.instance.weight for state in states]
-    return list(accumulate(weights if any(weights) else [1] * len(weights)))
+def _distance(affinity: int, state: InstanceState) -> float:
+    return sticky_distance(state.instance, affinity) / state.share
+
+
+def _weight_bounds(states: Sequence[InstanceState]) -> list[float]:
+    weights = [state.instance.weight * state.share for state in states]
+    return list(accumulate(weights if any(weights) else [1.0] * len(weights)))
 
 
 def _pools(

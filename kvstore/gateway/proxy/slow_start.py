@@ -1,0 +1,46 @@
+"""Slow start: a new instance's weight rises over the period in its metadata ``slow_start``.
+
+The period is metadata, and no field of a route, because it describes the program, applies to calls
+by name too, and is ignored by gateways of earlier versions, which reject unknown route fields.
+"""
+
+from __future__ import annotations
+
+import logging
+from typing import Final
+
+from kvstore.gateway.discovery.instances import ServiceInstance
+from kvstore.util.durations import nanoseconds
+
+log = logging.getLogger("kvstore.gateway")
+
+SLOW_START: Final = "slow_start"
+PERIOD_SECONDS_MAX: Final = 3600
+STEPS: Final = 10
+"""The weight rises in steps, so that gateways nearly always agree on a sticky client's instance."""
+
+
+def period_seconds(instance: ServiceInstance) -> float:
+    """Return an instance's slow start period, or 0 if it has none. An invalid one is logged."""
+    text = instance.metadata.get(SLOW_START)
+    if text is None:
+        return 0.0
+    duration_ns = nanoseconds(text)
+    if duration_ns is not None and 0 <= duration_ns <= PERIOD_SECONDS_MAX * 10**9:
+        return duration_ns / 1e9
+    log.warning(
+        "ignoring the metadata %s of instance %s/%s: expected a duration up to 1h, such as 30s, "
+        "not %.40r",
+        SLOW_START,
+        instance.service,
+        instance.name,
+        text,
+    )
+    return 0.0
+
+
+def weight_share(age_seconds: float, period_seconds: float) -> float:
+    """Return the share of its weight that an instance has: a tenth at first, and all at the end."""
+    if age_seconds >= period_seconds:
+        return 1.0
+    return (1 + int((STEPS - 1) * max(age_seconds, 0) / period_seconds)) / STEPS
