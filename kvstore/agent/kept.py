@@ -2,6 +2,7 @@
 
 The agent has no credentials with which to watch the store or to publish a result. It notices that
 an instance is gone when a caller reads its service, and asks a member why with that caller's token.
+``client/recipes/kept.py`` decides whether such an instance may be used.
 """
 
 from __future__ import annotations
@@ -10,7 +11,6 @@ import asyncio
 import logging
 import math
 from collections.abc import Callable, Iterable, Mapping
-from contextlib import suppress
 from typing import Final
 
 import msgspec
@@ -18,11 +18,8 @@ from msgspec.structs import replace
 
 from kvstore import types as t
 from kvstore.agent.cluster import SERVICES, Cluster, Snapshot
-from kvstore.client import is_transient
-from kvstore.client.recipes.probe import probe_of, run_probe, send_async
-from kvstore.errors import KvError
-from kvstore.types import KEPT_MAX, calls
-from kvstore.types.health_check import HealthState
+from kvstore.client.recipes.kept import TIME_IS_UP, KeptInstance, KeptState, ask_departures
+from kvstore.types import KEPT_MAX
 from kvstore.types.service_health import (
     FAILING,
     KEEP_SECONDS,
@@ -35,11 +32,10 @@ from kvstore.types.service_health import (
     displaced_key,
     registered_status,
 )
-from kvstore.types.service_instance import ServiceInstance, stored_address, stored_instance
+from kvstore.types.service_instance import stored_address, stored_instance
 
 log: Final = logging.getLogger("kvstore.agent")
 
-PROBE_SECONDS: Final = 1.0
 TOKENS_MAX: Final = 256
 REMEMBERED_MAX: Final = 10_000
 """The limit on the services of each token, and on the instances whose time is up."""
@@ -54,25 +50,12 @@ class _Sighting(msgspec.Struct):
 
 
 class _Check:
-    """The registered check of one instance, which runs until it fails or its time is up."""
+    """The running checks of one instance."""
 
-    def __init__(self, instance: ServiceInstance, deadline: float) -> None:
-        self._has_result = asyncio.Event()
-        self.task = asyncio.create_task(self._run(instance, deadline))
-        self.task.add_done_callback(lambda _: self._has_result.set())
-
-    async def passes(self) -> bool:
-        await self._has_result.wait()
-        return not self.task.done()
-
-    async def _run(self, instance: ServiceInstance, deadline: float) -> None:
-        probe, state = probe_of(instance), HealthState()
-        # The error is the deadline, or a lack of file descriptors. Neither is a pass.
-        with suppress(OSError):
-            async with asyncio.timeout_at(deadline):
-                while not state.record(is_healthy=not (await run_probe(probe, send_async)).fault):
-                    self._has_result.set()
-                    await asyncio.sleep(min(PROBE_SECONDS, instance.check.interval))
+    def __init__(self, kept: KeptInstance) -> None:
+        self.has_result = asyncio.Event()
+        self.task = asyncio.create_task(kept.run_checks(self.has_result.set))
+        self.task.add_done_callback(lambda _: self.has_result.set())
 
 
 class KeptInstances:
@@ -88,9 +71,9 @@ class KeptInstances:
         self._passes_locally = passes_locally
         self._now = asyncio.get_running_loop().time
         self._sightings: dict[str, dict[bytes, _Sighting]] = {}
-        self._deadlines: dict[tuple[bytes, int], float] = {}
-        self._checks: dict[tuple[bytes, int], _Check] = {}
-        """Like the deadlines, by key and the revision of its last write."""
+        self._instances: dict[tuple[bytes, int], KeptInstance] = {}
+        """By key and the revision of its last write. Ended ones stay, so that none starts over."""
+        self._checks: dict[KeptInstance, _Check] = {}
         self._outage_at = self._warned_at = -math.inf
 
     def on_outage(self) -> None:
@@ -143,19 +126,16 @@ class KeptInstances:
         missing = _missing(seen, items)
         asked = [t.MissingInstance(each.key, _address(each)) for each in missing]
         request = t.ExpiriesRequest(prefix, asked, revision=snapshot.revision)
-        try:
-            response = await self._cluster.store(token).transport.invoke(calls.EXPIRIES, request)
-        except KvError as error:
-            if is_transient(error):
-                raise
-            # The caller may no longer read the service, or the member is older than version 0.5.0.
+        report = await ask_departures(self._cluster.store(token).transport, request)
+        if report is None:
             return None
-        explained = {*response.removed, *(each.key for each in response.expired)}
+        response = report.response
         is_continuous = seen is None or (
             seen.cluster_id == snapshot.cluster_id
             and response.known_since <= seen.revision <= snapshot.revision
         )
-        lost = [] if is_continuous else [each for each in missing if each.key not in explained]
+        unexplained = {each.key for each in asked if report.has_expired(each) is None}
+        lost = [] if is_continuous else [each for each in missing if each.key in unexplained]
         statuses = {each.key: _status(each, snapshot.statuses) for each in items}
         if not lost and not response.kept and not READY.isdisjoint(statuses.values()):
             return None
@@ -197,24 +177,34 @@ class KeptInstances:
 
     async def _passing(self, aged: Iterable[tuple[t.KeyValue, float]]) -> list[t.KeyValue]:
         """Return the instances that pass their checks, given how many seconds ago each expired."""
-        now = self._now()
-        for version in [each for each in self._checks if self._deadlines.get(each, now) <= now]:
-            self._checks.pop(version).task.cancel()
-        local, pending = [], []
-        for item, age in aged:
-            version, instance = (item.key, item.mod_revision), stored_instance(item.key, item.value)
-            deadline = self._deadlines.setdefault(version, now - age + KEEP_SECONDS)
-            if len(self._deadlines) > REMEMBERED_MAX:
-                del self._deadlines[next(iter(self._deadlines))]
-            if deadline <= now or instance is None:
-                continue
-            if instance.health and version not in self._checks and len(self._checks) < KEPT_MAX:
-                self._checks[version] = _Check(instance, deadline)
-            if version in self._checks:
-                pending.append((item, self._checks[version]))
-            elif self._passes_locally(item.key):
-                local.append(item)
-        return local + [item for item, check in pending if await check.passes()]
+        self._checks = {kept: each for kept, each in self._checks.items() if not each.task.done()}
+        pairs = [(item, kept) for item, age in aged if (kept := self._instance(item, age))]
+        instances = [kept for _, kept in pairs]
+        for kept in instances:
+            is_due = kept.instance.health and kept.state(self._now()) is KeptState.UNCHECKED
+            if is_due and kept not in self._checks and len(self._checks) < KEPT_MAX:
+                self._checks[kept] = _Check(kept)
+        for check in [self._checks[kept] for kept in instances if kept in self._checks]:
+            await check.has_result.wait()
+        return [item for item, kept in pairs if self._passes(kept)]
+
+    def _instance(self, item: t.KeyValue, age_seconds: float) -> KeptInstance | None:
+        """Return the state machine of a registration, or None if it is invalid."""
+        version = item.key, item.mod_revision
+        kept = self._instances.get(version)
+        if kept is None and (instance := stored_instance(item.key, item.value)):
+            deadline = self._now() - age_seconds + KEEP_SECONDS
+            kept = KeptInstance(item, instance, KeptState.UNCHECKED, deadline)
+            self._instances[version] = kept
+            if len(self._instances) > REMEMBERED_MAX:
+                self._instances.pop(next(iter(self._instances))).end(TIME_IS_UP)
+        return kept
+
+    def _passes(self, kept: KeptInstance) -> bool:
+        state = kept.state(self._now())
+        if state is KeptState.UNCHECKED and kept not in self._checks:
+            return self._passes_locally(kept.item.key)
+        return state is KeptState.PASSING
 
 
 def _status(item: t.KeyValue, statuses: Mapping[bytes, str]) -> str:

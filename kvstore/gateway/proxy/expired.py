@@ -5,13 +5,15 @@ a candidate immediately, which leaves no gap, and the gateway asks a member why 
 member does not know, as on etcd or after a restore, the deletion counts as an expiry if it arrived
 as the gateway caught up after an outage, the lease is gone, and the history shows no drain.
 
-An instance without a health check is a candidate only after such an outage.
+An instance without a health check is a candidate only after such an outage. From then on,
+``client/recipes/kept.py`` decides whether a candidate may be used.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
+import ssl
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final, TypeAlias
@@ -20,9 +22,9 @@ import msgspec
 from msgspec.structs import replace
 
 from kvstore import types as t
-from kvstore.client import KvError, is_transient
+from kvstore.client import KvError
 from kvstore.client.recipes.drain import last_version
-from kvstore.client.recipes.probe import probe_of, run_probe, send_async
+from kvstore.client.recipes.kept import TIME_IS_UP, KeptInstance, KeptState, ask_departures
 from kvstore.gateway.discovery.health import Health
 from kvstore.gateway.discovery.instances import (
     SERVICES,
@@ -34,20 +36,19 @@ from kvstore.gateway.discovery.instances import (
     read_instance,
 )
 from kvstore.types import KEPT_MAX, calls
-from kvstore.types.health_check import TCP, HealthState
 from kvstore.types.service_health import KEEP_SECONDS, displaced_key
-from kvstore.types.service_instance import stored_address
 
 if TYPE_CHECKING:
     from kvstore.client import AsyncStore
+    from kvstore.client.recipes.probe import Probe
     from kvstore.gateway.discovery.catalog import KnownServices
     from kvstore.gateway.discovery.store_cache import PrefixCache
     from kvstore.gateway.proxy.load_balancer import LoadBalancer
 
 log = logging.getLogger("kvstore.gateway")
 
-PROBE_SECONDS: Final = 1.0
-"""The interval between the probes of a candidate, and between the questions to a member."""
+ASK_SECONDS: Final = 1.0
+"""The interval between the questions to a member."""
 ROUTE_SECONDS: Final = 0.1
 """The interval at which changes in health start or end the use of candidates."""
 PUBLISHED_BYTES_MAX: Final = 256 * 1024
@@ -59,20 +60,24 @@ class _Candidate(msgspec.Struct, eq=False):
     """An instance that may be kept.
 
     Attributes:
-        key: Its key in the routing table. That of ``item`` differs if a restore displaced it.
+        key: Its key in the routing table. Its registered key differs if a restore displaced it.
         revision: The gateway has seen the key's changes up to this revision.
         follows_outage: Whether it was deleted while the gateway was not following the store.
-        is_failing: Whether it is only remembered, so that it still fails if it registers again.
     """
 
     key: bytes
-    instance: ServiceInstance
-    item: t.KeyValue
+    kept: KeptInstance
     revision: int
     follows_outage: bool
-    is_failing: bool
-    is_confirmed: bool = False
     task: asyncio.Task[None] | None = None
+
+    @property
+    def instance(self) -> ServiceInstance:
+        return self.kept.instance
+
+    @property
+    def item(self) -> t.KeyValue:
+        return self.kept.item
 
 
 class ExpiredInstances:
@@ -98,6 +103,7 @@ class ExpiredInstances:
         on_changed: Callable[[], None],
     ) -> None:
         self._transport = db.transport
+        self._now = asyncio.get_running_loop().time
         self._cache = cache
         self._balancer = balancer
         self._services = services
@@ -143,7 +149,7 @@ class ExpiredInstances:
         """Return the values of the candidates that pass their checks, by key, for other readers."""
         values, size_bytes = {}, 0
         for key, each in self._candidates.items():
-            if each.instance.health and not each.is_failing:
+            if each.instance.health and self._is(each, KeptState.PASSING):
                 size_bytes += len(key) + len(each.item.value)
                 if size_bytes <= PUBLISHED_BYTES_MAX:
                     values[key.decode()] = each.item.value.decode(errors="replace")
@@ -151,8 +157,8 @@ class ExpiredInstances:
 
     def failing(self) -> frozenset[InstanceId]:
         """Return the expired instances that failed their checks."""
-        candidates = self._candidates.values()
-        return frozenset(instance_id(each.instance) for each in candidates if each.is_failing)
+        failing = (each for each in self._candidates.values() if self._is(each, KeptState.FAILING))
+        return frozenset(instance_id(each.instance) for each in failing)
 
     async def run(self) -> None:
         """Follow the candidates until canceled."""
@@ -163,10 +169,13 @@ class ExpiredInstances:
             for each in list(self._candidates.values()):
                 self._forget(each, "the gateway is stopping")
 
+    def _is(self, candidate: _Candidate, state: KeptState) -> bool:
+        return candidate.kept.state(self._now()) is state
+
     def _new_candidates(
         self, entries: Entries, services: KnownServices, *, is_event: bool
     ) -> Iterator[_Candidate]:
-        cache = self._cache
+        cache, deadline = self._cache, self._now() + KEEP_SECONDS
         for key, entry in entries.items():
             service = services.by_name.get(_service_of(key))
             old = service.entries.get(key) if service and key not in self.kept else None
@@ -177,14 +186,15 @@ class ExpiredInstances:
             if health is Health.STARTING or not (old.health or follows_outage):
                 continue
             item = t.KeyValue(key, value=cache.previous[key], lease=cache.leases.get(key, 0))
-            state = self._revision, follows_outage or not is_event, health is Health.FAILING
+            state = KeptState.FAILING if health is Health.FAILING else KeptState.PASSING
+            seen = self._revision, follows_outage or not is_event
             if entry is None:
-                yield _Candidate(key, old, item, *state)
+                yield _Candidate(key, KeptInstance(item, old, state, deadline), *seen)
             elif old.health and not is_event:
                 # A restore may have brought back an earlier instance with the same name.
                 alias = displaced_key(key, old.address)
-                name = alias.decode().split("/", 2)[2]
-                yield _Candidate(alias, replace(old, name=name), item, *state)
+                renamed = replace(old, name=alias.decode().split("/", 2)[2])
+                yield _Candidate(alias, KeptInstance(item, renamed, state, deadline), *seen)
 
     def _route(self, candidates: Iterable[_Candidate], services: KnownServices) -> Entries:
         """Return the changes that start and end the use of candidates."""
@@ -194,15 +204,18 @@ class ExpiredInstances:
             instance, is_kept = each.instance, each.key in self.kept
             if instance.service not in best:
                 best[instance.service] = self._best_health(services, instance.service)
-            if instance.health:
-                is_needed = best[instance.service] is not Health.PASSING and not each.is_failing
+            reason = "another one is usable"
+            if not self._is(each, KeptState.PASSING):
+                is_needed, reason = False, each.kept.reason or TIME_IS_UP
+            elif instance.health:
+                is_needed = best[instance.service] is not Health.PASSING
             else:
                 is_empty = best[instance.service] is Health.FAILING
                 is_needed = is_kept or (is_empty and self._cache.is_recovering)
             if is_needed != is_kept:
                 entries[each.key] = instance if is_needed else None
                 self.kept ^= {each.key}
-                self._report(each, "it is failing" if each.is_failing else "another one is usable")
+                self._report(each, reason)
         return entries
 
     def _best_health(self, services: KnownServices, name: str) -> Health:
@@ -219,10 +232,10 @@ class ExpiredInstances:
     def _report(self, candidate: _Candidate, reason: str) -> None:
         """Log that a candidate is now in use, or else why it no longer is."""
         key = candidate.key
-        if candidate.is_confirmed and key in self.kept:
+        if candidate.kept.has_expired and key in self.kept:
             message = "keeping %s for up to %.0f s: its service has no other usable instance"
             log.warning(message, key.decode(), KEEP_SECONDS)
-        elif candidate.is_confirmed:
+        elif candidate.kept.has_expired:
             log.warning("no longer keeping %s: %s", key.decode(), reason)
 
     def _forget(self, candidate: _Candidate, reason: str) -> Entries:
@@ -251,33 +264,17 @@ class ExpiredInstances:
             await asyncio.sleep(ROUTE_SECONDS)
 
     async def _follow(self, candidate: _Candidate) -> None:
-        """Probe a candidate until it fails or its time is up."""
-        reason = "it has not registered again"
-        with suppress(TimeoutError):
-            async with asyncio.timeout(KEEP_SECONDS):
-                if not candidate.is_failing:
-                    reason = await self._until_failing(candidate)
-                if candidate.is_failing:
-                    self._on_changed()
-                    await asyncio.Event().wait()
-        self._remove(candidate, reason)
+        """Check a candidate until it ends. A failing one is remembered until its time is up."""
+        kept = candidate.kept
+        await kept.run_checks(tls=self._tls_context)
+        if self._is(candidate, KeptState.FAILING):
+            self._on_changed()
+            await asyncio.sleep(kept.deadline - self._now())
+        self._remove(candidate, kept.reason)
 
-    async def _until_failing(self, candidate: _Candidate) -> str:
-        instance, state = candidate.instance, HealthState()
-        probe = probe_of(replace(instance, health=instance.health or TCP))
-        if probe.tls_name:
-            context, _ = await self._balancer.tls.options(probe.tls_name, probe.alpn)
-            probe = probe._replace(tls=context)
-        while True:
-            # Running out of file descriptors is not the instance's fault.
-            with suppress(OSError):
-                result = await run_probe(probe, send_async)
-                state.record(is_healthy=not result.fault)
-                if result.fault and not (instance.health and state.is_healthy):
-                    # Without a response, the program has stopped, and its successor may be healthy.
-                    candidate.is_failing = bool(result.status)
-                    return result.fault
-            await asyncio.sleep(min(PROBE_SECONDS, instance.check.interval))
+    async def _tls_context(self, probe: Probe) -> ssl.SSLContext:
+        context, _ = await self._balancer.tls.options(probe.tls_name, probe.alpn)
+        return context
 
     async def _keep_asking(self) -> None:
         self._added.clear()
@@ -287,36 +284,27 @@ class ExpiredInstances:
             with suppress(KvError):
                 await self._ask(list(self._candidates.values()))
             with suppress(TimeoutError):
-                async with asyncio.timeout(PROBE_SECONDS):
+                async with asyncio.timeout(ASK_SECONDS):
                     await self._added.wait()
 
     async def _ask(self, candidates: list[_Candidate]) -> None:
         """Remove the candidates that did not merely expire."""
-        missing = [t.MissingInstance(each.item.key, each.instance.address) for each in candidates]
-        try:
-            request = t.ExpiriesRequest(SERVICES, missing, only_missing=True)
-            response = await self._transport.invoke(calls.EXPIRIES, request)
-        except KvError as error:
-            if is_transient(error):
-                raise
-            # etcd and members before version 0.5.0 do not know Expiries.
-            displaced = [each.item.key for each in candidates if each.key != each.item.key]
-            response = t.ExpiriesResponse(removed=displaced)
-        removed = set(response.removed)
-        expired = {each.key: stored_address(each.key, each.value) for each in response.expired}
+        missing = [each.kept.missing for each in candidates]
+        request = t.ExpiriesRequest(SERVICES, missing, only_missing=True)
+        report = await ask_departures(self._transport, request)
         for each in candidates:
-            if each.item.key in removed:
+            kept, was_confirmed = each.kept, each.kept.has_expired
+            has_expired = None if report is None else report.has_expired(kept.missing)
+            if report is None and each.key != each.item.key:
+                # Only a member can tell a restore from a new registration.
                 has_expired = False
-            elif each.item.key in expired:
-                has_expired = expired[each.item.key] == each.instance.address
-            else:
-                has_expired = each.is_confirmed or await self._seems_expired(each)
+            elif has_expired is None:
+                has_expired = was_confirmed or await self._seems_expired(each)
+            kept.on_departure(has_expired=has_expired)
             if not has_expired:
-                self._remove(each, "it was drained, deregistered, replaced or revoked")
-            elif not each.is_confirmed:
-                each.is_confirmed = True
-                if each.key in self.kept:
-                    self._report(each, "")
+                self._remove(each, kept.reason)
+            elif not was_confirmed and each.key in self.kept:
+                self._report(each, "")
 
     async def _seems_expired(self, candidate: _Candidate) -> bool:
         key, lease = candidate.item.key, candidate.item.lease

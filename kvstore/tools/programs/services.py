@@ -7,12 +7,11 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from kvstore import types as t
-from kvstore.client import is_transient
 from kvstore.client.lowlevel import Failover, Lookup, run
 from kvstore.client.models import range_of
+from kvstore.client.recipes.kept import KeptInstance, KeptState, ask_departures
 from kvstore.errors import KvError
 from kvstore.tools.programs.feed import log
-from kvstore.types import calls
 from kvstore.types.service_health import (
     KEPT,
     PASSING,
@@ -21,7 +20,7 @@ from kvstore.types.service_health import (
     registered_status,
     service_prefix,
 )
-from kvstore.types.service_instance import stored_address
+from kvstore.types.service_instance import stored_instance
 
 POLL_SECONDS: Final = 1.0
 REQUEST_SECONDS: Final = 2.0
@@ -98,11 +97,14 @@ class ServiceStatuses:
             # A request retries through a short outage.
             if self._is_stale or is_restored or clock() - began > POLL_SECONDS:
                 self._recovered_at = clock()
-        if clock() < self._recovered_at + RECOVERY_SECONDS:
-            self._hold(values, statuses)
+        deadline = self._recovered_at + RECOVERY_SECONDS
+        if clock() < deadline:
+            self._hold(values, statuses, deadline)
         return values, statuses
 
-    def _hold(self, values: dict[bytes, bytes], statuses: dict[bytes, str]) -> None:
+    def _hold(
+        self, values: dict[bytes, bytes], statuses: dict[bytes, str], deadline: float
+    ) -> None:
         """Leave a service as it was during the outage, until one of its instances passes."""
         usable = {service_prefix(key) for key, each in statuses.items() if each in (PASSING, KEPT)}
         last = [
@@ -111,7 +113,7 @@ class ServiceStatuses:
             if self.statuses[key] in (PASSING, KEPT) and registered_status(key, value) == UNCHECKED
         ]
         for prefix, items in by_service(last).items():
-            if prefix not in usable and (held := self._not_removed(prefix, items[: t.KEPT_MAX])):
+            if prefix not in usable and (held := self._kept(prefix, items, deadline)):
                 # Unchecked newcomers may come from a backup.
                 for key in [key for key in values if key.startswith(prefix)]:
                     if statuses[key] == UNCHECKED and self.statuses.get(key) not in (PASSING, KEPT):
@@ -119,14 +121,20 @@ class ServiceStatuses:
                 values |= {each.key: each.value for each in held}
                 statuses |= {each.key: self.statuses[each.key] for each in held}
 
-    def _not_removed(self, prefix: bytes, items: list[t.KeyValue]) -> list[t.KeyValue]:
-        missing = [t.MissingInstance(e.key, stored_address(e.key, e.value)) for e in items]
+    def _kept(self, prefix: bytes, items: list[t.KeyValue], deadline: float) -> list[t.KeyValue]:
+        """Return the instances that may be kept. ``render`` relies on their last checks."""
+        candidates = [
+            KeptInstance(item, instance, KeptState.PASSING, deadline)
+            for item in items[: t.KEPT_MAX]
+            if (instance := stored_instance(item.key, item.value))
+        ]
+        missing = [each.missing for each in candidates]
         request = t.ExpiriesRequest(prefix, missing, only_missing=True, revision=self._position[1])
-        try:
-            response = run(self._transport.invoke(calls.EXPIRIES, request, seconds=REQUEST_SECONDS))
-        except KvError as error:
-            if is_transient(error):
-                raise
-            # etcd and members before version 0.5.0 do not know Expiries.
+        report = run(ask_departures(self._transport, request, REQUEST_SECONDS))
+        if report is None:
             return []
-        return [each for each in items if each.key not in response.removed]
+        for each in candidates:
+            # After a restore, the member knows nothing of the instances that are running.
+            each.on_departure(has_expired=report.has_expired(each.missing) is not False)
+        now = self._transport.clock()
+        return [each.item for each in candidates if each.state(now) is KeptState.PASSING]

@@ -21,7 +21,8 @@ KEY = "services/api/1"
 
 @pytest.fixture
 async def gateways(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Gateways]:
-    monkeypatch.setattr(expired, "PROBE_SECONDS", 0.01)
+    monkeypatch.setattr(expired, "ASK_SECONDS", 0.01)
+    monkeypatch.setattr("kvstore.client.recipes.kept.PROBE_SECONDS", 0.01)
     monkeypatch.setattr(store_cache, "RECOVERY_SECONDS", 600)
     monkeypatch.setattr("kvstore.gateway.worker.IDLE_GRACE_SECONDS", 0.01)
     async with running_gateways(monkeypatch) as running:
