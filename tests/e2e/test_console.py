@@ -163,6 +163,13 @@ def test_every_node_serves_the_page_with_security_headers(urls: list[str]) -> No
     assert browser.send(urls[0], "/ui/session", "PUT", "x").status == 405
 
 
+def test_only_a_browser_at_the_root_is_sent_to_the_console(urls: list[str]) -> None:
+    moved = Browser().send(urls[0], "/", Accept="text/html,application/xhtml+xml,*/*;q=0.8")
+    assert (moved.status, moved.headers["Location"]) == (302, "/ui/")
+    assert Browser().send(urls[0], "/", Accept="*/*").status == 404
+    assert Browser().send(urls[0], "/other", Accept="text/html").status == 404
+
+
 def test_file_conversion_requires_a_same_origin_login_and_a_bounded_body(urls: list[str]) -> None:
     url, browser = urls[0], Browser()
     parse, document = "/ui/convert/parse", "prefix: a/\nkeys: {b: 1}"
@@ -225,8 +232,8 @@ def test_read_only_console_rejects_writes_but_other_clients_can_write(
 
 def test_console_can_be_disabled(new_cluster: ClusterMaker) -> None:
     (url,) = new_cluster(size=1, flags=["--enable-ui=false"]).urls
-    for path in ("/ui", "/ui/", "/ui/session"):
-        rejected = Browser().send(url, path)
+    for path in ("/", "/ui", "/ui/", "/ui/session"):
+        rejected = Browser().send(url, path, Accept="text/html")
         assert (rejected.status, "--enable-ui" in rejected.json["message"]) == (404, True)
 
 

@@ -49,10 +49,12 @@ class Console:
         """Return the console's routes."""
         if not self._is_enabled:
             return [
+                web.get("/", self._disabled),
                 web.route("*", UI, self._disabled),
                 web.route("*", UI + "/{path:.*}", self._disabled),
             ]
         return [
+            web.get("/", self._redirect),
             web.get(UI, self._redirect),
             web.route("*", UI + "/session", self._handle_session),
             web.get(SIGN_IN_PATH + "{issuer:.+}", self._return_from_provider),
@@ -66,7 +68,7 @@ class Console:
         raise HttpStatusError(404, Code.NOT_FOUND, _DISABLED)
 
     async def _redirect(self, _: web.Request) -> web.StreamResponse:
-        """Add the trailing slash, which the page's relative URLs need."""
+        """Send a browser to the page, whose relative URLs need the trailing slash."""
         return Whole(HttpResponse(b"", None, 302, f"Location: {UI}/\r\n".encode() + GUARDS))
 
     async def _file(self, request: web.Request) -> web.StreamResponse:

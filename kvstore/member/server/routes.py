@@ -119,7 +119,7 @@ class Routes:
                 start = route_rest(self._rest, path, query, sender)
             elif decoded.startswith(_V3_ROOTS):
                 start = self._v3(request, decoded, sender)
-            elif decoded == UI or decoded.startswith(UI + "/"):
+            elif decoded == UI or decoded.startswith(UI + "/") or _is_visit(decoded, sender):
                 start = partial(RelayedRequest, None)
             else:
                 start = _operational(self._operational.clients, request, decoded, sender)
@@ -176,6 +176,12 @@ class Routes:
 def _decoded(path: str) -> str:
     """Decode a path for routing. An escaped slash does not separate segments."""
     return "%2F".join(map(unquote, _ESCAPED_SLASH.split(path))) if "%" in path else path
+
+
+def _is_visit(path: str, sender: Sender) -> bool:
+    """Return whether a browser opens the member's address. Other clients get 404, as from etcd."""
+    is_read = path == "/" and sender.method in ("GET", "HEAD")
+    return is_read and "text/html" in sender.headers.get("Accept", "")
 
 
 def _preflight(path: str, sender: Sender) -> HttpResponse:

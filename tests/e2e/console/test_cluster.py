@@ -105,16 +105,28 @@ def test_screen_fits_a_phone(open_page: OpenPage, shared_cluster: Cluster) -> No
     page = open_page(shared_cluster.urls[0], viewport={"width": 360, "height": 740})
     expect(page.locator("section.card").first).to_be_visible()
     assert page.evaluate("document.documentElement.scrollWidth <= innerWidth")
-    screens = page.get_by_role("navigation", name="Screens").get_by_role("link").all()
+    content = page.get_by_role("main").bounding_box()
+    assert content is not None
+    assert content["y"] < 740 / 12
+    menu = page.get_by_role("navigation", name="Screens")
+    button = page.get_by_role("button", name="Menu")
+    button.click()
+    expect(button).to_have_attribute("aria-expanded", "true")
+    expect(page.get_by_role("button", name="Keyboard shortcuts")).to_be_in_viewport()
+    screens = menu.get_by_role("link").all()
     assert len(screens) == 14
     for box in [screen.bounding_box() for screen in screens]:
         assert box is not None
         assert 0 <= box["x"] < box["x"] + box["width"] <= 360
     search = page.get_by_role("searchbox").bounding_box()
-    help_button = page.get_by_role("button", name="Keyboard shortcuts").bounding_box()
+    menu_button = button.bounding_box()
     assert search is not None
-    assert help_button is not None
-    assert search["y"] <= help_button["y"] < search["y"] + search["height"]
+    assert menu_button is not None
+    middle = menu_button["y"] + menu_button["height"] / 2
+    assert search["y"] <= middle < search["y"] + search["height"]
+    menu.get_by_role("link", name="Leases").click()
+    expect(page.get_by_role("heading", level=1)).to_have_text("Leases")
+    expect(menu).to_be_hidden()
 
 
 def test_page_warns_without_a_quorum(open_page: OpenPage, cluster: Cluster) -> None:

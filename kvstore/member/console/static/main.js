@@ -34,11 +34,22 @@ const REPLACED = "kvstore-replaced";
 
 const heading = h("h1", { tabindex: "-1" });
 const view = h("div.view");
-const navigation = h("nav", { "aria-label": "Screens" });
+const navigation = h("nav", { id: "screens", "aria-label": "Screens", on: { click: () => showMenu(false) } });
 const bar = h("header.bar");
 /** The rollouts that need attention, in the menu. */
 const badges = h("span.badges");
+/** On a phone, this button shows the menu and the rest of the header. */
+const menuButton = h("button.small.menu-button", { type: "button", "aria-controls": "screens", "aria-expanded": "false", on: { click: toggleMenu } }, "Menu");
 let opened = null;
+
+function showMenu(isShown) {
+  document.body.classList.toggle("menu-open", isShown);
+  menuButton.setAttribute("aria-expanded", String(isShown));
+}
+
+function toggleMenu() {
+  showMenu(!document.body.classList.contains("menu-open"));
+}
 
 function showBar() {
   const { label, color, user, member, read_only: readOnly } = session.current;
@@ -49,14 +60,19 @@ function showBar() {
   };
   fill(
     bar,
-    h("a.brand", { href: link("cluster") }, h("img", { src: "icon.svg", alt: "", width: 24, height: 24 }), "kvstore"),
+    h("a.brand", { href: link("cluster") }, h("img", { src: "icon.svg", alt: "", width: 24, height: 24 }), h("span", {}, "kvstore")),
     label ? h("strong.label", {}, label) : null,
     readOnly ? h("span.quiet", {}, "read-only") : null,
     h("form", { role: "search", on: { submit: search } }, find),
-    h("span.quiet", {}, member.name),
-    user ? h("button.small", { type: "button", on: { click: logOut } }, `Log out ${user}`) : null,
-    h("button.small.sign", { type: "button", "aria-label": "Toggle dark mode", on: { click: toggleTheme } }, "◐"),
-    h("button.small.sign", { type: "button", "aria-label": "Keyboard shortcuts", on: { click: showHelp } }, "?"),
+    menuButton,
+    h(
+      "div.account",
+      {},
+      h("span.quiet", {}, member.name),
+      user ? h("button.small", { type: "button", on: { click: logOut } }, `Log out ${user}`) : null,
+      h("button.small", { type: "button", "aria-label": "Toggle dark mode", on: { click: toggleTheme } }, "◐"),
+      h("button.small", { type: "button", "aria-label": "Keyboard shortcuts", on: { click: showHelp } }, "?"),
+    ),
   );
   document.body.classList.toggle("colored", Boolean(color));
   document.body.style.setProperty("--label", color);
@@ -119,6 +135,7 @@ async function open() {
   };
   title(definition?.title ?? SCREENS[definition?.within]?.title ?? "kvstore");
   showNavigation(route.screen);
+  showMenu(false);
   const content = h("div.screen", { data: { screen: route.screen } });
   fill(view, content);
   heading.focus({ preventScroll: true });
