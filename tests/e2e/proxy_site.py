@@ -10,12 +10,14 @@ import shlex
 import shutil
 import subprocess
 import sys
+import threading
 from collections import Counter
 from contextlib import ExitStack, closing
 from http.client import HTTPConnection, HTTPException
 from pathlib import Path
 from typing import Final
 
+from tests.chaos import sandbox
 from tests.e2e.processes import READY_SECONDS, Program, wait_for
 from tests.e2e.test_init import NAMES, Site, repeating
 from tests.e2e.test_rolling_deploy import GATEWAY_PORT, arguments_of, create_client, nginx
@@ -26,6 +28,9 @@ PORTS: Final = {"traefik": 80, "nginx": 81, "haproxy": 82}
 RELAY: Final = "127.0.0.1:2000"
 TTL_SECONDS: Final = 5
 STEADY_REQUESTS: Final = 40
+PATIENCE_SECONDS: Final = 20.0
+"""Far above the guide's connect timeouts, and below the proxies' defaults."""
+MACHINE: Final = "machine"
 
 
 def blocks(heading: str) -> list[str]:
@@ -35,14 +40,20 @@ def blocks(heading: str) -> list[str]:
 
 
 class Traffic:
-    """The results of POST requests to one proxy: an instance's name, or a failure."""
+    """The results of POST requests to one proxy: an instance's name, or a failure.
+
+    Attributes:
+        lock: Held while a request is in flight.
+    """
 
     def __init__(self, port: int) -> None:
         self._port = port
         self.results: list[str] = []
+        self.lock = threading.Lock()
 
     def send(self) -> None:
-        with closing(HTTPConnection("127.0.0.1", self._port, timeout=READY_SECONDS)) as connection:
+        connection = HTTPConnection("127.0.0.1", self._port, timeout=PATIENCE_SECONDS)
+        with self.lock, closing(connection):
             try:
                 connection.request("POST", "/web/", b"order", {"Host": "web"})
                 response = connection.getresponse()
@@ -101,16 +112,23 @@ class ProxySite:
             (self._directory / file).write_text(template.replace('"80"', str(PORTS[name])))
             self._shell(name, f"{client}export KVSTORE_TOKEN=$(cat token)\n{commands}")
         agent.wait_output("is listening on")
-        (command,) = blocks("Traefik")
+        retry, command = blocks("Traefik")
+        (self._directory / "retry.yaml").write_text(retry)
         offline = "--global.checkNewVersion=false --global.sendAnonymousUsage=false"
         self._shell("traefik", f"TOKEN=$(cat token)\nexec {command.strip()} {offline}")
 
-    def start_instances(self, *names: str) -> None:
-        """Start instances with the systemd recipe's options, and wait until they are registered."""
+    def start_instances(self, *names: str, host: str = "") -> None:
+        """Start instances with the systemd recipe's options, and wait until they are registered.
+
+        With a ``host`` from ``add_machine``, the program runs on that machine.
+        """
         for name in names:
             port, path = 9000 + len(self.instances), self._directory / name
             server = nginx(self._directory, port, name, f"if (-f {path}.broken) {{ return 500; }}")
             options = f"--ttl={TTL_SECONDS} --health-interval=1s --ready-file={path}.ready"
+            if host:
+                server = ["ip", "netns", "exec", MACHINE, *server]
+                options += f" --address=http://{host}:{port}"
             command = {"-- /opt/web/bin/server %i": f"{options} -- {shlex.join(server)}"}
             arguments = arguments_of("services/web@.service", command | {"%i": str(port)})
             client = f"--config={self._web} --endpoints=https://{RELAY}"
@@ -149,6 +167,25 @@ class ProxySite:
             if failed := Counter(each for each in results if each not in self.instances):
                 failures[name] = failed
         return failures
+
+    def add_machine(self) -> str:
+        """Create a network namespace for an instance, and return its address."""
+        host, mac = sandbox.make_network(MACHINE, 0), "02:77:00:00:00:02"
+        # Behind a router, no failed ARP request tells a proxy that the machine is gone.
+        for command in (
+            f"ip -n {MACHINE} link set eth0 address {mac}",
+            f"ip neighbor replace {host} lladdr {mac} dev {sandbox.BRIDGE} nud permanent",
+        ):
+            subprocess.run(command.split(), check=True)
+        return host
+
+    def kill_machine(self, instance: str) -> None:
+        """Silence the machine and its instance, at a moment without requests in flight."""
+        with ExitStack() as stack:
+            for traffic in self._traffic.values():
+                stack.enter_context(traffic.lock)
+            subprocess.run(["ip", "-n", MACHINE, "address", "flush", "dev", "eth0"], check=True)
+            self.instances[instance].kill()
 
     def kill_cluster(self) -> None:
         """Kill all members."""

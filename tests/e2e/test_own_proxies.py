@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import shutil
 import time
+from collections import Counter
 from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Final
@@ -85,6 +86,15 @@ def go_through_incidents(directory: Path, *, has_gateway: bool) -> None:
         # A proxy that had stopped following the store would have passed too.
         (directory / "c.broken").unlink()
         assert site.settle("a", "b", "c") == {}, "a recovered instance"
+
+        site.start_instances("remote", host=site.add_machine())
+        assert site.settle("a", "b", "c", "remote") == {}, "an address with a scheme"
+        site.kill_machine("remote")
+        hold_registrations(site, 3)
+        failures = site.settle("a", "b", "c")
+        # The gateway reuses its connection, and cannot repeat a POST that it has sent there.
+        assert failures.pop("gateway", Counter()).total() <= 1, "a dead machine"
+        assert failures == {}, "a dead machine"
 
 
 @pytest.mark.long

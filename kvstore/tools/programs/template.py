@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any, Final
 
 import jinja2
+import msgspec
 from jinja2 import nodes
 from jinja2.runtime import Context
 from jinja2.sandbox import ImmutableSandboxedEnvironment
@@ -21,6 +22,7 @@ from kvstore.client.recipes.registry import SERVICES
 from kvstore.documents.values import parse_document, without_newline
 from kvstore.tools.programs.feed import Rejected, log
 from kvstore.types.service_health import INVALID, select_passing
+from kvstore.types.service_instance import stored_instance
 
 OUTPUT_BYTES_MAX: Final = 16 * 1024 * 1024
 RENDER_SECONDS_MAX: Final = 10.0
@@ -148,6 +150,18 @@ def with_checksum(output: bytes) -> tuple[bytes, str]:
     return output.replace(_CHECKSUM.encode(), checksum.encode()), checksum
 
 
+class _Instance(Instance, frozen=True, kw_only=True):
+    """An instance, with the parts of its address that a proxy's configuration needs.
+
+    Attributes:
+        host_port: ``host:port``, even if ``address`` has a scheme or omits the default port.
+        uses_tls: Whether its scheme or protocol is ``https`` or ``grpcs``.
+    """
+
+    host_port: str = ""
+    uses_tls: bool = False
+
+
 class _Data:
     """The functions that a template calls."""
 
@@ -161,13 +175,17 @@ class _Data:
         self._services: dict[str, list[Instance]] = {}
         for key, value in sorted(instances.items()):
             instance = Instance.of(Item(key, value.strip(), 0, 0, 0), statuses.get(key, ""))
+            parsed = stored_instance(key, value)
             if not _ADDRESS.fullmatch(instance.address):
                 log(f"skipping the instance {quote_key(key)}, whose address is invalid")
-            elif instance.status == INVALID:
+            elif instance.status == INVALID or parsed is None:
                 log(f"skipping the invalid instance {quote_key(key)}; see 'kvstore gateway status'")
             else:
                 name = _text(key).removeprefix(SERVICES).partition("/")[0]
-                self._services.setdefault(name, []).append(instance)
+                fields = msgspec.structs.asdict(instance)
+                self._services.setdefault(name, []).append(
+                    _Instance(**fields, host_port=parsed.address, uses_tls=bool(parsed.tls_name))
+                )
 
     def key(self, name: str, default: Any = _REQUIRED) -> Any:
         value = self._keys.get(name, default)

@@ -43,6 +43,20 @@ def test_output(load, source, expected):
 
 
 @pytest.mark.parametrize(
+    ("value", "expected"),
+    [
+        (b"a:1", "a:1 a:1 False"),
+        (b"http://a:1/", "http://a:1/ a:1 False"),
+        (b"https://a", "https://a a:443 True"),
+        (b'{"address": "[::1]:2", "protocol": "grpcs"}', "[::1]:2 [::1]:2 True"),
+    ],
+)
+def test_address_stays_as_registered_beside_its_parts(load, value, expected):
+    source = '{% set i = service("web")[0] %}{{ i.address }} {{ i.host_port }} {{ i.uses_tls }}'
+    assert load(source).render({}, {b"services/web/1": value}) == expected.encode()
+
+
+@pytest.mark.parametrize(
     ("source", "message"),
     [
         ('\n{{ key("b") }}', "t.j2:2: key 'b' does not exist"),
