@@ -33,10 +33,16 @@ class Handler(BaseHTTPRequestHandler):
 
     protocol_version = "HTTP/1.1"
 
+    def handle(self) -> None:
+        # HAProxy resets idle connections.
+        with suppress(ConnectionError):
+            super().handle()
+
     def do_GET(self) -> None:
         if self.headers["Upgrade"] and self.headers["Connection"].lower() == "upgrade":
             self.wfile.write(
-                b"HTTP/1.1 101 OK\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n"
+                b"HTTP/1.1 101 OK\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n"
+                b"Sec-WebSocket-Accept: s3pPLMBiTxaQ9kYGzzhZRbK+xOo=\r\n\r\n"  # RFC 6455 §1.3
             )
             self.wfile.write(self.rfile.readline())
             self.close_connection = True
