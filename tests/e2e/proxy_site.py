@@ -28,7 +28,7 @@ PORTS: Final = {"traefik": 80, "nginx": 81, "haproxy": 82}
 RELAY: Final = "127.0.0.1:2000"
 TTL_SECONDS: Final = 5
 STEADY_REQUESTS: Final = 40
-PATIENCE_SECONDS: Final = 20.0
+REQUEST_SECONDS: Final = 20.0
 """Far above the guide's connect timeouts, and below the proxies' defaults."""
 MACHINE: Final = "machine"
 
@@ -52,7 +52,7 @@ class Traffic:
         self.lock = threading.Lock()
 
     def send(self) -> None:
-        connection = HTTPConnection("127.0.0.1", self._port, timeout=PATIENCE_SECONDS)
+        connection = HTTPConnection("127.0.0.1", self._port, timeout=REQUEST_SECONDS)
         with self.lock, closing(connection):
             try:
                 connection.request("POST", "/web/", b"order", {"Host": "web"})
@@ -171,7 +171,7 @@ class ProxySite:
     def add_machine(self) -> str:
         """Create a network namespace for an instance, and return its address."""
         host, mac = sandbox.make_network(MACHINE, 0), "02:77:00:00:00:02"
-        # Behind a router, no failed ARP request tells a proxy that the machine is gone.
+        # Behind a router, no failed ARP request reveals that the machine is gone.
         for command in (
             f"ip -n {MACHINE} link set eth0 address {mac}",
             f"ip neighbor replace {host} lladdr {mac} dev {sandbox.BRIDGE} nud permanent",
