@@ -137,6 +137,7 @@ nav:
           - docs/internals/decisions/0018-types-belong-to-key-versions.md
           - docs/internals/decisions/0019-rollouts-commit-on-evidence.md
           - docs/internals/decisions/0020-members-combine-health-but-never-probe.md
+          - docs/internals/decisions/0024-a-write-checks-the-resulting-document.md
       - Formats: docs/internals/formats.md
       - Invariants: docs/internals/invariants.md
       - Testing: docs/internals/testing.md

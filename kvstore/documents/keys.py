@@ -2,6 +2,8 @@
 
 from typing import Final
 
+CHECKED_PUTS_MAX: Final = 32
+"""How many of a request's plain puts a member compares with the documents around them."""
 LOCK_LEASE_MIN: Final = 0x1000_0000
 """Clients can choose lease IDs, and a short one spells an ordinary name: 0xdb is ``db``."""
 

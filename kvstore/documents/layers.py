@@ -11,6 +11,7 @@ from typing import Any, Final, NamedTuple
 
 from kvstore.documents.hints import NO_HINT, Hint
 from kvstore.documents.keys import is_folder_marker
+from kvstore.documents.merging import UNCHECKED, merged
 from kvstore.documents.schema_shape import Shape, type_name
 from kvstore.documents.type_markers import folded
 from kvstore.documents.values import (
@@ -23,8 +24,6 @@ from kvstore.documents.values import (
 
 EXTENSIONS: Final = (".json", ".yaml", ".yml")
 """Without a schema or a type, a key with one of these endings holds a document."""
-UNCHECKED: Final = object()
-"""A value that is present and satisfies every rule. It stands for one that is checked elsewhere."""
 NOT_AN_OBJECT: Final = "a key above this one holds a value that is not an object"
 
 _LEADING_ZERO: Final = re.compile(r"\s*[-+]?0[0-9]")
@@ -42,6 +41,14 @@ _INHERITED_KINDS: Final = {
     dict: "json",
 }
 _CONTAINERS: Final = frozenset({"object", "array"})
+
+
+class NestingError(ValueError):
+    """A key is below a value that is not an object."""
+
+    def __init__(self, key: bytes) -> None:
+        super().__init__(f"{_quoted(key)}: {NOT_AN_OBJECT}")
+        self.key = key
 
 
 class Layer(NamedTuple):
@@ -167,13 +174,16 @@ def _layer_document(
                 above = list(accumulate(folder, lambda at, name: at.child(name), initial=shape))
             kind = hint.kind or _kind_at(path, tree.holder[""], earlier)
             own = above[-1].child(path[-1]) if path else shape
-            value = _value(data, "" if is_flat and kind == "number" else kind, own, tick)
-            if not tree.add(path, value, above):
-                raise ValueError(NOT_AN_OBJECT)  # noqa: TRY301
+            value = read_value(data, "" if is_flat and kind == "number" else kind, own, tick)
         except ValueError as error:
-            name = (layer.prefix + key).decode(errors="backslashreplace")
-            raise ValueError(f"{name!r}: {error}") from None
+            raise ValueError(f"{_quoted(layer.prefix + key)}: {error}") from None
+        if not tree.add(path, value, above):
+            raise NestingError(layer.prefix + key)
     return tree.holder[""]
+
+
+def _quoted(key: bytes) -> str:
+    return repr(key.decode(errors="backslashreplace"))
 
 
 def _ordered_entries(layer: Layer, shape: Shape, tick: Callable[[], None]) -> list[_Entry]:
@@ -245,7 +255,8 @@ class Tree:
         return True
 
 
-def _value(data: bytes, kind: str, shape: Shape, tick: Callable[[], None]) -> Any:
+def read_value(data: bytes, kind: str, shape: Shape, tick: Callable[[], None]) -> Any:
+    """Read a value as the type of its schema, or else of its hint. Raises ``ValueError``."""
     # The value may have been replaced by one of another type.
     with suppress(ValueError):
         if kind and not shape.names_type:
@@ -254,6 +265,8 @@ def _value(data: bytes, kind: str, shape: Shape, tick: Callable[[], None]) -> An
         is_text = kind == "string" and kind in (shape.types or ())
         if is_text and isinstance(parse_scalar(text := data.decode()), int | float):
             return text
+        if is_text and not data and shape.allows_empty_string():
+            return ""
     return _parse(data, shape.types, tick)
 
 
@@ -284,12 +297,3 @@ def _parse(data: bytes, types: frozenset[str] | None, tick: Callable[[], None]) 
     if not isinstance(scalar, str) and type_name(scalar) in types:
         return scalar
     return None if not plain and "null" in types else plain
-
-
-def merged(base: Any, override: Any, tick: Callable[[], None]) -> Any:
-    """Merge objects by property, and replace any other value."""
-    tick()
-    if not isinstance(base, dict) or not isinstance(override, dict):
-        # An unchecked value may be an object that has the remaining properties.
-        return base if base is UNCHECKED and isinstance(override, dict) else override
-    return base | {name: merged(base.get(name), value, tick) for name, value in override.items()}

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final
 
@@ -39,8 +40,9 @@ class Shape:
     ) -> None:
         self._definitions = definitions = definitions or {}
         self._schemas: list[Mapping[str, Any]] = []
+        self._roots = list(schemas)
         named = []
-        pending, seen = list(schemas), set()
+        pending, seen = list(self._roots), set()
         while pending:
             schema = pending.pop()
             if not isinstance(schema, dict) or id(schema) in seen:
@@ -65,6 +67,30 @@ class Shape:
     def is_free_form(self) -> bool:
         """Whether the position lists no properties, like ``Any`` or a ``dict``."""
         return not any("properties" in schema for schema in self._schemas)
+
+    def allows_empty_string(self) -> bool:
+        """Check whether the position certainly accepts the empty string."""
+        results: dict[int, bool] = {}
+
+        def allows(schema: Any) -> bool:
+            if not isinstance(schema, dict):
+                return schema is not False
+            if id(schema) not in results:
+                # The result for a schema that refers to itself.
+                results[id(schema)] = False
+                target = self._definitions.get(schema.get("$ref", "").removeprefix("#/$defs/"))
+                results[id(schema)] = (
+                    _admits_empty_string(schema)
+                    and all(map(allows, (target, *schema.get("allOf", ()))))
+                    and any(map(allows, schema.get("anyOf", [True])))
+                    and sum(map(allows, schema.get("oneOf", [True]))) == 1
+                )
+            return results[id(schema)]
+
+        try:
+            return all(allows(each) for each in self._roots if each is not False)
+        except RecursionError:
+            return False
 
     def conditional(self) -> Shape:
         """Return the shape of the subschemas that apply only under a condition."""
@@ -128,6 +154,22 @@ def _is_map(schema: Mapping[str, Any]) -> bool:
         return True
     is_open = "properties" not in schema and schema.get("additionalProperties", True)
     return bool(is_open) and "object" in _types(schema)
+
+
+def _admits_empty_string(schema: Mapping[str, Any]) -> bool:
+    """Check a schema's own keywords. Those that would need a validator count as a rejection."""
+    if schema.get("minLength") or not schema.keys().isdisjoint(("format", "not", "if")):
+        return False
+    if "string" not in (_types(schema) or {"string"}) or schema.get("const", "") != "":
+        return False
+    if "" not in schema.get("enum", [""]):
+        return False
+    pattern = schema.get("pattern", "")
+    try:
+        # A policy's patterns are already compiled, unlike those of a model.
+        return bool((re.compile(pattern) if isinstance(pattern, str) else pattern).search(""))
+    except re.error:
+        return False
 
 
 def _types(schema: Mapping[str, Any]) -> set[str]:

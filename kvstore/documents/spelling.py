@@ -1,18 +1,16 @@
 """One spelling for the keys of flat and nested layers, so that they override each other."""
 
 import json
-import re
 from collections import defaultdict
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from itertools import accumulate
 from typing import Any, Final
 
 from kvstore.documents.hints import Hint
 from kvstore.documents.layers import Layer, Tree
+from kvstore.documents.properties import INDEX
 from kvstore.documents.values import DEPTH_MAX
 
-_INDEX: Final = re.compile(r"(\[[0-9]{1,9}\])\.?")
-_BRACKETS: Final = re.compile(r"(\[[^][]*\])")
 _FOLDER_BYTES_MAX: Final = 256
 """Only folders with a path this short are matched, which bounds the memory for each key."""
 
@@ -47,8 +45,8 @@ def with_one_spelling(
         for key, value in values.items():
             tick()
             name = spellings[flat := key.replace(b"/", b".")]
-            if is_dotted and _INDEX.search(text := flat.decode(errors="replace")):
-                head, *path = _INDEX.split(text, maxsplit=DEPTH_MAX // 2)
+            if is_dotted and INDEX.search(text := flat.decode(errors="replace")):
+                head, *path = INDEX.split(text, maxsplit=DEPTH_MAX // 2)
                 if (whole := spellings.get(head.encode())) and whole not in values:
                     lists[whole].add(list(filter(None, path)), value.decode(errors="replace"))
                     continue
@@ -72,62 +70,6 @@ def with_one_spelling(
     return [Layer(*each) for each in result]
 
 
-def without_respelled(
-    document: dict[str, Any], layers: Sequence[Any], tick: Callable[[], None]
-) -> Any:
-    """Drop the values that a later layer spells differently, as in ``max-size`` and ``maxSize``.
-
-    Spring treats those as one property, and within one source it may prefer the earlier value.
-
-    Args:
-        document: The result of merging the layers.
-        layers: The object of each layer.
-        tick: Called for each step of the work.
-    """
-    # The names of each property in the last layer that has it.
-    latest: dict[str, set[str]] = {}
-    properties: dict[str, str] = {}
-    for layer in layers:
-        own = defaultdict(set)
-        for name in _dotted_names(layer, "", tick):
-            properties[name] = _relaxed(name)
-            own[properties[name]].add(name)
-        latest |= own
-    dropped = {name for name, relaxed in properties.items() if name not in latest[relaxed]}
-
-    def kept(mapping: dict[str, Any], parent: str) -> dict[str, Any]:
-        tick()
-        return {
-            name: kept(value, f"{parent}.{name}") if isinstance(value, dict) else value
-            for name, value in mapping.items()
-            if isinstance(value, dict) or _without_index(f"{parent}.{name}") not in dropped
-        }
-
-    return kept(document, "") if dropped else document
-
-
-def _dotted_names(value: Any, name: str, tick: Callable[[], None]) -> Iterator[str]:
-    tick()
-    if isinstance(value, dict):
-        for step, child in value.items():
-            yield from _dotted_names(child, f"{name}.{step}", tick)
-    else:
-        yield _without_index(name)
-
-
-def _without_index(name: str) -> str:
-    """Return the name of the list that an item is in, because a list is replaced as a whole."""
-    return _INDEX.split(name, maxsplit=1)[0] if "[" in name else name
-
-
-def _relaxed(name: str) -> str:
-    """Remove a name's case, hyphens and underscores, except in brackets, as Spring does."""
-    if "[" not in name:
-        return name.lower().replace("-", "").replace("_", "")
-    parts = _BRACKETS.split(name)
-    return "".join(part if "[" in part else _relaxed(part) for part in parts)
-
-
 def _folders(key: bytes, separator: bytes) -> list[bytes]:
     return list(
         accumulate(part + separator for part in key[:_FOLDER_BYTES_MAX].split(separator)[:-1])
@@ -138,7 +80,7 @@ def _with_lists(value: Any) -> Any:
     """Convert each object whose names are all indexes to a list."""
     if not isinstance(value, dict):
         return value
-    if all(map(_INDEX.fullmatch, value)):
+    if all(map(INDEX.fullmatch, value)):
         return [
             _with_lists(value[name]) for name in sorted(value, key=lambda name: int(name[1:-1]))
         ]

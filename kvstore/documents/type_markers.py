@@ -7,12 +7,16 @@
 
 Every reader of layers skips an empty key that ends with a slash, as one of Consul's folders.
 A marker takes precedence over its key's hint, because older clients still write them (decision 18).
+
+This module is the boundary between markers and hints. ``folded`` turns markers into hints, so the
+code that merges, edits or checks a document never sees one. ``markers_for`` and ``view_markers``
+turn hints into markers, for clusters and clients that predate hints.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from kvstore.documents.hints import NO_HINT, Hint
@@ -22,6 +26,8 @@ DOTTED: Final = "dotted"
 RETYPED_MAX: Final = 256
 """How many unchanged keys can get their first marker in the transaction of a change."""
 
+_DOCUMENTS: Final = (b"gateway/", b"services/")
+"""Gateways would read the marker of a document's text as another, invalid document."""
 _MARKER: Final = re.compile(
     rb"(.*)\.types/([^/]*)=(boolean|dotted|json|null|number|string)/", re.DOTALL
 )
@@ -75,6 +81,28 @@ def folded(
             if key.startswith(dotted):
                 merged[key] = merged.get(key, NO_HINT)._replace(dotted=True)
     return plain, merged
+
+
+def markers_for(hints: Mapping[bytes, Hint], prefix: bytes = b"") -> list[bytes]:
+    """Return the keys of the markers that stand for the hints of the keys under a prefix."""
+    markers = [
+        TypeMarker(key, hint.kind)
+        for key, hint in hints.items()
+        if hint.kind and not (hint.kind == "string" and prefix and key.startswith(_DOCUMENTS))
+    ]
+    if hints and all(hint.dotted for hint in hints.values()):
+        markers.append(TypeMarker(prefix, DOTTED))
+    return [marker.key for marker in markers]
+
+
+def view_markers(
+    prefix: bytes, key: bytes, hint: Hint, values: Mapping[bytes, bytes | None]
+) -> Iterator[bytes]:
+    """Yield the markers that stand for a key's hint in a view, unless a stored one does."""
+    if hint.kind and all(values.get(each) is None for each in marker_keys(key)):
+        yield prefix + TypeMarker(key[len(prefix) :], hint.kind).key
+    if hint.dotted:
+        yield prefix + TypeMarker(b"", DOTTED).key
 
 
 def marker_keys(key: bytes) -> dict[bytes, str]:

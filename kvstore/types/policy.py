@@ -220,7 +220,8 @@ class PolicyValidateRequest(Record):
     Attributes:
         whole: Also check the rules that span keys, on the state that the writes would produce.
         hints: The hints that the puts set, which say where a name contains a slash.
-        types_only: Instead of validating the puts, warn if they do not have their keys' types.
+        types_only: Instead of validating the puts, warn if they do not have their keys' types,
+            or make a stored file unreadable.
     """
 
     puts: list[PutRequest] = []

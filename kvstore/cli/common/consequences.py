@@ -24,7 +24,7 @@ def warn_about(transport: Transport, action: Action, *, rollouts: bool = True) -
 
 
 def warn_about_types(transport: Transport, values: Iterable[tuple[bytes, bytes]]) -> None:
-    """Print which values lack their keys' types. It never fails, so it can follow a write."""
+    """Print which values lack their keys' types, or break a document. It never fails."""
     if puts := [PutRequest(key, value) for key, value in values]:
         try:
             warn_about(transport, PolicyValidateRequest(puts, types_only=True))

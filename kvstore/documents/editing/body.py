@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
-from kvstore.documents.editing.stored import Leaf
 from kvstore.documents.hints import Hint
+from kvstore.documents.parsing.leaves import Leaf
 from kvstore.documents.parsing.nested import FormatError, Table, flatten, leaves
 from kvstore.documents.parsing.reader import hints_of, parse_file
 from kvstore.documents.planning.source import SourceKeys

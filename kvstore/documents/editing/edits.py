@@ -4,30 +4,105 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from kvstore.documents.editing.stored import Leaf, Tree, leaves_of, tree_of
+from kvstore.documents.editing.stored import Tree, leaves_of, tree_of
 from kvstore.documents.editing.whole_values import holds_object, patched_value, unpatchable
 from kvstore.documents.hints import Hint, slashes_of
 from kvstore.documents.layers import type_warning
+from kvstore.documents.parsing.leaves import Leaf
 from kvstore.documents.parsing.nested import DEPTH_MAX, NamePath
+from kvstore.documents.planning.respelling import respelled
 from kvstore.util.quoting import escape_bytes
 
 
-def patched(stored: Tree, patch: Sequence[Leaf], is_secret: Callable[[bytes], bool]) -> list[Leaf]:
-    """Apply a JSON Merge Patch (RFC 7396), and return the resulting leaves.
+def patched(
+    stored: Tree,
+    patch: Sequence[Leaf],
+    is_secret: Callable[[bytes], bool],
+    warn: Callable[[str], None],
+) -> list[Leaf]:
+    """Apply a JSON Merge Patch (RFC 7396) in any spelling, and return the resulting leaves.
 
     Args:
         stored: The stored document.
         patch: The leaves of the patch.
         is_secret: Checks a key, without the prefix.
+        warn: Receives the warnings about respelled names.
 
     Raises:
+        FormatError: The patch sets a property twice, or an item that a list cannot have.
         ShapeError: The patch reaches into a value that cannot be rewritten safely.
     """
-    if isinstance(whole := stored.get(b""), Leaf) and holds_object(whole):
-        inside = [leaf for leaf in patch if not _replaces_override(stored, whole, leaf)]
-        patch = [leaf for leaf in patch if _replaces_override(stored, whole, leaf)]
-        stored = stored | {b"": patched_value(whole, tree_of(inside), is_secret)}
-    return list(leaves_of(_merged(stored, tree_of(patch), (), is_secret)))
+    return list(leaves_of(_Patcher(is_secret, warn).patch(stored, patch, ())))
+
+
+class _Patcher:
+    """Merges a patch into a tree, and into the objects that are stored as one value."""
+
+    def __init__(self, is_secret: Callable[[bytes], bool], warn: Callable[[str], None]) -> None:
+        self._is_secret = is_secret
+        self._warn = warn
+
+    def patch(self, target: Tree, patch: Sequence[Leaf], parent: NamePath) -> Tree:
+        """Merge leaves into the mapping at ``parent``, which their paths begin with."""
+        patch, removed, warnings = respelled(leaves_of(target), patch, is_patch=True)
+        for warning in warnings:
+            self._warn(warning)
+        if removed:
+            gone = {leaf.path for leaf in removed}
+            target = _subtree([leaf for leaf in leaves_of(target) if leaf.path not in gone], parent)
+        whole = None if parent else target.get(b"")
+        if isinstance(whole, Leaf) and holds_object(whole):
+            inside = [leaf for leaf in patch if not _replaces_override(target, whole, leaf)]
+            patch = [leaf for leaf in patch if _replaces_override(target, whole, leaf)]
+            target = target | {b"": self._patch_value(whole, inside, ())}
+        return self._merged(target, _subtree(patch, parent), parent)
+
+    def _patch_value(self, leaf: Leaf, patch: Sequence[Leaf], parent: NamePath) -> Leaf:
+        def merge(members: Sequence[Leaf]) -> Tree:
+            return self.patch(_subtree(members, parent), patch, parent)
+
+        return patched_value(leaf, parent, patch, merge, self._is_secret)
+
+    def _merged(self, target: Tree, patch: Tree, parent: NamePath) -> Tree:
+        result = dict(target)
+        dotted = {
+            name.partition(b".")[0]
+            for name, child in target.items()
+            if isinstance(child, Leaf) and child.hint.dotted and b"." in name
+        }
+        for name, change in patch.items():
+            if not isinstance(change, Leaf) and name in dotted and name not in target:
+                # The new names in a properties file are dotted too.
+                for leaf in leaves_of(change):
+                    path = (*parent, b".".join(leaf.path[len(parent) :]))
+                    hint = leaf.hint._replace(slashes=slashes_of(path), dotted=True)
+                    self._apply(result, path, leaf._replace(path=path, hint=hint))
+            else:
+                self._apply(result, (*parent, name), change)
+        return result
+
+    def _apply(self, mapping: Tree, path: NamePath, change: Tree | Leaf) -> None:
+        name = path[-1]
+        old = mapping.get(name, {})
+        if not isinstance(change, Leaf) or change.is_empty_object:
+            if isinstance(old, Leaf) and holds_object(old):
+                mapping[name] = self._patch_value(old, list(leaves_of(_children(change))), path)
+                return
+            merged = self._merged(_children(old), _children(change), path)
+            mapping[name] = merged or Leaf.of_value(path, {})
+        elif change.hint.kind == "null":
+            mapping.pop(name, None)
+        elif isinstance(old, Leaf) and old.hint.dotted:
+            mapping[name] = change._replace(hint=change.hint._replace(dotted=True))
+        else:
+            mapping[name] = change
+
+
+def _subtree(leaves: Sequence[Leaf], parent: NamePath) -> Tree:
+    tree = tree_of(leaves)
+    for name in parent:
+        tree = _children(tree.get(name, {}))
+    return tree
 
 
 def _replaces_override(stored: Tree, whole: Leaf, change: Leaf) -> bool:
@@ -47,46 +122,6 @@ def _replaces_override(stored: Tree, whole: Leaf, change: Leaf) -> bool:
     if is_value and isinstance(node, Leaf) and node.path == change.path:
         return True
     raise unpatchable(whole, f"another key overrides {escape_bytes(change.name)}")
-
-
-def _merged(
-    target: Tree, patch: Tree, parent: NamePath, is_secret: Callable[[bytes], bool]
-) -> Tree:
-    result = dict(target)
-    dotted = {
-        name.partition(b".")[0]
-        for name, child in target.items()
-        if isinstance(child, Leaf) and child.hint.dotted and b"." in name
-    }
-    for name, change in patch.items():
-        if not isinstance(change, Leaf) and name in dotted and name not in target:
-            # A second spelling of a properties file's keys would make the flat formats fail.
-            for leaf in leaves_of(change):
-                path = (*parent, b".".join(leaf.path[len(parent) :]))
-                hint = leaf.hint._replace(slashes=slashes_of(path), dotted=True)
-                _apply(result, path, leaf._replace(path=path, hint=hint), is_secret)
-        else:
-            _apply(result, (*parent, name), change, is_secret)
-    return result
-
-
-def _apply(
-    mapping: Tree, path: NamePath, change: Tree | Leaf, is_secret: Callable[[bytes], bool]
-) -> None:
-    name = path[-1]
-    old = mapping.get(name, {})
-    if not isinstance(change, Leaf) or change.is_empty_object:
-        if isinstance(old, Leaf) and holds_object(old):
-            mapping[name] = patched_value(old, _children(change), is_secret)
-            return
-        merged = _merged(_children(old), _children(change), path, is_secret)
-        mapping[name] = merged or Leaf(path, b"{}", Hint("json", slashes=slashes_of(path)))
-    elif change.hint.kind == "null":
-        mapping.pop(name, None)
-    elif isinstance(old, Leaf) and old.hint.dotted:
-        mapping[name] = change._replace(hint=change.hint._replace(dotted=True))
-    else:
-        mapping[name] = change
 
 
 def _children(node: Tree | Leaf) -> Tree:

@@ -7,26 +7,17 @@ Unlike the merged document, the text is lossless: ``1.10`` keeps its digits, a k
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from contextlib import suppress
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, TypeAlias
 
 import msgspec
 
-from kvstore.documents.hints import NO_HINT, Hint, in_document_order
 from kvstore.documents.keys import is_folder_marker, is_lock_key
-from kvstore.documents.layers import typed_value
 from kvstore.documents.output import encode_document
+from kvstore.documents.parsing.leaves import Leaf, typed
 from kvstore.documents.parsing.nested import (
     DEPTH_MAX,
-    FormatError,
-    NamePath,
-    Node,
-    Table,
-    unquoted,
 )
-from kvstore.documents.parsing.reader import parse_file
-from kvstore.documents.planning.hint_plan import stored_hints
-from kvstore.documents.planning.listing import KeyPolicies, Listing
+from kvstore.documents.planning.listing import KeyPolicies, Listing, stored_leaves
 from kvstore.documents.type_markers import marker_of
 from kvstore.types import MASK
 from kvstore.util.quoting import escape_bytes
@@ -36,25 +27,6 @@ TEXT_FORMATS: Final = ("yaml", "json", "properties")
 
 class ShapeError(Exception):
     """Some keys do not form one document. The message never quotes a value."""
-
-
-class Leaf(NamedTuple):
-    """One key of a document. ``line`` is its line in a request's body, or 0."""
-
-    path: NamePath
-    value: bytes
-    hint: Hint
-    line: int = 0
-
-    @property
-    def name(self) -> bytes:
-        """The key, without the prefix."""
-        return b"/".join(self.path)
-
-    @property
-    def is_empty_object(self) -> bool:
-        """Whether this is ``{}``, which a patch merges like any other object."""
-        return (self.hint.kind, self.value) == ("json", b"{}")
 
 
 Tree: TypeAlias = "dict[bytes, Tree | Leaf]"
@@ -74,13 +46,7 @@ def document_keys(prefix: bytes, listing: Listing) -> Listing:
 
 def stored_tree(prefix: bytes, listing: Listing) -> Tree:
     """Return the result of ``document_keys`` as a tree. Raises ``ShapeError`` if it is none."""
-    hints = stored_hints(listing)
-    leaves = []
-    for key in in_document_order(listing.items, hints):
-        value, hint = listing.items[key].value, hints.get(key, NO_HINT)
-        if not marker_of(key, value):
-            leaves.append(Leaf(tuple(hint.names(key[len(prefix) :])) or (b"",), value, hint))
-    return tree_of(leaves)
+    return tree_of(stored_leaves(prefix, listing))
 
 
 def tree_of(leaves: Iterable[Leaf]) -> Tree:
@@ -147,24 +113,3 @@ def _check_distinct_properties(tree: Tree) -> None:
 
 def _nested(leaf: Leaf) -> ShapeError:
     return ShapeError(f"{escape_bytes(leaf.name)} has both a value and keys below it; delete one")
-
-
-def typed(text: str, kind: str) -> Any:
-    """Read text as its type, keeping the digits of numbers. Text that does not fit is a string."""
-    try:
-        value = typed_value(text, kind or "string")
-    except ValueError:
-        return text
-    if kind == "json":
-        with suppress(FormatError):
-            return with_digits(parse_file(text.encode(), "json", lambda _: None))
-    return msgspec.Raw(text) if kind == "number" and unquoted(text).literal else value
-
-
-def with_digits(node: Node) -> Any:
-    """Convert a parsed file for ``encode_document``, keeping the digits of its numbers."""
-    if isinstance(node, Table):
-        return {entry.name.decode(): with_digits(entry.value) for entry in node.entries}
-    if isinstance(node, list):
-        return list(map(with_digits, node))
-    return msgspec.Raw(node.literal) if node.literal else node.text.decode()

@@ -6,12 +6,10 @@ from contextlib import suppress
 
 from kvstore import types as t
 from kvstore.documents.editing.body import Body, parse_body
-from kvstore.documents.editing.stored import Leaf
 from kvstore.documents.hints import NO_HINT
+from kvstore.documents.parsing.leaves import Leaf
 from kvstore.documents.parsing.nested import FormatError
-from kvstore.documents.planning.hint_plan import stored_hints
-from kvstore.documents.planning.listing import KeyPolicies, Listing
-from kvstore.documents.type_markers import marker_of
+from kvstore.documents.planning.listing import KeyPolicies, Listing, stored_leaves
 from kvstore.documents.whole_file import whole_file_problem
 from kvstore.util.quoting import escape_bytes
 
@@ -41,11 +39,8 @@ def whole_file_leaves(
             raise FormatError(f"{problem}; send the real value", leaf.line)
     leaves = [Leaf((b"",), request.document, NO_HINT)]
     if not (request.keep or is_secret_file):
-        hints = stored_hints(listing)
-        for key, item in listing.items.items():
-            if policies.is_secret(key) and not marker_of(key, item.value):
-                hint = hints.get(key, NO_HINT)
-                leaves.append(Leaf(tuple(hint.names(key[len(prefix) :])), item.value, hint))
+        stored = stored_leaves(prefix, listing)
+        leaves += (leaf for leaf in stored if policies.is_secret(prefix + leaf.name))
     return leaves
 
 

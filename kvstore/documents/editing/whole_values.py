@@ -6,16 +6,17 @@ The object stays in its key and its format, because other programs read that key
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from typing import Any, Final
 
 import msgspec
 
-from kvstore.documents.editing.stored import Leaf, ShapeError, Tree, leaves_of, typed, with_digits
+from kvstore.documents.editing.stored import ShapeError, Tree
 from kvstore.documents.layers import EXTENSIONS
 from kvstore.documents.output import encode_document
-from kvstore.documents.parsing.nested import FormatError
+from kvstore.documents.parsing.leaves import Leaf, typed, with_digits
+from kvstore.documents.parsing.nested import FormatError, NamePath
 from kvstore.documents.parsing.reader import parse_file
 from kvstore.documents.parsing.round_trip import caveats_of
 from kvstore.documents.values import parse_document
@@ -38,13 +39,26 @@ def holds_object(leaf: Leaf) -> bool:
     return isinstance(document, dict) and (bool(document) or _is_file(leaf))
 
 
-def patched_value(leaf: Leaf, patch: Tree, is_secret: Callable[[bytes], bool]) -> Leaf:
+def patched_value(
+    leaf: Leaf,
+    parent: NamePath,
+    patch: Sequence[Leaf],
+    merge: Callable[[Sequence[Leaf]], Tree],
+    is_secret: Callable[[bytes], bool],
+) -> Leaf:
     """Merge a patch into a value for which ``holds_object`` is true.
+
+    Args:
+        leaf: The value.
+        parent: The path of its object in the document.
+        patch: The changes to that object.
+        merge: Applies them to the object's members.
+        is_secret: Checks a key, without the prefix.
 
     Raises:
         ShapeError: Rewriting the value would lose part of it, or expose a secret.
     """
-    for change in leaves_of(patch):
+    for change in patch:
         if change.hint.kind != "null" and is_secret(change.name) and not is_secret(leaf.name):
             raise unpatchable(leaf, f"it would expose the secret {escape_bytes(change.name)}")
         leaf = leaf._replace(line=leaf.line or change.line)
@@ -52,7 +66,7 @@ def patched_value(leaf: Leaf, patch: Tree, is_secret: Callable[[bytes], bool]) -
     try:
         root = parse_file(leaf.value, text_format, lambda _: None)
         before = with_digits(root)
-        after = _merged(before, patch)
+        after = _object_of(merge(list(_members(before, parent))))
         if after == before:
             return leaf
         value = encode_document(after, text_format)
@@ -92,16 +106,15 @@ def _format_of(value: bytes) -> str:
     return "yaml"
 
 
-def _merged(target: Any, patch: Tree) -> dict[str, Any]:
-    result = dict(target) if isinstance(target, dict) else {}
-    for key, change in patch.items():
-        name = key.decode()
-        if not isinstance(change, Leaf):
-            result[name] = _merged(result.get(name), change)
-        elif change.is_empty_object:
-            result[name] = _merged(result.get(name), {})
-        elif change.hint.kind == "null":
-            result.pop(name, None)
+def _members(mapping: dict[str, Any], parent: NamePath) -> Iterator[Leaf]:
+    for name, value in mapping.items():
+        if value and isinstance(value, dict):
+            yield from _members(value, (*parent, name.encode()))
         else:
-            result[name] = typed(change.value.decode(), change.hint.kind)
-    return result
+            yield Leaf.of_value((*parent, name.encode()), value)
+
+
+def _object_of(node: Tree | Leaf) -> Any:
+    if isinstance(node, Leaf):
+        return typed(node.value.decode(), node.hint.kind)
+    return {name.decode(): _object_of(child) for name, child in node.items()}

@@ -26,7 +26,7 @@ _DIALECT_WARNINGS: Final = {
 
 
 def read_ini(text: str, warn: Callable[[str], None]) -> Table:
-    """Parse an INI file. Each section becomes a mapping.
+    """Parse an INI file. Each section becomes a mapping, and each repeated name a list.
 
     Raises:
         FormatError: A line is invalid.
@@ -56,7 +56,28 @@ def read_ini(text: str, warn: Callable[[str], None]) -> Table:
         warn(f"{problem} in {some_of(keys)}")
     if sections.get("DEFAULT") and len(sections) > 1:
         warn("[DEFAULT] is stored as an ordinary section; the others do not inherit its values")
-    return Table(root)
+    repeated: list[str] = []
+    table = _with_lists(Table(root), "", repeated)
+    if repeated:
+        warn(f"the values of a repeated name are stored as one list in {some_of(repeated)}")
+    return table
+
+
+def _with_lists(table: Table, parent: str, repeated: list[str]) -> Table:
+    """Collect the values of each repeated name, as uWSGI and PHP's ``extension`` do."""
+    groups: defaultdict[tuple[bytes, bool], list[Entry]] = defaultdict(list)
+    for entry in table.entries:
+        groups[entry.name, isinstance(entry.value, Table)].append(entry)
+    entries = []
+    for first, *others in groups.values():
+        name, value = parent[:200] + first.name.decode(), first.value
+        if isinstance(value, Table):
+            value = _with_lists(value, f"{name}/", repeated)
+        elif others:
+            value = [each.value for each in (first, *others)]
+            repeated.append(escape_text(name))
+        entries.append(first._replace(value=value))
+    return Table(entries)
 
 
 def _statements(text: str) -> Iterator[tuple[int, list[str]]]:

@@ -1,7 +1,7 @@
 """Selects a profile from a Spring file with several documents.
 
 A document applies if it has no ``spring.config.activate.on-profile``, or if that expression matches
-the chosen profiles. Later documents override earlier ones.
+the chosen profiles. Later documents override the properties that they set.
 """
 
 from __future__ import annotations
@@ -9,9 +9,11 @@ from __future__ import annotations
 import re
 from collections import deque
 from collections.abc import Callable, Collection, Iterator, Sequence
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
+from kvstore.documents.merging import Path, merged_by_property
 from kvstore.documents.parsing.nested import Entry, FormatError, Node, Scalar, Table, flatten
+from kvstore.documents.properties import spring_property
 from kvstore.util.quoting import escape_text
 
 DOCUMENTS_MAX: Final = 64
@@ -19,13 +21,12 @@ EXPRESSION_TOKENS_MAX: Final = 128
 DEFAULT: Final = "default"
 """Spring's name for the profile that is active if no other is."""
 
-_CONDITIONS: Final = (b"spring.config.activate.onprofile", b"spring.profiles")
+_CONDITIONS: Final = ("spring.config.activate.onprofile", "spring.profiles")
 """The second is the spelling before Spring Boot 2.4."""
-_PLATFORM: Final = b"spring.config.activate.oncloudplatform"
-_INCLUDES: Final = (b"spring.profiles.include", b"spring.profiles.group.")
+_PLATFORM: Final = "spring.config.activate.oncloudplatform"
+_INCLUDES: Final = ("spring.profiles.include", "spring.profiles.group.")
 _NAME: Final = re.compile(r"[^\s,|&!()]+")
 _TOKEN: Final = re.compile(rf"{_NAME.pattern}|\S")
-_INDEX: Final = re.compile(rb"\[[0-9]+\].*")
 
 
 class FileDocument(NamedTuple):
@@ -67,18 +68,18 @@ def select_profile(
     active = {name.strip() for name in profile.split(",")}
     if unknown := active.difference(known):
         raise ProfileError(f'unknown profile "{escape_text(min(unknown))}"', known)
-    result = Table([])
+    applied = []
     for (_, line), table, condition in zip(documents, tables, conditions, strict=True):
         if condition and not _Expression(condition, active, line).matches():
             continue
-        names = {name for name, _ in _properties(table)}
+        names = {name for name, _, _ in _properties(table)}
         if _PLATFORM in names:
             warn(f"the document on line {line} is skipped, because it depends on a cloud platform")
             continue
         if any(name.startswith(_INCLUDES) for name in names):
             warn("profile groups and includes are not followed: list each profile, as in prod,db")
-        result = _merged(result, _without(table, _CONDITIONS), names)
-    return result
+        applied.append(table)
+    return _merged(applied)
 
 
 def _checked(document: FileDocument) -> Table:
@@ -89,54 +90,59 @@ def _checked(document: FileDocument) -> Table:
     return document.root
 
 
-def _property_name(parent: bytes, name: bytes) -> bytes:
-    """Spell a name as Spring compares it. A list is one property, which is replaced whole."""
-    return parent + _INDEX.sub(b"", name).lower().translate(None, b"-_")
-
-
-def _properties(table: Table, parent: bytes = b"") -> Iterator[tuple[bytes, Node]]:
+def _entries(table: Table, parent: Path = ()) -> Iterator[tuple[Path, Entry]]:
     for entry in table.entries:
-        name = _property_name(parent, entry.name)
+        path = (*parent, entry.name.decode(errors="surrogateescape"))
+        yield path, entry
         if isinstance(entry.value, Table):
-            yield from _properties(entry.value, name + b".")
-        else:
-            yield name, entry.value
+            yield from _entries(entry.value, path)
+
+
+def _properties(table: Table) -> Iterator[tuple[str, Path, Entry]]:
+    for path, entry in _entries(table):
+        if not (isinstance(entry.value, Table) and entry.value.entries):
+            yield spring_property(".".join(path)), path, entry
 
 
 def _condition(table: Table) -> str:
     """Return a document's profile expressions, separated by commas."""
     return ",".join(
         item.text.decode(errors="replace")
-        for name, value in _properties(table)
+        for name, _, entry in _properties(table)
         if name in _CONDITIONS
-        for item in (value if isinstance(value, list) else [value])
+        for item in (entry.value if isinstance(entry.value, list) else [entry.value])
         if isinstance(item, Scalar)
     )
 
 
-def _without(table: Table, names: Collection[bytes]) -> Table:
-    return _merged(table, Table([]), names)
+def _merged(tables: Sequence[Table]) -> Table:
+    """Merge documents as Spring does, without their conditions."""
+    documents = (
+        [(path, entry) for name, path, entry in _properties(table) if name not in _CONDITIONS]
+        for table in tables
+    )
+    originals = {path: entry for table in reversed(tables) for path, entry in _entries(table)}
+
+    def table_of(mapping: dict[str, Any], parent: Path) -> Table:
+        entries = []
+        for name, child in mapping.items():
+            path, encoded = (*parent, name), name.encode(errors="surrogateescape")
+            if isinstance(child, Entry):
+                entries.append(child._replace(name=encoded))
+            else:
+                original = originals.get(path, Entry(encoded, []))
+                entries.append(original._replace(value=table_of(child, path)))
+        return Table(entries)
+
+    try:
+        return table_of(merged_by_property(documents, spring_property, _is_heading), ())
+    except ValueError as error:
+        raise FormatError(str(error)) from None
 
 
-def _merged(
-    base: Table, override: Table, replaced: Collection[bytes], parent: bytes = b""
-) -> Table:
-    """Override entries in place, and drop the other spellings of the ``replaced`` properties."""
-    overrides = {entry.name: entry for entry in override.entries}
-    entries: list[Entry] = []
-    for entry in base.entries:
-        name = _property_name(parent, entry.name)
-        later = overrides.pop(entry.name, None)
-        children = Table([]) if later is None else later.value
-        if isinstance(entry.value, Table) and isinstance(children, Table):
-            table = _merged(entry.value, children, replaced, name + b".")
-            if table.entries or not entry.value.entries:
-                entries.append(entry._replace(value=table))
-        elif later is not None:
-            entries.append(later)
-        elif name not in replaced:
-            entries.append(entry)
-    return Table([*entries, *overrides.values()])
+def _is_heading(entry: Entry) -> bool:
+    value = entry.value
+    return value.literal == "null" if isinstance(value, Scalar) else isinstance(value, Table)
 
 
 class _Expression:

@@ -102,7 +102,7 @@ def read_file(
     """
     source = source or name
     warnings: list[str] = []
-    chosen = file_format or _format_of(name)
+    chosen = file_format or format_of(name)
     if problem := placeholder_problem(data):
         raise ConfigError(f"{source}: {problem}")
     try:
@@ -177,7 +177,7 @@ def parse_file(
     return select_profile(documents, profile, warn)
 
 
-def _format_of(name: str) -> str:
+def format_of(name: str) -> str:
     """Return the format that a name such as ``app.toml`` or ``.env.local`` implies, if any."""
     suffixes = name.rpartition("/")[2].lower().split(".")[1:]
     return next((_SUFFIXES[suffix] for suffix in reversed(suffixes) if suffix in _SUFFIXES), "")

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import re
-from collections import Counter, defaultdict
+from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping
 from typing import Final
 
 from kvstore.documents.layers import EXTENSIONS, typed_value
-from kvstore.documents.parsing.nested import Entry, Node, Scalar, Table, leaves
+from kvstore.documents.parsing.nested import Entry, Node, Scalar, Table
 from kvstore.documents.values import parse_scalar, without_newline
 from kvstore.util.quoting import escape_bytes, some_of
 
@@ -18,9 +18,6 @@ EMPTY_NAME: Final = (
 )
 _BINARY: Final = "a document cannot hold binary data: remove !!binary to store the base64 text"
 _TOO_LARGE: Final = "too large to read back with its type: quote the number, or split the list"
-_TWO_SPELLINGS: Final = (
-    "set twice, with dots and with nesting, which 'run' and the flat formats may reject: remove one"
-)
 _LIKE_DOCUMENT: Final = re.compile(r"\A\s*\Z|^[ \t]*[-[{?!&]|:(?:\s|\Z)", re.MULTILINE)
 """Text that a schema's arbitrary value could read as null, a list or an object."""
 
@@ -57,9 +54,6 @@ def file_types(
                 problems[_BINARY][key] = None
             except ValueError:
                 problems[_TOO_LARGE][key] = None
-    properties = Counter(b".".join(path) for path, _ in leaves(root))
-    if repeated := [name for name, count in properties.items() if count > 1]:
-        problems[_TWO_SPELLINGS] = dict.fromkeys(repeated)
     if b"" in values:
         warn(EMPTY_NAME)
     for problem, keys in problems.items():

@@ -11,9 +11,11 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kvstore.documents.hints import NO_HINT, Hint, in_document_order
+from kvstore.documents.layers import Layer
 from kvstore.documents.planning.changes import PlannedChange
+from kvstore.documents.planning.listing import stored_hints
 from kvstore.documents.planning.order_plan import is_in_order, reordered, with_new_keys
-from kvstore.documents.type_markers import DOTTED, RETYPED_MAX, folded
+from kvstore.documents.type_markers import DOTTED, RETYPED_MAX
 from kvstore.types import FORMAT_WITH_HINTS
 from kvstore.util.quoting import escape_bytes, some_of
 
@@ -82,7 +84,7 @@ class KeyHints(NamedTuple):
     ) -> KeyHints:
         """Return the hints for some of a source's keys. Keys that it has none for keep theirs."""
         prefix, stored = source.prefix, stored_hints(listing)
-        _, named = folded(source.values, _decoded(source.hints))
+        named = Layer.of(prefix, source.values, source.hints).hints
         given = {prefix + name: hint for name, hint in named.items()}
         wanted = {}
         for key in keys:
@@ -94,12 +96,6 @@ class KeyHints(NamedTuple):
             wanted[key] = Hint(kind if types else "", old.rank, slashes, types and new.dotted)
         order = in_document_order([key for key in keys if given.get(key, NO_HINT).rank], given)
         return cls(prefix, stored, wanted, order, source.has_types)
-
-
-def stored_hints(listing: Listing) -> Mapping[bytes, Hint]:
-    """Return the hints of the listed keys, with their type markers folded in."""
-    values = {key: item.value for key, item in listing.items.items()}
-    return folded(values, _decoded(listing.hints))[1]
 
 
 def unrecorded(keys: Iterable[bytes], fix: str) -> str:
@@ -225,7 +221,3 @@ class HintPlanner:
                     yield change
             elif subject in replaced or (tidies and subject not in items):
                 yield change
-
-
-def _decoded(hints: Mapping[bytes, str]) -> dict[bytes, Hint]:
-    return {key: Hint.decode(hint) for key, hint in hints.items()}

@@ -5,6 +5,10 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple, Protocol
 
+from kvstore.documents.hints import NO_HINT, Hint, in_document_order
+from kvstore.documents.layers import Layer
+from kvstore.documents.parsing.leaves import Leaf
+from kvstore.documents.schema_shape import Shape
 from kvstore.types import SYSTEM_PREFIX, KeyVersion, Policy, PrefixStateResponse
 
 
@@ -37,6 +41,9 @@ class KeyPolicies(Protocol):
     def rollout_policy(self, key: bytes) -> Policy | None:
         """Return the strictest policy that requires a rollout for a key, if any."""
 
+    def shape_of(self, prefix: bytes) -> Shape:
+        """Return the types that the schemas give the document of a prefix."""
+
 
 class Listing(NamedTuple):
     """A prefix's unreserved keys and their hints at one revision, and why some may be missing."""
@@ -56,3 +63,22 @@ class Listing(NamedTuple):
         }
         hints = {key: version.hint for key, version in versions.items() if version.hint}
         return cls(state.revision, versions, state.warnings, hints)
+
+
+def stored_layer(listing: Listing) -> Layer:
+    """Return the values and hints by full key. Type markers have become hints."""
+    return Layer.of(b"", {key: item.value for key, item in listing.items.items()}, listing.hints)
+
+
+def stored_hints(listing: Listing) -> Mapping[bytes, Hint]:
+    """Return the hints of the listed keys, with their type markers folded in."""
+    return stored_layer(listing).hints
+
+
+def stored_leaves(prefix: bytes, listing: Listing) -> list[Leaf]:
+    """Return the listed keys in the order of their document."""
+    _, values, hints = stored_layer(listing)
+    return [
+        Leaf.of_key(key[len(prefix) :], values[key], hints.get(key, NO_HINT))
+        for key in in_document_order(values, hints)
+    ]

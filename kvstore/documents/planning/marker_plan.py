@@ -5,10 +5,9 @@ No other module creates markers in a store.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
-from kvstore.documents.hints import Hint
 from kvstore.documents.planning.changes import PlannedChange, changes_of
 from kvstore.documents.planning.hint_plan import (
     NOT_PERMITTED,
@@ -19,7 +18,7 @@ from kvstore.documents.planning.hint_plan import (
     unrecorded,
 )
 from kvstore.documents.planning.order_plan import is_in_order
-from kvstore.documents.type_markers import DOTTED, RETYPED_MAX, TypeMarker, marker_of
+from kvstore.documents.type_markers import RETYPED_MAX, marker_of, markers_for
 from kvstore.util.quoting import escape_bytes, some_of
 
 if TYPE_CHECKING:
@@ -28,21 +27,7 @@ if TYPE_CHECKING:
 FORMAT_WITH_MARKERS: Final = 6
 """Below this state format, a rollback to 0.3.0 would turn the marked values into strings."""
 
-_DOCUMENTS: Final = (b"gateway/", b"services/")
-"""Gateways would read the marker of a document's text as another, invalid document."""
 _FINALIZE: Final = "run 'kvstore upgrade finalize', and then 'kvstore apply --force'"
-
-
-def markers_for(hints: Mapping[bytes, Hint], prefix: bytes = b"") -> list[bytes]:
-    """Return the keys of the markers that stand for the hints of the keys under a prefix."""
-    markers = [
-        TypeMarker(key, hint.kind)
-        for key, hint in hints.items()
-        if hint.kind and not (hint.kind == "string" and prefix and key.startswith(_DOCUMENTS))
-    ]
-    if hints and all(hint.dotted for hint in hints.values()):
-        markers.append(TypeMarker(prefix, DOTTED))
-    return [marker.key for marker in markers]
 
 
 def plan_markers(

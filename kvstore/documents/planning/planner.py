@@ -6,21 +6,24 @@ its messages must not assume a command line.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from itertools import accumulate
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kvstore.documents.file_names import printable
 from kvstore.documents.hints import NO_HINT, Hint
-from kvstore.documents.layers import type_warning
+from kvstore.documents.layers import Layer, type_warning
 from kvstore.documents.parsing.key_file import Document
-from kvstore.documents.parsing.nested import DEPTH_MAX
+from kvstore.documents.parsing.leaves import Leaf
+from kvstore.documents.parsing.nested import FormatError
 from kvstore.documents.parsing.syntax import syntax_warnings
 from kvstore.documents.planning.changes import PlannedChange, changes_of, values_by_key
 from kvstore.documents.planning.hint_plan import HintPlanner, KeyHints, PlanOptions
+from kvstore.documents.planning.listing import stored_layer, stored_leaves
 from kvstore.documents.planning.marker_plan import plan_markers
+from kvstore.documents.planning.outcome import check_outcome
+from kvstore.documents.planning.respelling import respelled
 from kvstore.documents.planning.safeguards import SPARSE, beyond_prefix, joins_words, protected_keys
-from kvstore.documents.type_markers import marker_of
 from kvstore.errors import ConfigError
 from kvstore.types import FORMAT_WITH_HINTS, MASK, SYSTEM_PREFIX
 from kvstore.util.quoting import escape_bytes, some_of
@@ -28,6 +31,9 @@ from kvstore.util.quoting import escape_bytes, some_of
 if TYPE_CHECKING:
     from kvstore.documents.planning.listing import KeyPolicies, Listing, StoredValue
     from kvstore.documents.planning.source import SourceKeys
+
+
+_INNER_MASK: Final = re.compile(rb"""["']%b["']""" % re.escape(MASK))
 
 
 class ChangeSet(NamedTuple):
@@ -62,30 +68,38 @@ def plan_changes(
     """Compare a source with the stored keys. Masks and reserved keys are not written or pruned.
 
     Raises:
-        ConfigError: A key is empty, or keys would be pruned because the prefix lacks its slash.
+        ConfigError: A key is empty, keys would be pruned because the prefix lacks its slash, or a
+            file repeats a property or has a mask inside a value.
     """
     prune = options.prune
-    values = {name: value for name, value in source.values.items() if not marker_of(name, value)}
+    replaced: Collection[bytes] = ()
+    if source.has_types and not prune:
+        source, replaced = _in_stored_spelling(source, listing)
+    values = Layer.of(source.prefix, source.values, {}).values
     wanted = values_by_key(Document(source.prefix, values))
     stored, scope_notices = _managed_items(source._replace(values=values), listing, prune=prune)
     notices = [*_source_notices(source), *(f"warning: {each}" for each in listing.warnings)]
-    reserved, masked = _unwritable_keys(source, wanted, policies)
+    reserved, masked = _unwritable_keys(source, wanted, stored, policies)
     notices += [*scope_notices, *_omission_notices(reserved, masked, stored)]
     omitted = frozenset({*reserved, *masked})
     differences = [change for change in changes_of(wanted, stored) if change.key not in omitted]
-    changes = [change for change in differences if prune or change.value is not None]
-    kept_keys = [] if prune else [change for change in differences if change.value is None]
+    changes: list[PlannedChange] = []
+    kept_keys: list[PlannedChange] = []
+    for change in differences:
+        is_kept = change.value is None and not prune and change.key not in replaced
+        (kept_keys if is_kept else changes).append(change)
     written = {change.key: change.value for change in changes if change.value is not None}
 
     present = [key for key in wanted if key not in omitted or key in stored]
     hints = KeyHints.of(source, listing, present, set(masked), types=options.types)
+    if source.has_types:
+        _check_inner_masks(written, stored, hints, policies)
     if options.state_format >= FORMAT_WITH_HINTS:
         changes, warnings = HintPlanner(hints, listing, changes, policies, options).plan()
     else:
         changes, warnings = plan_markers(hints, listing, changes, policies, options)
     warnings += _type_warnings(written, stored, hints)
-    if source.has_types:
-        warnings += _nesting_warnings(wanted, kept_keys, {**hints.stored, **hints.wanted})
+    warnings += check_outcome(source.prefix, listing, changes, policies, is_file=source.has_types)
     files = {key: value for key, value in written.items() if _may_be_file(value, hints.wanted[key])}
     notices += [f"warning: {each}" for each in (*syntax_warnings(files), *warnings)]
     return ChangeSet(
@@ -97,6 +111,26 @@ def plan_changes(
         wanted=frozenset(wanted.keys() - omitted),
         omitted=omitted,
     )
+
+
+def _in_stored_spelling(source: SourceKeys, listing: Listing) -> tuple[SourceKeys, set[bytes]]:
+    """Return a file with the stored names of its properties, and the keys that it replaces."""
+    prefix, (_, values, hints) = source.prefix, Layer.of(b"", source.values, source.hints)
+    written = [Leaf.of_key(name, value, hints.get(name, NO_HINT)) for name, value in values.items()]
+    written.sort(key=lambda leaf: leaf.hint.position)
+    try:
+        leaves, removed, warnings = respelled(
+            stored_leaves(prefix, listing), written, is_patch=False
+        )
+    except FormatError as error:
+        raise ConfigError(str(error)) from None
+    if leaves != written:
+        source = source._replace(
+            values={leaf.name: leaf.value for leaf in leaves},
+            hints={leaf.name: leaf.hint.encode() for leaf in leaves},
+            warnings=[*source.warnings, *warnings],
+        )
+    return source, {prefix + leaf.name for leaf in removed}
 
 
 def _may_be_file(value: bytes, hint: Hint) -> bool:
@@ -120,20 +154,6 @@ def _type_warnings(
         yield f"{some_of(keys)}: {problem}"
 
 
-def _nesting_warnings(
-    wanted: Mapping[bytes, bytes], kept: Sequence[PlannedChange], hints: Mapping[bytes, Hint]
-) -> Iterator[str]:
-    """Warn if a kept key is above or below one of the file's plain values, or the reverse."""
-    values = {change.key: change.before.value for change in kept if change.before} | dict(wanted)
-    for key in values if kept else ():
-        folders = hints.get(key, NO_HINT).names(key)[:-1]
-        for parent in accumulate(folders[:DEPTH_MAX], lambda a, b: a + b"/" + b):
-            is_plain = not values.get(parent, b"{").startswith(b"{")
-            if is_plain and (key in wanted) != (parent in wanted):
-                names = f"{escape_bytes(key)} is below the value {escape_bytes(parent)}"
-                yield f"{names}, so /v1/config fails: delete or prune the old key"
-
-
 def _managed_items(
     source: SourceKeys, listing: Listing, *, prune: bool
 ) -> tuple[dict[bytes, StoredValue], list[str]]:
@@ -145,7 +165,7 @@ def _managed_items(
         ConfigError: Pruning is unsafe, because the prefix is inferred or lacks its slash.
     """
     prefix = source.prefix
-    stored = {key: item for key, item in listing.items.items() if not marker_of(key, item.value)}
+    stored = {key: listing.items[key] for key in stored_layer(listing).values}
     if source.is_prefix_inferred:
         if prune:
             raise ConfigError(
@@ -170,16 +190,34 @@ def _managed_items(
 
 
 def _unwritable_keys(
-    source: SourceKeys, wanted: Mapping[bytes, bytes], policies: KeyPolicies
+    source: SourceKeys,
+    wanted: Mapping[bytes, bytes],
+    stored: Mapping[bytes, StoredValue],
+    policies: KeyPolicies,
 ) -> tuple[list[bytes], list[bytes]]:
     """Return the source's reserved keys, and those whose value is only a mask."""
     reserved = [key for key in wanted if key.startswith(SYSTEM_PREFIX)]
-    masked = [
-        key
-        for key, value in wanted.items()
-        if value == MASK and (source.has_masks or policies.is_secret(key))
-    ]
+    masked = []
+    for key in (key for key, value in wanted.items() if value == MASK):
+        is_new = key not in stored or stored[key].value != MASK
+        if source.has_masks or policies.is_secret(key) or (source.has_types and is_new):
+            masked.append(key)
     return reserved, masked
+
+
+def _check_inner_masks(
+    written: Mapping[bytes, bytes],
+    stored: Mapping[bytes, StoredValue],
+    hints: KeyHints,
+    policies: KeyPolicies,
+) -> None:
+    """Reject a new mask inside a list or an object, which may have come from any prefix."""
+    for key, value in written.items():
+        is_text = hints.wanted[key].kind == "string" and not policies.has_secrets
+        old = stored[key].value if key in stored else b""
+        if not is_text and len(_INNER_MASK.findall(value)) > len(_INNER_MASK.findall(old)):
+            problem = f"{escape_bytes(key)} is one value, so a mask cannot stand for a part of it"
+            raise ConfigError(f"{problem}; send the real value")
 
 
 def _source_notices(source: SourceKeys) -> Iterator[str]:

@@ -12,8 +12,8 @@ import msgspec
 from kvstore.documents.hints import Hint
 from kvstore.documents.parsing.key_file import Document, write_document
 from kvstore.documents.planning import safeguards
-from kvstore.documents.planning.marker_plan import markers_for
 from kvstore.documents.planning.safeguards import SkippedFile
+from kvstore.documents.type_markers import markers_for
 from kvstore.tools.gitops import tree
 from kvstore.tools.gitops.layout import paths_of
 

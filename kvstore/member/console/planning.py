@@ -12,8 +12,8 @@ import msgspec
 
 from kvstore import types as t
 from kvstore.documents.planning.changes import PlannedChange
-from kvstore.documents.planning.hint_plan import FirstHints, PlanOptions, stored_hints
-from kvstore.documents.planning.listing import Listing
+from kvstore.documents.planning.hint_plan import FirstHints, PlanOptions
+from kvstore.documents.planning.listing import Listing, stored_hints
 from kvstore.documents.planning.planner import plan_changes
 from kvstore.documents.planning.safeguards import SkippedFile
 from kvstore.documents.planning.source import SourceKeys

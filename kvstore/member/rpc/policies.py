@@ -13,6 +13,7 @@ from kvstore.member.node.sliced_task import run_sliced
 from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.context import CallContext, Reply
 from kvstore.member.rpc.policy_proposer import PolicyProposer
+from kvstore.member.rpc.put_check import PutCheck
 from kvstore.member.rpc.rollout_records import overlaps
 from kvstore.member.rpc.spanning_rules import (
     SpanningCheck,
@@ -56,6 +57,7 @@ class PolicyHandlers:
         self._backend = backend
         self._checker = checker
         self.types = TypeCheck(backend, checker, tasks)
+        self._puts = PutCheck(backend, checker)
         self._tasks = tasks
         self._proposer = PolicyProposer(backend)
         self._scans = 0
@@ -156,6 +158,11 @@ class PolicyHandlers:
         access, client = self._access(identity), (identity.user, caller.address)
         if request.types_only:
             warnings = await self.types.warnings(request.puts, caller)
+            warnings += await self._puts.warnings(
+                request.puts,
+                caller.address,
+                lambda key: access is None or access.read.covers_key(key),
+            )
             return t.PolicyValidateResponse(header, warnings=warnings)
         store = self._backend.machine.store
         hints = {each.key: each.hint[:HINT_LENGTH_MAX] for each in request.hints}

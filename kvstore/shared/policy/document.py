@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
-from kvstore.documents.layers import EXTENSIONS, Layer, merge_layers
+from kvstore.documents.building import DocumentShape, assemble
+from kvstore.documents.layers import Layer
 from kvstore.documents.output import encode_document
 from kvstore.documents.schema_shape import Shape
-from kvstore.documents.spelling import with_one_spelling, without_respelled
 from kvstore.shared.policy.time_limit import TimeLimit
 from kvstore.types import Policy, Violation
 
@@ -21,7 +21,6 @@ DOCUMENT_SECONDS: Final = 10.0
 """The CPU time limit for merging, validating and encoding one document."""
 TOO_SLOW: Final = f"building it took more than {DOCUMENT_SECONDS:g} s; use longer prefixes"
 
-_FLAT_FORMATS: Final = ("properties", "env", "dotenv")
 _UNKNOWN_KEY_RULES: Final = ("additionalProperties", "unevaluatedProperties")
 _MISSING: Final = object()
 
@@ -73,36 +72,39 @@ def build_document(
         ValueError: A value cannot be parsed, or the format cannot represent the result.
         TimeLimitExceeded: The time is up.
     """
-    for prefix, values, _ in layers:
-        for key in values:
-            limit.tick()
-            if key.decode(errors="ignore").encode() != key:
-                name = (prefix + key).decode(errors="backslashreplace")
-                raise ValueError(f"{name!r}: the key is not UTF-8 text")
     mounts = [
         mount for each in layers for mount in _mounts(each.prefix, policies, validator_of, limit)
     ]
-    shapes = [(each.path, validator_of(each.policy).shape_at(each.prefix)) for each in mounts]
-    shape = _DocumentShape([], shapes[::-1])
-    shape.types = frozenset({"object"})
-    is_flat = format_name in _FLAT_FORMATS
-    spelled = with_one_spelling(layers, is_flat=is_flat, tick=limit.tick)
-    objects: list[Any] = []
-    document = merge_layers(spelled, shape, limit.tick, is_flat=is_flat, on_layer=objects.append)
-    if not isinstance(document, dict):
-        raise ValueError("the key that equals a prefix must hold a JSON or YAML object")  # noqa: TRY004
-    violations = []
-    for policy, prefix, path, nested in mounts:
-        if (part := _part(document, path)) is not _MISSING:
-            validator = validator_of(replace(policy, secret=True) if has_secrets else policy)
-            present = [name for name, at in nested.items() if _part(document, at) is not _MISSING]
-            violations += validator.check_document(prefix, part, present, limit)
-    # Other programs may share a layer. The view reports unknown keys in the policy's own layer.
-    if violations := [each for each in violations if each.rule not in _UNKNOWN_KEY_RULES]:
-        raise InvalidDocument(violations)
-    if format_name == "properties" and len(layers) > 1:
-        document = without_respelled(document, objects, limit.tick)
+
+    def validate(document: dict[str, Any]) -> None:
+        violations = []
+        for policy, prefix, path, nested in mounts:
+            if (part := _part(document, path)) is not _MISSING:
+                validator = validator_of(replace(policy, secret=True) if has_secrets else policy)
+                present = [key for key, at in nested.items() if _part(document, at) is not _MISSING]
+                violations += validator.check_document(prefix, part, present, limit)
+        # Other programs may share a layer. The view reports unknown keys in the policy's own layer.
+        if violations := [each for each in violations if each.rule not in _UNKNOWN_KEY_RULES]:
+            raise InvalidDocument(violations)
+
+    document = assemble(layers, _shape(mounts, validator_of), format_name, limit.tick, validate)
     return encode_document(document, format_name, limit.tick)
+
+
+def document_shape(
+    prefix: bytes,
+    policies: Sequence[Policy],
+    validator_of: Callable[[Policy], PolicyValidator],
+    limit: TimeLimit,
+) -> Shape:
+    """Return the types that some policies' schemas give the document of one prefix."""
+    return _shape(_mounts(prefix, policies, validator_of, limit), validator_of)
+
+
+def _shape(mounts: Iterable[_Mount], validator_of: Callable[[Policy], PolicyValidator]) -> Shape:
+    return DocumentShape.of(
+        (each.path, validator_of(each.policy).shape_at(each.prefix)) for each in mounts
+    )
 
 
 def _mounts(
@@ -137,48 +139,3 @@ def _part(document: Any, path: Sequence[str]) -> Any:
     for name in path:
         document = document.get(name, _MISSING) if isinstance(document, dict) else _MISSING
     return document
-
-
-class _DocumentShape(Shape):
-    """A position under any number of schemas, of which the first that names a type decides.
-
-    A value that no schema describes is a string, unless its name has a document's extension.
-
-    Args:
-        shapes: The shapes of this position in the schemas that begin above it.
-        mounts: The schemas that begin here or below, with their relative paths.
-        name: The last name in the position's path.
-        is_free: Whether a schema declares that a position above holds arbitrary values.
-    """
-
-    def __init__(
-        self,
-        shapes: list[Shape],
-        mounts: list[tuple[list[str], Shape]],
-        name: str = "",
-        *,
-        is_free: bool = False,
-    ) -> None:
-        super().__init__(())
-        shapes = [each for each in shapes if each.is_described]
-        self._is_free = all(each.is_free_form for each in shapes) if shapes else is_free
-        self._shapes = [shape for path, shape in mounts if not path] + shapes
-        self._mounts = [(path, shape) for path, shape in mounts if path]
-        self.types = next((each.types for each in self._shapes if each.types), None)
-        self.names_type = self.types is not None
-        if self.types is None and name.lower().endswith(EXTENSIONS):
-            self.types = frozenset({"object", "array"})
-        elif self.types is None and not is_free and not shapes:
-            self.types = frozenset({"string"})
-        self._shapes += [each.conditional() for each in self._shapes]
-
-    def child(self, name: str) -> Shape:
-        """Return the shape of a property."""
-        mounts = [(path[1:], shape) for path, shape in self._mounts if path[0] == name]
-        shapes = [each.child(name) for each in self._shapes]
-        return _DocumentShape(shapes, mounts, name, is_free=self._is_free)
-
-    def split(self, parts: Sequence[str], *, is_nested: bool = False) -> list[str] | None:
-        """Group the parts of a dotted name as the first schema that knows it does."""
-        groupings = (each.split(parts, is_nested=is_nested) for each in self._shapes)
-        return next(filter(None, groupings), None)

@@ -3,13 +3,16 @@
 import json
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from functools import reduce
+from itertools import chain
 from typing import Any, Final, TypeAlias
 
 from jsonschema import ValidationError
 
 from kvstore.documents.hints import NO_HINT, Hint
-from kvstore.documents.layers import NOT_AN_OBJECT, UNCHECKED, Tree, merged
+from kvstore.documents.layers import NOT_AN_OBJECT, Tree, typed_value
+from kvstore.documents.merging import UNCHECKED, merged
 from kvstore.documents.schema_shape import Shape, type_name
 from kvstore.documents.type_markers import marker_of
 from kvstore.documents.values import (
@@ -77,7 +80,7 @@ class PolicyValidator:
         if marker_of(key, data):
             return []
         violations = self._format_violations(key, data, limit)
-        return violations or self._read(key, data, limit, hint)[1]
+        return violations or self._read(key, data, limit, hint, is_strict=True)[1]
 
     def read_value(self, key: bytes, data: bytes, limit: TimeLimit, hint: str = "") -> Any:
         """Parse a value for ``check_prefix``. An invalid one only counts as present."""
@@ -190,9 +193,13 @@ class PolicyValidator:
         return [Violation(key, "", self.policy.format, printable(problem, 500))]
 
     def _read(
-        self, key: bytes, data: bytes, limit: TimeLimit, hint: str
+        self, key: bytes, data: bytes, limit: TimeLimit, hint: str, *, is_strict: bool = False
     ) -> tuple[Any, list[Violation]]:
-        """Return the first valid reading of a value, or the violations of the likeliest one."""
+        """Return the first valid reading of a value, or the violations of the likeliest one.
+
+        If ``is_strict``, a file's null, list or mapping is read only as that. Readers are not
+        strict, because earlier versions accepted those values as strings.
+        """
         if marker_of(key, data):
             return UNCHECKED, []
         path = self._path(key, hint)
@@ -211,7 +218,14 @@ class PolicyValidator:
                 return UNCHECKED, []
             return None, [Violation(key, "", "encoding", "the value is not UTF-8 text")]
         failures: list[list[Violation]] = []
-        for value in _readings(text, types, limit):
+        readings, kind = _readings(text, types, limit), Hint.decode(hint).kind
+        if kind == "string" and not text:
+            readings = chain([""], readings)
+        elif is_strict and kind in ("null", "json"):
+            # A put inherits the hint, which its text need not fit.
+            with suppress(ValueError):
+                readings = iter([typed_value(text, kind, limit.tick)])
+        for value in readings:
             if isinstance(value, ParseError):
                 failures.append([Violation(key, "", "syntax", str(value))])
                 continue

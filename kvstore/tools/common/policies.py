@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os.path
 from collections.abc import Iterable, Iterator, Sequence
+from functools import cache, partial
 from typing import TYPE_CHECKING
 
 from kvstore.client import Client
@@ -20,6 +21,7 @@ from kvstore.util.quoting import escape_bytes
 
 if TYPE_CHECKING:
     from kvstore.client.lowlevel import Transport
+    from kvstore.documents.schema_shape import Shape
 
 
 class Policies:
@@ -69,6 +71,29 @@ class Policies:
         lengths = () if key.startswith(SYSTEM_PREFIX) else reversed(self._lengths)
         enclosing = (self._by_prefix.get(key[:length]) for length in lengths)
         return strictest_rollout_policy(filter(None, enclosing))
+
+    def shape_of(self, prefix: bytes) -> Shape:
+        """Return the types that the schemas give the document of a prefix.
+
+        Raises:
+            KvError: The schemas take too long to compile.
+        """
+        # Imported lazily for startup time. jsonschema is especially slow to load.
+        from kvstore.documents.building import DocumentShape
+
+        if not any(policy.schema for policy in self):
+            return DocumentShape.of()
+        from kvstore.shared.policy.document import DOCUMENT_SECONDS, document_shape
+        from kvstore.shared.policy.time_limit import TimeLimit, TimeLimitExceeded
+        from kvstore.shared.policy.validator import PolicyValidator
+
+        limit = TimeLimit(DOCUMENT_SECONDS)
+        validator_of = cache(partial(PolicyValidator, limit=limit))
+        try:
+            return document_shape(prefix, list(self), validator_of, limit)
+        except TimeLimitExceeded:
+            problem = f"the schemas under {escape_bytes(prefix)} take too long to compile"
+            raise ErrorKind.INVALID_POLICY.detailed(f"{problem}; use a longer prefix") from None
 
     def check_message(self, keys: Iterable[bytes], message: str) -> None:
         """Raise the error that the server would return for writing keys without a message."""

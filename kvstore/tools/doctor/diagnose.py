@@ -13,6 +13,7 @@ from kvstore.client.models import range_of
 from kvstore.client.recipes.registry import SERVICES
 from kvstore.errors import KvError
 from kvstore.tools.doctor.cluster_checks import CHECKED, SEVERITIES, problems, state_formats
+from kvstore.tools.doctor.document_checks import check_documents
 from kvstore.tools.doctor.marker_checks import check_markers
 from kvstore.tools.doctor.merge import group_by_cluster, merge_reports
 from kvstore.tools.doctor.models import ClientView, EndpointStatus, MemberHealth, Problem
@@ -77,6 +78,7 @@ def diagnose(client: Client, *, cluster: bool, cert_file: str = "") -> Diagnosis
         with client.clone(urls) as connected:
             state_format, _ = state_formats(health.members)
             warnings += tuple(check_markers(Store(connected.transport), state_format))
+            warnings += tuple(check_documents(connected))
     return Diagnosis(tuple(findings), warnings, health.members, endpoints, status is not None)
 
 

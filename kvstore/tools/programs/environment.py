@@ -13,8 +13,10 @@ from msgspec.structs import replace
 from kvstore.client.models import quote_key
 from kvstore.client.recipes.config_feed import ConfigView
 from kvstore.documents.hints import NO_HINT
+from kvstore.documents.keys import is_folder_marker
 from kvstore.documents.layers import Layer, typed_value, with_inherited_hints
 from kvstore.documents.output import variable_values
+from kvstore.documents.properties import variable_property
 from kvstore.documents.spelling import with_one_spelling
 from kvstore.documents.values import parse_document, parse_json, without_newline
 from kvstore.documents.variable_names import is_protected, is_variable_name, variable_name
@@ -33,7 +35,13 @@ def flat_keys(view: ConfigView) -> dict[bytes, bytes]:
         {key: _text(value, hints.get(key, NO_HINT).kind) for key, value in values.items()}
         for _, values, hints in with_inherited_hints(with_one_spelling(layers, is_flat=True))
     ]
-    return merged_keys(replace(view, layers=tuple(converted)))
+    overridden: set[str] = set()
+    layers_left = []
+    for values in reversed(converted):
+        names = {key: variable_property(key.decode(errors="replace")) for key in values}
+        layers_left.append({key: values[key] for key in values if names[key] not in overridden})
+        overridden.update(names[key] for key in values if not is_folder_marker(key, values[key]))
+    return merged_keys(replace(view, layers=tuple(reversed(layers_left))))
 
 
 def _expanded(layer: Layer) -> Layer:

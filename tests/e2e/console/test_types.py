@@ -8,6 +8,7 @@ from playwright.sync_api import Page, expect
 from kvstore.client import Store, op
 from tests.e2e.console.conftest import document, go
 from tests.e2e.console.test_bulk import choose_file, confirm_action, export_as, values
+from tests.e2e.console.test_keys import open_level, row
 from tests.e2e.console.test_rollouts import button, save
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
@@ -72,3 +73,19 @@ def test_rename_and_restore_turn_markers_into_hints(page: Page, db: Store) -> No
     run(page, "Restore 1 key")
     for prefix in ("bulk/", "copy/"):
         assert (values(db, prefix), document(page, prefix)) == ({b"port": b"80"}, '{"port": 80}')
+
+
+def test_new_key_that_makes_a_document_unreadable_warns(page: Page, db: Store) -> None:
+    import_file(page, "bulk/", "shop.json", SHOP.encode(), "Import 3 keys")
+    open_level(page, "bulk/")
+    row(page, "bulk/port").wait_for()
+    page.keyboard.press("n")
+    page.keyboard.type("hosts[0]")
+    page.keyboard.press("Enter")
+    page.locator("textarea").fill("b")
+    page.keyboard.press("Control+Enter")
+    dialog = page.get_by_role("dialog")
+    expect(dialog).to_contain_text("cannot serve the document in properties")
+    button(dialog, "Save").click()
+    expect(page.get_by_text("Saved as revision")).to_be_visible()
+    assert values(db, "bulk/hosts[") == {b"0]": b"b"}

@@ -23,8 +23,7 @@ from kvstore.client.settings.model import Model
 from kvstore.documents.hints import Hint
 from kvstore.documents.parsing.reader import read_file
 from kvstore.documents.parsing.syntax import syntax_warnings
-from kvstore.documents.planning.marker_plan import markers_for
-from kvstore.documents.type_markers import RETYPED_MAX
+from kvstore.documents.type_markers import RETYPED_MAX, markers_for
 from kvstore.errors import ConfigError, KvError
 from kvstore.testing import MemoryServer
 from kvstore.tools.gitops.past import read_listing

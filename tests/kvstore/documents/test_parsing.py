@@ -231,7 +231,7 @@ REJECTED = [
     ("a.json", '{"a": [,]}', "expecting value"),
     ("a.json", '{"a": 1,,}', "expecting property name"),
     ("a.json", '{"a": {"b": ":"},\n"c": [{"d": 1}],\n"c": 1}', "line 3: duplicate key c, .* 2"),
-    ("a.ini", "[a]\nb=1\n[a]\nb=2", "line 4: duplicate key a/b, first defined on line 2"),
+    ("a.ini", "a=1\n[a]\nb=2", "line 2: duplicate key a, first defined on line 1"),
     ("a.ini", "[a]\n[b:c\n", r"line 2: expected \[section\]"),
     ("a.ini", "!include other.ini", r"line 1: expected \[section\]"),
     ("a.json", '{"a": 1}\n{"a": 2}', "line 2: .*more text follows"),

@@ -37,6 +37,21 @@ def test_error_lists_the_profiles(profile):
         keys_in("a.yml", APPLICATION, profile=profile)
 
 
+@pytest.mark.parametrize(
+    ("shared", "later", "expected"),
+    [
+        ("db: {url: a}", "db:\n#  url: old", {"db/url": "a"}),
+        ("db:", "db: {url: a}", {"db/url": "a"}),
+        ("db: {url: a}", "db: {url: }", {"db/url": ""}),
+        ("log: {shop: a}", "log: {shop: {sql: b}}", {"log/shop": "a", "log/shop.sql": "b"}),
+        ("log: {shop: {sql: b}}", "log: {shop: a}", {"log/shop": "a", "log/shop.sql": "b"}),
+    ],
+)
+def test_profile_overrides_only_the_properties_that_it_sets(shared, later, expected):
+    text = f"{shared}\n---\nspring.profiles: prod\n{later}"
+    assert keys_in("a.yml", text, profile="prod") == expected
+
+
 def test_list_in_properties_is_replaced_whole():
     text = "a[0]=x\na[1]=y\nb=1\n#---\nspring.config.activate.on-profile=prod\na[0]=z\n"
     assert keys_in("a.properties", text, profile="prod") == {"a[0]": "z", "b": "1"}

@@ -6,9 +6,12 @@ from typing import Annotated, Any, Final
 
 import msgspec
 from msgspec import UNSET
+from msgspec.structs import replace
 
 from kvstore import types as t
+from kvstore.documents.parsing.flattened import assigns_any, first_value, is_flattened
 from kvstore.member.api.await_reply import response_to
+from kvstore.member.api.rest import uploads
 from kvstore.member.api.rest.fields import Base64, Maybe, text_field
 from kvstore.member.api.rest.preconditions import opaque_tags
 from kvstore.member.api.rest.query import Bytes, Flag, Query, Seconds, Syntax
@@ -24,10 +27,17 @@ from kvstore.member.api.rest.route import (
 )
 from kvstore.member.api.rest.serialize import joined, json_as_of, opening
 from kvstore.member.rpc.context import CallContext
+from kvstore.member.rpc.documents.errors import InvalidBodyError
 from kvstore.types import calls
 
 _PUT, _PATCH = calls.CONFIG_APPLY.rest
-_FORMAT_OF: Final = {f"application/{name}": name for name in ("json", "yaml", "toml")}
+_ALIASES: Final = {"dotenv": "env", "yml": "yaml"}
+_FORMAT_OF: Final = {
+    "application/json": "json",
+    "application/toml": "toml",
+    # RFC 9512 §2.1 lists the deprecated names.
+    **dict.fromkeys(("application/yaml", "application/x-yaml", "text/yaml", "text/x-yaml"), "yaml"),
+}
 _ROLLOUT_PARAMETERS: Final = ("bake", "timeout", "id", "no_health", "ignore", "require_traffic")
 
 
@@ -53,7 +63,7 @@ class _PatchQuery(Query, frozen=True):
 class _PutQuery(_PatchQuery, frozen=True):
     format: Annotated[
         str,
-        Syntax(_text, {"type": "string", "enum": [*t.FILE_FORMATS, "dotenv"]}),
+        Syntax(_text, {"type": "string", "enum": [*t.FILE_FORMATS, *_ALIASES]}),
         "the body's format; by default, that of its Content-Type",
     ] = ""
     profile: Annotated[_Text, "the Spring profile to read from a file with several documents"] = ""
@@ -99,12 +109,16 @@ class RestDocumentWrites(Handlers):
         self, request: RestRequest, query: _PutQuery, caller: CallContext
     ) -> Response:
         """Replace the keys under a prefix with those of a configuration file, in one revision."""
-        media_type = (request.header("Content-Type") or "").partition(";")[0].strip().lower()
-        file_format = query.format or _FORMAT_OF.get(media_type, "")
-        write = _write_of(request, query, "env" if file_format == "dotenv" else file_format)
+        file_format = query.format or _format_of(uploads.media_type_of(request))
+        write = _write_of(request, query, _ALIASES.get(file_format, file_format))
         write.profile, write.keep, write.stored = query.profile, not query.prune, query.stored
         write.whole = query.whole
-        return await self._apply(write, caller)
+        if write.format != "json" and uploads.may_have_lost_lines(request):
+            result = await self._apply_line(write, caller)
+        else:
+            result = await response_to(self._service.config_apply, write, caller)
+        result.warnings += uploads.file_name_warnings(request)
+        return _response(write, result)
 
     @route(
         _PATCH,
@@ -118,25 +132,60 @@ class RestDocumentWrites(Handlers):
         """Change part of a prefix's document with a JSON Merge Patch, in one revision."""
         write = _write_of(request, query, "json")
         write.patch = True
-        return await self._apply(write, caller)
+        return _response(write, await response_to(self._service.config_apply, write, caller))
 
-    async def _apply(self, write: t.ConfigApplyRequest, caller: CallContext) -> Response:
-        result = await response_to(self._service.config_apply, write, caller)
-        head = AppliedDocument(
-            revision=result.revision,
-            dry_run=write.dry_run,
-            etag=f'"{result.etag}"',
-            rollout=result.rollout or UNSET,
-            warnings=result.warnings,
-            changes=[],
-        )
-        changes = joined(map(_encoded, result.changes))
-        return json_as_of(result.revision, chain([opening(head)], changes, [b"]}\n"]))
+    async def _apply_line(
+        self, write: t.ConfigApplyRequest, caller: CallContext
+    ) -> t.ConfigApplyResponse:
+        """Write a body that may be a file without its line breaks."""
+        line = write.document
+        if is_flattened(line, write.format):
+            raise uploads.flattened_error()
+        try:
+            if not write.keep and (value := first_value(line, write.format)):
+                preview = replace(write, dry_run=True)
+                planned = await response_to(self._service.config_apply, preview, caller)
+                if assigns_any(value, _deleted_keys(planned)):
+                    raise uploads.flattened_error()
+            result: t.ConfigApplyResponse
+            result = await response_to(self._service.config_apply, write, caller)
+        except InvalidBodyError as error:
+            error.message += f". The body has no line break: {uploads.LOST_LINES}"
+            raise
+        if _deleted_keys(result):
+            result.warnings.append(
+                f"the body has no line break, and deletes keys: {uploads.LOST_LINES}"
+            )
+        return result
+
+
+def _format_of(media_type: str) -> str:
+    """Return the format of a media type, which may have a suffix such as ``+yaml``, or ""."""
+    _, plus, suffix = media_type.rpartition("+")
+    return _FORMAT_OF.get(f"application/{suffix}" if plus else media_type, "")
+
+
+def _deleted_keys(result: t.ConfigApplyResponse) -> list[bytes]:
+    return [change.key for change in result.changes if change.change == "deleted"]
+
+
+def _response(write: t.ConfigApplyRequest, result: t.ConfigApplyResponse) -> Response:
+    head = AppliedDocument(
+        revision=result.revision,
+        dry_run=write.dry_run,
+        etag=f'"{result.etag}"',
+        rollout=result.rollout or UNSET,
+        warnings=result.warnings,
+        changes=[],
+    )
+    changes = joined(map(_encoded, result.changes))
+    return json_as_of(result.revision, chain([opening(head)], changes, [b"]}\n"]))
 
 
 def _write_of(request: RestRequest, query: _PatchQuery, file_format: str) -> t.ConfigApplyRequest:
     if not query.prefix:
         raise bad_request("parameter 'prefix' is missing or empty; use one such as config/shop/")
+    uploads.check_whole_body(request)
     return t.ConfigApplyRequest(
         query.prefix,
         request.body,

@@ -44,7 +44,7 @@ _PROBLEM_BYTES: Final = 64 * 1024
 
 
 def _format(value: bytes, what: str) -> str:
-    name = value.decode(errors="replace")
+    name = "yaml" if value == b"yml" else value.decode(errors="replace")
     if name in _MEDIA_TYPES:
         return name
     message = f"{what} must be one of {', '.join(_MEDIA_TYPES)}"
@@ -54,7 +54,7 @@ def _format(value: bytes, what: str) -> str:
     raise bad_request(message)
 
 
-FORMAT: Final = Syntax(_format, {"type": "string", "enum": list(_MEDIA_TYPES)})
+FORMAT: Final = Syntax(_format, {"type": "string", "enum": [*_MEDIA_TYPES, "yml"]})
 
 
 def document_reporter(prefixes: list[bytes], instance: str, session: str) -> t.Reporter:

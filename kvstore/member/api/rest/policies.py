@@ -11,6 +11,7 @@ from kvstore.member.api.await_reply import response_to
 from kvstore.member.api.response import HttpResponse
 from kvstore.member.api.rest.errors import CORS, RestViolation, rest_violations
 from kvstore.member.api.rest.fields import Base64, Count, Maybe, plain, text_field
+from kvstore.member.api.rest.preconditions import reject_conditions
 from kvstore.member.api.rest.query import Bytes, Flag, Query, Serializable
 from kvstore.member.api.rest.request import RestRequest, decode_body, decode_key
 from kvstore.member.api.rest.route import REVISION, Handlers, Response, Returns, route
@@ -172,6 +173,7 @@ class RestPolicies(Handlers):
     async def _change(
         self, action: t.PolicyAction, request: RestRequest, query: _SetQuery, caller: CallContext
     ) -> HttpResponse:
+        reject_conditions(request, "a policy change")
         body = msgspec.structs.asdict(decode_body(request.body, PolicyRules))
         given = {name: body[name] for name in t.POLICY_RULES if body[name] is not UNSET}
         if schema := bytes(given.pop("schema")).decode():
@@ -199,6 +201,7 @@ class RestPolicies(Handlers):
         self, request: RestRequest, query: _DeleteQuery, caller: CallContext
     ) -> Response:
         """Delete the policy of a prefix."""
+        reject_conditions(request, "a policy change")
         change = t.PolicyChangeRequest(
             action=t.PolicyAction.DELETE,
             policy=t.Policy(prefix=decode_key(request.path)),

@@ -85,6 +85,13 @@ def conditions_of(request: RestRequest) -> tuple[Tags | None, Tags | None]:
     return if_match, parse_tags(request.header("If-None-Match"), "If-None-Match")
 
 
+def reject_conditions(request: RestRequest, subject: str) -> None:
+    """Raise a ``KvError`` if a write that cannot be conditional has a condition."""
+    for header in ("If-Match", "If-None-Match"):
+        if header in request.headers:
+            raise bad_request(f"{subject} cannot be conditional; remove the {header} header")
+
+
 def precondition_error(revision: int, now: str, head: bytes = b"") -> HttpResponse:
     """Build the 412 response to a failed precondition.
 

@@ -10,6 +10,7 @@ from kvstore import types as t
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.member.api.await_reply import response_to
 from kvstore.member.api.rest.fields import Base64, Maybe, Timestamp, text_field
+from kvstore.member.api.rest.preconditions import reject_conditions
 from kvstore.member.api.rest.query import Bytes, Flag, Number, Query, Seconds, Serializable, UnixMs
 from kvstore.member.api.rest.request import RestRequest, bad_request, decode_key
 from kvstore.member.api.rest.revisions import Change, change_of
@@ -148,6 +149,7 @@ class RestPrefixHistory(Handlers):
         self, request: RestRequest, query: _RevertQuery, caller: CallContext
     ) -> Response:
         """Restore the keys that a prefix had at a revision or time, directly or as a rollout."""
+        reject_conditions(request, "a revert")
         if not (query.revision or query.time):
             raise bad_request("parameter 'revision' or 'time' is missing")
         for name in ("bake", "no_health", "ignore", "require_traffic"):

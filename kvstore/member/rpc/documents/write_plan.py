@@ -3,25 +3,26 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Callable, Sequence
+import shlex
+from collections.abc import Callable, Iterator, Sequence
 from typing import Final, NamedTuple
 
 from kvstore import types as t
 from kvstore.client import prefix_end
 from kvstore.documents.editing.body import Body, source_of
-from kvstore.documents.editing.request import requested_leaves
+from kvstore.documents.editing.request import requested_document
 from kvstore.documents.editing.stored import document_keys
 from kvstore.documents.hints import Hint
 from kvstore.documents.parsing.nested import FormatError
 from kvstore.documents.parsing.round_trip import EMPTY_NAME
 from kvstore.documents.planning.changes import PlannedChange, batch_of
 from kvstore.documents.planning.hint_plan import FirstHints, PlanOptions
-from kvstore.documents.planning.listing import Listing
+from kvstore.documents.planning.listing import Listing, stored_layer
 from kvstore.documents.planning.planner import ChangeSet, plan_changes
 from kvstore.tools.common.plan import Plan
 from kvstore.tools.common.policies import Policies
 from kvstore.tools.common.rollouts import PrefixActivity, abort_warning
-from kvstore.util.quoting import escape_bytes
+from kvstore.util.quoting import counted, escape_bytes
 
 STATE_TAG_START: Final = "s-"
 """Distinguishes the tag of stored keys from the hash of a merged document."""
@@ -60,7 +61,7 @@ def plan_write(
     prefix, prune = request.prefix, not request.keep
     is_edit = request.patch or request.stored or request.whole
     managed = document_keys(prefix, listing) if is_edit else listing
-    leaves = requested_leaves(request, body, managed, policies)
+    leaves, notes = requested_document(request, body, managed, policies)
     if not leaves and (managed.items or not request.patch):
         raise FormatError(
             "the document would have no values; to delete all of its keys, use "
@@ -68,7 +69,7 @@ def plan_write(
         )
     first_hints = FirstHints.NEVER if request.patch else FirstHints.IF_DIFFERENT
     options = PlanOptions(prune, first_hints, is_forbidden=is_forbidden)
-    result = plan_changes(source_of(prefix, leaves, body.warnings), managed, policies, options)
+    result = plan_changes(source_of(prefix, leaves, notes), managed, policies, options)
     if request.patch:
         # A name in the patch may belong to another key, which then has its line.
         named = [*body.leaves, *(leaf for leaf in leaves if leaf.line)]
@@ -82,6 +83,8 @@ def plan_write(
         # The stored text shows a whole file under the empty name.
         untrue.append(EMPTY_NAME)
     warnings = [notice.removeprefix("warning: ") for notice in plan.notices]
+    if not request.patch:
+        warnings += _deletion_warnings(prefix, body, managed, plan.value_changes)
     response = t.ConfigApplyResponse(
         revision=listing.revision,
         etag=state_tag(listing),
@@ -99,6 +102,22 @@ def state_tag(listing: Listing, written: Sequence[PlannedChange] = (), revision:
     revisions |= {change.key: 0 if change.value is None else revision for change in written}
     versions = [b"%d %d %b" % (at, len(key), key) for key, at in sorted(revisions.items()) if at]
     return STATE_TAG_START + hashlib.blake2b(b"".join(versions), digest_size=16).hexdigest()
+
+
+def _deletion_warnings(
+    prefix: bytes, body: Body, listing: Listing, changes: Sequence[PlannedChange]
+) -> Iterator[str]:
+    """Warn if most keys are deleted, as when a file is sent to the wrong prefix."""
+    # A file that is stored whole replaces the keys of its own values.
+    kept = {prefix + leaf.name for leaf in body.leaves}
+    deleted = sum(change.value is None and change.key not in kept for change in changes)
+    if deleted and 2 * deleted > (total := len(stored_layer(listing).values)):
+        name = escape_bytes(prefix)
+        yield (
+            f"this deletes {deleted:,} of {counted(total, 'key')} under {name}; to undo it, "
+            f"revert to revision {listing.revision}: "
+            f"kvstore revert --prefix {shlex.quote(name)} --to {listing.revision}"
+        )
 
 
 def _conditions(

@@ -8,7 +8,7 @@ from typing import Final, NamedTuple, TypeAlias
 from kvstore import types as t
 from kvstore.documents.hints import Hint
 from kvstore.documents.keys import is_lock_key
-from kvstore.documents.type_markers import DOTTED, TypeMarker, marker_keys
+from kvstore.documents.type_markers import view_markers
 from kvstore.errors import ErrorKind
 from kvstore.member.rpc.rollout_records import ROLLOUTS, StoredRollout, encode, overlaps, ranges_of
 from kvstore.member.rpc.rollouts.access import SystemAccess
@@ -231,11 +231,9 @@ def _markers(
     markers: Changes = {}
     for count, (key, value) in enumerate(values.items(), 1):
         if value is not None and key in hints:
-            hint = Hint.decode(hints[key])
-            if hint.kind and all(values.get(each) is None for each in marker_keys(key)):
-                markers[prefix + TypeMarker(key[len(prefix) :], hint.kind).key] = b""
-            if hint.dotted:
-                markers[prefix + TypeMarker(b"", DOTTED).key] = b""
+            markers |= dict.fromkeys(
+                view_markers(prefix, key, Hint.decode(hints[key]), values), b""
+            )
         if not count % _STEP and budget.spent():
             yield
     return markers

@@ -7,7 +7,7 @@ import pytest
 
 ROOT = Path(__file__).parents[4]
 DOES_IO = {
-    "doctor": "diagnose marker_checks probe",
+    "doctor": "diagnose document_checks marker_checks probe",
     "gitops": "apply_watch commits directory export git past plan plan_writer prefix_revert "
     "baseline drift revert sources validation work_tree",
 }

@@ -1,4 +1,4 @@
-// The warning that a new value does not fit its key's type, or is a whole file that cannot be read as a document.
+// The warning that a new value does not fit its key's type, or makes a document unreadable.
 
 import { toBase64 } from "../lib/bytes.js";
 import { fill, h } from "../lib/dom.js";
@@ -8,7 +8,7 @@ import { warningBox } from "./notice.js";
 const CHECK_MS = 8000;
 
 /**
- * Ask the node whether a value fits its key's type.
+ * Ask the node whether a value fits its key's type, and the document around it.
  * @returns {{element, warned}} as for `consequences`
  */
 export function typeCheck(key, value) {

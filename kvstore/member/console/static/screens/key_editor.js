@@ -224,9 +224,7 @@ export class Editor {
     const { key, item, message, policies, signal } = this;
     const entries = [{ key, before: item && { revision: item.modRevision }, after: { value } }];
     const options = { title: `Save ${printable(key)}?`, label: "Save", message, policies, signal, onRollout: () => this.done(this.newest) };
-    // A new key has no type, but one that ends with a slash is read as a whole file.
-    const isFile = key.at(-1) === "/".charCodeAt(0);
-    if (!item) return message.input.reportValidity() && confirmWrite(entries, { ...options, check: isFile ? typeCheck(key, value) : null, content: valueDiff(null, value), onlyIfNeeded: true });
+    if (!item) return message.input.reportValidity() && confirmWrite(entries, { ...options, check: typeCheck(key, value), content: valueDiff(null, value), onlyIfNeeded: true });
     const lease = item.lease === "0" ? null : h("p.quiet", {}, "The key stays attached to its lease and expires with it.");
     return confirmWrite(entries, { ...options, check: typeCheck(key, value), content: [valueDiff(item.value, value), lease, spanningWarning([{ key, value }], policies, signal)] });
   }

@@ -156,7 +156,7 @@ def test_policies_apply_and_a_rollout_carries_types_and_order() -> None:
         assert rejected.json["violations"][0]["line"] == 2
         assert "violations" in (await client("PATCH", URL, b'{"port": null}')).json
         file = b"z/y: true\nport: 81"
-        assert len((await client("PUT", f"{YAML}&dry_run", file)).json["warnings"]) == 2
+        assert len((await client("PUT", f"{YAML}&dry_run", file)).json["warnings"]) == 3
         client.caller = CallContext(message="why")
         assert "rollout" in (await client("PUT", YAML, file)).json["message"]
         await set_schema(client, PORT, require_message=True)
@@ -253,12 +253,13 @@ def test_patch_sets_a_value_that_was_equal_until_a_concurrent_write() -> None:
 def test_property_with_two_spellings_is_served_if_they_agree() -> None:
     async def work(cluster: Cluster) -> None:
         client, properties = await shop(cluster), f"{URL}&format=properties"
-        (warning,) = (await client("PUT", YAML, b"a.b: 1\na: {b: 1}")).json["warnings"]
-        assert warning.startswith("a.b: set twice")
+        variables, warning, _ = (await client("PUT", YAML, b"a.b: 1\na: {b: 1}")).json["warnings"]
+        assert "in env, dotenv: 'a.b' and 'a/b' both set 'A_B'" in variables
+        assert warning.startswith("shop/a.b, shop/a/b: set twice")
         assert (await client("GET", properties)).body == b"a.b=1\n"
         assert (await client("GET", f"{properties}&stored")).status == 409
         await client("PATCH", URL, b'{"a.b": 2}')
-        assert (await client("GET", properties)).status == 409
+        assert (await client("GET", properties)).body == b"a.b=2\n"
 
     run_scenario(work, 1)
 
@@ -266,7 +267,7 @@ def test_property_with_two_spellings_is_served_if_they_agree() -> None:
 def test_plain_string_is_not_checked_as_a_file() -> None:
     async def work(cluster: Cluster) -> None:
         client = await shop(cluster)
-        (warning,) = (await client("PUT", YAML, b"a.json: ./a.json\nb.json: '{'")).json["warnings"]
+        warning, _ = (await client("PUT", YAML, b"a.json: ./a.json\nb.json: '{'")).json["warnings"]
         assert warning.startswith("shop/b.json is not valid JSON")
 
     run_scenario(work, 1)

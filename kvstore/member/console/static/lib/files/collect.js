@@ -7,7 +7,7 @@ import { isGitmodules, missingSubmodules, skipRule } from "./safeguards.js";
 
 const BYTES_MAX = 128 * 1024 * 1024;
 const FILES_MAX = 100000;
-/** Names such as app.toml and .env.local; see `_format_of` in kvstore/documents/parsing/reader.py. */
+/** Names such as app.toml and .env.local; see `format_of` in kvstore/documents/parsing/reader.py. */
 const CONFIGURATION = /\.(ya?ml|jsonc?|toml|ini|env|properties)(\.[^/]*)?$/i;
 
 /** Return dropped files as [path, File], descending into folders. */

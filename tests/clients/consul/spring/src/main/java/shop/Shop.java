@@ -38,6 +38,12 @@ public class Shop {
     return Binder.get(environment).bind(name, Bindable.mapOf(String.class, String.class)).get();
   }
 
+  /** Binds a property as a configuration class does: in any spelling, and a list as a whole. */
+  @GetMapping("/list/{name}")
+  List<String> list(@PathVariable String name) {
+    return Binder.get(environment).bind(name, Bindable.listOf(String.class)).orElse(List.of("unset"));
+  }
+
   @GetMapping("/instances/{service}")
   List<String> instances(@PathVariable String service) {
     return discovery.getInstances(service).stream().map(each -> each.getUri().toString()).toList();

@@ -1,0 +1,126 @@
+"""Builds the object that a reader gets from some layers, with the types of their schemas."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+from typing import Any, Final
+
+from kvstore.documents.layers import EXTENSIONS, Layer, merge_layers
+from kvstore.documents.merging import merged_by_property, values_by_path
+from kvstore.documents.properties import spring_property, variable_property
+from kvstore.documents.schema_shape import Shape
+from kvstore.documents.spelling import with_one_spelling
+
+_PROPERTY_OF: Final = {
+    "properties": spring_property,
+    "env": variable_property,
+    "dotenv": variable_property,
+}
+"""The flat formats, and the names that override each other in each."""
+
+
+def assemble(
+    layers: Sequence[Layer],
+    shape: Shape,
+    format_name: str,
+    tick: Callable[[], None],
+    validate: Callable[[dict[str, Any]], None] = lambda _: None,
+) -> dict[str, Any]:
+    """Return the object to encode in a format.
+
+    Args:
+        layers: The layers, in order.
+        shape: A ``DocumentShape`` with the schemas of the layers.
+        format_name: One of ``FORMATS``.
+        tick: Called for each step of the work. It may raise to stop it.
+        validate: Receives the object that schemas describe, and may raise.
+
+    Raises:
+        ValueError: The keys do not form an object. The message quotes no value.
+    """
+    for prefix, values, _ in layers:
+        for key in values:
+            tick()
+            if not key.isascii() and key.decode(errors="ignore").encode() != key:
+                name = (prefix + key).decode(errors="backslashreplace")
+                raise ValueError(f"{name!r}: the key is not UTF-8 text")
+    is_flat = format_name in _PROPERTY_OF
+    spelled = with_one_spelling(layers, is_flat=is_flat, tick=tick)
+    objects: list[Any] = []
+    document = merge_layers(spelled, shape, tick, is_flat=is_flat, on_layer=objects.append)
+    if not isinstance(document, dict):
+        raise ValueError("the key that equals a prefix must hold a JSON or YAML object")  # noqa: TRY004
+    validate(document)
+    filled = [values_by_path(each) for each in objects if each and isinstance(each, dict)]
+    if not is_flat or len(filled) < 2:
+        return document
+    return merged_by_property(filled, _PROPERTY_OF[format_name], _is_heading, tick)
+
+
+def _is_heading(value: Any) -> bool:
+    return value is None or isinstance(value, dict)
+
+
+class DocumentShape(Shape):
+    """A position under any number of schemas, of which the first that names a type decides.
+
+    A value that no schema describes is a string, unless its name has a document's extension.
+
+    Args:
+        shapes: The shapes of this position in the schemas that begin above it.
+        mounts: The schemas that begin here or below, with their relative paths.
+        name: The last name in the position's path.
+        is_free: Whether a schema declares that a position above holds arbitrary values.
+    """
+
+    def __init__(
+        self,
+        shapes: list[Shape],
+        mounts: list[tuple[list[str], Shape]],
+        name: str = "",
+        *,
+        is_free: bool = False,
+    ) -> None:
+        super().__init__(())
+        self._plain: DocumentShape | None = None
+        shapes = [each for each in shapes if each.is_described]
+        self._is_free = all(each.is_free_form for each in shapes) if shapes else is_free
+        self._shapes = [shape for path, shape in mounts if not path] + shapes
+        self._mounts = [(path, shape) for path, shape in mounts if path]
+        self.types = next((each.types for each in self._shapes if each.types), None)
+        self.names_type = self.types is not None
+        if self.types is None and name.lower().endswith(EXTENSIONS):
+            self.types = frozenset({"object", "array"})
+        elif self.types is None and not is_free and not shapes:
+            self.types = frozenset({"string"})
+        self._shapes += [each.conditional() for each in self._shapes]
+
+    @classmethod
+    def of(cls, mounts: Iterable[tuple[list[str], Shape]] = ()) -> DocumentShape:
+        """Return the shape of a whole document. Of two schemas, the later one decides."""
+        shape = cls([], list(mounts)[::-1])
+        shape.types = frozenset({"object"})
+        return shape
+
+    def allows_empty_string(self) -> bool:
+        """Check whether every schema certainly accepts the empty string."""
+        return all(each.allows_empty_string() for each in self._shapes)
+
+    def child(self, name: str) -> Shape:
+        """Return the shape of a property."""
+        if not (self._shapes or self._mounts or name.lower().endswith(EXTENSIONS)):
+            # Without schemas, all such properties have the same shape.
+            self._plain = self._plain or DocumentShape([], [], is_free=self._is_free)
+            return self._plain
+        mounts = [(path[1:], shape) for path, shape in self._mounts if path[0] == name]
+        shapes = [each.child(name) for each in self._shapes]
+        return DocumentShape(shapes, mounts, name, is_free=self._is_free)
+
+    def path_of(self, names: Sequence[str]) -> list[str]:
+        """Return the properties that a key's names lead to. Only a schema makes dots nest."""
+        return super().path_of(names) if self._shapes or self._mounts else list(names)
+
+    def split(self, parts: Sequence[str], *, is_nested: bool = False) -> list[str] | None:
+        """Group the parts of a dotted name as the first schema that knows it does."""
+        groupings = (each.split(parts, is_nested=is_nested) for each in self._shapes)
+        return next(filter(None, groupings), None)

@@ -1,0 +1,75 @@
+"""A document's leaf, and its conversion to and from a typed value that keeps its digits."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import Any, Final, NamedTuple
+
+import msgspec
+
+from kvstore.documents.hints import Hint, slashes_of
+from kvstore.documents.layers import typed_value
+from kvstore.documents.parsing.nested import FormatError, NamePath, Node, Table, unquoted
+from kvstore.documents.parsing.reader import parse_file
+
+_KINDS: Final = {b"[": "json", b"{": "json", b"t": "boolean", b"f": "boolean", b"n": "null"}
+"""The kind of a JSON value, by its first character."""
+
+
+class Leaf(NamedTuple):
+    """One key of a document. ``line`` is its line in a request's body, or 0."""
+
+    path: NamePath
+    value: bytes
+    hint: Hint
+    line: int = 0
+
+    @classmethod
+    def of_key(cls, name: bytes, value: bytes, hint: Hint) -> Leaf:
+        """Return the leaf of a key without its prefix."""
+        return cls(tuple(hint.names(name)) or (b"",), value, hint)
+
+    @classmethod
+    def of_value(cls, path: NamePath, value: Any) -> Leaf:
+        """Return the leaf of a value in the form that ``with_digits`` returns."""
+        if isinstance(value, str):
+            return cls(path, value.encode(), Hint("string", slashes=slashes_of(path)))
+        text = msgspec.json.format(msgspec.json.encode(value), indent=0)
+        kind = _KINDS.get(text[:1], "number")
+        return cls(path, text, Hint(kind, slashes=slashes_of(path)))
+
+    @property
+    def name(self) -> bytes:
+        """The key, without the prefix."""
+        return b"/".join(self.path)
+
+    @property
+    def dotted_name(self) -> str:
+        """The name in a properties file."""
+        return b".".join(self.path).decode(errors="surrogateescape")
+
+    @property
+    def is_empty_object(self) -> bool:
+        """Whether this is ``{}``, which a patch merges like any other object."""
+        return (self.hint.kind, self.value) == ("json", b"{}")
+
+
+def typed(text: str, kind: str) -> Any:
+    """Read text as its type, keeping the digits of numbers. Text that does not fit is a string."""
+    try:
+        value = typed_value(text, kind or "string")
+    except ValueError:
+        return text
+    if kind == "json":
+        with suppress(FormatError):
+            return with_digits(parse_file(text.encode(), "json", lambda _: None))
+    return msgspec.Raw(text) if kind == "number" and unquoted(text).literal else value
+
+
+def with_digits(node: Node) -> Any:
+    """Convert a parsed file for ``encode_document``, keeping the digits of its numbers."""
+    if isinstance(node, Table):
+        return {entry.name.decode(): with_digits(entry.value) for entry in node.entries}
+    if isinstance(node, list):
+        return list(map(with_digits, node))
+    return msgspec.Raw(node.literal) if node.literal else node.text.decode()

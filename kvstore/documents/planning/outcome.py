@@ -1,0 +1,120 @@
+"""Checks the document that a plan results in, rather than the file that it came from."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from kvstore.documents.hints import NO_HINT
+from kvstore.documents.keys import is_lock_key
+from kvstore.documents.layers import Layer
+from kvstore.documents.planning.changes import PlannedChange
+from kvstore.documents.planning.listing import KeyPolicies, Listing
+from kvstore.documents.properties import list_name, relaxed
+from kvstore.documents.readability import Breakage, breakages, converted_strings
+from kvstore.errors import ConfigError
+from kvstore.util.quoting import escape_bytes, some_of
+
+STEPS_MAX: Final = 2_000_000
+"""Bounds the work of a check, since a small YAML value can expand to a large document."""
+
+
+class _TooLargeError(Exception):
+    """A check has taken ``STEPS_MAX`` steps."""
+
+
+def check_outcome(
+    prefix: bytes,
+    listing: Listing,
+    changes: Sequence[PlannedChange],
+    policies: KeyPolicies,
+    *,
+    is_file: bool,
+) -> list[str]:
+    """Return the warnings about what readers get after some changes.
+
+    Args:
+        prefix: The prefix of the document.
+        listing: Its keys before the changes.
+        changes: The changes.
+        policies: Supply the schemas.
+        is_file: Whether the changes come from a configuration file. A folder or an export may
+            hold any keys, so it is never rejected, and is checked only if it changes a stored file.
+
+    Raises:
+        ConfigError: A file repeats a property, so that a readable format would fail.
+    """
+    before, after = _layer(prefix, listing, ()), _layer(prefix, listing, changes)
+    if not changes or not (is_file or before.hints):
+        return []
+    steps = iter(range(STEPS_MAX))
+
+    def tick() -> None:
+        if next(steps, None) is None:
+            raise _TooLargeError
+
+    shape = policies.shape_of(prefix)
+    names = (change.key[len(prefix) :] for change in changes)
+    written = {name: after.values[name] for name in names if name in after.values}
+    converted: defaultdict[str, list[str]] = defaultdict(list)
+    try:
+        broken = breakages(before, after, shape, tick)
+        for name, kind in converted_strings(after._replace(values=written), shape, tick):
+            converted[kind].append(escape_bytes(prefix + name))
+    except _TooLargeError:
+        return ["the document is too large to check whether /v1/config can serve it"]
+    for each in broken:
+        if is_file and each.repeats_property:
+            raise ConfigError(f"a property would be set twice: {each.reason}")
+    warnings = list(map(_warning, broken))
+    for kind, keys in converted.items():
+        warnings.append(f"{some_of(keys)}: the schema reads this string as {kind}")
+    repeated = sorted(set(_repeated(after)) - set(_repeated(before))) if is_file else []
+    if repeated:
+        warnings.append(
+            f"{some_of([escape_bytes(prefix + name) for name in repeated])}: set twice, in "
+            "different spellings, which Spring reads as one property: remove one"
+        )
+    return warnings
+
+
+def _warning(breakage: Breakage) -> str:
+    if breakage.nested_key:
+        problem = f"{escape_bytes(breakage.nested_key)} is below a plain value, so /v1/config fails"
+        return f"{problem}: delete or prune the old key"
+    return f"after this change, {breakage.describe()}"
+
+
+def _layer(prefix: bytes, listing: Listing, changes: Sequence[PlannedChange]) -> Layer:
+    """Return the layer of a prefix after some changes, without its locks."""
+    values = {
+        key: item.value for key, item in listing.items.items() if not is_lock_key(key, item.lease)
+    }
+    hints = dict(listing.hints)
+    for key, _, value, hint, _ in changes:
+        if value is None:
+            values.pop(key, None)
+            continue
+        values[key] = value
+        if hint is not None:
+            hints[key] = hint
+    return Layer.of(
+        prefix,
+        {key[len(prefix) :]: value for key, value in values.items()},
+        {key[len(prefix) :]: hint for key, hint in hints.items() if key in values},
+    )
+
+
+def _repeated(layer: Layer) -> Iterator[bytes]:
+    """Yield the keys that share their property with another key."""
+    owners: defaultdict[str, list[bytes]] = defaultdict(list)
+    items = {}
+    for key in layer.values:
+        name = relaxed(b".".join(layer.hints.get(key, NO_HINT).names(key)).decode(errors="replace"))
+        owners[name].append(key)
+        if list_name(name) != name:
+            items[list_name(name)] = key
+    for name, keys in owners.items():
+        if len(keys) > 1 or name in items:
+            yield from keys

@@ -1,0 +1,198 @@
+"""Directs a partial write to the stored keys that spell its properties differently.
+
+::
+
+    stored                   written           effect
+    server/port              server.port       sets server/port
+    pool/max-size            pool/maxSize      sets pool/max-size, with a warning
+    regions[0], regions[1]   regions           replaces both keys
+    regions                  regions[1]        sets one item in the value of regions
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Any, NamedTuple
+
+from kvstore.documents.layers import type_warning
+from kvstore.documents.parsing.leaves import Leaf, typed
+from kvstore.documents.parsing.nested import FormatError, NamePath
+from kvstore.documents.properties import INDEX, list_name, relaxed, spring_property
+from kvstore.util.quoting import escape_bytes, some_of
+
+
+class Respelled(NamedTuple):
+    """The leaves to write, and the stored leaves that they replace under other keys."""
+
+    leaves: list[Leaf]
+    removed: list[Leaf]
+    warnings: list[str]
+
+
+def respelled(stored: Iterable[Leaf], written: Sequence[Leaf], *, is_patch: bool) -> Respelled:
+    """Spell each written leaf as the stored property that it names.
+
+    Args:
+        stored: The leaves of the stored document.
+        written: The new leaves.
+        is_patch: Whether null deletes, and ``{}`` changes nothing.
+
+    Raises:
+        FormatError: A leaf names an item that a stored list cannot have.
+    """
+    speller = _Speller(stored, written, is_patch=is_patch)
+    for leaf in written:
+        speller.add(leaf)
+    return speller.result()
+
+
+class _Speller:
+    """Collects the result of ``respelled``.
+
+    A stored leaf that the write names exactly is never the target of another written leaf, so a
+    document may still have both ``Team`` and ``team``.
+    """
+
+    def __init__(self, stored: Iterable[Leaf], written: Sequence[Leaf], *, is_patch: bool) -> None:
+        self._is_patch = is_patch
+        self._named = {leaf.name for leaf in written}
+        self._stored = {leaf.name: leaf for leaf in stored}
+        self._by_name: defaultdict[str, list[Leaf]] = defaultdict(list)
+        self._items: defaultdict[str, list[Leaf]] = defaultdict(list)
+        for leaf in self._stored.values():
+            if leaf.name not in self._named:
+                name = leaf.dotted_name
+                self._by_name[relaxed(name)].append(leaf)
+                if list_name(name) != name:
+                    self._items[spring_property(name)].append(leaf)
+        self._sorted = sorted((leaf.dotted_name, key) for key, leaf in self._stored.items())
+        self._leaves: dict[NamePath, Leaf] = {}
+        self._lists: dict[NamePath, list[Any]] = {}
+        self._removed: dict[NamePath, Leaf] = {}
+        self._inexact: list[str] = []
+
+    def add(self, leaf: Leaf) -> None:
+        name, deletes = leaf.dotted_name, self._is_patch and leaf.hint.kind == "null"
+        if self._is_patch and leaf.is_empty_object:
+            self._write(leaf, leaf)
+            return
+        targets = self._targets(leaf, name)
+        items = self._items.pop(relaxed(name), [])
+        if not targets and list_name(name) != name:
+            holders = self._targets(leaf, list_name(name))
+            if lists := [each for each in holders if self._load_list(each)]:
+                for each in lists:
+                    self._set_item(each, leaf, deletes=deletes)
+                return
+            items += holders if not deletes else ()
+        if deletes and not (targets or items):
+            items = list(self._below(name))
+        self._removed |= {each.path: each for each in items}
+        for target in targets or [leaf]:
+            self._write(target, leaf)
+
+    def result(self) -> Respelled:
+        for path, items in self._lists.items():
+            value = Leaf.of_value(path, items).value
+            self._leaves[path] = self._leaves[path]._replace(value=value)
+        leaves = [leaf for leaf in self._leaves.values() if leaf.path not in self._removed]
+        problem = (
+            "updating the stored spelling, because names that differ only in case, - and _ are "
+            "one property; to have both, write both"
+        )
+        warnings = [f"{some_of(self._inexact)}: {problem}"] if self._inexact else []
+        return Respelled(leaves, list(self._removed.values()), warnings)
+
+    def _targets(self, leaf: Leaf, name: str) -> list[Leaf]:
+        """Return the stored leaves with a dotted name, or else with one that Spring finds equal."""
+        similar = self._by_name.get(relaxed(name), [])
+        exact = [each for each in similar if each.dotted_name == name]
+        if leaf.name in self._stored and name == leaf.dotted_name:
+            return [leaf, *exact]
+        if not exact:
+            self._inexact += (escape_bytes(each.name) for each in similar)
+        return exact or similar
+
+    def _below(self, name: str) -> Iterator[Leaf]:
+        """Yield the leaves of the object with a dotted name. ``app.yaml`` is not in ``app``."""
+        for position in range(bisect_left(self._sorted, (f"{name}.",)), len(self._sorted)):
+            dotted_name, key = self._sorted[position]
+            if not dotted_name.startswith(f"{name}."):
+                return
+            leaf = self._stored[key]
+            is_level = key.decode(errors="surrogateescape")[len(name)] == "/"
+            if leaf.hint.dotted or is_level:
+                yield leaf
+
+    def _write(self, target: Leaf, leaf: Leaf) -> None:
+        if target is not leaf:
+            kind = _kind_for(leaf, target.hint.kind) if not self._is_patch else leaf.hint.kind
+            hint = target.hint._replace(kind=kind, rank=leaf.hint.rank)
+            leaf = Leaf(target.path, leaf.value, hint, leaf.line)
+        if leaf.path in self._lists or self._leaves.setdefault(leaf.path, leaf).value != leaf.value:
+            raise _repeated(leaf)
+
+    def _load_list(self, holder: Leaf) -> bool:
+        """Parse a stored list for ``_set_item``, and return whether it is one."""
+        if holder.path not in self._lists:
+            value = typed(holder.value.decode(errors="replace"), holder.hint.kind)
+            if not isinstance(value, list):
+                return False
+            self._lists[holder.path] = value
+        return True
+
+    def _set_item(self, holder: Leaf, leaf: Leaf, *, deletes: bool) -> None:
+        hint = holder.hint._replace(rank=leaf.hint.rank)
+        if self._leaves.setdefault(holder.path, Leaf(holder.path, b"", hint, leaf.line)).value:
+            raise _repeated(leaf)
+        steps: list[int | str] = []
+        for part in filter(None, INDEX.split(leaf.dotted_name)[1:]):
+            steps += [int(part[1:-1])] if INDEX.fullmatch(part) else part.split(".")
+        if not _set(self._lists[holder.path], steps, leaf, deletes=deletes):
+            raise FormatError(
+                f"{escape_bytes(leaf.name)} does not fit the stored list "
+                f"{escape_bytes(holder.name)}; write the whole list",
+                leaf.line,
+            )
+
+
+def _set(container: Any, steps: Sequence[int | str], leaf: Leaf, *, deletes: bool) -> bool:
+    """Set or append a part of a list, and return False if it has no such place."""
+    for position, written in enumerate(steps, 1):
+        step, is_last = written, position == len(steps)
+        if isinstance(step, int) and isinstance(container, list) and step <= len(container):
+            if deletes and is_last:
+                # The later items would get other indexes, which the same patch may use.
+                return False
+            if step == len(container):
+                container.append(None)
+        elif isinstance(step, str) and isinstance(container, dict):
+            similar = (name for name in container if relaxed(name) == relaxed(str(written)))
+            step = step if step in container else next(similar, step)
+            container.setdefault(step, None)
+        else:
+            return False
+        if is_last and deletes:
+            del container[step]
+        elif is_last:
+            kind = _kind_for(leaf, Leaf.of_value((), container[step]).hint.kind)
+            container[step] = typed(leaf.value.decode(errors="replace"), kind)
+        else:
+            if container[step] is None:
+                container[step] = [] if isinstance(steps[position], int) else {}
+            container = container[step]
+    return True
+
+
+def _kind_for(leaf: Leaf, old_kind: str) -> str:
+    """Let the untyped text of a flat format keep the type of the value that it replaces."""
+    if leaf.hint.kind or old_kind in ("json", "null") or type_warning(old_kind, leaf.value):
+        return leaf.hint.kind
+    return old_kind
+
+
+def _repeated(leaf: Leaf) -> FormatError:
+    problem = f"{escape_bytes(leaf.name)} is set twice, in different spellings: remove one"
+    return FormatError(problem, leaf.line)

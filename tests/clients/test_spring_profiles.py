@@ -1,0 +1,109 @@
+"""Real Spring Boot binds the same values from a file's profiles as from the configuration URL."""
+
+from __future__ import annotations
+
+import http.client
+import itertools
+import json
+import shutil
+import subprocess
+from contextlib import ExitStack, closing
+from pathlib import Path
+
+import pytest
+
+from tests.clients.test_file_readers import SECONDS, curl
+from tests.e2e.cluster import HOST, Cluster, free_ports
+from tests.e2e.processes import Program, wait_for
+
+pytestmark = [pytest.mark.e2e, pytest.mark.long]
+
+SPELLINGS = (
+    "{db: {url: %s}}",
+    "{db.url: %s}",
+    "{db: {url: {host: %s}}}",
+    "{db: %s}",
+    "{db: {url: [%s, b]}}",
+    "{db: {url: [%s]}}",
+    "{'db.url[0]': %s}",
+    "{db: {url: []}}",
+    "{db: {url: }}",
+    "{db: {url: {}}}",
+    "{db: }",
+    "{db: {}}",
+    "{db: {max-size: %s}}",
+    "{DB.maxSize: %s}",
+)
+PAIRS = list(itertools.product(SPELLINGS, repeat=2))
+NAMES = ("db", "db.url", "db.url.host", "db.max-size")
+CONDITION = "---\nspring.config.activate.on-profile: prod\n"
+
+
+def documents(root: str) -> tuple[str, str]:
+    """Return a shared and a later document, with one name under ``root`` for each pair."""
+    shared, later = (
+        "".join(f"  c{at}: {pair[side].replace('%s', text)}\n" for at, pair in enumerate(PAIRS))
+        for side, text in enumerate(("shared", "prod"))
+    )
+    return f"{root}:\n{shared}", f"{root}:\n{later}"
+
+
+def test_profile_and_layer_override_what_spring_overrides(tmp_path: Path) -> None:
+    for name in ("curl", "java", "mvn"):
+        if shutil.which(name) is None:
+            pytest.skip(f"needs {name}")
+    # A copy, because another test may be running the original's jar.
+    project = shutil.copytree(Path(__file__).with_name("consul") / "spring", tmp_path / "spring")
+    subprocess.run(["mvn", "-q", "-B", "package"], cwd=project, check=True)
+    with ExitStack() as stack:
+        cluster = Cluster(tmp_path, size=1)
+        stack.callback(cluster.close)
+        cluster.start()
+        url, (port,) = f"{cluster.urls[0]}/v1/config", free_ports(1)
+        uploads = zip(
+            ("profile/&profile=prod", "base/", "prod/"),
+            (CONDITION.join(documents("profile")), *documents("layers")),
+            strict=True,
+        )
+        for query, text in uploads:
+            (file := tmp_path / "upload.yaml").write_text(text)
+            assert curl("-T", file, f"{url}?prefix={query}&format=yaml")
+        (native := tmp_path / "native.yaml").write_text(CONDITION.join(documents("native")))
+        imports = (
+            f"{url}?{query}&format=properties[.properties]"
+            for query in ("prefix=profile/", "prefix=base/&prefix=prod/")
+        )
+        (settings := tmp_path / "application.properties").write_text(
+            f"spring.config.import=file:{native},{','.join(imports)}\n"
+            f"spring.profiles.active=prod\nserver.address={HOST}\nserver.port={port}\n"
+            "spring.cloud.consul.enabled=false\nspring.cloud.inetutils.ignored-interfaces=.*\n"
+        )
+        java = ["java", "-XX:TieredStopAtLevel=1", "-Xmx256m", "-jar", f"{project}/target/shop.jar"]
+        java.append(f"--spring.config.location={settings}")
+        spring = Program("java", java, tmp_path / "java.log")
+        spring.start()
+        stack.callback(spring.discard)
+
+        def is_ready() -> str | None:
+            assert spring.is_running, spring.log()
+            return curl(f"http://{HOST}:{port}/list/a") or None
+
+        wait_for("Spring", is_ready, SECONDS, interval=0.5)
+        connection = stack.enter_context(
+            closing(http.client.HTTPConnection(HOST, port, timeout=60))
+        )
+
+        def bound(name: str) -> object:
+            connection.request("GET", f"/list/{name}")
+            values = json.load(connection.getresponse())
+            assert isinstance(values, list), (name, spring.log()[-2000:])
+            # kvstore omits the empty value that Spring gives a heading.
+            return [] if values == ["unset"] else values
+
+        differences = []
+        for (at, pair), name in itertools.product(enumerate(PAIRS), NAMES):
+            results = [bound(f"{root}.c{at}.{name}") for root in ("native", "profile", "layers")]
+            if results != results[:1] * 3:
+                differences.append((pair, name, results))
+        assert not differences, "\n".join(map(str, differences))
+        assert bound("layers.c1.db.url") == ["prod"]

@@ -1,0 +1,325 @@
+"""After a write without a warning, every format is readable and has the written values."""
+
+import json
+from functools import cache, partial
+from typing import Any
+
+import javaproperties
+import pytest
+from hypothesis import example, given, settings
+from hypothesis import strategies as st
+
+from kvstore.documents.editing.body import parse_body
+from kvstore.documents.editing.stored import ShapeError
+from kvstore.documents.layers import Layer
+from kvstore.documents.output import FORMATS
+from kvstore.documents.parsing.nested import FormatError
+from kvstore.documents.planning import outcome
+from kvstore.errors import ConfigError
+from kvstore.member.rpc.documents.write_plan import plan_write
+from kvstore.shared.policy.document import build_document
+from kvstore.shared.policy.time_limit import TimeLimit
+from kvstore.shared.policy.validator import PolicyValidator
+from kvstore.tools.common.policies import Policies
+from kvstore.tools.common.rollouts import PrefixActivity
+from kvstore.types import ConfigApplyRequest, Policy
+from tests.kvstore.documents.test_write_plan import PREFIX, Prefix
+
+NAMES = st.sampled_from(
+    ["a", "b", "a.b", "b.a", "a.b.a", "x-y", "xY", "x_y", "a[0]", "a[1]", "b[0].a"]
+)
+SCALARS = st.sampled_from([1, 2, True, None, "", "x", "y", "1", "true", "null"])
+VALUES = SCALARS | st.sampled_from([[], ["x"], [1, 2], [{"a": "x"}]])
+DOCUMENTS = st.dictionaries(
+    NAMES,
+    st.recursive(
+        VALUES, lambda it: st.dictionaries(NAMES, it, min_size=1, max_size=2), max_leaves=3
+    ),
+    min_size=1,
+    max_size=3,
+)
+RULES = st.sampled_from(
+    [
+        {"type": "string"},
+        {"type": "integer"},
+        {"type": ["string", "null"]},
+        {"type": ["string", "boolean", "array"]},
+        {"type": ["string", "null"], "minLength": 1},
+        {"properties": {"b": {"type": ["string", "null"]}}},
+    ]
+)
+SCHEMAS = st.none() | st.dictionaries(st.sampled_from(["a", "b", "x-y"]), RULES, min_size=1)
+METHODS = st.sampled_from(["put", "keep", "patch", "properties", "profile"])
+
+
+class Rejected(Exception):
+    """A member would respond with 400 or 409."""
+
+
+class Stored(Prefix):
+    """A prefix with a schema, which is written and read as on a member."""
+
+    def __init__(self, rules: Any = None) -> None:
+        super().__init__()
+        schema = json.dumps({"properties": rules})
+        self.policies = [Policy(PREFIX, schema=schema)] if rules else []
+        self._limit = TimeLimit(600)
+        self._validator_of = cache(partial(PolicyValidator, limit=self._limit))
+
+    def send(self, document: Any, name: str = "json", **options: Any) -> list[str]:
+        data = (document if isinstance(document, str) else json.dumps(document)).encode()
+        request = ConfigApplyRequest(PREFIX, data, name, **options)
+        state = self.listing(), Policies(self.policies), PrefixActivity(), lambda _: False
+        try:
+            write = plan_write(request, parse_body(data, name, request.profile), *state)
+        except (FormatError, ShapeError, ConfigError) as error:
+            raise Rejected(str(error)) from None
+        values, hints = dict(self.values), dict(self.hints)
+        for key, _, value, hint, _ in write.plan.changes:
+            if value is None:
+                del values[key]
+                hints.pop(key, None)
+            else:
+                values[key] = value
+                hints |= {} if hint is None else {key: hint}
+        for validator in map(self._validator_of, self.policies):
+            parsed, violations = {}, []
+            for key, value in values.items():
+                violations += validator.check_value(key, value, self._limit, hints.get(key, ""))
+                parsed[key] = validator.read_value(key, value, self._limit, hints.get(key, ""))
+            if violations := violations or validator.check_prefix(parsed, [], self._limit, hints):
+                raise Rejected(violations[0].message)
+        self.values, self.hints = values, hints
+        # These say nothing about readers.
+        ignored = ("the type changes", "this deletes")
+        return [it for it in write.response.warnings if not any(map(it.__contains__, ignored))]
+
+    def layer(self) -> Layer:
+        values = {key.removeprefix(PREFIX): value for key, value in self.values.items()}
+        hints = {key.removeprefix(PREFIX): hint for key, hint in self.hints.items()}
+        return Layer.of(PREFIX, values, hints)
+
+    def read(self, name: str, *earlier: "Stored") -> str:
+        layers = [each.layer() for each in (*earlier, self)]
+        return build_document(
+            layers, self.policies, name, self._validator_of, self._limit, has_secrets=False
+        ).decode()
+
+    def properties(self, *earlier: "Stored") -> dict[str, str]:
+        for name in FORMATS:
+            self.read(name, *earlier)
+        return javaproperties.loads(self.read("properties", *earlier))
+
+
+def flat(value: Any, name: str = "") -> dict[str, Any]:
+    """The reference for the properties of a document."""
+    if isinstance(value, dict):
+        children = {f"{name}.{step}".lstrip("."): it for step, it in value.items()}
+    elif value and isinstance(value, list):
+        children = {f"{name}[{index}]": it for index, it in enumerate(value)}
+    else:
+        return {name: value}
+    return {key: it for step, child in children.items() for key, it in flat(child, step).items()}
+
+
+def properties_of(document: Any) -> dict[str, str]:
+    return {
+        name: "" if it in (None, []) else it if isinstance(it, str) else json.dumps(it)
+        for name, it in flat(document).items()
+    }
+
+
+def property_of(name: str) -> str:
+    return name.partition("[")[0].lower().replace("-", "").replace("_", "")
+
+
+def overriding(earlier: Any, later: Any) -> dict[str, str]:
+    """The reference for Spring's merge. Empty values are omitted, as a heading may be."""
+    replaced = set(map(property_of, flat(later)))
+    kept = {
+        name: it for name, it in properties_of(earlier).items() if property_of(name) not in replaced
+    }
+    return filled(kept | properties_of(later))
+
+
+def filled(properties: dict[str, str]) -> dict[str, str]:
+    return {name: text for name, text in properties.items() if text}
+
+
+def send(stored: Stored, method: str, document: Any, shared: Any) -> list[str]:
+    if method == "properties":
+        text = javaproperties.dumps(properties_of(document), timestamp=False)
+        return stored.send(text, "properties", keep=True)
+    if method == "profile":
+        text = f"{json.dumps(shared)}\n---\n{json.dumps(document | {'spring.profiles': 'p'})}"
+        return stored.send(text, "yaml", profile="p")
+    return stored.send(document, patch=method == "patch", keep=method == "keep")
+
+
+@settings(max_examples=600)
+@given(SCHEMAS, DOCUMENTS, st.lists(st.tuples(METHODS, DOCUMENTS), max_size=3))
+@example(None, {"a": {"b": 1}}, [("patch", {"a.b": 2})])
+@example(None, {"a[0]": 1, "a[1]": 2}, [("patch", {"a": ["x"]})])
+@example(None, {"a": {"b": 1}}, [("profile", {"a": None, "b": 1})])
+@example({"a": {"type": "string"}}, {"a": ["x"]}, [])
+@example({"a": {"type": ["string", "null"]}}, {"a": ""}, [])
+def test_write_without_a_warning_reads_back_in_every_format(rules, first, steps):
+    stored = Stored(rules)
+    for method, document in [("put", first), *steps]:
+        before = stored.properties()
+        try:
+            if send(stored, method, document, first):
+                return
+        except Rejected:
+            continue
+        after, written = stored.properties(), properties_of(document)
+        if method == "put":
+            assert after == written
+            for name, value in flat(json.loads(stored.read("json"))).items():
+                expected = flat(document)[name]
+                # A schema may read a number as its text, and the reverse.
+                is_convertible = rules and expected not in (None, "", [])
+                assert value == expected or (is_convertible and value not in (None, []))
+        elif method == "profile":
+            assert filled(after) == overriding(first, document)
+        else:
+            assert filled(written).items() <= after.items()
+            named = tuple(map(property_of, written))
+            for name, text in before.items():
+                own = property_of(name)
+                # A value replaces an object in a patch, and the reverse.
+                if not any(
+                    f"{own}.".startswith(f"{it}.") or it.startswith(f"{own}.") for it in named
+                ):
+                    assert after[name] == text
+
+
+@settings(max_examples=300)
+@given(DOCUMENTS, DOCUMENTS, st.sampled_from(["put", "properties"]))
+@example({"a": {"b": 1}, "b": "x"}, {"a": None, "b": {"a": "y"}}, "put")
+@example({"x-y": 1}, {"x_y": 2}, "put")
+def test_later_layer_overrides_only_its_properties(earlier, later, method):
+    base, prod = Stored(), Stored()
+    try:
+        if base.send(earlier) or send(prod, method, later, None):
+            return
+    except Rejected:
+        return
+    assert filled(prod.properties(base)) == overriding(earlier, later)
+
+
+@pytest.mark.parametrize("options", [{"patch": True}, {"keep": True}], ids=["patch", "keep"])
+@pytest.mark.parametrize(
+    ("first", "second", "expected"),
+    [
+        ({"a": {"b": 1}}, {"a.b": 2}, {"a": {"b": 2}}),
+        ({"a.b": 1}, {"a": {"b": 2}}, {"a.b": 2}),
+        ({"a": {"b.c": 1}}, {"a.b": {"c": 2}}, {"a": {"b.c": 2}}),
+        ({"max-size": 1}, {"maxSize": 2}, {"max-size": 2}),
+        ({"Team": 1}, {"Team": 1, "tEam": 2}, {"Team": 1, "tEam": 2}),
+        ({"a[0]": 1, "a[1]": 2}, {"a": [3]}, {"a": [3]}),
+        ({"a[0]": 1, "a[1]": 2}, {"a[0]": 3}, {"a[0]": 3, "a[1]": 2}),
+        ({"a": [1, 2]}, {"a[0]": 3, "a[2]": "4"}, {"a": [3, 2, "4"]}),
+        ({"a": {"b": [{"c": 1, "d": 1}]}}, {"a.b[0].c": 2}, {"a": {"b": [{"c": 2, "d": 1}]}}),
+    ],
+)
+def test_other_spelling_updates_the_stored_property(first, second, expected, options):
+    stored = Stored()
+    stored.send(first)
+    stored.send(second, **options)
+    assert json.loads(stored.read("json")) == expected
+    assert stored.write(second, **options) == []
+
+
+@pytest.mark.parametrize(
+    ("first", "patch"),
+    [
+        ("a.b=1\na.c=1\nz=1", {"a": None}),
+        ("a[0]=1\na[1]=1\nz=1", {"a": None}),
+        ("a.b=1\nz=1", {"a": {"b": None}}),
+    ],
+)
+def test_null_deletes_the_other_spelling(first, patch):
+    stored = Stored()
+    stored.send(first, "properties")
+    stored.send(patch, patch=True)
+    assert stored.properties() == {"z": "1"}
+
+
+def test_empty_mapping_overrides_a_value_but_not_the_names_below_it():
+    base, prod = Stored(), Stored()
+    base.send({"a": 1, "b": {"c": 1}})
+    prod.send({"a": {}, "b": {}})
+    assert prod.properties(base) == {"b.c": "1"}
+
+
+def test_patch_of_a_whole_file_uses_its_spelling():
+    stored = Stored()
+    stored.values[PREFIX] = b'{"server": {"port": 1}, "ids": [1, 2]}'
+    assert stored.send({"server.port": 2, "ids[1]": 3}, patch=True) == []
+    assert stored.values == {PREFIX: b'{"server": {"port": 2}, "ids": [1, 3]}'}
+
+
+@pytest.mark.parametrize(
+    ("document", "message"),
+    [
+        ({"c.d": 1, "c": {"d": 2}}, "would be set twice"),
+        ({"c": [1], "c[0]": 2}, "would be set twice"),
+        ({"a[2]": 1}, "does not fit the stored list a"),
+        ({"a[0]": None}, "does not fit the stored list a"),
+    ],
+)
+def test_repeated_property_or_missing_item_is_rejected(document, message):
+    stored = Stored()
+    stored.send({"a": [1]})
+    with pytest.raises(Rejected, match=message):
+        stored.send(document, patch=True)
+
+
+def test_format_that_becomes_unreadable_warns_once():
+    stored = Stored()
+    (warning,) = stored.send({"path": "/", "a": 1})
+    assert "in env, dotenv: 'path' would set the protected variable PATH" in warning
+    assert stored.send({"a": 2}, patch=True) == []
+    (warning,) = stored.send({"a": {"b": 1}}, keep=True)
+    assert warning.startswith("p/a/b is below a plain value")
+
+
+def test_check_is_bounded(monkeypatch):
+    monkeypatch.setattr(outcome, "STEPS_MAX", 3)
+    (warning,) = Stored().send({"a": 1, "b": 1})
+    assert "too large to check" in warning
+
+
+@pytest.mark.parametrize("value", ["null", "", "[a]", "{}"])
+def test_null_list_or_mapping_is_not_a_string_but_stays_readable(value):
+    rules = {"a": {"type": "string"}}
+    with pytest.raises(Rejected):
+        Stored(rules).send(f"a: {value}", "yaml")
+    older, stored = Stored(), Stored(rules)
+    older.send(f"a: {value}", "yaml")
+    stored.values, stored.hints = older.values, older.hints
+    assert json.loads(stored.read("json")) == {"a": older.values[b"p/a"].decode()}
+
+
+@pytest.mark.parametrize(
+    ("rule", "expected"),
+    [
+        ({"type": ["string", "null"]}, ""),
+        ({"type": ["string", "null"], "pattern": "^(/.*)?$"}, ""),
+        ({"anyOf": [{"enum": ["a"]}, {"const": ""}, {"type": "null"}]}, ""),
+        ({"type": ["string", "null"], "pattern": "^/"}, None),
+        ({"oneOf": [{"type": "string", "minLength": 1}, {"type": "null"}]}, None),
+    ],
+)
+def test_empty_string_stays_one_if_it_is_allowed_and_otherwise_warns(rule, expected):
+    stored = Stored({"a": rule})
+    warnings = stored.send({"a": ""})
+    assert json.loads(stored.read("json")) == {"a": expected}
+    assert warnings == ["p/a: the schema reads this string as null"] * (expected is None)
+
+
+def test_required_conversions_remain_silent():
+    stored = Stored({"a": {"type": "string"}, "b": {"type": "integer"}})
+    assert stored.send("a: 1.10\nb: '80'", "yaml") == []
+    assert json.loads(stored.read("json")) == {"a": "1.10", "b": 80}

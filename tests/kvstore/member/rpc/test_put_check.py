@@ -1,0 +1,59 @@
+"""A plain put that makes a stored file unreadable succeeds, but can be asked about."""
+
+from kvstore import types as t
+from kvstore.documents.keys import CHECKED_PUTS_MAX
+from tests.kvstore.member.api.rest.test_document_writes import URL, shop
+from tests.kvstore.member.rpc.keyring import READ, WRITE, add_user, enable, log_in
+from tests.support.cluster import Cluster
+from tests.support.scenario import run_scenario
+
+
+def asking(*keys: str) -> t.PolicyValidateRequest:
+    return t.PolicyValidateRequest(
+        [t.PutRequest(it.encode(), b"1") for it in keys], types_only=True
+    )
+
+
+def test_warning_predicts_whether_a_format_fails() -> None:
+    async def work(cluster: Cluster) -> None:
+        client = await shop(cluster)
+        await client("PATCH", URL, b'{"ids": [5], "log.level": "x", "items[0]": "x"}')
+        await client("PUT", "/v1/kv/whole/", b"db: {port: 5}")
+        broken = []
+        for key in (
+            *("shop/db.pin", "shop/db_pin", "shop/log/level", "shop/ids[0]", "shop/db"),
+            *("shop/port/http", "whole/db.port", "shop/db.new", "shop/port", "shop/items[1]"),
+            "whole/db/port",
+        ):
+            response = await cluster.up[0].call("policy_validate", asking(key))
+            is_new = (await client("GET", f"/v1/kv/{key}")).status == 404
+            assert (await client("PUT", f"/v1/kv/{key}", b"1")).status in (200, 201)
+            target = f"/v1/config?prefix={key.partition('/')[0]}/&format="
+            statuses = {
+                (await client("GET", target + name)).status for name in ("env", "properties")
+            }
+            assert len(response.warnings) == (409 in statuses), key
+            broken += [key] * len(response.warnings)
+            if is_new:
+                await client("DELETE", f"/v1/kv/{key}")
+        assert len(broken) == 7
+
+    run_scenario(work, 1)
+
+
+def test_only_readable_keys_of_stored_files_are_compared() -> None:
+    async def work(cluster: Cluster) -> None:
+        client, host = await shop(cluster), cluster.up[0]
+        await client("PUT", "/v1/kv/plain/a", b"1")
+        assert (await host.call("policy_validate", asking("plain/a/b"))).warnings == []
+        many = asking(*(f"shop/port/{number}" for number in range(CHECKED_PUTS_MAX + 1)))
+        assert len((await host.call("policy_validate", many)).warnings) == CHECKED_PUTS_MAX
+        await add_user(host, "writer", (WRITE, b"shop/", b"shop0"))
+        await add_user(host, "reader", (READ, b"shop/", b"shop0"))
+        await enable(host)
+        for name, count in (("writer", 0), ("reader", 1)):
+            caller = await log_in(host, name)
+            response = await host.call("policy_validate", asking("shop/db.pin"), caller)
+            assert len(response.warnings) == count
+
+    run_scenario(work, 1)
