@@ -132,8 +132,8 @@ class LeaderRollouts:
             state = state or State(rollout, stage=Stage.GUARDING)
             status = await api.status(scope_of(rollout))
             match step(state, Observation(rollout, status), api.clock()):
-                case [RollBack(findings)]:
-                    reason = f"{rollback_reason(findings)}, while the rollout was paused"
+                case [RollBack(findings) as rollback]:
+                    reason = f"{rollback_reason(rollback)}, while the rollout was paused"
                     await api.roll_back(reason, verdict_of(findings).value)
 
     async def _drive(self, rollout: t.Rollout) -> None:

@@ -311,6 +311,11 @@ class InstanceReport(StoredRecord):
         return [] if self.recycling else self.workers or [self.id]
 
     @property
+    def is_failing(self) -> bool:
+        """Whether it is no longer ready, fails its health check, or is ejected."""
+        return bool(self.unready) or (self.health is not None and self.health.is_failing)
+
+    @property
     def is_waiting(self) -> bool:
         """Whether it waits for its turn to restart, which no timeout should count."""
         return self.turn == TURN_WAITING
@@ -320,11 +325,14 @@ class InstanceReport(StoredRecord):
         health = self.health or InstanceHealth()
         # The first start takes a turn too, but is not a restart.
         turn = "" if self.turn == TURN_DOWN and not self.revision else self.turn
+        # Gateways publish all counts during a rollout, and otherwise only those of clear failures.
+        counts = health.traffic if health.traffic and health.traffic.requests else health
+        is_counted = counts is health.traffic or counts.failures
         notes = [
             f"{len(self.workers)} processes" if len(self.workers) > 1 else "",
             "not ready" if self.unready else "",
             health.state if health.is_failing else "",
-            f"{health.failures} of {health.requests} requests failed" if health.failures else "",
+            f"{counts.failures} of {counts.requests} requests failed" if is_counted else "",
             "its workers have exited" if self.recycling else "",
             _TURN_NOTES.get(turn, "") if self.reload else "not paced",
         ]
@@ -332,6 +340,7 @@ class InstanceReport(StoredRecord):
 
     def described(self) -> dict[str, object]:
         """Return the fields that the REST API and ``kvstore rollout status`` show."""
+        traffic = (self.health and self.health.traffic) or Traffic()
         return {
             "id": self.id,
             "name": self.name,
@@ -349,4 +358,6 @@ class InstanceReport(StoredRecord):
             "registration": self.registration,
             "health": self.health.state if self.health else "",
             "unready": self.unready,
+            "requests": traffic.requests,
+            "failures": traffic.failures,
         }

@@ -142,7 +142,8 @@ class Rollout(StoredRecord):
         steps: Counts or percentages of instances, such as ``1`` and ``25%``.
         has_check: Whether the driver runs a check command. The command is never stored.
         step: The current step, starting at 1.
-        reason: Why it was rolled back or aborted.
+        reason: Why it was rolled back or aborted. Otherwise, the counts of requests that support
+            its verdict.
         rejection: The report that caused the rollback, if any.
         revision: The revision of its last update, which canaries must confirm. Once it is
             committed, this is the revision of the change.
@@ -310,10 +311,15 @@ class RolloutStartRequest(Record):
 
 
 class RolloutStartResponse(Record):
-    """The stored rollout, or after a dry run, the one that would be stored."""
+    """The stored rollout, or after a dry run, the one that would be stored.
+
+    Attributes:
+        warnings: If the leader drives it, what it will not judge, and which services it interrupts.
+    """
 
     header: ResponseHeader | None = None
     rollout: Rollout | None = None
+    warnings: list[str] = []
 
 
 class RolloutAction(enum.IntEnum):
@@ -351,6 +357,7 @@ class RolloutUpdateRequest(Record):
         unjudged: For ``STEP`` and ``COMMIT``, as in ``Rollout``.
         verdict: For ``STEP``, ``COMMIT`` and ``ROLL_BACK``, as in ``Rollout``.
         waiting: For ``STEP``, as in ``Rollout``.
+        reason: For ``STEP`` and the actions that end it, as in ``Rollout``.
         reviewed_ignore: For ``APPROVE``, whether the reviewer saw the rollout's ignored signals.
     """
 

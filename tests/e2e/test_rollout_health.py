@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import re
 import subprocess
 import sys
 import threading
@@ -154,6 +155,17 @@ def test_failing_requests_roll_back_with_0_4_0(fleet: Fleet, old: str) -> None:
     fleet.serve("shop-1", is_old=True)
     fleet.serve("shop-2", is_old=True)
     assert " requests failed, " in fleet.roll_out("bad", "--bake", "60s", is_old=old == "command")
+
+
+@pytest.mark.parametrize("fleet", ["a65fbefd"], indirect=True)
+def test_instances_gateways_and_commands_of_0_5_0_keep_working(fleet: Fleet) -> None:
+    fleet.gateway(is_old=True)
+    fleet.serve("shop-1", is_old=True)
+    fleet.serve("shop-2")
+    output = fleet.roll_out("second", "--bake", "2s", "--steps", "1", "--require-traffic")
+    assert re.search(r"in total: shop: \d+ of \d+ requests failed on canaries", output), output
+    assert "was committed" in fleet.output("rollout", "list", "shop/", is_old=True)
+    assert " on stable instances" in fleet.roll_out("bad", "--bake", "60s", is_old=True)
 
 
 def test_instances_gateways_and_commands_of_0_3_0_keep_working(fleet: Fleet) -> None:

@@ -78,7 +78,8 @@ class Server:
             db.transport, [f"{service}/"], instance=self._name, service=service, turns=turns, ttl=60
         ) as feed:
             async for view in feed:
-                if turns and self.value:
+                is_restart = bool(turns and self.value)
+                if turns and is_restart:
                     await until(turns.request)
                     await db.delete(key)
                     await asyncio.sleep(1)
@@ -86,6 +87,8 @@ class Server:
                 self.value, self._loaded_at = view.layers[0][b"mode"].decode(), time.monotonic()
                 if must_register:
                     await db.put(key, json.dumps({"address": address, "health": "/health"}))
+                if is_restart:
+                    await asyncio.sleep(self._service.plan.uptime_seconds)
                 await feed.applied(view)
                 if turns:
                     turns.release()
@@ -121,6 +124,8 @@ class Service:
             plan = replace(plan, median_seconds=0.4, spread=0.1)
         # Three failed health checks take 15 seconds.
         bake = 25 if kind in ("unhealthy", "shared-check") else 12
+        # Only the slow starter needs the time that ``run --min-uptime`` gives it.
+        plan = replace(plan, uptime_seconds=5 if kind == "slow-start" else 0)
         self.plan = replace(plan, size=3, rate=12, bake_seconds=bake, disturbance=(4, bake))
         self.servers = [Server(self, number) for number in range(self.plan.size)]
         self.started_at = time.monotonic() + SECONDS_MAX
@@ -141,7 +146,8 @@ class Service:
             await until(lambda: self.requests >= PAST_REQUESTS)
             if self.plan.is_retry:
                 assert (await self._roll_out(BAD, "100%")).is_withdrawn
-            self.started_at = time.monotonic()
+            self.started_at = time.monotonic() + self.plan.outage_seconds
+            await asyncio.sleep(self.plan.outage_seconds)
             ended = await self._roll_out(NEW, "1", "100%")
             for task in tasks:
                 task.cancel()

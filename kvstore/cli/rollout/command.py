@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any, Final
 
 import click
+from click.core import ParameterSource
 
 import kvstore.types as t
 from kvstore.cli.common.dry_run import dry_run_option
@@ -40,10 +41,12 @@ from kvstore.cli.rollout.output import (
 from kvstore.client import Client, Store, attributed
 from kvstore.client.lowlevel import run
 from kvstore.errors import Code, ErrorKind, KvError
+from kvstore.shared.runtime.json_log import timestamp
 from kvstore.tools.common.plan import Plan
 from kvstore.tools.common.retry import print_status, with_retries
 from kvstore.tools.common.rollouts import changes
 from kvstore.tools.gitops.plan import check_not_emptying, default_message, plan_for
+from kvstore.tools.rollout import messages
 from kvstore.tools.rollout.api import RolloutApi, after_takeover
 from kvstore.tools.rollout.check import ShellCheck
 from kvstore.tools.rollout.driver import Driver
@@ -174,15 +177,12 @@ def roll_out(client: Client, plan: Plan, options: Mapping[str, Any], commit: str
         preview = store(dry_run=True)
     if preview is not None:
         record.by_leader = preview.by_leader
-    instances = run(api.status(plan.prefix, [each.key for each in plan.changes])).instances
+    listing = run(api.status(plan.prefix, [each.key for each in plan.changes]))
+    instances = listing.instances
     affected = sum(instance.affected for instance in instances)
     if not affected and record.steps != [t.NO_STEPS]:
         raise no_instances(plan.prefix, len(instances))
-    if busy := [escape_text(each.name) for each in instances if each.affected and each.rollout]:
-        print_status(
-            f"warning: another rollout's candidates are on {some_of(busy)}; a canary of two "
-            "rollouts rolls both back if it fails"
-        )
+    _forecast(record, listing)
     if options["dry_run"]:
         print(f"dry run: {plan.counts()}, affecting {affected} of {len(instances)} instances")
         if preview is not None and preview.needs_approval:
@@ -219,8 +219,8 @@ def list_(client: Client, prefix: bytes, keys_only: bool) -> None:
 def resume(client: Client, prefix: bytes, check: str, no_check: bool, detach: bool) -> int:
     """Continue a paused rollout, or attach to one that the leader drives.
 
-    A paused rollout continues from the beginning of its current step. If the rollout has ended,
-    this reports its result.
+    A paused rollout continues from the beginning of its current step. If none is in progress, the
+    exit code is 1, unless you name a PREFIX whose last rollout was committed.
     """
     if check and no_check:
         raise click.UsageError("--check and --no-check are mutually exclusive")
@@ -229,7 +229,7 @@ def resume(client: Client, prefix: bytes, check: str, no_check: bool, detach: bo
     api = RolloutApi(client.transport)
     paused = _select(run(api.status(prefix)).rollouts, prefix)
     if not paused.in_progress:
-        return _concluded(paused)
+        return _nothing_to_resume(paused)
     if paused.has_check and not (check or no_check):
         raise click.UsageError(
             "this rollout was started with --check, and the command is not stored: "
@@ -312,6 +312,23 @@ def abort(client: Client, prefix: bytes, now: bool, reason: str) -> None:
     print(outcome_of(ended))
     if now and not ended.immediate:
         print_status("warning: --now had no effect: the member is too old")
+
+
+def _forecast(record: t.Rollout, listing: t.RolloutStatusResponse) -> None:
+    """Warn about a rollout that is about to start.
+
+    Raises:
+        click.ClickException: It cannot meet ``--require-traffic``.
+    """
+    if problem := messages.unmet_requirement(record, listing):
+        raise click.ClickException(escape_text(problem))
+    for warning in messages.warnings(record, listing):
+        _warn(warning)
+    if busy := [each.name for each in listing.instances if each.affected and each.rollout]:
+        _warn(
+            f"another rollout's candidates are on {some_of(busy)}; a canary of two rollouts rolls "
+            "both back if it fails"
+        )
 
 
 def _settings(options: Mapping[str, Any]) -> t.Rollout:
@@ -398,6 +415,16 @@ def _drive(api: RolloutApi, stored: t.Rollout, check: str) -> int:
     return _exit_status(ended)
 
 
+def _nothing_to_resume(last: t.Rollout) -> int:
+    """Give the result only to a caller that names its prefix, as after ``--detach``."""
+    when = f" at {timestamp(last.time)}" if last.time else ""
+    notice = f"{_NONE_IN_PROGRESS}; start one with 'kvstore rollout DIR'. The last one ended{when}"
+    if click.get_current_context().get_parameter_source("prefix") is ParameterSource.DEFAULT:
+        raise click.ClickException(f"{notice}: {outcome_of(last)}")
+    print_status(f"{notice}:")
+    return _concluded(last)
+
+
 def _concluded(ended: t.Rollout) -> int:
     """Report a rollout that this command has not followed."""
     if ended.unjudged:
@@ -408,6 +435,8 @@ def _concluded(ended: t.Rollout) -> int:
 def _exit_status(ended: t.Rollout) -> int:
     if ended.state is not t.RolloutState.COMMITTED:
         raise click.ClickException(outcome_of(ended))
+    if ended.reason:
+        print(f"in total: {escape_text(ended.reason)}")
     print(outcome_of(ended))
     return 0
 

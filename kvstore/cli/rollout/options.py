@@ -56,7 +56,8 @@ rollout_options: Final = option_group(
     click.option(
         "--require-traffic",
         is_flag=True,
-        help="Roll back if a step has too little traffic to judge its canaries.",
+        help="Roll back if a step has too little traffic to judge its canaries, and do not start "
+        "without a gateway or registrations.",
     ),
     detach_option,
 )

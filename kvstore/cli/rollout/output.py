@@ -95,6 +95,7 @@ def _lines_of(rollout: t.Rollout) -> list[str]:
         "driver": "the leader" if rollout.by_leader and rollout.in_progress else "",
         **judging_options(rollout),
         "verdict": escape_text(rollout.verdict),
+        "requests": "" if rollout.is_withdrawn else escape_text(rollout.reason),
         "waiting": escape_text(rollout.waiting),
         "warning": escape_text(rollout.unjudged),
         "message": escape_text(rollout.message),

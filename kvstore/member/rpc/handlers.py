@@ -107,7 +107,7 @@ def create_handlers(node: Node, formats: Formats) -> ServiceHandlers:
     node.before_stop.append(waiters.stop)
     access = SystemAccess(backend, node.coordination.leases, node.coordination.version_negotiator)
     statuses = Statuses(backend)
-    rollouts = RolloutHandlers(access, node.hub, watch, kv, policies, statuses)
+    rollouts = RolloutHandlers(access, node.hub, watch, kv, policies, statuses.states)
     node.before_stop.append(rollouts.stop)
     scheduler = Scheduler(backend)
     node.before_stop.append(scheduler.stop)

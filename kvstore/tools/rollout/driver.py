@@ -91,12 +91,18 @@ class Driver(Session):
             unjudged=self._unjudged,
             verdict=effect.verdict.value if effect.verdict else "",
             waiting=waiting,
+            reason=messages.counts(effect.tallies),
         )
 
     async def _commit(self, effect: Commit) -> None:
         verdict = effect.verdict.value if effect.verdict else ""
         try:
-            await self._update(t.RolloutAction.COMMIT, unjudged=self._unjudged, verdict=verdict)
+            await self._update(
+                t.RolloutAction.COMMIT,
+                unjudged=self._unjudged,
+                verdict=verdict,
+                reason=messages.counts(effect.tallies),
+            )
         except KvError as error:
             if error.code is not Code.INVALID_ARGUMENT:
                 raise

@@ -7,10 +7,10 @@ from typing import Final
 
 import kvstore.types as t
 from kvstore.errors import Code, KvError
+from kvstore.tools.rollout import messages
 from kvstore.tools.rollout.api import POLL_SECONDS
 from kvstore.tools.rollout.machine.check_run import CheckRun
-from kvstore.tools.rollout.machine.effects import RollBack, StartCheck
-from kvstore.tools.rollout.messages import step_label
+from kvstore.tools.rollout.machine.effects import RollBack, StartCheck, StepSkipped
 from kvstore.tools.rollout.session import Session
 from kvstore.util.quoting import counted, escape_bytes, escape_text, some_of
 
@@ -58,10 +58,14 @@ class Follower(Session):
         if not current:
             message = "the rollout has ended; for its result, see 'kvstore rollout list'"
             raise KvError(Code.FAILED_PRECONDITION, message)
-        self._rollout = current[0]
+        earlier, self._rollout = self._rollout, current[0]
         self._note_unjudged(self._rollout.unjudged)
         if not self._rollout.in_progress:
             return status
+        if self._rollout.reason != earlier.reason and self._rollout.reason:
+            self._say(escape_text(f"so far: {self._rollout.reason}"))
+        for step in range(earlier.step + 1, self._rollout.step):
+            self._say(escape_text(messages.progress(self._rollout, StepSkipped(step))))
         if (progress := _progress(self._rollout)) != self._progress:
             self._progress = progress
             self._say(progress)
@@ -88,4 +92,4 @@ def _progress(rollout: t.Rollout) -> str:
         return f"{approval}the leader drives the rollout"
     names = some_of([canary.name for canary in rollout.canaries])
     canaries = f"{counted(len(rollout.canaries), 'instance')}: {names}"
-    return escape_text(f"{step_label(rollout)}: {rollout.waiting or canaries}")
+    return escape_text(f"{messages.step_label(rollout)}: {rollout.waiting or canaries}")

@@ -7,16 +7,23 @@ from collections.abc import Sequence
 from typing import Final
 
 import kvstore.types as t
+from kvstore.tools.rollout.machine import forecast
 from kvstore.tools.rollout.machine.effects import (
     BakeBegan,
+    BakeEnded,
     CanariesExited,
     Progress,
+    RollBack,
     StepBegan,
     StepRepeated,
+    StepSkipped,
 )
-from kvstore.tools.rollout.machine.findings import Doubt, Figures, Finding, Harm
+from kvstore.tools.rollout.machine.findings import Doubt, Figures, Finding, Harm, Tally
 from kvstore.tools.rollout.machine.timing import extension_seconds
-from kvstore.util.quoting import some_of
+from kvstore.util.error_counts import total
+from kvstore.util.quoting import counted, some_of
+
+SERVICES_SHOWN_MAX: Final = 4
 
 _REASONS: Final = {
     Harm.REJECTED: "{all} rejected the change",
@@ -50,6 +57,7 @@ _DOUBTS: Final[dict[Harm | Doubt, str]] = {
     Doubt.TOO_FEW_REQUESTS: "too few requests in the bake time",
     Doubt.NO_REFERENCE: "rejected or slow requests, and too few without the change to compare",
     Doubt.IDLE: "no requests in the bake time",
+    Doubt.NO_RECENT_REQUESTS: "no recent requests",
     Doubt.NO_REGISTRATION: "no registration is known",
     Doubt.NO_GATEWAY: "no gateway is running",
     Doubt.LOST_GATEWAYS: "the gateways stopped reporting",
@@ -58,8 +66,15 @@ _DOUBTS: Final[dict[Harm | Doubt, str]] = {
 """A canary with several doubts is listed under the first."""
 
 
-def rollback_reason(findings: Sequence[Finding]) -> str:
-    """Say why a change is rolled back."""
+def rollback_reason(rollback: RollBack) -> str:
+    """Say why a change is rolled back, and how many requests failed before that was judged."""
+    reason, count = _cause(rollback.findings), total(each.warm_up for each in rollback.tallies)
+    if count.failures:
+        reason += f"; {count.failures} of {count.requests} requests failed during the warm-up"
+    return reason
+
+
+def _cause(findings: Sequence[Finding]) -> str:
     first = findings[0]
     if not first.is_fatal:
         return f"{unjudged(findings)}, and --require-traffic is set"
@@ -83,14 +98,48 @@ def unjudged(doubts: Sequence[Finding]) -> str:
     return f"not judged by traffic: {_doubts(doubts)}"
 
 
+def warnings(rollout: t.Rollout, status: t.RolloutStatusResponse) -> list[str]:
+    """Say before a rollout starts what it will not judge, and which services it interrupts."""
+    sole = forecast.sole_restarts(status)
+    lines = [
+        f"{each.name} is the only instance of the service {each.service} that reports, and it "
+        "restarts for the change; requests may fail until it is ready"
+        for each in sole[:SERVICES_SHOWN_MAX]
+    ]
+    if (more := len(sole) - SERVICES_SHOWN_MAX) > 0:
+        lines.append(f"the same applies to {counted(more, 'more service')}")
+    if doubts := forecast.unjudged(rollout, status):
+        lines.append(f"will not be judged by traffic: {_doubts(doubts)}")
+    return lines
+
+
+def unmet_requirement(rollout: t.Rollout, status: t.RolloutStatusResponse) -> str:
+    """Say why a rollout cannot meet ``--require-traffic``, or return an empty string."""
+    if doubts := forecast.unmet_requirement(rollout, status):
+        return (
+            f"--require-traffic cannot be met: {_doubts(doubts)}; each canary must name its "
+            "registration, as with 'kvstore run --service', and get requests through a gateway"
+        )
+    return ""
+
+
+def counts(tallies: Sequence[Tally]) -> str:
+    """Say how many requests have failed on canaries and on stable instances."""
+    worst_first = sorted(tallies, key=lambda each: (-each.canaries.share, each.service))
+    more = len(tallies) - SERVICES_SHOWN_MAX
+    lines = map(_tally, worst_first[:SERVICES_SHOWN_MAX])
+    return "; ".join([*lines, *([f"and {counted(more, 'more service')}"] if more > 0 else [])])
+
+
 def extension(rollout: t.Rollout, doubts: Sequence[Finding]) -> str:
     """Say why a bake is extended."""
     return f"baking for up to {extension_seconds(rollout):g}s longer: {_doubts(doubts)}"
 
 
-def step_label(rollout: t.Rollout) -> str:
-    """Name a rollout's current step."""
-    return f"step {rollout.step} of {len(rollout.steps)} ({rollout.steps[rollout.step - 1]})"
+def step_label(rollout: t.Rollout, step: int = 0) -> str:
+    """Name a step, by default the current one."""
+    step = step or rollout.step
+    return f"step {step} of {len(rollout.steps)} ({rollout.steps[step - 1]})"
 
 
 def progress(rollout: t.Rollout, event: Progress) -> str:
@@ -102,10 +151,25 @@ def progress(rollout: t.Rollout, event: Progress) -> str:
             return f"{label}: {len(rollout.canaries)} of {instances} instances{listed}"
         case BakeBegan():
             return f"{label}: confirmed; baking for {rollout.bake_ms / 1000:g}s"
+        case BakeEnded(verdict, tallies):
+            return f"{label}: {verdict.value}; {counts(tallies)}"
+        case StepSkipped(step):
+            return f"{step_label(rollout, step)}: enough instances already have the change"
         case CanariesExited(names):
             return f"{some_of(names)} exited"
         case StepRepeated():
             return f"{label}: starting again with the replacement"
+
+
+def _tally(tally: Tally) -> str:
+    canaries, stable, warm_up = tally.canaries, tally.stable, tally.warm_up
+    parts = [f"{canaries.failures} of {canaries.requests} requests failed on canaries"]
+    if warm_up.failures:
+        parts.append(f"{warm_up.failures} of {warm_up.requests} during their warm-up")
+    if stable.requests:
+        parts.append(f"{stable.failures} of {stable.requests} on stable instances")
+    note = " (only errors were judged during its outage)" if tally.had_outage else ""
+    return f"{tally.service}: {', '.join(parts)}{note}"
 
 
 def _doubts(doubts: Sequence[Finding]) -> str:

@@ -97,7 +97,7 @@ class Session(abc.ABC):
         first = effect.findings[0]
         await self._update(
             t.RolloutAction.ROLL_BACK,
-            reason=messages.rollback_reason(effect.findings),
+            reason=messages.rollback_reason(effect),
             rejection=first.report if first.cause in (Harm.REJECTED, Harm.CRASHED) else None,
             verdict=verdict_of(effect.findings).value,
         )

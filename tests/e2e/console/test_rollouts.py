@@ -373,10 +373,11 @@ def test_verdict_and_its_options_are_shown_before_the_commit(shop: Shop) -> None
     shop.root.call(calls.ROLLOUT_START, t.RolloutStartRequest(rollout))
     step = t.RolloutUpdateRequest(prefix, rollout.id, t.RolloutAction.STEP, driver, step=1)
     step.verdict, step.waiting, step.unjudged = "inconclusive", MARKUP, "not judged by traffic"
+    step.reason = "shop: 1 of 40 requests failed on canaries"
     shop.root.call(calls.ROLLOUT_UPDATE, step)
     page = shop.open("bob", "instances")
     card = page.get_by_role("region", name="Rollout to")
-    expected = f"Verdict so far: inconclusive; {MARKUP}Warning: not judged by traffic"
+    expected = f"Verdict so far: inconclusive; {MARKUP}{step.reason}Warning: not judged by traffic"
     expect(card).to_contain_text("Ignored: latency.")
     expect(card).to_contain_text(expected)
     go(page, f"rollouts/{shop.prefix}")

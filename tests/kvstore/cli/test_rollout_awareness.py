@@ -234,7 +234,8 @@ def test_commands_work_while_instances_still_take_turns(db, run, paused, tmp_pat
     assert ("(still has the candidates)" in status) != is_committed
     for command, code in (
         (["list"], 0),
-        (["resume"], int(not is_committed)),
+        (["resume"], 1),
+        (["resume", "shop/"], int(not is_committed)),
         (["approve", "--yes"], 1),
         (["abort"], int(is_committed)),
         (["abort", "--now"], int(is_committed)),

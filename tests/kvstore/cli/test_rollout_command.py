@@ -81,7 +81,23 @@ def test_rollout_commits_or_reports_the_reason(db, run, instance, source):
     assert [(item.key, item.value) for item in db.items("shop/")] == [("shop/rps", b"2")]
     assert run("rollout", source(2))[1] == b"nothing to change\n"
     assert "no rollout is in progress; the rollout" in run("rollout", "abort")[2]
-    assert run("rollout", "resume")[0] == 0
+    for arguments, expected in (([], 1), (["shop/"], 0)):
+        code, _, errors = run("rollout", "resume", *arguments)
+        assert code == expected
+        assert "no rollout is in progress; start one with" in errors
+        assert "The last one ended at " in errors
+
+
+def test_start_warns_about_canaries_that_will_not_be_judged(db, run, instance, source):
+    instance("a")
+    warning = "warning: will not be judged by traffic: a (no registration is known)\n"
+    assert run("rollout", "--dry-run", source(2))[::2] == (0, warning)
+    assert run("rollout", "--dry-run", "--no-health", source(2))[::2] == (0, "")
+    for options in ([], ["--dry-run"], ["--detach"]):
+        code, _, errors = run("rollout", "--require-traffic", source(2), *options)
+        assert (code, "--require-traffic cannot be met: a (no registration" in errors) == (1, True)
+    assert finish(RolloutApi(db.transport).status(b"")).rollouts == []
+    assert run("rollout", "--bake=0", source(2))[2].startswith(warning)
 
 
 def test_interrupted_rollout_pauses_and_never_stores_its_check(

@@ -149,6 +149,29 @@ async def test_rest_starts_resumes_and_aborts(cluster: Cluster) -> None:
         assert (await ended(host)).state is State.COMMITTED
 
 
+@scenario(1)
+async def test_long_poll_returns_the_result(cluster: Cluster) -> None:
+    async with running(cluster, 3) as fleet:
+        host, rest, path = fleet.hosts[0], RestClient(fleet.hosts[1]), "/v1/rollouts/shop/"
+        first = await detach(host, b"2", id="aaaaaaaa", bake_ms=3000, steps=list(t.DEFAULT_STEPS))
+        following = asyncio.create_task(
+            Follower(fleet.api, first, None, fleet.lines.append, fleet.warnings.append).drive()
+        )
+        assert (await rest("GET", f"{path}?wait=1s")).status == 304
+        [result] = (await rest("GET", f"{path}?wait=60s&id=aaaaaaaa")).json["rollouts"]
+        assert result["state"] == "committed"
+        await following
+        labels = [line[:11] for line in fleet.lines if line.startswith("step")]
+        assert labels == ["step 1 of 3", "step 2 of 3", "step 3 of 3"]
+
+        await detach(host, b"bad", id="bbbbbbbb")
+        [result] = (await rest("GET", f"{path}?wait=60s")).json["rollouts"]
+        assert (result["id"], result["state"]) == ("bbbbbbbb", "rolled_back")
+        [result] = (await rest("GET", f"{path}?wait=60s&id=aaaaaaaa")).json["rollouts"]
+        assert result["state"] == "committed"
+        assert (await rest("GET", f"{path}?wait=60s&id=cccccccc")).status == 404
+
+
 @scenario(size=1)
 async def test_leader_needs_instances_and_has_a_limit(cluster: Cluster) -> None:
     with pytest.raises(KvError, match="no instance reports"):

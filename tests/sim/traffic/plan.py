@@ -29,12 +29,18 @@ HARMLESS = {
     "shared-check": "for a while, all instances fail their health checks",
     "shared-slowness": "all instances become slow, and stay so",
     "warm-up": "after a restart, requests fail for 3 s and are slow for 15 s",
+    "slow-start": "after a restart, requests fail for 4 to 9 s",
     "sticky-client": "some sticky clients always fail, and restarts move them",
     "already-sick": "one instance was already sick",
     "slightly-slower": "responses take 50% longer",
     "fix": "a change that failed requests was just rolled back from all instances",
 }
-KINDS = HARMFUL | HARMLESS
+FIXES = {
+    "fixes-errors": "70% or all of the requests have been failing, and the fix is slower",
+    "fixes-hang": "70% or all of the requests have been hanging, and the fix is slower",
+    "fixes-checks": "all requests and health checks have been failing, and the fix is slower",
+}
+KINDS = HARMFUL | HARMLESS | FIXES
 OLD, BAD, NEW = "old", "bad", "new"
 """The stable value, that of the rollout before a retry, and that of the rollout under test."""
 
@@ -54,6 +60,7 @@ class Plan(msgspec.Struct, frozen=True):
         rejected_share: The share of requests that get 404 anyway.
         median_seconds: With ``spread``, the parameters of the log-normal response times.
         disturbance: When a shared disturbance begins and ends, in seconds after the start.
+        uptime_seconds: ``run --min-uptime``, for which a program serves before it reports.
     """
 
     kind: str
@@ -72,6 +79,12 @@ class Plan(msgspec.Struct, frozen=True):
     steps: tuple[str, ...]
     bake_seconds: int
     disturbance: tuple[float, float]
+    uptime_seconds: float = 5.0
+
+    @property
+    def outage_seconds(self) -> float:
+        """How long the service has been failing when the rollout of its fix starts."""
+        return self.disturbance[1] + 10 if self.kind in FIXES else 0
 
     @property
     def is_retry(self) -> bool:
@@ -93,7 +106,7 @@ def plan_of(kind: str, rng: random.Random) -> Plan:
         rate=0.2 * 1000 ** rng.random(),
         gateways=min(rng.randint(1, 3), processes),
         processes=processes,
-        restarts=kind in ("warm-up", "sticky-client") or rng.random() < 0.5,
+        restarts=kind in ("warm-up", "slow-start", "sticky-client") or rng.random() < 0.5,
         is_sticky=kind == "sticky-client" or rng.random() < 0.2,
         share=rng.choice((0.3, 1.0)),
         status=rng.choice((500, 503)),
@@ -122,12 +135,20 @@ class Behavior:
         plan = self._plan
         if plan.kind == "shared-check":
             return not plan.disturbance[0] <= elapsed < plan.disturbance[1]
+        if plan.kind == "fixes-checks":
+            return not self._is_in_outage(value, elapsed)
         is_harmed = plan.kind == "unhealthy" and value == NEW
         return not (is_harmed or (self._is_sick and plan.share == 1))
 
     def respond(self, client: int, value: str, age: float, elapsed: float) -> Response:
         plan, kind, draw = self._plan, self._plan.kind, self._rng.random
         seconds = plan.median_seconds * math.exp(self._rng.gauss(0, plan.spread))
+        if self._is_in_outage(value, elapsed) and (
+            kind == "fixes-checks" or draw() < max(plan.share, 0.7)
+        ):
+            return Response(plan.status, math.inf if kind == "fixes-hang" else seconds)
+        if kind == "slow-start" and value == NEW and age < 4 + plan.disturbance[0] / 3:
+            return Response(plan.status, seconds)
         is_cold = kind == "warm-up" and value == NEW
         began, ended = plan.disturbance
         if (is_cold and age < 15) or (kind == "shared-slowness" and elapsed >= began):
@@ -142,6 +163,9 @@ class Behavior:
             return Response(500, seconds)
         usual = Response(404 if draw() < plan.rejected_share else 200, seconds)
         return self._changed(usual) if value == NEW else usual
+
+    def _is_in_outage(self, value: str, elapsed: float) -> bool:
+        return self._plan.kind in FIXES and value != NEW and elapsed >= -self._plan.outage_seconds
 
     def _changed(self, usual: Response) -> Response:
         is_hit = self._rng.random() < self._plan.share
@@ -158,7 +182,7 @@ class Behavior:
                 return usual._replace(seconds=2.0, error="timeout")
             case "rejects":
                 return usual._replace(status=401)
-            case "slow":
+            case kind if kind == "slow" or kind in FIXES:
                 return usual._replace(seconds=6 * usual.seconds + 0.3)
             case "slightly-slower":
                 return usual._replace(seconds=1.5 * usual.seconds)

@@ -6,10 +6,10 @@ import itertools
 from collections import Counter
 
 from kvstore import types as t
-from tests.sim.traffic.plan import HARMFUL
+from tests.sim.traffic.plan import FIXES, HARMFUL
 from tests.sim.traffic.world import Result, run
 
-ALLOWED_SHARES = {"containment": 0.02, "progress": 0.01, "outcome": 0.0}
+ALLOWED_SHARES = {"containment": 0.02, "progress": 0.01, "repair": 0.02, "outcome": 0.0}
 
 
 def broken_promise(result: Result) -> str:
@@ -23,7 +23,7 @@ def broken_promise(result: Result) -> str:
         is_excused = not plan.has_enough_traffic and (ended.unjudged or not is_committed)
         return "" if is_contained or is_excused else "containment"
     if not is_committed:
-        return "progress"
+        return "repair" if plan.kind in FIXES else "progress"
     is_plain = plan.kind == "background" and plan.has_enough_traffic and not plan.is_sticky
     return "outcome" if is_plain and ended.unjudged else ""
 

@@ -9,7 +9,7 @@ import pytest
 
 from kvstore import types as t
 from kvstore.gateway.telemetry.instance_traffic import InstanceTraffic
-from kvstore.tools.rollout.machine import comparison, evidence, steps
+from kvstore.tools.rollout.machine import comparison, evidence, shares, steps
 from kvstore.tools.rollout.machine.canary import CanaryState
 from tests.sim.mutants.planting import Mutant, Original, mutant
 from tests.sim.traffic.plan import KINDS
@@ -39,7 +39,7 @@ def test_verdicts_are_right(kind: str, seeds: int) -> None:
     ],
 )
 def test_regression(kind: str, seed: int) -> None:
-    assert broken_promise(run(kind, seed)) == ""
+    assert broken_promise(run(kind, seed, uptime_seconds=0)) == ""
 
 
 def test_idle_service_commits_after_the_bake_time() -> None:
@@ -59,7 +59,7 @@ def warm_up_counts(_: Original, self: CanaryState, _signal: str) -> float:
     return self.serving_since
 
 
-@mutant("containment", comparison._outliers)
+@mutant("containment", shares.outliers)
 def sick_instance_is_a_reference(*_: Any) -> list[str]:
     """All stable instances are added up."""
     return []

@@ -83,6 +83,7 @@ class Instance:
             return
         if wanted == self._value or not world.plan.restarts:
             self._load(wanted)
+            self._report()
         elif any(each.report.turn == t.TURN_DOWN for each in world.instances):
             report.turn = t.TURN_WAITING
         else:
@@ -94,6 +95,9 @@ class Instance:
     def _load(self, value: str) -> None:
         if value != self._value:
             self._value, self._loaded_at = value, self._timers.now
+
+    def _report(self) -> None:
+        value = self._value
         self.report.turn, self.report.revision = "", self._world.revision
         self.report.rollout = "" if value == OLD else value
 
@@ -103,7 +107,15 @@ class Instance:
         world.revision += 1
         world.registry[key] = t.KeyValue(key, world.revision, value=REGISTRATION)
         world.gateways.register("shop", self.report.name, self)
-        world.notify()
+        if self.report.turn and world.plan.uptime_seconds:
+            # Like ``run``, it serves immediately, but reports only after it has stayed up.
+            self._timers.call_later(world.plan.uptime_seconds, self._end_turn)
+        else:
+            self._end_turn()
+
+    def _end_turn(self) -> None:
+        self._report()
+        self._world.notify()
 
 
 class World:
@@ -146,7 +158,8 @@ class World:
             # With too little traffic it was committed, but its author then aborts it in time.
             self.rollout.state = t.RolloutState.ROLLED_BACK
             self._timers.run_until(self._timers.now + self.rng.choice((0, 0.5, 3, 20, 60)))
-        self._started_at, self._warned_in_time = self._timers.now, False
+        self._started_at, self._warned_in_time = self._timers.now + plan.outage_seconds, False
+        self._timers.run_until(self._started_at)
         ended = self._roll_out(NEW, list(plan.steps))
         return Result(plan, ended, self.elapsed, self.first_requests, self._warned_in_time)
 
@@ -231,7 +244,10 @@ def _ignore(_: str) -> None:
 def run(kind: str, seed: int, **overrides: Any) -> Result:
     """Run the plan that a seed chooses for one of ``KINDS``."""
     rng = random.Random(f"{kind} {seed}")
-    plan = replace(plan_of(kind, rng), **overrides)
+    plan = plan_of(kind, rng)
+    if seed % 4 == 0 and kind != "slow-start":
+        plan = replace(plan, uptime_seconds=0)
+    plan = replace(plan, **overrides)
     logging.disable()
     try:
         world = World(plan, rng)

@@ -9,6 +9,7 @@ import msgspec
 from msgspec import UNSET
 
 from kvstore import types as t
+from kvstore.errors import Code, KvError
 from kvstore.member.api.await_reply import response_to
 from kvstore.member.api.response import HttpResponse
 from kvstore.member.api.rest.body_cache import RECORDS_MAX, BodyCache
@@ -105,6 +106,8 @@ class _RolloutsQuery(Query, frozen=True):
     reveal: Annotated[Flag, "show secret candidates instead of the mask"] = False
     history: Annotated[Flag, "list the last 50 finished rollouts too, but no instances"] = False
     keys_only: Annotated[Flag, "omit the values of changes"] = False
+    id: Annotated[_Text, "list only the rollout with this ID"] = ""
+    wait: Wait = 0
 
 
 class _StartQuery(Query, frozen=True):
@@ -175,6 +178,8 @@ class ReportedInstance(msgspec.Struct):
     registration: str
     health: Literal["", "starting", "passing", "ejected", "failing"]
     unready: str
+    requests: int
+    failures: int
 
 
 class _Canary(msgspec.Struct):
@@ -229,6 +234,7 @@ class StagedRollout(msgspec.Struct, kw_only=True):
     prefix: Maybe[str] = UNSET
     prefix_base64: Maybe[Base64] = UNSET
     changes: list[_Change]
+    warnings: Maybe[list[str]] = UNSET
 
 
 class Rollouts(msgspec.Struct):
@@ -332,11 +338,15 @@ class RestRollouts(Handlers):
         response = await response_to(self._service.config_report, report, caller)
         return json_response(Reported(revision_of(response)))
 
-    @route(calls.ROLLOUT_STATUS, Returns(Rollouts, REVISION))
+    @route(
+        calls.ROLLOUT_STATUS,
+        Returns(Rollouts, REVISION),
+        Returns(None, REVISION, 304, "With 'wait', a rollout is still in progress."),
+    )
     async def get_rollouts(
         self, request: RestRequest, query: _RolloutsQuery, caller: CallContext
     ) -> Response:
-        """List the instances that read keys under a prefix, and its rollouts."""
+        """List the instances that read keys under a prefix, and its rollouts or their results."""
         if query.history and query.reveal:
             raise bad_request("a history keeps no secret values, so 'reveal' does not apply")
         read = t.RolloutStatusRequest(
@@ -346,8 +356,35 @@ class RestRollouts(Handlers):
             history=query.history,
             own_checks=True,
         )
-        response = await response_to(self._service.rollout_status, read, caller)
+        response = await self._listing(read, query.id, caller)
+        awaited = {each.id: each.prefix for each in response.rollouts if each.in_progress}
+        if query.wait and awaited:
+            control = self._service.handlers.rollouts.control
+            endings = control.await_endings(list(awaited.values()), revision_of(response))
+            await self._watches.finishes_within(query.wait, endings, caller)
+            response = await self._listing(read, query.id, caller)
+            if any(each.in_progress and each.id in awaited for each in response.rollouts):
+                return unchanged(revision_of(response))
         return json_as_of(revision_of(response), _status(response, read))
+
+    async def _listing(
+        self, read: t.RolloutStatusRequest, wanted: str, caller: CallContext
+    ) -> t.RolloutStatusResponse:
+        """Read a listing, with only the rollout that has an ID if one is given."""
+        status: t.RolloutStatusResponse = await response_to(
+            self._service.rollout_status, read, caller
+        )
+        if not wanted:
+            return status
+        rollouts = [each for each in status.rollouts if each.id == wanted]
+        if not rollouts and not read.history:
+            # A later rollout has replaced its result.
+            history = t.RolloutStatusRequest(read.prefix, history=True)
+            rollouts = (await self._listing(history, wanted, caller)).rollouts
+        if not rollouts:
+            message = "no rollout under this prefix has this id; '?history' lists the last 50"
+            raise KvError(Code.NOT_FOUND, message)
+        return msgspec.structs.replace(status, rollouts=rollouts)
 
     @route(
         calls.ROLLOUT_START,
@@ -363,7 +400,9 @@ class RestRollouts(Handlers):
         start = t.RolloutStartRequest(rollout, query.dry_run)
         response = await response_to(self._service.rollout_start, start, caller)
         assert response.rollout is not None
-        staged = json_response(_staged(response.rollout, has_values=False))
+        body = _staged(response.rollout, has_values=False)
+        body.warnings = response.warnings
+        staged = json_response(body)
         inheriting = [each for each in rollout.changes if not (each.deleted or each.sets_hint)]
         puts = [t.PutRequest(each.key, each.value) for each in inheriting]
         return await with_type_warnings(staged, self._service, puts, caller)

@@ -139,10 +139,17 @@ class RestWatches:
         Raises:
             KvError: Permission is denied, or the revision does not exist yet.
         """
+        work = self._until_changed(watched, after, caller, service)
+        return await self.finishes_within(seconds, work, caller)
+
+    async def finishes_within(
+        self, seconds: float, work: Coroutine[Any, Any, None], caller: CallContext
+    ) -> bool:
+        """Run the wait of a long poll, and return whether it ended in time."""
         if caller.timeout_seconds is not None:
             seconds = min(seconds, caller.timeout_seconds)
         try:
-            await self._run(self._until_changed(watched, after, caller, service), seconds)
+            await self._run(work, seconds)
         except KvError as error:
             if error != ErrorKind.DEADLINE_EXCEEDED.error():
                 raise

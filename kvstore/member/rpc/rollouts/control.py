@@ -1,7 +1,7 @@
 """Starting, advancing and ending rollouts. Each is one transaction on the rollout's record."""
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import Final
 
@@ -13,7 +13,6 @@ from kvstore.errors import Code, ErrorKind, KvError, UnknownOutcomeError
 from kvstore.member.rpc.authorization import STALE, AuthorContext
 from kvstore.member.rpc.batches import checked_hints, operations_max
 from kvstore.member.rpc.context import CallContext, CommitContext, Reply
-from kvstore.member.rpc.discovery.statuses import Statuses
 from kvstore.member.rpc.gateway_reports import GatewayReports
 from kvstore.member.rpc.kv import KvHandlers
 from kvstore.member.rpc.policies import PolicyHandlers
@@ -34,7 +33,7 @@ from kvstore.member.rpc.rollouts import history, requirements, transactions
 from kvstore.member.rpc.rollouts.access import SystemAccess
 from kvstore.member.rpc.rollouts.authors import principal_of
 from kvstore.member.rpc.rollouts.report_index import ReportIndex
-from kvstore.member.rpc.rollouts.status import StatusReader
+from kvstore.member.rpc.rollouts.status import States, StatusReader
 from kvstore.member.rpc.waiter import call_async
 from kvstore.member.rpc.write_guard import values_to_validate
 from kvstore.shared.policy.checker import ViolationError
@@ -42,6 +41,7 @@ from kvstore.store.auth.authorize import authorize
 from kvstore.store.auth.identity import SYSTEM, Identity, delegated
 from kvstore.store.commands import Kind
 from kvstore.store.mvcc.validation import check_txn, request_cost
+from kvstore.tools.rollout import messages
 
 ATTEMPTS_MAX: Final = 8
 """How often to read the record again after a concurrent update."""
@@ -51,6 +51,7 @@ EXPOSED_MAX: Final = 200
 """A result names at most this many canaries. Beyond that, all instances count as exposed."""
 UNINTERRUPTED_CHANGES_MAX: Final = 256
 """A rollout with more changes yields to the event loop between its checks."""
+ENDING_POLL_SECONDS: Final = 0.2
 
 _WITHOUT_DRIVER: Final = (t.RolloutAction.ABORT, t.RolloutAction.APPROVE, t.RolloutAction.RESUME)
 _NOT_AUTHORIZED: Final = (*STALE, ErrorKind.PERMISSION_DENIED.error())
@@ -70,11 +71,11 @@ class RolloutControl:
         kv: KvHandlers,
         policies: PolicyHandlers,
         index: ReportIndex,
-        statuses: Statuses,
+        states: States,
     ) -> None:
         self._access = access
         self._reader = partial(
-            StatusReader, access, index=index, statuses=statuses, gateways=GatewayReports()
+            StatusReader, access, index=index, states=states, gateways=GatewayReports()
         )
         self._kv = kv
         self._policies = policies
@@ -136,16 +137,18 @@ class RolloutControl:
                 message = f"{text_of(change.key)} changed since the plan was made; plan again"
                 raise KvError(Code.ABORTED, message)
         await self._check_policies(rollout.changes, plain, caller)
+        warnings = []
         if rollout.by_leader:
             await self._check_for_leader(rollout)
+            warnings = await self._forecast(rollout, identity)
         if request.dry_run:
             preview = replace(rollout, changes=[], author=None)
-            return t.RolloutStartResponse(backend.header(), preview)
+            return t.RolloutStartResponse(backend.header(), preview, warnings)
         audit = partial(self._audit, rollout, identity.name, caller.address)
         txn = transactions.start(rollout, revision)
         await _yield_if_large(rollout.changes)
         if await self._write(txn, caller, identity, audit):
-            return t.RolloutStartResponse(*self._described(self._find(rollout), identity))
+            return t.RolloutStartResponse(*self._described(self._find(rollout), identity), warnings)
         return None
 
     async def update(
@@ -187,6 +190,14 @@ class RolloutControl:
             raise ErrorKind.ROLLOUT_DRIVEN.error()
         while self._access.store.get(key) is not None:  # noqa: ASYNC110  # the driver polls too
             await asyncio.sleep(poll_seconds)
+
+    async def await_endings(self, prefixes: Sequence[bytes], revision: int) -> None:
+        """Wait until the rollouts that some prefixes had at a revision have ended."""
+        for prefix in prefixes:
+            while record := self._access.store.get(ROLLOUTS + prefix):
+                if record.create_revision > revision:
+                    break
+                await asyncio.sleep(ENDING_POLL_SECONDS)
 
     async def end_conflicted(self, stored: StoredRollout) -> None:
         """Abort a rollout if another write has changed one of its keys, or a policy forbids it."""
@@ -516,6 +527,14 @@ class RolloutControl:
                 f"no instance reports that it reads {subject}; start the instances{advice}",
             )
 
+    async def _forecast(self, rollout: t.Rollout, identity: Identity) -> list[str]:
+        """Return the warnings about a new rollout, and reject it if it cannot get its traffic."""
+        keys = [each.key for each in rollout.changes]
+        status = await self._reader(identity).status(t.RolloutStatusRequest(rollout.prefix, keys))
+        if problem := messages.unmet_requirement(rollout, status):
+            raise KvError(Code.FAILED_PRECONDITION, problem)
+        return messages.warnings(rollout, status)
+
     async def _untried(self, rollout: t.Rollout, *, only_canaries: bool = False) -> str:
         """Name a key that requires a rollout, but that no instance or no canary reads."""
         policies = self._access.backend.machine.policies
@@ -607,6 +626,7 @@ def _noted(stored: StoredRollout, request: t.RolloutUpdateRequest) -> StoredRoll
     note = stored.rollout.unjudged or request.unjudged[: t.REASON_LENGTH_MAX]
     waiting = request.waiting[: t.REASON_LENGTH_MAX]
     rollout = replace(stored.rollout, unjudged=note, verdict=request.verdict, waiting=waiting)
+    rollout.reason = request.reason[: t.REASON_LENGTH_MAX]
     return stored._replace(rollout=rollout)
 
 

@@ -5,7 +5,6 @@ from collections.abc import Callable, Mapping, Sequence
 from kvstore import types as t
 from kvstore.errors import KvError
 from kvstore.member.rpc.context import CallContext, Reply, nothing
-from kvstore.member.rpc.discovery.statuses import Statuses
 from kvstore.member.rpc.kv import KvHandlers
 from kvstore.member.rpc.policies import PolicyHandlers
 from kvstore.member.rpc.rollout_records import StoredRollout
@@ -16,6 +15,7 @@ from kvstore.member.rpc.rollouts.report_index import ReportIndex
 from kvstore.member.rpc.rollouts.reports import Reports
 from kvstore.member.rpc.rollouts.services import RolloutServices
 from kvstore.member.rpc.rollouts.snapshot import Changes
+from kvstore.member.rpc.rollouts.status import States
 from kvstore.member.rpc.rollouts.views import ConfigViews
 from kvstore.member.rpc.waiter import Tasks
 from kvstore.member.rpc.watch import WatchHandlers
@@ -32,7 +32,7 @@ class RolloutHandlers:
         watch: WatchHandlers,
         kv: KvHandlers,
         policies: PolicyHandlers,
-        statuses: Statuses,
+        states: States,
     ) -> None:
         self.access = access
         self._tasks = Tasks()
@@ -43,7 +43,7 @@ class RolloutHandlers:
         self._reports = Reports(access, self._views)
         self._index = ReportIndex(access, hub)
         self._services = RolloutServices(access)
-        self.control = RolloutControl(access, kv, policies, self._index, statuses)
+        self.control = RolloutControl(access, kv, policies, self._index, states)
 
     def config_view(
         self, request: t.ConfigViewRequest, caller: CallContext, reply: Reply[t.ConfigViewResponse]

@@ -1,14 +1,14 @@
 """The listing of instances and rollouts, limited to what the caller may read."""
 
 import re
+from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Final
+from typing import Final, TypeAlias
 
 from msgspec.structs import replace
 
 from kvstore import types as t
 from kvstore.member.rpc.batches import check_count
-from kvstore.member.rpc.discovery.statuses import Statuses
 from kvstore.member.rpc.gateway_reports import GatewayReports
 from kvstore.member.rpc.rollout_records import (
     CHECKS,
@@ -35,6 +35,9 @@ _STEP: Final = 32
 _MAPPING: Final = re.compile(rb"\A\s*\{|:(\s|\Z)")
 """Matches the start of anything that may be a JSON or YAML mapping."""
 
+States: TypeAlias = Callable[[Sequence[t.KeyValue]], list[str]]
+"""Returns the current states of registered instances, by the rule that lookups use."""
+
 
 class StatusReader:
     """Reads instances and rollouts for one authorized caller."""
@@ -44,12 +47,12 @@ class StatusReader:
         access: SystemAccess,
         identity: Identity,
         index: ReportIndex,
-        statuses: Statuses,
+        states: States,
         gateways: GatewayReports,
     ) -> None:
         self._access = access
         self._index = index
-        self._statuses = statuses
+        self._states = states
         self._gateways = gateways
         self._readable: Coverage = read_coverage(access.backend.machine.auth, identity)
 
@@ -173,7 +176,7 @@ class StatusReader:
             if not count % _STEP and budget.spent():
                 yield
             if (item := store.get(each.registration.encode())) is not None:
-                [state] = self._statuses.states([item])
+                [state] = self._states([item])
                 each.health = self._gateways.health_of(store, each.registration, state)
                 if not (request.own_checks or each.health.has_gateway):
                     each.health.state = ""

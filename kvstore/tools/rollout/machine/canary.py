@@ -20,7 +20,7 @@ from __future__ import annotations
 import enum
 import math
 from collections.abc import Sequence
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 import kvstore.types as t
 from kvstore.tools.rollout.machine import timing
@@ -37,6 +37,9 @@ class Phase(enum.Enum):
     FAILING = enum.auto()
     MISSING = enum.auto()
     EXITED = enum.auto()
+
+
+_BEFORE_CHANGE: Final = (Phase.LOADING, Phase.QUEUED)
 
 
 class Tick(NamedTuple):
@@ -82,6 +85,7 @@ class CanaryState:
         report: Its latest report, which outlives it.
         is_confirmed: Whether it has reported on the current version of the record.
         serving_since: When it began to serve with the candidates, or infinity.
+        has_backlog: Whether it got the change during an outage, whose requests may still time out.
     """
 
     def __init__(self, record: t.Canary, earlier_exits: Sequence[t.InstanceReport]) -> None:
@@ -90,6 +94,7 @@ class CanaryState:
         self.report = t.InstanceReport(record.id, record.name)
         self.is_confirmed = False
         self.serving_since = math.inf
+        self.has_backlog = False
         self._earlier_exits = {process for each in earlier_exits for process in each.processes}
         self._processes: set[str] | None = None
         self._is_stopping = False
@@ -107,8 +112,17 @@ class CanaryState:
 
     def warm_at(self, signal: str) -> float:
         """Return when a signal begins to count against it."""
-        is_cold = self.report.reload == t.RELOAD_RESTART or self.record.leftover is not None
-        return self.serving_since + (timing.WARM_UP_SECONDS[signal] if is_cold else 0)
+        return self.serving_since + (timing.WARM_UP_SECONDS[signal] if self._is_cold else 0)
+
+    def is_warming_up(self, now: float) -> bool:
+        """Return whether it is restarting for the change, or its errors do not count yet."""
+        has_begun = self.report.turn == t.TURN_DOWN or self.phase not in _BEFORE_CHANGE
+        return has_begun and self._is_cold and now < self.warm_at(t.SIGNAL_ERRORS)
+
+    @property
+    def _is_cold(self) -> bool:
+        has_old_failures = self.has_backlog or self.record.leftover is not None
+        return has_old_failures or self.report.reload == t.RELOAD_RESTART
 
     # --- Reports ----------------------------------------------------------------------------------
 

@@ -11,7 +11,7 @@ from typing import TypeAlias
 import msgspec
 
 import kvstore.types as t
-from kvstore.tools.rollout.machine.findings import Finding, Verdict
+from kvstore.tools.rollout.machine.findings import Finding, Tally, Verdict
 
 
 class Observation(msgspec.Struct, frozen=True, gc=False):
@@ -43,6 +43,7 @@ class WriteStep(msgspec.Struct, frozen=True, gc=False):
     exited: list[str]
     verdict: Verdict | None
     awaited: Sequence[Finding] = ()
+    tallies: Sequence[Tally] = ()
 
 
 class StartCheck(msgspec.Struct, frozen=True, gc=False):
@@ -71,12 +72,14 @@ class Commit(msgspec.Struct, frozen=True, gc=False):
     """Write the real keys. The verdict is None if nothing was to be judged."""
 
     verdict: Verdict | None
+    tallies: Sequence[Tally] = ()
 
 
 class RollBack(msgspec.Struct, frozen=True, gc=False):
     """Return the canaries to the stable values."""
 
     findings: Sequence[Finding]
+    tallies: Sequence[Tally] = ()
 
 
 class StepBegan(msgspec.Struct, frozen=True, gc=False):
@@ -86,8 +89,21 @@ class StepBegan(msgspec.Struct, frozen=True, gc=False):
     instances: int
 
 
+class StepSkipped(msgspec.Struct, frozen=True, gc=False):
+    """Report that a step needs no more canaries."""
+
+    step: int
+
+
 class BakeBegan(msgspec.Struct, frozen=True, gc=False):
     """Report that all canaries have confirmed the change."""
+
+
+class BakeEnded(msgspec.Struct, frozen=True, gc=False):
+    """Report a step's verdict, with the counts so far."""
+
+    verdict: Verdict
+    tallies: Sequence[Tally]
 
 
 class CanariesExited(msgspec.Struct, frozen=True, gc=False):
@@ -100,5 +116,7 @@ class StepRepeated(msgspec.Struct, frozen=True, gc=False):
     """Report that the step begins again, because a canary was replaced."""
 
 
-Progress: TypeAlias = StepBegan | BakeBegan | CanariesExited | StepRepeated
+Progress: TypeAlias = (
+    StepBegan | StepSkipped | BakeBegan | BakeEnded | CanariesExited | StepRepeated
+)
 Effect: TypeAlias = WriteStep | StartCheck | StopCheck | Wait | Warn | Commit | RollBack | Progress

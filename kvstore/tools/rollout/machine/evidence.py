@@ -1,66 +1,79 @@
 """The evidence about one service: its canaries against its stable instances, over the same period.
 
-A period begins whenever earlier requests would mislead: when a canary begins to serve, when it has
-warmed up, and when stable instances fail too. A healthy verdict needs enough requests since then.
+A failure is not the change's fault in three situations:
+
+============================  ============================================  ================
+Situation                     Effect                                        Where
+============================  ============================================  ================
+the instance already had it   it counts only if it grows                    ``baselines.py``
+stable instances have it too  the step waits, or judges only errors         ``incidents.py``
+the canary is warming up      it counts only if it continues                ``canary.py``
+============================  ============================================  ================
+
+Misleading counts are discarded instead of corrected: a new period begins when a canary begins to
+serve, and after a warm-up or an incident. A healthy verdict needs enough requests since then.
 """
 
 from __future__ import annotations
 
 import math
-from collections import deque
 from collections.abc import Iterator, Sequence
-from typing import Final
 
 import kvstore.types as t
 from kvstore.tools.rollout.machine import old_gateways, timing
+from kvstore.tools.rollout.machine.baselines import Baselines
 from kvstore.tools.rollout.machine.canary import CanaryState, Ejection, Peers, Phase, Tick
-from kvstore.tools.rollout.machine.comparison import (
+from kvstore.tools.rollout.machine.comparison import HEALTHY_REQUESTS_MIN, Comparison, Roles
+from kvstore.tools.rollout.machine.findings import Doubt, Finding, Harm, Tally, Verdict
+from kvstore.tools.rollout.machine.incidents import SHARED_MARGIN, Outage, SharedFailure
+from kvstore.tools.rollout.machine.periods import Ledger, Period
+from kvstore.tools.rollout.machine.shares import (
+    BAD_REQUESTS_MIN,
     CERTAIN,
     CLEAR,
-    HEALTHY_REQUESTS_MIN,
-    POSSIBLE,
-    SHARED_MARGIN,
-    Comparison,
+    ERRORS,
     Counts,
-    Roles,
+    total_of,
 )
-from kvstore.tools.rollout.machine.findings import Doubt, Finding, Harm, Verdict
-from kvstore.tools.rollout.machine.periods import Ledger, Period
-
-EARLIER_PERIODS_MAX: Final = 8
-"""How many periods of earlier steps count as the service's past."""
+from kvstore.util.error_counts import total
 
 
 class ServiceEvidence:
     """One service's health and traffic during a rollout.
 
     Args:
+        name: The service's name, which is empty for instances that are not registered.
         untouched: Its instances, except those that a rollout may have harmed.
         now: The current time.
     """
 
-    def __init__(self, untouched: Sequence[t.InstanceReport], now: float) -> None:
+    def __init__(self, name: str, untouched: Sequence[t.InstanceReport], now: float) -> None:
+        self.tally = Tally(name)
         self._instances: Sequence[t.InstanceReport] = ()
         self._stable: list[t.InstanceReport] = []
-        self._sick = {each.id for each in untouched if _is_failing(each)}
-        """The instances that have been unhealthy since before the rollout."""
+        self._sick = {each.id for each in untouched if each.is_failing}
+        """The instances that have been unhealthy since before the rollout. They are not stable."""
         self._flapping: set[str] = set()
         """The instances that were unhealthy without the change, while their peers were not."""
         self._sources: set[str] = set()
         self._ledger = Ledger()
+        self._added: Counts = {}
+        """The traffic between the last two listings."""
         self._step = Period(self._ledger, now)
         self._periods = {signal: Period(self._ledger, now) for signal in t.SIGNALS}
-        self._earlier = {signal: deque[Counts](maxlen=EARLIER_PERIODS_MAX) for signal in t.SIGNALS}
+        """For each signal, the time whose counts are not misleading."""
+        self._baselines = {signal: Baselines(signal, self._ledger.before) for signal in t.SIGNALS}
+        errors = self._baselines[t.SIGNAL_ERRORS]
         # Failures that began just before the rollout are diluted in the ledger, but not in these.
-        self._earlier[t.SIGNAL_ERRORS].append(
+        errors.add(
             {
                 each.registration: t.Traffic(each.health.requests, each.health.failures)
                 for each in untouched
                 if each.health is not None and each.health.requests
             }
         )
-        self._shared_since = math.inf
-        """When requests began to fail on the stable instances too."""
+        self._shared_failure = SharedFailure()
+        self._outage = Outage(untouched, errors)
         self._gateways_missed_at = -math.inf
 
     def observe(
@@ -68,25 +81,32 @@ class ServiceEvidence:
     ) -> None:
         """Take the service's part of a listing."""
         self._instances = instances
-        self._ledger.add(instances)
+        self._added = self._ledger.add(instances)
+        for period in (self._step, *self._periods.values()):
+            period.advance(now)
         self._sources = set()
         if any(each.health and each.health.is_sticky for each in instances):
-            failing = {each.registration for each in instances if _is_failing(each)}
+            failing = {each.registration for each in instances if each.is_failing}
             self._sources = self._ledger.before.keys() - failing
-        self._sick -= {each.id for each in stable if _state(each) and not _is_failing(each)}
+        self._sick -= {each.id for each in stable if _state(each) and not each.is_failing}
         self._stable = [each for each in stable if each.id not in self._sick]
-        if self._peers() is not Peers.FAILING and self._shared_since == math.inf:
-            self._flapping |= {each.id for each in stable if _is_failing(each)}
-        for period in self._periods.values():
-            period.advance(now)
+        if self._peers() is not Peers.FAILING and not self._shared_failure.is_ongoing:
+            self._flapping |= {each.id for each in stable if each.is_failing}
+        self._outage.follow(stable, self._step.recent())
+        served = total_of(ERRORS.shares(self._added), {each.registration for each in stable})
+        self.tally.stable = total((self.tally.stable, served))
 
     def begin_step(self, now: float) -> None:
-        """Add the stable instances' traffic to the past, since some are about to be canaries."""
+        """Add the stable instances' traffic to the baselines, since some will be canaries."""
         stable = [each.registration for each in self._stable]
         for signal, period in self._periods.items():
             for counts in (period.whole(), period.recent()):
-                self._earlier[signal].append({key: counts[key] for key in stable if key in counts})
+                self._baselines[signal].add({key: counts[key] for key in stable if key in counts})
         self._step = Period(self._ledger, now)
+
+    def end_bake(self) -> None:
+        """Note whether the step's verdict rests on errors alone."""
+        self.tally.had_outage |= self._outage.is_ongoing
 
     def judge(
         self, canaries: Sequence[CanaryState], tick: Tick, *, is_final: bool
@@ -98,7 +118,10 @@ class ServiceEvidence:
             tick: The current observation.
             is_final: Whether the step will not wait for more evidence.
         """
-        peers = self._peers()
+        is_outage, peers = self._outage.is_ongoing, self._peers()
+        for canary in canaries:
+            canary.has_backlog |= is_outage and tick.now <= canary.serving_since
+        self._count(canaries, tick)
         ejections = self._explain_ejections(canaries, tick)
         counted, uncounted = [], []
         for canary in canaries:
@@ -120,15 +143,26 @@ class ServiceEvidence:
         yield from old_gateways.judge_failures(tick.rollout, uncounted, self._stable)
         reliable = [each for each in counted if not self._was_flapping(each)] or counted
         for signal in t.SIGNALS:
-            if reliable and signal not in tick.rollout.ignore:
+            if is_outage and signal != t.SIGNAL_ERRORS:
+                self._periods[signal] = Period(self._ledger, tick.now)
+            elif reliable and signal not in tick.rollout.ignore:
                 yield from self._judge_signal(signal, reliable, tick, is_final=is_final)
+
+    def _count(self, canaries: Sequence[CanaryState], tick: Tick) -> None:
+        added, tally = ERRORS.shares(self._added), self.tally
+        for each in canaries:
+            count = total_of(added, [each.report.registration])
+            if each.is_warming_up(tick.now):
+                tally.warm_up = total((tally.warm_up, count))
+            elif each.report.has(tick.rollout.id):
+                tally.canaries = total((tally.canaries, count))
 
     # --- Health -----------------------------------------------------------------------------------
 
     def _peers(self) -> Peers:
         if not self._stable:
             return Peers.NONE
-        failing = sum(map(_is_failing, self._stable))
+        failing = sum(each.is_failing for each in self._stable)
         return Peers.FAILING if 2 * failing > len(self._stable) else Peers.PASSING
 
     def _was_flapping(self, canary: CanaryState) -> bool:
@@ -142,11 +176,13 @@ class ServiceEvidence:
         if not ejected:
             return {}
         period = self._periods[t.SIGNAL_ERRORS]
-        recent = self._compare(t.SIGNAL_ERRORS, period.recent(), self._roles(canaries))
+        recent = Comparison(
+            period.recent(), self._roles(canaries), self._baselines[t.SIGNAL_ERRORS]
+        )
         is_expected = (
             t.SIGNAL_ERRORS in tick.rollout.ignore
             or self._peers() is Peers.FAILING
-            or self._shared_since < math.inf
+            or self._shared_failure.is_ongoing
             or recent.reference.share >= SHARED_MARGIN
         )
         whole, ejections = period.whole(), {}
@@ -159,7 +195,7 @@ class ServiceEvidence:
             keeps_failing = mostly_fails and period.began >= warm_at
             # Old gateways do not tell whether an ejected canary has warmed up since.
             is_unverifiable = not _is_counted(each) and each.record.leftover is None
-            if is_expected or self._was_flapping(each) or recent.stood_out(name):
+            if is_expected or self._was_flapping(each) or name in recent.stood_out:
                 ejections[each.record.id] = Ejection.EXPLAINED
             elif is_unverifiable or keeps_failing:
                 ejections[each.record.id] = Ejection.CONFIRMED
@@ -172,13 +208,17 @@ class ServiceEvidence:
     ) -> Iterator[Finding]:
         period = self._period(signal, canaries, tick.now)
         counts, roles = period.whole(), self._roles(canaries)
-        whole = self._compare(signal, counts, roles)
-        recent = self._compare(signal, period.recent(), roles)
+        whole = Comparison(counts, roles, self._baselines[signal])
+        recent = Comparison(period.recent(), roles, self._baselines[signal])
         names = [each.record.name for each in canaries]
         is_shared = False
         if signal == t.SIGNAL_ERRORS:
-            if doubt := self._follow_shared_failure(whole, recent, tick):
-                yield Finding(doubt, names, seconds=timing.extension_seconds(tick.rollout))
+            limit = timing.extension_seconds(tick.rollout)
+            doubt, must_discard = self._shared_failure.follow((whole, recent), tick.now, limit)
+            if must_discard:
+                self._periods[signal] = Period(self._ledger, tick.now)
+            if doubt is not None:
+                yield Finding(doubt, names, seconds=limit)
             is_shared = doubt is not None
         for comparison, level in ((whole, CLEAR if is_final else CERTAIN), (recent, CERTAIN)):
             for each in _differences(comparison, canaries, level, tick.now, is_shared=is_shared):
@@ -210,28 +250,6 @@ class ServiceEvidence:
             sources=self._sources,
         )
 
-    def _compare(self, signal: str, counts: Counts, roles: Roles) -> Comparison:
-        return Comparison(signal, counts, roles, [self._ledger.before, *self._earlier[signal]])
-
-    def _follow_shared_failure(
-        self, whole: Comparison, recent: Comparison, tick: Tick
-    ) -> Doubt | None:
-        """Discard the counts of a time in which stable instances fail too, and await its end."""
-        now, limit = tick.now, timing.extension_seconds(tick.rollout)
-        if whole.is_shared(CLEAR) or recent.is_shared(CLEAR):
-            self._shared_since = min(self._shared_since, now)
-            self._periods[t.SIGNAL_ERRORS] = Period(self._ledger, now)
-            is_lasting = now >= self._shared_since + limit
-            return Doubt.LASTING_SHARED_FAILURE if is_lasting else Doubt.SHARED_FAILURE
-        if self._shared_since == math.inf:
-            is_possible = whole.is_shared(POSSIBLE) or recent.is_shared(POSSIBLE)
-            return Doubt.UNCLEAR if is_possible else None
-        is_silent = now >= self._periods[t.SIGNAL_ERRORS].began + limit
-        if whole.has_recovered or recent.has_recovered or is_silent:
-            self._shared_since = math.inf
-            self._periods[t.SIGNAL_ERRORS] = Period(self._ledger, now)
-        return Doubt.SHARED_FAILURE
-
     def _has_traffic(self, tick: Tick) -> bool:
         if any(each.requests for each in self._step.whole().values()):
             return True
@@ -261,32 +279,30 @@ def _differences(
     is_shared: bool,
 ) -> Iterator[Finding]:
     """Judge the canaries together, and each alone while there are stable instances."""
-    groups = [canaries]
+    subsets = [canaries]
     if len(canaries) > 1 and not comparison.is_past:
-        groups += [
-            [each] for each in canaries if comparison.has_bad_requests(each.report.registration)
+        subsets += [
+            [each]
+            for each in canaries
+            if comparison.figures([each.report.registration]).canaries.failures >= BAD_REQUESTS_MIN
         ]
-    for group in groups:
-        is_all = group is canaries
-        names = {each.report.registration for each in group}
+    for subset in subsets:
+        is_all = subset is canaries
+        names = {each.report.registration for each in subset}
         verdict = comparison.judge(names, level if is_all else CERTAIN, is_shared=is_shared)
         # Among many canaries, one always looks a little worse.
         if verdict is Verdict.HARMFUL or (verdict is Verdict.INCONCLUSIVE and is_all):
             figures = comparison.figures(names)
             cause: Harm | Doubt = Doubt.UNCLEAR
-            if any(now < each.warm_at(figures.signal) for each in group):
+            if any(now < each.warm_at(figures.signal) for each in subset):
                 cause = Doubt.WARMING_UP
             elif verdict is Verdict.HARMFUL:
                 cause = Harm.WORSE_TRAFFIC
-            yield Finding(cause, [each.report.label for each in group], figures=figures)
+            yield Finding(cause, [each.report.label for each in subset], figures=figures)
 
 
 def _state(instance: t.InstanceReport) -> str:
     return "" if instance.health is None else instance.health.state
-
-
-def _is_failing(instance: t.InstanceReport) -> bool:
-    return bool(instance.unready) or (instance.health is not None and instance.health.is_failing)
 
 
 def _is_counted(canary: CanaryState) -> bool:

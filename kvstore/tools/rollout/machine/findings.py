@@ -48,6 +48,7 @@ class Doubt(enum.Enum):
     LOST_GATEWAYS = enum.auto()
     OLD_GATEWAYS = enum.auto()
     IDLE = enum.auto()
+    NO_RECENT_REQUESTS = enum.auto()
     TOO_FEW_REQUESTS = enum.auto()
     NO_REFERENCE = enum.auto()
     UNCLEAR = enum.auto()
@@ -77,6 +78,21 @@ class Figures(msgspec.Struct, frozen=True, gc=False):
     reference: ErrorCount
     is_past: bool
     slow_seconds: float = 0.0
+
+
+class Tally(msgspec.Struct, gc=False):
+    """The requests of one service that a driver has seen, and how many failed.
+
+    Attributes:
+        warm_up: Those of canaries that were warming up, which ``canaries`` omits.
+        had_outage: Whether a step ended in an outage, so that it judged only errors.
+    """
+
+    service: str
+    canaries: ErrorCount = ErrorCount()
+    stable: ErrorCount = ErrorCount()
+    warm_up: ErrorCount = ErrorCount()
+    had_outage: bool = False
 
 
 class Finding(msgspec.Struct, frozen=True, gc=False):

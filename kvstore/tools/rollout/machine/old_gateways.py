@@ -10,8 +10,9 @@ from collections.abc import Iterator, Sequence
 
 import kvstore.types as t
 from kvstore.tools.rollout.machine.canary import CanaryState
-from kvstore.tools.rollout.machine.comparison import CERTAIN, LIKELY, has_surged
+from kvstore.tools.rollout.machine.comparison import has_surged
 from kvstore.tools.rollout.machine.findings import Doubt, Figures, Finding, Harm
+from kvstore.tools.rollout.machine.shares import CERTAIN, LIKELY
 from kvstore.util.error_counts import ErrorCount, total
 
 

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from typing import Final
 
 import kvstore.types as t
-from kvstore.tools.rollout.machine.comparison import Counts
+from kvstore.tools.rollout.machine.shares import Counts
 
 RECENT_SECONDS: Final = 10.0
 """The recent part of a period is between one and two times this long."""
@@ -22,7 +22,7 @@ class Ledger:
 
     Attributes:
         totals: Replaced and never changed, so that a period can keep it as its starting point.
-        before: The traffic before the rollout.
+        before: The traffic before the rollout. It is changed in place.
     """
 
     def __init__(self) -> None:
@@ -31,8 +31,9 @@ class Ledger:
         self._listed: dict[str, tuple[int, t.Traffic]] = {}
         """The source and the totals of each instance in the last listing."""
 
-    def add(self, instances: Iterable[t.InstanceReport]) -> None:
-        """Take a listing."""
+    def add(self, instances: Iterable[t.InstanceReport]) -> Counts:
+        """Take a listing, and return the traffic since the previous one."""
+        added: dict[str, t.Traffic] = {}
         totals, previous, self._listed = dict(self.totals), self._listed, {}
         for each in instances:
             name, health = each.registration, each.health
@@ -44,8 +45,10 @@ class Ledger:
             source, traffic = previous.get(name, self._listed[name])
             has_grown = source == health.source and health.traffic != traffic
             if has_grown and (new := health.traffic - traffic).is_valid:
+                added[name] = new
                 totals[name] = self.totals.get(name, _NO_TRAFFIC) + new
         self.totals = totals
+        return added
 
 
 class Period:

@@ -11,13 +11,15 @@ from collections import defaultdict
 from collections.abc import Hashable, Iterable, Iterator
 from typing import Final
 
+from msgspec.structs import replace
+
 import kvstore.types as t
 from kvstore.tools.rollout.machine import selection, timing
 from kvstore.tools.rollout.machine.canary import CanaryState, Phase, Tick
 from kvstore.tools.rollout.machine.check_run import CheckRun
 from kvstore.tools.rollout.machine.effects import Observation
 from kvstore.tools.rollout.machine.evidence import ServiceEvidence
-from kvstore.tools.rollout.machine.findings import Doubt, Finding, Harm
+from kvstore.tools.rollout.machine.findings import Doubt, Finding, Harm, Tally
 
 LATE_ROUNDS_MAX: Final = 3
 """How often a rollout goes back for groups that appeared after its first step."""
@@ -71,6 +73,12 @@ class State:
     def exited(self) -> list[CanaryState]:
         """The canaries that have made a planned exit, and are still in the record."""
         return [each for each in self.canaries.values() if each.phase is Phase.EXITED]
+
+    @property
+    def tallies(self) -> list[Tally]:
+        """The counts so far of the services whose canaries have had requests."""
+        tallies = (replace(each.tally) for each in self.services.values())
+        return [each for each in tallies if each.canaries.requests or each.warm_up.requests]
 
     @property
     def is_choosing(self) -> bool:
@@ -137,7 +145,8 @@ class State:
                     for each in instances
                     if not selection.was_exposed(each, tick.rollout, status, selection.LEFTOVER_MS)
                 ]
-                self.services[key] = ServiceEvidence(untouched, tick.now)
+                name = key if isinstance(key, str) else ""
+                self.services[key] = ServiceEvidence(name, untouched, tick.now)
             stable = list(filter(self._is_stable, instances))
             self.services[key].observe(instances, stable, tick.now)
             yield from self.services[key].judge(canaries[key], tick, is_final=is_final)

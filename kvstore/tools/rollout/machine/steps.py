@@ -27,6 +27,7 @@ from kvstore.tools.rollout.machine.canary import Phase
 from kvstore.tools.rollout.machine.check_run import CheckRun, running_canaries
 from kvstore.tools.rollout.machine.effects import (
     BakeBegan,
+    BakeEnded,
     CanariesExited,
     Commit,
     Effect,
@@ -34,6 +35,7 @@ from kvstore.tools.rollout.machine.effects import (
     RollBack,
     StepBegan,
     StepRepeated,
+    StepSkipped,
     StopCheck,
     Wait,
     Warn,
@@ -56,7 +58,7 @@ def step(state: State, observation: Observation, now: float) -> list[Effect]:
     can_choose = state.is_choosing
     findings = _judge(state, observation, now)
     if fatal := [each for each in findings if each.is_fatal]:
-        return [RollBack(fatal)]
+        return [RollBack(fatal, state.tallies)]
     if state.stage is Stage.GUARDING:
         return []
     if state.exited:
@@ -99,13 +101,15 @@ def _choose(state: State, observation: Observation, now: float) -> list[Effect]:
     if rollout.canaries and state.late_rounds and (late := selection.newcomers(rollout, status)):
         state.late_rounds -= 1
         return _begin_step(state, observation, rollout.step, late, now)
+    skipped: list[Effect] = []
     for number in range(state.next_step, len(rollout.steps) + 1):
         added = selection.choose(rollout, number, status)
         if added or not state.has_begun:
             state.next_step, state.has_begun = number + 1, True
-            return _begin_step(state, observation, number, added, now)
+            return skipped + _begin_step(state, observation, number, added, now)
+        skipped.append(StepSkipped(number))
     verdict = Verdict.INCONCLUSIVE if state.is_unjudged else Verdict.HEALTHY
-    return [Commit(None if rollout.no_health else verdict)]
+    return [*skipped, Commit(None if rollout.no_health else verdict, state.tallies)]
 
 
 def _begin_step(
@@ -169,7 +173,7 @@ def _write(
         for each in state.canaries.values()
     ]
     shown = None if rollout.no_health else verdict
-    return WriteStep(rollout.step, canaries, rollout.exited, shown, awaited)
+    return WriteStep(rollout.step, canaries, rollout.exited, shown, awaited, state.tallies)
 
 
 # --- Confirming -----------------------------------------------------------------------------------
@@ -242,8 +246,10 @@ def _bake_limit(state: State, rollout: t.Rollout) -> float:
 
 def _end_bake(state: State, rollout: t.Rollout, doubts: list[Finding]) -> list[Effect]:
     if doubts and rollout.require_traffic:
-        return [RollBack(doubts)]
-    effects: list[Effect] = []
+        return [RollBack(doubts, state.tallies)]
+    for service in state.services.values():
+        service.end_bake()
+    effects: list[Effect] = [BakeEnded(verdict_of(doubts), state.tallies)] if state.tallies else []
     if doubts and not state.is_unjudged:
         state.is_unjudged = True
         effects.append(Warn(doubts))

@@ -123,8 +123,9 @@ async def test_bad_change_reaches_one_instance_and_good_one_all(cluster: Cluster
         await fleet.add("late")
         assert await cluster[0].get(b"shop/rps") == b"1"
         done = await driving
-        assert [line.split(": ")[:2] for line in fleet.lines[::2]] == [
+        assert [line.split(": ")[:2] for line in fleet.lines if "baking" not in line] == [
             ["step 1 of 4 (1)", "1 of 4 instances"],
+            ["step 2 of 4 (10%)", "enough instances already have the change"],
             ["step 3 of 4 (50%)", "3 of 5 instances"],
             ["step 4 of 4 (100%)", "5 of 5 instances"],
         ]

@@ -1,7 +1,13 @@
 """The wording of a rollout's findings."""
 
+from typing import Any
+
 import pytest
 
+from kvstore import types as t
+from kvstore.tools.rollout import messages
+from kvstore.tools.rollout.machine.findings import Tally
+from kvstore.util.error_counts import ErrorCount
 from tests.kvstore.tools.rollout.machine.support import FAILING, Script
 
 
@@ -11,3 +17,73 @@ from tests.kvstore.tools.rollout.machine.support import FAILING, Script
 )
 def test_reason_names_the_reference(earlier: int, expected: str) -> None:
     assert f"requests failed, {expected}" in Script("a", earlier=earlier).run(a=FAILING)
+
+
+def test_every_step_is_shown_with_its_counts() -> None:
+    script = Script(steps=["1", "25%", "100%"])
+    script.run(1, a=t.Traffic(10, failures=1, latencies=[9]))
+    assert script.run() == "committed"
+    assert [line[:11] for line in script.lines] == [f"step {n} of 3" for n in (1, 1, 2, 3, 3)]
+    assert script.lines[1].endswith(
+        "healthy; shop: 1 of 100 requests failed on canaries, 0 of 200 on stable instances"
+    )
+    assert (
+        script.counts == "shop: 1 of 400 requests failed on canaries, 0 of 200 on stable instances"
+    )
+
+
+def test_reason_includes_the_failures_during_the_warm_up() -> None:
+    reason = Script(reload=t.RELOAD_RESTART).run(a=FAILING)
+    assert reason.endswith("; 60 of 60 requests failed during the warm-up")
+
+
+def test_counts_name_the_worst_services() -> None:
+    tallies = [Tally(f"s{failures}", ErrorCount(10, failures)) for failures in range(5)]
+    text = messages.counts(tallies)
+    assert text.startswith("s4: 4 of 10")
+    assert text.endswith("s1: 1 of 10 requests failed on canaries; and 1 more service")
+
+
+def listing(count: int, **fields: Any) -> t.RolloutStatusResponse:
+    instances = [
+        t.InstanceReport(
+            f"{n}",
+            f"shop-{n}",
+            applied_revision=1,
+            affected=True,
+            registration=f"services/shop/{n}",
+            **fields,
+        )
+        for n in range(count)
+    ]
+    return t.RolloutStatusResponse(instances=instances)
+
+
+@pytest.mark.parametrize(
+    ("health", "reason", "is_unmet"),
+    [
+        (None, "no registration is known", True),
+        (t.InstanceHealth(t.HEALTH_PASSING), "no gateway is running", True),
+        (t.InstanceHealth(t.HEALTH_PASSING, True), "gateways or members need an upgrade", True),
+        (
+            t.InstanceHealth(t.HEALTH_PASSING, True, 0, traffic=t.Traffic()),
+            "no recent requests",
+            False,
+        ),
+        (t.InstanceHealth(t.HEALTH_PASSING, True, 60, traffic=t.Traffic()), "", False),
+    ],
+)
+def test_forecast(health: t.InstanceHealth | None, reason: str, is_unmet: bool) -> None:
+    rollout, status = t.Rollout(steps=["100%"], require_traffic=True), listing(1, health=health)
+    expected = [f"will not be judged by traffic: shop-0 ({reason})"] if reason else []
+    assert messages.warnings(rollout, status) == expected
+    assert bool(messages.unmet_requirement(rollout, status)) == is_unmet
+
+
+@pytest.mark.parametrize(
+    ("count", "reload", "warns"),
+    [(1, t.RELOAD_RESTART, True), (2, t.RELOAD_RESTART, False), (1, t.RELOAD_LIVE, False)],
+)
+def test_restart_of_the_only_instance_is_announced(count: int, reload: str, warns: bool) -> None:
+    lines = messages.warnings(t.Rollout(steps=["1"], no_health=True), listing(count, reload=reload))
+    assert ["is the only instance of the service shop" in each for each in lines] == [True] * warns

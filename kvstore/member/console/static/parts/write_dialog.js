@@ -37,6 +37,7 @@ export async function confirmWrite(entries, { title, content, label, danger = fa
     if (method.value !== "rollout") return { message: message.value(), emergency: method.value === "emergency" };
     const rollout = await start({ id, ...method.settings() }, { message: message.value(), signal });
     notify(rollout.state === "awaiting_approval" || method.rule?.requireApproval ? "The rollout awaits approval" : "The rollout has started");
+    for (const warning of rollout.warnings ?? []) notify(`Warning: ${warning}`, { sticky: true });
     onRollout?.();
     navigate(link("rollouts", planned?.prefix ?? method.prefix));
     return null;

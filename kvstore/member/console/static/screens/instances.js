@@ -119,16 +119,17 @@ function pacingOf({ reload, turn, state }) {
 }
 
 function instanceRow(instance) {
-  const { id, name, user, prefixes, state, revision, applied_revision: applied, error, canary, address, processes, health, unready } = instance;
+  const { id, name, user, prefixes, state, revision, applied_revision: applied, error, canary, address, processes, health, unready, requests, failures } = instance;
   const status = state === "rejected" ? `rejected revision ${count(revision)}` : state;
   const problem = unready ? `not ready: ${unready}` : HEALTH_PROBLEMS[health];
+  const traffic = requests ? h("div.quiet", {}, `${count(failures)} of ${count(requests)} requests failed`) : null;
   return {
     id,
     signature: JSON.stringify(instance),
     cells: () => [
       [printable(name), user ? h("span.quiet", {}, ` as ${printable(user)}`) : null, address ? h("div.quiet", {}, printable(address)) : null],
       prefixes.map((prefix) => h("div", {}, h("a.mono", { href: link("keys", bytesOf(prefix)) }, printable(prefix) || "all keys"))),
-      [h(`span.lamp.${TONES[state]}`, {}, h("span", {}, status)), error ? h("pre.reason", {}, error) : null, problem ? h("div.bad", {}, problem) : null],
+      [h(`span.lamp.${TONES[state]}`, {}, h("span", {}, status)), error ? h("pre.reason", {}, error) : null, problem ? h("div.bad", {}, problem) : null, traffic],
       applied ? count(applied) : h("span.quiet", {}, "none yet"),
       processes ? count(processes) : h("span.warning", {}, "all exited"),
       pacingOf(instance),

@@ -62,13 +62,15 @@ export class RolloutCard {
 
 export const approval = ({ approved_by: user }) => (user ? h("span.quiet", {}, ` (approved by ${printable(user)})`) : null);
 
-/** Show the verdict, why the bake is extended, and which canaries were not judged. */
-function verdict({ state, verdict: name, waiting, unjudged }) {
+/** Show the verdict and its counts, why the bake is extended, and which canaries were not judged. */
+function verdict({ state, verdict: name, reason, waiting, unjudged }) {
+  const isWithdrawn = state === "rolled_back" || state === "aborted";
   const label = state in RESULTS ? "Verdict" : "Verdict so far";
   return h(
     "div",
     {},
     name ? h("p", {}, `${label}: `, h("strong", {}, name), waiting ? `; ${printable(waiting)}` : "") : null,
+    reason && !isWithdrawn ? h("p.quiet", {}, printable(reason)) : null,
     unjudged ? h("p.warning", {}, `Warning: ${printable(unjudged)}`) : null,
   );
 }
@@ -111,7 +113,7 @@ export function endedRow(rollout) {
       h("a.mono", { href: link("keys", prefix) }, prefixName(prefix)),
       [
         h(`span.lamp.${tone}`, {}, h("span", {}, rollout.state === "committed" ? `${result} as revision ${count(revision)}` : result + endedBy(rollout))),
-        reason ? h("pre.reason", {}, reason, isQuoted ? "" : `: ${rejection.error}`) : null,
+        reason && rollout.state !== "committed" ? h("pre.reason", {}, reason, isQuoted ? "" : `: ${rejection.error}`) : null,
         verdict(rollout),
       ],
       [author(rollout), approval(rollout)],

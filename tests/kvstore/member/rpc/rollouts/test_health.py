@@ -100,7 +100,12 @@ async def test_services_that_share_a_prefix_each_keep_an_instance(cluster: Clust
     host = await upgraded(cluster)
 
     async def send(name: str, turn: str = "") -> None:
-        fields = {"reload": "restart", "program": name, "service": name[:4], "turn": turn}
+        fields: dict[str, Any] = {
+            "reload": "restart",
+            "program": name,
+            "service": name[:4],
+            "turn": turn,
+        }
         await report(host, t.Reporter([b"shop/"], name, "1"), **fields)
 
     for name in ("shop-1", "shop-2", *(f"mail-{number}" for number in range(6))):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from typing import Any
+from unittest import mock
 
 import msgspec
 import pytest
@@ -11,6 +12,7 @@ import pytest
 from kvstore import types as t
 from kvstore.client.recipes.gateway_status import Gateway
 from kvstore.errors import KvError
+from kvstore.tools.rollout.machine import forecast
 from tests.kvstore.member.api.rest_client import RestClient
 from tests.kvstore.member.rpc.keyring import READ, add_user, enable, log_in
 from tests.kvstore.member.rpc.rollouts.support import (
@@ -89,7 +91,15 @@ async def test_record_warns_before_the_commit_unless_traffic_is_required(cluster
         body = {"changes": [{"key": "shop/rps", "value": "3"}], "bake_ms": 0}
         options = {"ignore": ["latency"], "require_traffic": True}
         rest = RestClient(host)
-        started = await rest("POST", "/v1/rollouts/shop/", json.dumps(body | options).encode())
+        preview = await rest("POST", "/v1/rollouts/shop/?dry_run", json.dumps(body).encode())
+        [warning] = preview.json["warnings"]
+        assert warning.startswith("will not be judged by traffic: shop-0")
+        rejected = await rest("POST", "/v1/rollouts/shop/", json.dumps(body | options).encode())
+        assert "--require-traffic cannot be met" in rejected.json["message"]
+
+        # The registrations may also disappear after the start.
+        with mock.patch.object(forecast, "unjudged", return_value=[]):
+            started = await rest("POST", "/v1/rollouts/shop/", json.dumps(body | options).encode())
         assert started.json | options == started.json
         result = await ended(host)
         assert (result.state_name, result.verdict) == ("rolled_back", "inconclusive")
@@ -124,3 +134,12 @@ def test_older_member_never_drops_an_option_silently(options: dict[str, Any]) ->
     run_upgraded(check, 6, size=1)
     with pytest.raises(KvError, match="this member is too old"):
         t.check_supported(t.Rollout(**options), t.Rollout())
+
+
+@scenario(size=1)
+async def test_record_keeps_the_counts_of_a_step_and_of_the_commit(cluster: Cluster) -> None:
+    host = await upgraded(cluster)
+    await start(host, planned(host, CHANGE))
+    assert (await update(host, t.RolloutAction.STEP, step=1, reason="0 of 9")).reason == "0 of 9"
+    await update(host, t.RolloutAction.COMMIT, reason="1 of 40")
+    assert (await ended(host)).reason == "1 of 40"

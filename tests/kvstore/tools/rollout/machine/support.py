@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Mapping
 from typing import Any
 
 from msgspec.structs import replace
@@ -10,9 +11,12 @@ from msgspec.structs import replace
 from kvstore import types as t
 from kvstore.tools.rollout import messages
 from kvstore.tools.rollout.machine.effects import (
+    BakeEnded,
     Commit,
     Observation,
     RollBack,
+    StepBegan,
+    StepSkipped,
     Wait,
     Warn,
     WriteStep,
@@ -28,26 +32,36 @@ SLOW = t.Traffic(10, latencies=[0] * 10 + [10])
 
 
 class Script:
-    """A rollout with one step, whose canary is ``a``.
+    """A rollout whose first canary is ``a``.
 
     Attributes:
         health: The gateways' view of each instance, by name.
+        lines: The progress that a command would print.
+        counts: The counts in the commit's record.
         ending: ``committed``, the reason for the rollback, or empty.
     """
 
     def __init__(
-        self, names: str = "abc", reload: str = t.RELOAD_LIVE, earlier: int = 200, **options: Any
+        self,
+        names: str = "abc",
+        reload: str = t.RELOAD_LIVE,
+        earlier: int = 200,
+        *,
+        states: Mapping[str, t.InstanceHealth] | None = None,
+        **options: Any,
     ) -> None:
         canary = t.Canary("a", "a", registration="services/shop/a")
         rollout = t.Rollout(id="1", steps=["1"], bake_ms=10_000, timeout_ms=60_000, step=1)
-        self.rollout = replace(rollout, canaries=[canary], **options)
+        self.rollout = replace(rollout, **{"canaries": [canary]} | options)
         past = t.Traffic(earlier, latencies=[earlier])
         self.health = {
             name: t.InstanceHealth(t.HEALTH_PASSING, True, traffic=IDLE, earlier_traffic=past)
             for name in names
         }
+        self.health |= states or {}
         self.now = 0
-        self.ending = self.warning = ""
+        self.ending = self.warning = self.counts = ""
+        self.lines: list[str] = []
         self._reload = reload
         self._state = State(self.rollout)
         self._observe()
@@ -63,30 +77,37 @@ class Script:
             self._observe()
         return self.ending
 
-    def _observe(self) -> None:
+    def _status(self) -> t.RolloutStatusResponse:
+        canaries = {each.id for each in self.rollout.canaries}
         reports = [
             t.InstanceReport(
                 name,
                 name,
                 applied_revision=1,
-                rollout="1" if name == "a" else "",
+                rollout="1" if name in canaries else "",
+                affected=True,
                 reload=self._reload,
                 registration=f"services/shop/{name}",
                 health=replace(health),
             )
             for name, health in self.health.items()
         ]
-        status = t.RolloutStatusResponse(instances=reports)
+        return t.RolloutStatusResponse(instances=reports)
+
+    def _observe(self) -> None:
         while not self.ending:
+            status = self._status()
             for effect in step(self._state, Observation(self.rollout, status), self.now):
                 match effect:
                     case Wait():
                         return
-                    case WriteStep(canaries=canaries):
-                        self.rollout.canaries = canaries
+                    case WriteStep(number, canaries):
+                        self.rollout.step, self.rollout.canaries = number, canaries
+                    case StepBegan() | StepSkipped() | BakeEnded():
+                        self.lines.append(messages.progress(self.rollout, effect))
                     case Warn(findings):
                         self.warning = messages.unjudged(findings)
-                    case RollBack(findings):
-                        self.ending = messages.rollback_reason(findings)
-                    case Commit():
-                        self.ending = "committed"
+                    case RollBack():
+                        self.ending = messages.rollback_reason(effect)
+                    case Commit(tallies=tallies):
+                        self.ending, self.counts = "committed", messages.counts(tallies)
