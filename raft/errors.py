@@ -37,3 +37,11 @@ class StorageError(RaftError):
     This is fatal. A member that may have forgotten a vote or entry must not rejoin under the same
     ID, or it could be counted in two conflicting majorities (Raft §5.2, §5.4).
     """
+
+
+class LogConflictError(StorageError):
+    """The leader's log contradicts an entry that this node knows to be committed.
+
+    Raft rules this out (Leader Completeness, §5.4) unless a majority forgot entries that it had
+    acknowledged. The node could never follow this leader, so this is fatal.
+    """

@@ -1,7 +1,7 @@
 """Follower behavior, and vote request handling for all roles."""
 
 from raft.effects import Rejected
-from raft.errors import PeerError, RejectReason, StorageError
+from raft.errors import LogConflictError, PeerError, RejectReason, StorageError
 from raft.log_loss import NOT_MUTE, request_snapshot
 from raft.messages import (
     AppendEntries,
@@ -112,10 +112,16 @@ def on_append_entries(core: Core, message: AppendEntries) -> None:
     prev, entries = message.prev_index, message.entries
     if prev < core.commit_index:
         # Superseded by a newer append or snapshot. Committed entries match the leader's log (Leader
-        # Completeness, Raft §5.4), and may no longer be in memory.
+        # Completeness, Raft §5.4), and may no longer be in memory. By Log Matching (§5.3), it is
+        # enough to check the last entry that both have.
+        shared = entries[: core.commit_index - prev]
+        term = shared[-1].term if shared else message.prev_term
+        _check_committed(core, Index(prev + len(shared)), term)
         _accept(core, message.sender, core.commit_index)
         return
     if log.term_at(prev) != message.prev_term:
+        if prev == core.commit_index:
+            _check_committed(core, prev, message.prev_term)
         _reject(core, message)
         return
     match = Index(prev + len(entries))
@@ -126,6 +132,23 @@ def on_append_entries(core: Core, message: AppendEntries) -> None:
             _merge(core, message)
     core.commit_index = max(core.commit_index, min(message.commit_index, match))
     _accept(core, message.sender, match)
+
+
+def _check_committed(core: Core, index: Index, leader_term: Term) -> None:
+    """Check the term that the leader has at an index that is committed here.
+
+    Raises:
+        LogConflictError: This node committed another entry there.
+    """
+    log = core.log
+    term = log.term_at(index)
+    # Terms never decrease along a log, so a compacted entry's is at most that of the base.
+    if leader_term == term or (term is None and leader_term <= log.base_term):
+        return
+    raise LogConflictError(
+        f"the leader's entry {index} is from term {leader_term}, but this node has committed a "
+        "different entry at that index"
+    )
 
 
 def _merge(core: Core, message: AppendEntries) -> None:
@@ -210,6 +233,7 @@ def on_install_snapshot(core: Core, message: InstallSnapshot) -> None:
     # only after the snapshot's mark is durable.
     core.required_index = NOT_MUTE
     if meta.index <= core.commit_index:
+        _check_committed(core, meta.index, meta.term)
         _accept(core, message.sender, core.commit_index)
         return
     log = core.log

@@ -276,7 +276,8 @@ class RaftNode:
         Raises:
             PeerError: A peer violated the protocol. The node remains usable.
             RaftConfigError: ``ProposeMembership`` has an invalid configuration.
-            StorageError: This node's log lost acknowledged entries, so it must stop.
+            StorageError: This node's log lost acknowledged entries, or its committed entries
+                conflict with the leader's log, so it must stop.
         """
         _EVENT_HANDLERS[type(event)](self._core, event)
         if self._checker is not None:

@@ -54,12 +54,13 @@ from kvstore.member.server import client_metrics
 from kvstore.member.server.cors import AccessRules
 from kvstore.member.server.server import ClientServer
 from kvstore.member.server.slow_requests import SlowRequests
+from kvstore.member.start_notice import StartNotice
 from kvstore.shared.http.tls.node_tls import Port
 from kvstore.shared.runtime.fd_limits import FdShares, raise_fd_limit, shares
 from kvstore.shared.runtime.file_checks import FileCheck
 from kvstore.shared.runtime.gc_tuning import tune_gc
 from kvstore.shared.runtime.memory_limit import memory_limit
-from kvstore.shared.runtime.sd_notify import READY, STOPPING, notify
+from kvstore.shared.runtime.sd_notify import STOPPING, notify
 from kvstore.shared.tracing.export import Exporter
 from kvstore.shared.tracing.settings import TracingSettings
 from kvstore.shared.tracing.spans import Span, encoded
@@ -208,16 +209,23 @@ async def run(
         The exit code: 0 after a clean shutdown, 1 after a failure, or 5 if the member was removed
             from its cluster.
     """
-    records = CallRecorder()
+    records, notice = CallRecorder(), StartNotice(asyncio.get_running_loop())
+
+    def announce(node: Node) -> None:
+        notice.on_ready()
+        if on_ready is not None:
+            on_ready(node)
+
     try:
         records.open(config)
         return await _run(
-            config, records, stop or asyncio.Event(), on_ready, check_config, data_directories or {}
+            config, records, stop or asyncio.Event(), announce, check_config, data_directories or {}
         )
     except ConfigError as error:
         log.critical("cannot start: %s", error)
         return 1
     finally:
+        notice.cancel()
         await asyncio.to_thread(records.close)
 
 
@@ -225,7 +233,7 @@ async def _run(
     config: "ServerConfig",
     records: CallRecorder,
     stop: asyncio.Event,
-    on_ready: Callable[[Node], None] | None,
+    on_ready: Callable[[Node], None],
     check_config: FileCheck,
     data_directories: Mapping[str, str],
 ) -> int:
@@ -399,7 +407,7 @@ async def _serve(
     files: FdShares,
     records: CallRecorder,
     stop: asyncio.Event,
-    on_ready: Callable[[Node], None] | None,
+    on_ready: Callable[[Node], None],
 ) -> int:
     config = node.config
     server = _client_server(node, tls, files, records)
@@ -428,9 +436,7 @@ async def _serve(
                 node.cluster_id,
                 ", ".join(config.listen_client_urls),
             )
-            notify(READY)
-            if on_ready is not None:
-                on_ready(node)
+            on_ready(node)
         readiness.cancel()
         await asyncio.wait(ends, return_when=asyncio.FIRST_COMPLETED)
         log.info("stopping")

@@ -5,8 +5,8 @@ from collections.abc import Sequence
 from typing import Final
 
 from kvstore.tools.doctor.cluster_checks import state_formats
-from kvstore.tools.doctor.member_checks import DISK_WAITS_SECONDS, LAG_ENTRIES_MAX
 from kvstore.tools.doctor.models import MemberHealth
+from kvstore.tools.doctor.readiness import member_fault, member_problem
 
 OTHER_PROGRAMS: Final = (
     "every host that runs 'kvstore backup' or 'kvstore snapshot': older versions cannot verify "
@@ -16,21 +16,6 @@ OTHER_PROGRAMS: Final = (
     "gateways, agents and services: older versions keep working, but lack the new features",
 )
 """The programs to upgrade besides the members, which cannot see their versions."""
-
-
-def member_problem(member: MemberHealth) -> str:
-    """Return why a member cannot be relied on to acknowledge writes, or an empty string."""
-    problems = {
-        "does not respond": not member.reachable,
-        "does not report its health": not member.version,
-        "is rebuilding its data": member.rebuilding,
-        "has corrupt data": "CORRUPT" in member.alarms,
-        "has a full disk": bool(member.disk_full_error),
-        "has a stalled disk": member.disk_waits_seconds > DISK_WAITS_SECONDS,
-        "has no leader": not member.leader,
-        "is catching up": member.stale or (member.lag or 0) > LAG_ENTRIES_MAX,
-    }
-    return next((problem for problem, applies in problems.items() if applies), "")
 
 
 def stop_obstacle(members: Sequence[MemberHealth], stopped: MemberHealth) -> str:
@@ -48,23 +33,45 @@ def stop_obstacle(members: Sequence[MemberHealth], stopped: MemberHealth) -> str
     return ""
 
 
+def is_rolling_back(members: Sequence[MemberHealth]) -> bool:
+    """Return whether a member was started on an older version than another was already running."""
+    uptimes = [(_version_order(it.version), it.up_seconds) for it in members if it.up_seconds]
+    return any(
+        version < other_version and seconds < other_seconds
+        for version, seconds in uptimes
+        for other_version, other_seconds in uptimes
+    )
+
+
 def next_step(members: Sequence[MemberHealth], own_version: str) -> str:
-    """Describe the next step toward the newest version that a member or this program runs."""
+    """Describe the next step of a rollback, or else toward the newest version that is in use."""
     if problems := _problems(members):
         return f"wait, because {', and '.join(problems)}; if that persists, run 'kvstore doctor'"
-    target = max([own_version, *(member.version for member in members)], key=_version_order)
-    outdated = [member for member in members if member.version != target]
-    if outdated:
-        # With the leader last, the upgrade needs only one change of leadership.
-        member = min(outdated, key=lambda each: (each.role == "leader", each.display_name))
-        return _upgrade_step(members, member, target)
+    versions = sorted({member.version for member in members}, key=_version_order)
+    if is_rolling_back(members):
+        return (
+            f"{_install_step(members, versions[0])}. This continues the rollback; if you are not "
+            f"rolling back, the next member is {_next_member(members, versions[-1]).display_name}"
+        )
+    target = max(own_version, versions[-1], key=_version_order)
+    if versions != [target]:
+        step = _install_step(members, target)
+        # A finished rollback looks like an upgrade that has not begun.
+        return step if len(versions) > 1 else f"{step}. If you have rolled back, you are done"
     current, newest = state_formats(members)
     if current < newest:
         return "run 'kvstore upgrade finalize' once you no longer need to roll back"
     return f"nothing; every member runs {target}, and the upgrade is finalized"
 
 
-def _upgrade_step(members: Sequence[MemberHealth], member: MemberHealth, target: str) -> str:
+def _next_member(members: Sequence[MemberHealth], target: str) -> MemberHealth:
+    # With the leader last, only one change of leadership is needed.
+    others = [member for member in members if member.version != target]
+    return min(others, key=lambda each: (each.role == "leader", each.display_name))
+
+
+def _install_step(members: Sequence[MemberHealth], target: str) -> str:
+    member = _next_member(members, target)
     name = member.display_name
     if member.startup_errors:
         return f"repair {name}, which would not restart: {'; '.join(member.startup_errors)}"
@@ -77,7 +84,7 @@ def _upgrade_step(members: Sequence[MemberHealth], member: MemberHealth, target:
 
 
 def _problems(members: Sequence[MemberHealth]) -> list[str]:
-    return [f"{each.display_name} {text}" for each in members if (text := member_problem(each))]
+    return [f"{each.display_name} {text}" for each in members if (text := member_fault(each))]
 
 
 def _are_connected(one: MemberHealth, other: MemberHealth) -> bool:

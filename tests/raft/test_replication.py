@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from raft.errors import PeerError, StorageError
+from raft.errors import LogConflictError, PeerError, StorageError
 from raft.events import AnnounceCommit, PeerUnreachable, Persisted, Propose
 from raft.messages import (
     AppendEntries,
@@ -20,7 +20,7 @@ from raft.messages import (
     HeartbeatReply,
 )
 from raft.types import EntryKind, Proposal, Role
-from tests.raft.lab import Lab
+from tests.raft.lab import Lab, offer
 
 # ---------------------------------------------------------------------- taking proposals (§5.3)
 
@@ -263,12 +263,39 @@ def test_append_below_the_commit_index_is_acked_with_the_commit_index():
 
 def test_i08_committed_entries_are_never_overwritten():
     lab = Lab(term=1, log=[1, 1, 1], commit=2)
-    lab.hear(lab.append((1, 1), [3, 3], term=3))
+    lab.hear(lab.append((1, 1), [1, 3], term=3))
     (reply,) = lab.take().sent(AppendEntriesReply)
     assert (reply.accepted, reply.match_index) == (True, 2)
     assert lab.log_terms() == [1, 1, 1]
     lab.hear(lab.append((2, 1), [3], term=3))
     assert lab.log_terms() == [1, 1, 3], "entry 3 was not committed"
+
+
+terms = st.lists(st.integers(1, 3), min_size=1, max_size=6).map(sorted)
+
+
+@given(terms, terms, st.data())
+def test_i08_conflict_with_a_committed_entry_is_fatal(own, leaders, data):
+    commit = data.draw(st.integers(1, len(own)))
+    prev = data.draw(st.integers(0, min(commit, len(leaders))))
+    lab = Lab(term=3, log=own, commit=commit)
+    append = lab.append((prev, [0, *leaders][prev]), leaders[prev:], term=4)
+    last_shared = min(commit, len(leaders)) - 1
+    if own[last_shared] == leaders[last_shared]:
+        lab.hear(append)
+    else:
+        with pytest.raises(LogConflictError, match="has committed a different entry"):
+            lab.hear(append)
+    assert lab.log_terms()[:commit] == own[:commit]
+
+
+def test_i08_conflict_is_found_in_a_snapshot_and_in_a_compacted_log():
+    with pytest.raises(LogConflictError):
+        Lab(term=1, log=[1, 1, 1], commit=3).hear(offer(2, term=4))
+    lab = Lab(term=1).hear(offer(10, term=2))
+    lab.hear(lab.append((3, 1), [2], term=5))
+    with pytest.raises(LogConflictError):
+        lab.hear(lab.append((3, 1), [5], term=5))
 
 
 # ------------------------------------------------------------------------------ back-off (§5.3)

@@ -17,9 +17,10 @@ from kvstore.cli.common.rollback import confirm_raise
 from kvstore.client import Client
 from kvstore.errors import ErrorKind
 from kvstore.tools.doctor.cluster_checks import state_formats
-from kvstore.tools.doctor.diagnose import diagnose
+from kvstore.tools.doctor.diagnose import survey
 from kvstore.tools.doctor.models import MemberHealth
-from kvstore.tools.upgrade import OTHER_PROGRAMS, member_problem, next_step, stop_obstacle
+from kvstore.tools.doctor.readiness import member_problem
+from kvstore.tools.upgrade import OTHER_PROGRAMS, is_rolling_back, next_step, stop_obstacle
 from kvstore.version import KVSTORE_VERSION
 
 _ALSO_UPGRADE: Final = "\n- ".join(["Besides the members, upgrade:", *OTHER_PROGRAMS])
@@ -56,11 +57,8 @@ def status(client: Client, name: str | None) -> int:
 
 
 def _members(client: Client) -> list[MemberHealth]:
-    diagnosis = diagnose(client, cluster=False)
-    if not diagnosis.members:
-        errors = "; ".join(f"{each.url}: {each.error}" for each in diagnosis.endpoints)
-        raise click.ClickException(escape_text(f"cannot read the members' health: {errors}"))
-    return sorted(diagnosis.members, key=lambda member: member.display_name)
+    members = survey(client, cluster=False).members_of_one_cluster()
+    return sorted(members, key=lambda member: member.display_name)
 
 
 def _named(members: Sequence[MemberHealth], name: str) -> MemberHealth:
@@ -79,7 +77,10 @@ def _write_progress(members: Sequence[MemberHealth]) -> None:
     write_table(("member", "role", "version", "status"), rows)
     current, newest = state_formats(members)
     print(f"State format: {current or 'unknown'}")
-    if current < newest or any(each.version not in ("", KVSTORE_VERSION) for each in members):
+    is_unfinished = current < newest or any(
+        each.version not in ("", KVSTORE_VERSION) for each in members
+    )
+    if is_unfinished and not is_rolling_back(members):
         print(_ALSO_UPGRADE)
     print(f"Next: {escape_text(next_step(members, KVSTORE_VERSION))}")
 

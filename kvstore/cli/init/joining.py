@@ -83,7 +83,7 @@ class JoiningMember:
             new = new._replace(listed=None)
         obsolete = {folders.get(old.name if old else old_name), self._folder}
         contents = self._contents(members, new)
-        if self._has_folder(new):
+        if self._has_folder(members, new):
             obsolete.remove(self._folder)
             contents = {}
         moved = sorted(folder for folder in obsolete if folder and folder.exists())
@@ -119,11 +119,13 @@ class JoiningMember:
         listed = next((row for row in members if have_common_url([peer_url], row.peerURLs)), None)
         return members, NewMachine(address.name, peer_url, client_url, self._is_replica, listed)
 
-    def _has_folder(self, new: NewMachine) -> bool:
+    def _has_folder(self, members: Sequence[Member], new: NewMachine) -> bool:
         """Return whether an earlier run wrote the folder, which may be in use by now."""
         if new.listed is None:
             return False
-        return bool(new.listed.name) or member_folders.is_for_joining(self._folder, new.peer_url)
+        return bool(new.listed.name) or member_folders.is_for_joining(
+            self._folder, new.peer_url, members
+        )
 
     def _contents(self, members: Sequence[Member], new: NewMachine) -> dict[Path, bytes]:
         others = [

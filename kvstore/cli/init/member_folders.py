@@ -33,12 +33,14 @@ def config_of(folder: Path) -> ServerConfig | None:
     return load({"config-file": str(path)}, {}, lambda _: path.read_bytes()).config
 
 
-def is_for_joining(folder: Path, peer_url: str) -> bool:
-    """Return whether a folder has the settings to join a cluster at this URL."""
+def is_for_joining(folder: Path, peer_url: str, members: Iterable[Member]) -> bool:
+    """Return whether a folder has the settings to join these members at this URL."""
     config = config_of(folder)
     if config is None or config.initial_cluster_state != "existing":
         return False
-    return have_common_url([peer_url], config.own_peer_urls)
+    known_urls = [url for urls in config.initial_cluster.values() for url in urls]
+    is_current = all(have_common_url(known_urls, row.peerURLs) for row in members)
+    return is_current and have_common_url([peer_url], config.own_peer_urls)
 
 
 def obsolete_config(folder: Path, members: Iterable[Member]) -> ServerConfig:

@@ -15,6 +15,7 @@ from kvstore.member.api.response import (
     Outcome,
     PendingCall,
 )
+from kvstore.member.rpc.health import OWN_CHECKS, READINESS_CHECKS
 from kvstore.member.rpc.service import Service
 from kvstore.types import AlarmType
 
@@ -22,17 +23,9 @@ ALLOW_GET: Final = b"Allow: GET\r\n"
 
 _PARAMETERS_MAX: Final = 16
 
-_OWN_CHECKS: Final = ("disk_space", "memory", "commits", "peer_url")
-"""Checks that etcd lacks. They are listed only on failure, so healthy output matches etcd's."""
 CHECKS: Final[dict[str, tuple[str, ...]]] = {
     "/livez": ("serializable_read",),
-    "/readyz": (
-        "data_corruption",
-        "serializable_read",
-        "linearizable_read",
-        "non_learner",
-        *_OWN_CHECKS,
-    ),
+    "/readyz": READINESS_CHECKS,
 }
 """The checks of each path, in display order."""
 CHECK_PATHS: Final = [
@@ -65,7 +58,8 @@ def checks(
         for name, reason in reasons.items():
             note(kind, name, not reason)
         if path in CHECKS:
-            reasons = {name: why for name, why in reasons.items() if why or name not in _OWN_CHECKS}
+            # Ours are listed only on failure, so that healthy output matches etcd's.
+            reasons = {name: why for name, why in reasons.items() if why or name not in OWN_CHECKS}
         return _checks_response(reasons, is_verbose=is_verbose)
 
     return PendingCall(partial(service.checks, names), response)

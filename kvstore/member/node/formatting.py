@@ -9,6 +9,16 @@ AS_ROOT = "(with --user=root if authentication is enabled)"
 """Appended to a suggested command that requires the root user."""
 
 
+def replacement_advice(name: str) -> str:
+    """Return how to replace a member whose data is lost or unusable."""
+    return (
+        f"run 'kvstore member replace {name}' against a running member {AS_ROOT} or, in a cluster "
+        f"from 'kvstore init', 'kvstore init member DIR NAME=HOST --replace {name}'. Then start "
+        "this one on an empty directory as that command describes, with "
+        "--initial-cluster-state=existing"
+    )
+
+
 def named(roster: MemberList, member_id: int) -> str:
     """Format a member as ``member 8e9e05c52164694d (n1)``. Removed and unstarted ones have
     no name.

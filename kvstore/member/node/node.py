@@ -16,6 +16,7 @@ import msgspec
 from kvstore.errors import ErrorKind, KvstoreError
 from kvstore.member.config.server import ServerConfig
 from kvstore.member.node.auth_worker import AuthWorker, new_tokens
+from kvstore.member.node.formatting import replacement_advice
 from kvstore.member.node.identity import MemberIdentity
 from kvstore.member.node.layers import Coordination, Maintenance, Replication, Storage
 from kvstore.member.node.maintenance.memory_budget import (
@@ -39,7 +40,7 @@ from kvstore.store.watch.hub import WatchHub
 from kvstore.store.watch.limits import WatchLimits
 from kvstore.util.time_slicing import ClockBudget, RoundRobin
 from raft.config import RaftConfig
-from raft.errors import RaftError
+from raft.errors import LogConflictError, RaftError
 from raft.node import RaftNode
 from raft.types import NodeId
 from wal.encryption import Keyring
@@ -257,6 +258,13 @@ class Node:
         # The log can fail during recovery, before there is a driver.
         if hasattr(self, "driver"):
             self.driver.stop()
+        if isinstance(error, LogConflictError):
+            error = LogConflictError(
+                f"{error}. The other members have lost acknowledged writes, as when they are "
+                "started from older copies or snapshots of their disks. This member may have the "
+                "only copy of those writes, so keep its data directory. To continue without them, "
+                f"{replacement_advice(self.config.name)}"
+            )
         if not self.failed.done():
             # Any other exception type is a bug, so log its traceback.
             is_expected = isinstance(error, (KvstoreError, RaftError, WalError, OSError))

@@ -113,6 +113,8 @@ def create_handlers(node: Node, formats: Formats) -> ServiceHandlers:
     node.before_stop.append(scheduler.stop)
     auth = AuthHandlers(backend, node.auth_worker)
     documents = Documents(access, checker, tasks)
+    health = HealthHandlers(backend, node.coordination.reachability)
+    node.coordination.cluster_health.check_readiness = health.failed_checks
     return ServiceHandlers(
         backend,
         waiters,
@@ -138,7 +140,7 @@ def create_handlers(node: Node, formats: Formats) -> ServiceHandlers:
         CredentialHandlers(backend, auth),
         LockHandlers(backend, kv, waiters),
         ElectionHandlers(backend, kv, lease, waiters),
-        HealthHandlers(backend, node.coordination.reachability),
+        health,
         scheduler,
         TopHandlers(backend, scheduler),
         DrainHandlers(backend),

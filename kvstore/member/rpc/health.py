@@ -12,6 +12,17 @@ from kvstore.member.rpc.context import ANONYMOUS_CALLER
 from kvstore.types import AlarmType, RangeRequest
 from raft.types import NodeId
 
+OWN_CHECKS: Final = ("disk_space", "memory", "commits", "peer_url")
+"""Checks that etcd lacks."""
+READINESS_CHECKS: Final = (
+    "data_corruption",
+    "serializable_read",
+    "linearizable_read",
+    "non_learner",
+    *OWN_CHECKS,
+)
+"""The checks of ``/readyz``, in display order."""
+
 _PROBE: Final = RangeRequest(b"health", limit=1, serializable=True)
 
 
@@ -95,6 +106,18 @@ class HealthHandlers:
                 reply(results | {name: immediate[name]() for name in results if name in immediate})
 
         proceed()
+
+    def failed_checks(self, reply: Callable[[tuple[str, ...]], None]) -> None:
+        """Run the checks of ``/readyz`` for a health report, and reply with those that fail."""
+        if self._backend.driver.is_leaderless:
+            # The read would wait in vain, and delay the diagnosis of a lost quorum.
+            reply(("linearizable_read failed: no leader",))
+            return
+
+        def done(reasons: dict[str, str]) -> None:
+            reply(tuple([f"{name} failed: {why}" for name, why in reasons.items() if why]))
+
+        self.checks(READINESS_CHECKS, done)
 
     def _corruption(self) -> str:
         alarms = {raised.alarm for raised in self._backend.machine.alarms}

@@ -1,11 +1,9 @@
 """Checks from the client's point of view: unreachable endpoints, certificates and clock skew."""
 
-import shlex
 from collections.abc import Iterator
 from functools import partial
 from typing import Final
 
-from kvstore.tools.doctor.connection_problems import SPLIT_HINT, SPLIT_RUNBOOK
 from kvstore.tools.doctor.formatting import HOUR, RENEWAL_NOTE, SYSTEMD_NOTE, listed, took
 from kvstore.tools.doctor.member_checks import CLOCK_SECONDS, check_certificate_expiry
 from kvstore.tools.doctor.models import ClientView, ClusterHealth, EndpointStatus, Problem, warning
@@ -18,8 +16,6 @@ _PROTOCOL_HINT: Final = (
 
 def check_client(cluster: ClusterHealth, client: ClientView) -> Iterator[Problem]:
     """Report problems between a client and the cluster."""
-    if len(client.clusters) > 1:
-        yield _separate_clusters(client)
     if expired := [each.url for each in client.endpoints if each.has_expired_certificate]:
         yield _expired_certificates(expired)
     unreachable = [each for each in client.endpoints if each.error and not each.is_rejection]
@@ -50,22 +46,6 @@ def check_client(cluster: ClusterHealth, client: ClientView) -> Iterator[Problem
         yield from check_certificate_expiry(seconds, "of this client", "", "--cert")
     yield from _clock(client)
     yield from _version(cluster, client)
-
-
-def _separate_clusters(client: ClientView) -> Problem:
-    ids = {each.url: each.cluster_id for each in client.endpoints}
-    groups = "; ".join(
-        f"cluster {ids[urls[0]]} at {listed(list(urls))}" for urls in client.clusters
-    )
-    return Problem(
-        id="separate-clusters",
-        severity="critical",
-        title=f"The endpoints belong to {len(client.clusters)} different clusters",
-        advice=f"Clients with this endpoint list read and write different data: {groups}. Point "
-        f"all clients at one cluster. {SPLIT_HINT} The rest of this report covers the first.",
-        command=f"kvstore doctor --endpoints={shlex.quote(','.join(client.clusters[1]))}",
-        runbook=SPLIT_RUNBOOK,
-    )
 
 
 def _expired_certificates(urls: list[str]) -> Problem:

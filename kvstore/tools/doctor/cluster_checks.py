@@ -12,6 +12,7 @@ from kvstore.tools.doctor.connection_problems import is_rejected, loss_advice, r
 from kvstore.tools.doctor.formatting import DAY, HOUR, format_duration, listed
 from kvstore.tools.doctor.member_checks import check_member
 from kvstore.tools.doctor.models import ClientView, ClusterHealth, MemberHealth, Problem, warning
+from kvstore.tools.doctor.split_checks import deferred, find_split
 from kvstore.tools.doctor.token_checks import check_tokens
 
 SEVERITIES: Final = ("critical", "warning", "info")
@@ -50,7 +51,7 @@ CHECKED: Final = (
 
 
 def problems(cluster: ClusterHealth, client: ClientView | None = None) -> tuple[Problem, ...]:
-    """Return all problems, most severe first.
+    """Return all problems, most severe first. A second cluster comes before all others.
 
     Args:
         cluster: The health report. It has no members if none responded.
@@ -61,6 +62,8 @@ def problems(cluster: ClusterHealth, client: ClientView | None = None) -> tuple[
         result += check_member(cluster, member)
     if client is not None:
         result += check_client(cluster, client)
+    if split := find_split(cluster, client):
+        result = [split, *map(deferred, result)]
     return tuple(sorted(result, key=lambda problem: SEVERITIES.index(problem.severity)))
 
 

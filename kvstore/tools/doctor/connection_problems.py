@@ -15,11 +15,6 @@ from kvstore.tools.doctor.models import ClusterHealth, MemberHealth, Problem, wa
 
 LINK_SECONDS: Final = 10.0
 """Grace period for a missing connection, which may still be opening or closing."""
-SPLIT_HINT: Final = (
-    "Each cluster may hold writes that the other lacks: save a snapshot of each before you stop "
-    "a member or remove a data directory."
-)
-SPLIT_RUNBOOK: Final = "docs/runbooks/members.md#two-clusters"
 _RUNBOOK: Final = "docs/runbooks/members.md#kvstoremembersdisconnected"
 
 _NO_RESPONSE: Final = re.compile(
@@ -34,7 +29,6 @@ _EXPIRED: Final = re.compile("certificate[ _](has )?expired", re.IGNORECASE)
 _LOST_DATA: Final = re.compile("lost its data")
 _FIXES: Final = (
     (_EXPIRED, f"Replace the expired --peer-cert-file or --peer-trusted-ca-file. {RENEWAL_NOTE}"),
-    (_OTHER_CLUSTER, f"The cluster IDs differ. {SPLIT_HINT}"),
     (
         re.compile("wrong process"),
         "Correct --listen-peer-urls, or the registered URL with 'kvstore member update'.",
@@ -52,6 +46,21 @@ _SEE_LOGS: Final = "Check both members' logs for the cause."
 def is_rejected(cluster: ClusterHealth, member: MemberHealth) -> bool:
     """Check whether a process responds at a member's peer URL but rejects the connection."""
     return any(not _NO_RESPONSE.search(error) for _, error in _errors_about(cluster, member))
+
+
+def is_in_other_cluster(cluster: ClusterHealth, member: MemberHealth) -> bool:
+    """Check whether the process at a member's peer URL has another cluster ID."""
+    return any(_OTHER_CLUSTER.search(error) for _, error in _errors_about(cluster, member))
+
+
+def other_cluster_reports(cluster: ClusterHealth) -> list[tuple[str, str]]:
+    """Return the reporter and error of each connection to or from another cluster."""
+    return [
+        (member.display_name, error)
+        for member in cluster.members
+        for error in (*(it.error for it in member.connection_errors), member.rejected_connection)
+        if _OTHER_CLUSTER.search(error)
+    ]
 
 
 def renewal_advice(cluster: ClusterHealth) -> str:
@@ -117,7 +126,7 @@ def unreachable_member(cluster: ClusterHealth, member: MemberHealth) -> Problem:
     return warning(
         id="member-down",
         title=f"{name} has not responded{since}",
-        advice=f"{_quote(errors[:1])}Its log has the cause. If its process has exited, start it "
+        advice=f"{quote(errors[:1])}Its log has the cause. If its process has exited, start it "
         "with the same flags and data directory, never with an older copy. "
         f"{loss_advice(cluster, member)} {SYSTEMD_NOTE}",
         command="journalctl -u kvstore -e",
@@ -133,6 +142,8 @@ def missing_links(cluster: ClusterHealth, member: MemberHealth) -> Iterator[Prob
         if member.id > other.id and member.id in other.not_linked:
             continue
         errors = _errors_from(member, other) + _errors_from(other, member)
+        if any(_OTHER_CLUSTER.search(error) for _, error in errors):
+            continue
         is_new = min(member.up_seconds or 0.0, other.up_seconds or 0.0) < LINK_SECONDS
         if is_new and all(_NO_RESPONSE.search(error) for _, error in errors):
             continue
@@ -146,7 +157,7 @@ def missing_links(cluster: ClusterHealth, member: MemberHealth) -> Iterator[Prob
 
 
 def peer_port(member: MemberHealth) -> Iterator[Problem]:
-    """Report a wrong registered peer URL, and connections from another cluster."""
+    """Report a wrong registered peer URL."""
     if member.peer_url_error:
         yield warning(
             id="peer-url-unreachable",
@@ -154,15 +165,6 @@ def peer_port(member: MemberHealth) -> Iterator[Problem]:
             advice=f"{member.display_name} reports: {member.peer_url_error.rstrip('.')}.",
             command="kvstore member list -w table",
             runbook=_RUNBOOK,
-        )
-    if _OTHER_CLUSTER.search(member.rejected_connection):
-        yield warning(
-            id="peer-of-other-cluster",
-            title=f"A member of another cluster tried to connect to {member.display_name} "
-            "in the last minute",
-            advice=f"{member.display_name} reports: {member.rejected_connection.rstrip('.')}.",
-            command="kvstore member list -w table",
-            runbook=SPLIT_RUNBOOK,
         )
 
 
@@ -183,7 +185,8 @@ def _errors_from(reporter: MemberHealth, peer: MemberHealth) -> list[tuple[str, 
     return [(reporter.display_name, error) for error in errors]
 
 
-def _quote(errors: list[tuple[str, str]]) -> str:
+def quote(errors: list[tuple[str, str]]) -> str:
+    """Format pairs of a reporter and an error as sentences, without repeating an error."""
     reporters = {error: name for name, error in reversed(errors)}
     return "".join(
         f"{name} reports: {error.rstrip('.')}. " for error, name in reversed(reporters.items())
@@ -196,6 +199,6 @@ def _explain(errors: list[tuple[str, str]]) -> str:
         return _SEE_LOGS
     rejections = [(name, error) for name, error in errors if not _NO_RESPONSE.search(error)]
     if not rejections:
-        return f"{_quote(errors)}Check the peer URLs, name resolution and firewalls."
-    text = _quote(rejections[:2])
+        return f"{quote(errors)}Check the peer URLs, name resolution and firewalls."
+    text = quote(rejections[:2])
     return text + next((fix for cause, fix in _FIXES if cause.search(text)), _SEE_LOGS)

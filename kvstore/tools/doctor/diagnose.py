@@ -15,12 +15,19 @@ from kvstore.errors import KvError
 from kvstore.tools.doctor.cluster_checks import CHECKED, SEVERITIES, problems, state_formats
 from kvstore.tools.doctor.document_checks import check_documents
 from kvstore.tools.doctor.marker_checks import check_markers
-from kvstore.tools.doctor.merge import group_by_cluster, merge_reports
-from kvstore.tools.doctor.models import ClientView, EndpointStatus, MemberHealth, Problem
+from kvstore.tools.doctor.merge import group_by_cluster, merge_reports, with_rejections
+from kvstore.tools.doctor.models import (
+    ClientView,
+    ClusterHealth,
+    EndpointStatus,
+    MemberHealth,
+    Problem,
+)
 from kvstore.tools.doctor.probe import EndpointHealth, ask, file_seconds_left
 from kvstore.tools.doctor.rollout_checks import check_rollouts
 from kvstore.tools.doctor.service_checks import check_services
 from kvstore.tools.doctor.setup_warnings import setup_warnings
+from kvstore.tools.errors import ToolError
 from kvstore.types import RolloutStatusRequest, RolloutStatusResponse, calls
 from kvstore.version import KVSTORE_VERSION
 
@@ -50,8 +57,37 @@ class Diagnosis(NamedTuple):
         return (*CHECKED, *CHECKED_BY_CLIENT, *rollouts) if self.members else CHECKED_BY_CLIENT[:1]
 
 
-def diagnose(client: Client, *, cluster: bool, cert_file: str = "") -> Diagnosis:
-    """Diagnose the client's endpoints and, with ``cluster``, all other members too."""
+class Survey(NamedTuple):
+    """The responses of some endpoints.
+
+    Attributes:
+        clusters: Their URLs, grouped by cluster.
+        health: The merged reports of the first cluster.
+    """
+
+    results: Sequence[EndpointHealth]
+    clusters: tuple[tuple[str, ...], ...]
+    health: ClusterHealth
+
+    def members_of_one_cluster(self) -> Sequence[MemberHealth]:
+        """Return the members, for a command that acts on their health.
+
+        Raises:
+            ToolError: No endpoint reported them, or the endpoints are in different clusters.
+        """
+        if len(self.clusters) > 1:
+            raise ToolError(
+                f"the endpoints belong to {len(self.clusters)} different clusters; run 'kvstore "
+                "doctor', and follow its steps first"
+            )
+        if not self.health.members:
+            errors = "; ".join(f"{each.seen.url}: {each.seen.error}" for each in self.results)
+            raise ToolError(f"cannot read the members' health: {errors}")
+        return self.health.members
+
+
+def survey(client: Client, *, cluster: bool) -> Survey:
+    """Probe the client's endpoints and, with ``cluster``, all other members too."""
     results = _probe_endpoints(client)
     if cluster and (others := _other_urls(results)):
         with client.clone(others) as all_members:
@@ -59,6 +95,12 @@ def diagnose(client: Client, *, cluster: bool, cert_file: str = "") -> Diagnosis
     reports = {each.seen.url: each.health for each in results if each.health is not None}
     clusters = group_by_cluster(reports)
     health = merge_reports([reports[url] for urls in clusters[:1] for url in urls])
+    return Survey(results, with_rejections(clusters, [each.seen for each in results]), health)
+
+
+def diagnose(client: Client, *, cluster: bool, cert_file: str = "") -> Diagnosis:
+    """Run every check on a survey of the cluster."""
+    results, clusters, health = survey(client, cluster=cluster)
     endpoints = tuple(each.seen for each in results)
     view = ClientView(
         version=KVSTORE_VERSION,
@@ -67,7 +109,8 @@ def diagnose(client: Client, *, cluster: bool, cert_file: str = "") -> Diagnosis
         certificate_seconds_left=file_seconds_left(cert_file),
     )
     findings = list(problems(health, view))
-    can_read = all(each.id not in ("quorum-lost", "no-leader") for each in findings)
+    unreadable = ("quorum-lost", "no-leader", "separate-clusters")
+    can_read = all(each.id not in unreadable for each in findings)
     urls = _urls_with_leader(results) if can_read else []
     status = _rollout_status(client, urls) if urls else None
     findings += check_services(_instance_statuses(client, urls) if urls else {})

@@ -5,7 +5,12 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from kvstore.tools.doctor.connection_problems import missing_links, peer_port, unreachable_member
+from kvstore.tools.doctor.connection_problems import (
+    is_in_other_cluster,
+    missing_links,
+    peer_port,
+    unreachable_member,
+)
 from kvstore.tools.doctor.formatting import (
     DAY,
     MINUTE,
@@ -16,9 +21,14 @@ from kvstore.tools.doctor.formatting import (
     took,
 )
 from kvstore.tools.doctor.models import ClusterHealth, MemberHealth, Problem, warning
+from kvstore.tools.doctor.readiness import (
+    DISK_WAITS_SECONDS,
+    LAG_ENTRIES_MAX,
+    NO_LEADER,
+    member_fault,
+)
 from kvstore.util.space_advice import KEPT_HISTORY
 
-LAG_ENTRIES_MAX: Final = 5000
 SYNC_WARNING_SECONDS: Final = 0.25
 """Matches the etcdHighCommitDurations alert."""
 SYNC_CRITICAL_SECONDS: Final = 1.0
@@ -26,7 +36,6 @@ SYNC_CRITICAL_SECONDS: Final = 1.0
 SYNCS_MIN: Final = 20
 """With fewer samples, the 99th percentile is meaningless."""
 SLOW_SECONDS: Final = 1.0
-DISK_WAITS_SECONDS: Final = 1.0
 DISK_HEADROOM_BYTES: Final = 64 * 1024 * 1024
 """Space that the WAL needs in addition to the next snapshot."""
 QUOTA_WARNING: Final = 0.80
@@ -46,12 +55,25 @@ _FIXED_BY_MEMBERSHIP_CHANGE: Final = (
     "member-not-started",
     "members-differ",
 )
+_EXPLAIN_UNREADINESS: Final = (
+    "disk-full",
+    "disk-hangs",
+    "member-lags",
+    "member-rebuilding",
+    "member-without-leader",
+    "members-differ",
+    "peer-url-unreachable",
+    "replica-stale",
+)
 _FREE_DISK: Final = "Free or add space on that volume, but delete nothing in the data directory."
 
 
 def check_member(cluster: ClusterHealth, member: MemberHealth) -> list[Problem]:
     """Report the problems of one member."""
-    problems = [replace(each, member=member.display_name) for each in _problems(cluster, member)]
+    problems = list(_problems(cluster, member))
+    if not any(each.id in _EXPLAIN_UNREADINESS for each in problems):
+        problems += _not_ready(cluster, member)
+    problems = [replace(each, member=member.display_name) for each in problems]
     return problems if cluster.has_quorum else list(map(_without_quorum, problems))
 
 
@@ -65,7 +87,8 @@ def _without_quorum(problem: Problem) -> Problem:
 
 def _problems(cluster: ClusterHealth, member: MemberHealth) -> Iterator[Problem]:
     if not member.reachable:
-        yield unreachable_member(cluster, member)
+        if not is_in_other_cluster(cluster, member):
+            yield unreachable_member(cluster, member)
         # Its alarms block writes even while it is down.
         yield from _alarms(member)
         return
@@ -84,6 +107,26 @@ def _problems(cluster: ClusterHealth, member: MemberHealth) -> Iterator[Problem]
     yield from _startup_files(member)
     yield from _issuers(member)
     yield from _learner(cluster, member)
+
+
+def _not_ready(cluster: ClusterHealth, member: MemberHealth) -> Iterator[Problem]:
+    """Report a member that responds but is not ready, unless the whole cluster is affected."""
+    is_corrupt = "CORRUPT" in cluster.alarms or any(
+        "CORRUPT" in each.alarms for each in cluster.members
+    )
+    if is_corrupt or not (cluster.leader and cluster.has_quorum):
+        return
+    fault = member_fault(member)
+    is_electing = fault == NO_LEADER and member.has_leader and not member.failed_checks
+    if member.version and member.reachable and fault and not is_electing:
+        yield warning(
+            id="member-not-ready",
+            title=f"{member.display_name} {fault}",
+            advice="Do not stop another member: the quorum cannot rely on this one. If it has just "
+            "started, check again shortly. Otherwise its log has the cause.",
+            command="kvstore endpoint status --cluster -w table",
+            runbook="docs/runbooks/members.md#a-member-is-not-ready",
+        )
 
 
 def _leader(cluster: ClusterHealth, member: MemberHealth) -> Iterator[Problem]:

@@ -4,7 +4,8 @@ from collections.abc import Mapping, Sequence
 
 import msgspec
 
-from kvstore.tools.doctor.models import ClusterHealth, MemberHealth
+from kvstore.tools.doctor.models import ClusterHealth, EndpointStatus, MemberHealth
+from kvstore.tools.doctor.readiness import member_problem
 
 
 def group_by_cluster(reports: Mapping[str, ClusterHealth]) -> tuple[tuple[str, ...], ...]:
@@ -18,6 +19,23 @@ def group_by_cluster(reports: Mapping[str, ClusterHealth]) -> tuple[tuple[str, .
         else:
             groups.append([url])
     groups.sort(key=lambda group: max(_completeness(reports[url]) for url in group), reverse=True)
+    return tuple(map(tuple, groups))
+
+
+def with_rejections(
+    clusters: Sequence[Sequence[str]], endpoints: Sequence[EndpointStatus]
+) -> tuple[tuple[str, ...], ...]:
+    """Add the endpoints that rejected the request, but revealed their cluster, to the groups."""
+    ids = {each.url: each.cluster_id for each in endpoints}
+    groups = [list(urls) for urls in clusters]
+    for each in endpoints:
+        if not (each.is_rejection and each.cluster_id):
+            continue
+        group = next((urls for urls in groups if ids[urls[0]] == each.cluster_id), None)
+        if group is None:
+            groups.append([each.url])
+        else:
+            group.append(each.url)
     return tuple(map(tuple, groups))
 
 
@@ -60,9 +78,8 @@ def merge_reports(reports: Sequence[ClusterHealth]) -> ClusterHealth:
     for member in newest.members:
         members[member.id] = msgspec.structs.replace(members[member.id], alarms=member.alarms)
     leader = best.leader or next((report.leader for report in reports if report.leader), "")
-    return msgspec.structs.replace(
-        best, leader=leader, alarms=newest.alarms, members=tuple(members.values())
-    )
+    judged = [msgspec.structs.replace(it, problem=member_problem(it)) for it in members.values()]
+    return msgspec.structs.replace(best, leader=leader, alarms=newest.alarms, members=tuple(judged))
 
 
 def _recency(report: ClusterHealth) -> tuple[int, int]:
@@ -75,6 +92,12 @@ def _completeness(report: ClusterHealth) -> tuple[int, bool]:
     return sum(member.reachable for member in report.members), bool(report.leader)
 
 
-def _detail(member: MemberHealth) -> tuple[bool, bool, bool]:
+def _detail(member: MemberHealth) -> tuple[bool, ...]:
     # An older member drops the fields it does not know when it relays a report.
-    return member.reachable, bool(member.version), bool(member.settings)
+    return (
+        member.reachable,
+        bool(member.version),
+        bool(member.settings),
+        member.failed_checks is not None,
+        bool(member.failed_checks),
+    )

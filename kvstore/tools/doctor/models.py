@@ -96,6 +96,9 @@ class MemberHealth(msgspec.Struct, frozen=True, kw_only=True):
         newest_format: The newest state format that it supports.
         leader: The ID of the leader that it currently knows, or empty.
         has_leader: False once it has been without a leader for longer than an election may take.
+        failed_checks: The checks of its ``/readyz`` that fail, each with the reason; None if it did
+            not report them.
+        problem: Why it is not ready, such as ``has no leader``; empty if it is.
         lag: Entries that the leader has applied and this member has not.
         db_quota_bytes: None if there is no quota or it is unknown.
         disk_free_bytes: Free space on the volume of its data directory.
@@ -152,6 +155,8 @@ class MemberHealth(msgspec.Struct, frozen=True, kw_only=True):
     newest_format: int | None = None
     leader: str = ""
     has_leader: bool = True
+    failed_checks: tuple[str, ...] | None = None
+    problem: str = ""
     term: int | None = None
     applied_index: int | None = None
     lag: int | None = None
@@ -283,7 +288,7 @@ class EndpointStatus(msgspec.Struct, frozen=True, kw_only=True):
         is_protocol_error: Whether it accepted the connection, but TLS or HTTP failed.
         has_expired_certificate: Whether TLS failed because its certificate or the CA has expired.
         member: The name or ID of the member that responded.
-        cluster_id: The ID of that member's cluster.
+        cluster_id: The ID of that member's cluster, which is usually known after a rejection too.
         version: That member's kvstore version.
         clock_seconds: How far its clock is ahead of the client's.
         certificate_seconds_left: Time until its certificate expires; None without TLS.

@@ -5,6 +5,7 @@ from __future__ import annotations
 import http.client
 import ssl
 import time
+from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -19,14 +20,28 @@ from kvstore.client.lowlevel import (
 )
 from kvstore.errors import KvError
 from kvstore.tools.doctor.models import ClusterHealth, EndpointStatus, MemberHealth
-from kvstore.types import StatusResponse
+from kvstore.types import StatusResponse, calls
 
 PATH: Final = "/v1/cluster/health"
 RESPONSE_BYTES_MAX: Final = 16 * 1024 * 1024
 
+EXTRA_SECONDS_MAX: Final = 2.0
+"""The timeout of the requests that complete a report. They would wait for a quorum."""
+
 _CERTIFICATE_EXPIRED: Final = 10
 """OpenSSL's X509_V_ERR_CERT_HAS_EXPIRED."""
 _decode = msgspec.json.Decoder(ClusterHealth).decode
+
+
+class _Header(msgspec.Struct):
+    cluster_id: int
+
+
+class _AuthStatus(msgspec.Struct):
+    header: _Header
+
+
+_decode_auth_status = msgspec.json.Decoder(_AuthStatus, strict=False).decode
 
 
 class EndpointHealth(NamedTuple):
@@ -54,7 +69,9 @@ def ask(client: Client, endpoint: Endpoint, seconds: float) -> EndpointHealth:
             health = request.ask()
     except KvError as error:
         reason = f"{error.message} ({error.hint.rstrip('.')})" if error.hint else error.message
-        seen = EndpointStatus(url=endpoint.url, error=reason, is_rejection=True)
+        seen = EndpointStatus(
+            url=endpoint.url, error=reason, is_rejection=True, cluster_id=request.cluster_id()
+        )
     except (OSError, http.client.HTTPException, msgspec.DecodeError) as error:
         is_protocol_error = not isinstance(error, OSError) or isinstance(
             error, ssl.SSLError | ConnectionResetError
@@ -66,6 +83,7 @@ def ask(client: Client, endpoint: Endpoint, seconds: float) -> EndpointHealth:
             has_expired_certificate=getattr(error, "verify_code", 0) == _CERTIFICATE_EXPIRED,
         )
     else:
+        health = request.with_readiness(health)
         own = [member for member in health.members if member.id == health.reporter_id]
         seen = EndpointStatus(
             url=endpoint.url,
@@ -125,24 +143,63 @@ class _HealthRequest:
                 # The member may have found a leader since.
                 if not is_stale_token(error):
                     raise
-        return self._get(transport.token(stale=token or None))
+        try:
+            return self._get(transport.token(stale=token or None))
+        except KvError as error:
+            if not login.name or not is_stale_token(error):
+                raise
+        # The shared login may be from another endpoint, and that one from another cluster.
+        with self._client.clone([self._endpoint.url]) as pinned:
+            return self._get(pinned.transport.token())
+
+    def cluster_id(self) -> str:
+        """Return the endpoint's cluster ID without credentials, or "" if it has no quorum."""
+        with suppress(OSError, http.client.HTTPException, msgspec.DecodeError):
+            _, body = self._send("POST", f"/v3{calls.AUTH_STATUS.path}", EXTRA_SECONDS_MAX)
+            return f"{_decode_auth_status(body).header.cluster_id:x}"
+        return ""
+
+    def with_readiness(self, health: ClusterHealth) -> ClusterHealth:
+        """Add the result of ``/readyz``, if the member's version does not report it."""
+        members = [
+            msgspec.structs.replace(each, failed_checks=self._failed_checks())
+            if each.id == health.reporter_id and each.leader and each.failed_checks is None
+            else each
+            for each in health.members
+        ]
+        return msgspec.structs.replace(health, members=tuple(members))
+
+    def _failed_checks(self) -> tuple[str, ...]:
+        try:
+            status, body = self._send("GET", "/readyz", EXTRA_SECONDS_MAX)
+        except (OSError, http.client.HTTPException) as error:
+            return (f"/readyz: {describe_error(error)}",)
+        if status != http.client.SERVICE_UNAVAILABLE:
+            return ()
+        lines = body.decode(errors="replace").splitlines()
+        failures = [line.removeprefix("[-]") for line in lines if line.startswith("[-]")]
+        return tuple(failures) or (f"/readyz: status {status}",)
 
     def _get(self, token: str) -> ClusterHealth:
-        wire = self._endpoint.reconnect(self._seconds)
+        status, body = self._send("GET", PATH, self._seconds, token)
+        if status != http.client.OK:
+            raise error_from_response(status, body, safe=True)
+        return _decode(body)
+
+    def _send(self, method: str, path: str, seconds: float, token: str = "") -> tuple[int, bytes]:
+        wire = self._endpoint.reconnect(seconds)
         try:
             if isinstance(wire.socket, ssl.SSLSocket):
                 self.certificate_seconds_left = _seconds_left(wire.socket)
-            wire.socket.settimeout(self._seconds)
+            wire.socket.settimeout(seconds)
             connection = http.client.HTTPConnection(self._endpoint.host, self._endpoint.port)
             connection.sock = wire.socket
-            connection.request("GET", PATH, headers={"Authorization": token} if token else {})
+            body = b"{}" if method == "POST" else None
+            connection.request(method, path, body, {"Authorization": token} if token else {})
             response = connection.getresponse()
-            body = response.read(RESPONSE_BYTES_MAX)
+            return response.status, response.read(RESPONSE_BYTES_MAX)
         finally:
             wire.close()
-        if response.status != http.client.OK:
-            raise error_from_response(response.status, body, safe=True)
-        return _decode(body)
 
 
 def _from_status(client: Client, status: StatusResponse) -> ClusterHealth:

@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 from kvstore.client import Client
 from kvstore.errors import ConfigError
+from kvstore.tools.membership.liveness import is_alive, still_alive_message
 from kvstore.tools.membership.replace import Replacement
 from kvstore.types import Member
 
@@ -75,15 +76,11 @@ def find_lost(
         raise ConfigError(f"no member {old_name}; the members are {names}. Nothing was changed")
     successor = new.listed if is_resumed and new.listed and new.listed.name == new.name else None
     if old is not None:
-        responds = _responds(client, old)
+        responds = is_alive(client, old)
         if old is successor and old.name == old_name and (responds or _awaits_promotion(old)):
             old = None
         elif responds:
-            raise ConfigError(
-                f"member {old.ID:x} ({old.name}) still responds, so nothing was changed. To move "
-                "a working member, add the new one without --replace, and then run 'kvstore "
-                f"member remove {old.ID:x}'"
-            )
+            raise ConfigError(still_alive_message(old))
         elif old.isReplica != new.is_replica:
             # After the removal, a second run knows the role only from its command line.
             fix = "is a read replica; pass" if old.isReplica else "is not a read replica; omit"
@@ -105,19 +102,6 @@ def find_lost(
 
 def _awaits_promotion(member: Member) -> bool:
     return member.isLearner and not member.isReplica
-
-
-def _responds(client: Client, member: Member) -> bool:
-    """Return whether a member responds to a peer or to this client."""
-    from kvstore.tools.doctor.diagnose import diagnose  # Imported lazily for startup time.
-
-    for each in diagnose(client, cluster=True).members:
-        if each.id == f"{member.ID:x}":
-            return each.reachable
-    raise ConfigError(
-        f"cannot check whether member {member.ID:x} responds, so nothing was changed; see "
-        "'kvstore doctor --cluster'"
-    )
 
 
 class Succession(Replacement):

@@ -17,6 +17,7 @@ from kvstore.client import Client, is_transient
 from kvstore.errors import ErrorKind, KvError, UnknownOutcomeError
 from kvstore.tools.common.consequences.cluster import CERTIFICATE_STAYS_VALID
 from kvstore.tools.errors import ToolError
+from kvstore.tools.membership.liveness import is_alive, still_alive_message
 from kvstore.types import Member, StatusResponse
 
 DEFAULT_WAIT_SECONDS: Final = 600.0
@@ -56,8 +57,11 @@ def start_instructions(name: str, member: Member, members: Sequence[Member]) -> 
         f"Start it with an empty data directory (--data-dir) and client URLs of your choice "
         f"(--listen-client-urls, --advertise-client-urls):\n\n  {command}\n\n"
         "If it has a configuration file, such as one from 'kvstore init', add --config-file FILE, "
-        "which provides its data directory, client URLs and certificates. Under systemd, add "
-        "KVSTORE_INITIAL_CLUSTER_STATE=existing to /etc/default/kvstore, and restart the unit.\n"
+        "which provides its data directory, client URLs and certificates. Under systemd, set "
+        "initial-cluster-state and initial-cluster in that file, and restart the unit. If there is "
+        "no file, put these in /etc/default/kvstore instead:\n\n"
+        "  KVSTORE_INITIAL_CLUSTER_STATE=existing\n"
+        f"  KVSTORE_INITIAL_CLUSTER={','.join(cluster)}\n"
     )
 
 
@@ -262,23 +266,8 @@ class Replacement:
             self._report(f"warning: {CERTIFICATE_STAYS_VALID}")
 
     def _check_not_alive(self, old: Member) -> None:
-        if self._is_alive(old):
-            raise ToolError(
-                f"member {old.ID:x} ({old.name}) is still running at {','.join(old.clientURLs)}, "
-                "so nothing was changed. To remove a working member, run 'kvstore member "
-                f"remove {old.ID:x}'"
-            )
-
-    def _is_alive(self, old: Member) -> bool:
-        if not old.clientURLs:
-            return False
-        try:
-            status = self._status(old)
-        except KvError:
-            return False
-        # A member that restarted without its data also responds, but knows no leader.
-        is_same_member = status.header is not None and status.header.member_id == old.ID
-        return is_same_member and status.leader != 0
+        if is_alive(self._client, old):
+            raise ToolError(still_alive_message(old))
 
     def _status(self, member: Member) -> StatusResponse:
         with self._client.clone(list(member.clientURLs)) as member_client:
@@ -301,11 +290,11 @@ class Replacement:
         if new.isReplica:
             self._report(f"member {new.ID:x} ({new.name}) has started as a replica")
             return True
-        # A learner that started during this run may be too far behind to check credentials.
-        if new.ID not in (self._added_id, self._new_member_id) and not self._is_alive(new):
+        is_known = new.ID in (self._added_id, self._new_member_id)
+        if not is_known and not is_alive(self._client, new):
             # Once promoted, it would count toward the quorum even though it is down.
             raise ToolError(
-                f"learner {new.ID:x} ({new.name}) is not responding at {','.join(new.clientURLs)}"
+                f"learner {new.ID:x} ({new.name}) is not responding at {','.join(new.peerURLs)}"
                 ", so nothing was changed. Start it, let it catch up, and run this again; or, if "
                 f"it is lost too, replace it by ID: kvstore member replace {new.ID:x}"
             )

@@ -41,9 +41,10 @@ def for_member(name: str, lines: list[str]) -> list[str]:
     return [line.replace("n2", name).replace("10.0.0.2", f"10.0.0.{name[1]}") for line in lines]
 
 
-def on_spare_machine(old_name: str, lines: list[str]) -> list[str]:
-    """Adapt the commands that replace n2 in place, so that n4 replaces a member."""
-    return [it.replace("--replace n4", f"--replace {old_name}") for it in for_member("n4", lines)]
+def on_spare_machine(name: str, old_name: str, lines: list[str]) -> list[str]:
+    """Adapt the commands that replace n2 in place, so that a spare machine replaces a member."""
+    commands = for_member(name, lines)
+    return [each.replace(f"--replace {name}", f"--replace {old_name}") for each in commands]
 
 
 def lost_disk(site: Site) -> None:
@@ -54,6 +55,17 @@ def lost_disk(site: Site) -> None:
         wait_failure(n2, "is known to its cluster")
         assert "init member DIR NAME=HOST --replace n2" in site.first_advice("quorum-at-risk")
         site.operator.follow(MEMBERSHIP, REPLACING)
+
+
+def lost_disk_after_replacements(site: Site) -> None:
+    """n1's first folder lists no other current member."""
+    with site.in_production():
+        stop, replace = blocks(MEMBERSHIP, REPLACING)
+        for name, old_name in (("n4", "n2"), ("n5", "n3")):
+            site.machines[old_name].cut_power()
+            site.operator.run(on_spare_machine(name, old_name, replace))
+        site.machines["n1"].lose_disk()
+        site.operator.run(for_member("n1", stop + replace))
 
 
 def dead_machine(site: Site) -> None:
@@ -71,7 +83,7 @@ def dead_machine(site: Site) -> None:
 
         n3.cut_power()
         assert "init member DIR NAME=HOST --replace n3" in site.first_advice("quorum-at-risk")
-        commands = on_spare_machine("n3", blocks(MEMBERSHIP, REPLACING)[1])
+        commands = on_spare_machine("n4", "n3", blocks(MEMBERSHIP, REPLACING)[1])
         # The command gives up before the new member starts, and is repeated afterward.
         assert "stays valid" in site.operator.run([f"! {commands[0]} --wait=0s", *commands[1:]])
         wait_output(n4, "ready to serve")
@@ -210,6 +222,7 @@ DRILLS: Final = {
     drill.__name__: drill
     for drill in (
         lost_disk,
+        lost_disk_after_replacements,
         dead_machine,
         lost_majority,
         lost_majority_with_the_survivor_down,

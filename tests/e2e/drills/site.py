@@ -37,12 +37,12 @@ class Report(msgspec.Struct):
 
 
 class Site:
-    """The machines n1 to n3 of the deployment guide, and a spare, n4."""
+    """The machines n1 to n3 of the deployment guide, and two spares, n4 and n5."""
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
         self.admin_file = directory / "prod/admin.yaml"
-        self.machines = {f"n{number}": Machine(directory, number) for number in range(1, 5)}
+        self.machines = {f"n{number}": Machine(directory, number) for number in range(1, 6)}
         self.founders = list(self.machines.values())[:3]
         self.operator = Operator(directory, self.machines)
         self._token = ""

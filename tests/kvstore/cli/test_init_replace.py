@@ -12,7 +12,6 @@ from msgspec.structs import replace
 from kvstore.cli.init import commands, member_folders
 from kvstore.client.config import from_file
 from kvstore.errors import ErrorKind
-from kvstore.tools.doctor.models import MemberHealth
 from kvstore.types import Member
 from tests.kvstore.cli.test_init_command import config_of, contents
 from tests.kvstore.tools.membership.test_replace import FakeCluster
@@ -43,10 +42,6 @@ class SlowCluster(FakeCluster):
         self.members[NEW_ID] = replace(row, name=name, clientURLs=urls)
         self.running.add(NEW_ID)
 
-    def diagnose(self, *_: object, **__: object) -> SimpleNamespace:
-        rows = [MemberHealth(id=f"{it:x}", reachable=it in self.running) for it in self.members]
-        return SimpleNamespace(members=rows)
-
 
 @pytest.fixture
 def cluster(run, tmp_path, monkeypatch):
@@ -54,7 +49,7 @@ def cluster(run, tmp_path, monkeypatch):
     cluster = SlowCluster([member(1), member(2), member(3)], {1, 2})
     monkeypatch.setattr(commands, "BCRYPT_COST", 4)
     monkeypatch.setattr(commands, "_admin_client", lambda _: nullcontext(cluster))
-    monkeypatch.setattr("kvstore.tools.doctor.diagnose.diagnose", cluster.diagnose)
+    monkeypatch.setattr("kvstore.tools.doctor.diagnose.survey", lambda *_, **__: cluster.survey())
     assert run("init", str(tmp_path), "n1=10.0.0.1", "n2=10.0.0.2", "n3=10.0.0.3")[0] == 0
     return cluster
 
@@ -110,6 +105,16 @@ def test_rejected_replacement_changes_nothing(run, cluster, tmp_path, arguments,
     assert (code, expected in error) == (2, True), error
     assert (cluster.calls, contents(tmp_path)) == ([], before)
     assert not (tmp_path / ".replaced").exists()
+
+
+def test_folder_that_lists_former_members_is_written_again(run, cluster, tmp_path):
+    """``member replace`` has already added the learner, after n2 was replaced by n5."""
+    with (tmp_path / "n3/kvstore.yaml").open("a") as file:
+        file.write("initial-cluster-state: existing\n")
+    cluster.members = {1: member(1), 5: member(5)}
+    cluster.member_add(member(3).peerURLs, learner=True, replica=False)
+    run("init", "member", str(tmp_path), "n3=10.0.0.3", "--replace=n3", "--wait=0s")
+    assert set(config_of(tmp_path / "n3").initial_cluster) == {"n1", "n5", "n3"}
 
 
 def test_nothing_is_removed_while_another_learner_waits(run, cluster, tmp_path):

@@ -5,8 +5,8 @@ from typing import Any
 
 import pytest
 
-from kvstore.tools.doctor.member_checks import LAG_ENTRIES_MAX
 from kvstore.tools.doctor.models import MemberHealth
+from kvstore.tools.doctor.readiness import LAG_ENTRIES_MAX
 from kvstore.tools.upgrade import next_step, stop_obstacle
 
 NEW = {"version": "0.10.0", "newest_format": 7}
@@ -76,3 +76,25 @@ def test_responding_is_not_enough_to_count_toward_the_quorum(fault, reason):
 )
 def test_next_step(changes, step):
     assert step in next_step(cluster(*changes), "0.10.0")
+
+
+def started(seconds_ago: float, change: dict[str, Any] | None = None) -> dict[str, Any]:
+    return {"up_seconds": seconds_ago} | (change or {})
+
+
+@pytest.mark.parametrize(
+    ("changes", "step"),
+    [
+        ((started(9000), started(60, NEW), started(9000)), "install 0.10.0 on n3,"),
+        ((started(500, NEW), started(60), started(600, NEW)), "install 0.9.0 on n3,"),
+        ((started(500, NEW), started(60), started(30)), "install 0.9.0 on n1,"),
+        ((started(9000), started(60), started(600, NEW)), "install 0.9.0 on n3,"),
+    ],
+)
+def test_next_step_follows_the_direction_of_the_restarts(changes, step):
+    assert next_step(cluster(*changes), "0.10.0").startswith(step)
+
+
+def test_finished_rollback_is_not_mistaken_for_an_upgrade():
+    assert next_step(cluster({}, {}, {}), "0.10.0").endswith("rolled back, you are done")
+    assert next_step(cluster({}, {}, {}), "0.9.0").startswith("nothing")

@@ -4,6 +4,7 @@ One response covers the whole cluster, so a client needs to reach, and send its 
 one member. Members that do not respond in time are reported as unreachable.
 """
 
+import asyncio
 import logging
 from collections.abc import Callable, Iterable
 from functools import partial
@@ -19,6 +20,7 @@ from kvstore.member.node.transport.peers import CallReply, Peers
 from kvstore.tools.doctor.cluster_checks import problems
 from kvstore.tools.doctor.member_checks import SLOW_SECONDS
 from kvstore.tools.doctor.models import ClusterHealth, ConnectionFailure, MemberHealth
+from kvstore.tools.doctor.readiness import member_problem
 from kvstore.tools.doctor.setup_warnings import setup_warnings
 from kvstore.types import AlarmMember, Member
 
@@ -26,6 +28,8 @@ log = logging.getLogger("kvstore.server")
 
 CALL_SECONDS_MAX: Final = 4.0
 """A busy or distant member can take seconds. One without a connection fails immediately."""
+READINESS_SECONDS_MAX: Final = 2.0
+"""A member whose readiness checks take longer is reported as not ready."""
 CHECK_SECONDS: Final = 5.0
 """The interval between checks for added and promoted members."""
 ERROR_CHARACTERS_MAX: Final = 1000
@@ -42,22 +46,30 @@ class HealthReport(msgspec.Struct, frozen=True, kw_only=True):
         unix_seconds: The member's wall-clock time.
         lags: On the leader, each follower's recent replication lag in entries, by member ID.
         alarms: The alarms of all members in its applied state; None from older versions.
+        check_seconds: How long the response waited for the readiness checks.
     """
 
     health: MemberHealth
     unix_seconds: float
     lags: dict[str, tuple[int, ...]]
     alarms: tuple[AlarmMember, ...] | None = None
+    check_seconds: float = 0.0
 
 
 _encode = msgspec.msgpack.Encoder().encode
 _decode = msgspec.msgpack.Decoder(HealthReport).decode
 
 HealthReply = Callable[[ClusterHealth], None]
+ReadinessCheck = Callable[[Callable[[tuple[str, ...]], None]], None]
 
 
 class ClusterHealthCollector:
-    """Queries all members and combines their health reports."""
+    """Queries all members and combines their health reports.
+
+    Attributes:
+        check_readiness: Replies with the failing checks of ``/readyz``; None if no clients are
+            served.
+    """
 
     def __init__(
         self,
@@ -68,6 +80,7 @@ class ClusterHealthCollector:
         *,
         is_restored: bool,
     ) -> None:
+        self.check_readiness: ReadinessCheck | None = None
         self._is_restored = is_restored
         self._view = view
         self._peers = peers
@@ -111,9 +124,32 @@ class ClusterHealthCollector:
     # --- every member -----------------------------------------------------------------------------
 
     def _on_request(self, _: bytes, reply: CallReply) -> None:
-        reply(_encode(self._own_report()))
+        self._report(lambda report: reply(_encode(report)))
 
-    def _own_report(self) -> HealthReport:
+    def _report(self, reply: Callable[[HealthReport], None]) -> None:
+        """Reply with this member's report within ``READINESS_SECONDS_MAX``."""
+        if self.check_readiness is None:
+            reply(self._own_report(None, 0.0))
+            return
+        view, began = self._view, self._view.now()
+        failures: asyncio.Future[tuple[str, ...]] = view.loop.create_future()
+
+        def conclude(failed_checks: tuple[str, ...]) -> None:
+            if not failures.done():
+                failures.set_result(failed_checks)
+
+        def send(result: asyncio.Future[tuple[str, ...]]) -> None:
+            timer.cancel()
+            reply(self._own_report(result.result(), view.now() - began))
+
+        overdue = f"/readyz did not finish within {READINESS_SECONDS_MAX:g} s"
+        timer = view.loop.call_later(READINESS_SECONDS_MAX, conclude, (overdue,))
+        failures.add_done_callback(send)
+        self.check_readiness(conclude)
+
+    def _own_report(
+        self, failed_checks: tuple[str, ...] | None, check_seconds: float
+    ) -> HealthReport:
         view = self._view
         missing = tuple([f"{each:x}" for each in view.others if not view.is_linked(each)])
         errors = [
@@ -123,6 +159,7 @@ class ClusterHealthCollector:
         ]
         health = msgspec.structs.replace(
             self._sampler.now(),
+            failed_checks=failed_checks,
             not_linked=missing,
             connection_errors=tuple(errors),
             started_unix_seconds=self._started_unix_seconds,
@@ -134,6 +171,7 @@ class ClusterHealthCollector:
             unix_seconds=self._wall_clock(),
             lags=lags,
             alarms=tuple(view.machine.alarms),
+            check_seconds=check_seconds,
         )
 
     # --- the collecting member --------------------------------------------------------------------
@@ -147,16 +185,21 @@ class ClusterHealthCollector:
         if len(self._replies) > 1:
             return
         view = self._view
-        self._reports = {view.member_id: self._own_report()}
+        self._reports = {}
         self._outdated.clear()
         self._clocks.clear()
         self._response_seconds.clear()
         others = view.others
-        self._waiting = set(others)
+        self._waiting = {view.member_id, *others}
         for member in others:
             on_response = partial(self._on_response, member, view.now())
             self._peers.call(member, _HEALTH, b"", CALL_SECONDS_MAX, on_response)
-        if not others:
+        self._report(self._on_own_report)
+
+    def _on_own_report(self, report: HealthReport) -> None:
+        self._reports[self._view.member_id] = report
+        self._waiting.discard(self._view.member_id)
+        if not self._waiting:
             self._conclude()
 
     def _on_response(self, member: int, sent_at: float, response: bytes | KvError) -> None:
@@ -175,10 +218,11 @@ class ClusterHealthCollector:
                 log.debug("%s sent a malformed health report: %s", self._view.named(member), error)
                 self._outdated.add(member)
             else:
-                self._response_seconds[member] = round(now - sent_at, 3)
+                round_trip = max(0.0, now - sent_at - report.check_seconds)
+                self._response_seconds[member] = round(round_trip, 3)
                 # The estimate can be off by half the round trip.
-                if now - sent_at <= SLOW_SECONDS:
-                    here = self._wall_clock() - (now - sent_at) / 2
+                if round_trip <= SLOW_SECONDS:
+                    here = self._wall_clock() - round_trip / 2
                     self._clocks[member] = round(report.unix_seconds - here, 3)
         if member in self._reports or member in self._outdated:
             self._silent_since.pop(member, None)
@@ -236,7 +280,7 @@ class ClusterHealthCollector:
         if health.applied_index is not None:
             lag = max(0, newest - health.applied_index)
         silent = None if is_reachable else now - self._silent_since.get(member, since)
-        return msgspec.structs.replace(
+        health = msgspec.structs.replace(
             health,
             id=f"{member:x}",
             name=row.name,
@@ -252,6 +296,7 @@ class ClusterHealthCollector:
             learner_seconds=round(now - since, 1) if row.isLearner and not row.isReplica else None,
             series=msgspec.structs.replace(health.series, lag=lags),
         )
+        return msgspec.structs.replace(health, problem=member_problem(health))
 
 
 def _by_name(member: Member) -> tuple[bool, str, int]:

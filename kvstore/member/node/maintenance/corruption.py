@@ -25,7 +25,7 @@ import msgspec
 
 from kvstore.errors import DivergedError, KvError
 from kvstore.member.config.server import ServerConfig
-from kvstore.member.node.formatting import AS_ROOT
+from kvstore.member.node.formatting import replacement_advice
 from kvstore.member.node.state_hashes import StateHashes
 from kvstore.member.node.status import NodeStatus
 from kvstore.member.node.transport.peers import CallReply, PeerResponses, Peers
@@ -214,9 +214,7 @@ class CorruptionCheck:
         reason = (
             f"this member's state differs from the majority's at index {index} "
             f"(hash {own:08x}, expected {majority_hash:08x}), so it must stop serving. "
-            f"Replace it: run 'kvstore member replace {self._name}' against a running member "
-            f"{AS_ROOT}, then start this one with --initial-cluster-state=existing and an empty "
-            "data directory"
+            f"Replace it: {replacement_advice(self._name)}"
         )
         # Stop first, because writing the quarantine file blocks.
         self._fail(DivergedError(reason))

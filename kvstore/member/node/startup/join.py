@@ -15,7 +15,7 @@ import msgspec
 from kvstore.errors import ConfigError
 from kvstore.member.config.server import ServerConfig
 from kvstore.member.config.urls import have_common_url
-from kvstore.member.node.formatting import AS_ROOT
+from kvstore.member.node.formatting import AS_ROOT, replacement_advice
 from kvstore.member.node.identity import LOCKED_ROOT, MemberIdentity
 from kvstore.shared.http.addresses import host_and_port, socket_path
 from kvstore.shared.http.tls.hostnames import is_for_host
@@ -36,9 +36,8 @@ REPLACE = (
     "if --data-dir names the wrong directory, or its volume is not mounted, correct that. "
     "Otherwise the member lost its data and must not return under its old ID. Do not start it on "
     "a copy or a volume snapshot taken before it last stopped: the cluster could silently lose "
-    "acknowledged writes. Replace it: run 'kvstore member replace {member}' against a running "
-    f"member {AS_ROOT}, then start this one on an empty directory with "
-    "--initial-cluster-state=existing. If no majority is left, run 'kvstore recover' on a "
+    f"acknowledged writes. Replace it: {replacement_advice('{member}')}. "
+    "If no majority is left, run 'kvstore recover' on a "
     "surviving member, or else restore a backup with 'kvstore snapshot restore'"
 )
 

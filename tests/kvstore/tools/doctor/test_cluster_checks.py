@@ -266,7 +266,7 @@ CASES: dict[str, tuple[ClusterHealth, list[tuple[str, str, str]]]] = {
     ),
     "a member of another cluster dials": (
         a_cluster(a_member(1, rejected_connection=OTHER_CLUSTER)),
-        [("peer-of-other-cluster", "warning", "n1")],
+        [("peer-of-other-cluster", "critical", "n1")],
     ),
     "a port scan fails the TLS handshake": (
         a_cluster(a_member(1, rejected_connection="from h9: http request")),

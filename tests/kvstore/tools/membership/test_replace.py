@@ -1,5 +1,6 @@
 """``kvstore member replace``, against a fake cluster."""
 
+from contextlib import nullcontext
 from types import SimpleNamespace
 from typing import cast
 from unittest.mock import Mock
@@ -8,6 +9,8 @@ import pytest
 
 from kvstore.client import Client, UnreachableError
 from kvstore.errors import Code, ErrorKind, KvError
+from kvstore.tools.doctor.diagnose import Survey
+from kvstore.tools.doctor.models import ClusterHealth, MemberHealth
 from kvstore.tools.errors import ToolError
 from kvstore.tools.membership.replace import Addition, Replacement
 from kvstore.types import Member, ResponseHeader, StatusResponse
@@ -47,6 +50,17 @@ class FakeCluster:
     def member_promote(self, member: int) -> None:
         self.calls.append(f"promote {member:x}")
 
+    def survey(self) -> Survey:
+        """Return the health that the running members report."""
+        down = tuple(f"{it:x}" for it in self.members if it not in self.running)
+        rows = [
+            MemberHealth(id=f"{it:x}", reachable=True, leader="1", not_linked=down)
+            if it in self.running
+            else MemberHealth(id=f"{it:x}")
+            for it in self.members
+        ]
+        return Survey((), (("http://m1:2379",),), ClusterHealth(members=tuple(rows)))
+
     def clone(self, urls: list[str]) -> "FakeMember":
         (member,) = [row.ID for row in self.members.values() if list(row.clientURLs) == urls]
         return FakeMember(member, is_running=member in self.running)
@@ -70,6 +84,11 @@ class FakeMember:
         if not self.is_running:
             raise ErrorKind.TIMEOUT.error()
         return StatusResponse(ResponseHeader(1, self.member, 1, 1), leader=1)
+
+
+@pytest.fixture(autouse=True)
+def fake_survey(monkeypatch):
+    monkeypatch.setattr("kvstore.tools.doctor.diagnose.survey", lambda client, **_: client.survey())
 
 
 def replace(cluster: FakeCluster, member: str, *urls: str, wait_seconds: float = 60.0) -> None:
@@ -115,6 +134,43 @@ def test_dry_run_prints_the_steps_without_taking_them(capsys):
 def test_running_member_is_not_replaced():
     cluster = FakeCluster(VOTERS, {1, 2})
     with pytest.raises(ToolError, match=r"is still running at .*, so nothing was changed"):
+        replace(cluster, "m2")
+    assert cluster.calls == []
+
+
+def test_member_that_only_the_operator_cannot_reach_is_not_replaced(monkeypatch):
+    cluster = FakeCluster(VOTERS, {1, 2})
+    monkeypatch.setattr(cluster, "clone", lambda urls: FakeMember(2, is_running=False))
+    with pytest.raises(ToolError, match="still responds to its peers"):
+        replace(cluster, "m2")
+    assert cluster.calls == []
+
+
+@pytest.mark.parametrize(
+    ("second", "third", "outcome"),
+    [
+        ({"leader": "1"}, {}, "still responds"),
+        ({"leader": "1", "not_linked": ("10",)}, {"reachable": True}, ""),
+        ({"leader": "1", "rebuilding": True}, {}, ""),
+    ],
+    ids=["one peer reaches it", "it responds only to clients", "an uninformed peer"],
+)
+def test_peers_decide_whether_a_member_is_alive(second, third, outcome, monkeypatch):
+    cluster = FakeCluster([*VOTERS, Member(16, "m3", LEARNER.peerURLs)], {1, 2})
+    rows = (
+        MemberHealth(id="1", reachable=True, leader="1", not_linked=("10",)),
+        MemberHealth(id="2", reachable=True, **second),
+        MemberHealth(id="10", **third),
+    )
+    monkeypatch.setattr(cluster, "survey", lambda: Survey((), (), ClusterHealth(members=rows)))
+    with pytest.raises(ToolError, match=outcome) if outcome else nullcontext():
+        replace(cluster, "m3")
+    assert ("remove 10" in cluster.calls) == (not outcome)
+
+
+def test_nothing_is_removed_if_no_peer_can_tell():
+    cluster = FakeCluster(VOTERS, set())
+    with pytest.raises(ToolError, match="no other member can tell"):
         replace(cluster, "m2")
     assert cluster.calls == []
 

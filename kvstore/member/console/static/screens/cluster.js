@@ -93,8 +93,14 @@ function lagOf({ reachable, lag }) {
   return lag === null ? null : plural(lag, "entry", "entries");
 }
 
+/** A learner is not expected to be ready, and its role already says so. */
+function isUnready({ problem, role }) {
+  return Boolean(problem) && role !== "learner";
+}
+
 function roleOf(member) {
-  if (member.reachable) return member.role || "member";
+  const role = member.role || "member";
+  if (member.reachable) return isUnready(member) ? `${role}, not ready` : role;
   const seconds = member.unreachable_seconds;
   return seconds === null ? "unreachable" : `unreachable for ${duration(seconds)}`;
 }
@@ -147,7 +153,7 @@ function memberCard() {
       element.className = `card ${own.length ? toneOf(own) : ""}`;
       setText(name, called);
       setText(role, roleOf(member));
-      role.className = `role ${member.reachable ? (member.role === "leader" ? "good" : "quiet") : "bad"}`;
+      role.className = `role ${member.reachable && !isUnready(member) ? (member.role === "leader" ? "good" : "quiet") : "bad"}`;
       showFacts(facts, memberFacts(member));
       fill(plots, member.reachable ? plotsOf(member) : null);
       used.hidden = !member.db_quota_bytes || member.db_size_bytes === null;

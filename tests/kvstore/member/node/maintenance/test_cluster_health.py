@@ -17,6 +17,7 @@ from kvstore.member.node.maintenance.member_health import (
 )
 from kvstore.tools.doctor.models import Certificate, ClusterHealth, MemberHealth
 from kvstore.tools.doctor.setup_warnings import setup_warnings
+from kvstore.tools.upgrade import stop_obstacle
 from tests.kvstore.member.node.maintenance.test_alarms import QUOTAS, fill
 from tests.support.cluster import Cluster
 from tests.support.host import Host
@@ -251,13 +252,32 @@ async def test_alarm_of_a_stopped_member_is_reported(cluster: Cluster) -> None:
 
 
 @scenario()
+async def test_member_whose_readyz_fails_is_not_ready_in_any_report(cluster: Cluster) -> None:
+    """It responds, knows the leader and lags by only one entry."""
+    leader, (stuck, other) = await cluster.wait_leader(), await cluster.followers()
+    await cluster.wait_equal()
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(stuck.node.applier, "run", lambda: None)
+        await leader.put(b"k", b"v")
+        for host in cluster.hosts:
+            health = await ask(host)
+            [problem] = health.problems
+            assert (problem.id, problem.member) == ("member-not-ready", stuck.config.name)
+            by_name = {member.name: member for member in health.members}
+            assert [name for name, it in by_name.items() if it.problem] == [stuck.config.name]
+            assert "/readyz" in stop_obstacle(health.members, by_name[other.config.name])
+    await leader.put(b"k", b"w")
+    assert ids(await ask(other)) == []
+
+
+@scenario()
 async def test_lagging_member_reports_an_alarm_that_it_has_not_applied(cluster: Cluster) -> None:
     leader, (behind, _) = await cluster.wait_leader(), await cluster.followers()
     await cluster.wait_equal()
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(behind.node.applier, "run", lambda: None)
         await leader.call("alarm", t.AlarmRequest(t.AlarmAction.ACTIVATE, 99, t.AlarmType.NOSPACE))
-        assert ids(await ask(behind)) == ["no-space"]
+        assert ids(await ask(behind)) == ["no-space", "member-not-ready"]
         assert not behind.machine.alarms
     await leader.call("alarm", t.AlarmRequest(t.AlarmAction.DEACTIVATE, 99, t.AlarmType.NOSPACE))
 
