@@ -232,3 +232,17 @@ tests:
     exp_samples:
     - {labels: '{alertname="KvstoreRolloutAwaitingApproval", job="etcd-open"}', value: 1}
     - {labels: '{alertname="KvstoreRolloutRolledBack", job="etcd-open"}', value: 1}
+
+- name: A member that is down explains missing connections only in its own cluster
+  interval: 1m
+  input_series:
+  - {series: 'up{job="etcd", env="prod", instance="a"}', values: 1x20}
+  - {series: 'up{job="etcd", env="staging", instance="b"}', values: 1x20}
+  - {series: 'up{job="etcd", env="staging", instance="c"}', values: 0x20}
+  - {series: 'etcd_network_active_peers{job="etcd", env="prod", instance="a", Local="1", Remote="2"}', values: 0x20}
+  - {series: 'etcd_network_active_peers{job="etcd", env="staging", instance="b", Local="3", Remote="4"}', values: 0x20}
+  promql_expr_test:
+  - expr: count by (env) (ALERTS{alertname="KvstoreMembersDisconnected", alertstate="firing"})
+    eval_time: 10m
+    exp_samples:
+    - {labels: '{env="prod"}', value: 1}

@@ -101,3 +101,17 @@ tests:
     eval_time: 20m
     exp_samples:
     - {labels: '{alertname="KvstoreGatewayIssuerKeysUnavailable", instance="a"}', value: 1}
+
+- name: A healthy staging service beside a failing production service
+  interval: 1m
+  input_series:
+  - {series: 'kvstore_gateway_service_instances{env="prod", instance="a", service="web"}', values: 0x30}
+  - {series: 'kvstore_gateway_service_instances{env="staging", instance="b", service="web"}', values: 2x30}
+  - {series: 'kvstore_gateway_requests_total{env="prod", instance="a", service="web", route="r", method="GET", code="503"}', values: 0+10x30}
+  - {series: 'kvstore_gateway_requests_total{env="staging", instance="b", service="web", route="r", method="GET", code="200"}', values: 0+900x30}
+  promql_expr_test:
+  - expr: count by (alertname, env) (ALERTS{alertstate="firing"})
+    eval_time: 20m
+    exp_samples:
+    - {labels: '{alertname="KvstoreGatewayServiceDown", env="prod"}', value: 1}
+    - {labels: '{alertname="KvstoreGatewayServiceFails", env="prod"}', value: 1}

@@ -1,5 +1,6 @@
 # Prometheus alerts for `kvstore gateway`. docs/reference/gateway.md lists their metrics.
 # `promtool test rules deploy/gateway-alerts-test.yaml` shows when each of them fires.
+# Aggregations use `without`, so that labels such as `namespace` keep the gateways of different clusters apart.
 groups:
 - name: kvstore-gateway
   rules:
@@ -41,7 +42,7 @@ groups:
       runbook_url: docs/runbooks/gateway.md#kvstoregatewayoutdated
 
   - alert: KvstoreGatewayInvalidDocument
-    expr: max by (kind, in_effect) (kvstore_gateway_invalid_documents) > 0
+    expr: max without (instance, pod) (kvstore_gateway_invalid_documents) > 0
     for: 1m
     labels: {severity: critical}
     annotations:
@@ -54,7 +55,8 @@ groups:
       runbook_url: docs/runbooks/gateway.md#kvstoregatewayinvaliddocument
 
   - alert: KvstoreGatewayServiceDown
-    expr: sum by (service) (kvstore_gateway_service_instances or kvstore_gateway_instance_up) == 0
+    expr: |
+      sum without (instance, pod, backend) (kvstore_gateway_service_instances or kvstore_gateway_instance_up) == 0
     for: 1m
     labels: {severity: critical}
     annotations:
@@ -66,13 +68,15 @@ groups:
 
   - alert: KvstoreGatewayServiceFails
     expr: |
-      sum by (service) (
+      sum without (instance, pod, route, method, code, grpc_status) (
         rate(kvstore_gateway_requests_total{service!="", code=~"5.."}[5m])
         or rate(kvstore_gateway_requests_total{
           service!="", code!~"4..", grpc_status=~"UNKNOWN|DEADLINE_EXCEEDED|UNIMPLEMENTED|INTERNAL|UNAVAILABLE|DATA_LOSS"
         }[5m])
       )
-        / sum by (service) (rate(kvstore_gateway_requests_total{service!=""}[5m])) > 0.05
+        / sum without (instance, pod, route, method, code, grpc_status) (
+          rate(kvstore_gateway_requests_total{service!=""}[5m])
+        ) > 0.05
     for: 5m
     labels: {severity: critical}
     annotations:
@@ -84,7 +88,7 @@ groups:
       runbook_url: docs/runbooks/gateway.md#kvstoregatewayservicefails
 
   - alert: KvstoreGatewayInstancesUnstable
-    expr: sum by (service, why) (increase(kvstore_gateway_ejections_total[15m])) > 5
+    expr: sum without (instance, pod) (increase(kvstore_gateway_ejections_total[15m])) > 5
     for: 5m
     labels: {severity: warning}
     annotations:

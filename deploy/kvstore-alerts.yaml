@@ -96,7 +96,7 @@ groups:
   - alert: KvstoreMembersDisconnected # All members are up, but some cannot reach each other.
     expr: |
       etcd_network_active_peers == 0
-        unless on (job, namespace, cluster) up{job=~".*etcd.*"} == 0
+        unless ignoring (instance, pod, Local, Remote) up{job=~".*etcd.*"} == 0
     for: 5m
     labels: {severity: warning}
     annotations:

@@ -52,6 +52,36 @@ def test_every_alert_has_a_summary_description_and_runbook() -> None:
         assert f"`{name}`" in index or name.startswith("KvstoreGateway"), name
 
 
+def _lost_labels(expression: str) -> list[str]:
+    """Return the clauses of an expression that can mix the series of different clusters."""
+    code = re.sub(r'"[^"]*"', "", expression)
+    aggregations = "sum|min|max|avg|count|count_values|group|stddev|stdvar|quantile|topk|bottomk"
+    dropped = re.findall(r"\b(?:without|ignoring)\s*\(([^)]*)\)", code)
+    return [
+        *re.findall(rf"\b(?:{aggregations})\b(?!\s*without\b)", code),
+        *re.findall(r"\b(?:on|scalar)(?=\s*\()", code),
+        *re.findall(r"\b(?:job|namespace|cluster|kvstore_release)\b", ",".join(dropped)),
+    ]
+
+
+def test_no_alert_drops_the_labels_that_tell_clusters_apart() -> None:
+    """Users choose those labels, so a rule lists the ones to drop: `without` and `ignoring`."""
+    rules = [(rule["alert"], rule["expr"]) for path in ALERTS for rule in _alerts(path)]
+    chart = (DEPLOY / "helm/templates/monitoring.yaml").read_text()
+    chart_rules = re.findall(r"- alert: (\w+)\n +expr:(.*?)\n +(?:for|labels):", chart, re.DOTALL)
+    assert len(chart_rules) == chart.count("- alert:")
+    for name, expression in rules + chart_rules:
+        assert _lost_labels(expression) == [], name
+
+
+@pytest.mark.parametrize(
+    "expression",
+    ["sum by (service) (x)", "max(x) > 0", "x unless on (job) y", "sum without (namespace) (x)"],
+)
+def test_label_check_notices_a_lost_label(expression: str) -> None:
+    assert _lost_labels(expression)
+
+
 def test_runbook_headings_match_the_alerts() -> None:
     pages = "\n".join(path.read_text() for path in RUNBOOKS.glob("*.md"))
     headings = re.findall(r"^## ((?:etcd|Kvstore)\w+)$", pages, re.MULTILINE)

@@ -1,4 +1,4 @@
-# Rendered by `make manifests` from deploy/helm, c8d845eea36b567e
+# Rendered by `make manifests` from deploy/helm, 97d7a4df77c116bb
 ---
 # Source: kvstore/templates/networkpolicy.yaml
 # Without TLS, any process that can reach the peer port can impersonate a member.
@@ -804,6 +804,9 @@ spec:
         # The gateway's alerts select this job.
         - targetLabel: job
           replacement: kvstore-gateway
+        # Releases in one namespace share that job, so this keeps their alerts apart.
+        - targetLabel: kvstore_release
+          replacement: "kvstore"
 ---
 # Source: kvstore/templates/users.yaml
 # Verifies root's password. If the cluster was created without authentication, it enables that first.

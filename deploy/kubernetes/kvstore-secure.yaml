@@ -1,4 +1,4 @@
-# Rendered by `make manifests` from deploy/helm, a84edc10233ac186
+# Rendered by `make manifests` from deploy/helm, 2dbd59e3eff39fc8
 ---
 # Source: kvstore/templates/networkpolicy.yaml
 # Without TLS, any process that can reach the peer port can impersonate a member.

@@ -1,4 +1,4 @@
-# Rendered by `make manifests` from deploy/helm, a2b17fe10b3e0fd1
+# Rendered by `make manifests` from deploy/helm, 0b857bac421cb7db
 ---
 # Source: kvstore/templates/networkpolicy.yaml
 # Without TLS, any process that can reach the peer port can impersonate a member.

@@ -58,6 +58,9 @@ spec:
         # The gateway's alerts select this job.
         - targetLabel: job
           replacement: kvstore-gateway
+        # Releases in one namespace share that job, so this keeps their alerts apart.
+        - targetLabel: kvstore_release
+          replacement: {{ $full | quote }}
 {{- end }}
 {{- end }}
 {{- end }}

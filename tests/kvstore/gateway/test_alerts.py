@@ -26,6 +26,7 @@ DEPLOY = Path(__file__).parents[3] / "deploy"
 ALERTS = DEPLOY / "gateway-alerts.yaml"
 SELECTOR = re.compile(r"(kvstore_gateway_\w+)(?:\{([^}]*)\})?")
 GROUPING = re.compile(r"\bby \(([^)]*)\)")
+DROPPING = re.compile(r"\bwithout \(([^)]*)\)")
 TARGET_LABELS = {"job", "instance"}
 
 
@@ -87,7 +88,9 @@ async def test_every_label_in_alerts_and_dashboard_is_exported(
         for name, matchers in SELECTOR.findall(query):
             matched = set(re.findall(r'(\w+)(?:=~?|!=|!~)"', matchers))
             assert displayed.union(matched, *groups) <= exported[name], query
-        if re.search(r"\b(sum|max|min|count)\b", query):
+        if dropped := DROPPING.findall(query):
+            assert displayed.isdisjoint(", ".join(dropped).split(", ")), query
+        elif re.search(r"\b(sum|max|min|count)\b", query):
             # An aggregation drops every label that it does not group by.
             assert displayed <= (groups[0] if groups else set()), query
 
