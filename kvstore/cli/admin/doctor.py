@@ -10,7 +10,12 @@ import click
 import msgspec
 
 from kvstore.cli.common.escaping import escape_text
-from kvstore.cli.common.global_options import ClientCommand, client_command, current_options
+from kvstore.cli.common.global_options import (
+    ClientCommand,
+    client_command,
+    current_options,
+    suggest_config,
+)
 from kvstore.cli.common.manual import locate_page
 from kvstore.cli.common.output import counted, write_line
 from kvstore.cli.common.param_types import cluster_option
@@ -46,6 +51,8 @@ def doctor(client: Client, *, cluster: bool) -> int:
         write_line(msgspec.json.encode(report))
     else:
         _show(diagnosis)
+    if not diagnosis.members:
+        suggest_config(diagnosis.endpoints[0].error)
     return 0 if diagnosis.is_healthy else 1
 
 

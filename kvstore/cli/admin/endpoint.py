@@ -18,6 +18,7 @@ from kvstore.cli.common.global_options import (
     ClientGroup,
     client_command,
     current_options,
+    suggest_config,
 )
 from kvstore.cli.common.output import duration_text, size_text, write_line, write_table
 from kvstore.cli.common.param_types import cluster_option, target_client
@@ -56,6 +57,7 @@ def health(client: Client, *, cluster: bool) -> int:
     """
     form = current_options().write_out
     results: list[dict[str, Any]] = []
+    unresolved = 0
     with target_client(client, cluster=cluster) as all_members:
         for target in all_members.transport.endpoints:
             started = time.monotonic()
@@ -63,7 +65,10 @@ def health(client: Client, *, cluster: bool) -> int:
             took = duration_text(time.monotonic() - started)
             row = {"endpoint": target.url, "health": not failure, "took": took}
             results.append(row | ({"error": failure} if failure else {}))
-            if form == "simple" and failure:
+            unresolved += target.is_unresolved
+            if form == "simple" and target.is_unresolved:
+                print_status(f"{target.url} cannot be checked: its host name does not resolve here")
+            elif form == "simple" and failure:
                 print_status(f"{target.url} is unhealthy: failed to commit proposal: {failure}")
             elif form == "simple":
                 print(f"{target.url} is healthy: successfully committed proposal: took = {took}")
@@ -80,9 +85,17 @@ def health(client: Client, *, cluster: bool) -> int:
             for row in results
         ]
         write_table(("endpoint", "health", "took", "error"), rows)
-    if all(row["health"] for row in results):
+    failures = [row["error"] for row in results if not row["health"]]
+    if not failures:
         return 0
-    print("error: unhealthy cluster; see 'kvstore endpoint status' for details", file=sys.stderr)
+    if len(failures) == unresolved:
+        print("error: the cluster's health is unknown: host names do not resolve", file=sys.stderr)
+    else:
+        print(
+            "error: unhealthy cluster; see 'kvstore endpoint status' for details", file=sys.stderr
+        )
+    if len(failures) == len(results):
+        suggest_config(failures[0])
     return 1
 
 
@@ -95,6 +108,8 @@ def _health_error(client: Client, target: Endpoint) -> str:
                 return COMMITS_STALLED
         alarms = client.alarm_list(target).alarms
     except KvError as error:
+        if error.hint:
+            print(f"hint: {target.url}: {error.hint}", file=sys.stderr)
         return error.message
     names = sorted({alarm_name(alarm) for alarm in alarms})
     return f"Active Alarm(s): {' '.join(names)}" if names else ""
@@ -169,7 +184,7 @@ def _query_each(
 ) -> int:
     """Query each endpoint and print the responses. Return 1 if any request failed."""
     form = current_options().write_out
-    failed = 0
+    failures: list[str] = []
     responses: list[tuple[str, Any]] = []
     rows: list[Sequence[str]] = []
     for target in client.transport.endpoints:
@@ -177,7 +192,9 @@ def _query_each(
             response = query(target)
         except KvError as error:
             print(f"error: {target.url}: {error.message}", file=sys.stderr)
-            failed = 1
+            if error.hint:
+                print(f"hint: {error.hint}", file=sys.stderr)
+            failures.append(error.message)
             continue
         responses.append((target.url, response))
         rows.append(show(target.url, response))
@@ -195,7 +212,9 @@ def _query_each(
             output_fields.write_endpoint(url, response, as_hex=current_options().hex)
     elif form == "table":
         write_table(headers, rows)
-    return failed
+    if failures and not responses:
+        suggest_config(failures[0])
+    return 1 if failures else 0
 
 
 def _summary(url: str, response: StatusResponse) -> Sequence[str]:

@@ -18,15 +18,19 @@ import click
 from click.core import ParameterSource
 
 from kvstore.cli.common import passwords, pflag, rollback
-from kvstore.client import Client, Tls, TlsError
+from kvstore.client import Client, Tls, TlsError, UnreachableError
 from kvstore.client import config as client_config
 from kvstore.client.lowlevel import Bearer
-from kvstore.errors import ConfigError
+from kvstore.errors import ConfigError, KvError
 
 T = TypeVar("T")
 
 PREFIXES: Final = ("KVSTORE_", "ETCDCTL_")
 """Environment variable prefixes, in order of precedence."""
+
+DEFAULT_ENDPOINT: Final = "127.0.0.1:2379"
+_HTTPS_REQUIRED: Final = "This port requires HTTPS"
+"""The start of a TLS port's response to plain HTTP, which has no error code."""
 
 FORMS: Final = ("simple", "json", "fields", "protobuf", "table")
 RESPONSE_FORMS: Final = ("simple", "json", "fields", "protobuf")
@@ -138,7 +142,7 @@ OPTIONS: Final = (
     _option(
         "--endpoints",
         multiple=True,
-        default=["127.0.0.1:2379"],
+        default=[DEFAULT_ENDPOINT],
         show_default=True,
         help="Comma-separated host:port addresses. The first that responds is used.",
     ),
@@ -388,10 +392,32 @@ def client_command(function: Callable[..., T]) -> Callable[..., T]:
     @functools.wraps(function)
     def command(**options: Any) -> T:
         with connect(current_options()) as client:
-            rollback.check_command(client, click.get_current_context())
-            return function(client, **options)
+            try:
+                rollback.check_command(client, click.get_current_context())
+                return function(client, **options)
+            except KvError as error:
+                if isinstance(error, UnreachableError) or _HTTPS_REQUIRED in error.message:
+                    error.hint = error.hint or _config_hint(error.message)
+                raise
 
     return command
+
+
+def suggest_config(failure: str) -> None:
+    """Print the hint for a forgotten configuration, after no endpoint could be used."""
+    if hint := _config_hint(failure):
+        print(f"hint: {hint}", file=sys.stderr)
+
+
+def _config_hint(failure: str) -> str:
+    """Return a hint if the command has none of the settings that a secure cluster needs."""
+    options = current_options()
+    if options.config_path or options.cacert or options.insecure_skip_tls_verify:
+        return ""
+    uses_tls = _HTTPS_REQUIRED in failure or any("https://" in it for it in options.endpoints)
+    if not uses_tls and options.endpoints != (DEFAULT_ENDPOINT,):
+        return ""
+    return "for a cluster from 'kvstore init DIR', first run: export KVSTORE_CONFIG=DIR/admin.yaml"
 
 
 def connect(options: GlobalOptions) -> Client:

@@ -75,7 +75,22 @@ def target_client(client: Client, *, cluster: bool) -> Iterator[Client]:
     if not urls:
         raise click.ClickException("no member has published its client URLs yet")
     with client.clone(urls) as all_members:
-        yield all_members
+        try:
+            yield all_members
+        finally:
+            _explain_unresolved(all_members)
+
+
+def _explain_unresolved(all_members: Client) -> None:
+    hosts = dict.fromkeys(it.host for it in all_members.transport.endpoints if it.is_unresolved)
+    if hosts:
+        click.echo(
+            "hint: --cluster uses the addresses that the members advertise, and these do not "
+            f"resolve on this machine: {', '.join(hosts)}. They may resolve only inside the "
+            "cluster's network, as with Compose or Kubernetes. Run the command there, or omit "
+            "--cluster and list reachable addresses in --endpoints",
+            err=True,
+        )
 
 
 def key_range(

@@ -154,6 +154,9 @@ class FlagsGroup(CommandWithExample, click.Group):
             leading.append(text)
             if rest and self.takes_next(text):
                 leading.append(rest.pop(0))
+        if own_args and not rest:
+            # The group's own options, such as --help, need no command.
+            return super().parse_args(ctx, own_args)
         if leading and not rest:
             raise click.UsageError("Missing command.", ctx)
         return super().parse_args(ctx, [*own_args, *rest[:1], *leading, *rest[1:]])

@@ -86,9 +86,10 @@ def get(client: Client, *, moment: datetime | None, **options: Any) -> None:
             write_pair(pair, keys=not options["print_value_only"], values=not request.keys_only)
 
     show(response, simple)
-    is_folder = request.key.endswith(b"/") and not request.range_end
-    if is_folder and not response.count and is_interactive():
-        click.echo("hint: no such key; add --prefix to read the keys under it", err=True)
+    if not response.count and not request.revision and is_interactive():
+        from kvstore.cli.keys.hints import explain_no_match  # Imported lazily for startup time.
+
+        explain_no_match(client, "get", request.key, request.range_end)
     # A serializable read must work without a leader, which the check needs.
     if is_interactive() and not (request.revision or request.serializable or options["range_end"]):
         from kvstore.cli.common.consequences import warn_about_rollouts  # Slow to import.

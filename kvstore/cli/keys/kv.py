@@ -27,6 +27,7 @@ from kvstore.cli.common.output import is_interactive, show, write_line, write_pa
 from kvstore.cli.common.param_types import LEASE_ID, encoded, range_options
 from kvstore.cli.common.stdin import announce_input
 from kvstore.cli.keys.get import selected_range
+from kvstore.cli.keys.hints import explain_leading_slash, explain_no_match
 from kvstore.client import Client
 from kvstore.tools.common.consequences import Delete, KeyChanges
 from kvstore.tools.common.permissions import describe_range
@@ -82,6 +83,8 @@ def put(client: Client, **options: Any) -> None:
     else:
         response = client.call(calls.PUT, request)
     show(response, lambda: show_put(response))
+    if is_interactive():
+        explain_leading_slash(client, request.key)
     if not request.ignore_value:
         warn_about_types(client.transport, [(request.key, request.value)])
 
@@ -142,6 +145,8 @@ def delete(client: Client, *, dry_run: bool, **options: Any) -> None:
         time.sleep(RANGE_DELAY_SECONDS)
     response = client.delete(request.key, request.range_end, prev_kv=request.prev_kv)
     show(response, lambda: show_delete(response))
+    if not response.deleted and is_interactive():
+        explain_no_match(client, "del", request.key, request.range_end)
 
 
 def delete_request(options: Mapping[str, Any]) -> t.DeleteRangeRequest:

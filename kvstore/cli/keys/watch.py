@@ -12,10 +12,11 @@ from typing import Any, Final
 import click
 
 from kvstore.cli.common.global_options import ClientCommand, client_command, current_options
-from kvstore.cli.common.output import show, write_line, write_pair
+from kvstore.cli.common.output import is_interactive, show, write_line, write_pair
 from kvstore.cli.common.param_types import key_range, range_options
 from kvstore.cli.common.pflag import FlagsCommand
 from kvstore.cli.common.stdin import announce_input
+from kvstore.cli.keys.hints import explain_no_match
 from kvstore.cli.keys.txn_parser import words as words_of
 from kvstore.client import Client, ClusterChangedError, Watch
 from kvstore.errors import KvstoreError
@@ -88,6 +89,8 @@ def _begin(
         on_status=status.report,
     )
     status.report(None)
+    if is_interactive():
+        explain_no_match(client, "watch", start, end)
     return stream, command
 
 

@@ -56,6 +56,8 @@ class Address:
         self.failovers = 0
         """How many times an IP address was abandoned after a failure."""
         self.has_responded = False
+        self.is_unresolved = False
+        """Whether the last attempt to connect failed to resolve the host name."""
         self.is_message_checked = False
         """Whether the member was asked if it records the messages of writes."""
         self.unshared_token: str | None = None

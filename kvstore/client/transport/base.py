@@ -19,6 +19,7 @@ import contextlib
 import http
 import itertools
 import math
+import socket
 import sys
 import threading
 from abc import ABC, abstractmethod
@@ -478,6 +479,7 @@ class Failover(ABC, Generic[A]):
                     endpoint, connection, request, until, safe=safe
                 )
         except OSError as error:
+            endpoint.is_unresolved = isinstance(error, socket.gaierror)
             raise _unreached(endpoint.url, error) from error
         except KvError as error:
             endpoint.abandon(ip)
@@ -535,7 +537,7 @@ class Failover(ABC, Generic[A]):
         try:
             limit_to_deadline()
             status = await connection.status()
-            endpoint.has_responded = True
+            endpoint.has_responded, endpoint.is_unresolved = True, False
             limit_to_deadline()
             return status, await connection.read()
         except OSError as error:

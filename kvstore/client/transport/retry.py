@@ -62,6 +62,10 @@ _CODES_BY_STATUS: Final = {
 }
 
 
+_GATEWAY_HINT: Final = (
+    "this is the port of a gateway, which serves only your services; use a member's client port, "
+    "2379 by default"
+)
 _GATEWAY_ERRORS: Final = frozenset({502, 503, 504})
 """The statuses that a proxy returns while the member behind it is down."""
 
@@ -81,10 +85,16 @@ def error_from_response(status: int, response: bytes, *, safe: bool) -> KvError:
         if isinstance(content.get("error"), dict):
             # A stream that fails before its first message wraps the error.
             content = content["error"]
-        message = str(content.get("message") or content.get("error") or message)
+        is_problem = "title" in content and "code" not in content
+        message = str(
+            content.get("message") or content.get("error") or content.get("title") or message
+        )
         code = Code(int(content.get("code", code)))
         is_by_proxy = is_by_proxy and "code" not in content
         hint = " ".join(str(each["message"]) for each in content.get("details", ()))
+        if is_problem:
+            # The gateway reports its own errors as RFC 9457 problems, which members never do.
+            hint = str(content.get("detail", "")) if is_by_proxy else _GATEWAY_HINT
     error = error_for(code, message, safe=safe)
     error.hint = hint
     error.retryable = error.retryable or (safe and is_by_proxy)

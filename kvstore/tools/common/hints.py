@@ -52,6 +52,8 @@ HINTS: Final = {
     # Debian's etcd returns this when it is started with a configuration file.
     "404 page not found": "etcd serves HTTP/JSON only if its configuration file sets "
     "'enable-grpc-gateway: true'",
+    "use GET or HEAD": "this is a gateway's metrics port; use a member's client port, "
+    "2379 by default",
     "Not Found": "etcd and older versions of kvstore do not support this request",
 }
 

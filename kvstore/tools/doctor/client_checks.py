@@ -111,7 +111,7 @@ def _rejected(endpoint: EndpointStatus) -> Problem:
     return warning(
         id="endpoint-refuses",
         title=f"{endpoint.url} rejected the health request",
-        advice=f"{endpoint.error}. With authentication on, check KVSTORE_USER and "
+        advice=f"{endpoint.error.rstrip('.')}. With authentication on, check KVSTORE_USER and "
         "KVSTORE_PASSWORD; a login can also time out if the members are overloaded. "
         "Otherwise check that this is a member's client port.",
         command="kvstore doctor --user=NAME",
