@@ -137,6 +137,8 @@ nav:
           - docs/internals/decisions/0018-types-belong-to-key-versions.md
           - docs/internals/decisions/0019-rollouts-commit-on-evidence.md
           - docs/internals/decisions/0020-members-combine-health-but-never-probe.md
+          - docs/internals/decisions/0021-correct-passwords-are-remembered-briefly.md
+          - docs/internals/decisions/0022-overload-holds-back-new-clients.md
           - docs/internals/decisions/0024-a-write-checks-the-resulting-document.md
       - Formats: docs/internals/formats.md
       - Invariants: docs/internals/invariants.md

@@ -52,6 +52,7 @@ tests:
   - {series: 'process_start_time_seconds{job="etcd", instance="b"}', values: -100000x20 1200x60}
   - {series: 'process_start_time_seconds{job="etcd", instance="c"}', values: -100000x80}
   - {series: 'process_cpu_seconds_total{job="etcd", instance="a"}', values: 0+30x80}
+  - {series: 'kvstore_overload_seconds_total{job="etcd", instance="a"}', values: 0+6x80}
   - {series: 'process_open_fds{job="etcd", instance="a"}', values: 700x80}
   - {series: 'process_max_fds{job="etcd", instance="a"}', values: 1000x80}
   - {series: 'kvstore_proposals_rejected_total{job="etcd", instance="a"}', values: 7x80}
@@ -111,6 +112,7 @@ tests:
   - {series: 'etcd_server_heartbeat_send_failures_total{job="etcd", instance="a"}', values: 0+1x65}
   - {series: 'process_start_time_seconds{job="etcd", instance="a"}', values: 0+60x65}
   - {series: 'process_cpu_seconds_total{job="etcd", instance="a"}', values: 0+60x65}
+  - {series: 'kvstore_overload_seconds_total{job="etcd", instance="a"}', values: 0+60x65}
   - {series: 'process_open_fds{job="etcd", instance="a"}', values: 900x65}
   - {series: 'process_max_fds{job="etcd", instance="a"}', values: 1000x65}
   - {series: 'kvstore_proposals_rejected_total{job="etcd", instance="a"}', values: 0+1x65}
@@ -152,6 +154,7 @@ tests:
     - {labels: '{alertname="KvstoreMemberStalls", severity="warning"}', value: 1}
     - {labels: '{alertname="KvstoreMembersDiffer", severity="critical"}', value: 1}
     - {labels: '{alertname="KvstoreMembersDisconnected", severity="warning"}', value: 2}
+    - {labels: '{alertname="KvstoreOverloaded", severity="warning"}', value: 1}
     - {labels: '{alertname="KvstoreProcessorBusy", severity="warning"}', value: 1}
     - {labels: '{alertname="KvstoreQuotaFillsUp", severity="warning"}', value: 1}
     - {labels: '{alertname="KvstoreLearnerWaits", severity="warning"}', value: 1}

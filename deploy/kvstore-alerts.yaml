@@ -193,6 +193,17 @@ groups:
         was starved of CPU, or its host was paused.
       runbook_url: docs/runbooks/slow.md#kvstorememberstalls
 
+  - alert: KvstoreOverloaded
+    expr: rate(kvstore_overload_seconds_total[5m]) > 0.2
+    for: 5m
+    labels: {severity: warning}
+    annotations:
+      summary: Member {{ $labels.instance }} cannot keep up with its clients.
+      description: >-
+        Clients of {{ $labels.instance }} had to wait for {{ $value | humanizePercentage }} of the time. It
+        holds back new connections, and leases expire late. Its log names the clients.
+      runbook_url: docs/runbooks/slow.md#kvstoreoverloaded
+
   - alert: KvstoreProcessorBusy
     expr: rate(process_cpu_seconds_total{job=~".*etcd.*"}[5m]) > 0.9
     for: 15m

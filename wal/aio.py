@@ -41,6 +41,7 @@ import ctypes
 import errno
 import os
 import platform
+import select
 import struct
 import sys
 from collections.abc import Callable, Sequence
@@ -244,6 +245,13 @@ class KernelSync:
             self._context, descriptor, self._signal, self._number, address, length, offset
         )
         self._begin(length, done)
+
+    @property
+    def is_finished(self) -> bool:
+        """Whether the request in flight has completed, but the loop has yet to notice."""
+        poller = select.poll()
+        poller.register(self._signal, select.POLLIN)
+        return bool(poller.poll(0))
 
     def _begin(self, length: int, done: Callable[[OSError | None], None]) -> None:
         self._length = length

@@ -69,6 +69,13 @@ class Lane(Protocol):
         exception, and the file must stay open until then.
         """
 
+    def disk_seconds(self, elapsed_seconds: float) -> float:
+        """Return how much of the time since a job was submitted was spent waiting for the disk.
+
+        The rest was spent waiting for the event loop. This is asked while the job is in flight, or
+        from its ``done``.
+        """
+
     def close(self) -> None:
         """Wait for all submitted jobs, then shut down."""
 

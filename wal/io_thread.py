@@ -46,9 +46,11 @@ class OsLane:
         "_deferred",
         "_direct",
         "_is_slow",
+        "_job_began",
         "_jobs",
         "_kernel_sync",
         "_new_kernel_sync",
+        "_reported_seconds",
         "_synced_at",
         "_thread",
         "_unreported",
@@ -66,6 +68,10 @@ class OsLane:
         self._direct: DirectWriter | None = None
         self._deferred: list[Job] = []
         self._unreported = 0
+        self._job_began: float | None = None
+        """When the thread began the job that it is running."""
+        self._reported_seconds: float | None = None
+        """How long the job took whose ``done`` is being called, if it ran on the thread."""
         self._is_slow = False
         self._synced_at = monotonic()
         self._closing = False
@@ -152,6 +158,17 @@ class OsLane:
                 self._direct = None
             return False
 
+    def disk_seconds(self, elapsed_seconds: float) -> float:
+        """See ``Lane``. AIO does not time its requests, but a late one switches to the thread."""
+        kernel_sync, began = self._kernel_sync, self._job_began
+        if self._reported_seconds is not None:
+            return min(elapsed_seconds, self._reported_seconds)
+        if kernel_sync is not None and kernel_sync.is_busy:
+            return 0.0 if kernel_sync.is_finished else elapsed_seconds
+        if self._unreported:
+            return 0.0 if began is None else min(elapsed_seconds, monotonic() - began)
+        return elapsed_seconds
+
     def close(self) -> None:
         """Wait for all submitted jobs, then stop the thread."""
         self._closing = True
@@ -204,22 +221,28 @@ class OsLane:
         self._synced_at = monotonic()
         self._is_slow = self._synced_at - started > SLOW_SYNC_SECONDS
 
-    def _report(self, done: Callable[[Any], None], result: object) -> None:
+    def _report(self, done: Callable[[Any], None], result: object, seconds: float) -> None:
         self._unreported -= 1
-        done(result)
+        self._reported_seconds = seconds
+        try:
+            done(result)
+        finally:
+            self._reported_seconds = None
 
     def _run(self) -> None:
         get = self._jobs.get
         while (item := get()) is not None:
             job, done = item
             result: object
+            self._job_began = began = monotonic()
             try:
                 result = job()
             except BaseException as error:  # noqa: BLE001
                 # Pass the exception to the loop, which decides how to handle it.
                 result = error
+            self._job_began = None
             # The loop may already be closed.
             with suppress(RuntimeError):
-                self._call_soon_threadsafe(self._report, done, result)
+                self._call_soon_threadsafe(self._report, done, result, monotonic() - began)
             # Free the job's buffers now instead of when the next job arrives.
             del item, job, done, result

@@ -52,10 +52,10 @@ class Wal:
 
     Attributes:
         batches, bytes_written: Totals since the log was opened.
-        last_sync_seconds: The time from the last write until its completion, at ``synced_at``.
+        last_sync_seconds: How long the disk took for the last write, which ended at ``synced_at``.
         sync_seconds, sync_counts: The sum and histogram of those times.
         queued_bytes: The bytes that are not yet durable.
-        write_started: The start time of the in-flight write, or None; used by a watchdog.
+        write_started: The start time of the in-flight write, or None.
         grown_bytes: The growth of the log since the newest snapshot mark.
         metadata: The log's metadata, with the current incarnation.
         spares: The pool of preallocated segments.
@@ -386,6 +386,11 @@ class Wal:
         self.write_started = self._clock()
         send(self._on_written)
 
+    def waiting_seconds(self) -> float:
+        """Return how long the disk has been working on the in-flight write, or 0 if it is not."""
+        started = self.write_started
+        return 0.0 if started is None else self._lane.disk_seconds(self._clock() - started)
+
     def _on_written(self, result: BaseException | None) -> None:
         out = self._writing
         started = self.write_started
@@ -397,7 +402,7 @@ class Wal:
             self._fail(result)
             return
         self.synced_at = self._clock()
-        self._count_write(out, self.synced_at - started)
+        self._count_write(out, self._lane.disk_seconds(self.synced_at - started))
         segments = self._segments
         if segments[-1].number != self._tail.number:
             # The previous segment's opening records are needed until this point.

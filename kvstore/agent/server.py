@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import ipaddress
 import logging
+import time
 from collections.abc import AsyncIterator, Collection, Sequence
 from functools import partial
 from pathlib import Path
@@ -32,11 +33,16 @@ from kvstore.agent.registry import Registry
 from kvstore.agent.request import Call, Route
 from kvstore.errors import Code, ConfigError, KvError
 from kvstore.shared.http.connection_limit import TOO_MANY_CONNECTIONS, ConnectionLimit
+from kvstore.shared.http.intake import Intake
 from kvstore.shared.http.listener import Listener
 from kvstore.shared.http.origins import foreign_origin
+from kvstore.shared.http.peer import address_of
 
 log: Final = logging.getLogger("kvstore.agent")
 
+_RENEWALS: Final = tuple(
+    b"PUT /v1/agent/check/%b/" % verb for verb in (b"pass", b"warn", b"update")
+)
 BODY_BYTES_MAX: Final = 16 * 1024 * 1024
 HEADER_BYTES_MAX: Final = 32 * 1024
 CONNECTIONS_MAX: Final = 20_000
@@ -77,9 +83,9 @@ class AgentSettings(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class _Connection(web.RequestHandler):
-    """A client connection that counts toward a limit."""
+    """A client connection that counts toward a limit, and is a ``Reader`` of the intake."""
 
-    def __init__(self, server: web.Server, limit: ConnectionLimit) -> None:
+    def __init__(self, server: web.Server, limit: ConnectionLimit, intake: Intake) -> None:
         super().__init__(
             server,
             loop=asyncio.get_running_loop(),
@@ -90,10 +96,43 @@ class _Connection(web.RequestHandler):
             max_field_size=HEADER_BYTES_MAX,
         )
         self._release = limit.release
+        self._intake = intake
+
+    @property
+    def address(self) -> str:
+        return "" if self.transport is None else address_of(self.transport)
+
+    def is_renewal(self, data: bytes) -> bool:
+        return _is_renewal(data)
+
+    def hold_input(self, *, is_held: bool) -> None:
+        transport = self.transport
+        if transport is None or transport.is_closing():
+            return
+        if is_held:
+            transport.pause_reading()
+        else:
+            # The limit on a request's body bounds what aiohttp buffers in the meantime.
+            transport.resume_reading()
+
+    def data_received(self, data: bytes) -> None:
+        if not self._intake.postpones(self, data):
+            super().data_received(data)
+
+    def read(self, data: bytes, waited_seconds: float) -> None:  # noqa: ARG002 - no deadlines here
+        super().data_received(data)
+
+    def eof_received(self) -> None:
+        self._intake.on_eof(self)
 
     def connection_lost(self, exc: BaseException | None) -> None:
-        self._release()
+        self._intake.close(self, self._release)
         super().connection_lost(exc)
+
+
+def _is_renewal(data: bytes) -> bool:
+    """Return whether unparsed input starts with the update of a TTL check."""
+    return data.startswith(_RENEWALS)
 
 
 class _Router:
@@ -226,7 +265,11 @@ async def running_agent(settings: AgentSettings, cluster: Cluster) -> AsyncItera
         stack.push_async_callback(runner.cleanup)
         assert runner.server is not None, "the runner is set up"
         limit = ConnectionLimit(settings.connections_max, TOO_MANY_CONNECTIONS)
-        listener = Listener(partial(_Connection, runner.server, limit), limit)
+        intake = Intake(asyncio.get_running_loop(), time.monotonic)
+        intake.is_http_renewal = _is_renewal
+        listener = Listener(
+            partial(_Connection, runner.server, limit, intake), limit, intake=intake
+        )
         stack.push_async_callback(listener.wait_closed)
         stack.callback(listener.close)
         try:

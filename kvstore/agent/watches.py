@@ -22,6 +22,8 @@ LINGER_SECONDS: Final = 10.0
 """The interval at which unused watches are closed."""
 WAKE_INTERVAL_SECONDS: Final = 0.05
 """Bounds the rate of reads when a range changes constantly."""
+WAKES_PER_ITERATION: Final = 128
+"""Responding to thousands of queries in one loop iteration would delay renewals."""
 RETRY_SECONDS: Final = 0.5
 
 
@@ -69,9 +71,16 @@ class _Watch:
     def _wake(self) -> None:
         self._waking = None
         self._wake_at = asyncio.get_running_loop().time() + WAKE_INTERVAL_SECONDS
-        for waiter, revision in self.waiters.items():
-            if revision < self.revision and not waiter.done():
-                waiter.set_result(None)
+        _wake_all([waiter for waiter, read in self.waiters.items() if read < self.revision])
+
+
+def _wake_all(waiters: list[asyncio.Future[None]], first: int = 0) -> None:
+    end = first + WAKES_PER_ITERATION
+    for waiter in waiters[first:end]:
+        if not waiter.done():
+            waiter.set_result(None)
+    if end < len(waiters):
+        asyncio.get_running_loop().call_soon(_wake_all, waiters, end)
 
 
 class Watches:

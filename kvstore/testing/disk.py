@@ -65,6 +65,9 @@ class _Lane:
     ) -> None:
         self.submit(partial(write_and_sync, file, parts, offset), done)
 
+    def disk_seconds(self, elapsed_seconds: float) -> float:
+        return elapsed_seconds
+
     def _run_next(self) -> None:
         if self._jobs:
             job, done = self._jobs.popleft()

@@ -36,6 +36,7 @@ pytestmark = [pytest.mark.e2e, pytest.mark.long, needs_prometheus]
 
 ROOT: Final = Path(__file__).resolve().parents[2]
 FAULTY_MEMBER: Final = ROOT / "tests" / "e2e" / "faulty_member"
+SLOW_MEMBER: Final = ROOT / "tests" / "e2e" / "slow_member"
 TAMPERED: Final = ROOT / "tests" / "chaos" / "tampered"
 SECONDS: Final = 60.0
 
@@ -116,6 +117,26 @@ def test_alerts_on_member_stalls(cluster: Cluster, new_prometheus: PrometheusFac
         time.sleep(0.1)
 
     prometheus.wait_firing({"KvstoreMemberStalls", "etcdMemberCommunicationSlow"}, SECONDS, pause)
+
+
+def test_alerts_on_overload_and_logs_its_source(
+    new_cluster: ClusterMaker, new_prometheus: PrometheusFactory
+) -> None:
+    cluster = new_cluster(size=1, trace=lambda name: _hook_prefix(SLOW_MEMBER))
+    prometheus = new_prometheus(cluster)
+    with contextlib.ExitStack() as stack:
+        address = ("127.0.0.1", cluster.members[0].node.client_port)
+        clients = [stack.enter_context(socket.create_connection(address, 30)) for _ in range(180)]
+
+        def stampede() -> None:
+            for client in clients:
+                client.sendall(b"GET /version HTTP/1.1\r\nHost: 127.0.0.1\r\nX-Slow: 1\r\n\r\n")
+            for client in clients:
+                assert client.recv(4096).startswith(b"HTTP/1.1 200 ")
+
+        prometheus.wait_firing({"KvstoreOverloaded"}, SECONDS, stampede)
+    ((_, log),) = cluster.logs()
+    assert "most often 127.0.0.1 (100%); by network 127.0.0.0/24 (100%)" in log
 
 
 def test_alerts_on_writes_without_quorum(

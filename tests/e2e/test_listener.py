@@ -17,7 +17,9 @@ from kvstore.client import Tls
 from kvstore.gateway.listeners import for_each_process, open_sockets
 from kvstore.member.node.transport.handshake import Handshake
 from kvstore.member.node.transport.tls import connect
+from kvstore.member.server.routes import is_renewal
 from kvstore.shared.http import listener as listener_module
+from kvstore.shared.http.intake import Intake
 from kvstore.shared.http.listener import Listener, open_listeners
 from kvstore.shared.http.sockets import KEEPALIVE_IDLE_SECONDS
 from kvstore.shared.http.tls.node_tls import Port
@@ -187,3 +189,28 @@ async def test_listener_out_of_descriptors_backs_off_and_logs_once(monkeypatch, 
     assert [record.getMessage() for record in caplog.records] == [
         "cannot accept connections, retrying: Too many open files"
     ]
+
+
+async def test_waiting_connection_of_a_departed_client_is_dropped_unless_it_renews(monkeypatch):
+    monkeypatch.setattr(listener_module, "DEPARTED_SECONDS", 0.0)
+    received = []
+
+    class Recorder(asyncio.Protocol):
+        def data_received(self, data: bytes) -> None:
+            received.append(data)
+
+    loop = asyncio.get_running_loop()
+    intake = Intake(loop, loop.time)
+    intake.is_http_renewal = is_renewal
+    listener = Listener(Recorder, RecordingLimit(), intake=intake)
+    await listener.open("socket")
+    heartbeat = b"PUT /v1/services/web/1?zone=a&ttl=30s HTTP/1.1\r\n\r\n"
+    keep_alive = b"POST /v3/lease/keepalive HTTP/1.1\r\n\r\n"
+    for request in (b"PUT /v1/kv/ttl=1 HTTP/1.1\r\n\r\n", heartbeat, keep_alive):
+        with socket.socket(socket.AF_UNIX) as client:
+            client.connect("socket")
+            client.sendall(request)
+    await until(lambda: len(received) == 2)
+    assert sorted(received) == [keep_alive, heartbeat]
+    listener.close()
+    await listener.wait_closed()

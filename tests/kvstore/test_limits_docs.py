@@ -4,20 +4,20 @@ import re
 from pathlib import Path
 
 from kvstore.documents.editing.body import KEYS_BYTES_MAX, SEPARATORS_MAX
-from kvstore.member.api.grpc import decode, stream_calls
+from kvstore.member.api.grpc import decode, keep_alive, stream_calls
 from kvstore.member.api.json import encode, streams
 from kvstore.member.api.limits import DOCUMENT_VALUES_MAX, ApiLimits
 from kvstore.member.api.rest.query import WAIT_SECONDS_MAX
 from kvstore.member.config.server import QUOTA_DEFAULT_BYTES, ServerConfig, settings
 from kvstore.member.node import layers, lease_manager, login_queue, node
 from kvstore.member.node.backup.snapshot_export import EXPORTS_MAX
-from kvstore.member.rpc import lock_waiters, maintenance
+from kvstore.member.rpc import lock_waiters, maintenance, renewal_batches
 from kvstore.member.rpc.credentials import failed_logins
 from kvstore.member.rpc.documents import editor
 from kvstore.member.rpc.fairness.fair_queue import JOBS_MAX
 from kvstore.member.server import inflight, routes
 from kvstore.member.server.grpc import framing
-from kvstore.shared.http import head_parser
+from kvstore.shared.http import head_parser, intake
 from kvstore.shared.http.h2 import frames, send_queue
 from kvstore.shared.http.h2 import limits as h2
 from kvstore.shared.http.h2.stream_slots import StreamSlots
@@ -105,7 +105,11 @@ DEFAULTS: dict[str, int | str] = {
     "Events buffered per watcher": WATCH.pending_events_max,
     "Watch response": size(CONFIG.max_request_bytes + node.RESPONSE_MARGIN_BYTES),
     "Silence on an event stream": seconds(inflight.IDLE_SECONDS),
-    "Keep-alives in flight per gRPC stream": stream_calls.KEEP_ALIVES_MAX,
+    "Keep-alives in flight per gRPC stream": keep_alive.KEEP_ALIVES_MAX,
+    "Waiting input per connection during [overload](members.md#overload)": size(
+        intake.WAITING_BYTES_MAX
+    ),
+    "Wait of a periodic gRPC keep-alive for others": seconds(renewal_batches.BATCH_SECONDS),
     "Chunk of a backup": size(maintenance.SNAPSHOT_CHUNK_BYTES),
     "HTTP/2 frame": size(frames.FRAME_BYTES_MAX),
     "HTTP/2 receive window": size(h2.WINDOW_IN_BYTES),

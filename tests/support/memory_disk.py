@@ -196,6 +196,9 @@ class _MemoryLane:
     ) -> None:
         self.submit(partial(append_and_sync, file, parts, offset), done)
 
+    def disk_seconds(self, elapsed_seconds: float) -> float:
+        return elapsed_seconds
+
     def run_next(self) -> None:
         """Run the oldest job and report its result, unless the disk is hung."""
         if self.jobs and not self.hangs:

@@ -19,6 +19,7 @@ from kvstore.shared.http.addresses import host_and_port
 from kvstore.shared.http.connection_limit import ConnectionLimit
 
 if TYPE_CHECKING:
+    from kvstore.shared.http.intake import Intake
     from tests.support.memory_network import FrameFaults
     from tests.support.virtual_loop import Process, VirtualLoop
 
@@ -57,6 +58,7 @@ class MemoryTransport(asyncio.Transport):
     def begin(self, protocol: Any) -> None:
         self._protocol = protocol
         protocol.connection_made(self)
+        self._deliver()
 
     # --- asyncio.Transport ------------------------------------------------------------------------
 
@@ -65,6 +67,9 @@ class MemoryTransport(asyncio.Transport):
 
     def get_write_buffer_size(self) -> int:
         return self.unsent
+
+    def set_write_buffer_limits(self, high: int | None = None, low: int | None = None) -> None:
+        """Keep the fixed limit."""
 
     def is_closing(self) -> bool:
         return self._closing
@@ -140,7 +145,7 @@ class MemoryTransport(asyncio.Transport):
             self.lose()
 
     def _deliver(self) -> None:
-        while self._unread and self._reading and not self._closing:
+        while self._unread and self._reading and self._protocol and not self._closing:
             size = len(self._unread)
             if self._wire.rng.random() < TORN_SHARE:
                 size = self._wire.rng.randint(1, size)
@@ -153,7 +158,8 @@ class MemoryTransport(asyncio.Transport):
         self._closing = True
         if not self._ended:
             self._ended = True
-            self._protocol.connection_lost(None)
+            if self._protocol is not None:
+                self._protocol.connection_lost(None)
 
 
 class _RejectingProtocol(asyncio.Protocol):
@@ -168,6 +174,21 @@ class _Listener(NamedTuple):
     address: tuple[str, int]
     context: Context
     accept: Callable[[], Any]
+    intake: Intake | None
+
+    def admit(self, end: MemoryTransport) -> None:
+        """Give a connection its protocol, in its turn if there is an intake."""
+
+        def open_connection(_waited_seconds: float) -> bool:
+            if end.is_closing():
+                return False
+            end.begin(self.accept())
+            return True
+
+        if self.intake is None:
+            open_connection(0.0)
+        else:
+            self.intake.open("", open_connection)
 
     def close(self) -> None:
         self.wire.listeners.pop(self.address, None)
@@ -201,19 +222,23 @@ class Wire:
         new_protocol: Callable[[], Any],
         connection_limit: ConnectionLimit,
         tls: object,
+        *,
+        intake: Intake | None = None,
     ) -> list[_Listener]:
         """Replace ``kvstore.shared.http.listener.open_listeners``."""
 
         def accept() -> Any:
             return new_protocol() if connection_limit.take() else _RejectingProtocol()
 
-        return [self.open_listener(accept, *host_and_port(url)) for url in urls]
+        return [self.open_listener(accept, *host_and_port(url), intake) for url in urls]
 
-    def open_listener(self, accept: Callable[[], Any], host: str, port: int) -> _Listener:
+    def open_listener(
+        self, accept: Callable[[], Any], host: str, port: int, intake: Intake | None = None
+    ) -> _Listener:
         address = host, port
         if address in self.listeners:
             raise OSError(98, "Address already in use")
-        self.listeners[address] = _Listener(self, address, copy_context(), accept)
+        self.listeners[address] = _Listener(self, address, copy_context(), accept, intake)
         return self.listeners[address]
 
     async def connect(
@@ -234,7 +259,7 @@ class Wire:
         self.connections.append(ends)
         # As in asyncio, the protocol is created first and notified of its connection one iteration
         # later.
-        ends[1]._soon(lambda: ends[1].begin(listener.accept()))
+        ends[1]._soon(listener.admit, ends[1])
         protocol = new_protocol()
         ends[0].begin(protocol)
         return ends[0], protocol

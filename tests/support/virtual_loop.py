@@ -81,6 +81,10 @@ class Process:
         self.suspended = False
         """Whether its clock is stopped."""
         self._held: deque[tuple[Callable[..., object], tuple[Any, ...]]] = deque()
+        self.busy_until = 0.0
+        """The loop time at which the work that it has been charged for ends."""
+        self._backlog: deque[tuple[Callable[..., object], Any, contextvars.Context]] = deque()
+        """The callbacks that wait for its CPU. Unless it is empty, ``_catch_up`` is scheduled."""
 
     def run(self, function: Callable[..., T], *args: Any) -> T:
         """Call a function in this process's context."""
@@ -111,8 +115,28 @@ class Process:
         """Run a due callback, unless this process is dead or paused."""
         if self.paused:
             self._held.append((callback, args))
+        elif self._backlog or self._loop.now < self.busy_until:
+            self._backlog.append((callback, args, contextvars.copy_context()))
+            if len(self._backlog) == 1:
+                self._loop.call_at(self.busy_until, self._catch_up, context=self._loop.no_process)
         elif self.alive:
             callback(*args)
+
+    def spend(self, seconds: float) -> None:
+        """Charge the running callback CPU time, which delays this process but no other."""
+        self.busy_until = max(self.busy_until, self._loop.now) + seconds
+
+    def _catch_up(self) -> None:
+        """Run the oldest callback that waited for the CPU."""
+        callback, args, context = self._backlog.popleft()
+        try:
+            if self.paused:
+                self._held.append((callback, args))
+            elif self.alive:
+                context.run(callback, *args)
+        finally:
+            if self._backlog:
+                self._loop.call_at(self.busy_until, self._catch_up, context=self._loop.no_process)
 
     def pause(self, *, with_clock: bool = False) -> None:
         """Pause the process (SIGSTOP), deferring its callbacks.
@@ -223,7 +247,9 @@ class VirtualLoop(asyncio.BaseEventLoop):
         """Return the calling process's time, which advances slightly with each call."""
         self.now += self.clock_cost_seconds
         process = _process.get()
-        return self.now if process is None else process.clock.at(self.now)
+        if process is None:
+            return self.now
+        return process.clock.at(max(self.now, process.busy_until))
 
     def move_timers(self, process: Process) -> None:
         """Reschedule a process's timers after its clock has changed."""

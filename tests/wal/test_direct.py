@@ -6,6 +6,7 @@ import ctypes
 import errno
 import mmap
 import os
+import select
 from collections.abc import Iterator
 from pathlib import Path
 from random import Random
@@ -243,3 +244,11 @@ def test_segment_zeros_stay_cached_only_for_buffered_writes(
     bench.write(file, b"a" * SECTOR_BYTES, SECTOR_BYTES)
     assert bench.is_direct == is_direct
     assert file.read(size, 0) == (bytes(SECTOR_BYTES) + b"a" * SECTOR_BYTES).ljust(size, b"\0")
+
+
+def test_finished_write_does_not_wait_for_the_disk_while_the_loop_is_busy(bench: _Bench) -> None:
+    bench.lane.write_and_sync(bench.file(), (bytes(SECTOR_BYTES),), 0, bench.done.append)
+    lane: Any = bench.lane
+    select.select([lane._kernel_sync._signal], [], [], 60)
+    assert (bench.lane.disk_seconds(5.0), bench.done) == (0.0, [])
+    bench.loop.run_until(lambda: bench.done == [None])

@@ -64,7 +64,7 @@ class PendingCall(NamedTuple):
 class PreparedCall(Protocol):
     """A call that is validated once, and then serves every request with the same head."""
 
-    def begin(self, body: bytes, caller: CallContext, reply: Reply) -> None:
+    def begin(self, body: bytes, caller: CallContext, reply: Reply) -> Leave | None:
         """Start a call that completes promptly. It replies once, possibly before this returns."""
 
     def finish(self, outcome: Outcome) -> HttpResponse:

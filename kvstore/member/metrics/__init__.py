@@ -13,6 +13,7 @@ from kvstore.member.metrics import (
     consensus,
     disk,
     issuers,
+    overload,
     peers,
     process,
     rollouts,
@@ -88,6 +89,10 @@ def of_node(node: Node) -> Metrics:
         lambda: watches.Parts(
             node.view.machine, node.hub, node.coordination.leases, node.auth_worker
         ),
+    )
+    metrics.add(
+        overload.METRICS,
+        lambda: overload.Parts(node.view, node.replication.overload, node.coordination.leases),
     )
     metrics.add(issuers.METRICS, lambda: node.storage.health_sampler.issuer_failures())
     metrics.add(peers.METRICS, lambda: peers.Parts(node.view, node.driver, node.peers))

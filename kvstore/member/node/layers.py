@@ -32,6 +32,7 @@ from kvstore.member.node.membership.reachability import Reachability
 from kvstore.member.node.membership.reconciler import MembershipReconciler
 from kvstore.member.node.membership.reconfig_check import ReconfigCheck
 from kvstore.member.node.membership.replacements import Replacements
+from kvstore.member.node.overload import Overload
 from kvstore.member.node.replication.applier import Applier
 from kvstore.member.node.replication.command_times import CommandTimes
 from kvstore.member.node.replication.driver import Driver
@@ -51,6 +52,7 @@ from kvstore.member.node.storage.scrub import Scrub
 from kvstore.member.node.storage.state_factory import StateFactory
 from kvstore.member.node.transport.interfaces import Network
 from kvstore.member.node.transport.peers import Peers
+from kvstore.shared.http.intake import Intake
 from kvstore.shared.runtime.memory_limit import MemoryLimit
 from kvstore.store.apply import StateMachine
 from kvstore.store.command_formats import Need
@@ -148,6 +150,7 @@ class Replication:
             failed,
             REQUEST_SECONDS + 2 * config.election_timeout_ms / 1000,
         )
+        self.overload = Overload(self.view, self.peers, Intake(loop, clock))
         self.internal_proposals = InternalProposals(self.view, self.proposals)
 
     def wire(self, snapshots: SnapshotManager) -> None:
@@ -236,7 +239,6 @@ class Storage:
             rebuild=self.rebuild,
             scrub=self.scrub,
             reencryption=self.reencryption,
-            clock=core.clock,
         )
 
 
@@ -255,7 +257,14 @@ class Coordination:
         election_seconds = config.election_timeout_ms / 1000
         self.revocations = Revocations(view, peers, core.reads, storage.rebuild, election_seconds)
         self.leases = LeaseManager(
-            view, peers, core.proposals, core.reads, self.revocations, rng, election_seconds
+            view,
+            peers,
+            core.proposals,
+            core.reads,
+            self.revocations,
+            core.overload,
+            rng,
+            election_seconds,
         )
         self.freshness = Freshness(view, core.reads, election_seconds)
         self.transfer = LeadershipTransfer(view, core.driver)
@@ -319,7 +328,7 @@ class Maintenance:
         view, snapshots = core.view, storage.snapshots
         self.memory = MemorySweeper(view, round_robin.new_budget, core.fail)
         self.disk_monitor = DiskMonitor(
-            config, view, core.wal, core.proposals, coordination.transfer, core.clock
+            config, view, core.wal, core.proposals, coordination.transfer
         )
         self.alarms = Alarms(
             config.quota_bytes,

@@ -15,12 +15,14 @@ import math
 import random
 from collections.abc import Callable
 from functools import partial
+from itertools import islice
 from typing import Any
 
 import msgspec
 
 from kvstore.errors import ErrorKind, KvError
 from kvstore.member.node.lease_backlog import LeaseBacklog
+from kvstore.member.node.overload import Overload
 from kvstore.member.node.replication.proposals import Proposals
 from kvstore.member.node.replication.reads import Reads
 from kvstore.member.node.revocations import Revocations
@@ -56,6 +58,8 @@ CHECKPOINT_POLL_SECONDS = 0.5
 CHECKPOINTS_MAX = 1000
 WAIT_FOR_EXPIRY_SECONDS = 0.05
 RETRY_SECONDS = 0.05
+RETRIES_MAX = 500
+"""The requests that are sent again per interval, so that they do not swamp a new leader."""
 HOLD_FOR_RETRY_SECONDS = 2.0
 """How long a lease stays held after its keep-alive timed out or must be authorized again."""
 PENDING_MAX = 20_000
@@ -106,6 +110,7 @@ class LeaseManager:
     """Serves lease requests, and expires leases while this member is the leader.
 
     Args:
+        overload: Knows which renewals may still be unread.
         rng: The source of lease IDs.
         extend_seconds: The election timeout. A new leader extends every lease by this much, because
             none could be renewed during the election.
@@ -122,6 +127,7 @@ class LeaseManager:
         proposals: Proposals,
         reads: Reads,
         revocations: Revocations,
+        overload: Overload,
         rng: random.Random,
         extend_seconds: float,
     ) -> None:
@@ -131,6 +137,7 @@ class LeaseManager:
         self._proposals = proposals
         self._reads = reads
         self._revocations = revocations
+        self.overload = overload
         self._backlog = LeaseBacklog(view)
         self._rng = rng
         self._extend_seconds = extend_seconds
@@ -145,6 +152,9 @@ class LeaseManager:
         """The number of waiting keep-alives per lease. No expiry is in flight for these leases."""
         self._keep_alives = 0
         self._pending: dict[int, Callable[[Any], None]] = {}
+        self._retries: dict[int, Callable[[], None]] = {}
+        """The next attempts of the pending requests that found no leader. They share a timer."""
+        self._is_retry_due = False
         self._last_request = 0
         self.expired_total = 0
         self.renewed_total = 0
@@ -176,6 +186,11 @@ class LeaseManager:
         return max(1, math.ceil(TTL_ELECTIONS * self._extend_seconds))
 
     @property
+    def expiry_lag_seconds(self) -> float:
+        """How long ago the oldest deadline passed that this leader may not enforce yet."""
+        return self._last_tick - self._horizon.time if self._serving else 0.0
+
+    @property
     def _lessor(self) -> Lessor:
         return self._view.machine.lessor
 
@@ -198,7 +213,8 @@ class LeaseManager:
         self._last_tick = now
         applied = view.machine.applied_index
         # Earlier stalls do not matter to a new leader, which restarts every lease.
-        self._horizon.tick(now, applied, view.raft.commit_index if self._serving else applied)
+        committed = view.raft.commit_index if self._serving else applied
+        self._horizon.tick(now, applied, committed, self.overload.read_until)
         if not view.leads:
             return
         if not self._serving:
@@ -387,15 +403,16 @@ class LeaseManager:
         def settle(result: bytes | KvError) -> None:
             if isinstance(result, KvError) and result in (NO_LEADER, CONNECTION_LOST):
                 start_timer()
-                if self._loop.time() + RETRY_SECONDS < deadline:
-                    self._loop.call_later(RETRY_SECONDS, attempt)
-                # Otherwise the timer reports the timeout.
+                if number in self._pending:
+                    self._retries[number] = attempt
+                    self._schedule_retries()
                 return
             if isinstance(result, KvError) and result == TIMED_OUT:
                 result = timeout_kind.error()
             # Decode first: a malformed response closes the link, and the request stays pending.
             final = result if isinstance(result, KvError) else decode(result)
             if self._pending.pop(number, None) is not None:
+                self._retries.pop(number, None)
                 if timer is not None:
                     timer.cancel()
                 deliver(reply, final)
@@ -416,9 +433,23 @@ class LeaseManager:
 
         attempt()
 
+    def _schedule_retries(self) -> None:
+        if self._retries and not self._is_retry_due:
+            self._is_retry_due = True
+            self._loop.call_later(RETRY_SECONDS, self._retry)
+
+    def _retry(self) -> None:
+        self._is_retry_due = False
+        if self._view.leader != NO_NODE:
+            for number in list(islice(self._retries, RETRIES_MAX)):
+                if attempt := self._retries.pop(number, None):
+                    attempt()
+        self._schedule_retries()
+
     def fail_all(self, kind: ErrorKind) -> None:
         """Fail all pending requests at shutdown."""
         waiting, self._pending = self._pending, {}
+        self._retries.clear()
         for reply in waiting.values():
             deliver(reply, kind.error())
 

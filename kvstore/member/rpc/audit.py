@@ -168,9 +168,9 @@ class AuditInterceptor:
 
         def audited(
             key: bytes, caller: CallContext, reply: Reply[t.RangeResponse], *, is_serializable: bool
-        ) -> None:
+        ) -> Callable[[], None] | None:
             reply = self._logging_reply("KV/Range", t.RangeRequest(key), caller, reply)
-            get(key, caller, reply, is_serializable=is_serializable)
+            return get(key, caller, reply, is_serializable=is_serializable)
 
         return audited if self._reads else get
 

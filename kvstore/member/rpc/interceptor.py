@@ -16,8 +16,8 @@ class GetHandler(Protocol):
 
     def __call__(
         self, key: bytes, caller: CallContext, reply: Reply[RangeResponse], *, is_serializable: bool
-    ) -> None:
-        """Read one key."""
+    ) -> Callable[[], None] | None:
+        """Read one key. A read that has to wait may return a function that cancels it."""
 
 
 class Interceptor(Protocol):

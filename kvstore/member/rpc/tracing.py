@@ -1,5 +1,6 @@
 """The interceptor that records a span for each sampled unary RPC."""
 
+from collections.abc import Callable
 from typing import Any
 
 from kvstore.errors import Code, KvError
@@ -41,11 +42,11 @@ class TracingInterceptor:
 
         def traced(
             key: bytes, caller: CallContext, reply: Reply[RangeResponse], *, is_serializable: bool
-        ) -> None:
+        ) -> Callable[[], None] | None:
             context = traces.begin(caller.trace)
             if context is not None:
                 reply = _TracedReply(traces, context, _RANGE, reply)
-            get(key, caller, reply, is_serializable=is_serializable)
+            return get(key, caller, reply, is_serializable=is_serializable)
 
         return traced
 

@@ -320,7 +320,7 @@ QUEUES: Final[tuple[Metric[Clients], ...]] = (
     ),
     counter(
         "kvstore_queue_rejected_total",
-        "Calls rejected because the queue was full",
+        "Calls rejected because the queue was full, or too long for their deadline",
         _per_lane(lambda lane: lane.rejected_total),
     ),
     counter(

@@ -41,7 +41,9 @@ class FastPath:
         self._counters.requests += 1
         # Plans are cached across connections, so they have no address.
         caller = replace(request.caller, address=exchange.peer.address.decode())
-        if request.is_usual and 0 <= request.length <= request.body_bytes_max:
+        # The longer way deducts a wait from the caller's timeout.
+        is_timely = caller.timeout_seconds is None or not exchange.waited_seconds
+        if request.is_usual and is_timely and 0 <= request.length <= request.body_bytes_max:
             inflight = request.start(self._shared, exchange, request, caller)
             if not request.length:
                 inflight.start(b"")

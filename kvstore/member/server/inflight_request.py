@@ -158,7 +158,7 @@ class InflightRequest(ABC, Generic[Endpoint_co]):
         self._exchange: Exchange | None = exchange
         """None once the client has left."""
         self._plan = plan
-        self._began = shared.now()
+        self._began = shared.now() - exchange.waited_seconds
         self._body: bytearray | None = None
         """The body so far, unless a usual request receives all of it in one read."""
         self._cancel: Callable[[], object] | None = None

@@ -96,7 +96,7 @@ class PreparedRest(InflightRest):
         self._shared.counters.rest_reads += endpoint.reads_keys
         self._data = body
         try:
-            endpoint.prepared.begin(body, self.caller, self)
+            self._cancel = endpoint.prepared.begin(body, self.caller, self)
         except Exception as error:  # noqa: BLE001 - it is logged
             self._on_error(error)
 

@@ -33,9 +33,10 @@ from kvstore.member.server.grpc.server import GrpcServer
 from kvstore.member.server.heads import Planner, RequestHeads
 from kvstore.member.server.inflight import idle_timeout
 from kvstore.member.server.inflight_request import Shared
-from kvstore.member.server.routes import Routes
+from kvstore.member.server.routes import Routes, is_renewal
 from kvstore.member.server.slow_requests import SlowRequests
 from kvstore.shared.http.addresses import is_https
+from kvstore.shared.http.intake import Intake
 from kvstore.shared.http.listener import Listener, open_listeners
 from kvstore.shared.http.server import Server
 from kvstore.shared.http.server_state import NewConnection
@@ -94,6 +95,8 @@ class ClientServer:
         self.counters = counters = Counters()
         self._limits = limits
         self._lanes = service.lanes
+        self._intake = service.intake
+        self._intake.is_http_renewal = is_renewal
         self.connection_limit = ClientConnectionLimit(limits.max_connections)
         loop = asyncio.get_running_loop()
         calls = unary_calls(service, limits.json_values_max, counters.json_calls)
@@ -126,6 +129,7 @@ class ClientServer:
                 budget,
                 needs_details=service.needs_details,
                 sending=service.sending,
+                intake=self._intake,
             )
         self._servers: list[Server] = []
         self._listeners: list[Listener] = []
@@ -163,15 +167,17 @@ class ClientServer:
         if urls or http_urls:
             await self._shared.aiohttp.start(self._application.web)
             http = self._fast_path(self._routes.clients, checks_access=True)
+            intake = self._intake
             if http_urls:
                 no_http = self._fast_path(self._routes.grpc_only, checks_access=False)
-                await self._listen(urls, no_http, "clients (gRPC only)", serves_grpc=True)
-                await self._listen(http_urls, http, "clients (HTTP only)")
+                await self._listen(urls, no_http, "clients (gRPC only)", intake, serves_grpc=True)
+                await self._listen(http_urls, http, "clients (HTTP only)", intake)
             else:
-                await self._listen(urls, http, "clients", serves_grpc=True)
+                await self._listen(urls, http, "clients", intake, serves_grpc=True)
         if metrics_urls:
             http = self._fast_path(self._routes.monitoring, checks_access=False)
-            await self._listen(metrics_urls, http, "metrics and health")
+            # Probes and scrapes do not wait behind clients.
+            await self._listen(metrics_urls, http, "metrics and health", None)
 
     def _fast_path(self, plan: Planner, *, checks_access: bool) -> FastPath:
         shared = self._shared
@@ -182,7 +188,13 @@ class ClientServer:
         return FastPath(shared, heads, checks_access=checks_access)
 
     async def _listen(
-        self, urls: Sequence[str], http: FastPath, what: str, *, serves_grpc: bool = False
+        self,
+        urls: Sequence[str],
+        http: FastPath,
+        what: str,
+        intake: Intake | None,
+        *,
+        serves_grpc: bool = False,
     ) -> None:
         release = self.connection_limit.release
         http2: NewConnection = partial(RejectedConnection, _NO_HTTP2, release)
@@ -196,8 +208,9 @@ class ClientServer:
             stall_seconds=limits.stall_seconds,
             idle_seconds=limits.idle_seconds,
         )
+        limit = self.connection_limit
         server = Server(
-            http, release, timeouts, lambda: self.connection_limit.is_nearly_full, http2, http.heads
+            http, release, timeouts, lambda: limit.is_nearly_full, http2, http.heads, intake
         )
         self._servers.append(server)
 
@@ -205,7 +218,7 @@ class ClientServer:
             self.counters.connections_accepted += 1
             return server()
 
-        self._listeners += await open_listeners(urls, connection, self.connection_limit, self._tls)
+        self._listeners += await open_listeners(urls, connection, limit, self._tls, intake=intake)
         for url in urls:
             log.info("serving %s on %s", what, url)
 

@@ -147,7 +147,7 @@ class IncomingConnection(asyncio.Protocol):
     async def _handshake(self, tls: IncomingTls) -> None:
         # After a stall, the accept queue is full of clients that gave up. Handshakes with them
         # would delay the others until they gave up too.
-        if _has_peer_closed(self._accepted):
+        if has_peer_closed(self._accepted):
             self._accepted.close()
             raise ConnectionResetError("the connection was closed before the TLS handshake")
         self._connection_limit.handshakes_open += 1
@@ -190,7 +190,7 @@ class IncomingConnection(asyncio.Protocol):
         self._closed.set()
 
 
-def _has_peer_closed(accepted: socket.socket) -> bool:
+def has_peer_closed(accepted: socket.socket) -> bool:
     """Return whether the client has closed its side, even if its data is still unread."""
     poller = select.poll()
     # Only Linux has this event. Elsewhere, at least a reset is reported.

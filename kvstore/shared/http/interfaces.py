@@ -57,6 +57,10 @@ class Exchange(Protocol):
     """Whether the request is exempt from the body and stall timeouts. Its handler sets this."""
 
     @property
+    def waited_seconds(self) -> float:
+        """How long the input that is being processed waited in an overloaded server."""
+
+    @property
     def transport(self) -> asyncio.Transport | None:
         """The connection's transport, or None once it is closed. Do not write to it."""
 

@@ -12,11 +12,13 @@ import errno
 import logging
 import socket
 from collections.abc import Awaitable, Callable, Iterable, Sequence
+from functools import partial
 from typing import Final, Protocol
 
 from kvstore.shared.http.addresses import Address, by_address, is_https
 from kvstore.shared.http.connection_limit import ConnectionLimit
-from kvstore.shared.http.incoming_connection import IncomingConnection
+from kvstore.shared.http.incoming_connection import IncomingConnection, has_peer_closed
+from kvstore.shared.http.intake import DEPARTED_SECONDS, Intake
 from kvstore.shared.http.sockets import SocketFile, dual_stack, open_tcp
 from kvstore.shared.http.tls.node_tls import Port
 from kvstore.shared.http.tls.server import IncomingTls
@@ -25,12 +27,15 @@ log = logging.getLogger("kvstore.listener")
 
 ACCEPT_BATCH_MAX: Final = 16
 """Connections accepted per loop iteration."""
+INTAKE_BATCH_MAX: Final = 128
+"""The same with an intake, in which accepted connections wait at little cost."""
 ACCEPT_RETRY_SECONDS: Final = 1.0
 """The pause after a transient error, such as running out of file descriptors."""
 REJECTING_MAX: Final = 8
 """The maximum number of rejected connections that wait for a request before being closed."""
 REJECTING_SECONDS: Final = 0.1
 _UNREAD_BYTES: Final = 64 * 1024
+_PEEKED_BYTES: Final = 1024
 
 
 class Closable(Protocol):
@@ -52,6 +57,8 @@ async def open_listeners(
     new_protocol: Callable[[], asyncio.Protocol],
     connection_limit: ConnectionLimit,
     tls: Port | None,
+    *,
+    intake: Intake | None = None,
 ) -> list[Listener]:
     """Listen on each URL. An address listed with both ``http`` and ``https`` serves both.
 
@@ -60,6 +67,7 @@ async def open_listeners(
         new_protocol: Creates the protocol of a connection.
         connection_limit: Counts connections and rejects excess ones.
         tls: The TLS configuration for ``https`` URLs.
+        intake: Decides when to open each connection. By default, it is opened immediately.
 
     Raises:
         OSError: An address is in use or not local.
@@ -71,8 +79,11 @@ async def open_listeners(
             secure = [is_https(url) for url in shared]
             assert tls is not None or not any(secure), f"{shared} without a certificate"
             incoming = tls.incoming() if tls is not None and any(secure) else None
+            has_plain = not all(secure)
             opened.append(
-                Listener(new_protocol, connection_limit, incoming, has_plain=not all(secure))
+                Listener(
+                    new_protocol, connection_limit, incoming, has_plain=has_plain, intake=intake
+                )
             )
             await opened[-1].open(address)
     except (OSError, ValueError):
@@ -95,6 +106,7 @@ class Listener:
         has_plain: Whether plaintext connections are served alongside TLS.
         proxy_from: If set, every connection must begin with a PROXY header, and come from an
             address that this function accepts.
+        intake: Decides when to open each connection. By default, it is opened immediately.
     """
 
     def __init__(
@@ -105,6 +117,7 @@ class Listener:
         *,
         has_plain: bool = True,
         proxy_from: Callable[[str], bool] | None = None,
+        intake: Intake | None = None,
     ) -> None:
         self.new_protocol = new_protocol
         self.connection_limit = connection_limit
@@ -112,6 +125,9 @@ class Listener:
         self.has_plain = has_plain
         self.proxy_from = proxy_from
         self._loop = asyncio.get_running_loop()
+        self._intake = intake
+        self._unopened: set[socket.socket] = set()
+        """The accepted sockets that wait in the intake."""
         self._tasks: set[asyncio.Task[None]] = set()
         self._file: SocketFile | None = None
         self._paused: dict[socket.socket, asyncio.TimerHandle] = {}
@@ -122,7 +138,7 @@ class Listener:
 
     def __len__(self) -> int:
         """Return the number of connections that are still being set up."""
-        return len(self._tasks)
+        return len(self._tasks) + len(self._unopened)
 
     async def open(self, address: Address) -> None:
         """Listen on every address of a host, or on a Unix socket.
@@ -157,6 +173,8 @@ class Listener:
             timer.cancel()
         for accepted in list(self._rejecting):
             self._reject(accepted)
+        for accepted in list(self._unopened):
+            self._drop(accepted)
         closing, self.sockets = self.sockets, ()
         for each in closing:
             self._loop.remove_reader(each)
@@ -176,7 +194,7 @@ class Listener:
 
     def _accept(self, listening: socket.socket) -> None:
         """Accept a batch of pending connections. The event loop calls again for the rest."""
-        for _ in range(ACCEPT_BATCH_MAX):
+        for _ in range(ACCEPT_BATCH_MAX if self._intake is None else INTAKE_BATCH_MAX):
             try:
                 accepted, address = listening.accept()
             except BlockingIOError:
@@ -189,7 +207,7 @@ class Listener:
             self._last_error = ""
             if self.connection_limit.take():
                 # A Unix socket's clients have no address.
-                self._open(accepted, str(address[0]) if address else "a Unix socket")
+                self._admit(accepted, str(address[0]) if address else "")
             elif self.connection_limit.silent_for and len(self._rejecting) < REJECTING_MAX:
                 timer = self._loop.call_later(REJECTING_SECONDS, self._reject, accepted)
                 self._rejecting[accepted] = timer
@@ -223,13 +241,43 @@ class Listener:
             # Closing a socket with unread bytes would reset it and discard the response.
             accepted.recv(_UNREAD_BYTES)
 
+    def _admit(self, accepted: socket.socket, address: str) -> None:
+        intake = self._intake
+        if intake is None:
+            self._open(accepted, address)
+        else:
+            self._unopened.add(accepted)
+            intake.open(address, partial(self._open_in_turn, intake, accepted, address))
+
+    def _open_in_turn(
+        self, intake: Intake, accepted: socket.socket, address: str, waited_seconds: float
+    ) -> bool:
+        """Open a connection and return True, unless its client or this listener has gone."""
+        if accepted not in self._unopened:
+            return False
+        if (
+            waited_seconds >= DEPARTED_SECONDS
+            and has_peer_closed(accepted)
+            and not intake.is_http_renewal(_peek(accepted))
+        ):
+            self._drop(accepted)
+            return False
+        self._unopened.remove(accepted)
+        self._open(accepted, address)
+        return True
+
+    def _drop(self, accepted: socket.socket) -> None:
+        self._unopened.remove(accepted)
+        accepted.close()
+        self.connection_limit.release()
+
     def _open(self, accepted: socket.socket, address: str) -> None:
         connection = IncomingConnection(
             self.new_protocol,
             self.connection_limit,
             self.tls,
             accepted,
-            address,
+            address or "a Unix socket",
             has_plain=self.has_plain,
             proxy_from=self.proxy_from,
         )
@@ -237,3 +285,12 @@ class Listener:
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
         task.add_done_callback(connection.abandon)
+
+
+def _peek(accepted: socket.socket) -> bytes:
+    """Return the first bytes that a client has sent, without consuming them."""
+    try:
+        accepted.setblocking(False)
+        return accepted.recv(_PEEKED_BYTES, socket.MSG_PEEK)
+    except OSError:
+        return b""

@@ -50,6 +50,8 @@ class ServerConnection(asyncio.Protocol):
 
     def __init__(self, server: ServerState) -> None:
         self._server = server
+        self._intake = server.intake
+        self.waited_seconds = 0.0
         self.transport: asyncio.Transport | None = None
         self.peer = Peer()
         self.is_busy = self.is_slow = self.is_stream = False
@@ -82,7 +84,13 @@ class ServerConnection(asyncio.Protocol):
         self._timer.since = self._server.deadlines.now
 
     def data_received(self, data: bytes) -> None:
+        """Process input now or in its turn."""
+        if self._intake is None or not self._intake.postpones(self, data):
+            self.read(data, 0.0)
+
+    def read(self, data: bytes, waited_seconds: float) -> None:
         """Feed the request body, or start the next request."""
+        self.waited_seconds = waited_seconds
         if self._body is not None:
             self._take_body(data)
         elif self.is_busy or (self.is_slow and self._keeps_alive):
@@ -94,10 +102,19 @@ class ServerConnection(asyncio.Protocol):
 
     def eof_received(self) -> None:
         """Let asyncio close the transport: a half-close is indistinguishable from a disconnect."""
+        if self._intake is not None:
+            self._intake.on_eof(self)
 
     def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 - asyncio's signature
-        """Notify the receiver of a request in flight."""
+        """Clean up now or in this connection's turn."""
         self.transport = None
+        if self._intake is None:
+            self._clean_up()
+        else:
+            self._intake.close(self, self._clean_up)
+
+    def _clean_up(self) -> None:
+        """Notify the receiver of a request in flight."""
         self._server.forget(self)
         receiver, self._receiver = self._receiver, None
         if receiver is not None and self.is_busy:
@@ -116,6 +133,27 @@ class ServerConnection(asyncio.Protocol):
             self._receiver.on_client_slow(is_slow=False)
         elif not self.is_busy and self._keeps_alive:
             self._await_next()
+
+    # --- The intake's Reader ----------------------------------------------------------------------
+
+    @property
+    def address(self) -> str:
+        """See ``Reader``."""
+        return self.peer.address.decode()
+
+    def is_renewal(self, data: bytes) -> bool:
+        """See ``Reader``."""
+        return self._intake is not None and self._intake.is_http_renewal(data)
+
+    def hold_input(self, *, is_held: bool) -> None:
+        """See ``Reader``."""
+        transport = self.transport
+        if transport is None or transport.is_closing():
+            return
+        if is_held:
+            transport.pause_reading()
+        elif not self._is_paused:
+            transport.resume_reading()
 
     # --- Requests ---------------------------------------------------------------------------------
 
@@ -176,6 +214,8 @@ class ServerConnection(asyncio.Protocol):
         """Transfer the transport to another protocol, which first receives ``data``."""
         transport = self.transport
         if transport is not None:
+            if self._intake is not None:
+                data += self._intake.take(self)
             self.resume_body()
             self._server.batching.flush()
             self.transport = self._receiver = None
@@ -290,6 +330,8 @@ class ServerConnection(asyncio.Protocol):
         """See ``Timed``."""
         transport = self.transport
         if transport is None or transport.is_closing() or self.is_stream:
+            return
+        if self._intake is not None and self._intake.has_input(self):
             return
         deadlines = self._server.deadlines
         limits = deadlines.limits

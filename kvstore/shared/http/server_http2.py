@@ -82,6 +82,11 @@ class ServerStream(PipedStream):
         return self._protocol.transport
 
     @property
+    def waited_seconds(self) -> float:
+        """See ``Exchange``."""
+        return self.connection.waited_seconds
+
+    @property
     def is_open(self) -> bool:
         """See ``Exchange``."""
         return not self.is_over

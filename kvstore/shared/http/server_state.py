@@ -14,6 +14,7 @@ from kvstore.shared.http.errors import HttpError
 from kvstore.shared.http.h2.limits import Http2Limits, StreamCounters
 from kvstore.shared.http.h2.protocol import Connections
 from kvstore.shared.http.head_parser import HeadCache, Request, read_request
+from kvstore.shared.http.intake import Intake
 from kvstore.shared.http.interfaces import Handler, HeadReader
 from kvstore.shared.http.peer import Peer
 from kvstore.shared.http.timeouts import ClientDeadlines, Limits, Timed
@@ -70,6 +71,7 @@ class ServerState(ABC):
         is_nearly_full: Returns whether idle connections should make room for new ones.
         http2: Creates HTTP/2 connections. By default, the handler serves HTTP/2 too.
         heads: Parses HTTP/1 heads. By default, it is as strict as a proxy must be.
+        intake: Decides when to read HTTP/1 input. By default, it is read immediately.
 
     Attributes:
         is_draining: Whether connections close after their current response.
@@ -84,8 +86,10 @@ class ServerState(ABC):
         is_nearly_full: Callable[[], bool] = lambda: False,
         http2: NewConnection | None = None,
         heads: HeadReader | None = None,
+        intake: Intake | None = None,
     ) -> None:
         self.handler = handler
+        self.intake = intake
         self._new_http2 = http2 or self.new_http2
         self._on_lost = on_lost
         self._emptied = asyncio.Event()

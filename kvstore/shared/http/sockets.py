@@ -10,7 +10,8 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Any, Final
 
-BACKLOG: Final = 1024
+BACKLOG: Final = 4096
+"""Linux's default limit. A client that finds the queue full waits a second or more to retry."""
 
 # A dead client is detected after a minute. etcd also starts probing after 30 s, but sends nine
 # probes 30 s apart, which takes five minutes.

@@ -5,6 +5,10 @@ import gc
 from typing import Final
 
 YOUNG_OBJECTS_MAX: Final = 20_000
+YOUNG_COLLECTIONS_MAX: Final = 3
+"""The survivors of this many collections are examined together, which must not stall the loop
+while thousands of clients connect.
+"""
 
 
 def tune_gc() -> None:
@@ -19,4 +23,4 @@ def tune_gc() -> None:
     gc.collect()
     gc.freeze()
     leaves_cycles = isinstance(asyncio.get_running_loop(), asyncio.BaseEventLoop)
-    gc.set_threshold(YOUNG_OBJECTS_MAX, 20, 10 if leaves_cycles else 1_000_000)
+    gc.set_threshold(YOUNG_OBJECTS_MAX, YOUNG_COLLECTIONS_MAX, 10 if leaves_cycles else 1_000_000)

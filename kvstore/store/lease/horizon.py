@@ -1,10 +1,13 @@
 """The time up to which lease deadlines count as passed."""
 
 from collections import deque
+from math import inf
 from typing import Final
 
 STALL_SECONDS: Final = 0.5
 """Committed entries that take this long to apply are a *stall*."""
+OVERLOAD_SECONDS_MAX: Final = 15.0
+"""How far the horizon may trail because members have not read their clients' input."""
 
 
 class ExpiryHorizon:
@@ -13,7 +16,8 @@ class ExpiryHorizon:
     It trails by one tick, so that keep-alives that arrived while the event loop was blocked are
     read first. It stops for the whole of a stall, which blocks the renewals that read, write or log
     in. It then stays stopped for as long again, so that a client whose request timed out can retry:
-    one that renews three times per TTL always does so in time.
+    one that renews three times per TTL always does so in time. It also stays behind the input
+    that overloaded members have yet to read, by at most ``OVERLOAD_SECONDS_MAX``.
 
     Args:
         lag_seconds: How far the horizon may trail while stalls follow each other, unless one of
@@ -32,8 +36,10 @@ class ExpiryHorizon:
         """When each recent stall began, and until when it stops the horizon."""
         self.time = 0.0
 
-    def tick(self, now: float, applied_index: int, commit_index: int) -> None:
-        """Advance the horizon."""
+    def tick(
+        self, now: float, applied_index: int, commit_index: int, read_until: float = inf
+    ) -> None:
+        """Advance the horizon. ``read_until`` is the time up to which all input has been read."""
         stalls, since = self._stalls, self._awaited_since
         if applied_index >= self._awaited_index:
             self._awaited_index, self._awaited_since = commit_index, now
@@ -44,5 +50,5 @@ class ExpiryHorizon:
         while stalls and stalls[0][1] <= now:
             stalls.popleft()
         time = min(stalls[0][0], self._last_tick - self._lag_seconds) if stalls else self._last_tick
-        self.time = max(self.time, time)
+        self.time = max(self.time, min(time, max(read_until, now - OVERLOAD_SECONDS_MAX)))
         self._last_tick = now

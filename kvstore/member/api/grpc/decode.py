@@ -77,6 +77,11 @@ class BadMessage(KvError):
         super().__init__(Code.INTERNAL, f"grpc: error unmarshalling request: {reason}")
         self.reason = reason
 
+    def on_stream(self) -> KvError:
+        """Return the error that gRPC servers report for such a message on a stream."""
+        message = f"grpc: failed to unmarshal the received message: {self.reason}"
+        return KvError(Code.INTERNAL, message)
+
 
 class _Slot:
     """The field that a tag refers to, and how to decode it."""

@@ -7,6 +7,7 @@ messages. They exchange whole encoded messages, without the five-byte gRPC prefi
 from collections.abc import Callable, Coroutine, Sequence
 from typing import Any, NamedTuple, Protocol, TypeAlias
 
+from kvstore.errors import KvError
 from kvstore.member.api.response import Leave, Outcome, Reply
 from kvstore.member.rpc.context import CallContext
 from kvstore.shared.http.h2.send_queue import Part
@@ -51,8 +52,16 @@ class MessageStream(Protocol):
     client's flow-control window, which reopens as messages are received here.
     """
 
-    async def receive(self) -> bytes | None:
+    @property
+    def is_open(self) -> bool:
+        """Whether messages can still be written."""
+
+    async def receive(self, shortcut: Callable[[bytes], bool] | None = None) -> bytes | None:
         """Return the next message, which may be empty, or None after the client half-closes.
+
+        Args:
+            shortcut: Is offered small messages that arrive during the wait, if there is room to
+                respond. It returns True to consume one, which saves waking the task.
 
         Raises:
             KvError: The message is malformed or too large.
@@ -61,6 +70,13 @@ class MessageStream(Protocol):
 
     async def send(self, messages: list[bytes]) -> None:
         """Write small messages, and wait until there is room for more.
+
+        Raises:
+            ConnectionError: The client disconnected.
+        """
+
+    async def drain(self) -> None:
+        """Wait until there is room for more messages.
 
         Raises:
             ConnectionError: The client disconnected.
@@ -96,6 +112,9 @@ class MessageStream(Protocol):
         Raises:
             ConnectionError: The client disconnected.
         """
+
+    def end(self, error: KvError) -> None:
+        """Cancel the handler, and end the call with an error after the messages written so far."""
 
     def mark_idle(self) -> None:
         """Mark the stream idle: until the next request, it may be evicted for another call."""

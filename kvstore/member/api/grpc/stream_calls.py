@@ -5,7 +5,6 @@ As in etcd, a half-close ends a keep-alive stream after its last response, but l
 
 import asyncio
 import contextlib
-from collections import deque
 from collections.abc import AsyncGenerator, Callable, Coroutine
 from functools import partial
 from typing import Any, Final, TypeVar
@@ -16,13 +15,13 @@ from kvstore.errors import Code, KvError
 from kvstore.member.api.grpc.decode import BadMessage, decode
 from kvstore.member.api.grpc.encode import encode, encode_short, encode_sliced
 from kvstore.member.api.grpc.interfaces import MessageStream, Streaming
-from kvstore.member.api.response import Outcome, Reply
+from kvstore.member.api.grpc.keep_alive import KeepAliveStream
+from kvstore.member.api.wakeups import Wakeups
 from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.service import Service
 from kvstore.member.rpc.watch import ServiceWatch
 from kvstore.store.mvcc.key_index import size_of
 from kvstore.types import (
-    LeaseKeepAliveRequest,
     RangeStreamResponse,
     Record,
     WatchRequest,
@@ -39,9 +38,6 @@ EVENTS_PER_SLICE: Final = 256
 
 WATCH_REQUESTS_PER_SLICE: Final = 32
 """Watch requests to read before yielding to the event loop. One window can hold thousands."""
-
-KEEP_ALIVES_MAX: Final = 256
-"""Maximum keep-alives in flight per stream. Reading pauses at the limit."""
 
 RESPONSE_BYTES: Final = 64 * 1024
 """Space reserved for a response, not counting its records."""
@@ -67,6 +63,7 @@ class StreamHandlers:
         self._service = service
         self._watch_bytes_max = watch_bytes_max
         self._new_budget = new_budget
+        self._wakeups = Wakeups()
 
     def by_path(self) -> dict[str, Streaming]:
         """Return the handlers, keyed by path."""
@@ -87,7 +84,7 @@ class StreamHandlers:
     async def watch(self, stream: MessageStream, caller: CallContext) -> None:
         """Relay watch requests and responses until the call ends."""
         ready = asyncio.Event()
-        feed = self._service.open_watch(caller, ready.set)
+        feed = self._service.open_watch(caller, partial(self._wakeups.set, ready))
         reader = asyncio.create_task(_read_watch_requests(stream, feed, ready))
         reader.add_done_callback(lambda _: ready.set())
         try:
@@ -129,60 +126,8 @@ class StreamHandlers:
     # --- keep-alive -------------------------------------------------------------------------------
 
     async def keep_alive(self, stream: MessageStream, caller: CallContext) -> None:
-        """Respond to each LeaseKeepAliveRequest until the client half-closes.
-
-        Requests run concurrently, but responses keep their order.
-        """
-        await self._while_leader_exists(caller, self._keep_alive(stream, caller))
-
-    async def _keep_alive(self, stream: MessageStream, caller: CallContext) -> None:
-        queue = _ResponseQueue(KEEP_ALIVES_MAX)
-        reader = asyncio.create_task(self._read_keep_alives(stream, caller, queue))
-        reader.add_done_callback(lambda _: queue.ready.set())
-        try:
-            while True:
-                queue.ready.clear()
-                outcomes = queue.take()
-                if outcomes:
-                    await self._send_keep_alives(stream, outcomes)
-                elif reader.done() and queue.is_empty:
-                    if (failure := reader.result()) is not None:
-                        raise failure
-                    return
-                else:
-                    if queue.is_empty:
-                        stream.mark_idle()
-                    await queue.ready.wait()
-        finally:
-            await _cancel(reader)
-
-    async def _read_keep_alives(
-        self, stream: MessageStream, caller: CallContext, queue: "_ResponseQueue"
-    ) -> _Failure | None:
-        """Start each request as it arrives. Return None on half-close, or the error on failure."""
-        try:
-            while (data := await stream.receive()) is not None:
-                request = decode(LeaseKeepAliveRequest, data)
-                await queue.wait_for_room()
-                self._service.lease_keep_alive(request, caller, queue.place())
-        except BadMessage as error:
-            return _as_received(error)
-        except (KvError, ConnectionError) as error:
-            return error
-        return None
-
-    async def _send_keep_alives(self, stream: MessageStream, outcomes: list[Outcome]) -> None:
-        messages: list[bytes] = []
-        failure: KvError | None = None
-        for outcome in outcomes:
-            if isinstance(outcome, KvError):
-                failure = outcome
-                break
-            messages.append(encode(outcome))
-        if messages:
-            await stream.send(messages)
-        if failure is not None:
-            raise failure
+        """Respond to each LeaseKeepAliveRequest until the client half-closes."""
+        await KeepAliveStream(self._service, stream, caller).run()
 
     # --- server streams ---------------------------------------------------------------------------
 
@@ -265,7 +210,7 @@ async def only_request(message: type[R], stream: MessageStream) -> R:
     try:
         return decode(message, data)
     except BadMessage as error:
-        raise _as_received(error) from None
+        raise error.on_stream() from None
 
 
 def _size_of(response: Record) -> int:
@@ -273,11 +218,6 @@ def _size_of(response: Record) -> int:
     ranged = response.range_response if isinstance(response, RangeStreamResponse) else None
     records = [] if ranged is None else ranged.kvs
     return RESPONSE_BYTES + size_of(records)
-
-
-def _as_received(error: BadMessage) -> KvError:
-    """Convert a decoding error to the one that gRPC servers report on streams."""
-    return KvError(Code.INTERNAL, f"grpc: failed to unmarshal the received message: {error.reason}")
 
 
 def _parts(response: WatchResponse) -> list[WatchResponse]:
@@ -303,7 +243,7 @@ async def _read_watch_requests(
             if not taken % WATCH_REQUESTS_PER_SLICE:
                 await asyncio.sleep(0)
     except BadMessage as error:
-        return _as_received(error)
+        return error.on_stream()
     except (KvError, ConnectionError) as error:
         return error
     return None
@@ -313,53 +253,3 @@ async def _cancel(task: "asyncio.Future[Any]") -> None:
     if not task.done():
         task.cancel()
         await asyncio.wait([task])
-
-
-class _ResponseQueue:
-    """A queue that releases responses in request order, whatever order they complete in.
-
-    Args:
-        slots_max: Maximum number of requests that are pending or not yet taken.
-    """
-
-    __slots__ = ("_has_room", "_slots", "_slots_max", "ready")
-
-    def __init__(self, slots_max: int) -> None:
-        self._slots: deque[list[Outcome]] = deque()
-        self._slots_max = slots_max
-        self._has_room = asyncio.Event()
-        self.ready = asyncio.Event()
-        """Set when the response at the head of the queue is ready."""
-
-    @property
-    def is_empty(self) -> bool:
-        """Whether no request is pending or waiting to be taken."""
-        return not self._slots
-
-    async def wait_for_room(self) -> None:
-        """Wait for a free slot."""
-        while len(self._slots) >= self._slots_max:
-            self._has_room.clear()
-            await self._has_room.wait()
-
-    def place(self) -> Reply:
-        """Reserve the next slot, and return the callback that fills it."""
-        slot: list[Outcome] = []
-        self._slots.append(slot)
-
-        def reply(outcome: Outcome) -> None:
-            slot.append(outcome)
-            if self._slots and self._slots[0] is slot:
-                self.ready.set()
-
-        return reply
-
-    def take(self) -> list[Outcome]:
-        """Remove and return the completed responses at the head of the queue."""
-        taken: list[Outcome] = []
-        slots = self._slots
-        while slots and slots[0]:
-            taken += slots.popleft()
-        if taken:
-            self._has_room.set()
-        return taken

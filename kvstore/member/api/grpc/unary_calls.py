@@ -122,8 +122,7 @@ def _begin_range(
     if get is None or caller.timeout_seconds == 0.0:
         return call.begin(data, caller, reply)
     key, is_serializable = get
-    service.get(key, caller, reply, is_serializable=is_serializable)
-    return None
+    return service.get(key, caller, reply, is_serializable=is_serializable)
 
 
 def _range_call(service: Service, new_budget: Callable[[], Budget]) -> Unary:

@@ -21,6 +21,7 @@ from kvstore.member.api.json.decode import Malformed, decode
 from kvstore.member.api.json.encode import encode, encode_event, encode_slices
 from kvstore.member.api.json.fast_codec import shared_header
 from kvstore.member.api.json.splitter import JsonSequence
+from kvstore.member.api.wakeups import Wakeups
 from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.request_size import message_exceeds
 from kvstore.member.rpc.service import Service
@@ -90,6 +91,7 @@ class Streams:
         self._limits = limits
         self._new_budget = new_budget
         self._shared = SharedEvents(encode_event)
+        self._wakeups = Wakeups()
 
     def by_path(self) -> dict[str, Stream]:
         """Return the handlers, keyed by path."""
@@ -120,7 +122,7 @@ class Streams:
     async def watch(self, conversation: JsonConversation, caller: CallContext) -> None:
         """Relay watch requests and responses until the connection closes."""
         ready = asyncio.Event()
-        feed = self._service.open_watch(caller, ready.set)
+        feed = self._service.open_watch(caller, partial(self._wakeups.set, ready))
         reader = asyncio.create_task(self._read_watch_requests(conversation, feed, ready))
         reader.add_done_callback(lambda _: ready.set())
         try:

@@ -122,8 +122,7 @@ class RangeCall(UnaryCall):
         if get is None or caller.timeout_seconds == 0.0:
             return super().begin(body, caller, reply)
         self.counts.received_bytes += len(body)
-        self._get(get.key, caller, reply, is_serializable=get.serializable)
-        return None
+        return self._get(get.key, caller, reply, is_serializable=get.serializable)
 
 
 class DocumentCall(UnaryCall):

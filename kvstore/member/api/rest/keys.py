@@ -11,7 +11,14 @@ import msgspec
 from msgspec import UNSET
 
 from kvstore.errors import Code, ErrorKind, KvError
-from kvstore.member.api.response import HttpResponse, HttpStatusError, Outcome, PendingCall, Reply
+from kvstore.member.api.response import (
+    HttpResponse,
+    HttpStatusError,
+    Leave,
+    Outcome,
+    PendingCall,
+    Reply,
+)
 from kvstore.member.api.rest.body_cache import BodyCache
 from kvstore.member.api.rest.errors import CORS, NO_SNIFF, rest_error
 from kvstore.member.api.rest.fields import Base64, Maybe, text_field
@@ -174,13 +181,12 @@ class ValueRead:
         accepted = [media for media in request.accepted() if media in _VALUE_TYPES]
         self.finish = partial(_value_response, self._revision, *conditions, accepted)
 
-    def begin(self, body: bytes, caller: CallContext, reply: Reply) -> None:  # noqa: ARG002
+    def begin(self, body: bytes, caller: CallContext, reply: Reply) -> Leave | None:  # noqa: ARG002
         """Read the key."""
         if self._revision:
             read = RangeRequest(self._key, revision=self._revision, serializable=self._serializable)
-            self._service.range(read, caller, reply)
-        else:
-            self._service.get(self._key, caller, reply, is_serializable=self._serializable)
+            return self._service.range(read, caller, reply)
+        return self._service.get(self._key, caller, reply, is_serializable=self._serializable)
 
 
 def history(
@@ -223,10 +229,10 @@ class ValueWrite:
         self._may_be_file = self.key.endswith(b"/")
         check_body(request)
 
-    def begin(self, body: bytes, caller: CallContext, reply: Reply) -> None:
+    def begin(self, body: bytes, caller: CallContext, reply: Reply) -> Leave | None:
         """Put the key. Its previous record distinguishes 201 from 200, and is not sent."""
         write = PutRequest(self.key, body, self._lease, prev_kv=True)
-        self._service.put(write, caller, partial(self._written, body, caller, reply))
+        return self._service.put(write, caller, partial(self._written, body, caller, reply))
 
     def _written(self, body: bytes, caller: CallContext, reply: Reply, outcome: Outcome) -> None:
         if not isinstance(outcome, KvError):

@@ -1,7 +1,6 @@
 """Checks the volume size at startup and monitors disk latency. See also ``disk_space.py``."""
 
 import logging
-from collections.abc import Callable
 from typing import Final
 
 from kvstore.member.config.server import ServerConfig
@@ -51,9 +50,6 @@ class DiskMonitor:
     A leader with a stalled disk can keep committing through its followers, but its own write queue
     would grow without bound. Reads need no disk, so health checks rely on this class to notice
     that writes have stopped committing.
-
-    Args:
-        clock: The clock that the log uses.
     """
 
     def __init__(
@@ -63,7 +59,6 @@ class DiskMonitor:
         wal: Wal,
         proposals: Proposals,
         transfer: LeadershipTransfer,
-        clock: Callable[[], float],
     ) -> None:
         self._view = view
         self._data_dir = config.data_dir
@@ -71,7 +66,8 @@ class DiskMonitor:
         self._wal = wal
         self._proposals = proposals
         self._transfer = transfer
-        self._clock = clock
+        self._seen_write: float | None = None
+        """The start of the write that was in flight at the previous tick."""
         self._next_transfer = 0.0
         self.slow_disks_total = 0
         self._commit_index = 0
@@ -94,10 +90,11 @@ class DiskMonitor:
 
     def _tick(self, now: float) -> None:
         self._proposals.congested = self._wal.queued_bytes > QUEUE_BYTES_MAX
-        started = self._wal.write_started
-        if started is None or now < self._next_transfer:
+        seen, self._seen_write = self._seen_write, self._wal.write_started
+        # Two ticks must see the write: after a pause of the process, its thread has yet to run.
+        if seen != self._seen_write or now < self._next_transfer:
             return
-        waited = self._clock() - started
+        waited = self._wal.waiting_seconds()
         if waited < self._stall_seconds:
             return
         self._next_transfer = now + 2 * self._stall_seconds

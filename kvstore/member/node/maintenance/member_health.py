@@ -78,7 +78,6 @@ class MemberHealthSampler:
 
     Args:
         lane: Checks the free space off the event loop.
-        clock: The clock that the log uses.
 
     Attributes:
         clients: Returns client statistics; None if no clients are served.
@@ -103,7 +102,6 @@ class MemberHealthSampler:
         rebuild: Rebuild,
         scrub: Scrub,
         reencryption: Reencryption,
-        clock: Callable[[], float],
     ) -> None:
         self._quota_bytes = config.quota_bytes
         self._settings = _shared_settings(config)
@@ -119,7 +117,6 @@ class MemberHealthSampler:
         self._rebuild = rebuild
         self._scrub = scrub
         self._reencryption = reencryption
-        self._clock = clock
         self.clients: Callable[[], ClientStats] | None = None
         self.certificates: Callable[[], tuple[Certificate, ...]] = tuple
         self.issuer_failures: Callable[[], tuple[IssuerFailure, ...]] = tuple
@@ -195,7 +192,6 @@ class MemberHealthSampler:
         counts = _since(self._samples, sample).sync_counts
         syncs = [after - before for before, after in zip(counts, sample.sync_counts, strict=True)]
         before = _since(self._samples, sample, RATE_SECONDS)
-        started = self._wal.write_started
         outdated = self._reencryption.outdated
         return MemberHealth(
             id=f"{view.member_id:x}",
@@ -214,7 +210,7 @@ class MemberHealthSampler:
             sync_seconds=quantile(syncs, 0.5),
             sync_p99_seconds=quantile(syncs, 0.99),
             syncs=sum(syncs),
-            disk_waits_seconds=0.0 if started is None else max(0.0, self._clock() - started),
+            disk_waits_seconds=self._wal.waiting_seconds(),
             certificates=self.certificates(),
             startup_errors=self.startup_errors,
             issuer_failures=self.issuer_failures(),

@@ -56,15 +56,17 @@ class Share:
         held_bytes: The memory that its unsent responses hold.
         last_cost: The real cost of its last read, which predicts that of the next.
         is_ready: Whether it is in the heap.
+        started_at: When the last of its jobs that had to wait started.
+        pace_seconds: The moving average of the time between such starts.
     """
 
     __slots__ = (
-        "held_bytes", "in_flight", "is_ready", "last_cost", "running", "used", "waiting",
-        "waiting_bytes",
+        "held_bytes", "in_flight", "is_ready", "last_cost", "pace_seconds", "running", "started_at",
+        "used", "waiting", "waiting_bytes",
     )  # fmt: skip
 
     def __init__(self) -> None:
-        self.used = self.in_flight = self.last_cost = 0.0
+        self.used = self.in_flight = self.last_cost = self.started_at = self.pace_seconds = 0.0
         self.running = self.held_bytes = self.waiting_bytes = 0
         self.waiting: deque[Job] = deque()
         self.is_ready = False
@@ -86,7 +88,7 @@ class FairQueue:
         waiting: The number of waiting jobs.
         held_bytes: The memory that unsent responses hold.
         queued_total: Jobs that had to wait.
-        rejected_total: Jobs rejected because the queue was full.
+        rejected_total: Jobs rejected because the queue was full, or too long for their deadline.
         expired_total: Jobs whose deadline passed while they waited.
     """
 

@@ -72,7 +72,7 @@ class FairInterceptor:
 
         def fair_get(
             key: bytes, caller: CallContext, reply: Reply[Any], *, is_serializable: bool
-        ) -> None:
+        ) -> _Cancel:
             token = caller.token
             if scheduler.skip and (scheduler.lone or False) is (
                 by_token.get(token)
@@ -81,11 +81,11 @@ class FairInterceptor:
             ):
                 scheduler.skip -= 1
                 get(key, caller, reply, is_serializable=is_serializable)
-            elif is_serializable:
+                return None
+            if is_serializable:
                 request = t.RangeRequest(key, serializable=True)
-                scheduler.submit(READS, READ_SECONDS, 0, stale, request, caller, reply)
-            else:
-                scheduler.submit(READS, READ_SECONDS, 0, linearizable, key, caller, reply)
+                return scheduler.submit(READS, READ_SECONDS, 0, stale, request, caller, reply)
+            return scheduler.submit(READS, READ_SECONDS, 0, linearizable, key, caller, reply)
 
         return fair_get
 
@@ -93,7 +93,7 @@ class FairInterceptor:
         scheduler = self._scheduler
         by_token, by_address = scheduler.clients.by_token, scheduler.clients.by_address
 
-        def fair_put(request: t.PutRequest, caller: CallContext, reply: Reply[Any]) -> None:
+        def fair_put(request: t.PutRequest, caller: CallContext, reply: Reply[Any]) -> _Cancel:
             token, size = caller.token, len(request.value)
             if (
                 size < SMALL_VALUE_BYTES
@@ -107,10 +107,10 @@ class FairInterceptor:
             ):
                 scheduler.skip -= 1
                 put(request, caller, reply)
-            else:
-                size += len(request.key)
-                cost = WRITE_SECONDS + size * WRITE_BYTE_SECONDS
-                scheduler.submit(WRITES, cost, size, put, request, caller, reply)
+                return None
+            size += len(request.key)
+            cost = WRITE_SECONDS + size * WRITE_BYTE_SECONDS
+            return scheduler.submit(WRITES, cost, size, put, request, caller, reply)
 
         return fair_put
 

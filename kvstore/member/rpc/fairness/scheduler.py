@@ -44,6 +44,14 @@ A prime, so that it does not lock onto a repeating pattern of calls.
 CHEAP_SECONDS: Final = 0.0002
 ESTIMATE_SECONDS_MAX: Final = 2 * WINDOW_SECONDS_MIN
 
+PACE_CALLS: Final = 128
+PACE_SECONDS_MAX: Final = 0.05
+"""A client's pace is averaged over this many calls. A longer gap is a stall, which does not predict
+the next calls.
+"""
+WAIT_SHARE_MAX: Final = 0.8
+"""A call is rejected on arrival if it would wait for this much of its timeout."""
+
 LONE_LIST_SECONDS: Final = 0.04
 """The window for a lone client's lists. It keeps the member busy, and bounds their memory."""
 LIST_WAIT_SECONDS_MAX: Final = 30.0
@@ -105,6 +113,10 @@ class Call(msgspec.Struct):
             self.lane.finish(self.share, self.cost, 0.0)
             deliver(self.reply, self._late_error(now - waited))
             return
+        share = self.share
+        gap = min(waited, now - share.started_at, PACE_SECONDS_MAX)
+        share.pace_seconds += (gap - share.pace_seconds) / PACE_CALLS
+        share.started_at = now
         if caller.timeout_seconds is not None:
             caller = replace(caller, timeout_seconds=caller.timeout_seconds - waited)
         self.run(caller)
@@ -213,7 +225,7 @@ class Scheduler:
             reply: Receives its response, or the error if the call is not started.
 
         Returns:
-            For a list that waits, a function that cancels it when its client has left.
+            For a call that waits, a function that cancels it when its client has left.
         """
         client = self.clients.of(caller)
         client.idle_periods = 0
@@ -234,12 +246,17 @@ class Scheduler:
         if lane.admit(share, cost):
             call.run(caller)
             return None
+        own = caller.timeout_seconds
+        wait = len(share.waiting) * share.pace_seconds
+        if own and wait >= own * WAIT_SHARE_MAX:
+            lane.rejected_total += 1
+            deliver(reply, _overloaded(f"the request would wait {wait:.1f} s in the queue"))
+            return None
         call.began = self.now()
         limit = LIST_WAIT_SECONDS_MAX if kind == LISTS else self._backend.view.timeout_seconds
-        own = caller.timeout_seconds
         call.deadline = call.began + (limit if own is None else min(own, limit))
         self.enqueue(call)
-        return call.cancel if kind == LISTS else None
+        return call.cancel
 
     def enqueue(self, call: Call) -> None:
         """Queue a call that its lane did not admit, until its turn or its deadline."""

@@ -10,6 +10,7 @@ from kvstore.member.server.counters import Counters, Http2Counters
 from kvstore.member.server.grpc.large_responses import LargeResponses, LongCall
 from kvstore.shared.http.h2.connection import Connection
 from kvstore.shared.http.h2.protocol import Connections, Http2Protocol
+from kvstore.shared.http.intake import Intake
 from kvstore.util.time_slicing import Budget, RoundRobin
 
 
@@ -29,6 +30,7 @@ class GrpcConnections(Connections):
         loop: The event loop.
         budget: The budget for reading client data in one loop iteration.
         sending: Accounts for large responses.
+        intake: Decides when to read input.
 
     Attributes:
         long_running: The long-running calls in flight.
@@ -44,8 +46,9 @@ class GrpcConnections(Connections):
         loop: asyncio.AbstractEventLoop,
         budget: Budget,
         sending: Sending,
+        intake: Intake | None,
     ) -> None:
-        super().__init__(limits, counters.http2, loop, budget)
+        super().__init__(limits, counters.http2, loop, budget, intake)
         self.sending = sending
         self.message_bytes_max = limits.raw_body_bytes_max
         self.long_running: dict[LongRunningCall, None] = {}

@@ -21,6 +21,7 @@ from kvstore.member.server.grpc.responses import ACCEPTED_ENCODINGS
 from kvstore.shared.http.h2.header_blocks import MalformedHeaders, validate_request_head
 from kvstore.shared.http.h2.hpack_decode import Field
 from kvstore.shared.tracing.propagation import HEADER_NAMES
+from kvstore.types.calls import LEASE_KEEP_ALIVE
 
 _TIMEOUT: Final = re.compile(rb"([0-9]{1,8})([HMSmun])")
 _CONTENT_TYPE: Final = re.compile(rb"application/grpc(?:[+;].*)?")
@@ -59,6 +60,7 @@ class CallHead(msgspec.Struct):
     caller: CallContext = ANONYMOUS_CALLER
     is_gzip: bool = False
     content_length: int | None = None
+    is_renewal: bool = False
 
     @property
     def seconds(self) -> float | None:
@@ -69,8 +71,9 @@ class CallHead(msgspec.Struct):
         """Return a copy with a call's timeout and its client's address."""
         caller = replace(self.caller, timeout_seconds=seconds, address=address)
         return CallHead(
-            self.counts, self.call, self.error, caller, self.is_gzip, self.content_length
-        )
+            self.counts, self.call, self.error, caller, self.is_gzip, self.content_length,
+            self.is_renewal,
+        )  # fmt: skip
 
     def caller_after(self, waited_seconds: float) -> CallContext:
         """Return the caller with the elapsed time deducted from its timeout (0.0 if expired)."""
@@ -162,6 +165,7 @@ class HeaderParser:
         if head.call is None:
             return HeadError(KvError(Code.UNIMPLEMENTED, self._unknown(path)))
         head.counts = self._counted[path]
+        head.is_renewal = path == LEASE_KEEP_ALIVE.rpc
         if not head.is_gzip and encoding != b"identity":
             message = f'grpc: Decompressor is not installed for grpc-encoding "{_text(encoding)}"'
             return HeadError(KvError(Code.UNIMPLEMENTED, message), 200, ACCEPTED_ENCODINGS)

@@ -3,6 +3,7 @@
 These header blocks use no dynamic table (RFC 7541 §2.3.2), so all connections share them.
 """
 
+from functools import lru_cache
 from struct import Struct
 from typing import Final
 
@@ -15,6 +16,7 @@ PREFIX: Final = Struct(">BI")
 PREFIX_BYTES: Final = 5
 _MESSAGE_BYTES_MAX: Final = 4096
 """Maximum size of an encoded error message, which keeps a header block within one frame."""
+_CACHED_CHARACTERS_MAX: Final = 64
 _STATUS_NAME: Final = 8
 _CONTENT_TYPE_NAME: Final = 31
 _PLAIN: Final = frozenset(range(0x20, 0x7F)) - {ord("%")}
@@ -76,7 +78,14 @@ def error_only(stream_id: int, error: KvError, status: int = 200, more: bytes = 
 def _status_fields(error: KvError) -> bytes:
     code = error.code if error.code is not Code.OK else Code.UNKNOWN
     fields = field(b"grpc-status", b"%d" % code)
-    return fields + field(b"grpc-message", encoded_message(error.message))
+    encode = _encoded_short if len(error.message) <= _CACHED_CHARACTERS_MAX else encoded_message
+    return fields + field(b"grpc-message", encode(error.message))
+
+
+@lru_cache(maxsize=64)
+def _encoded_short(text: str) -> bytes:
+    """Remember the usual messages, which an overloaded member sends thousands of times."""
+    return encoded_message(text)
 
 
 def encoded_message(text: str) -> bytes:

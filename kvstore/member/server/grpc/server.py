@@ -24,6 +24,7 @@ from kvstore.shared.http.h2.hpack_decode import Field
 from kvstore.shared.http.h2.protocol import Http2Protocol
 from kvstore.shared.http.h2.server_connection import TOO_MANY_PINGS, Http2Connection
 from kvstore.shared.http.head_parser import GRPC_TYPE
+from kvstore.shared.http.intake import Intake
 from kvstore.shared.http.peer import Peer, peer_of
 from kvstore.shared.http.server_http2 import ServerStream
 from kvstore.shared.http.tls.hostnames import common_name
@@ -49,6 +50,7 @@ class GrpcServer:
         budget: The budget for reading client data in one loop iteration.
         needs_details: Whether call contexts need the client's trace.
         sending: Accounts for large responses.
+        intake: Decides when to read input. By default, it is read immediately.
     """
 
     def __init__(
@@ -62,12 +64,13 @@ class GrpcServer:
         *,
         needs_details: bool = False,
         sending: Sending = unaccounted,
+        intake: Intake | None = None,
     ) -> None:
         self._new_protocol = DetailedGrpcProtocol if needs_details else GrpcProtocol
         self._heads = HeaderParser(calls, counters.http2.calls)
         self._on_lost = on_lost
         self._emptied = asyncio.Event()
-        self.connections = GrpcConnections(limits, counters, loop, budget, sending)
+        self.connections = GrpcConnections(limits, counters, loop, budget, sending, intake)
 
     def __call__(self, http: FastPath | None = None, *, serves_grpc: bool = True) -> "GrpcProtocol":
         """Create the protocol for a new connection.
@@ -82,7 +85,7 @@ class GrpcServer:
 
     def _lost(self) -> None:
         self._on_lost()
-        if not self.connections.protocols:
+        if self.connections.is_empty:
             self._emptied.set()
 
     def end_streams(self) -> None:
@@ -96,7 +99,7 @@ class GrpcServer:
     async def close(self, grace_seconds: float) -> None:
         """End streams, give other calls up to ``grace_seconds`` to finish, then close."""
         self.end_streams()
-        if self.connections.protocols:
+        if not self.connections.is_empty:
             self._emptied.clear()
             try:
                 async with asyncio.timeout(grace_seconds):
@@ -125,7 +128,6 @@ class GrpcProtocol(Http2Protocol):
         self._serves_grpc = serves_grpc
         self._last_stream = shared.limits.max_streams - 1
         self._common_name: str | None = None
-        self._address = ""
         self._peer = Peer()
         connection: Http2Connection[_Head] = Http2Connection(
             self._read_head,
@@ -140,7 +142,7 @@ class GrpcProtocol(Http2Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Record the client's address and the common name of its certificate."""
         self._peer = peer_of(transport)
-        self._address = self._peer.address.decode()
+        self.address = self._peer.address.decode()
         # The certificate is verified. The service decides whether it identifies a user.
         self._common_name = common_name(transport.get_extra_info("peercert"))
         super().connection_made(transport)
@@ -148,7 +150,7 @@ class GrpcProtocol(Http2Protocol):
     def log_limit(self, reason: str) -> None:
         """See ``Http2Protocol``."""
         advice = "; see --grpc-keepalive-min-time" if reason == TOO_MANY_PINGS else ""
-        self._shared.limit_log.reached(reason, f"{reason} (disconnected){advice}", self._address)
+        self._shared.limit_log.reached(reason, f"{reason} (disconnected){advice}", self.address)
 
     def _read_head(self, fields: list[Field]) -> _Head | MalformedHeaders:
         if self._http is None or (self._serves_grpc and (_GRPC in fields or _is_grpc(fields))):
@@ -156,7 +158,7 @@ class GrpcProtocol(Http2Protocol):
         return self._http.heads.read_fields(fields)
 
     def _read_call_head(self, fields: list[Field]) -> CallHead | MalformedHeaders:
-        return self._heads.read(fields, self._common_name, self._address)
+        return self._heads.read(fields, self._common_name, self.address)
 
     def _open_stream(
         self, connection: Http2Connection[_Head], stream_id: int, head: _Head
@@ -164,7 +166,7 @@ class GrpcProtocol(Http2Protocol):
         if len(connection.streams) == self._last_stream:
             # Further calls wait inside the client, without an error.
             text = f"{self._last_stream + 1} calls in flight on a connection; see {STREAMS_FLAG}"
-            self._shared.limit_log.reached(STREAMS_FLAG, text, self._address)
+            self._shared.limit_log.reached(STREAMS_FLAG, text, self.address)
         if not isinstance(head, CallHead):
             assert self._http is not None, "only gRPC calls are read without it"
             connection.is_grpc_only = False

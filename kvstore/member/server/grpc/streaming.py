@@ -3,7 +3,7 @@
 import asyncio
 import logging
 from asyncio import TimerHandle
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final
 
@@ -29,6 +29,8 @@ log = logging.getLogger("kvstore.api")
 
 ROOM_BYTES: Final = AHEAD_BYTES
 """A stream may send more while at most this many of its bytes are queued."""
+SHORTCUT_BYTES_MAX: Final = 64
+"""A frame of up to this size may bypass the handler's task."""
 
 
 class StreamingCall(CallStream):
@@ -42,6 +44,7 @@ class StreamingCall(CallStream):
         "_input_error",
         "_part_since",
         "_reader",
+        "_shortcut",
         "_task",
         "_timer",
         "_writer",
@@ -68,14 +71,21 @@ class StreamingCall(CallStream):
         self._part_since: float | None = None
         """When the incomplete incoming message began, in seconds."""
         self._reader: asyncio.Future[None] | None = None
+        self._shortcut: Callable[[bytes], bool] | None = None
+        """Receives small messages while the task waits in ``receive``."""
         self._writer: asyncio.Future[None] | None = None
         self._task: asyncio.Task[None] | None = None
         self._timer: TimerHandle | None = None
 
     # --- MessageStream ----------------------------------------------------------------------------
 
-    async def receive(self) -> bytes | None:
-        """Return the next message, or None after the client half-closes.
+    @property
+    def is_open(self) -> bool:
+        """See ``MessageStream``."""
+        return not (self.is_over or self.is_responded or self._error)
+
+    async def receive(self, shortcut: Callable[[bytes], bool] | None = None) -> bytes | None:
+        """Return the next message, or None after the client half-closes. See ``MessageStream``.
 
         Raises:
             KvError: The message is malformed or too large.
@@ -103,10 +113,11 @@ class StreamingCall(CallStream):
             if self.is_client_done:
                 return None
             self._reader = self._shared.new_future()
+            self._shortcut = shortcut
             try:
                 await self._reader
             finally:
-                self._reader = None
+                self._reader = self._shortcut = None
 
     async def _has_turn(self, assembly: MessageBuffer) -> bool:
         """Wait for a turn to read a message, and return whether it is still buffered."""
@@ -128,6 +139,14 @@ class StreamingCall(CallStream):
             ConnectionError: The client disconnected.
         """
         self.write(messages)
+        await self.drain()
+
+    async def drain(self) -> None:
+        """Wait until there is room for more messages.
+
+        Raises:
+            ConnectionError: The client disconnected.
+        """
         while self.pending_bytes > ROOM_BYTES:
             await self._until_room()
             self._check_open()
@@ -215,6 +234,11 @@ class StreamingCall(CallStream):
 
     # --- Lifecycle --------------------------------------------------------------------------------
 
+    @property
+    def is_renewal(self) -> bool:
+        """See ``Stream``."""
+        return self._head.is_renewal
+
     def count(self, code: Code) -> None:
         """Record the end of the call. Called exactly once."""
         self._head.counts.in_flight -= 1
@@ -228,6 +252,8 @@ class StreamingCall(CallStream):
         if shared.is_stopping:
             self.fail(ErrorKind.STOPPED.error())
             return
+        if self.connection.waited_seconds:
+            caller = self._head.caller_after(self.connection.waited_seconds)
         if caller.timeout_seconds == 0:
             self.fail(deadline_error())
             return
@@ -245,6 +271,11 @@ class StreamingCall(CallStream):
         if self._input_error is not None or self.is_responded:
             return
         self.connection.slots.mark_active(self)
+        if self._shortcut is not None:
+            if not is_last and self._takes_shortcut(self._shortcut, data, start, end):
+                return
+            # Later messages must not overtake this data.
+            self._shortcut = None
         assembly = self._assembly
         whole = len(assembly.messages) if assembly is not None else 0
         try:
@@ -261,6 +292,24 @@ class StreamingCall(CallStream):
         self._account()
         self.connection.refill(self)
         _wake(self._reader)
+
+    def _takes_shortcut(
+        self, shortcut: Callable[[bytes], bool], data: bytes, start: int, end: int
+    ) -> bool:
+        """Offer a frame that is exactly one small message, and return whether it was taken."""
+        size = end - start - PREFIX_BYTES
+        if not (
+            0 <= size <= SHORTCUT_BYTES_MAX
+            and PREFIX.unpack_from(data, start) == (0, size)
+            and self._part_since is None
+            and self.pending_bytes <= ROOM_BYTES
+            and self._error is None
+            and shortcut(data[start + PREFIX_BYTES : end])
+        ):
+            return False
+        self._head.counts.received += 1
+        self.connection.refill(self)
+        return True
 
     def on_grant(self, size_bytes: int) -> None:
         """Open the window for a large message, which is accounted for separately."""
@@ -335,11 +384,11 @@ class StreamingCall(CallStream):
 
     def stop(self) -> None:
         """End the call because the server is shutting down."""
-        self._end_with(ErrorKind.STOPPED.error())
+        self.end(ErrorKind.STOPPED.error())
 
     def evict(self) -> None:
         """End this idle call to free its slot for another."""
-        self._end_with(eviction_error())
+        self.end(eviction_error())
 
     def _expire(self) -> None:
         if self.pending:
@@ -347,9 +396,10 @@ class StreamingCall(CallStream):
             self.connection.reset(self, ErrorCode.CANCEL)
             self._shared.wake(self.connection)
         else:
-            self._end_with(deadline_error())
+            self.end(deadline_error())
 
-    def _end_with(self, error: KvError) -> None:
+    def end(self, error: KvError) -> None:
+        """Cancel the handler, and end the call with an error."""
         self._error = error
         if self._task is not None:
             self._task.cancel()

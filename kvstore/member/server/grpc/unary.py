@@ -140,7 +140,7 @@ class UnaryStream(CallStream):
         caller = head.caller
         seconds = caller.timeout_seconds
         if seconds is not None:
-            waited = self.connection.now - self.opened_at
+            waited = self.connection.now + self.connection.waited_seconds - self.opened_at
             if waited or seconds == 0:
                 caller = head.caller_after(waited)
             if caller.timeout_seconds == 0:

@@ -71,6 +71,7 @@ from kvstore.shared.http.h2.send_queue import NOTHING, FrameOutbox, Part
 from kvstore.shared.http.h2.stream_slots import StreamSlots
 
 KEEPALIVE_PING: Final = b"kvalive\0"
+_FRAMES_INSPECTED_MAX: Final = 8
 
 
 class Connection(ABC):
@@ -85,12 +86,49 @@ class Connection(ABC):
     """
 
     __slots__ = (
-        "_block", "_block_flags", "_block_frames", "_block_stream", "_blocks", "_deferred",
-        "_drained_at", "_granted_in", "_has_preface", "_held", "_idle_since", "_incomplete_since",
-        "_is_client_closing", "_is_spent", "_keepalive", "_kept", "_last_id", "_late", "_limits",
-        "_memo", "_need", "_only", "_ping_ack", "_ping_ack_at", "_served", "_spare_updates",
-        "_updates", "_window_in", "counters", "fault", "grants", "has_more", "held_bytes",
-        "is_awake", "is_behind", "is_draining", "is_over", "now", "outbox", "slots", "streams",
+        "_block",
+        "_block_flags",
+        "_block_frames",
+        "_block_stream",
+        "_blocks",
+        "_deferred",
+        "_drained_at",
+        "_granted_in",
+        "_has_preface",
+        "_held",
+        "_idle_since",
+        "_incomplete_since",
+        "_is_client_closing",
+        "_is_spent",
+        "_keepalive",
+        "_kept",
+        "_last_id",
+        "_late",
+        "_limits",
+        "_memo",
+        "_need",
+        "_only",
+        "_ping_ack",
+        "_ping_ack_at",
+        "_served",
+        "_spare_updates",
+        "_updates",
+        "_window_in",
+        "counters",
+        "fault",
+        "grants",
+        "has_more",
+        "has_settings_ack",
+        "held_bytes",
+        "is_awake",
+        "is_behind",
+        "is_draining",
+        "is_over",
+        "now",
+        "outbox",
+        "slots",
+        "streams",
+        "waited_seconds",
     )  # fmt: skip
 
     def __init__(
@@ -105,6 +143,8 @@ class Connection(ABC):
         self.counters = counters
         self.now = now
         """The arrival time of the input being processed."""
+        self.waited_seconds = 0.0
+        """How long that input waited in an overloaded server."""
         self.outbox = FrameOutbox(limits.stream_unsent_bytes_max)
         self.grants = Grants()
         self.slots = StreamSlots(limits.max_streams)
@@ -117,6 +157,8 @@ class Connection(ABC):
         self.is_over = False
         """Whether to close once the pending frames are written."""
         self.is_draining = False
+        self.has_settings_ack = False
+        """Whether the peer has acknowledged our settings."""
         self.is_awake = False
         """Whether a write is already scheduled."""
         self.is_behind = False
@@ -223,6 +265,22 @@ class Connection(ABC):
     def is_silent(self) -> bool:
         """Whether there is nothing to send and no need to close."""
         return not (self.outbox.frames or self.outbox.has_ready or self.has_more or self.is_over)
+
+    def has_renewal(self, data: bytes) -> bool:
+        """Return whether unprocessed input begins with a message that renews a lease.
+
+        This is a guess, because the input may start in the middle of a frame.
+        """
+        position = 0
+        for _ in range(_FRAMES_INSPECTED_MAX):
+            if len(data) - position < HEADER_BYTES:
+                break
+            word, _, stream_id = HEADER.unpack_from(data, position)
+            stream = self.streams.get(stream_id)
+            if word & 255 == DATA and stream is not None and stream.is_renewal:
+                return True
+            position += HEADER_BYTES + (word >> 8)
+        return False
 
     def set_writable(self, now: float, *, is_writable: bool) -> None:
         """Record whether the socket accepts data. Reading also pauses while it does not."""
@@ -633,6 +691,7 @@ class Connection(ABC):
         if flags & ACK:
             if payload:
                 raise ConnectionFault(ErrorCode.FRAME_SIZE_ERROR, "SETTINGS ACK with a payload")
+            self.has_settings_ack = True
             self._count_idle()
             return
         if len(payload) % 6:
@@ -722,6 +781,11 @@ class Stream:
 
     is_eager = False
     """Whether ``on_open`` is called, which may close the stream immediately."""
+
+    @property
+    def is_renewal(self) -> bool:
+        """Whether the stream's messages renew leases."""
+        return False
 
     def on_open(self) -> None:
         """Handle the opening of an eager stream."""

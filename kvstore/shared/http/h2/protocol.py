@@ -14,6 +14,7 @@ from kvstore.shared.http.h2.connection import Connection
 from kvstore.shared.http.h2.frames import ErrorCode
 from kvstore.shared.http.h2.limits import Http2Limits, StreamCounters
 from kvstore.shared.http.h2.read_scheduler import ReadScheduler
+from kvstore.shared.http.intake import Intake
 from kvstore.shared.http.peer import address_of
 from kvstore.shared.runtime.throttled_log import ThrottledLog
 from kvstore.util.time_slicing import Budget
@@ -43,6 +44,9 @@ class Http2Protocol(asyncio.Protocol):
         self._group = shared
         self._connection = connection
         self._now = shared.now
+        self._intake = shared.intake
+        self.address = ""
+        """The client's IP address, if a subclass records it."""
         self._on_lost = on_lost
         self._transport: asyncio.Transport | None = None
         self._is_ending = False
@@ -64,16 +68,32 @@ class Http2Protocol(asyncio.Protocol):
         self._transport = stream
         stream.set_write_buffer_limits(WRITE_BUFFER_BYTES)
         self._group.add(self._connection, self)
+        if self._intake is not None:
+            self._intake.on_handshake(self, self._has_settings_ack)
         self.flush()
         self._schedule_tick()
         if self._group.is_stopping:
             self.drain()
 
+    def _has_settings_ack(self) -> bool:
+        return self._connection.has_settings_ack
+
     def data_received(self, data: bytes) -> None:
+        """Process input now or in its turn."""
+        if self._intake is None or not self._intake.postpones(self, data):
+            self.read(data, 0.0)
+
+    def read(self, data: bytes, waited_seconds: float) -> None:
         """Process frames, and write any immediate responses."""
         connection = self._connection
         connection.is_awake = True
-        connection.receive(data, self._now())
+        if waited_seconds:
+            # Rate limits and deadlines count from the input's arrival.
+            connection.waited_seconds = waited_seconds
+            connection.receive(data, max(self._now() - waited_seconds, connection.now))
+            connection.waited_seconds = 0.0
+        else:
+            connection.receive(data, self._now())
         if connection.is_behind:
             self._queue_read()
         if connection.is_silent:
@@ -82,11 +102,22 @@ class Http2Protocol(asyncio.Protocol):
         else:
             self.flush()
 
+    def eof_received(self) -> None:
+        """Let asyncio close the transport."""
+        if self._intake is not None:
+            self._intake.on_eof(self)
+
     def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 - asyncio's signature
-        """Close all streams and stop the timer."""
+        """Stop the timer, and close all streams now or in this connection's turn."""
         self._transport = None
         if self._timer is not None:
             self._timer.cancel()
+        if self._intake is None:
+            self._clean_up()
+        else:
+            self._intake.close(self, self._clean_up)
+
+    def _clean_up(self) -> None:
         self._connection.lose()
         self._group.remove(self._connection)
         self._on_lost()
@@ -136,6 +167,20 @@ class Http2Protocol(asyncio.Protocol):
         connection.resume_input(self._now())
         self.flush()
         if connection.outbox.is_writable:
+            self._resume_reading()
+
+    def is_renewal(self, data: bytes) -> bool:
+        """See the intake's ``Reader``."""
+        return self._connection.has_renewal(data)
+
+    def hold_input(self, *, is_held: bool) -> None:
+        """See the intake's ``Reader``."""
+        transport = self._transport
+        if transport is None or transport.is_closing():
+            return
+        if is_held:
+            transport.pause_reading()
+        elif self._connection.outbox.is_writable:
             self._resume_reading()
 
     def wake(self) -> None:
@@ -267,7 +312,8 @@ class Http2Protocol(asyncio.Protocol):
             self.abort()
             return
         connection = self._connection
-        connection.tick(now)
+        if self._intake is None or not self._intake.has_input(self):
+            connection.tick(now)
         self._schedule_tick(DRAIN_TICK_SECONDS if connection.is_draining else TICK_SECONDS)
         if not self._connection.is_awake:
             self.flush()
@@ -293,6 +339,7 @@ class Connections:
         counters: The failure counters.
         loop: The event loop.
         budget: The time for reading in one iteration of the loop.
+        intake: Decides when to read input. By default, it is read immediately.
     """
 
     def __init__(
@@ -301,7 +348,9 @@ class Connections:
         counters: StreamCounters,
         loop: asyncio.AbstractEventLoop,
         budget: Budget,
+        intake: Intake | None = None,
     ) -> None:
+        self.intake = intake
         self.limits = limits
         self.counters = counters
         self.now = loop.time
@@ -321,6 +370,11 @@ class Connections:
     def remove(self, connection: Connection) -> None:
         """Remove a closed connection."""
         del self._connections[connection]
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether there are no connections."""
+        return not self._connections
 
     @property
     def protocols(self) -> list[Http2Protocol]:

@@ -1,11 +1,13 @@
 """A minimal fake service, backed by a dict instead of a cluster."""
 
 import asyncio
+from functools import cached_property
 from types import SimpleNamespace
 from typing import Any
 
 from kvstore.errors import ErrorKind, KvError
 from kvstore.member.rpc.context import unaccounted
+from kvstore.shared.http.intake import Intake
 from kvstore.store.auth.store import AuthStore
 from kvstore.types import (
     AlarmMember,
@@ -128,6 +130,11 @@ class FakeService(Any):  # type: ignore[misc]  # it stands for the real service
         self.issuers = SimpleNamespace(sessions=SimpleNamespace(use=bool, end=bool))
         self.authorizer = None
         self.types = SimpleNamespace(may_have_type=bool, check=lambda _, __, reply: reply([]))
+
+    @cached_property
+    def intake(self):
+        loop = asyncio.get_running_loop()
+        return Intake(loop, loop.time)
 
     def header(self):
         return ResponseHeader(self.cluster_id, self.member_id, self.revision, 7)

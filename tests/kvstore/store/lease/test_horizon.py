@@ -46,3 +46,13 @@ def test_continuous_stalls_cannot_prevent_expiry(durations: list[int]) -> None:
     ticks = [(now, index, index + 1) for now, index in enumerate(indexes, 1)]
     lags = [now - time for now, time in enumerate(times(*ticks), 1)]
     assert max(lags) <= max(2 * max(durations), 7) + 1
+
+
+@given(st.lists(st.floats(0, 60), min_size=1))
+def test_horizon_waits_for_unread_input_but_at_most_15_seconds(delays: list[float]) -> None:
+    horizon = ExpiryHorizon(lag_seconds=7.0)
+    horizon.tick(99.0, 0, 0)
+    for now, delay in enumerate(delays, 100):
+        before = horizon.time
+        horizon.tick(now, 0, 0, read_until=now - delay)
+        assert now - 15 <= horizon.time <= max(before, now - min(delay, 15))

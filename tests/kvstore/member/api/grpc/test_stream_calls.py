@@ -10,9 +10,11 @@ from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.member.api.grpc.encode import SLICE_RECORDS, encode
 from kvstore.member.api.grpc.handlers import Handlers
 from kvstore.member.api.grpc.interfaces import Unary
+from kvstore.member.api.grpc.keep_alive import (
+    KEEP_ALIVES_MAX,
+)
 from kvstore.member.api.grpc.stream_calls import (
     EVENTS_PER_SLICE,
-    KEEP_ALIVES_MAX,
     WATCH_REQUESTS_PER_SLICE,
 )
 from kvstore.member.rpc.context import ANONYMOUS_CALLER, CallContext
@@ -47,11 +49,24 @@ class FakeExchange:
         self.room.set()
         self.claimed = False
         self.rests = 0
+        self.error = None
+        self.task: Any = None
+
+    @property
+    def is_open(self):
+        return self.error is None
+
+    def end(self, error):
+        self.error = error
+        self.task.cancel()
+
+    async def drain(self):
+        await self.room.wait()
 
     def say(self, message):
         self.coming.put_nowait(encode(message) if not isinstance(message, bytes) else message)
 
-    async def receive(self):
+    async def receive(self, shortcut=None):
         message = await self.coming.get()
         if isinstance(message, Exception):
             raise message
@@ -87,7 +102,17 @@ class FakeExchange:
 
 
 def converse(service, path, exchange, caller=ANONYMOUS_CALLER):
-    return asyncio.create_task(call(service, path, 100)(exchange, caller))
+    async def run():
+        try:
+            await call(service, path, 100)(exchange, caller)
+        except asyncio.CancelledError:
+            if exchange.error is None:
+                raise
+        if exchange.error is not None:
+            raise exchange.error
+
+    exchange.task = asyncio.create_task(run())
+    return exchange.task
 
 
 def call(service, path, steps):
@@ -373,6 +398,20 @@ async def test_failed_keep_alive_ends_stream_after_earlier_responses(settle):
     service.held[1]()
     assert await raised(task) is service.fails_with
     assert [it.ID for it in exchange.received(KEEP_ALIVE)] == [1, 2]
+
+
+async def test_repeats_of_a_pending_keep_alive_share_one_later_renewal(settle):
+    service = FakeService()
+    service.held = []
+    exchange = FakeExchange(*[t.LeaseKeepAliveRequest(7)] * 5)
+    task = converse(service, KEEP_ALIVE, exchange)
+    await settle()
+    assert len(service.held) == 1
+    service.held[0]()
+    assert (len(exchange.sent), len(service.held)) == (1, 2)
+    service.held[1]()
+    await task
+    assert [it.ID for it in exchange.received(KEEP_ALIVE)] == [7] * 5
 
 
 async def test_requests_before_a_malformed_one_get_responses():

@@ -209,3 +209,31 @@ async def test_failed_validation_keeps_the_window_intact(cluster: Cluster) -> No
     burst = flood(host)
     assert BURST // 2 < waiting(host) < BURST
     await asyncio.gather(*burst)
+
+
+@scenario(1)
+async def test_queued_write_of_a_departed_caller_has_no_effect(cluster: Cluster) -> None:
+    host = await cluster.wait_leader()
+    await host.put(b"light", b"", caller=LIGHT)
+    burst = flood(host)
+    host.begin("put", t.PutRequest(b"departed"), HEAVY).cancel()
+    await asyncio.gather(*burst, host.put(b"after", b"", caller=HEAVY))
+    assert host.machine.store.get(b"departed") is None
+
+
+@scenario(1)
+async def test_call_that_cannot_start_in_time_is_rejected_on_arrival(cluster: Cluster) -> None:
+    host = await cluster.wait_leader()
+    await host.put(b"light", b"", caller=LIGHT)
+    began = cluster.loop.now
+    burst = [call for _ in range(10) for call in flood(host)]
+    await burst[len(burst) // 2]
+    half_seconds = cluster.loop.now - began
+    hasty = host.begin(
+        "put", t.PutRequest(b"hasty"), replace(HEAVY, timeout_seconds=half_seconds / 2)
+    )
+    unhurried = replace(HEAVY, timeout_seconds=half_seconds * 3)
+
+    assert hasty.exception() == ErrorKind.TOO_MANY_REQUESTS.error()
+    await asyncio.gather(*burst, host.put(b"unhurried", b"", caller=unhurried))
+    assert host.machine.store.get(b"hasty") is None

@@ -1,0 +1,150 @@
+"""Measures a member's overload, logs its sources, and reports unread renewals to the leader.
+
+A lease must not expire because its renewal waits in a member's intake. So each overloaded member
+reports at every tick how far it has read. The report follows the renewals that it has forwarded on
+the same link, and the leader expires no lease that was due later. A member that falls silent keeps
+its last report in effect, because it may be busier still.
+"""
+
+import logging
+from collections import Counter
+from ipaddress import ip_network
+from math import inf
+from typing import Final
+
+import msgspec
+
+from kvstore.errors import Code, KvError
+from kvstore.member.node.status import NodeStatus
+from kvstore.member.node.transport.peers import CallReply, Peers
+from kvstore.shared.http.intake import OVERLOAD_SECONDS, Intake, Priority
+from kvstore.store.lease.horizon import OVERLOAD_SECONDS_MAX
+from raft.types import NO_NODE
+
+log = logging.getLogger("kvstore.server")
+
+MARGIN_SECONDS: Final = 1.0
+"""Added to a reported delay, for the time that the report and the renewals before it travel."""
+CALM_SECONDS: Final = 2.0
+"""A member keeps reporting for this long after its overload, which often returns."""
+WARNING_SECONDS: Final = 10.0
+"""The minimum interval between warnings, each of which covers the time since the last."""
+WARNING_DELAY_SECONDS: Final = 0.5
+SOURCES_LOGGED: Final = 3
+_REPORT: Final = "lease.unread"
+
+_encode = msgspec.msgpack.Encoder().encode
+_decode_report = msgspec.msgpack.Decoder(tuple[int, float | None]).decode
+
+
+class Overload:
+    """Follows the intake of this member and, on the leader, of the others.
+
+    Attributes:
+        seconds_total: The time during which this member was overloaded.
+    """
+
+    def __init__(self, view: NodeStatus, peers: Peers, intake: Intake) -> None:
+        self.intake = intake
+        self._view = view
+        self._peers = peers
+        self._reports: dict[int, tuple[float, float]] = {}
+        """When each overloaded member last reported, and its delay then."""
+        self._calm_at = -inf
+        self._is_reported = False
+        """Whether the leader may hold a report of this member."""
+        self._last_tick = inf
+        self._next_warning = 0.0
+        self.seconds_total = 0.0
+        view.on_tick(self._tick)
+        view.on_role(lambda _: self._reports.clear())
+        peers.serve(_REPORT, self._on_report)
+
+    @property
+    def read_until(self) -> float:
+        """The time up to which all members have passed on their renewals; infinite if all have."""
+        times = [at - delay - MARGIN_SECONDS for at, delay in self._reports.values()]
+        return min(times, default=inf)
+
+    def _tick(self, now: float) -> None:
+        delay = self.intake.delay_seconds(now)
+        if delay >= OVERLOAD_SECONDS:
+            self.seconds_total += max(0.0, now - self._last_tick)
+            self._calm_at = now + CALM_SECONDS
+        self._last_tick = now
+        is_overloaded = now < self._calm_at
+        if is_overloaded or self._is_reported:
+            self._report(delay if is_overloaded else None, now)
+        view = self._view
+        for member, (at, _) in list(self._reports.items()):
+            is_gone = member != view.member_id and not view.is_linked(member)
+            if is_gone or now - at > OVERLOAD_SECONDS_MAX:
+                del self._reports[member]
+        if not is_overloaded:
+            self.intake.addresses.clear()
+        elif delay >= WARNING_DELAY_SECONDS and now >= self._next_warning:
+            self._next_warning = now + WARNING_SECONDS
+            self._warn(delay)
+
+    def _report(self, delay: float | None, now: float) -> None:
+        """Send the leader this member's delay, or None once the overload is over."""
+        view = self._view
+        self._is_reported = delay is not None or view.leader == NO_NODE
+        if view.leads:
+            self._record(view.member_id, delay, now)
+        elif view.leader != NO_NODE:
+            body = _encode((view.member_id, delay))
+            self._peers.call(view.leader, _REPORT, body, view.timeout_seconds, self._on_response)
+
+    def _on_response(self, response: object) -> None:
+        # An older leader does not know the call. After any other failure, report again.
+        if isinstance(response, KvError) and response.code != Code.UNIMPLEMENTED:
+            self._is_reported = True
+
+    def _on_report(self, body: bytes, reply: CallReply) -> None:
+        member, delay = _decode_report(body)
+        self._record(member, delay, self._view.now())
+        reply(b"")
+
+    def _record(self, member: int, delay: float | None, now: float) -> None:
+        if delay is None:
+            self._reports.pop(member, None)
+        else:
+            self._reports[member] = (now, delay)
+
+    def _warn(self, delay: float) -> None:
+        intake = self.intake
+        log.warning(
+            "overloaded: clients have waited for %.1f s (%d renewals, %d calls, %d new "
+            "connections); %s",
+            delay,
+            intake.waiting(Priority.RENEWAL),
+            intake.waiting(Priority.CALL),
+            intake.waiting(Priority.OPEN),
+            describe_sources(intake.addresses),
+        )
+        intake.addresses.clear()
+
+
+def describe_sources(addresses: Counter[str]) -> str:
+    """Name the addresses and networks that caused the most work."""
+    networks = Counter[str]()
+    for address, count in addresses.items():
+        networks[_network(address)] += count
+    total = addresses.total()
+
+    def largest(counts: Counter[str]) -> str:
+        top = counts.most_common(SOURCES_LOGGED)
+        return ", ".join(f"{name or 'a Unix socket'} ({count / total:.0%})" for name, count in top)
+
+    return (
+        f"{len(addresses)} addresses waited, most often {largest(addresses) or 'none'}; "
+        f"by network {largest(networks) or 'none'}"
+    )
+
+
+def _network(address: str) -> str:
+    if ":" in address:
+        return str(ip_network(f"{address.partition('%')[0]}/64", strict=False))
+    # Parsing thousands of addresses would stall the loop.
+    return f"{address.rpartition('.')[0]}.0/24" if "." in address else address

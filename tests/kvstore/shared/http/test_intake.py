@@ -1,0 +1,270 @@
+"""The intake bounds the clients' time per loop iteration, and orders the work that waits."""
+
+import asyncio
+from collections.abc import Callable
+from functools import partial
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from kvstore.shared.http.intake import (
+    CHECK_EVERY,
+    DEPARTED_SECONDS,
+    HANDSHAKE_SECONDS_MAX,
+    HANDSHAKES_MAX,
+    NEWEST_FIRST_SECONDS,
+    TURN_SECONDS,
+    WAITING_BYTES_MAX,
+    Intake,
+    Priority,
+)
+from kvstore.shared.http.open_rate import OPENS_PER_TURN, READS_PER_OPEN, OpenRate
+from tests.support.virtual_loop import VirtualLoop, run_virtual
+
+READ_SECONDS = 0.001
+
+
+class Server:
+    """An intake whose every read takes a millisecond, and a log of the work that was done."""
+
+    def __init__(self, loop: VirtualLoop) -> None:
+        loop.clock_cost_seconds = 0.0
+        self.loop = loop
+        self.intake = Intake(loop, loop.time)
+        self.done: list[bytes] = []
+
+    def work(self, name: bytes) -> None:
+        self.loop.now += READ_SECONDS
+        self.done.append(name)
+
+    def send(self, data: bytes) -> "Client":
+        """Receive data on another connection."""
+        client = Client(self)
+        client.send(data)
+        return client
+
+    def open(self, name: bytes) -> None:
+        def open_connection(_: float) -> bool:
+            self.done.append(name)
+            return True
+
+        self.intake.open("10.0.0.2", open_connection)
+
+    def use_up_turn(self) -> None:
+        while not self.intake.waiting(Priority.CALL):
+            self.send(b"filler")
+        self.done.clear()
+
+
+class Client:
+    address = "10.0.0.1"
+
+    def __init__(self, server: Server) -> None:
+        self._server = server
+        self.is_held = False
+        self.received: list[tuple[bytes, float]] = []
+
+    def send(self, data: bytes) -> None:
+        if not self._server.intake.postpones(self, data):
+            self.read(data, 0.0)
+
+    def is_renewal(self, data: bytes) -> bool:
+        return data == b"renewal"
+
+    def read(self, data: bytes, waited_seconds: float) -> None:
+        if data == b"bug":
+            raise RuntimeError("a mistake made on purpose")
+        self.received.append((data, waited_seconds))
+        self._server.work(data)
+
+    def hold_input(self, *, is_held: bool) -> None:
+        self.is_held = is_held
+
+
+def with_server(test: Callable[[Server], object]) -> Callable[[], None]:
+    return lambda: run_virtual(lambda loop: test(Server(loop)), 600.0)  # type: ignore[arg-type,return-value]
+
+
+@with_server
+async def test_lone_caller_never_waits(server):
+    for _ in range(10 * CHECK_EVERY):
+        assert server.send(b"call").received == [(b"call", 0.0)]
+        await asyncio.sleep(0)
+
+
+@with_server
+async def test_burst_is_spread_over_short_iterations(server):
+    for _ in range(1000):
+        server.send(b"call")
+    assert len(server.done) <= 2 * CHECK_EVERY
+    while len(server.done) < 1000:
+        began = server.loop.now
+        await asyncio.sleep(0)
+        assert server.loop.now - began <= TURN_SECONDS + READ_SECONDS
+    assert server.intake.delay_seconds(server.loop.now) == 0
+
+
+@with_server
+async def test_renewals_come_first_but_every_kind_advances_in_each_turn(server):
+    server.use_up_turn()
+    for _ in range(100):
+        server.open(b"open")
+        server.intake.close(Client(server), partial(server.work, b"close"))
+        server.send(b"call")
+        server.send(b"renewal")
+    for _ in range(5):
+        server.done.clear()
+        await asyncio.sleep(0)
+        kinds = [b"call" if name == b"filler" else name for name in server.done]
+        assert list(dict.fromkeys(kinds)) == [b"renewal", b"call", b"close", b"open"]
+        assert kinds.count(b"renewal") > kinds.count(b"call") > kinds.count(b"close")
+
+
+@with_server
+async def test_renewal_takes_earlier_input_of_its_connection_along(server):
+    server.use_up_turn()
+    client = server.send(b"ping")
+    server.loop.now += 0.05
+    client.send(b"renewal")
+    await asyncio.sleep(1)
+    assert server.done == [b"ping", b"renewal", b"filler"]
+    assert [waited for _, waited in client.received] == pytest.approx([0.05, 0.0])
+
+
+@with_server
+async def test_long_queue_alternates_between_its_oldest_and_newest(server):
+    server.use_up_turn()
+    for name in (b"1", b"2", b"3", b"4"):
+        server.send(name)
+    server.loop.now += NEWEST_FIRST_SECONDS + 0.001
+    await asyncio.sleep(1)
+    assert server.done == [b"4", b"filler", b"3", b"1", b"2"]
+
+
+@with_server
+async def test_connection_is_not_read_while_too_much_of_its_input_waits(server):
+    server.use_up_turn()
+    client = server.send(bytes(WAITING_BYTES_MAX // 2))
+    held = [client.is_held]
+    client.send(bytes(WAITING_BYTES_MAX // 2))
+    held.append(client.is_held)
+    await asyncio.sleep(1)
+    assert [*held, client.is_held] == [False, True, False]
+
+
+@with_server
+async def test_input_of_departed_client_is_dropped_unless_it_is_fresh_or_a_renewal(server):
+    server.use_up_turn()
+    clients = [server.send(b"old"), server.send(b"renewal")]
+    server.loop.now += DEPARTED_SECONDS + 0.001
+    for client in (*clients, server.send(b"fresh")):
+        server.intake.on_eof(client)
+        server.intake.close(client, lambda: None)
+    await asyncio.sleep(1)
+    assert server.done == [b"renewal", b"fresh", b"filler"]
+    assert server.intake.dropped_total == 1
+
+
+@with_server
+async def test_successor_takes_the_waiting_input(server):
+    server.use_up_turn()
+    client = server.send(b"one")
+    client.send(b"two")
+    assert server.intake.take(client) == b"onetwo"
+    await asyncio.sleep(1)
+    assert client.received == []
+
+
+@with_server
+async def test_failing_connection_does_not_stop_the_others(server):
+    server.use_up_turn()
+    server.send(b"bug")
+    server.send(b"call")
+    await asyncio.sleep(1)
+    assert server.done == [b"filler", b"call"]
+
+
+@with_server
+async def test_overload_holds_back_new_connections_until_it_is_over(server):
+    server.use_up_turn()
+    for _ in range(3000):
+        server.send(b"call")
+    await asyncio.sleep(1)
+    for _ in range(500):
+        server.open(b"open")
+    await asyncio.sleep(1)
+    assert 10 <= server.done.count(b"open") <= 30
+    await asyncio.sleep(10)
+    assert server.done.count(b"open") == 500
+
+
+@with_server
+async def test_unfinished_handshakes_hold_back_new_connections_for_a_while(server):
+    ended: set[int] = set()
+
+    def begin_handshake(number):
+        server.intake.on_handshake(Client(server), lambda: number in ended)
+
+    for number in range(HANDSHAKES_MAX):
+        begin_handshake(number)
+    server.open(b"first")
+    await asyncio.sleep(0.5)
+    assert server.done == []
+    ended.add(7)
+    await asyncio.sleep(0.1)
+    begin_handshake(HANDSHAKES_MAX)
+    server.open(b"second")
+    await asyncio.sleep(0.5)
+    assert server.done == [b"first"]
+    await asyncio.sleep(HANDSHAKE_SECONDS_MAX - 1)
+    assert server.done == [b"first", b"second"]
+
+
+@given(st.lists(st.tuples(st.integers(0, 60), st.sampled_from([b"renewal", b"a", b"b", None]))))
+def test_every_connection_gets_all_its_input_in_order(steps):
+    async def run(loop):
+        server = Server(loop)
+        server.use_up_turn()
+        clients = [Client(server) for _ in range(61)]
+        for number, data in steps:
+            if data is None:
+                loop.now += number / 30
+                await asyncio.sleep(0)
+            else:
+                clients[number].send(data)
+        await asyncio.sleep(5)
+        for number, client in enumerate(clients):
+            sent = [data for each, data in steps if each == number and data is not None]
+            assert [data for data, _ in client.received] == sent
+
+    run_virtual(run, 600.0)
+
+
+def opens(rate: OpenRate) -> int:
+    count = 0
+    while rate.may_open:
+        rate.on_open()
+        count += 1
+    return count
+
+
+def test_one_pause_halves_the_open_rate_only_once():
+    rate = OpenRate(0.0)
+    rate.begin_turn(60.0, is_overloaded=True)
+    assert 1 / rate.interval_seconds == 1600
+    rate.begin_turn(61.0, is_overloaded=False)
+    assert opens(rate) == OPENS_PER_TURN
+    rate.begin_turn(61.0, is_overloaded=False)
+    assert opens(rate) == OPENS_PER_TURN
+
+
+def test_served_input_earns_opens_during_lasting_overload():
+    rate = OpenRate(0.0)
+    for turn in range(100):
+        rate.begin_turn(turn / 10, is_overloaded=True)
+        opens(rate)
+    assert 1 / rate.interval_seconds == 12.5
+    for _ in range(3 * READS_PER_OPEN + 1):
+        rate.on_read()
+    assert opens(rate) == 3
