@@ -166,7 +166,7 @@ endef
 
 ##@ Benchmarks and extended tests
 .PHONY: bench bench-quick chaos client-chaos gateway-chaos robustness fuzz conformance etcdctl client-go client-suite gateway-suite kubernetes sim sim-mutants
-bench: $(BENCH_STAMP) ## Benchmark against etcd and write bench/RESULTS.md (about 90 minutes; PARTS="watch leases")
+bench: $(BENCH_STAMP) ## Benchmark against etcd and write bench/RESULTS.md (about 100 minutes; PARTS="watch leases")
 	@$(BENCH)/bin/python -m bench $(PARTS) $(ARGS)
 
 bench-quick: $(BENCH_STAMP) ## Run a benchmark of a few minutes without writing results
