@@ -20,7 +20,12 @@ from kvstore.member.console.static_files import DIRECTORY
 from tests.e2e.cluster import Cluster
 from tests.e2e.processes import wait_for
 
-CHROMIUM: Final = shutil.which("chromium") or shutil.which("chromium-browser")
+CHROMIUM: Final = (
+    # Playwright's own choice for headless runs. It has no browser interface to load for each test.
+    shutil.which("chromium-headless-shell")
+    or shutil.which("chromium")
+    or shutil.which("chromium-browser")
+)
 TIMEOUT_MS: Final = 15_000
 """Generous, because other tests may be sharing two cores."""
 PREFIXES: Final = ("bulk/", "copy/", "feed/", "find/", "gateway/", "past/")
@@ -33,7 +38,7 @@ OpenPage = Callable[..., Page]
 
 def launch(playwright: Playwright) -> Browser:
     """Start Chromium, whose sandbox does not work for root."""
-    arguments = ["--no-sandbox"] if os.geteuid() == 0 else []
+    arguments = ["--disable-gpu", *(["--no-sandbox"] if os.geteuid() == 0 else [])]
     return playwright.chromium.launch(executable_path=CHROMIUM, args=arguments)
 
 
