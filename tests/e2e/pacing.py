@@ -14,7 +14,7 @@ import os
 import shutil
 import tempfile
 import time
-from collections import deque
+from collections import defaultdict, deque
 from collections.abc import Callable, Generator, Iterator
 from pathlib import Path
 from typing import Any, Final
@@ -27,6 +27,8 @@ IDLE_CORES_MIN: Final = 0.5
 POLL_SECONDS: Final = 0.1
 WINDOW_POLLS: Final = 10
 """Long enough to include the start of the file that was admitted last."""
+UNMEASURED_SECONDS: Final = 60.0
+"""The assumed duration of a new file: enough to start it before most others."""
 _DIRECTORY: Final = pytest.StashKey[str]()
 
 
@@ -112,9 +114,9 @@ class PacedWorker:
 
     @pytest.hookimpl(trylast=True)
     def pytest_collection_modifyitems(self, items: list[pytest.Item]) -> None:
-        """Put the longest files first, after those that have not been measured."""
-        seconds = read_file_seconds()
-        items.sort(key=lambda item: -seconds.get(item.nodeid.partition("::")[0], float("inf")))
+        """Put the longest files first."""
+        seconds = defaultdict(lambda: UNMEASURED_SECONDS, read_file_seconds())
+        items.sort(key=lambda item: -seconds[item.nodeid.partition("::")[0]])
 
     # The outermost wrapper, so that waiting counts toward neither a timeout nor a duration.
     @pytest.hookimpl(wrapper=True, tryfirst=True)

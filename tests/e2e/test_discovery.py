@@ -21,6 +21,7 @@ from tests.e2e.cluster import HOST, Cluster, free_ports
 from tests.e2e.commands import KVSTORE
 from tests.e2e.processes import Program, read_url, wait_for
 from tests.e2e.prometheus import PROGRAM, needs_prometheus
+from tests.support.tools import needs
 
 pytestmark = pytest.mark.long
 
@@ -48,10 +49,6 @@ class Login {
     }
 }
 """
-
-
-def needs(program: str) -> pytest.MarkDecorator:
-    return pytest.mark.skipif(not shutil.which(program), reason=f"{program} is not installed")
 
 
 def output_of(*command: str) -> str:

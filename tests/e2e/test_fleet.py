@@ -19,6 +19,7 @@ from tests.e2e.conftest import Record
 from tests.e2e.fleet import WAIT_SECONDS, Gunicorn, Instance, Nginx, SlowProgram, Traffic
 from tests.e2e.nginx import NEEDS_NGINX
 from tests.e2e.processes import wait_for
+from tests.support.tools import needs
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long, NEEDS_NGINX, pytest.mark.timeout(900)]
 
@@ -204,6 +205,7 @@ def restart_without_the_store(fleet: Fleet, cluster: Cluster) -> None:
     assert not any(member.is_running for member in cluster.members)
 
 
+@needs("curl")
 def test_every_service_keeps_serving(
     fleet: Fleet, cluster: Cluster, record_property: Record
 ) -> None:

@@ -3,7 +3,6 @@
 import asyncio
 import contextlib
 import re
-import shutil
 
 import grpc
 import pytest
@@ -12,14 +11,11 @@ from kvstore.member.rpc.context import CallContext
 from kvstore.shared.http.h2.frames import PREFACE, SETTINGS, frame
 from tests.e2e.sockets import post, serving, until
 from tests.kvstore.member.server.grpc.peers import Table, prefixed
+from tests.support.tools import needs
 
 pytestmark = pytest.mark.both_loops
 
 SECONDS = 10.0
-
-
-def needs(program):
-    return pytest.mark.skipif(shutil.which(program) is None, reason=f"{program} is not installed")
 
 
 async def run(*command):

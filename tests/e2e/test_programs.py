@@ -22,6 +22,7 @@ from tests.e2e.cluster import HOST, Cluster, free_ports
 from tests.e2e.commands import KVSTORE, Foreground, kvstore
 from tests.e2e.nginx import NEEDS_NGINX
 from tests.e2e.processes import Program, read_url, start_all, wait_for
+from tests.support.tools import needs
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
@@ -177,6 +178,7 @@ def children_of(pid: int) -> list[str]:
     return subprocess.run(command, capture_output=True, text=True).stdout.split()
 
 
+@needs("ps")
 @pytest.mark.parametrize("has_store", [True, False])
 def test_run_as_the_first_process_reaps_orphans_and_obeys_sigterm(
     shared_cluster: Cluster, tmp_path: Path, has_store: bool
@@ -201,6 +203,7 @@ def test_run_as_the_first_process_reaps_orphans_and_obeys_sigterm(
         program.discard()
 
 
+@needs("curl")
 @NEEDS_NGINX
 def test_render_verifies_retries_and_follows_services_with_nginx(
     cluster: Cluster, db: Store, start: Start, tmp_path: Path

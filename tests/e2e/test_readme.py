@@ -179,8 +179,8 @@ def may_unshare(user: Sequence[str]) -> bool:
 def network(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Network]:
     if not (ROOT / ".venv" / "bin" / "kvstore").exists():
         pytest.skip("no .venv; run `make setup`")
-    if shutil.which("curl") is None:
-        pytest.skip("curl is not installed")
+    if not all(map(shutil.which, ("curl", "openssl"))):
+        pytest.skip("needs curl and openssl")
     for user in ((), ("--map-root-user",)):
         if may_unshare(user):
             break

@@ -19,6 +19,7 @@ from tests.e2e.test_containers import SECONDS, end, log_in_as_root, succeeds
 from tests.e2e.test_init import repeating
 from tests.e2e.test_rolling_deploy import GATEWAY_PORT, Load, nginx, wait_for_all_workers
 from tests.support import chart
+from tests.support.tools import needs
 
 pytestmark = [
     pytest.mark.long,
@@ -74,6 +75,7 @@ def check_nothing_is_stored_in_plain_text(space: Namespace, directory: Path, key
     assert b"marker-of-plain-text" in subprocess.check_output(["age", "-d", "-i", key, backup])
 
 
+@needs("curl")
 @pytest.mark.skipif(not (chart.HELM and shutil.which("age")), reason="needs helm and age")
 @in_namespaces
 def test_encrypted_release_replaces_a_pod_without_failing_a_request(tmp_path: Path) -> None:

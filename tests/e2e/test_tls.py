@@ -22,6 +22,7 @@ from tests.e2e.cluster import Cluster, free_ports
 from tests.e2e.commands import kvstore
 from tests.e2e.processes import Member, wait_for
 from tests.support.certificates import DAY, Authority
+from tests.support.tools import needs
 
 HANDSHAKES_OPEN = "kvstore_tls_handshakes_open"
 HANDSHAKES_FAILED = "kvstore_tls_handshakes_failed_total"
@@ -95,6 +96,7 @@ def strict(strict_of_module: MutualTlsNode) -> MutualTlsNode:
     return strict_of_module
 
 
+@needs("curl")
 def test_curl_with_certificate_is_served_over_both_versions(strict: MutualTlsNode) -> None:
     url = f"{strict.member.client_url}/v1/kv/curl"
     own = ("--cert", strict.tls.cert_file, "--key", strict.tls.key_file)

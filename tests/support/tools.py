@@ -35,6 +35,12 @@ def _problem(command: tuple[str, ...], minimum: str, directory: Path | None = No
     return ""
 
 
+def needs(*programs: str) -> pytest.MarkDecorator:
+    """Return a marker that skips a test unless all programs are installed, in any version."""
+    missing = [program for program in programs if shutil.which(program) is None]
+    return pytest.mark.skipif(bool(missing), reason=f"needs {', '.join(missing)}")
+
+
 def go_problem(module: Path) -> str:
     """Return why the installed Go cannot build a module, or "" if it can."""
     directive = re.search(r"^go (\S+)", (module / "go.mod").read_text(), re.MULTILINE)

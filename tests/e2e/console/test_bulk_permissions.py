@@ -16,6 +16,7 @@ from tests.e2e.cluster import Cluster
 from tests.e2e.conftest import ClusterMaker, add_users
 from tests.e2e.console.conftest import OpenPage
 from tests.e2e.console.test_login import log_in
+from tests.support.tools import needs
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
@@ -82,6 +83,7 @@ PLACES = {
 }
 
 
+@needs("curl")
 @pytest.mark.parametrize("place", PLACES)
 def test_copied_commands_match_the_screen(
     page: Page, shared_cluster: Cluster, place: str, tmp_path: Path

@@ -16,6 +16,7 @@ from playwright.sync_api import expect
 
 from kvstore.client import Client
 from tests.e2e.cluster import Cluster
+from tests.support.tools import needs
 
 if TYPE_CHECKING:
     from playwright.sync_api import Page, Route
@@ -305,6 +306,7 @@ def test_save_survives_leader_failure(open_page: Callable[..., Page], cluster: C
         assert value(client, "config") == b"typed before the leader was gone"
 
 
+@needs("curl")
 def test_copied_commands_handle_unusual_keys(page: Page, shared_cluster: Cluster) -> None:
     with shared_cluster.client() as client:
         for key in UNUSUAL_KEYS:

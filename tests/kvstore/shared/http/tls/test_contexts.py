@@ -29,6 +29,7 @@ from kvstore.shared.http.tls.contexts import (
 )
 from kvstore.shared.http.tls.settings import TLS12_SUITES, TlsSettings
 from tests.support.certificates import HOSTS, Authority
+from tests.support.tools import needs
 
 
 @pytest.fixture
@@ -303,6 +304,7 @@ def test_reason_is_brief() -> None:
     assert reason(OSError()) == "OSError"
 
 
+@needs("openssl")
 def test_documented_commands_create_working_certificates(tmp_path: Path) -> None:
     page = (Path(__file__).resolve().parents[5] / "docs" / "operations" / "tls.md").read_text()
     section = page.partition("\n## Creating certificates\n")[2].partition("\n## ")[0]
