@@ -25,6 +25,7 @@ GRPC_SEEDS = range(101, 106)
 MORE_SEEDS = range(201, 401)
 
 
+@pytest.mark.long
 @pytest.mark.timeout(400)
 @pytest.mark.parametrize(
     ("make", "seeds"),

@@ -28,6 +28,7 @@ NOTICED = {
 """Fault kinds that produce a specific situation."""
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("first", range(4))
 def test_cluster_survives_every_fault_kind(first: int) -> None:
     kinds = list(FAULTS)[first::4]
@@ -49,6 +50,7 @@ def test_member_with_a_full_disk_steps_out() -> None:
     assert report.situations["member stepped out"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("situation", "before"),
     [

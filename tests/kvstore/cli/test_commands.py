@@ -439,6 +439,7 @@ def test_asking_gateways_imports_no_aiohttp():
     assert response.stdout == "False\n"
 
 
+@pytest.mark.long
 def test_node_starts_without_importing_optional_modules():
     """Only nodes with TLS need the library that signs."""
     script = "import sys, kvstore.member.daemon; print({'cryptography'} & set(sys.modules))"

@@ -112,6 +112,7 @@ FILES: dict[str, Any] = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("suffix", FILES)
 @settings(max_examples=25)
 @given(data=st.data())

@@ -91,6 +91,7 @@ def test_mirror_and_watch_fail_over_from_a_stale_member(kind):
     run_scenario(run, 1)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("server_kind", ["kvstore", "etcd"], indirect=True)
 @pytest.mark.usefixtures("server_kind")
 def test_without_a_leader_mirrors_report_stale_and_watches_retry(caplog):

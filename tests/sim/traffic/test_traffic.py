@@ -18,6 +18,7 @@ from tests.sim.traffic.world import run
 from tests.support.length import only_search
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seeds", [1, *only_search([200])])
 @pytest.mark.parametrize("kind", KINDS)
 def test_verdicts_are_right(kind: str, seeds: int) -> None:

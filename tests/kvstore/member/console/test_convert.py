@@ -57,6 +57,7 @@ def test_conversions_run_off_the_loop_and_are_bounded(monkeypatch):
     asyncio.run(main())
 
 
+@pytest.mark.long
 def test_gitops_is_imported_lazily():
     code = "import sys, kvstore.member.server.console\n"
     code += "sys.exit('kvstore.tools.gitops' in sys.modules)"

@@ -136,6 +136,7 @@ async def test_read_confirms_a_renewal_only_for_the_leader_of_its_term(cluster: 
         assert not host.node.coordination.leases.renew_after_read(lease, term, ANONYMOUS)
 
 
+@pytest.mark.long
 @scenario(size=1)
 async def test_heartbeat_clears_the_checkpoint_of_its_lease(cluster: Cluster) -> None:
     leader = await cluster.wait_leader()

@@ -43,6 +43,7 @@ async def test_negative_lease_is_formatted_like_etcd(cluster: Cluster) -> None:
     assert (await lock(host, NAME, -7).won()).key == b"lock/-7"
 
 
+@pytest.mark.long
 @scenario(1)
 async def test_lock_without_a_lease_gets_a_one_minute_lease(cluster: Cluster) -> None:
     host = cluster[0]

@@ -30,6 +30,7 @@ WRITES = st.dictionaries(
 )
 
 
+@pytest.mark.long
 @given(st.lists(WRITES | st.integers(0, 2), min_size=8, max_size=25))
 def test_each_version_keeps_its_hint_with_or_without_sweeps_and_snapshots(steps):
     rigs = unswept, reloaded = PolicyRig(steps=1), PolicyRig()

@@ -53,6 +53,7 @@ def populated_rig(bodies: list, *, swept: bool = False) -> Rig:
     return rig
 
 
+@pytest.mark.long
 @given(commands, commands, st.booleans())
 def test_everything_but_membership_is_preserved(bodies, after, swept):
     with small_blocks():
@@ -72,6 +73,7 @@ def test_everything_but_membership_is_preserved(bodies, after, swept):
         assert kept(again.machine) == kept(rig.machine)
 
 
+@pytest.mark.long
 @given(commands, commands, st.integers(1, 1 << 40), st.booleans())
 def test_bumping_the_revision_compacts_earlier_ones(bodies, after, bump, swept):
     with small_blocks():

@@ -119,6 +119,7 @@ def check_changes(model: Model, rig: PolicyRig) -> None:
             assert [(new.record.key, old and old.record.value) for new, old in changes] == replaced
 
 
+@pytest.mark.long
 @settings(max_examples=60)
 @given(policies, st.lists(steps, min_size=8, max_size=25))
 def test_history_matches_the_model(first: Policy, script: list[tuple[Any, ...]]) -> None:

@@ -83,6 +83,7 @@ def test_keys_are_returned_in_order_within_bounds(
     assert index.keys_from(low, inclusive, high, count) == between[:count]
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("language")
 @pytest.mark.parametrize("keys_only", [False, True])
 def test_chunk_ends_with_the_record_that_reaches_a_limit(keys_only: bool) -> None:

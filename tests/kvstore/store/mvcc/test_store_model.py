@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
@@ -238,6 +239,7 @@ small_changes = st.one_of(
 )
 
 
+@pytest.mark.long
 @settings(max_examples=300)
 @given(
     st.lists(small_changes, min_size=2, max_size=12),

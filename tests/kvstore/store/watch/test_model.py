@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 
 import hypothesis.strategies as st
+import pytest
 from hypothesis import settings
 from hypothesis.stateful import (
     RuleBasedStateMachine,
@@ -208,6 +209,7 @@ class WatchMachine(RuleBasedStateMachine):
             self.scenario.finish()
 
 
+@pytest.mark.long
 def test_each_watcher_receives_each_event_once_in_order():
     run_state_machine_as_test(
         WatchMachine, settings=settings(max_examples=50, stateful_step_count=40)

@@ -81,6 +81,7 @@ async def restarting(cluster: Cluster, count: int) -> AsyncIterator[Programs]:
             await asyncio.wait(tasks)
 
 
+@pytest.mark.long
 @scenario(1)
 async def test_quarter_is_down_in_steps_rollbacks_and_puts(cluster: Cluster) -> None:
     async with restarting(cluster, 8) as programs:

@@ -179,6 +179,7 @@ def test_fast_and_exact_agree_on_ranges(tree):
     assert_same(RangeRequest, text_of(tree).encode())
 
 
+@pytest.mark.long
 @given(TXN)
 @settings(max_examples=150)
 def test_fast_and_exact_agree_on_transactions(tree):
@@ -193,6 +194,7 @@ GOOD = {
 }
 
 
+@pytest.mark.long
 @given(st.sampled_from(list(GOOD)), st.data())
 @settings(max_examples=300)
 def test_fast_and_exact_agree_when_bytes_are_changed(message, data):

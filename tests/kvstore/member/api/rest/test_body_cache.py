@@ -305,6 +305,7 @@ class NewestRevisionOnly(list[Any]):
     __hash__ = None
 
 
+@pytest.mark.long
 def test_comparison_catches_a_missed_delete(monkeypatch: pytest.MonkeyPatch) -> None:
     respond = BodyCache.response
 

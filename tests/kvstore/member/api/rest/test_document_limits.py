@@ -51,6 +51,7 @@ def test_size_of_the_stored_keys() -> None:
     run_scenario(work, 1)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("conflicts", "status", "port"), [(ATTEMPTS_MAX - 1, 200, 1), (ATTEMPTS_MAX, 409, 81)]
 )

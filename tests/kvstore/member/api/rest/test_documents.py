@@ -6,6 +6,8 @@ from base64 import urlsafe_b64encode
 from typing import Any
 from unittest import mock
 
+import pytest
+
 from kvstore import types as t
 from kvstore.member.api.json.encode import SLICE_BYTES
 from kvstore.member.rpc.context import CallContext
@@ -123,6 +125,7 @@ def test_tag_and_wait_follow_the_document_on_any_member() -> None:
     run_scenario(work, 1)
 
 
+@pytest.mark.long
 def test_watch_sends_each_document_and_survives_an_invalid_one() -> None:
     async def work(cluster: Cluster) -> None:
         client = RestClient(host := await upgraded(cluster))

@@ -154,6 +154,7 @@ async def test_divergence_without_a_majority_blocks_all_writes(cluster: Cluster)
     assert sum(raised) == 1
 
 
+@pytest.mark.long
 @scenario(1, corrupt_check_time_ms=0)
 async def test_check_can_be_disabled(cluster: Cluster) -> None:
     leader = await cluster.wait_leader()

@@ -169,6 +169,7 @@ async def test_second_full_member_raises_the_alarm_until_one_has_space(cluster: 
     await recover(cluster, first)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("victim", ["leader", "follower", "follower's disk"])
 def test_full_member_returns_while_a_second_member_is_down(victim: str) -> None:
     async def body(cluster: Cluster) -> None:

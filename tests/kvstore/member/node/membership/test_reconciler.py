@@ -4,6 +4,8 @@ import asyncio
 import logging
 import random
 
+import pytest
+
 from kvstore.member.node.membership.peer_set import ISOLATED_SECONDS
 from kvstore.types import MemberAddRequest, MemberRemoveRequest
 from tests.support.cluster import Cluster
@@ -28,6 +30,7 @@ async def replace_founders(cluster: Cluster, operator: Operator) -> None:
     assert len(await operator.members()) == 3
 
 
+@pytest.mark.long
 @scenario(1)
 async def test_all_members_are_replaced_despite_leader_crashes(
     cluster: Cluster,
@@ -100,6 +103,7 @@ async def test_member_removed_before_linking_finds_out_without_initial_members(
     await cluster.retire(late)
 
 
+@pytest.mark.long
 @scenario(1)
 async def test_isolated_joining_member_logs_a_warning(cluster: Cluster) -> None:
     leader = await cluster.wait_leader()

@@ -67,6 +67,7 @@ async def test_no_file_has_a_value_after_snapshots_a_transfer_and_a_crash(cluste
     assert await lagging.get(MARKER + b"0") == MARKER * 10
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("size", [1, 3])
 def test_turning_on_rotating_and_turning_off_leave_no_old_file(size: int) -> None:
     @scenario(size=size, encryption_key_file=KEY_FILE, snapshot_count=40)
@@ -102,6 +103,7 @@ def test_only_a_key_change_asks_for_a_new_backup(caplog) -> None:
     body(1)
 
 
+@pytest.mark.long
 @scenario(1, encryption_key_file=KEY_FILE, snapshot_count=40)
 async def test_rotation_under_load_loses_no_write(cluster: Cluster) -> None:
     await cluster.wait_leader()

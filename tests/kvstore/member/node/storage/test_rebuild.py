@@ -276,6 +276,7 @@ def damage(host: Host, rng: random.Random) -> str:
 
 
 # One seed corrupts the log, one a snapshot, and one data that the member needs to start.
+@pytest.mark.long
 @scenario(*range(1, 13), snapshot_count=60, snapshot_catchup_entries=20)
 async def test_flipped_byte_is_harmless_repaired_or_fatal(cluster: Cluster) -> None:
     """Corrupt one member at a time under load; those that restart keep all acknowledged writes."""

@@ -34,6 +34,7 @@ FIELDS = st.lists(
 )
 
 
+@pytest.mark.long
 @given(st.lists(st.tuples(FIELDS, st.booleans(), st.sampled_from([None, 0, 100, 4096]))))
 def test_encoded_blocks_match_hpack(blocks):
     encoder, decoder = Encoder(), Decoder()
