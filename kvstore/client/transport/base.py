@@ -25,6 +25,7 @@ import threading
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from contextlib import AbstractAsyncContextManager
+from functools import partial
 from typing import Any, ClassVar, Final, Generic, Protocol, TypeVar
 
 import msgspec
@@ -371,25 +372,26 @@ class Failover(ABC, Generic[A]):
         if isinstance(login, Bearer):
             return login.current(stale)
 
-        async def authenticate(endpoint: A | None = only) -> str:
-            # A member accepts a token only after applying it. A request pinned to one member also
-            # logs in there, because that member may be lagging.
-            try:
-                response = await self._send_with_failover(
-                    LOG_IN, login.request, "", deadline, safe=True, only=endpoint
-                )
-            except KvError as error:
-                if error == ErrorKind.AUTH_NOT_ENABLED.error():
-                    return ""
-                if endpoint is not None and is_from_learner(error):
-                    # A learner rejects logins, but accepts a token that a voter issued.
-                    return await authenticate(None)
-                raise
-            with contextlib.suppress(msgspec.DecodeError, AttributeError):
-                return str(msgspec.json.decode(response).get("token", ""))
-            return ""
-
+        # A member accepts a token only after applying it. A request pinned to one member also logs
+        # in there, because that member may be lagging.
+        authenticate = partial(self._authenticate, login.request, deadline, only)
         return await self.log_in(authenticate, stale, deadline - self.call_clock())
+
+    async def _authenticate(self, request: bytes, deadline: float, only: A | None) -> str:
+        try:
+            response = await self._send_with_failover(
+                LOG_IN, request, "", deadline, safe=True, only=only
+            )
+        except KvError as error:
+            if error == ErrorKind.AUTH_NOT_ENABLED.error():
+                return ""
+            if only is not None and is_from_learner(error):
+                # A learner rejects logins, but accepts a token that a voter issued.
+                return await self._authenticate(request, deadline, None)
+            raise
+        with contextlib.suppress(msgspec.DecodeError, AttributeError):
+            return str(msgspec.json.decode(response).get("token", ""))
+        return ""
 
     async def _send_with_failover(
         self, path: str, body: bytes, token: str, deadline: float, *, safe: bool, only: A | None

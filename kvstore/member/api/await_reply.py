@@ -10,6 +10,7 @@ from kvstore.errors import KvError
 from kvstore.member.api.eager import REPLY_PENDING, RUNNING, EagerRun
 from kvstore.member.api.response import HttpResponse, Leave, Outcome, PendingCall, Reply
 from kvstore.member.rpc.context import CallContext
+from kvstore.util.cycles import copy_of
 
 _Request = TypeVar("_Request")
 _Response = TypeVar("_Response")
@@ -80,7 +81,7 @@ async def await_response(pending: PendingCall) -> HttpResponse:
     waiter = Waiter()
     outcome = await waiter.wait(pending.begin(waiter))
     if isinstance(outcome, KvError):
-        raise outcome
+        raise copy_of(outcome)
     return pending.finish(outcome)
 
 
@@ -97,5 +98,5 @@ async def response_to(
     waiter = Waiter()
     outcome: _Response | KvError = await waiter.wait(method(request, caller, waiter))
     if isinstance(outcome, KvError):
-        raise outcome
+        raise copy_of(outcome)
     return outcome

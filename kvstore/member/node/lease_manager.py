@@ -41,6 +41,7 @@ from kvstore.store.commands import Kind, LeaseCheckpoint, LeaseExpire
 from kvstore.store.lease.horizon import ExpiryHorizon
 from kvstore.store.lease.lessor import Lessor
 from kvstore.types import LeaseId, LeaseKeepAliveRequest, LeaseTimeToLiveRequest, Record
+from kvstore.util.cycles import copy_of
 from kvstore.util.time_slicing import Budget, ClockBudget, Sliced
 from raft.effects import RoleChange
 from raft.types import NO_NODE, Role
@@ -104,6 +105,23 @@ class _KeepAlive(msgspec.Struct):
 
 def _ignore(_: KvError) -> None:
     pass
+
+
+class _LeaderCall(msgspec.Struct):
+    """A request that waits for the leader.
+
+    Attributes:
+        timer: None during a call to a peer, which has its own. A second timer would cost 5% of a
+            heartbeat.
+    """
+
+    number: int
+    method: str
+    body: bytes
+    decode: Callable[[bytes], Any]
+    deadline: float
+    timeout_kind: ErrorKind
+    timer: asyncio.TimerHandle | None = None
 
 
 class LeaseManager:
@@ -393,45 +411,43 @@ class LeaseManager:
         timeout_kind = (
             ErrorKind.DEADLINE_EXCEEDED if seconds == timeout_seconds else ErrorKind.TIMEOUT
         )
-        # A call to a peer has its own timer, and a second one would cost 5% of a heartbeat.
-        timer: asyncio.TimerHandle | None = None
+        self._attempt(_LeaderCall(number, method, body, decode, deadline, timeout_kind))
 
-        def start_timer() -> None:
-            nonlocal timer
-            timer = timer or self._loop.call_at(deadline, settle, TIMED_OUT)
+    def _attempt(self, call: _LeaderCall) -> None:
+        if call.number not in self._pending:
+            return
+        leader, settle = self._view.leader, partial(self._settle, call)
+        if self._view.leads:
+            # The handler enforces only the server's limit, not the caller's.
+            self._start_timer(call)
+            self._handlers[call.method](call.body, settle)
+        elif leader == NO_NODE:
+            settle(ErrorKind.NO_LEADER.error())
+        else:
+            seconds_left = call.deadline - self._loop.time()
+            self._peers.call(leader, call.method, call.body, seconds_left, settle)
 
-        def settle(result: bytes | KvError) -> None:
-            if isinstance(result, KvError) and result in (NO_LEADER, CONNECTION_LOST):
-                start_timer()
-                if number in self._pending:
-                    self._retries[number] = attempt
-                    self._schedule_retries()
-                return
-            if isinstance(result, KvError) and result == TIMED_OUT:
-                result = timeout_kind.error()
-            # Decode first: a malformed response closes the link, and the request stays pending.
-            final = result if isinstance(result, KvError) else decode(result)
-            if self._pending.pop(number, None) is not None:
-                self._retries.pop(number, None)
-                if timer is not None:
-                    timer.cancel()
-                deliver(reply, final)
+    def _start_timer(self, call: _LeaderCall) -> None:
+        if call.timer is None and call.number in self._pending:
+            call.timer = self._loop.call_at(call.deadline, self._settle, call, TIMED_OUT)
 
-        def attempt() -> None:
-            leader = self._view.leader
-            if number not in self._pending:
-                return
-            if self._view.leads:
-                # The handler enforces only the server's limit, not the caller's.
-                start_timer()
-                self._handlers[method](body, settle)
-            elif leader == NO_NODE:
-                settle(ErrorKind.NO_LEADER.error())
-            else:
-                seconds_left = deadline - self._loop.time()
-                self._peers.call(leader, method, body, seconds_left, settle)
-
-        attempt()
+    def _settle(self, call: _LeaderCall, result: bytes | KvError) -> None:
+        if isinstance(result, KvError) and result in (NO_LEADER, CONNECTION_LOST):
+            self._start_timer(call)
+            if call.number in self._pending:
+                self._retries[call.number] = partial(self._attempt, call)
+                self._schedule_retries()
+            return
+        if isinstance(result, KvError) and result == TIMED_OUT:
+            result = call.timeout_kind.error()
+        # Decode first: a malformed response closes the link, and the request stays pending.
+        final = result if isinstance(result, KvError) else call.decode(result)
+        if call.timer is not None:
+            call.timer.cancel()
+            call.timer = None
+        if (reply := self._pending.pop(call.number, None)) is not None:
+            self._retries.pop(call.number, None)
+            deliver(reply, final)
 
     def _schedule_retries(self) -> None:
         if self._retries and not self._is_retry_due:
@@ -656,7 +672,7 @@ class LeaseManager:
     def _list(self, reply: Callable[[list[LeaseId] | KvError], None], identity: Identity) -> None:
         def done(result: list[LeaseId] | BaseException) -> None:
             if isinstance(result, BaseException) and not isinstance(result, KvError):
-                raise result
+                raise copy_of(result)
             reply(result)
 
         budget = ClockBudget(self._loop.time)

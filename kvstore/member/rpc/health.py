@@ -1,7 +1,6 @@
 """Member health checks, with the same names and failure messages as etcd's."""
 
-from collections.abc import Callable, Iterable
-from functools import partial
+from collections.abc import Callable, Iterable, Sequence
 from typing import Final
 
 from kvstore.errors import ErrorKind, KvError
@@ -94,18 +93,10 @@ class HealthHandlers:
             if name in results
         ]
 
-        def record(name: str, reason: str) -> None:
-            results[name] = reason
-            proceed()
+        def finish() -> None:
+            reply(results | {name: immediate[name]() for name in results if name in immediate})
 
-        def proceed() -> None:
-            if waiting:
-                name, check = waiting.pop(0)
-                check(partial(record, name))
-            else:
-                reply(results | {name: immediate[name]() for name in results if name in immediate})
-
-        proceed()
+        _run_in_order(waiting, results, finish)
 
     def failed_checks(self, reply: Callable[[tuple[str, ...]], None]) -> None:
         """Run the checks of ``/readyz`` for a health report, and reply with those that fail."""
@@ -159,3 +150,21 @@ class HealthHandlers:
                 reply(self._local_read())
 
         self._backend.read(ANONYMOUS_CALLER, lambda error: reply(error.message), current)
+
+
+def _run_in_order(
+    checks: Sequence[tuple[str, Callable[[Callable[[str], None]], object]]],
+    results: dict[str, str],
+    finish: Callable[[], None],
+) -> None:
+    """Run named checks one after another, record their results, and then call ``finish``."""
+    if not checks:
+        finish()
+        return
+    name, check = checks[0]
+
+    def record(reason: str) -> None:
+        results[name] = reason
+        _run_in_order(checks[1:], results, finish)
+
+    check(record)

@@ -31,6 +31,7 @@ from kvstore.member.rpc.waiter import CancellableWait, call_async
 from kvstore.member.rpc.watch import WatchHandlers
 from kvstore.member.rpc.watch_reader import WatchReader
 from kvstore.store.commands import Kind
+from kvstore.util.cycles import copy_of
 
 WAITING_MAX: Final = 10_000
 LEASE_SECONDS: Final = 60
@@ -141,7 +142,7 @@ class Candidate:
         try:
             place = await self._become_first()
         except KvError as error:
-            await self._leave(error)
+            await self._leave(copy_of(error))
         else:
             self.respond(place)
 

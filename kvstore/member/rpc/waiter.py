@@ -11,6 +11,7 @@ from kvstore.errors import ErrorKind, KvError
 from kvstore.member.node.internal_errors import INTERNAL_ERRORS
 from kvstore.member.rpc.context import CallContext, Reply
 from kvstore.types import Record
+from kvstore.util.cycles import copy_of
 
 log = logging.getLogger("kvstore.service")
 
@@ -36,7 +37,7 @@ class Tasks:
         elif (error := task.exception()) is None:
             reply(task.result())
         elif isinstance(error, KvError):
-            reply(error)
+            reply(copy_of(error))
         else:
             # Omit the exception's message, which may quote a secret value.
             trace = "".join(traceback.format_tb(error.__traceback__))
@@ -78,7 +79,7 @@ class CancellableWait:
             KvError: The wait has ended.
         """
         if self.ended is not None:
-            raise self.ended
+            raise copy_of(self.ended)
 
 
 async def call_async(
@@ -99,5 +100,5 @@ async def call_async(
     method(request, caller, reply)
     response = await responded
     if isinstance(response, KvError):
-        raise response
+        raise copy_of(response)
     return response

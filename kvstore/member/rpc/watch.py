@@ -16,6 +16,7 @@ from kvstore.store.watch.hub import WatchHub
 from kvstore.store.watch.stream import TOO_MANY_WATCHERS
 from kvstore.store.watch.watcher import Watcher
 from kvstore.types import ResponseHeader, WatchCreateRequest, WatchRequest, WatchResponse
+from kvstore.util.cycles import copy_of
 from kvstore.util.time_slicing import Budget
 from raft.types import NO_NODE
 
@@ -210,7 +211,7 @@ class ServiceWatch:
                 none, or because the client sent too many requests.
         """
         if self._failure is not None:
-            raise self._failure
+            raise copy_of(self._failure)
         view, revocations = self._view, self._authorizer.revocations
         if revocations.pending:
             # ``wake`` is called once the caller's permissions are known.

@@ -90,6 +90,7 @@ class AiohttpConnection(web.RequestHandler):
     def connection_lost(self, exc: BaseException | None) -> None:
         """Release the request, which refers to this connection."""
         self._on_response = lambda _: None
+        self._body = self._body_error = None
         super().connection_lost(exc)
 
     def log_exception(self, *args: Any, **kw: Any) -> None:

@@ -13,6 +13,7 @@ from kvstore.member.server.errors import body_error
 from kvstore.member.server.inflight_request import InflightRequest
 from kvstore.shared.http.bodies import chunk
 from kvstore.shared.http.errors import HttpError
+from kvstore.util.cycles import copy_of
 
 UNREAD_BYTES_MAX: Final = 128 * 1024
 """Received bytes that the handler has not taken, above which reading pauses."""
@@ -84,7 +85,7 @@ class StreamRequest(InflightRequest[Stream]):
         """See ``JsonConversation``."""
         while not (self._unread or self._is_complete):
             if self._error is not None:
-                raise self._error
+                raise copy_of(self._error)
             self._arrived.clear()
             await self._arrived.wait()
         data, self._unread = bytes(self._unread), bytearray()

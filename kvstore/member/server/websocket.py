@@ -136,6 +136,9 @@ class Websockets:
                 self._note_limit(request, message_exceeds(self._limits.json_body_bytes_max))
             for task in (conversation, reading):
                 task.cancel()
+            if (error := socket.exception()) is not None:
+                # aiohttp keeps the error, whose frames refer to the socket.
+                error.__traceback__ = None
             await asyncio.gather(conversation, reading, return_exceptions=True)
         # Like etcd, send no close frame.
         if request.transport is not None:

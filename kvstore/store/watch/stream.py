@@ -165,6 +165,8 @@ class WatchStream:
         # Suppress further on_ready calls.
         self.announced = True
         self._outbox.clear()
+        # Watchers refer to their stream, and so does its reader. Cycles would never be freed.
+        self.on_ready = lambda: None
         self._hub.forget_stream(self)
 
     def forget_watchers(self, count: int) -> int:
@@ -176,6 +178,9 @@ class WatchStream:
         count = min(count, len(watchers))
         for _ in range(count):
             self._close_watcher(watchers.popitem()[1])
+        if not watchers:
+            self.queue.clear()
+            self._reread_left, self._progress_left = [], []
         return count
 
     def _create(self, request: WatchCreateRequest) -> None:

@@ -36,6 +36,7 @@ from kvstore.types import (
 )
 from kvstore.types.calls import CALLS, PREFIXES
 from kvstore.types.rows import Row, Shape
+from kvstore.util.cycles import copy_of
 from kvstore.util.time_slicing import Budget
 
 R = TypeVar("R", bound=Record)
@@ -116,7 +117,7 @@ class Streams:
                 self._service.lease_keep_alive(request, caller, waiter)
                 outcome: LeaseKeepAliveResponse | KvError = await waiter.wait()
                 if isinstance(outcome, KvError):
-                    raise outcome
+                    raise copy_of(outcome)
                 await conversation.send([b'{"result":%b}\n' % encode(outcome)])
 
     async def watch(self, conversation: JsonConversation, caller: CallContext) -> None:

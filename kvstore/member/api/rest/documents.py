@@ -29,6 +29,7 @@ from kvstore.member.rpc.context import CallContext
 from kvstore.member.rpc.rollouts.documents import Document
 from kvstore.member.rpc.rollouts.views import SharedResult
 from kvstore.member.rpc.service import Service
+from kvstore.util.cycles import copy_of
 
 CACHE_BYTES_MAX: Final = 3 * DOCUMENT_BYTES_MAX
 KEEP_ALIVE_SECONDS: Final = 15.0
@@ -201,7 +202,7 @@ class RestDocuments:
         waiter = Waiter()
         handlers.backend.admit(read, caller, waiter, waiter)
         if isinstance(outcome := await waiter.wait(), KvError):
-            raise outcome
+            raise copy_of(outcome)
         assert document is not None, "a build has a result or an error"
         return view, document
 

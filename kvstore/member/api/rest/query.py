@@ -13,6 +13,7 @@ import msgspec
 from kvstore.errors import KvError
 from kvstore.member.api.rest.fields import INT64_MAX
 from kvstore.member.api.rest.request import DECIMAL, bad_request, parse_lease, percent_decoded
+from kvstore.util.cycles import copy_of
 from kvstore.util.durations import nanoseconds
 
 WAIT_SECONDS_MAX: Final = 600.0
@@ -159,7 +160,7 @@ class _PartlyInvalid:
 
     def __getattr__(self, name: str) -> Any:
         if name in self._errors:
-            raise self._errors[name]
+            raise copy_of(self._errors[name])
         return getattr(self._valid, name)
 
 
@@ -213,7 +214,7 @@ class QueryParser:
             try:
                 values[attribute] = syntax.parse(value, label)
             except KvError as error:
-                errors[attribute] = error
+                errors[attribute] = copy_of(error)
         query = self._kind(given, **values)
         return _PartlyInvalid(query, errors) if errors else query
 

@@ -297,7 +297,8 @@ class ChangeReader:
     def close(self) -> None:
         """Close the watch."""
         self._feed.close()
-        self.on_close()
+        on_close, self.on_close = self.on_close, nothing
+        on_close()
 
 
 def after_revision(request: RestRequest, query: Any) -> int | None:

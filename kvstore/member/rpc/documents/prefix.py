@@ -21,6 +21,7 @@ from kvstore.tools.common.consequences import KeyChanges, Reader, warnings_for
 from kvstore.tools.common.policies import Policies
 from kvstore.tools.common.rollouts import PrefixActivity
 from kvstore.types.rows import Row
+from kvstore.util.cycles import copy_of
 
 T = TypeVar("T")
 
@@ -96,7 +97,7 @@ class PrefixReader:
             if (response := responses.get(repr(request))) is None:
                 raise _UnreadError(row, request)
             if isinstance(response, KvError):
-                raise response
+                raise copy_of(response)
             return response
 
         def check() -> list[str]:

@@ -10,6 +10,7 @@ from kvstore.errors import ConfigError, KvError
 from kvstore.member.rpc.documents.errors import DocumentConflictError, InvalidBodyError
 from kvstore.shared.policy.time_limit import SLICE_SECONDS, TimeLimit
 from kvstore.shared.policy.workers import Workers
+from kvstore.util.cycles import copy_of
 
 T = TypeVar("T")
 
@@ -42,5 +43,5 @@ async def compute(workers: Workers, client: Hashable, work: Callable[[], T]) -> 
 
     (result,) = await workers.advance(client, [step])
     if isinstance(result, KvError):
-        raise result
+        raise copy_of(result)
     return result

@@ -20,6 +20,7 @@ from kvstore.member.rpc.interceptor import GetHandler, Handler
 from kvstore.store.mvcc.keyrange import upper_bound
 from kvstore.types import calls
 from kvstore.types.rows import Lane, Row
+from kvstore.util.cycles import copy_of
 
 _Cancel: TypeAlias = Callable[[], None] | None
 
@@ -189,25 +190,31 @@ class FairInterceptor:
         Raises:
             KvError: The queue is full, or the wait timed out.
         """
-        turn: asyncio.Future[Reply[Any]] = self._backend.loop.create_future()
+        turn: asyncio.Future[KvError | None] = self._backend.loop.create_future()
+        # The call refers to the future, so the future must not keep the call.
+        granted: list[Reply[Any]] = []
 
         def begin(_request: t.RangeRequest, _caller: CallContext, done: Reply[Any]) -> None:
             if turn.cancelled():
                 done(None)
             else:
-                turn.set_result(done)
+                granted.append(done)
+                turn.set_result(None)
 
         def end(outcome: object) -> None:
             if isinstance(outcome, KvError) and not turn.done():
-                turn.set_exception(outcome)
+                turn.set_result(outcome)
 
         self._scheduler.submit(LISTS, READ_SECONDS, 0, begin, request, caller, end)
         try:
-            return await turn
+            error = await turn
         except asyncio.CancelledError:
-            if turn.done() and not turn.cancelled() and turn.exception() is None:
-                turn.result()(None)
+            if granted:
+                granted.pop()(None)
             raise
+        if error is not None:
+            raise copy_of(error)
+        return granted.pop()
 
     def _keys_in(self, request: t.RangeRequest | t.Compare) -> int:
         end = upper_bound(request.key, request.range_end)

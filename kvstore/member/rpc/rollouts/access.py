@@ -27,6 +27,7 @@ from kvstore.store.commands import (
 )
 from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.store.mvcc.store import Store
+from kvstore.util.cycles import copy_of
 from kvstore.util.time_slicing import Budget, Sliced
 
 T = TypeVar("T")
@@ -56,7 +57,7 @@ class SystemAccess:
         begin(lambda result: None if future.done() else future.set_result(result))
         result = await future
         if isinstance(result, KvError):
-            raise result
+            raise copy_of(result)
         return result
 
     async def admit(self, request: t.Record, caller: CallContext) -> Identity:

@@ -24,6 +24,7 @@ from kvstore.shared.http.h2.connection import Connection
 from kvstore.shared.http.h2.frames import ErrorCode
 from kvstore.shared.http.h2.send_queue import AHEAD_BYTES, Chunk
 from kvstore.shared.http.h2.stream_slots import eviction_error
+from kvstore.util.cycles import copy_of
 
 log = logging.getLogger("kvstore.api")
 
@@ -108,7 +109,7 @@ class StreamingCall(CallStream):
                 self._head.counts.received += 1
                 return self.open_message(message)
             if self._input_error is not None:
-                raise self._input_error
+                raise copy_of(self._input_error)
             self._check_open()
             if self.is_client_done:
                 return None
@@ -171,7 +172,7 @@ class StreamingCall(CallStream):
                 self._claimed_bytes = size
                 return size
             if self._input_error is not None:
-                raise self._input_error
+                raise copy_of(self._input_error)
             # This stream may have been woken while its own window is full, so wake the next.
             outbox.call_next()
             await self._until_room()

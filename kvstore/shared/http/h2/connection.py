@@ -69,6 +69,7 @@ from kvstore.shared.http.h2.rate_limits import Grants, TokenBucket
 from kvstore.shared.http.h2.read_scheduler import BUDGET_CHECK_BYTES
 from kvstore.shared.http.h2.send_queue import NOTHING, FrameOutbox, Part
 from kvstore.shared.http.h2.stream_slots import StreamSlots
+from kvstore.util.cycles import copy_of
 
 KEEPALIVE_PING: Final = b"kvalive\0"
 _FRAMES_INSPECTED_MAX: Final = 8
@@ -296,6 +297,10 @@ class Connection(ABC):
         for stream in list(self.streams.values()):
             self._drop(stream)
 
+    def release(self) -> None:
+        """Drop the references to the protocol, which will pass no more input."""
+        self._blocks.release()
+
     # --- Stream operations ------------------------------------------------------------------------
 
     def refill(self, stream: Stream, window_bytes: int = WINDOW_BYTES_DEFAULT) -> None:
@@ -382,7 +387,7 @@ class Connection(ABC):
 
     def _fail(self, fault: ConnectionFault) -> None:
         """Send GOAWAY for a connection error, and close all streams."""
-        self.fault = fault
+        self.fault = copy_of(fault)
         self.counters.broken_connections += 1
         self.outbox.frames.append(goaway(self._last_id, fault.code, fault.message))
         self.lose()

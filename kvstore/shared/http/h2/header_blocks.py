@@ -13,6 +13,7 @@ from typing import Final, Generic, TypeVar
 from kvstore.shared.http.h2.frames import ConnectionFault, ErrorCode
 from kvstore.shared.http.h2.hpack_decode import Field, new_field_decoder
 from kvstore.shared.http.h2.limits import HEADER_LIST_BYTES_MAX
+from kvstore.util.cycles import released
 
 MEMO_BLOCKS_MAX: Final = 64
 MEMO_BLOCK_BYTES_MAX: Final = 1024
@@ -92,6 +93,10 @@ class HeaderBlocks(Generic[T]):
         self._digest = digest
         self.memo: dict[bytes, T | MalformedHeaders] = {}
         """Cached results of blocks that did not change the table. A table change clears it."""
+
+    def release(self) -> None:
+        """Drop ``digest``, which may refer to the connection's owner."""
+        self._digest = released
 
     def read(self, block: bytes) -> T | MalformedHeaders:
         """Decode a block that is not in the cache.

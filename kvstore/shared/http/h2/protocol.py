@@ -17,6 +17,7 @@ from kvstore.shared.http.h2.read_scheduler import ReadScheduler
 from kvstore.shared.http.intake import Intake
 from kvstore.shared.http.peer import address_of
 from kvstore.shared.runtime.throttled_log import ThrottledLog
+from kvstore.util.cycles import released
 from kvstore.util.time_slicing import Budget
 
 log = logging.getLogger("kvstore.http")
@@ -120,7 +121,9 @@ class Http2Protocol(asyncio.Protocol):
     def _clean_up(self) -> None:
         self._connection.lose()
         self._group.remove(self._connection)
-        self._on_lost()
+        self._connection.release()
+        on_lost, self._on_lost = self._on_lost, released
+        on_lost()
 
     def pause_writing(self) -> None:
         """Pause writing and reading, because the peer is not keeping up."""

@@ -35,6 +35,7 @@ from kvstore.shared.http.h2.limits import (
     StreamCounters,
 )
 from kvstore.shared.http.h2.rate_limits import TokenBucket
+from kvstore.util.cycles import released
 
 H = TypeVar("H")
 
@@ -92,6 +93,11 @@ class Http2Connection(Connection, Generic[H]):
             settings(own_settings),
             window_update(0, WINDOW_IN_BYTES - WINDOW_BYTES_DEFAULT),
         )
+
+    def release(self) -> None:
+        """See ``Connection``."""
+        super().release()
+        self._open_stream = released
 
     def drain(self, now: float) -> None:
         """Let calls in flight finish, and accept no more (RFC 9113 §6.8).
