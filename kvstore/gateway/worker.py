@@ -402,6 +402,7 @@ class Worker:
             self._cache_file.restore()
         tasks = await self._catch_up()
         tune_gc()
+        tasks.append(asyncio.create_task(self._records.cycles.run()))
         if self._cache_file is not None:
             tasks.append(asyncio.create_task(self._cache_file.run()))
         tasks.append(asyncio.create_task(self._begin_to_route()))

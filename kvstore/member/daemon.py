@@ -1,7 +1,6 @@
 """The server process: runs a node and its client listeners from startup to shutdown."""
 
 import asyncio
-import ctypes
 import gc
 import logging
 import os
@@ -10,7 +9,6 @@ import secrets
 import signal
 import time
 from collections.abc import Callable, Mapping
-from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -25,8 +23,10 @@ from kvstore.member.config.tracing import tracing_settings
 from kvstore.member.console.csrf import CsrfPolicy
 from kvstore.member.console.read_only import ReadOnlyInterceptor
 from kvstore.member.console.session import ConsoleSettings
+from kvstore.member.heap_trimming import keep_heap_trimmed, trim_heap
 from kvstore.member.metrics import audit as audit_metrics
 from kvstore.member.metrics import certificates
+from kvstore.member.metrics import cycles as cycle_metrics
 from kvstore.member.metrics import logins as login_metrics
 from kvstore.member.metrics import of_node as metrics_of
 from kvstore.member.metrics import traces as trace_metrics
@@ -58,7 +58,7 @@ from kvstore.member.start_notice import StartNotice
 from kvstore.shared.http.tls.node_tls import Port
 from kvstore.shared.runtime.fd_limits import FdShares, raise_fd_limit, shares
 from kvstore.shared.runtime.file_checks import FileCheck
-from kvstore.shared.runtime.gc_tuning import tune_gc
+from kvstore.shared.runtime.gc_tuning import CycleCollector, tune_gc
 from kvstore.shared.runtime.memory_limit import memory_limit
 from kvstore.shared.runtime.sd_notify import STOPPING, notify
 from kvstore.shared.tracing.export import Exporter
@@ -78,6 +78,8 @@ GRACE_SECONDS = 3.0
 """How long in-flight requests may take to finish at shutdown."""
 SILENT_ELECTIONS = 5
 """A peer connection that is silent for this many election timeouts is reopened."""
+PAUSE_ELECTIONS_MAX = 0.25
+"""A full garbage collection may take this fraction of an election timeout."""
 SPANS_CLOSE_SECONDS = 2.0
 """How long shutdown waits for the remaining spans to be exported."""
 EXIT_REMOVED = 5
@@ -291,7 +293,8 @@ def _stop_on_signals(loop: asyncio.AbstractEventLoop, stop: asyncio.Event) -> No
 async def _replay(node: Node) -> None:
     """Bring a node that was just opened up to date with its own log."""
     tune_gc()
-    _return_memory()
+    # Replaying a long log leaves up to a third of the member's footprint free.
+    trim_heap()
     log.info(
         "member %x (%s) of cluster %x: %s data directory %s, log at index %d, term %d",
         node.member_id,
@@ -335,17 +338,6 @@ async def _open(
     return None if opened.cancelled() else opened.result()
 
 
-def _return_memory() -> None:
-    """Return the memory that was freed during loading to the operating system.
-
-    The C library would keep most of it: up to a third of the member's footprint after replaying a
-    long log.
-    """
-    with suppress(AttributeError, OSError):
-        # Only glibc has malloc_trim.
-        ctypes.CDLL(None).malloc_trim(0)
-
-
 def _api_limits(config: "ServerConfig", files: FdShares) -> ApiLimits:
     return ApiLimits(
         max_request_bytes=config.max_request_bytes,
@@ -359,7 +351,9 @@ def _api_limits(config: "ServerConfig", files: FdShares) -> ApiLimits:
     )
 
 
-def _client_server(node: Node, tls: Ports, files: FdShares, records: CallRecorder) -> ClientServer:
+def _client_server(
+    node: Node, tls: Ports, files: FdShares, records: CallRecorder, cycles: CycleCollector
+) -> ClientServer:
     """Build the client-facing server and register all metrics with it."""
     config, new_budget = node.config, node.round_robin.new_budget
     limits = _api_limits(config, files)
@@ -396,6 +390,7 @@ def _client_server(node: Node, tls: Ports, files: FdShares, records: CallRecorde
     metrics.add(certificates.METRICS, lambda: tls)
     metrics.add(client_metrics.METRICS, server.counted)
     metrics.add(audit_metrics.METRICS, lambda: records.audit_log)
+    metrics.add(cycle_metrics.METRICS, lambda: cycles)
     metrics.add(login_metrics.METRICS, lambda: service.authorizer)
     metrics.add(trace_metrics.METRICS, lambda: records.spans)
     return server
@@ -410,7 +405,10 @@ async def _serve(
     on_ready: Callable[[Node], None],
 ) -> int:
     config = node.config
-    server = _client_server(node, tls, files, records)
+    cycles = CycleCollector(PAUSE_ELECTIONS_MAX * config.election_timeout_ms / 1000)
+    server = _client_server(node, tls, files, records, cycles)
+    collecting = asyncio.ensure_future(cycles.run())
+    trimming = asyncio.ensure_future(keep_heap_trimmed(lambda: node.view.machine.store))
     stopping = asyncio.ensure_future(stop.wait())
     on_reset = None if records.audit_log is None else records.audit_log.root_password_reset
     resetting = asyncio.ensure_future(root_reset.apply_request(node, on_reset))
@@ -447,6 +445,8 @@ async def _serve(
         stopping.cancel()
         resetting.cancel()
         initializing.cancel()
+        collecting.cancel()
+        trimming.cancel()
         # Transfer leadership first, so that other members' clients do not wait for an election.
         await node.coordination.transfer.hand_over()
         # Otherwise, shutdown would block on clients that are waiting for a lock.

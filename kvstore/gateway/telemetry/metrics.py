@@ -127,6 +127,8 @@ class Counts(msgspec.Struct):
     is_store_connected: bool = False
     spans_dropped: int = 0
     log_lines_dropped: int = 0
+    leaked_objects: int = 0
+    skipped_collections: int = 0
     certificates: dict[str, int] = {}
     issuers_failing: list[str] = []
 
@@ -202,6 +204,8 @@ def total(workers: Iterable[Counts]) -> Counts:
         result.retry_budget_exhausted += counts.retry_budget_exhausted
         result.spans_dropped += counts.spans_dropped
         result.log_lines_dropped += counts.log_lines_dropped
+        result.leaked_objects += counts.leaked_objects
+        result.skipped_collections += counts.skipped_collections
     result.revision = min((counts.revision for counts in known), default=0)
     result.revision_age_seconds = max((it.revision_age_seconds for it in known), default=0.0)
     result.is_store_connected = bool(known) and all(it.is_store_connected for it in known)
@@ -342,4 +346,14 @@ def _unlabeled(counts: Counts) -> Iterator[Family]:
     )
     yield counter(
         "log_lines_dropped_total", "Requests missing from the access log.", counts.log_lines_dropped
+    )
+    yield counter(
+        "gc_leaked_objects_total",
+        "Objects in reference cycles that the hourly full garbage collection freed.",
+        counts.leaked_objects,
+    )
+    yield counter(
+        "gc_skipped_total",
+        "Full garbage collections skipped because they could take too long.",
+        counts.skipped_collections,
     )

@@ -9,6 +9,7 @@ from typing import Final
 from kvstore.gateway.telemetry.access_log import AccessLog
 from kvstore.gateway.telemetry.metrics import Counts
 from kvstore.gateway.telemetry.request_record import RequestOutcome
+from kvstore.shared.runtime.gc_tuning import CycleCollector
 from kvstore.shared.tracing.context import Context
 from kvstore.shared.tracing.export import Exporter
 from kvstore.shared.tracing.propagation import Headers, begin
@@ -16,6 +17,8 @@ from kvstore.shared.tracing.sampling import Sampler
 
 _DIGITS: Final = 48
 _IDS_PER_BATCH: Final = 128
+PAUSE_SECONDS_MAX: Final = 0.25
+"""The longest that a full garbage collection may delay requests."""
 
 
 class Recorder:
@@ -45,6 +48,9 @@ class Recorder:
         self.counts = before or Counts()
         self._spans_dropped = self.counts.spans_dropped
         self._log_lines_dropped = self.counts.log_lines_dropped
+        self.cycles = CycleCollector(PAUSE_SECONDS_MAX)
+        self.cycles.freed_total = self.counts.leaked_objects
+        self.cycles.skipped_total = self.counts.skipped_collections
 
     def begin(self, headers: Headers) -> Context:
         """Start a request's span and return its context.
@@ -71,8 +77,10 @@ class Recorder:
             self._access_log.add(outcome)
 
     def count_dropped(self) -> None:
-        """Update the counts of dropped spans and log lines."""
+        """Update the counts of dropped spans and log lines, and of collected garbage."""
         counts = self.counts
+        counts.leaked_objects = self.cycles.freed_total
+        counts.skipped_collections = self.cycles.skipped_total
         if self._exporter is not None:
             counts.spans_dropped = self._spans_dropped + self._exporter.dropped
         if self._access_log is not None:

@@ -13,7 +13,8 @@ import pytest
 import uvloop
 
 from kvstore.member.config.server import ServerConfig
-from kvstore.member.daemon import _return_memory, run
+from kvstore.member.daemon import run
+from kvstore.member.heap_trimming import trim_heap
 from kvstore.shared.runtime.gc_tuning import tune_gc
 from wal.disk import OsDisk
 
@@ -100,6 +101,6 @@ def test_fragmented_free_memory_is_returned_to_the_system() -> None:
     for chunk in chunks[:-1]:
         libc.free(ctypes.c_void_p(chunk))
     before = _resident_bytes()
-    _return_memory()
+    trim_heap()
     assert before - _resident_bytes() > size * count // 2
     libc.free(ctypes.c_void_p(chunks[-1]))

@@ -17,6 +17,7 @@ from kvstore.member.metrics import (
     audit,
     certificates,
     consensus,
+    cycles,
     disk,
     issuers,
     logins,
@@ -48,7 +49,7 @@ SECTIONS: dict[str, Iterable[Metric[Any]]] = {
     "Rollouts": rollouts.METRICS,
     "Peer connections": peers.METRICS,
     "Snapshots and backups": snapshots.METRICS,
-    "Process": process.METRICS,
+    "Process": (*process.METRICS, *cycles.METRICS),
 }
 
 
