@@ -1,6 +1,7 @@
-# A three-node cluster on one machine: `docker compose up --build`, then
+# A three-node cluster on one machine: `RETENTION=24h COMPACT_NEAR_QUOTA=true docker compose up --build`, then
 #   curl http://127.0.0.1:2379/health
 # The nodes serve clients on ports 2379, 22379 and 32379. The variables have the same names as in etcd.
+# Without the two variables, all history is kept. Put them in `.env` to apply them to every command below.
 #
 # With two gateways and two services that call each other by name: `docker compose --profile gateway up
 # --build`, then
@@ -33,6 +34,8 @@ x-environment: &environment
   ETCD_INITIAL_CLUSTER: node1=http://node1:2380,node2=http://node2:2380,node3=http://node3:2380
   ETCD_INITIAL_CLUSTER_STATE: ${CLUSTER_STATE:-new} # `existing` for a node that replaces another
   ETCD_INITIAL_CLUSTER_TOKEN: kvstore-compose
+  ETCD_AUTO_COMPACTION_RETENTION: ${RETENTION:-0}
+  KVSTORE_AUTO_COMPACTION_NEAR_QUOTA: ${COMPACT_NEAR_QUOTA:-false}
   ETCD_ENABLE_DISTRIBUTED_TRACING: ${TRACING:-false}
   ETCD_DISTRIBUTED_TRACING_ADDRESS: jaeger:4318
   ETCD_DISTRIBUTED_TRACING_SAMPLING_RATE: 1000000 # trace every request in this demo

@@ -33,6 +33,7 @@ tests:
   - {series: 'etcd_mvcc_db_total_size_in_bytes{job="etcd", instance="b"}', values: 1000+9x80}
   - {series: 'etcd_server_quota_backend_bytes{job="etcd", instance="b"}', values: 1e30x80}
   - {series: 'kvstore_quota_used_ratio{job="etcd", instance="a"}', values: 0.7x80}
+  - {series: 'kvstore_early_compactions_total{job="etcd", instance="a"}', values: 3x80}
   - {series: 'kvstore_alarms{job="etcd", instance="a", alarm="NOSPACE"}', values: 0x80}
   - {series: 'kvstore_disk_full{job="etcd", instance="a"}', values: 0x80}
   - {series: 'kvstore_wal_slow_disk_total{job="etcd", instance="a"}', values: 3x80}
@@ -99,6 +100,7 @@ tests:
   - {series: 'etcd_mvcc_db_total_size_in_bytes{job="etcd", instance="a"}', values: 0+1x65}
   - {series: 'etcd_server_quota_backend_bytes{job="etcd", instance="a"}', values: 64x65}
   - {series: 'kvstore_quota_used_ratio{job="etcd", instance="a"}', values: 0.96x65}
+  - {series: 'kvstore_early_compactions_total{job="etcd", instance="a"}', values: 0+1x65}
   - {series: 'kvstore_alarms{job="etcd", instance="a", alarm="NOSPACE"}', values: 1x65}
   - {series: 'kvstore_disk_full{job="etcd", instance="a"}', values: 1x65}
   - {series: 'kvstore_wal_slow_disk_total{job="etcd", instance="a"}', values: 0+1x65}
@@ -156,6 +158,7 @@ tests:
     - {labels: '{alertname="KvstoreMembersDisconnected", severity="warning"}', value: 2}
     - {labels: '{alertname="KvstoreOverloaded", severity="warning"}', value: 1}
     - {labels: '{alertname="KvstoreProcessorBusy", severity="warning"}', value: 1}
+    - {labels: '{alertname="KvstoreCompactsEarly", severity="warning"}', value: 1}
     - {labels: '{alertname="KvstoreQuotaFillsUp", severity="warning"}', value: 1}
     - {labels: '{alertname="KvstoreLearnerWaits", severity="warning"}', value: 1}
     - {labels: '{alertname="KvstoreRequestsRefused", severity="warning"}', value: 1}

@@ -15,6 +15,16 @@ groups:
         rejects writes.
       runbook_url: docs/runbooks/space.md#kvstorequotafillsup
 
+  - alert: KvstoreCompactsEarly
+    expr: increase(kvstore_early_compactions_total[1h]) > 0
+    labels: {severity: warning}
+    annotations:
+      summary: Member {{ $labels.instance }} compacted history early.
+      description: >-
+        {{ $labels.instance }} nearly reached its quota, and discarded history before its retention ended. Run
+        `kvstore top --cluster` to find the heaviest writers.
+      runbook_url: docs/runbooks/space.md#kvstorecompactsearly
+
   - alert: KvstoreAlarmRaised
     expr: max without (instance, pod) (kvstore_alarms) > 0
     for: 1m

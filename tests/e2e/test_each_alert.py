@@ -400,6 +400,21 @@ def test_alerts_on_full_audit_log_disk(
         prometheus.wait_firing({"KvstoreAuditLinesLost"}, SECONDS, lambda: client.put(b"a", b"1"))
 
 
+def test_alerts_on_early_compaction(
+    new_cluster: ClusterMaker, new_prometheus: PrometheusFactory, tmp_path: Path
+) -> None:
+    (tmp_path / "sitecustomize.py").write_text(
+        "from kvstore.member.node.maintenance import early_compaction\n"
+        "early_compaction.KEEP_SECONDS = 1.0\n"
+    )
+    flags = ["--auto-compaction-near-quota", f"--quota-backend-bytes={1 << 20}"]
+    cluster = new_cluster(size=1, flags=flags, trace=lambda _: _hook_prefix(tmp_path))
+    prometheus = new_prometheus(cluster)
+    with cluster.client() as client:
+        put = partial(client.put, b"a", bytes(100_000))
+        prometheus.wait_firing({"KvstoreCompactsEarly"}, SECONDS, partial(_try_to, put))
+
+
 def test_alerts_on_expiring_token(
     new_cluster: ClusterMaker, new_prometheus: PrometheusFactory
 ) -> None:

@@ -167,6 +167,10 @@ spec:
             - name: KVSTORE_AUTO_COMPACTION_RETENTION
               value: {{ include "kvstore.string" . }}
             {{- end }}
+            {{- if $v.autoCompactionNearQuota }}
+            - name: KVSTORE_AUTO_COMPACTION_NEAR_QUOTA
+              value: "true"
+            {{- end }}
             {{- if $v.auth.client.useAutoTLS }}
             - name: KVSTORE_AUTO_TLS
               value: "true"

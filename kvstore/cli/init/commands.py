@@ -411,7 +411,8 @@ def _member_options(
         hosts += rotation.additional_names(source, Authority.load(source))
         encrypt = encrypt or files.has_setting(source, "encryption-key-file")
         client_certs = client_certs or files.has_setting(source, "client-cert-optional")
-    return files.MemberOptions(days, hosts, encrypt=encrypt, client_certs=client_certs)
+    compaction = files.compaction_settings(source) if source else files.NEW_CLUSTER_COMPACTION
+    return files.MemberOptions(days, hosts, encrypt, client_certs, compaction)
 
 
 @init.command("reset-password")

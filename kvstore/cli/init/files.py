@@ -29,7 +29,8 @@ KEY_FILE: Final = "encryption.key"
 CLIENTS: Final = "clients"
 CLIENT_FILE: Final = "client.pem"
 CLIENT_CONFIG_FILE: Final = "client.yaml"
-RETENTION: Final = "24h"
+RETENTION_SETTINGS: Final = {"auto-compaction-retention": "24h"}
+NEW_CLUSTER_COMPACTION: Final = {**RETENTION_SETTINGS, "auto-compaction-near-quota": True}
 LOOPBACK_NAMES: Final = ("localhost", "127.0.0.1", "::1")
 """They let clients connect through a tunnel or a published container port."""
 CLIENT_CERT_SETTINGS: Final = {
@@ -44,12 +45,14 @@ class MemberOptions(NamedTuple):
 
     Attributes:
         names: Additional names for the server certificate.
+        compaction: The ``auto-compaction-…`` settings.
     """
 
     days: int
     names: Sequence[str]
     encrypt: bool
     client_certs: bool
+    compaction: Mapping[str, object]
 
 
 def member_files(
@@ -69,7 +72,7 @@ def member_files(
         "listen-peer-urls": member.listen_url(member.peer_port),
         "initial-advertise-peer-urls": member.url(member.peer_port),
         **cluster,
-        "auto-compaction-retention": RETENTION,
+        **options.compaction,
         # Standard output, because journald and container runtimes limit its size.
         "audit-log": "-",
         "audit-log-writes": False,
@@ -101,6 +104,24 @@ def has_setting(directory: Path, name: str) -> bool:
     """Return whether a member folder in this directory has a top-level setting."""
     members = directory.glob(f"*/{MEMBER_FILE}")
     return any(f"\n{name}:".encode() in path.read_bytes() for path in members)
+
+
+def compaction_settings(directory: Path) -> Mapping[str, object]:
+    """Return the ``auto-compaction-…`` settings of the first member folder in this directory.
+
+    Compaction cannot be undone, so a new member must not compact more than the others.
+
+    Raises:
+        ConfigError: The member's file is not valid YAML.
+    """
+    path = min(directory.glob(f"*/{MEMBER_FILE}"), default=None)
+    if path is None:
+        return RETENTION_SETTINGS
+    try:
+        settings = dict(yaml.safe_load(path.read_bytes()))
+    except (yaml.YAMLError, TypeError, ValueError) as error:
+        raise ConfigError(f"{path} is not a YAML mapping; correct it") from error
+    return {name: settings[name] for name in settings if str(name).startswith("auto-compaction-")}
 
 
 def client_file(endpoints: Iterable[str], credentials: Mapping[str, str]) -> bytes:

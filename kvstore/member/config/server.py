@@ -199,6 +199,9 @@ class ServerConfig(TlsConfig, frozen=True, kw_only=True):
     auto_compaction_retention: Annotated[
         str, Setting("History to keep, as revisions or a duration ('72h', or hours); 0 keeps all.")
     ] = "0"
+    auto_compaction_near_quota: Annotated[
+        bool, Setting("At 85% of the quota, compact the oldest history, except the last 5 minutes.")
+    ] = False
     strict_reconfig_check: Annotated[
         bool, Setting("Reject membership changes that would cause quorum loss.")
     ] = True

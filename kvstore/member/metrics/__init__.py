@@ -70,6 +70,7 @@ def of_node(node: Node) -> Metrics:
             node.config.quota_bytes,
             node.maintenance.alarms,
             node.maintenance.auto_compaction,
+            node.maintenance.early_compaction,
         ),
     )
     metrics.add(

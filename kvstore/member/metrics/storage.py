@@ -6,6 +6,7 @@ from typing import Final, NamedTuple
 from kvstore.member.metrics.definition import Metric, counter, gauge
 from kvstore.member.node.maintenance.alarms import Alarms
 from kvstore.member.node.maintenance.auto_compaction import AutoCompaction
+from kvstore.member.node.maintenance.early_compaction import EarlyCompaction
 from kvstore.store.apply import StateMachine
 
 
@@ -16,6 +17,7 @@ class Parts(NamedTuple):
     quota_bytes: int | None
     alarms: Alarms
     auto_compaction: AutoCompaction
+    early_compaction: EarlyCompaction
 
 
 METRICS: Final[tuple[Metric[Parts], ...]] = (
@@ -114,5 +116,11 @@ METRICS: Final[tuple[Metric[Parts], ...]] = (
         "Automatic compactions that failed",
         lambda parts: parts.auto_compaction.failures_total,
         alert="any for hours",
+    ),
+    counter(
+        "kvstore_early_compactions_total",
+        "Compactions that this member ran because of `--auto-compaction-near-quota`",
+        lambda parts: parts.early_compaction.compactions_total,
+        alert="any",
     ),
 )

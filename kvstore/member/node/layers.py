@@ -19,6 +19,7 @@ from kvstore.member.node.maintenance.cluster_health import ClusterHealthCollecto
 from kvstore.member.node.maintenance.corruption import CorruptionCheck
 from kvstore.member.node.maintenance.disk_monitor import DiskMonitor, warn_of_small_volume
 from kvstore.member.node.maintenance.disk_space import DiskSpace
+from kvstore.member.node.maintenance.early_compaction import KEEP_SECONDS, EarlyCompaction
 from kvstore.member.node.maintenance.member_health import MemberHealthSampler
 from kvstore.member.node.maintenance.memory_sweeper import MemorySweeper
 from kvstore.member.node.membership.changes import MembershipChanges
@@ -151,6 +152,7 @@ class Replication:
             REQUEST_SECONDS + 2 * config.election_timeout_ms / 1000,
         )
         self.overload = Overload(self.view, self.peers, Intake(loop, clock))
+        self.command_times = CommandTimes(self.driver.raft, self.applier, self.voter_clocks)
         self.internal_proposals = InternalProposals(self.view, self.proposals)
 
     def wire(self, snapshots: SnapshotManager) -> None:
@@ -161,7 +163,7 @@ class Replication:
             applier=self.applier,
             proposals=self.proposals,
             reads=self.reads,
-            command_times=CommandTimes(self.driver.raft, self.applier, self.voter_clocks),
+            command_times=self.command_times,
             send_snapshot=snapshots.send_to,
             install_snapshot=snapshots.install,
         )
@@ -350,7 +352,17 @@ class Maintenance:
             election_seconds=config.election_timeout_ms / 1000,
         )
         self.auto_compaction = AutoCompaction(
-            view, core.internal_proposals, new_rule(config.retention, view.now())
+            view,
+            core.internal_proposals,
+            new_rule(config.retention, view.now()),
+            partial(core.command_times.past_seconds, config.retention.seconds),
+        )
+        self.early_compaction = EarlyCompaction(
+            view,
+            core.internal_proposals,
+            self.alarms.is_used,
+            partial(core.command_times.past_seconds, KEEP_SECONDS),
+            is_enabled=config.auto_compaction_near_quota,
         )
         directory = bootstrap.layout(config.data_dir).member
         self.corruption = CorruptionCheck(

@@ -68,6 +68,23 @@ def test_new_member_inherits_names_encryption_and_client_certificates(run, fake,
     assert len({path.read_bytes() for path in prod.glob("*/encryption.key")}) == 3
 
 
+@pytest.mark.parametrize(
+    ("removed", "retention", "is_early"),
+    [("nothing", "24h", True), ("auto-compaction-near", "24h", False), ("auto-compaction", "0", False)],
+    ids=["new", "older cluster", "kube-apiserver"],
+)
+def test_new_member_compacts_like_the_others(run, fake, prod, removed, retention, is_early):
+    for path in prod.glob("*/kvstore.yaml"):
+        lines = path.read_text().splitlines(keepends=True)
+        path.write_text("".join(line for line in lines if not line.startswith(removed)))
+    fake.responses["member_list"] = MemberListResponse()
+    fake.responses["member_add"] = MemberAddResponse(member=Member(ID=3))
+    assert run("init", "member", str(prod), "n3=10.0.0.3")[0] == 0
+    config = config_of(prod / "n3")
+    assert config.auto_compaction_retention == retention
+    assert config.auto_compaction_near_quota is is_early
+
+
 def test_client_certificate_cannot_have_a_members_name(run, prod):
     code, _, error = run("init", "client", str(prod), "kvstore-peer", "--cert")
     assert (code, "reserved" in error) == (2, True)

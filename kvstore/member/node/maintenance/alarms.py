@@ -91,7 +91,8 @@ class Alarms:
     def _named(self, member_id: int) -> str:
         return named(self._machine.roster, member_id) if member_id else "all members"
 
-    def _used(self, fraction: float) -> bool:
+    def is_used(self, fraction: float) -> bool:
+        """Return whether this fraction of the quota or of the memory limit is used."""
         quota = self._quota_bytes
         if quota is not None and self._machine.size_bytes >= fraction * quota:
             return True
@@ -104,8 +105,8 @@ class Alarms:
 
     def _warn(self) -> None:
         if self.warning:
-            self.warning = self._used(REARM_FRACTION)
-        elif self._used(WARN_FRACTION):
+            self.warning = self.is_used(REARM_FRACTION)
+        elif self.is_used(WARN_FRACTION):
             self.warning = True
             self.warnings_total += 1
             machine, is_memory = self._machine, self._memory_used(WARN_FRACTION)
@@ -139,7 +140,7 @@ class Alarms:
                 "data directory. Alternatively, delete keys and compact to shrink the next "
                 f"snapshot and the log{history}"
             )
-        if not self._used(CLEAR_FRACTION):
+        if not self.is_used(CLEAR_FRACTION):
             return ""
         if self._memory_used(CLEAR_FRACTION):
             limit = self._memory_limit
@@ -164,7 +165,7 @@ class Alarms:
         all others.
         """
         if alarm == AlarmType.NOSPACE:
-            if not (self._used(CLEAR_FRACTION) or self._wal.disk_full):
+            if not (self.is_used(CLEAR_FRACTION) or self._wal.disk_full):
                 return
             self._requested = True
         self.raise_for(self._view.member_id, alarm)
@@ -200,7 +201,7 @@ class Alarms:
     def clear_no_space(self, member_id: int) -> None:
         """Clear NOSPACE for a member that suspended replication, unless the quota is the cause."""
         alarm = AlarmMember(member_id, AlarmType.NOSPACE)
-        is_over = alarm in self._machine.alarms and not self._used(CLEAR_FRACTION)
+        is_over = alarm in self._machine.alarms and not self.is_used(CLEAR_FRACTION)
         if is_over and alarm.alarm not in self._proposing:
             log.warning("writes no longer depend on %s: clearing its alarm", self._named(member_id))
             self._propose(AlarmAction.DEACTIVATE, alarm)
@@ -229,7 +230,7 @@ class Alarms:
         self._was_raised = raised
         self._settled = self._ready.is_set()
         over = raised and self._own and not self._wal.disk_full
-        if not over or self._used(CLEAR_FRACTION):
+        if not over or self.is_used(CLEAR_FRACTION):
             self._free_since = None
         elif self._free_since is None:
             self._free_since = now

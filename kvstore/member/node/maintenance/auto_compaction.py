@@ -4,12 +4,18 @@ Both modes retain at least as much history as configured, as in etcd, but compac
 history uses memory here. etcd keeps it on disk for up to twice the period, or five minutes longer.
 
 Every member tracks revisions over time, so a new leader can continue compacting; only the leader
-acts. A restarted member has no samples yet, and errs on the side of keeping history.
+acts. A member that starts recalls its samples from the revisions' timestamps.
+
+A long gap between two timestamps may be an idle period, or a clock that leaped. It counts as short
+until the clocks are trusted (``steady_clock.py``), so a wrong clock does not discard history.
 """
 
 import logging
+import math
+from abc import ABC, abstractmethod
 from collections import deque
-from typing import Final, Protocol
+from collections.abc import Callable
+from typing import Final
 
 from kvstore.errors import ErrorKind, KvError
 from kvstore.member.config.setting import Retention
@@ -17,6 +23,7 @@ from kvstore.member.node.internal_proposals import InternalProposals
 from kvstore.member.node.status import NodeStatus
 from kvstore.store.apply import CommandOutcome
 from kvstore.store.commands import Kind
+from kvstore.store.mvcc.store import Store
 from kvstore.types import CompactionRequest
 
 log = logging.getLogger("kvstore.server")
@@ -24,18 +31,22 @@ log = logging.getLogger("kvstore.server")
 REVISION_INTERVAL_SECONDS: Final = 10.0
 SAMPLES_PER_PERIOD: Final = 10
 SAMPLE_SECONDS_MAX: Final = 360.0
+RECALLED_SAMPLES_MAX: Final = 50
 
 
-class Rule(Protocol):
+class Rule(ABC):
     """A retention policy."""
 
+    @abstractmethod
     def due(self, now: float, revision: int) -> int | None:
-        """Return the revision to compact at, or None. Called at every tick with the
-        monotonic time.
-        """
+        """Return the revision to compact at, or None, given the monotonic time."""
+
+    def due_in(self, now: float, store: Store, past_seconds: Callable[[], float]) -> int | None:  # noqa: ARG002 - for subclasses
+        """Do the same with the help of the store's timestamps. Called at every tick."""
+        return self.due(now, store.revision)
 
 
-class PeriodicRule:
+class PeriodicRule(Rule):
     """Retains one period of history, plus at most a fifth.
 
     The revision is sampled ten times per period, and at least every six minutes. After each sample,
@@ -47,6 +58,37 @@ class PeriodicRule:
         self._sample_seconds = min(seconds / SAMPLES_PER_PERIOD, SAMPLE_SECONDS_MAX)
         self._next_sample = now
         self._samples: deque[tuple[float, int]] = deque()
+        self._recalled: deque[tuple[float, int]] | None = None
+        self._started = now
+
+    def due_in(self, now: float, store: Store, past_seconds: Callable[[], float]) -> int | None:
+        """See ``Rule``."""
+        if self._recalled is None and store.time:
+            self._recall(now, store)
+        # Once the samples cover a period, they are used alone, because they need no wall clock.
+        uses_clock = self._next_sample <= now < self._started + self._seconds and store.time
+        due = self.due(now, store.revision)
+        if uses_clock and (time := int((past_seconds() - self._seconds) * 1000)) > 0:
+            return max(due or 0, _history_at(store, time)) or None
+        return due
+
+    def _recall(self, now: float, store: Store) -> None:
+        """Derive earlier samples from the first store that has timestamps.
+
+        Its last write counts as happening now, so downtime never ages the history.
+        """
+        self._recalled = deque()
+        step = max(self._sample_seconds, self._seconds / RECALLED_SAMPLES_MAX)
+        step_milliseconds, time = math.ceil(step * 1000), store.time
+        # The first sample is a step older than it claims, which allows for one leap.
+        for number in range(math.ceil(self._seconds / step) + 1):
+            time -= step_milliseconds
+            if not (revision := _history_at(store, time)):
+                break
+            self._recalled.appendleft((now - number * step, revision))
+            written = store.time_of(revision)
+            if time - written > step_milliseconds:
+                time = written
 
     def due(self, now: float, revision: int) -> int | None:
         """See ``Rule``."""
@@ -56,13 +98,20 @@ class PeriodicRule:
         self._next_sample = max(self._next_sample + self._sample_seconds, now)
         samples = self._samples
         samples.append((now, revision))
-        due = None
-        while samples[0][0] <= now - self._seconds:
-            _, due = samples.popleft()
-        return due
+        due = 0
+        for each in (self._recalled, samples):
+            while each and each[0][0] <= now - self._seconds:
+                due = max(due, each.popleft()[1])
+        return due or None
 
 
-class RevisionRule:
+def _history_at(store: Store, time: int) -> int:
+    """Return the revision at a time in Unix milliseconds, or 0 if no older one remains."""
+    revision = store.revision_at(time) or 0
+    return revision if revision > store.oldest_revision else 0
+
+
+class RevisionRule(Rule):
     """Retains the newest ``count`` revisions, checking every ten seconds."""
 
     def __init__(self, count: int, now: float) -> None:
@@ -85,9 +134,20 @@ def new_rule(retention: Retention, now: float) -> Rule | None:
 
 
 class AutoCompaction:
-    """Proposes compactions according to a retention rule."""
+    """Proposes compactions according to a retention rule.
 
-    def __init__(self, view: NodeStatus, proposals: InternalProposals, rule: Rule | None) -> None:
+    Args:
+        past_seconds: Returns a Unix time that has certainly passed, or 0.
+    """
+
+    def __init__(
+        self,
+        view: NodeStatus,
+        proposals: InternalProposals,
+        rule: Rule | None,
+        past_seconds: Callable[[], float],
+    ) -> None:
+        self._past_seconds = past_seconds
         self._view = view
         self._rule = rule
         self._proposals = proposals
@@ -100,7 +160,7 @@ class AutoCompaction:
     def _tick(self, now: float) -> None:
         assert self._rule is not None, "ticks are registered only with a rule"
         store = self._view.machine.store
-        revision = self._rule.due(now, store.revision)
+        revision = self._rule.due_in(now, store, self._past_seconds)
         if revision is None or revision <= store.compacted_revision or self._compacting:
             return
         if self._view.leads:

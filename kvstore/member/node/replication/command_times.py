@@ -85,6 +85,12 @@ class CommandTimes:
         proposals = tuple(self.bound(list(message.proposals)))
         return ForwardProposals(message.sender, message.receiver, message.term, proposals)
 
+    def past_seconds(self, retention_seconds: float) -> float:
+        """Return the Unix time by which history of this retention expires, or 0 if unknown."""
+        if self._steady is None or not self._clocks.has_majority:
+            return 0.0
+        return min(self._read(), self._steady.expiry_time(self._clocks.clock(), retention_seconds))
+
     def tick(self) -> None:
         """Follow the clocks on every member, so that a new leader knows about their leaps."""
         if self.is_ready:

@@ -14,6 +14,7 @@ from kvstore.member.node.maintenance.auto_compaction import (
     Rule,
     new_rule,
 )
+from kvstore.store.mvcc.store import Store
 from kvstore.types import AlarmAction, AlarmRequest, AlarmType, CompactionRequest
 from tests.support.cluster import Cluster
 from tests.support.scenario import scenario
@@ -153,3 +154,46 @@ async def test_failed_compaction_is_retried(cluster: Cluster) -> None:
     await leader.call("alarm", AlarmRequest(AlarmAction.DEACTIVATE, 7, AlarmType.CORRUPT))
     # With no further writes, the same revision is due again.
     await cluster.wait(lambda: compacted(cluster) == [written] * 3)
+
+
+@scenario(1, auto_compaction_retention="30s")
+async def test_restart_does_not_extend_the_retention(cluster: Cluster) -> None:
+    written: dict[int, float] = {}
+    loop = asyncio.get_running_loop()
+    for second in range(70):
+        if second == 40:
+            for host in cluster.hosts:
+                host.crash()
+            await asyncio.gather(*(host.start() for host in cluster.hosts))
+        leader = await cluster.wait_leader()
+        await leader.put(b"k", b"v")
+        written[leader.machine.store.revision] = loop.time()
+        await asyncio.sleep(1.0)
+        if second > 40:
+            # A revision is history from the time of the next one.
+            oldest = leader.machine.store.oldest_revision
+            assert loop.time() - written[oldest] >= 30
+            assert loop.time() - written[oldest + 1] <= 45
+
+
+def store_written_at(*hours: float) -> Store:
+    """Return a store whose revisions 2, 3, … were written at these times."""
+    store = Store()
+    for hour in hours:
+        store.time = int((1000 + hour) * HOUR * 1000)
+        store.put(b"k", b"v", 0)
+        store.publish()
+    return store
+
+
+def test_gap_between_timestamps_counts_only_once_the_clocks_are_trusted() -> None:
+    store, rule = store_written_at(0, 0.1, 0.2, 100), PeriodicRule(24 * HOUR, 0.0)
+    assert rule.due_in(0.0, store, lambda: 1000 * HOUR) is None
+    assert rule.due_in(HOUR, store, lambda: 1101 * HOUR) == 4
+
+
+def test_wall_clock_is_ignored_after_the_first_period() -> None:
+    store, rule = store_written_at(0), PeriodicRule(HOUR, 0.0)
+    assert rule.due_in(0.0, store, lambda: 0) is None
+    store = store_written_at(0, 1)
+    assert rule.due_in(1.01 * HOUR, store, lambda: 9000 * HOUR) == 2
