@@ -82,6 +82,8 @@ ADMIN_CONNECTIONS_MAX: Final = 256
 """The connection limit of the admin listener."""
 SERIES_MAX: Final = 10_000
 """Above this many series, the series for deleted routes and services are dropped."""
+SERIES_SECONDS: Final = 86_400.0
+"""They are also dropped this often."""
 FLUSH_SECONDS: Final = 5.0
 """The timeout for flushing spans and log lines at shutdown."""
 IDLE_GRACE_SECONDS: Final = 1.0
@@ -211,6 +213,8 @@ class Worker:
             self._why_not_ready,
         )
         self._is_serving = self._is_checked = False
+        self._now = loop.time
+        self._series_dropped_at = loop.time()
         self._is_routing = asyncio.Event()
         self.stopping = asyncio.Event()
 
@@ -345,7 +349,9 @@ class Worker:
         counts.revision = max(each.revision for each in self._caches)
         counts.revision_age_seconds = max(each.age for each in self._caches)
         counts.is_store_connected = all(each.is_current for each in self._caches)
-        if len(counts.requests) > SERIES_MAX:
+        is_due = self._now() >= self._series_dropped_at + SERIES_SECONDS
+        if is_due or len(counts.requests) > SERIES_MAX:
+            self._series_dropped_at = self._now()
             table = self.proxy.table
             counts.keep({"", *table.routes.by_name, *table.invalid}, {"", *table.services.by_name})
         return counts
