@@ -11,6 +11,7 @@ from aiohttp.http_exceptions import HttpProcessingError
 from kvstore.errors import KvError
 from kvstore.member.api.response import TEXT_HEAD, HttpResponse
 from kvstore.shared.http.head_parser import HEAD_BYTES_MAX, HEADERS_MAX
+from kvstore.util.cycles import copy_of
 
 log = logging.getLogger("kvstore.api")
 
@@ -61,13 +62,13 @@ class AiohttpConnection(web.RequestHandler):
         """Record that the handler is about to run."""
         self._body = request.content
         if self._body_error is not None:
-            self._body.set_exception(self._body_error)
+            self._body.set_exception(copy_of(self._body_error))
 
     def fail_body(self, error: KvError) -> None:
         """Raise an error in the handler when it reads the body."""
         self._body_error = error
         if self._body is not None:
-            self._body.set_exception(error)
+            self._body.set_exception(copy_of(error))
 
     async def finish_response(
         self, request: web.BaseRequest, resp: web.StreamResponse, start_time: float | None

@@ -70,7 +70,11 @@ def test_new_member_inherits_names_encryption_and_client_certificates(run, fake,
 
 @pytest.mark.parametrize(
     ("removed", "retention", "is_early"),
-    [("nothing", "24h", True), ("auto-compaction-near", "24h", False), ("auto-compaction", "0", False)],
+    [
+        ("nothing", "24h", True),
+        ("auto-compaction-near", "24h", False),
+        ("auto-compaction", "0", False),
+    ],
     ids=["new", "older cluster", "kube-apiserver"],
 )
 def test_new_member_compacts_like_the_others(run, fake, prod, removed, retention, is_early):

@@ -64,6 +64,8 @@ def test_metrics_of_all_workers_are_summed():
         "store_connected 1.0",
         "spans_dropped_total 0.0",
         "log_lines_dropped_total 0.0",
+        "gc_leaked_objects_total 0.0",
+        "gc_skipped_total 0.0",
     }
 
 
