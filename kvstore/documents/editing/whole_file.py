@@ -28,12 +28,13 @@ def whole_file_leaves(
     is_secret_file = policies.is_secret(prefix)
     stored_values = _stored_values(request, listing)
     for leaf in body.leaves:
-        if stored_values.get(leaf.name) == leaf.value:
+        # A file must satisfy its schema alone, so a required secret needs an empty placeholder.
+        if not leaf.value or stored_values.get(leaf.name) == leaf.value:
             continue
         key = prefix + leaf.name
         if policies.is_secret(key) and not is_secret_file:
             problem = f"{escape_bytes(key)} is secret, but the file is not"
-            raise FormatError(f"{problem}; remove this value, and keep it in its key", leaf.line)
+            raise FormatError(f'{problem}; write "" here, which its key overrides', leaf.line)
         if leaf.value == t.MASK or b'"%b"' % t.MASK in leaf.value:
             problem = f"{escape_bytes(key)} is masked, but a file is stored as it is"
             raise FormatError(f"{problem}; send the real value", leaf.line)

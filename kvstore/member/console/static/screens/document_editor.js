@@ -154,7 +154,8 @@ export class DocumentEditor {
       "p",
       {},
       "A file that is stored whole keeps every byte in one key, and services read the same document. ",
-      "The separate keys are deleted, so programs that read them, such as Traefik, no longer find them. Secret keys stay, and their lines must be removed from the file.",
+      "The separate keys are deleted, so programs that read them, such as Traefik, no longer find them. ",
+      'Secret keys stay and override the file, so replace each mask with "".',
     );
     return showDialog(title, [problem, whole], [{ text: "Store the file whole", value: asWholeFile(prefix, stored, { prune: true }) }, drop]);
   }

@@ -74,10 +74,11 @@ def test_secrets_stay_in_their_own_keys() -> None:
         for value in (t.MASK, b"007"):
             rejected = await client("PUT", WHOLE, b'port: 80\ndb: {pin: "%b"}' % value)
             assert (rejected.status, rejected.json["line"]) == (400, 2)
+        for file in (b"port: 80 # A comment.", b'port: 80\ndb: {pin: ""}'):
+            assert (await client("PUT", WHOLE, file)).status == 200
+            assert (await client("GET", JSON)).json == {"port": 80, "db": {"pin": "007"}}
         await set_schema(client, {"required": ["db"], "properties": {"db": {"required": ["pin"]}}})
-        written = await client("PUT", WHOLE, b"port: 80 # A comment.")
-        assert written.status == 200, written.body
-        assert (await client("GET", JSON)).json == {"port": 80, "db": {"pin": "007"}}
+        assert (await client("PUT", WHOLE, b'port: 81\ndb: {pin: ""}')).status == 200
         await client("PUT", "/v1/kv/shop/", b"db: {pin: placeholder}")
         assert (await client("PUT", WHOLE, b"db: {pin: placeholder}\nport: 1")).status == 200
         assert (await client("GET", JSON)).json == {"db": {"pin": "007"}, "port": 1}
