@@ -23,7 +23,7 @@ spec:
       initContainers:
         # A native sidecar, so that the configuration URL works before `web` starts.
         - name: agent
-          image: kvstore:0.5.0
+          image: kvstore:0.6.0
           restartPolicy: Always
           command: [kvstore, agent]
           args: [--data-dir=/var/lib/kvstore-agent/data, "--advertise=$(POD_IP)"]

@@ -13,12 +13,14 @@ _ESCAPED_LINE_MAX: Final = 80
 
 _UNPRINTABLE: Final = re.compile("[\0-\x08\x0b-\x1f\x7f-\x9f\u2028\u2029\ufeff\ufffe\uffff]")
 """Characters that parsers reject or read as line breaks, unless they are escaped."""
+_KEYWORD: Final = "(?i:y|n|yes|no|on|off|true|false|null)"
 _SPECIAL_START: Final = re.compile(
-    r"""
-    [\s,\[\]{}\#&*!|>'"%@`] | [-?](?:\ |\Z)     # indicators (YAML 1.2.2 §7.3.3)
+    _KEYWORD
+    + r"""\Z
+    | [\s,\[\]{}\#&*!|>'"%@`] | [-?](?:\ |\Z)     # indicators (YAML 1.2.2 §7.3.3)
     | :                                         # a symbol in Ruby
     | <{7}\                                     # a merge conflict, which imports reject
-    | (?: (?i:y|n|yes|no|on|off|true|false|null|[-+]?\.(?:inf|nan)) | ~ | << | = | )\Z
+    | (?: [-+]?\.(?i:inf|nan) | ~ | << | = | )\Z
     | [-+]?(?:
         0[xX][0-9a-fA-F_]+ | 0[oO][0-7_]+ | 0[bB][01_]+
         | [0-9_]*+(?:\.[0-9_]*+)?(?:[eE][-+]?[0-9]+)?
@@ -30,8 +32,10 @@ _SPECIAL_START: Final = re.compile(
     re.VERBOSE,
 )
 """The start of text that some parser of either version would not read as this string."""
-_SPECIAL_INSIDE: Final = re.compile(rf"[\t\n]|:(?: |\Z)| #|\s\Z|{_UNPRINTABLE.pattern}")
-_DOCUMENT_MARKER: Final = re.compile(r"(?:---|\.\.\.) ")
+_WORD: Final = re.compile(rf"(?!{_KEYWORD}\Z|[eE][-0-9])[A-Za-z][A-Za-z0-9_./-]*+")
+"""The usual name or value, which needs no further checks."""
+_COLLECTIONS: Final = (dict, list)
+_DOCUMENT_MARKERS: Final = ("--- ", "... ")
 _AFTER_LINE_BREAK: Final = re.compile(r"(?<=\n)(?!\Z)")
 
 
@@ -47,8 +51,8 @@ def _collection(value: dict[str, Any] | list[Any], indent: str, start: str) -> I
         head = start + ("-" if isinstance(name, int) else _key(name, indent))
         start = indent
         if isinstance(child, str):
-            yield f"{head} {_string(child, inner)}\n"
-        elif not (child and isinstance(child, dict | list)):
+            yield f"{head} {child if _WORD.fullmatch(child) else _string(child, inner)}\n"
+        elif not (child and isinstance(child, _COLLECTIONS)):
             yield f"{head} {_literal(child)}\n"
         elif isinstance(name, int):
             yield from _collection(child, inner, f"{head} ")
@@ -58,13 +62,19 @@ def _collection(value: dict[str, Any] | list[Any], indent: str, start: str) -> I
 
 
 def _key(name: str, indent: str) -> str:
-    is_plain = _is_plain(name) and not _DOCUMENT_MARKER.match(name)
+    if len(name) <= _KEY_BYTES_MAX and _WORD.fullmatch(name):
+        return f"{name}:"
+    is_plain = _is_plain(name) and not name.startswith(_DOCUMENT_MARKERS)
     key = name if is_plain else _quoted(name)
     return f"? {key}\n{indent}:" if len(key.encode()) > _KEY_BYTES_MAX else f"{key}:"
 
 
 def _is_plain(text: str) -> bool:
-    return not _SPECIAL_START.match(text) and not _SPECIAL_INSIDE.search(text)
+    if ": " in text or " #" in text or text.endswith(":") or text[-1:].isspace():
+        return False
+    if not text.isprintable() and ("\t" in text or "\n" in text or _UNPRINTABLE.search(text)):
+        return False
+    return not _SPECIAL_START.match(text)
 
 
 def _literal(value: object) -> str:
@@ -114,4 +124,6 @@ def _quoted(text: str) -> str:
 
 def _escaped(text: str) -> str:
     escaped = msgspec.json.encode(text).decode()[1:-1]
+    if text.isprintable():
+        return escaped
     return _UNPRINTABLE.sub(lambda match: f"\\u{ord(match[0]):04x}", escaped)

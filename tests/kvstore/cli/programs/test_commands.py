@@ -86,7 +86,7 @@ def test_render_writes_a_typed_document_without_a_template(keys, run, tmp_path):
     schema = '{"properties": {"port": {"type": "integer"}}}'
     Client.of(keys.transport).policy_set(Policy(b"b/", schema=schema))
     arguments = ("render", "--once", "--prefix=a", "--prefix=b/")
-    expected = 'db:\n  host: "größe; $(x)"\nport: 80\n'
+    expected = "db:\n  host: größe; $(x)\nport: 80\n"
     assert run(*arguments, "--format=yaml", "out")[0] == 0
     assert (tmp_path / "out").read_text() == expected
     assert run(*arguments, "--format=env", "-")[1].endswith(b"PORT='80'\n")
