@@ -8,8 +8,8 @@ import yaml
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from kvstore.documents.editing.stored import with_digits
 from kvstore.documents.output import encode_document
+from kvstore.documents.parsing.leaves import with_digits
 from kvstore.documents.parsing.reader import parse_file
 from kvstore.documents.values import parse_document
 from tests.kvstore.shared.policy.test_document import TRICKY, numbers
