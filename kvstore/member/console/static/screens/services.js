@@ -51,6 +51,7 @@ async function openList({ view, signal, shortcut }) {
     fill(further, more > 0 ? `${count(more)} more; filter by name to see them` : null, result.services.length ? null : none());
   };
   const poller = poll(GATEWAY_POLL_MS, signal, async () => {
+    if (!result) return;
     [gateways, health] = await Promise.all([readGateways(signal), readHealth({}, signal)]);
     show();
   });
