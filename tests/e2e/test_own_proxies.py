@@ -91,10 +91,10 @@ def go_through_incidents(directory: Path, *, has_gateway: bool) -> None:
         assert site.settle("a", "b", "c", "remote") == {}, "an address with a scheme"
         site.kill_machine("remote")
         hold_registrations(site, 3)
-        failures = site.settle("a", "b", "c")
+        by_proxy = site.settle("a", "b", "c")
         # The gateway reuses its connection, and cannot repeat a POST that it has sent there.
-        assert failures.pop("gateway", Counter()).total() <= 1, "a dead machine"
-        assert failures == {}, "a dead machine"
+        assert by_proxy.pop("gateway", Counter()).total() <= 1, "a dead machine"
+        assert by_proxy == {}, "a dead machine"
 
 
 @pytest.mark.long

@@ -177,7 +177,8 @@ async def test_proxy_rests_an_instance_until_it_responds_without_an_error(recove
             await proxy.send(request)
         failures = len(broken.heads)
         assert ERRORS_MIN <= failures <= 8
-        assert proxy.dispatcher.balancer.faults() == {"services/web/0": RESTING}
+        faults = proxy.dispatcher.balancer.faults()
+        assert faults == {"services/web/0": RESTING}
         now, response = now + 1, recovery
         for _ in range(100):
             reader, writer = await proxy.open()
