@@ -1,4 +1,4 @@
-"""Tells systemd when a member's start has ended."""
+"""Notifies systemd when a member's start has ended."""
 
 import asyncio
 from typing import Final

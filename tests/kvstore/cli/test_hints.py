@@ -111,7 +111,7 @@ def test_forgotten_configuration_is_suggested(
     assert ("export KVSTORE_CONFIG=DIR/admin.yaml" in err) == has_hint
 
 
-def test_health_says_that_the_advertised_addresses_do_not_resolve(run, monkeypatch):
+def test_health_reports_that_the_advertised_addresses_do_not_resolve(run, monkeypatch):
     def no_such_name(*_, **__):
         raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
 

@@ -93,7 +93,7 @@ function lagOf({ reachable, lag }) {
   return lag === null ? null : plural(lag, "entry", "entries");
 }
 
-/** A learner is not expected to be ready, and its role already says so. */
+/** A learner is not expected to be ready, and its role already shows that. */
 function isUnready({ problem, role }) {
   return Boolean(problem) && role !== "learner";
 }
