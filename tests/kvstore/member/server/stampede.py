@@ -201,12 +201,11 @@ class Fleet:
         given_up: The leases whose renewal got no response within the TTL.
     """
 
-    def __init__(self, cluster: Cluster, name: bytes, size: int) -> None:
+    def __init__(self, hosts: list[Host], name: bytes, size: int) -> None:
         self._name = name
         self._rng = random.Random(size)
         self._channels: list[Channel] = []
         self.ready = self.lost = self.given_up = 0
-        hosts = cluster.hosts
         self._tasks = [
             asyncio.create_task(self._run(hosts[number % len(hosts)], number))
             for number in range(size)

@@ -2,6 +2,8 @@
 
 import asyncio
 
+import pytest
+
 from kvstore import types as t
 from kvstore.types import calls
 from tests.kvstore.member.server.stampede import TTL_SECONDS, Channel, Fleet, charged
@@ -19,9 +21,11 @@ async def test_fleet_starts_and_restarts_without_an_election_or_a_lost_lease(clu
     async with charged(cluster):
         leader = await cluster.wait_leader()
         term = leader.node.driver.raft.term
-        with Fleet(cluster, b"first", CLIENTS) as first:
+        # Members that all stall equally would not notice each other, so the leader gets half.
+        hosts = [leader, *cluster.hosts]
+        with Fleet(hosts, b"first", CLIENTS) as first:
             await cluster.wait(lambda: first.ready == CLIENTS, 40.0)
-        with Fleet(cluster, b"second", CLIENTS) as second:
+        with Fleet(hosts, b"second", CLIENTS) as second:
             await cluster.wait(lambda: second.ready == CLIENTS, 40.0)
             await asyncio.sleep(TTL_SECONDS + 2)
 
@@ -30,15 +34,16 @@ async def test_fleet_starts_and_restarts_without_an_election_or_a_lost_lease(clu
         assert [await count(leader, b"first"), await count(leader, b"second")] == [0, CLIENTS]
 
 
+@pytest.mark.long
 @scenario()
 async def test_starved_members_keep_their_leader_and_leases_and_recover(cluster):
     async with charged(cluster) as costs:
         leader = await cluster.wait_leader()
         term = leader.node.driver.raft.term
-        with Fleet(cluster, b"settled", CLIENTS // 3) as settled:
+        with Fleet(cluster.hosts, b"settled", CLIENTS // 3) as settled:
             await cluster.wait(lambda: settled.ready == CLIENTS // 3, 20.0)
             costs.open, costs.read = costs.open * 3, costs.read * 3
-            with Fleet(cluster, b"late", CLIENTS) as late:
+            with Fleet(cluster.hosts, b"late", CLIENTS) as late:
                 await asyncio.sleep(2 * TTL_SECONDS)
                 assert late.ready < CLIENTS
                 costs.open, costs.read = costs.open / 3, costs.read / 3
@@ -116,15 +121,16 @@ async def test_write_whose_deadline_passes_before_it_is_read_is_not_proposed(clu
         leader = await cluster.wait_leader()
         channels = await asyncio.gather(*flood(leader, 150))
         costs.read = 0.02
-        responses = await asyncio.gather(
-            *[
-                channel.call(calls.PUT, t.PutRequest(b"key/%d" % number, b"value"), seconds=1)
-                for number, channel in enumerate(channels)
-            ]
-        )
+        began, successes = cluster.loop.now, []
+
+        async def write(channel, key):
+            if await channel.call(calls.PUT, t.PutRequest(key, b"value"), seconds=1):
+                successes.append(cluster.loop.now - began)
+
+        await asyncio.gather(*[write(each, b"key/%d" % n) for n, each in enumerate(channels)])
         # One second has time for 50 reads, and the intake checks the clock after each 16.
         assert 30 <= await count(leader, b"key") <= 50 + 2 * 16
-        assert responses.count(None) >= 150 - await count(leader, b"key")
+        assert max(successes) < 2.0, "a write was executed long after its deadline"
 
 
 @scenario()
