@@ -35,6 +35,7 @@ SPELLINGS = (
     "{DB.maxSize: %s}",
 )
 PAIRS = list(itertools.product(SPELLINGS, repeat=2))
+ROOTS = ("native", "profile", "layers")
 NAMES = ("db", "db.url", "db.url.host", "db.max-size")
 CONDITION = "---\nspring.config.activate.on-profile: prod\n"
 
@@ -86,24 +87,26 @@ def test_profile_and_layer_override_what_spring_overrides(tmp_path: Path) -> Non
 
         def is_ready() -> str | None:
             assert spring.is_running, spring.log()
-            return curl(f"http://{HOST}:{port}/list/a") or None
+            return curl(f"http://{HOST}:{port}/lists/a") or None
 
         wait_for("Spring", is_ready, SECONDS, interval=0.5)
         connection = stack.enter_context(
             closing(http.client.HTTPConnection(HOST, port, timeout=60))
         )
 
-        def bound(name: str) -> object:
-            connection.request("GET", f"/list/{name}")
-            values = json.load(connection.getresponse())
-            assert isinstance(values, list), (name, spring.log()[-2000:])
-            # kvstore omits the empty value that Spring gives a heading.
-            return [] if values == ["unset"] else values
+        def bound(at: int) -> list[list[list[str]]]:
+            """Return each name's values in each root."""
+            names = ",".join(f"{root}.c{at}.{name}" for name in NAMES for root in ROOTS)
+            connection.request("GET", f"/lists/{names}")
+            lists = json.load(connection.getresponse())
+            assert isinstance(lists, list), spring.log()[-2000:]
+            return [lists[start : start + len(ROOTS)] for start in range(0, len(lists), len(ROOTS))]
 
-        differences = []
-        for (at, pair), name in itertools.product(enumerate(PAIRS), NAMES):
-            results = [bound(f"{root}.c{at}.{name}") for root in ("native", "profile", "layers")]
-            if results != results[:1] * 3:
-                differences.append((pair, name, results))
-        assert not differences, "\n".join(map(str, differences))
-        assert bound("layers.c1.db.url") == ["prod"]
+        differences = [
+            f"{pair} {name}: {results}"
+            for at, pair in enumerate(PAIRS)
+            for name, results in zip(NAMES, bound(at), strict=True)
+            if results != results[:1] * len(ROOTS)
+        ]
+        assert not differences, "\n".join(differences)
+        assert bound(1)[NAMES.index("db.url")] == [["prod"]] * len(ROOTS)

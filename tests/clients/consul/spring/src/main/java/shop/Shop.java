@@ -38,10 +38,13 @@ public class Shop {
     return Binder.get(environment).bind(name, Bindable.mapOf(String.class, String.class)).get();
   }
 
-  /** Binds a property as a configuration class does: in any spelling, and a list as a whole. */
-  @GetMapping("/list/{name}")
-  List<String> list(@PathVariable String name) {
-    return Binder.get(environment).bind(name, Bindable.listOf(String.class)).orElse(List.of("unset"));
+  /** Binds properties as a configuration class does. An unset one equals an empty one. */
+  @GetMapping("/lists/{names}")
+  List<List<String>> lists(@PathVariable List<String> names) {
+    Binder binder = Binder.get(environment);
+    return names.stream()
+        .map(name -> binder.bind(name, Bindable.listOf(String.class)).orElse(List.of()))
+        .toList();
   }
 
   @GetMapping("/instances/{service}")
