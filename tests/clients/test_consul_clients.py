@@ -22,13 +22,14 @@ import yaml
 
 from kvstore import connect
 from kvstore.errors import KvError
+from tests.clients.spring import spring_jar
 from tests.clients.test_typescript import SOURCE
 from tests.e2e.agent import ConsulApi
 from tests.e2e.cluster import HOST, free_ports
 from tests.e2e.commands import KVSTORE
 from tests.e2e.processes import Program, wait_for
 from tests.e2e.test_init import NAMES, Site
-from tests.support.tools import require_go, require_java, require_node
+from tests.support.tools import require_go, require_node
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
@@ -214,22 +215,20 @@ class Change(NamedTuple):
 @pytest.fixture(scope="module")
 def system(tmp_path_factory: pytest.TempPathFactory) -> Iterator[System]:
     require_go(PROGRAMS / "go")
-    require_java()
     require_node("consul")
-    for program in ("mvn", "traefik"):
-        if shutil.which(program) is None:
-            pytest.skip(f"{program} is not installed")
+    if shutil.which("traefik") is None:
+        pytest.skip("traefik is not installed")
     if not PROMETHEUS:
         pytest.skip("needs CONSUL_SD_PROMETHEUS, the path of a Prometheus with Consul discovery")
     directory = tmp_path_factory.mktemp("consul")
     # Both are quick after .ci/run has built them once.
+    jar = spring_jar(directory)
     subprocess.run(["go", "build", "-o", directory / "stock"], cwd=PROGRAMS / "go", check=True)
-    subprocess.run(["mvn", "-q", "-B", "package"], cwd=PROGRAMS / "spring", check=True)
     with ExitStack() as stack:
         system = System(directory, stack)
         system.start_cluster()
         system.start_agent_and_gateway()
-        system.start_services(PROGRAMS / "spring/target/shop.jar", directory / "stock")
+        system.start_services(jar, directory / "stock")
         system.start_prometheus_and_traefik()
         system.expect("shop", "/property/greeting", "initial")
         for name in ("stock", "cart"):

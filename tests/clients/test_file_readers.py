@@ -11,10 +11,10 @@ from pathlib import Path
 
 import pytest
 
+from tests.clients.spring import spring_jar
 from tests.e2e.cluster import HOST, Cluster, free_ports
 from tests.e2e.commands import KVSTORE
 from tests.e2e.processes import Program, wait_for
-from tests.support.tools import require_java
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
@@ -47,8 +47,7 @@ def curl(*arguments: str | Path) -> str:
 
 @pytest.fixture
 def stack() -> Iterator[ExitStack]:
-    require_java()
-    for program in ("curl", "mvn", "traefik"):
+    for program in ("curl", "traefik"):
         if shutil.which(program) is None:
             pytest.skip(f"{program} is not installed")
     with ExitStack() as stack:
@@ -58,9 +57,7 @@ def stack() -> Iterator[ExitStack]:
 def test_traefik_routes_to_spring_which_has_the_file_in_order(
     stack: ExitStack, tmp_path: Path
 ) -> None:
-    # A copy, because another test may be running the original's jar.
-    project = shutil.copytree(Path(__file__).with_name("consul") / "spring", tmp_path / "spring")
-    subprocess.run(["mvn", "-q", "-B", "package"], cwd=project, check=True)
+    jar = spring_jar(tmp_path)
     cluster = Cluster(tmp_path, size=1)
     stack.callback(cluster.close)
     cluster.start()
@@ -78,7 +75,7 @@ def test_traefik_routes_to_spring_which_has_the_file_in_order(
         f"server.address={HOST}\nserver.port={shop}\n"
         "spring.cloud.consul.enabled=false\nspring.cloud.inetutils.ignored-interfaces=.*\n"
     )
-    java = ["java", "-XX:TieredStopAtLevel=1", "-Xmx256m", "-jar", f"{project}/target/shop.jar"]
+    java = ["java", "-XX:TieredStopAtLevel=1", "-Xmx256m", "-jar", str(jar)]
     traefik = ["traefik", "--global.checkNewVersion=false", "--global.sendAnonymousUsage=false"]
     traefik.append(f"--providers.etcd.endpoints={url.removeprefix('http://')}")
     programs = [

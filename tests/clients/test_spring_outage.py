@@ -2,35 +2,22 @@
 
 from __future__ import annotations
 
-import shutil
-import subprocess
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
 import pytest
 
 from kvstore import connect
+from tests.clients.spring import spring_jar
 from tests.e2e.agent import Agent
 from tests.e2e.cluster import HOST, free_ports
 from tests.e2e.processes import Program, read_url, wait_for
 from tests.e2e.test_init import NAMES, Site
 from tests.support.tools import require_java
 
-pytestmark = [
-    pytest.mark.e2e,
-    pytest.mark.long,
-    pytest.mark.skipif(shutil.which("mvn") is None, reason="needs Maven"),
-]
+pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
 SECONDS = 180.0
-
-
-def build(directory: Path) -> Path:
-    """Build a copy of the service, because other tests may be running the original's jar."""
-    source = Path(__file__).with_name("consul") / "spring"
-    shutil.copytree(source, directory, ignore=shutil.ignore_patterns("target"))
-    subprocess.run(["mvn", "-q", "-B", "package"], cwd=directory, check=True)
-    return directory / "target/shop.jar"
 
 
 def start_and_read(jar: Path, url: str, name: str) -> str:
@@ -64,7 +51,7 @@ def start_and_read(jar: Path, url: str, name: str) -> str:
 
 def test_spring_boot_starts_while_the_cluster_is_down(tmp_path: Path) -> None:
     require_java()
-    jar = build(tmp_path / "spring")
+    jar = spring_jar(tmp_path)
     with ExitStack() as stack:
         site = Site(tmp_path / "site", stack)
         site.start(*NAMES)

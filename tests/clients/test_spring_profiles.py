@@ -5,16 +5,16 @@ from __future__ import annotations
 import http.client
 import itertools
 import json
-import shutil
-import subprocess
 from contextlib import ExitStack, closing
 from pathlib import Path
 
 import pytest
 
+from tests.clients.spring import spring_jar
 from tests.clients.test_file_readers import SECONDS, curl
 from tests.e2e.cluster import HOST, Cluster, free_ports
 from tests.e2e.processes import Program, wait_for
+from tests.support.tools import needs
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
@@ -49,13 +49,9 @@ def documents(root: str) -> tuple[str, str]:
     return f"{root}:\n{shared}", f"{root}:\n{later}"
 
 
+@needs("curl")
 def test_profile_and_layer_override_what_spring_overrides(tmp_path: Path) -> None:
-    for name in ("curl", "java", "mvn"):
-        if shutil.which(name) is None:
-            pytest.skip(f"needs {name}")
-    # A copy, because another test may be running the original's jar.
-    project = shutil.copytree(Path(__file__).with_name("consul") / "spring", tmp_path / "spring")
-    subprocess.run(["mvn", "-q", "-B", "package"], cwd=project, check=True)
+    jar = spring_jar(tmp_path)
     with ExitStack() as stack:
         cluster = Cluster(tmp_path, size=1)
         stack.callback(cluster.close)
@@ -79,7 +75,7 @@ def test_profile_and_layer_override_what_spring_overrides(tmp_path: Path) -> Non
             f"spring.profiles.active=prod\nserver.address={HOST}\nserver.port={port}\n"
             "spring.cloud.consul.enabled=false\nspring.cloud.inetutils.ignored-interfaces=.*\n"
         )
-        java = ["java", "-XX:TieredStopAtLevel=1", "-Xmx256m", "-jar", f"{project}/target/shop.jar"]
+        java = ["java", "-XX:TieredStopAtLevel=1", "-Xmx256m", "-jar", str(jar)]
         java.append(f"--spring.config.location={settings}")
         spring = Program("java", java, tmp_path / "java.log")
         spring.start()
