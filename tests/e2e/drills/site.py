@@ -106,6 +106,9 @@ class Site:
     def _deploy(self, source: Path) -> None:
         [init, *_], client, *_ = blocks(_DEPLOYMENT, "Create a cluster")
         self.operator.run([init])
+        if source != ROOT:
+            # The previous release's `init` did not write this setting, and its members reject it.
+            self.operator.run(["sed -i '/^auto-compaction-near-quota:/d' prod/*/kvstore.yaml"])
         for machine in self.machines.values():
             machine.install(source)
         for machine in self.founders:
