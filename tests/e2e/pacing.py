@@ -1,4 +1,4 @@
-"""A pytest plugin that runs as many test files at once as the processors can serve.
+"""A pytest plugin that runs as many concurrent test files as the processors can serve.
 
 Some files keep a core busy, and others mostly wait, so any fixed number of workers either wastes
 time or starves nodes into missing heartbeats. With ``--pace``, one file per core may always run. A

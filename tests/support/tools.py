@@ -17,7 +17,7 @@ JAVA_MIN: Final = "17"
 
 
 def _numbers(text: str) -> tuple[int, ...]:
-    """Parse the first version number in a text, or return () if it has none."""
+    """Parse the first version number in a string, or return () if it has none."""
     match = re.search(r"\d+(?:\.\d+)*", text)
     return tuple(map(int, match.group().split("."))) if match else ()
 
