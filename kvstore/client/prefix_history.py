@@ -192,4 +192,7 @@ async def start_revert(
     )
     t.check_supported(rollout, preview.rollout)
     await transport.invoke(calls.ROLLOUT_START, t.RolloutStartRequest(rollout))
+    # The preview's warnings are used, because a start that was retried returns none.
+    for warning in preview.warnings:
+        log.warning("%s", warning)
     return rollout_id

@@ -182,11 +182,12 @@ def test_revert_is_rolled_out(run, db, arguments):
     assert db.history("shop/rps")[-1].message == "back"
 
 
-def test_python_client_starts_a_revert_that_the_leader_drives(db):
+def test_python_client_starts_a_revert_that_the_leader_drives(db, caplog):
     then = db.put("shop/rps", "1")
     assert db.start_revert("shop/", then) is None
     report(db, "a", db.put("shop/rps", "2"))
     started = db.start_revert("shop/", then, steps=["1"], message="back")
+    assert "will not be judged by traffic: a (no registration is known)" in caplog.messages
     (rollout,) = finish(RolloutApi(db.transport).review(b"shop/", reveal=True))
     assert (rollout.id, rollout.by_leader, rollout.message) == (started, True, "back")
     assert (rollout.changes[0].value, db.get("shop/rps").text) == (b"1", "2")

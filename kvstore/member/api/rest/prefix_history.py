@@ -178,6 +178,7 @@ class RestPrefixHistory(Handlers):
             start = t.RolloutStartRequest(rollout)
             started = await response_to(self._service.rollout_start, start, caller)
             body.revision = revision_of(started)
+            body.warnings += started.warnings
         else:
             response = await response_to(self._service.batch, t.reverting_txn(keys), caller)
             if not response.succeeded:

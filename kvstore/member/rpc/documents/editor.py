@@ -163,7 +163,10 @@ class DocumentEditor:
         await self._check(reader, write)
         response.warnings += await reader.consequences(plan.changes)
         if request.rollout is not None:
-            response.rollout = await _start(reader, plan, request.rollout, dry_run=request.dry_run)
+            start = t.RolloutStartRequest(_rollout_of(plan, request.rollout), request.dry_run)
+            started = await call_async(reader.rpc.rollout_start, start, reader.caller)
+            response.warnings += started.warnings
+            response.rollout = "" if request.dry_run else start.rollout.id
         elif request.dry_run:
             response.warnings += _unmet_rules(plan, reader.caller)
         else:
@@ -232,18 +235,15 @@ def _check_format(name: str, formats: Sequence[str]) -> None:
         raise InvalidBodyError(f"'format' must be one of {', '.join(formats)}")
 
 
-async def _start(reader: PrefixReader, plan: Plan, settings: t.Rollout, *, dry_run: bool) -> str:
-    """Start a rollout that the leader drives, and return its ID."""
-    rollout = replace(
+def _rollout_of(plan: Plan, settings: t.Rollout) -> t.Rollout:
+    """Return a rollout of a plan for the leader to drive."""
+    return replace(
         settings,
         prefix=plan.prefix,
         id=settings.id or secrets.token_hex(8),
         changes=[change.for_rollout() for change in plan.changes],
         by_leader=True,
     )
-    request = t.RolloutStartRequest(rollout, dry_run)
-    await call_async(reader.rpc.rollout_start, request, reader.caller)
-    return "" if dry_run else rollout.id
 
 
 def _unmet_rules(plan: Plan, caller: CallContext) -> list[str]:

@@ -107,6 +107,33 @@ async def test_record_warns_before_the_commit_unless_traffic_is_required(cluster
 
 
 @scenario(size=1)
+async def test_every_rest_route_that_starts_a_rollout_returns_its_warnings(
+    cluster: Cluster,
+) -> None:
+    host = await upgraded(cluster)
+    await host.put(b"shop/rps", b"0")
+    past = host.machine.store.revision
+    await host.put(b"shop/rps", b"1")
+    await report(host)
+    rest, document = RestClient(host), "/v1/config?prefix=shop/&steps=1"
+    for method, path, body in (
+        ("POST", "/v1/rollouts/shop/", b'{"changes": [{"key": "shop/rps", "value": "2"}]}'),
+        ("POST", f"/v1/revert/shop/?revision={past}&steps=1", b""),
+        ("PUT", f"{document}&format=json", b'{"rps": 2}'),
+        ("PATCH", document, b'{"rps": 2}'),
+        ("PATCH", f"{document}&dry_run", b'{"rps": 2}'),
+    ):
+        warnings = (await rest(method, path, body)).json["warnings"]
+        assert warnings == ["will not be judged by traffic: a (no registration is known)"], path
+        for each in (await status(host)).rollouts:
+            if not each.in_progress:
+                continue
+            abort = json.dumps({"id": each.id, "action": "abort"}).encode()
+            aborted = await rest("PATCH", "/v1/rollouts/shop/", abort)
+            assert aborted.status == 200, aborted.body
+
+
+@scenario(size=1)
 async def test_invalid_options_and_older_commands_are_rejected(cluster: Cluster) -> None:
     host = await upgraded(cluster)
     invalid: dict[str, dict[str, Any]] = {
