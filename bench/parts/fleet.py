@@ -149,7 +149,9 @@ def run(system: System, base_dir: Path, clients: int, *, is_busy: bool) -> Run:
 def _busy_processes() -> Iterator[None]:
     with contextlib.ExitStack() as stack:
         for _ in range(BUSY_PROCESSES):
-            loop = stack.enter_context(subprocess.Popen([sys.executable, "-c", "while True: pass"]))
+            # Linux may divide the CPU between sessions, and each node has its own.
+            command = [sys.executable, "-c", "while True: pass"]
+            loop = stack.enter_context(subprocess.Popen(command, start_new_session=True))
             stack.callback(loop.kill)
         yield
 
