@@ -15,17 +15,26 @@ import pytest
 
 from kvstore.client import Tls
 from kvstore.gateway.listeners import for_each_process, open_sockets
+from kvstore.member.api.grpc.handlers import Handlers
+from kvstore.member.api.limits import ApiLimits
+from kvstore.member.node.replication.latency_trace import EntryTimes
 from kvstore.member.node.transport.handshake import Handshake
 from kvstore.member.node.transport.tls import connect
 from kvstore.member.server.routes import is_renewal
+from kvstore.member.server.server import ClientServer
+from kvstore.member.server.slow_requests import SlowRequests
 from kvstore.shared.http import listener as listener_module
+from kvstore.shared.http.h2 import frames
+from kvstore.shared.http.h2.hpack_encode import field
 from kvstore.shared.http.intake import Intake
 from kvstore.shared.http.listener import Listener, open_listeners
 from kvstore.shared.http.sockets import KEEPALIVE_IDLE_SECONDS
 from kvstore.shared.http.tls.node_tls import Port
 from kvstore.shared.http.tls.settings import TlsSettings
+from kvstore.util.time_slicing import CountedBudget
 from tests.e2e.cluster import free_ports
 from tests.e2e.sockets import SECONDS, RecordingLimit, listening, until
+from tests.kvstore.member.api.fake_service import FakeService
 from tests.support.certificates import Authority
 
 pytestmark = pytest.mark.both_loops
@@ -214,3 +223,38 @@ async def test_waiting_connection_of_a_departed_client_is_dropped_unless_it_rene
     assert sorted(received) == [keep_alive, heartbeat]
     listener.close()
     await listener.wait_closed()
+
+
+async def test_waiting_grpc_client_is_greeted_and_its_abandoned_call_never_starts():
+    def put(stream_id: int, key: bytes) -> bytes:
+        path = {b":method": b"POST", b":scheme": b"http", b":path": b"/etcdserverpb.KV/Put"}
+        fields = path | {b":authority": b"kv", b"content-type": b"application/grpc"}
+        block = b"".join(field(name, value) for name, value in fields.items())
+        message = b"\0\0\0\0\3\n\1" + key
+        head = frames.frame(frames.HEADERS, frames.END_HEADERS, stream_id, block)
+        return head + frames.frame(frames.DATA, frames.END_STREAM, stream_id, message)
+
+    service, waiting = FakeService(), []
+    service.intake.open = lambda _, open_connection: waiting.append(open_connection)
+    server = ClientServer(
+        service,
+        ApiLimits(),
+        bytes,
+        lambda: CountedBudget(1000),
+        grpc=Handlers(service, 500, lambda: CountedBudget(1000)),
+        slow_requests=SlowRequests(60.0, EntryTimes(lambda: 0.0)),
+    )
+    await server.start(["unix://socket"])
+    reader, writer = await asyncio.open_unix_connection("socket")
+    writer.write(frames.PREFACE + frames.settings({}))
+    assert await reader.readexactly(frames.HEADER_BYTES) == frames.settings({})
+    acknowledgment = frames.frame(frames.SETTINGS, frames.ACK, 0)
+    cancellation = frames.rst_stream(1, frames.ErrorCode.CANCEL)
+    writer.write(acknowledgment + put(1, b"a") + cancellation + put(3, b"b"))
+    await asyncio.sleep(0)
+
+    assert waiting.pop()(1.0)
+    await until(lambda: b"b" in service.items)
+    assert list(service.items) == [b"b"]
+    writer.close()
+    await server.stop(0.0)

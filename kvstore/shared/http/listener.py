@@ -17,6 +17,7 @@ from typing import Final, Protocol
 
 from kvstore.shared.http.addresses import Address, by_address, is_https
 from kvstore.shared.http.connection_limit import ConnectionLimit
+from kvstore.shared.http.h2.frames import PREFACE, settings
 from kvstore.shared.http.incoming_connection import IncomingConnection, has_peer_closed
 from kvstore.shared.http.intake import DEPARTED_SECONDS, Intake
 from kvstore.shared.http.sockets import SocketFile, dual_stack, open_tcp
@@ -248,6 +249,18 @@ class Listener:
         else:
             self._unopened.add(accepted)
             intake.open(address, partial(self._open_in_turn, intake, accepted, address))
+            if accepted in self._unopened and self.has_plain:
+                self._loop.add_reader(accepted, self._greet, accepted)
+
+    def _greet(self, accepted: socket.socket) -> None:
+        """Send a waiting HTTP/2 client an empty preface (RFC 9113 §3.4), so that it keeps waiting.
+
+        Otherwise, gRPC also dials the other members after 250 ms, and starts over after 20 s.
+        """
+        self._loop.remove_reader(accepted)
+        if _peek(accepted).startswith(PREFACE):
+            with contextlib.suppress(OSError):
+                accepted.send(settings({}))
 
     def _open_in_turn(
         self, intake: Intake, accepted: socket.socket, address: str, waited_seconds: float
@@ -263,11 +276,13 @@ class Listener:
             self._drop(accepted)
             return False
         self._unopened.remove(accepted)
+        self._loop.remove_reader(accepted)
         self._open(accepted, address)
         return True
 
     def _drop(self, accepted: socket.socket) -> None:
         self._unopened.remove(accepted)
+        self._loop.remove_reader(accepted)
         accepted.close()
         self.connection_limit.release()
 

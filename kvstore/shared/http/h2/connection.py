@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections import OrderedDict, deque
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from typing import Any, Final
 
 from kvstore.shared.http.h2.frames import (
@@ -73,6 +73,7 @@ from kvstore.util.cycles import copy_of
 
 KEEPALIVE_PING: Final = b"kvalive\0"
 _FRAMES_INSPECTED_MAX: Final = 8
+_SETTINGS_ACK: Final = frame(SETTINGS, ACK, 0)
 
 
 class Connection(ABC):
@@ -87,6 +88,7 @@ class Connection(ABC):
     """
 
     __slots__ = (
+        "_abandoned",
         "_block",
         "_block_flags",
         "_block_frames",
@@ -119,7 +121,6 @@ class Connection(ABC):
         "fault",
         "grants",
         "has_more",
-        "has_settings_ack",
         "held_bytes",
         "is_awake",
         "is_behind",
@@ -127,6 +128,7 @@ class Connection(ABC):
         "is_over",
         "now",
         "outbox",
+        "settings_acks_owed",
         "slots",
         "streams",
         "waited_seconds",
@@ -158,8 +160,8 @@ class Connection(ABC):
         self.is_over = False
         """Whether to close once the pending frames are written."""
         self.is_draining = False
-        self.has_settings_ack = False
-        """Whether the peer has acknowledged our settings."""
+        self.settings_acks_owed = 1
+        """The peer has received our settings once this is no longer positive."""
         self.is_awake = False
         """Whether a write is already scheduled."""
         self.is_behind = False
@@ -172,6 +174,8 @@ class Connection(ABC):
         self._only: int | None = SETTINGS
         self._deferred: Stream | None = None
         self._last_id = 0
+        self._abandoned: Container[int] = ()
+        """The streams that the client had reset before its connection was opened."""
         self._late: OrderedDict[int, None] = OrderedDict()
         self._spare_updates = TokenBucket(UPDATE_BURST, UPDATES_PER_SECOND)
         self._updates = 0
@@ -480,6 +484,10 @@ class Connection(ABC):
             if not data.startswith(PREFACE):
                 raise ConnectionFault(ErrorCode.PROTOCOL_ERROR, "not HTTP/2")
             self._has_preface = True
+            if _SETTINGS_ACK in data:
+                # The listener greeted the client, whose calls have waited in the socket since.
+                self.settings_acks_owed += 1
+                self._abandoned = _reset_streams(data, len(PREFACE))
             position = len(PREFACE)
         unpack = HEADER.unpack_from
         self._need = HEADER_BYTES
@@ -696,7 +704,7 @@ class Connection(ABC):
         if flags & ACK:
             if payload:
                 raise ConnectionFault(ErrorCode.FRAME_SIZE_ERROR, "SETTINGS ACK with a payload")
-            self.has_settings_ack = True
+            self.settings_acks_owed -= 1
             self._count_idle()
             return
         if len(payload) % 6:
@@ -819,6 +827,17 @@ class Stream:
 
     def on_grant(self, size_bytes: int) -> None:
         """Accept a large message of ``size_bytes``."""
+
+
+def _reset_streams(data: bytes, position: int) -> set[int]:
+    """Return the streams that the first frames from a position reset."""
+    streams = set()
+    while len(data) - position >= HEADER_BYTES and position < BUDGET_CHECK_BYTES:
+        word, _, stream_id = HEADER.unpack_from(data, position)
+        if word & 255 == RST_STREAM:
+            streams.add(stream_id)
+        position += HEADER_BYTES + (word >> 8)
+    return streams
 
 
 def _block_bounds(data: bytes, start: int, end: int, flags: int) -> tuple[int, int]:

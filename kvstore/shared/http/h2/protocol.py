@@ -77,7 +77,7 @@ class Http2Protocol(asyncio.Protocol):
             self.drain()
 
     def _has_settings_ack(self) -> bool:
-        return self._connection.has_settings_ack
+        return self._connection.settings_acks_owed <= 0
 
     def data_received(self, data: bytes) -> None:
         """Process input now or in its turn."""

@@ -160,6 +160,8 @@ class Http2Connection(Connection, Generic[H]):
             # RFC 9113 §6.8: ignore streams opened after the final GOAWAY.
             self._remember_late(stream_id)
             self._count_idle()
+        elif stream_id in self._abandoned:
+            self._remember_late(stream_id)
         elif len(self.streams) >= self._limits.max_streams:
             self.counters.refused_streams += 1
             self._reject(stream_id, is_last, ErrorCode.REFUSED_STREAM)
