@@ -6,6 +6,7 @@ import asyncio
 import ssl
 from collections.abc import AsyncIterator, Mapping, Sequence
 from functools import partial
+from time import monotonic
 from typing import Final, NamedTuple
 
 import aiohttp
@@ -21,6 +22,8 @@ from kvstore.types.browsing import ChildrenRequest, ChildrenResponse
 SERVICES: Final = b"services/"
 ANONYMOUS: Final = "anonymous"
 """Sent for callers without a token, so that they never get credentials from the environment."""
+IDLE_CLIENT_SECONDS: Final = 7 * 86_400.0
+"""A token that is unused for this long loses its client and connections."""
 CLIENTS_MAX: Final = 256
 """The number of tokens whose connections are kept open."""
 PREFIXES_MAX: Final = 1_000
@@ -78,6 +81,7 @@ class Cluster:
         self.tls = tls
         self._timeout = timeout
         self._stores: dict[str, AsyncStore] = {}
+        self._used_at: dict[str, float] = {}
         self._closing: set[asyncio.Task[None]] = set()
         self.permitted: dict[str, set[bytes]] = {}
 
@@ -96,13 +100,18 @@ class Cluster:
             except ValueError as error:
                 raise AgentError(f"Permission denied: {error}", 403) from None
         self._stores[token] = store
-        if len(self._stores) > CLIENTS_MAX:
+        now = self._used_at[token] = monotonic()
+        while self._is_stale(oldest := next(iter(self._stores)), now):
             # A closed client still completes its requests and watches.
-            self.permitted.pop(oldest := next(iter(self._stores)), None)
+            self.permitted.pop(oldest, None)
+            del self._used_at[oldest]
             task = asyncio.create_task(self._stores.pop(oldest).close())
             self._closing.add(task)
             task.add_done_callback(self._closing.discard)
         return store
+
+    def _is_stale(self, token: str, now: float) -> bool:
+        return len(self._stores) > CLIENTS_MAX or now - self._used_at[token] > IDLE_CLIENT_SECONDS
 
     async def close(self) -> None:
         """Close all idle connections."""

@@ -353,7 +353,10 @@ class Worker:
         if is_due or len(counts.requests) > SERIES_MAX:
             self._series_dropped_at = self._now()
             table = self.proxy.table
-            counts.keep({"", *table.routes.by_name, *table.invalid}, {"", *table.services.by_name})
+            # The table also remembers services that have no instances left.
+            services = {name for name, each in table.services.by_name.items() if each.entries}
+            routes = {"", *table.routes.by_name, *table.invalid}
+            counts.keep(routes, {"", *services, *table.routed_services()})
         return counts
 
     def _health(self) -> Coroutine[Any, Any, None]:
