@@ -237,24 +237,8 @@ class Revocations:
     def _notify_each(self, index: int, then: Callable[[], None]) -> None:
         waiting = {*self._view.raft.configuration.members()} - {self._view.member_id}
         deadline = self._view.now() + self._timeout_seconds
-        body = _encode(index)
 
-        def notify(member: int) -> None:
-            remaining = deadline - self._view.now()
-            self._peers.call(member, _REVOKED, body, remaining, partial(on_response, member))
-
-        def on_response(member: int, result: bytes | KvError) -> None:
-            # An unlinked member has no leader, or soon will have none.
-            is_linked = self._view.is_linked(member)
-            if result in _RETRYABLE and is_linked and self._view.now() + RETRY_SECONDS < deadline:
-                self._view.loop.call_later(RETRY_SECONDS, notify, member)
-                return
-            if result == ErrorKind.TIMEOUT.error():
-                log.warning(
-                    "%s is not responding and may still honor revoked permissions; check that it "
-                    "is running, or remove it",
-                    self._view.named(member),
-                )
+        def on_done(member: int) -> None:
             waiting.discard(member)
             if not waiting:
                 then()
@@ -262,4 +246,24 @@ class Revocations:
         if not waiting:
             then()
         for member in sorted(waiting):
-            notify(member)
+            self._notify_member(member, _encode(index), deadline, on_done)
+
+    def _notify_member(
+        self, member: int, body: bytes, deadline: float, on_done: Callable[[int], None]
+    ) -> None:
+        def on_response(result: bytes | KvError) -> None:
+            # An unlinked member has no leader, or soon will have none.
+            is_linked = self._view.is_linked(member)
+            if result in _RETRYABLE and is_linked and self._view.now() + RETRY_SECONDS < deadline:
+                retry = partial(self._notify_member, member, body, deadline, on_done)
+                self._view.loop.call_later(RETRY_SECONDS, retry)
+                return
+            if result == ErrorKind.TIMEOUT.error():
+                log.warning(
+                    "%s is not responding and may still honor revoked permissions; check that it "
+                    "is running, or remove it",
+                    self._view.named(member),
+                )
+            on_done(member)
+
+        self._peers.call(member, _REVOKED, body, deadline - self._view.now(), on_response)

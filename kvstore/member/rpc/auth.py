@@ -46,7 +46,7 @@ REVOKING_KINDS = frozenset(
 """Commands that can reduce permissions. They are acknowledged only after reaching all members."""
 
 
-class _LoginCall(msgspec.Struct):
+class _LoginCall(msgspec.Struct, weakref=True):
     """One call of ``Authenticate``.
 
     Attributes:
@@ -115,9 +115,13 @@ class AuthHandlers:
         """
         call = _LoginCall(request, caller, reply, self._backend.deadline(caller))
         self._backend.read(caller, reply, partial(self._log_in, call))
-        return partial(self._abandon, call)
+        # The caller keeps this callback, and the call refers to the caller.
+        return partial(self._abandon, ref(call))
 
-    def _abandon(self, call: _LoginCall) -> None:
+    def _abandon(self, reference: ref[_LoginCall]) -> None:
+        call = reference()
+        if call is None:
+            return
         call.has_left = True
         login = call.check() if call.check else None
         if login is not None:

@@ -13,6 +13,7 @@ from kvstore.member.api.json.unary import UnaryCall
 from kvstore.member.api.response import HttpResponse
 from kvstore.member.rpc.context import CallContext
 from kvstore.member.server.counters import Counters
+from kvstore.util.cycles import copy_of
 
 log = logging.getLogger("kvstore.api")
 
@@ -89,7 +90,7 @@ class InflightRequests:
         if isinstance(error, asyncio.CancelledError):
             raise self._cancel_reason()
         if error is not None:
-            raise error
+            raise copy_of(error) if isinstance(error, KvError) else error
 
     def _cancel_reason(self) -> KvError:
         return (ErrorKind.STOPPED if self.is_stopping else ErrorKind.DEADLINE_EXCEEDED).error()
@@ -116,6 +117,8 @@ class InflightRequests:
                 raise ErrorKind.DEADLINE_EXCEEDED.error()
             if task.cancelled():
                 raise ErrorKind.STOPPED.error()
+            if isinstance(error := task.exception(), KvError):
+                raise copy_of(error)
             return task.result()
         finally:
             self._cancels.discard(task.cancel)

@@ -212,7 +212,8 @@ class ClientProtocol(Http2Protocol):
         self.connection = ClientHttp2(
             shared.limits, shared.counters, shared.scheduler.is_spent, shared.now()
         )
-        super().__init__(shared, self.connection, self._lost)
+        # A bound method would be a cycle if the connection is never made.
+        super().__init__(shared, self.connection, lambda: None)
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Record the server's IP address."""
@@ -230,6 +231,7 @@ class ClientProtocol(Http2Protocol):
         if exc is not None:
             self.end = reason(exc)
         super().connection_lost(exc)
+        self._lost()
 
     def new_stream(self) -> ClientStream | None:
         """Create a stream, or return None if the connection has no capacity."""
