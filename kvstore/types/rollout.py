@@ -289,12 +289,14 @@ class RolloutStatusResponse(Record):
 
     Attributes:
         exits: The processes that removed their reports within the last TTL.
+        own_checks: Whether the request's ``own_checks`` took effect. Version 0.5.0 ignores it.
     """
 
     header: ResponseHeader | None = None
     instances: list[InstanceReport] = []
     rollouts: list[Rollout] = []
     exits: list[InstanceReport] = []
+    own_checks: bool = False
 
 
 class RolloutStartRequest(Record):

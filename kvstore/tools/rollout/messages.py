@@ -110,6 +110,11 @@ def warnings(rollout: t.Rollout, status: t.RolloutStatusResponse) -> list[str]:
         lines.append(f"the same applies to {counted(more, 'more service')}")
     if doubts := forecast.unjudged(rollout, status):
         lines.append(f"will not be judged by traffic: {_doubts(doubts)}")
+    if forecast.misses_health_checks(rollout, status):
+        lines.append(
+            "health checks will not be judged: this member is too old to report them without a "
+            "gateway; upgrade it, start a gateway, or use --check"
+        )
     return lines
 
 

@@ -163,10 +163,11 @@ class DocumentEditor:
         await self._check(reader, write)
         response.warnings += await reader.consequences(plan.changes)
         if request.rollout is not None:
-            start = t.RolloutStartRequest(_rollout_of(plan, request.rollout), request.dry_run)
+            rollout = _rollout_of(plan, request.rollout)
+            start = t.RolloutStartRequest(rollout, request.dry_run)
             started = await call_async(reader.rpc.rollout_start, start, reader.caller)
             response.warnings += started.warnings
-            response.rollout = "" if request.dry_run else start.rollout.id
+            response.rollout = "" if request.dry_run else rollout.id
         elif request.dry_run:
             response.warnings += _unmet_rules(plan, reader.caller)
         else:

@@ -78,7 +78,8 @@ class StatusReader:
             self._gateways.update((await access.read(read)).kvs)
             await access.sliced(partial(self._add_health, request, registered))
         visible = [rollout for rollout in rollouts if rollout.changes]
-        return t.RolloutStatusResponse(access.backend.header(revision), instances, visible, exits)
+        header = access.backend.header(revision)
+        return t.RolloutStatusResponse(header, instances, visible, exits, request.own_checks)
 
     async def history(self, request: t.RolloutStatusRequest) -> t.RolloutStatusResponse:
         """List the rollouts in progress and the last finished ones, newest first."""

@@ -25,6 +25,12 @@ def unmet_requirement(rollout: t.Rollout, status: t.RolloutStatusResponse) -> li
     return [each for each in findings if each.cause is not Doubt.NO_RECENT_REQUESTS]
 
 
+def misses_health_checks(rollout: t.Rollout, status: t.RolloutStatusResponse) -> bool:
+    """Return whether only the canaries check their health, and the member omits their results."""
+    causes = (each.cause for each in unjudged(rollout, status))
+    return not status.own_checks and Doubt.NO_GATEWAY in causes
+
+
 def sole_restarts(status: t.RolloutStatusResponse) -> list[t.InstanceReport]:
     """Return the instances that restart for the change, and have no peer in their service."""
     sizes = Counter(each.service for each in status.instances)

@@ -56,7 +56,7 @@ def listing(count: int, **fields: Any) -> t.RolloutStatusResponse:
         )
         for n in range(count)
     ]
-    return t.RolloutStatusResponse(instances=instances)
+    return t.RolloutStatusResponse(instances=instances, own_checks=True)
 
 
 @pytest.mark.parametrize(
@@ -78,6 +78,19 @@ def test_forecast(health: t.InstanceHealth | None, reason: str, is_unmet: bool) 
     expected = [f"will not be judged by traffic: shop-0 ({reason})"] if reason else []
     assert messages.warnings(rollout, status) == expected
     assert bool(messages.unmet_requirement(rollout, status)) == is_unmet
+
+
+@pytest.mark.parametrize(
+    ("has_gateway", "no_health", "warns"),
+    [(False, False, True), (True, False, False), (False, True, False)],
+)
+def test_member_that_omits_own_checks_is_announced(
+    has_gateway: bool, no_health: bool, warns: bool
+) -> None:
+    status = listing(1, health=t.InstanceHealth(is_counted=has_gateway))
+    status.own_checks = False
+    lines = messages.warnings(t.Rollout(steps=["1"], no_health=no_health), status)
+    assert any(each.startswith("health checks will not be judged") for each in lines) == warns
 
 
 @pytest.mark.parametrize(

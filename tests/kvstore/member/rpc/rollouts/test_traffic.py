@@ -114,7 +114,8 @@ async def test_every_rest_route_that_starts_a_rollout_returns_its_warnings(
     await host.put(b"shop/rps", b"0")
     past = host.machine.store.revision
     await host.put(b"shop/rps", b"1")
-    await report(host)
+    await host.put(KEY.encode(), b'{"address":"host:80","health":"/"}')
+    await report(host, service="shop")
     rest, document = RestClient(host), "/v1/config?prefix=shop/&steps=1"
     for method, path, body in (
         ("POST", "/v1/rollouts/shop/", b'{"changes": [{"key": "shop/rps", "value": "2"}]}'),
@@ -124,7 +125,7 @@ async def test_every_rest_route_that_starts_a_rollout_returns_its_warnings(
         ("PATCH", f"{document}&dry_run", b'{"rps": 2}'),
     ):
         warnings = (await rest(method, path, body)).json["warnings"]
-        assert warnings == ["will not be judged by traffic: a (no registration is known)"], path
+        assert warnings == ["will not be judged by traffic: a (no gateway is running)"], path
         for each in (await status(host)).rollouts:
             if not each.in_progress:
                 continue
