@@ -285,7 +285,10 @@ class ConfigEndpoints:
         if self._copies is None:
             return "The agent keeps no copies, because of --no-config-copies."
         if read.token is None:
-            return "The agent keeps no copies for passwords. Use a service token."
+            return (
+                "The agent keeps no copies for a user name with a password. Send a service token "
+                "as a Bearer token, or as the password of an empty user."
+            )
         return (
             "The agent has no copy: this token has not read these prefixes in this format "
             "through it, has been rejected, or has expired."

@@ -14,6 +14,8 @@ from yarl import URL
 
 from kvstore.errors import KvstoreError
 from kvstore.shared.http.aiohttp_connector import tcp_connector
+from kvstore.shared.http.errors import describe_connect_error, is_refused
+from kvstore.shared.http.tls.contexts import reason
 
 HEDGE_SECONDS: Final = 0.5
 """How long a member may be late before the next one is tried as well."""
@@ -223,4 +225,10 @@ def _reason(failure: Reply | str) -> str:
 
 
 def _describe(error: Exception) -> str:
+    # The text of a connector's error includes the address of the SSL context.
+    if isinstance(error, aiohttp.ClientConnectorCertificateError):
+        return reason(error.certificate_error)
+    if isinstance(error, aiohttp.ClientConnectorError):
+        cause = error.os_error
+        return "connection refused" if is_refused(cause) else describe_connect_error(cause)
     return "no response in time" if isinstance(error, TimeoutError) else str(error)
