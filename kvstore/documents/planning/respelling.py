@@ -16,7 +16,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, NamedTuple
 
-from kvstore.documents.layers import type_warning
+from kvstore.documents.layers import EXTENSIONS, type_warning
 from kvstore.documents.parsing.leaves import Leaf, typed
 from kvstore.documents.parsing.nested import FormatError, NamePath
 from kvstore.documents.properties import INDEX, list_name, relaxed, spring_property
@@ -72,6 +72,7 @@ class _Speller:
         self._lists: dict[NamePath, list[Any]] = {}
         self._removed: dict[NamePath, Leaf] = {}
         self._inexact: list[str] = []
+        self._undeleted: dict[bytes, Leaf] = {}
 
     def add(self, leaf: Leaf) -> None:
         name, deletes = leaf.dotted_name, self._is_patch and leaf.hint.kind == "null"
@@ -88,7 +89,12 @@ class _Speller:
                 return
             items += holders if not deletes else ()
         if deletes and not (targets or items):
-            items = list(self._below(name))
+            for each in self._below(name):
+                if each.hint.dotted or _has_level(each, name):
+                    items.append(each)
+                elif each.name not in self._named and not each.dotted_name.endswith(EXTENSIONS):
+                    # A dot in a nested format may be part of the name, as in example.com.
+                    self._undeleted[each.name] = each
         self._removed |= {each.path: each for each in items}
         for target in targets or [leaf]:
             self._write(target, leaf)
@@ -103,6 +109,16 @@ class _Speller:
             "one property; to have both, write both"
         )
         warnings = [f"{some_of(self._inexact)}: {problem}"] if self._inexact else []
+        kept = [
+            escape_bytes(name)
+            for name, leaf in self._undeleted.items()
+            if leaf.path not in self._removed and leaf.path not in self._leaves
+        ]
+        if kept:
+            warnings.append(
+                f"{some_of(kept)}: not deleted, because the dots may be part of the name; "
+                "to delete it, set the full name to null"
+            )
         return Respelled(leaves, list(self._removed.values()), warnings)
 
     def _targets(self, leaf: Leaf, name: str) -> list[Leaf]:
@@ -116,15 +132,12 @@ class _Speller:
         return exact or similar
 
     def _below(self, name: str) -> Iterator[Leaf]:
-        """Yield the leaves of the object with a dotted name. ``app.yaml`` is not in ``app``."""
+        """Yield the stored leaves whose dotted names continue a name with a dot."""
         for position in range(bisect_left(self._sorted, (f"{name}.",)), len(self._sorted)):
             dotted_name, key = self._sorted[position]
             if not dotted_name.startswith(f"{name}."):
                 return
-            leaf = self._stored[key]
-            is_level = key.decode(errors="surrogateescape")[len(name)] == "/"
-            if leaf.hint.dotted or is_level:
-                yield leaf
+            yield self._stored[key]
 
     def _write(self, target: Leaf, leaf: Leaf) -> None:
         if target is not leaf:
@@ -156,6 +169,11 @@ class _Speller:
                 f"{escape_bytes(holder.name)}; write the whole list",
                 leaf.line,
             )
+
+
+def _has_level(leaf: Leaf, name: str) -> bool:
+    """Check whether a slash follows a name in a leaf's key. ``app.yaml`` is not in ``app``."""
+    return leaf.name.decode(errors="surrogateescape")[len(name)] == "/"
 
 
 def _set(container: Any, steps: Sequence[int | str], leaf: Leaf, *, deletes: bool) -> bool:

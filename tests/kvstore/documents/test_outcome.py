@@ -246,6 +246,17 @@ def test_null_deletes_the_other_spelling(first, patch):
     assert stored.properties() == {"z": "1"}
 
 
+@pytest.mark.parametrize("patch", [{"a": None}, {"a.b": None}, {"a": {"b": None}}])
+def test_null_warns_about_the_dotted_names_that_it_keeps(patch):
+    stored = Stored()
+    stored.send({"a.b.c": 1, "z": 1})
+    (warning,) = stored.send(patch, patch=True)
+    assert warning.startswith("a.b.c: not deleted")
+    assert stored.properties() == {"a.b.c": "1", "z": "1"}
+    assert stored.send(patch | {"a.b.c": None}, patch=True) == []
+    assert stored.properties() == {"z": "1"}
+
+
 def test_empty_mapping_overrides_a_value_but_not_the_names_below_it():
     base, prod = Stored(), Stored()
     base.send({"a": 1, "b": {"c": 1}})
