@@ -45,6 +45,16 @@ def first_value(line: bytes, file_format: str) -> bytes:
 
 def assigns_any(value: bytes, keys: Iterable[bytes]) -> bool:
     """Check whether the result of ``first_value`` contains an assignment to one of some keys."""
-    heads = [head.rstrip()[-256:] for head in re.split(rb"=|:\s", value)[:-1]]
     names = tuple(filter(None, (key.rpartition(b"/")[2] for key in keys)))
-    return any(head.endswith(names) and not _PARAMETER.search(head) for head in heads)
+    return any(head.endswith(names) for head in _heads(value))
+
+
+def may_assign(value: bytes) -> bool:
+    """Check whether the result of ``first_value`` could contain an assignment to any name."""
+    return bool(_heads(value.rstrip(b"=")))
+
+
+def _heads(value: bytes) -> list[bytes]:
+    """Return the text before each separator in a value, unless it names a parameter."""
+    heads = (head.rstrip()[-256:] for head in re.split(rb"=|:\s", value)[:-1])
+    return [head for head in heads if not _PARAMETER.search(head)]

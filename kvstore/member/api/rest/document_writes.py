@@ -9,7 +9,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from kvstore import types as t
-from kvstore.documents.parsing.flattened import assigns_any, first_value, is_flattened
+from kvstore.documents.parsing.flattened import assigns_any, first_value, is_flattened, may_assign
 from kvstore.member.api.await_reply import response_to
 from kvstore.member.api.rest import uploads
 from kvstore.member.api.rest.fields import Base64, Maybe, text_field
@@ -155,6 +155,11 @@ class RestDocumentWrites(Handlers):
         if _deleted_keys(result):
             result.warnings.append(
                 f"the body has no line break, and deletes keys: {uploads.LOST_LINES}"
+            )
+        elif may_assign(first_value(line, write.format)):
+            result.warnings.append(
+                "the body has no line break, and its value may be several lines joined into one: "
+                f"{uploads.LOST_LINES}"
             )
         return result
 

@@ -101,6 +101,25 @@ def test_line_that_deletes_keys_warns_and_names_the_revision_to_revert_to() -> N
     run_scenario(work, 1)
 
 
+def test_line_that_may_hide_assignments_warns_under_a_new_prefix() -> None:
+    async def work(cluster: Cluster) -> None:
+        client = await shop(cluster)
+        for number, (body, count) in enumerate(
+            [
+                (b"name=shopport=80", 1),
+                (b"name: shopport: 80", 1),
+                (b"name=shopport=80\n", 0),
+                (b"key=YWJjZA==", 0),
+                (b"url=http://db/?a=1&b=2", 0),
+            ]
+        ):
+            target = f"/v1/config?prefix=new{number}/&format=properties"
+            warnings = (await client("PUT", target, body, Content_Type=FORM)).json["warnings"]
+            assert ["curl -T" in each for each in warnings] == [True] * count, body
+
+    run_scenario(work, 1)
+
+
 def test_prefix_with_an_appended_file_name_warns() -> None:
     async def work(cluster: Cluster) -> None:
         client = await shop(cluster)
