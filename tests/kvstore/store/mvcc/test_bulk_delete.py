@@ -57,5 +57,5 @@ def test_sorted_runs_keep_the_list_valid(runs: list[tuple[int, int]]) -> None:
         keys.add_sorted(run)
         expected.update(run)
         assert [keys.bisect_left(key) for key in sorted(expected)] == list(range(len(expected)))
-        keys._check()
+        keys._check()  # type: ignore[attr-defined]
     assert list(keys) == sorted(expected)
