@@ -225,6 +225,48 @@ async def test_waiting_connection_of_a_departed_client_is_dropped_unless_it_rene
     await listener.wait_closed()
 
 
+@pytest.mark.parametrize(
+    ("steps", "has_ended"),
+    [
+        (["", ""], False),
+        (["", "ack"], True),
+        (["request", ""], True),
+        (["ack request", ""], False),
+        (["ack request", "ack"], True),
+    ],
+    ids=["silent", "acknowledged", "does not wait", "greeted", "greeted and acknowledged"],
+)
+async def test_handshake_lasts_only_while_the_client_waits_for_it(steps, has_ended):
+    fields = {b":method": b"POST", b":scheme": b"http", b":path": b"/etcdserverpb.KV/Put"}
+    fields |= {b":authority": b"kv", b"content-type": b"application/grpc"}
+    block = b"".join(field(name, value) for name, value in fields.items())
+    known = {
+        "ack": frames.frame(frames.SETTINGS, frames.ACK, 0),
+        "request": frames.frame(frames.HEADERS, frames.END_HEADERS, 1, block),
+    }
+    first, second = (b"".join(known[name] for name in step.split()) for step in steps)
+    service, handshakes = FakeService(), []
+    service.intake.on_handshake = lambda _, has_ended: handshakes.append(has_ended)
+    server = ClientServer(
+        service,
+        ApiLimits(),
+        bytes,
+        lambda: CountedBudget(1000),
+        grpc=Handlers(service, 500, lambda: CountedBudget(1000)),
+        slow_requests=SlowRequests(60.0, EntryTimes(lambda: 0.0)),
+    )
+    await server.start(["unix://socket"])
+    reader, writer = await asyncio.open_unix_connection("socket")
+    writer.write(frames.PREFACE + frames.settings({}) + first)
+    await reader.readuntil(known["ack"])
+    writer.write(second + frames.frame(frames.PING, 0, 0, b"received"))
+    await reader.readuntil(b"received")
+
+    assert [each() for each in handshakes] == [has_ended]
+    writer.close()
+    await server.stop(0.0)
+
+
 async def test_waiting_grpc_client_is_greeted_and_its_abandoned_call_never_starts():
     def put(stream_id: int, key: bytes) -> bytes:
         path = {b":method": b"POST", b":scheme": b"http", b":path": b"/etcdserverpb.KV/Put"}

@@ -15,12 +15,14 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from bisect import bisect
 from collections import Counter, deque
 from collections.abc import Callable
 from enum import IntEnum
 from functools import partial
 from typing import Final, Protocol, TypeAlias
 
+from kvstore.shared.http.handshake_window import HandshakeWindow
 from kvstore.shared.http.open_rate import OpenRate
 
 log = logging.getLogger("kvstore.http")
@@ -40,11 +42,6 @@ DEPARTED_SECONDS: Final = 0.25
 """Work that has waited this long is dropped if its client has closed the connection.
 
 Without a wait, a client may send a request and close its side immediately.
-"""
-HANDSHAKES_MAX: Final = 64
-HANDSHAKE_SECONDS_MAX: Final = 2.0
-"""No connection is opened while this many clients, each for up to this long, owe a response to the
-server's first frame. Such clients are overloaded themselves, and more of them would time out.
 """
 WAITING_BYTES_MAX: Final = 16 * 1024
 """A connection is not read while more of its input waits."""
@@ -67,6 +64,8 @@ _TURN_SHARES: Final = tuple(zip(Priority, (0.6, 0.3, 0.05, 0.05), strict=True))
 
 Open: TypeAlias = Callable[[float], bool]
 """Opens a connection that has waited for some seconds, or returns False if its client has left."""
+_Queue: TypeAlias = deque[tuple[float, Callable[[], object]]]
+"""When each job arrived, and the function that does it, oldest first."""
 
 
 class Reader(Protocol):
@@ -119,18 +118,19 @@ class Intake:
     def __init__(self, loop: asyncio.AbstractEventLoop, clock: Callable[[], float]) -> None:
         self._loop = loop
         self._clock = clock
-        self._queues: tuple[deque[tuple[float, Callable[[], object]]], ...] = tuple(
-            deque() for _ in Priority
-        )
-        """When each job arrived, and the function that does it."""
+        self._queues: tuple[_Queue, ...] = tuple(deque() for _ in Priority)
+        self._held: dict[str, _Queue] = {}
+        """Unopened connections that were set aside because their address owed too many handshakes.
+
+        They still belong to the queue of opens. No address has an empty entry.
+        """
         self._inputs: dict[Reader, _Input] = {}
         self._credit = CHECK_EVERY
         """The reads left until the next check. It is not positive while any input waits."""
         self._turn_end: float | None = None
         """When this iteration's turn ends. If set, the next turn is scheduled."""
         self._open_rate = OpenRate(loop.time())
-        self._handshakes: dict[Reader, tuple[float, Callable[[], bool]]] = {}
-        """When each recent handshake stops counting, and a test of whether it has ended."""
+        self._handshakes = HandshakeWindow()
         self._is_sleeping = False
         """Whether a timer is set for the next open."""
         self._takes_newest = [False for _ in Priority]
@@ -141,7 +141,8 @@ class Intake:
 
     def waiting(self, priority: Priority) -> int:
         """Return the number of connections in a queue."""
-        return len(self._queues[priority])
+        held = sum(map(len, self._held.values())) if priority is Priority.OPEN else 0
+        return len(self._queues[priority]) + held
 
     def has_input(self, reader: Reader) -> bool:
         """Return whether a connection's input waits, so that its client must not time out."""
@@ -149,11 +150,8 @@ class Intake:
 
     def delay_seconds(self, now: float) -> float:
         """Return how long the oldest unread input or unopened connection has waited."""
-        return self._waited(now, Priority.RENEWAL, Priority.CALL, Priority.OPEN)
-
-    def _waited(self, now: float, *priorities: Priority) -> float:
-        queues = [self._queues[priority] for priority in priorities]
-        return max([now - queue[0][0] for queue in queues if queue], default=0.0)
+        renewals, calls, _, opens = self._queues
+        return _waited(now, renewals, calls, opens, *self._held.values())
 
     # --- Arrivals ---------------------------------------------------------------------------------
 
@@ -201,7 +199,7 @@ class Intake:
 
     def close(self, reader: Reader, clean_up: Callable[[], None]) -> None:
         """Drop a closed connection's waiting input, and call ``clean_up`` now or in its turn."""
-        self._handshakes.pop(reader, None)
+        self._handshakes.remove(reader.address, reader)
         if self.take(reader):
             self.dropped_total += 1
         self._credit -= 1
@@ -214,24 +212,21 @@ class Intake:
         """Open an accepted connection now or in its turn."""
         if self._turn_end is None:
             self._begin_turn()
-        if not self._queues[Priority.OPEN] and self._may_open():
+        now = self._loop.time()
+        is_next = not self._queues[Priority.OPEN] and address not in self._held
+        if is_next and self._may_open(now) and not self._handshakes.is_full_for(address, now):
             self._open_rate.on_open()
             open_connection(0.0)
         else:
-            now = self._loop.time()
-            self._enqueue(Priority.OPEN, now, partial(self._open, open_connection, now), address)
+            work = partial(self._open, address, open_connection, now)
+            self._enqueue(Priority.OPEN, now, work, address)
 
     def on_handshake(self, reader: Reader, has_ended: Callable[[], bool]) -> None:
         """Record that a new connection's client owes a response, until ``has_ended``."""
-        self._handshakes[reader] = (self._loop.time() + HANDSHAKE_SECONDS_MAX, has_ended)
+        self._handshakes.add(reader.address, reader, has_ended, self._loop.time())
 
-    def _may_open(self) -> bool:
-        if len(self._handshakes) >= HANDSHAKES_MAX and self._open_rate.may_open:
-            now = self._loop.time()
-            for reader, (until, has_ended) in list(self._handshakes.items()):
-                if now >= until or has_ended():
-                    del self._handshakes[reader]
-        return len(self._handshakes) < HANDSHAKES_MAX and self._open_rate.may_open
+    def _may_open(self, now: float) -> bool:
+        return self._open_rate.may_open and not self._handshakes.is_full(now)
 
     def _has_time(self) -> bool:
         """Return whether work may skip the queues, and if so, renew the credit."""
@@ -257,7 +252,8 @@ class Intake:
     def _begin_turn(self) -> float:
         """Start the clients' time in this iteration, and return when it began."""
         now = self._loop.time()
-        waited = self._waited(now, Priority.RENEWAL, Priority.CALL) if self._inputs else 0.0
+        renewals, calls, _, _ = self._queues
+        waited = _waited(now, renewals, calls) if self._inputs else 0.0
         self._open_rate.begin_turn(now, is_overloaded=waited >= OVERLOAD_SECONDS)
         began = self._clock()
         self._turn_end = began + TURN_SECONDS
@@ -267,9 +263,9 @@ class Intake:
     def _next_turn(self) -> None:
         self._turn_end = None
         renewals, calls, closes, opens = self._queues
-        if renewals or calls or closes or (opens and self._may_open()):
+        if renewals or calls or closes or self._ready(Priority.OPEN):
             self._serve_all()
-        elif opens and not self._is_sleeping:
+        elif (opens or self._held) and not self._is_sleeping:
             self._is_sleeping = True
             self._loop.call_later(max(self._open_rate.interval_seconds, TURN_SECONDS), self._wake)
 
@@ -284,20 +280,30 @@ class Intake:
         now = self._loop.time()
         for priority, share in _TURN_SHARES:
             until += share * TURN_SECONDS
-            queue = self._queues[priority]
-            while queue and (priority is not Priority.OPEN or self._may_open()):
-                self._serve(priority, now)
+            while queues := self._ready(priority):
+                self._serve(priority, queues, now)
                 if self._clock() >= until:
                     break
 
-    def _serve(self, priority: Priority, now: float) -> None:
-        queue = self._queues[priority]
+    def _ready(self, priority: Priority) -> list[_Queue]:
+        """Return the queues from which a job of some kind may be taken now."""
+        queues = [self._queues[priority]] if self._queues[priority] else []
+        if priority is not Priority.OPEN or not (queues or self._held):
+            return queues
+        now = self._loop.time()
+        if not self._may_open(now):
+            return []
+        is_full_for = self._handshakes.is_full_for
+        return queues + [held for host, held in self._held.items() if not is_full_for(host, now)]
+
+    def _serve(self, priority: Priority, queues: list[_Queue], now: float) -> None:
+        oldest = min(queues, key=_first_arrival)
         takes_newest = self._takes_newest[priority] = (
             priority in (Priority.CALL, Priority.OPEN)
-            and now - queue[0][0] >= NEWEST_FIRST_SECONDS
+            and now - _first_arrival(oldest) >= NEWEST_FIRST_SECONDS
             and not self._takes_newest[priority]
         )
-        _, work = queue.pop() if takes_newest else queue.popleft()
+        _, work = max(queues, key=_last_arrival).pop() if takes_newest else oldest.popleft()
         try:
             work()
         except Exception:
@@ -321,8 +327,28 @@ class Intake:
             chunks.clear()
             self._inputs.pop(reader, None)
 
-    def _open(self, open_connection: Open, arrived: float) -> None:
-        if open_connection(self._loop.time() - arrived):
+    def _open(self, address: str, open_connection: Open, arrived: float) -> None:
+        now = self._loop.time()
+        if self._handshakes.is_full_for(address, now):
+            held = self._held.setdefault(address, deque())
+            work = partial(self._open, address, open_connection, arrived)
+            held.insert(bisect(held, arrived, key=lambda job: job[0]), (arrived, work))
+            return
+        if not self._held.get(address):
+            self._held.pop(address, None)
+        if open_connection(now - arrived):
             self._open_rate.on_open()
         else:
             self.dropped_total += 1
+
+
+def _first_arrival(queue: _Queue) -> float:
+    return queue[0][0]
+
+
+def _last_arrival(queue: _Queue) -> float:
+    return queue[-1][0]
+
+
+def _waited(now: float, *queues: _Queue) -> float:
+    return max([now - _first_arrival(queue) for queue in queues if queue], default=0.0)

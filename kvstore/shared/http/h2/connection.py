@@ -114,6 +114,8 @@ class Connection(ABC):
         "_ping_ack",
         "_ping_ack_at",
         "_served",
+        "_settings_acks",
+        "_settings_sent",
         "_spare_updates",
         "_updates",
         "_window_in",
@@ -128,7 +130,6 @@ class Connection(ABC):
         "is_over",
         "now",
         "outbox",
-        "settings_acks_owed",
         "slots",
         "streams",
         "waited_seconds",
@@ -160,8 +161,8 @@ class Connection(ABC):
         self.is_over = False
         """Whether to close once the pending frames are written."""
         self.is_draining = False
-        self.settings_acks_owed = 1
-        """The peer has received our settings once this is no longer positive."""
+        self._settings_sent = 1
+        self._settings_acks = 0
         self.is_awake = False
         """Whether a write is already scheduled."""
         self.is_behind = False
@@ -255,6 +256,16 @@ class Connection(ABC):
         if self._ping_ack:
             self.outbox.frames.append(self._ping_ack)
             self._ping_ack = b""
+
+    @property
+    def is_in_handshake(self) -> bool:
+        """Whether the peer has yet to acknowledge our settings, and appears to wait for them.
+
+        A client that sends a request before any acknowledgment does not wait (RFC 9113 §3.4).
+        """
+        if not self._settings_acks:
+            return not self._last_id
+        return self._settings_acks < self._settings_sent
 
     @property
     def received_bytes(self) -> int:
@@ -486,7 +497,7 @@ class Connection(ABC):
             self._has_preface = True
             if _SETTINGS_ACK in data:
                 # The listener greeted the client, whose calls have waited in the socket since.
-                self.settings_acks_owed += 1
+                self._settings_sent += 1
                 self._abandoned = _reset_streams(data, len(PREFACE))
             position = len(PREFACE)
         unpack = HEADER.unpack_from
@@ -704,7 +715,7 @@ class Connection(ABC):
         if flags & ACK:
             if payload:
                 raise ConnectionFault(ErrorCode.FRAME_SIZE_ERROR, "SETTINGS ACK with a payload")
-            self.settings_acks_owed -= 1
+            self._settings_acks += 1
             self._count_idle()
             return
         if len(payload) % 6:

@@ -70,14 +70,14 @@ class Http2Protocol(asyncio.Protocol):
         stream.set_write_buffer_limits(WRITE_BUFFER_BYTES)
         self._group.add(self._connection, self)
         if self._intake is not None:
-            self._intake.on_handshake(self, self._has_settings_ack)
+            self._intake.on_handshake(self, self._has_handshake_ended)
         self.flush()
         self._schedule_tick()
         if self._group.is_stopping:
             self.drain()
 
-    def _has_settings_ack(self) -> bool:
-        return self._connection.settings_acks_owed <= 0
+    def _has_handshake_ended(self) -> bool:
+        return not self._connection.is_in_handshake
 
     def data_received(self, data: bytes) -> None:
         """Process input now or in its turn."""

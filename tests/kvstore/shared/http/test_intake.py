@@ -1,6 +1,7 @@
 """The intake bounds the clients' time per loop iteration, and orders the work that waits."""
 
 import asyncio
+from collections import Counter
 from collections.abc import Callable
 from functools import partial
 
@@ -8,11 +9,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from kvstore.shared.http.handshake_window import HANDSHAKE_SECONDS_MAX, HANDSHAKES_MAX
 from kvstore.shared.http.intake import (
     CHECK_EVERY,
     DEPARTED_SECONDS,
-    HANDSHAKE_SECONDS_MAX,
-    HANDSHAKES_MAX,
     NEWEST_FIRST_SECONDS,
     TURN_SECONDS,
     WAITING_BYTES_MAX,
@@ -44,12 +44,12 @@ class Server:
         client.send(data)
         return client
 
-    def open(self, name: bytes) -> None:
+    def open(self, name: bytes, address: str = "10.0.0.2") -> None:
         def open_connection(_: float) -> bool:
             self.done.append(name)
             return True
 
-        self.intake.open("10.0.0.2", open_connection)
+        self.intake.open(address, open_connection)
 
     def use_up_turn(self) -> None:
         while not self.intake.waiting(Priority.CALL):
@@ -58,9 +58,8 @@ class Server:
 
 
 class Client:
-    address = "10.0.0.1"
-
-    def __init__(self, server: Server) -> None:
+    def __init__(self, server: Server, address: str = "10.0.0.1") -> None:
+        self.address = address
         self._server = server
         self.is_held = False
         self.received: list[tuple[bytes, float]] = []
@@ -204,7 +203,7 @@ async def test_unfinished_handshakes_hold_back_new_connections_for_a_while(serve
     ended: set[int] = set()
 
     def begin_handshake(number):
-        server.intake.on_handshake(Client(server), lambda: number in ended)
+        server.intake.on_handshake(Client(server, f"10.0.1.{number}"), lambda: number in ended)
 
     for number in range(HANDSHAKES_MAX):
         begin_handshake(number)
@@ -219,6 +218,47 @@ async def test_unfinished_handshakes_hold_back_new_connections_for_a_while(serve
     assert server.done == [b"first"]
     await asyncio.sleep(HANDSHAKE_SECONDS_MAX - 1)
     assert server.done == [b"first", b"second"]
+
+
+@with_server
+async def test_silent_host_holds_back_only_its_own_connections(server):
+    silent = [Client(server) for _ in range(HANDSHAKES_MAX)]
+    for client in silent:
+        server.intake.on_handshake(client, lambda: False)
+    for _ in range(1000):
+        server.open(b"silent", silent[0].address)
+    server.open(b"other")
+    await asyncio.sleep(0.5)
+    assert server.done == [b"other"]
+    assert server.intake.waiting(Priority.OPEN) == 1000
+    assert server.intake.delay_seconds(server.loop.now) == pytest.approx(0.5, abs=0.01)
+    server.intake.close(silent[0], lambda: None)
+    await asyncio.sleep(0.1)
+    assert b"silent" in server.done
+    await asyncio.sleep(10)
+    assert server.done.count(b"silent") == 1000
+    assert server.intake.delay_seconds(server.loop.now) == 0
+
+
+@given(st.lists(st.tuples(st.sampled_from("abc"), st.integers(0, 150), st.integers(0, 3))))
+def test_every_connection_is_opened_although_no_handshake_ends(bursts):
+    async def run(loop):
+        server = Server(loop)
+
+        def open_connection(address, _):
+            server.intake.on_handshake(Client(server, address), lambda: False)
+            server.done.append(address)
+            return True
+
+        for address, count, pause_seconds in bursts:
+            for _ in range(count):
+                server.intake.open(address, partial(open_connection, address))
+            await asyncio.sleep(pause_seconds)
+        await asyncio.sleep(3 * HANDSHAKE_SECONDS_MAX * len(bursts))
+        assert Counter(server.done) == Counter("".join(name * count for name, count, _ in bursts))
+        assert server.intake.waiting(Priority.OPEN) == 0
+
+    run_virtual(run, 6000.0)
 
 
 @given(st.lists(st.tuples(st.integers(0, 60), st.sampled_from([b"renewal", b"a", b"b", None]))))
