@@ -9,5 +9,9 @@ class ToolError(Exception):
         self.message = message
 
 
+class NoHealthReportError(ToolError):
+    """No endpoint reported the members' health."""
+
+
 class ArgumentError(ToolError):
     """A tool was given an invalid argument."""

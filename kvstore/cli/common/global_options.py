@@ -22,6 +22,7 @@ from kvstore.client import Client, Tls, TlsError, UnreachableError
 from kvstore.client import config as client_config
 from kvstore.client.lowlevel import Bearer
 from kvstore.errors import ConfigError, KvError
+from kvstore.tools.errors import NoHealthReportError
 
 T = TypeVar("T")
 
@@ -398,6 +399,10 @@ def client_command(function: Callable[..., T]) -> Callable[..., T]:
             except KvError as error:
                 if isinstance(error, UnreachableError) or _HTTPS_REQUIRED in error.message:
                     error.hint = error.hint or _config_hint(error.message)
+                raise
+            except NoHealthReportError as error:
+                if hint := _config_hint(error.message):
+                    raise NoHealthReportError(f"{error.message}; {hint}") from error
                 raise
 
     return command

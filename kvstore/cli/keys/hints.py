@@ -24,7 +24,7 @@ def explain_no_match(client: Client, command: str, key: bytes, range_end: bytes)
         return
     if _first_keys(client, key, range_end):
         return
-    if hint := _alternative(client, command, key, is_prefix=is_prefix):
+    if hint := likely_command(client, command, key, is_prefix=is_prefix):
         _print_hint(hint)
 
 
@@ -37,7 +37,8 @@ def explain_leading_slash(client: Client, key: bytes) -> None:
         )
 
 
-def _alternative(client: Client, command: str, key: bytes, *, is_prefix: bool) -> str:
+def likely_command(client: Client, command: str, key: bytes, *, is_prefix: bool) -> str:
+    """Return a hint with the command that would match keys, or an empty string."""
     other = key.lstrip(b"/") if key.startswith(b"/") else b"/" + key
     for candidate in filter(None, (key, other)):
         reason = "no such key" if candidate == key else "a leading slash is part of a key"

@@ -20,6 +20,7 @@ from kvstore.cli.common.output import write_line
 from kvstore.cli.common.output_json import encode_printable, named
 from kvstore.cli.common.param_types import encoded, reveal_option
 from kvstore.cli.keys.diff import difference
+from kvstore.cli.keys.hints import likely_command
 from kvstore.client import Client, Item, KeyVersion, PrefixChange, Store
 from kvstore.client.batch import write_batch
 from kvstore.client.lowlevel import run
@@ -103,10 +104,10 @@ def history(
         print_status(f"history is available from revision {first.revision}: {_time(first.time)}")
     if not versions:
         shown = escape_bytes(name)
-        raise click.ClickException(
-            f"no history for the key {shown}; for the keys under it, use: "
-            f"kvstore history --prefix {shlex.quote(shown)}"
-        )
+        hint = f"for the keys under it, use: kvstore history --prefix {shlex.quote(shown)}"
+        if name.startswith(b"/"):
+            hint = escape_text(likely_command(client, "history", name, is_prefix=False)) or hint
+        raise click.ClickException(f"no history for the key {shown}; {hint}")
     if differences is None:
         differences = any(map(_attribution, versions))
     before: bytes | None = None

@@ -33,7 +33,12 @@ import msgspec
 from kvstore._lazy import logging
 from kvstore.client.transport.address import Address, OpenStream
 from kvstore.client.transport.attribution import MESSAGE_HEADER, attribution_headers
-from kvstore.client.transport.error_text import describe_error, is_certificate_alert, is_tls_error
+from kvstore.client.transport.error_text import (
+    describe_error,
+    is_certificate_alert,
+    is_plain_response,
+    is_tls_error,
+)
 from kvstore.client.transport.json_codec import decode, encode, path_of
 from kvstore.client.transport.retry import (
     UnreachableError,
@@ -560,7 +565,10 @@ class Failover(ABC, Generic[A]):
 
     def _unreachable(self, reasons: list[str]) -> UnreachableError:
         hint = ""
-        if any(map(is_tls_error, reasons)):
+        if reasons and all(map(is_plain_response, reasons)):
+            hint = "; this port does not use TLS: check the URL scheme, and that it is a member's"
+            hint += " client port (2379 by default), not a gateway's port or a peer port"
+        elif any(map(is_tls_error, reasons)):
             hint = "; check the URL scheme, the CA, and the client certificate and key"
             hint += " (--cacert, --cert, --key), and that this is a client port, not a peer port"
         elif self._is_default:

@@ -10,6 +10,8 @@ from kvstore._lazy import is_ssl_error, ssl
 _NOT_TRUSTED: Final = "server certificate is not trusted"
 _TLS_ERROR: Final = "TLS error"
 _CERTIFICATE_ALERT: Final = re.compile(rf"{_TLS_ERROR}: [\w ]*alert [\w ]*(certificate|unknown ca)")
+_PLAIN_RESPONSE: Final = re.compile(rf"{_TLS_ERROR}: (wrong version number|record layer failure)")
+"""OpenSSL's errors for a response that is not TLS, before and since version 3.2."""
 _SOURCE_LOCATION: Final = re.compile(r"_ssl\.c:\d+: | \(_ssl\.c:\d+\)")
 
 
@@ -31,6 +33,11 @@ def names_certificate_alert(message: str) -> bool:
 def is_tls_error(message: str) -> bool:
     """Return whether a result of ``describe_error`` describes a TLS error."""
     return _NOT_TRUSTED in message or _TLS_ERROR in message
+
+
+def is_plain_response(message: str) -> bool:
+    """Return whether a result of ``describe_error`` says that the server does not use TLS."""
+    return _PLAIN_RESPONSE.search(message) is not None
 
 
 def describe_error(error: Any) -> str:

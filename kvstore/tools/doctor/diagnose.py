@@ -27,7 +27,7 @@ from kvstore.tools.doctor.probe import EndpointHealth, ask, file_seconds_left
 from kvstore.tools.doctor.rollout_checks import check_rollouts
 from kvstore.tools.doctor.service_checks import check_services
 from kvstore.tools.doctor.setup_warnings import setup_warnings
-from kvstore.tools.errors import ToolError
+from kvstore.tools.errors import NoHealthReportError, ToolError
 from kvstore.types import RolloutStatusRequest, RolloutStatusResponse, calls
 from kvstore.version import KVSTORE_VERSION
 
@@ -73,7 +73,8 @@ class Survey(NamedTuple):
         """Return the members, for a command that acts on their health.
 
         Raises:
-            ToolError: No endpoint reported them, or the endpoints are in different clusters.
+            NoHealthReportError: No endpoint reported them.
+            ToolError: The endpoints are in different clusters.
         """
         if len(self.clusters) > 1:
             raise ToolError(
@@ -82,7 +83,7 @@ class Survey(NamedTuple):
             )
         if not self.health.members:
             errors = "; ".join(f"{each.seen.url}: {each.seen.error}" for each in self.results)
-            raise ToolError(f"cannot read the members' health: {errors}")
+            raise NoHealthReportError(f"cannot read the members' health: {errors}")
         return self.health.members
 
 

@@ -2,6 +2,7 @@
 
 import json
 import socket
+import threading
 
 import pytest
 
@@ -52,6 +53,17 @@ def test_key_that_matches_nothing_gets_the_likely_command(
     assert run(command, *typed.split()) == (0, output, "")
 
 
+@pytest.mark.parametrize(
+    ("typed", "meant"),
+    [("/app/db/host", "app/db/host"), ("/app/db", "--prefix app/db/"), ("/x", "--prefix /x")],
+)
+def test_history_of_a_key_with_a_leading_slash_gets_the_likely_command(db, run, typed, meant):
+    db.put("app/db/host", "db1")
+    code, _, err = run("history", typed)
+    assert code == 1
+    assert err.endswith(f": kvstore history {meant}\n")
+
+
 def test_watch_of_an_existing_key_gets_no_hint(db, run, monkeypatch):
     db.put("app", "1")
     db.put("app/child", "2")
@@ -84,7 +96,26 @@ def test_gateway_port_is_recognized(fake, run):
     )
 
 
-@pytest.mark.parametrize("command", ["get k", "endpoint health", "endpoint status", "doctor"])
+def test_port_without_tls_gets_no_advice_about_certificates(run):
+    def respond_in_plain_text():
+        with listener.accept()[0] as connection:
+            connection.recv(65536)
+            connection.sendall(b"HTTP/1.1 400 Bad Request\r\n\r\n")
+
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        server = threading.Thread(target=respond_in_plain_text, daemon=True)
+        server.start()
+        code, _, err = run("get", "k", f"--endpoints=https://127.0.0.1:{listener.getsockname()[1]}")
+        server.join()
+    assert code == 4
+    assert "this port does not use TLS" in err
+    assert "not a gateway's port" in err
+    assert "--cacert" not in err
+
+
+@pytest.mark.parametrize(
+    "command", ["get k", "endpoint health", "endpoint status", "doctor", "upgrade status"]
+)
 @pytest.mark.parametrize(
     ("options", "uses_tls", "has_hint"),
     [
