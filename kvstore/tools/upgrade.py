@@ -2,20 +2,31 @@
 
 import re
 from collections.abc import Sequence
-from typing import Final
 
 from kvstore.tools.doctor.cluster_checks import state_formats
 from kvstore.tools.doctor.models import MemberHealth
 from kvstore.tools.doctor.readiness import member_fault, member_problem
+from kvstore.types.batch import FORMAT_WITH_HINTS
 
-OTHER_PROGRAMS: Final = (
-    "every host that runs 'kvstore backup' or 'kvstore snapshot': older versions cannot verify "
-    "the new state format, so their backups fail",
-    "pipelines that run 'kvstore apply' or 'kvstore export': older versions write marker keys, "
-    "and export values without their types",
-    "gateways, agents and services: older versions keep working, but lack the new features",
-)
-"""The programs to upgrade besides the members, which cannot see their versions."""
+
+def other_programs(current_format: int, newest_format: int) -> list[str]:
+    """Return the programs to upgrade besides the members, which cannot see their versions."""
+    programs = []
+    # Until a member is upgraded, none of them reports the newer format.
+    if current_format < max(newest_format, FORMAT_WITH_HINTS):
+        programs.append(
+            "every host that runs 'kvstore backup' or 'kvstore snapshot': older versions cannot "
+            "verify the new state format, so their backups fail"
+        )
+    if current_format < FORMAT_WITH_HINTS:
+        programs.append(
+            "pipelines that run 'kvstore apply' or 'kvstore export': older versions write marker "
+            "keys, and export values without their types"
+        )
+    programs.append(
+        "gateways, agents and services: older versions keep working, but lack the new features"
+    )
+    return programs
 
 
 def stop_obstacle(members: Sequence[MemberHealth], stopped: MemberHealth) -> str:

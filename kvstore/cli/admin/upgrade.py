@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Final
 
 import click
 import msgspec
@@ -20,10 +19,8 @@ from kvstore.tools.doctor.cluster_checks import state_formats
 from kvstore.tools.doctor.diagnose import survey
 from kvstore.tools.doctor.models import MemberHealth
 from kvstore.tools.doctor.readiness import member_problem
-from kvstore.tools.upgrade import OTHER_PROGRAMS, is_rolling_back, next_step, stop_obstacle
+from kvstore.tools.upgrade import is_rolling_back, next_step, other_programs, stop_obstacle
 from kvstore.version import KVSTORE_VERSION
-
-_ALSO_UPGRADE: Final = "\n- ".join(["Besides the members, upgrade:", *OTHER_PROGRAMS])
 
 
 @click.group(cls=ClientGroup)
@@ -81,8 +78,13 @@ def _write_progress(members: Sequence[MemberHealth]) -> None:
         each.version not in ("", KVSTORE_VERSION) for each in members
     )
     if is_unfinished and not is_rolling_back(members):
-        print(_ALSO_UPGRADE)
+        print(_also_upgrade(current, newest))
     print(f"Next: {escape_text(next_step(members, KVSTORE_VERSION))}")
+
+
+def _also_upgrade(current_format: int, newest_format: int) -> str:
+    programs = other_programs(current_format, newest_format)
+    return "\n- ".join(["Besides the members, upgrade:", *programs])
 
 
 def _write_json(members: Sequence[MemberHealth]) -> None:
@@ -103,7 +105,7 @@ def _write_json(members: Sequence[MemberHealth]) -> None:
         "state_format": current,
         "newest_format": newest,
         "next": next_step(members, KVSTORE_VERSION),
-        "also_upgrade": OTHER_PROGRAMS,
+        "also_upgrade": other_programs(current, newest),
     }
     write_line(msgspec.json.encode(report))
 
@@ -126,7 +128,7 @@ def finalize(client: Client, *, yes: bool, dry_run: bool) -> None:
     if after <= before:
         show_lines(response, f"The cluster already uses the newest state format, {before}")
         return
-    click.echo(_ALSO_UPGRADE, err=True)
+    click.echo(_also_upgrade(before, after), err=True)
     if not dry_run:
         confirm_raise(before, after, yes=yes)
         response = client.upgrade(finalize=True)

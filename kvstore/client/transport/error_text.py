@@ -36,7 +36,7 @@ def is_tls_error(message: str) -> bool:
 
 
 def is_plain_response(message: str) -> bool:
-    """Return whether a result of ``describe_error`` says that the server does not use TLS."""
+    """Return whether a result of ``describe_error`` means that the server does not use TLS."""
     return _PLAIN_RESPONSE.search(message) is not None
 
 

@@ -7,7 +7,7 @@ import pytest
 
 from kvstore.tools.doctor.models import MemberHealth
 from kvstore.tools.doctor.readiness import LAG_ENTRIES_MAX
-from kvstore.tools.upgrade import next_step, stop_obstacle
+from kvstore.tools.upgrade import next_step, other_programs, stop_obstacle
 
 NEW = {"version": "0.10.0", "newest_format": 7}
 DOWN = {"reachable": False}
@@ -98,3 +98,20 @@ def test_next_step_follows_the_direction_of_the_restarts(changes, step):
 def test_finished_rollback_is_not_mistaken_for_an_upgrade():
     assert next_step(cluster({}, {}, {}), "0.10.0").endswith("rolled back, you are done")
     assert next_step(cluster({}, {}, {}), "0.9.0").startswith("nothing")
+
+
+@pytest.mark.parametrize(
+    ("current", "newest", "programs"),
+    [
+        (6, 6, ["every host", "pipelines", "gateways"]),
+        (6, 7, ["every host", "pipelines", "gateways"]),
+        (7, 7, ["gateways"]),
+        (7, 8, ["every host", "gateways"]),
+    ],
+)
+def test_only_a_new_state_format_requires_upgrading_backups_and_pipelines(
+    current, newest, programs
+):
+    advice = other_programs(current, newest)
+    assert len(advice) == len(programs)
+    assert all(map(str.startswith, advice, programs))
