@@ -326,8 +326,9 @@ class InstanceReport(StoredRecord):
         # The first start takes a turn too, but is not a restart.
         turn = "" if self.turn == TURN_DOWN and not self.revision else self.turn
         # Gateways publish all counts during a rollout, and otherwise only those of clear failures.
-        counts = health.traffic if health.traffic and health.traffic.requests else health
-        is_counted = counts is health.traffic or counts.failures
+        has_rollout = any(e and e.requests for e in (health.traffic, health.earlier_traffic))
+        counts = health.traffic if health.traffic and has_rollout else health
+        is_counted = counts.requests if counts is health.traffic else counts.failures
         notes = [
             f"{len(self.workers)} processes" if len(self.workers) > 1 else "",
             "not ready" if self.unready else "",

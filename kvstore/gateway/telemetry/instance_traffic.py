@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import math
 from bisect import bisect_left
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Callable, Sequence
 from itertools import islice
 from typing import Any, Final, TypeAlias
@@ -99,6 +99,11 @@ class _Service:
             past.add(self._older.counts)
             past.add(self._newer.counts)
             self._before = past.counts
+        # A rollout may end and the next start between two polls. One that overlaps another only
+        # adds canaries, and must not reset the totals that the other's driver follows.
+        overlaps = Counter(self._rollout.canaries) < Counter(rollout.canaries)
+        if rollout.started > self._rollout.started and not overlaps:
+            self._during = {}
         if rollout.updated != self._rollout.updated:
             self._updated_at = now
         self._rollout, self._listed_at = rollout, now

@@ -222,6 +222,25 @@ def test_abort_of_another_key_does_not_describe_a_neighbor(run, paused):
     assert run("rollout", "abort", "shop/other")[2] == "Error: no rollout is in progress\n"
 
 
+def test_status_omits_failures_from_before_the_rollout():
+    health = t.InstanceHealth(requests=50, failures=48, traffic=t.Traffic())
+    instance = t.InstanceReport(reload="live", health=health)
+    assert instance.notes() == ["48 of 50 requests failed"]
+    health.earlier_traffic = t.Traffic(100)
+    assert instance.notes() == []
+
+
+def test_warning_distinguishes_an_ended_rollout_from_one_in_progress(db, run, paused, source):
+    report(db, "a", paused.revision, reload="restart", turn="down", rollout=paused.id)
+    report(db, "b", paused.revision, rollout="abcd0123")
+    act(db, paused, t.RolloutAction.ROLL_BACK)
+    code, _, errors = run("rollout", source(rps="3"), "--dry-run")
+    assert code == 0
+    assert "are on a; it has ended, and the return to the stable values is still in" in errors
+    assert "'kvstore rollout status' no longer shows 'still has the candidates'" in errors
+    assert "are on b; a canary of two rollouts rolls both back" in errors
+
+
 @pytest.mark.parametrize("action", [t.RolloutAction.COMMIT, t.RolloutAction.ROLL_BACK])
 def test_commands_work_while_instances_still_take_turns(db, run, paused, tmp_path, action):
     turns = {"reload": "restart", "rollout": paused.id}

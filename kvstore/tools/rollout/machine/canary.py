@@ -98,6 +98,9 @@ class CanaryState:
         self._earlier_exits = {process for each in earlier_exits for process in each.processes}
         self._processes: set[str] | None = None
         self._is_stopping = False
+        self._has_deregistered = False
+        self._changed_at = math.inf
+        """When requests began to reach the candidates, which precedes a restart's report."""
         self._has_passed = False
         self._was_failing = record.before is not None and record.before.is_failing
         earlier = record.before or record.leftover
@@ -118,6 +121,14 @@ class CanaryState:
         """Return whether it is restarting for the change, or its errors do not count yet."""
         has_begun = self.report.turn == t.TURN_DOWN or self.phase not in _BEFORE_CHANGE
         return has_begun and self._is_cold and now < self.warm_at(t.SIGNAL_ERRORS)
+
+    def has_old_counts(self, now: float) -> bool:
+        """Return whether its latest counts may be those of requests from before the change."""
+        before = self.record.before
+        was_failing = before is not None and (before.is_failing or before.failures > 0)
+        if was_failing or self.has_backlog or self.record.leftover is not None:
+            return now <= self._changed_at + timing.LAG_SECONDS
+        return now < self._changed_at
 
     @property
     def _is_cold(self) -> bool:
@@ -161,6 +172,7 @@ class CanaryState:
             self.phase = Phase.SERVING if rollout.no_health else Phase.STARTING
         if report.turn == t.TURN_DOWN:
             self.serving_since, self._has_passed = math.inf, False
+        self._follow_change(report, tick)
 
         lost = (self._processes or set()).difference(report.processes)
         if self.has_run or report.rollout or not report.recycling:
@@ -171,6 +183,16 @@ class CanaryState:
         if lost and not (self._is_stopping or tick.is_recovering):
             return Finding(Harm.PROCESS_DIED, [report.label])
         return None
+
+    def _follow_change(self, report: t.InstanceReport, tick: Tick) -> None:
+        """Note when it gets the change. During a restart, the new process registers again."""
+        is_registered = report.health is not None
+        if report.has(tick.rollout.id):
+            self._changed_at = min(self._changed_at, tick.now)
+        elif report.turn != t.TURN_DOWN or not is_registered:
+            self._changed_at, self._has_deregistered = math.inf, report.turn == t.TURN_DOWN
+        elif self._has_deregistered:
+            self._changed_at = min(self._changed_at, tick.now)
 
     def await_confirmation(self, tick: Tick) -> Finding | None:
         """Count the time for which the step has waited for it."""

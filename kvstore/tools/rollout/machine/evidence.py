@@ -153,7 +153,8 @@ class ServiceEvidence:
         for each in canaries:
             count = total_of(added, [each.report.registration])
             if each.is_warming_up(tick.now):
-                tally.warm_up = total((tally.warm_up, count))
+                if not each.has_old_counts(tick.now):
+                    tally.warm_up = total((tally.warm_up, count))
             elif each.report.has(tick.rollout.id):
                 tally.canaries = total((tally.canaries, count))
 

@@ -42,6 +42,19 @@ def test_service_is_published_only_during_its_rollout() -> None:
     assert (worker.send(1, fails=True), worker.traffic.sticky) == ([{}], [])
 
 
+@pytest.mark.parametrize(
+    ("canaries", "expected"),
+    [(["a"], t.Traffic(20)), (["b"], t.Traffic(20)), (["b", "a"], t.Traffic(120, 100))],
+)
+def test_next_rollout_counts_from_zero_unless_it_overlaps(
+    canaries: list[str], expected: t.Traffic
+) -> None:
+    worker = Worker()
+    worker.send(5, t.RolloutService("shop", 1, 1, canaries=["a"]), fails=True)
+    [published] = worker.send(1, t.RolloutService("shop", 2, 2, canaries=canaries))
+    assert published[KEY][0] == expected
+
+
 def test_long_step_is_published_less_often() -> None:
     published = list(map(str, Worker().send(1200, FIRST)))
     assert (len(set(published[:100])), len(set(published[-91:]))) == (100, 10)

@@ -6,9 +6,12 @@ import pytest
 
 from kvstore import types as t
 from kvstore.tools.rollout import messages
+from kvstore.tools.rollout.machine.effects import Observation
 from kvstore.tools.rollout.machine.findings import Tally
+from kvstore.tools.rollout.machine.state import State
+from kvstore.tools.rollout.machine.steps import step
 from kvstore.util.error_counts import ErrorCount
-from tests.kvstore.tools.rollout.machine.support import FAILING, Script
+from tests.kvstore.tools.rollout.machine.support import FAILING, GOOD, IDLE, Script
 
 
 @pytest.mark.parametrize(
@@ -35,6 +38,33 @@ def test_every_step_is_shown_with_its_counts() -> None:
 def test_reason_includes_the_failures_during_the_warm_up() -> None:
     reason = Script(reload=t.RELOAD_RESTART).run(a=FAILING)
     assert reason.endswith("; 60 of 60 requests failed during the warm-up")
+
+
+@pytest.mark.parametrize(
+    ("before", "new_process", "expected"),
+    [
+        # The old process's last failures are published after the new one has registered.
+        (t.InstanceHealth(requests=50, failures=50), [FAILING] * 2 + [GOOD] * 3, ErrorCount(30)),
+        (None, [FAILING] * 5, ErrorCount(50, 50)),
+    ],
+)
+def test_warm_up_counts_only_the_new_process(
+    before: t.InstanceHealth | None, new_process: list[t.Traffic], expected: ErrorCount
+) -> None:
+    key = "services/shop/a"
+    canary = t.Canary("a", "a", registration=key, before=before)
+    rollout = t.Rollout(id="1", steps=["1"], timeout_ms=60_000, step=1, canaries=[canary])
+    state, traffic = State(rollout), IDLE
+    old_process, unregistered = [IDLE, FAILING, FAILING], [None]
+    for now, added in enumerate([*old_process, *unregistered, IDLE, *new_process]):
+        report = t.InstanceReport(
+            "a", "a", reload=t.RELOAD_RESTART, turn=t.TURN_DOWN, registration=key
+        )
+        if added is not None:
+            traffic += added
+            report.health = t.InstanceHealth(t.HEALTH_PASSING, True, traffic=traffic)
+        step(state, Observation(rollout, t.RolloutStatusResponse(instances=[report])), now)
+    assert [each.warm_up for each in state.tallies] == [expected]
 
 
 def test_counts_name_the_worst_services() -> None:
