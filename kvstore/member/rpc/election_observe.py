@@ -28,7 +28,7 @@ async def observe(
         while True:
             yield await observer.next()
     except KvError as error:
-        if error is wait.ended or error == ErrorKind.NO_LEADER.error():
+        if wait.has_raised(error) or error == ErrorKind.NO_LEADER.error():
             raise
         raise wrap_error(error) from error
     finally:

@@ -263,7 +263,7 @@ class Candidate:
 
     async def _leave(self, error: KvError) -> None:
         """Clean up and reply with the error, waiting at most ``CLEANUP_SECONDS`` to reply."""
-        response = error if error == self.wait.ended else wrap_error(error)
+        response = error if self.wait.has_raised(error) else wrap_error(error)
         if self._key and not isinstance(response, UnknownOutcomeError):
             # Our key was written, however briefly, so the error must not claim there was no effect.
             response = UnknownOutcomeError(response.code, _reword_after_write(response.message))

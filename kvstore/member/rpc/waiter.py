@@ -60,11 +60,12 @@ class CancellableWait:
     proposal made for the caller still has an outcome and may need to be undone.
     """
 
-    __slots__ = ("ended", "wakeup")
+    __slots__ = ("_has_raised", "ended", "wakeup")
 
     def __init__(self) -> None:
         self.ended: KvError | None = None
         self.wakeup = asyncio.Event()
+        self._has_raised = False
 
     def end(self, error: KvError) -> None:
         """End the wait. Only the first error is kept."""
@@ -79,7 +80,12 @@ class CancellableWait:
             KvError: The wait has ended.
         """
         if self.ended is not None:
+            self._has_raised = True
             raise copy_of(self.ended)
+
+    def has_raised(self, error: KvError) -> bool:
+        """Return whether an error came from ``check``. An inner call may fail with an equal one."""
+        return self._has_raised and error == self.ended
 
 
 async def call_async(
