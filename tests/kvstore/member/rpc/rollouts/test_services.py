@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from unittest import mock
+from zlib import crc32
 
 import msgspec
 import pytest
@@ -103,7 +104,7 @@ async def test_each_required_key_needs_a_canary(cluster: Cluster) -> None:
 @scenario(size=1)
 async def test_health_needs_only_the_instances_own_permission(cluster: Cluster) -> None:
     host, key = await upgraded(cluster), "services/shop/a"
-    await host.put(key.encode(), b"host:80")
+    await host.put(key.encode(), b'{"address":"host:80","health":"/"}')
     record = Gateway(errors={key: (50, 48, 9, 0)}, aside=[key], unhealthy=[key], counts_errors=True)
     await host.put(
         b"gateway/members/g/1", msgspec.json.encode(record), lease=(await host.grant(60)).ID
@@ -115,7 +116,7 @@ async def test_health_needs_only_the_instances_own_permission(cluster: Cluster) 
     await report(host, caller=await log_in(host, "app"), service="shop")
     await report(host, t.Reporter([b"shop/"], "b"), dev, service="shop/a")
     assert [each.health for each in (await status(host, b"shop/", dev)).instances] == [
-        t.InstanceHealth("failing", True, 0, 50, 48, 9, 0),
+        t.InstanceHealth("failing", True, 0, 50, 48, 9, 0, source=crc32(b"gateway/members/g/1")),
         None,
     ]
 
