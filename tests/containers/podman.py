@@ -1,0 +1,180 @@
+"""A private Podman installation that stands in for Docker, without a daemon or an image registry.
+
+Its settings and storage are separate from the machine's. A network namespace without a route plays
+the host, so bridges, firewall rules and published ports stay inside it.
+"""
+
+from __future__ import annotations
+
+import io
+import os
+import resource
+import shutil
+import ssl
+import subprocess
+import tarfile
+from collections.abc import Iterable
+from pathlib import Path
+from typing import Final
+
+ROOT: Final = Path(__file__).resolve().parents[2]
+STORAGE: Final = ROOT / ".make" / "containers"
+"""Keeps the base image and the build cache between runs."""
+BASE_IMAGE: Final = "python:3.13-slim"
+REGISTRY_VARIABLE: Final = "BASE_IMAGE_REGISTRY"
+"""Names a registry and namespace that has the official base image."""
+PROGRAMS: Final = ("podman", "podman-compose", "catatonit", "mmdebstrap", "nft", "ip", "nsenter")
+BUILD_SECONDS: Final = 900.0
+
+_BASE_PACKAGES: Final = (
+    "python3,python3-venv,libpython3-dev,python-is-python3,ca-certificates,netbase,passwd"
+)
+_SETTINGS: Final = """\
+[containers]
+init_path = "{init}"
+log_driver = "k8s-file"
+seccomp_profile = "{prefix}/share/containers/seccomp.json"
+# Podman's defaults can exceed the machine's hard limits.
+default_ulimits = ["nofile={files}:{files}", "nproc=4096:4096"]
+[engine]
+runtime = "runc"
+cgroup_manager = "cgroupfs"
+events_logger = "file"
+lock_type = "file"
+pull_policy = "never"
+tmp_dir = "{run}/libpod"
+conmon_path = ["{prefix}/bin/conmon"]
+helper_binaries_dir = ["{prefix}/lib/podman", "{prefix}/bin", "/usr/bin"]
+[engine.runtimes]
+runc = ["{prefix}/bin/runc"]
+[network]
+network_backend = "netavark"
+firewall_driver = "nftables"
+network_config_dir = "{run}/networks"
+"""
+_DOCKER: Final = """\
+#!/bin/sh
+[ "$1" = compose ] || exec podman "$@"
+shift
+# Every service's image is tagged already. Even from the cache, each build would take 20 seconds.
+for word; do shift; [ "$word" = --build ] || set -- "$@" "$word"; done
+# In Docker, naming a service enables its profile.
+case "$*" in *secure[123]*) set -- --profile=tls "$@" ;; esac
+case "$*" in *gateway[12]*) set -- --profile=gateway "$@" ;; esac
+case "$*" in *admin*) set -- --profile=admin "$@" ;; esac
+# As in Docker: no pod, an image format with health checks, and no implicit /tmp or /run.
+BUILDAH_FORMAT=docker exec podman-compose --in-pod=false \\
+    --podman-run-args='--read-only-tmpfs=false --tmpfs=/dev/shm' "$@"
+"""
+
+
+def problem() -> str:
+    """Return why Podman cannot run the tests, or "" if it can."""
+    if missing := [name for name in PROGRAMS if not shutil.which(name)]:
+        return f"needs Docker, or {', '.join(missing)}"
+    return "needs Docker, or root for Podman" if os.geteuid() else ""
+
+
+class Podman:
+    """Podman under the name ``docker``.
+
+    Attributes:
+        variables: The environment in which ``docker`` is this installation.
+        on_host: The prefix that runs a command in the stand-in host's network.
+    """
+
+    def __init__(self) -> None:
+        # Podman records this path in its storage, and it holds sockets, so it is fixed and short.
+        self._run = Path("/run") / f"kvstore-podman-{ROOT.stat().st_ino:x}"
+        self._namespace = self._run.name
+        self.variables = os.environ | {
+            "PATH": f"{self._run}/bin:{os.environ['PATH']}",
+            "HOME": str(self._run),
+            "CONTAINERS_CONF": f"{self._run}/containers.conf",
+            "CONTAINERS_STORAGE_CONF": f"{self._run}/storage.conf",
+            "CONTAINERS_REGISTRIES_CONF": f"{self._run}/registries.conf",
+            "PODMAN_IGNORE_CGROUPSV1_WARNING": "1",
+        }
+        # `ip netns exec` would hide Podman's mounts from the next command.
+        self.on_host = ["nsenter", f"--net=/run/netns/{self._namespace}"]
+
+    def start(self, context: Path, tags: Iterable[str]) -> None:
+        """Write the settings, create the host's network, and build the image with these tags."""
+        self._configure()
+        self.stop()
+        self._call("ip", "netns", "add", self._namespace)
+        self._call("ip", "-n", self._namespace, "link", "set", "lo", "up")
+        if not self._call("podman", "images", "--quiet", BASE_IMAGE):
+            self._add_base_image()
+        self._call("podman", "image", "prune", "--force", "--filter=until=24h")
+        # Only this build uses the machine's network.
+        options = ("--format=docker", "--network=host", *(f"--tag={tag}" for tag in tags))
+        self._call("podman", "build", *options, str(context))
+
+    def stop(self) -> None:
+        """Remove all containers, volumes and networks, also those of an interrupted run."""
+        if Path("/run/netns", self._namespace).exists():
+            self._call(*self.on_host, "podman", "rm", "--all", "--force", "--volumes", "--time=0")
+            self._call(*self.on_host, "podman", "volume", "prune", "--force")
+            self._call(*self.on_host, "podman", "network", "prune", "--force")
+            self._call("ip", "netns", "delete", self._namespace)
+
+    def _configure(self) -> None:
+        settings = _SETTINGS.format(
+            init=shutil.which("catatonit"),
+            prefix=Path(shutil.which("podman") or "").resolve().parents[1],
+            files=resource.getrlimit(resource.RLIMIT_NOFILE)[1],
+            run=self._run,
+        )
+        storage = f'driver = "overlay"\ngraphroot = "{STORAGE}"\nrunroot = "{self._run}/storage"\n'
+        files = {
+            "containers.conf": settings,
+            "storage.conf": f"[storage]\n{storage}",
+            "registries.conf": "unqualified-search-registries = []\n",
+            ".config/containers/policy.json": '{"default": [{"type": "insecureAcceptAnything"}]}',
+            "bin/docker": _DOCKER,
+        }
+        for name, text in files.items():
+            (self._run / name).parent.mkdir(parents=True, exist_ok=True)
+            (self._run / name).write_text(text, encoding="utf-8")
+        (self._run / "bin/docker").chmod(0o755)
+        (self._run / "networks").mkdir(exist_ok=True)
+
+    def _add_base_image(self) -> None:
+        """Pull the official image, or build one like it: Debian 13 with Python and no compiler."""
+        name = f"localhost/{BASE_IMAGE}"
+        if registry := os.environ.get(REGISTRY_VARIABLE):
+            self._call("podman", "pull", f"{registry}/{BASE_IMAGE}")
+            self._call("podman", "tag", f"{registry}/{BASE_IMAGE}", name)
+            return
+        archive = STORAGE / "base.tar"
+        options = ("--quiet", "--variant=apt", f"--include={_BASE_PACKAGES}")
+        self._call("mmdebstrap", *options, "trixie", str(archive))
+        _trust_machine_authorities(archive)
+        path = "ENV PATH=/usr/local/bin:/usr/local/sbin:/usr/sbin:/usr/bin:/sbin:/bin"
+        self._call("podman", "import", "--quiet", "--change", path, str(archive), name)
+        archive.unlink()
+
+    def _call(self, *command: str) -> str:
+        result = subprocess.run(
+            command,
+            env=self.variables,
+            capture_output=True,
+            text=True,
+            timeout=BUILD_SECONDS,
+            check=False,
+        )
+        assert result.returncode == 0, f"{command}:\n{result.stdout[-4000:]}{result.stderr[-4000:]}"
+        return result.stdout
+
+
+def _trust_machine_authorities(archive: Path) -> None:
+    """Let pip in the image reach its index through the same proxies as this machine."""
+    if bundle := ssl.get_default_verify_paths().cafile:
+        settings = b"[global]\ncert = /etc/machine-ca.crt\ntimeout = 180\n"
+        files = {"./etc/machine-ca.crt": Path(bundle).read_bytes(), "./etc/pip.conf": settings}
+        with tarfile.open(archive, "a") as tar:
+            for name, content in files.items():
+                entry = tarfile.TarInfo(name)
+                entry.size = len(content)
+                tar.addfile(entry, io.BytesIO(content))

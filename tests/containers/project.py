@@ -1,0 +1,133 @@
+"""A copy of the repository, in which the documentation's Compose commands are typed."""
+
+from __future__ import annotations
+
+import re
+import shutil
+import subprocess
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Final
+
+import yaml
+
+from tests.containers.podman import BUILD_SECONDS, ROOT
+from tests.e2e.processes import wait_for
+
+WAIT_SECONDS: Final = 180.0
+_COMMAND: Final = re.compile(r"^\$ (.*(?:\n> .*)*)", re.MULTILINE)
+
+
+def documented(page: str, heading: str) -> list[str]:
+    """Return the commands in a section of a page."""
+    text = (ROOT / "docs" / "operations" / page).read_text("utf-8")
+    section = text.split(f"\n## {heading}\n")[1].split("\n## ")[0]
+    return [command.replace("\n> ", "\n") for command in _COMMAND.findall(section)]
+
+
+def has_docker() -> bool:
+    """Return whether a Docker engine is running."""
+    if not shutil.which("docker"):
+        return False
+    return subprocess.run(["docker", "info"], capture_output=True, check=False).returncode == 0
+
+
+class Project:
+    """A Compose project with its own name, volumes and network.
+
+    Args:
+        directory: Where to copy the files that Compose needs.
+        variables: The environment in which ``docker`` works.
+        on_host: The prefix that runs a command where the published ports are.
+    """
+
+    def __init__(
+        self, directory: Path, variables: Mapping[str, str], on_host: Sequence[str]
+    ) -> None:
+        self.name = "kvstore-test"
+        self._directory = directory
+        self._variables = {**variables, "COMPOSE_PROJECT_NAME": self.name}
+        self._on_host = on_host
+        shutil.copytree(ROOT, directory, ignore=_ignore)
+
+    def image_tags(self) -> list[str]:
+        """Return the tags that Podman's Compose gives the images that it builds."""
+        compose = yaml.safe_load((self._directory / "docker-compose.yml").read_text("utf-8"))
+        return [
+            service.get("image", f"{self.name}_{name}")
+            for name, service in compose["services"].items()
+            if "build" in service
+        ]
+
+    def start(self, command: str) -> subprocess.Popen[str]:
+        """Start a shell command on the host."""
+        print(f"$ {command}", flush=True)
+        return subprocess.Popen(
+            [*self._on_host, "bash", "-euo", "pipefail", "-c", command],
+            cwd=self._directory,
+            env=self._variables,
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+        )
+
+    def attempt(self, command: str) -> tuple[int, str]:
+        """Run a shell command, and return its exit code and output."""
+        with self.start(command) as process:
+            try:
+                output, _ = process.communicate(timeout=BUILD_SECONDS)
+            finally:
+                process.kill()
+        print(output[-2000:], flush=True)
+        return process.returncode, output
+
+    def run(self, *commands: str) -> str:
+        """Run commands in one shell, and return their output. All must succeed."""
+        code, output = self.attempt("\n".join(commands))
+        assert code == 0, f"{commands}:\n{output[-4000:]}"
+        return output
+
+    def wait(self, command: str, expected: str = "") -> None:
+        """Repeat a command until it succeeds and prints a text."""
+
+        def succeeds() -> bool:
+            code, output = self.attempt(command)
+            return code == 0 and expected in output
+
+        wait_for(f"{command} prints {expected!r}", succeeds, WAIT_SECONDS, interval=1.0)
+
+    def container(self, service: str) -> str:
+        """Return the ID of a service's container."""
+        labels = {"project": self.name, "service": service}
+        filters = (
+            f"--filter=label=com.docker.compose.{key}={value}" for key, value in labels.items()
+        )
+        (container,) = self.run(f"docker ps --all --quiet {' '.join(filters)}").split()
+        return container
+
+    def wait_healthy(self, *services: str) -> None:
+        """Wait until the services pass their health checks."""
+        for container in map(self.container, services):
+            # Without systemd, Podman runs a check only on request. Docker lacks that command.
+            request = f"docker healthcheck run {container} >/dev/null 2>&1 || true"
+            status = f"docker inspect --format '={{{{.State.Health.Status}}}}' {container}"
+            self.wait(f"{request}; {status}", "=healthy")
+
+    def remove(self) -> None:
+        """Remove the project's containers, volumes and network."""
+        label = f"--filter=label=com.docker.compose.project={self.name}"
+        for kind, options in (("container", "--all"), ("volume", ""), ("network", "")):
+            listing = f"docker {kind} ls --quiet {options} {label}"
+            kill = f"{listing} | xargs -r docker kill; " if kind == "container" else ""
+            self.attempt(f"set +e; {kill}{listing} | xargs -r docker {kind} rm --force")
+
+
+def _ignore(directory: str, names: list[str]) -> list[str]:
+    """Omit what a fresh clone lacks, and the large folders that Compose does not use."""
+    if Path(directory) != ROOT:
+        return [name for name in names if name == "__pycache__" or name.endswith(".so")]
+    unused = {"tests", "bench", "data", "dist", "site"}
+    return [
+        name for name in names if name in unused or (name[0] == "." and name != ".dockerignore")
+    ]
