@@ -88,7 +88,9 @@ def test_register_waits_for_a_starting_store_and_then_times_out(run, ran, monkey
     monkeypatch.setattr(registrar, "RETRY_SECONDS", 3600)
     monkeypatch.setattr(service, "START_SECONDS", 0)
     code, _, err = run(*REGISTER, "--address=a:1", "serve")
-    assert (code, err.splitlines()[-1], len(ran)) == (4, "error: gone", 2)
+    *_, error, hint = err.splitlines()
+    assert (code, error, len(ran)) == (4, "error: gone", 2)
+    assert "KVSTORE_CONFIG" in hint
 
 
 @pytest.mark.parametrize(

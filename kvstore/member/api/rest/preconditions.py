@@ -87,9 +87,9 @@ def conditions_of(request: RestRequest) -> tuple[Tags | None, Tags | None]:
 
 def reject_conditions(request: RestRequest, subject: str) -> None:
     """Raise a ``KvError`` if a write that cannot be conditional has a condition."""
-    for header in ("If-Match", "If-None-Match"):
-        if header in request.headers:
-            raise bad_request(f"{subject} cannot be conditional; remove the {header} header")
+    if "If-Match" in request.headers or "If-None-Match" in request.headers:
+        header = "If-Match" if "If-Match" in request.headers else "If-None-Match"
+        raise bad_request(f"{subject} cannot be conditional; remove the {header} header")
 
 
 def precondition_error(revision: int, now: str, head: bytes = b"") -> HttpResponse:

@@ -57,7 +57,7 @@ async def test_error_reply_is_raised():
     calls, error = Calls(), ErrorKind.NO_LEADER.error()
     _, ended = start(calls.call())
     calls.replies[0](error)
-    assert ended.result() is error
+    assert (type(ended.result()), vars(ended.result())) == (type(error), vars(error))
 
 
 async def test_coroutine_can_await_futures_and_tasks_that_make_calls():
