@@ -1,4 +1,4 @@
-# Rendered by `make manifests` from deploy/helm, 97d7a4df77c116bb
+# Rendered by `make manifests` from deploy/helm, 5ca341b04626562d
 ---
 # Source: kvstore/templates/networkpolicy.yaml
 # Without TLS, any process that can reach the peer port can impersonate a member.
