@@ -129,7 +129,7 @@ def test_client_has_one_call_in_flight_and_is_renumbered_after_unknown_outcome()
 
 
 def test_watchers_open_close_and_resume() -> None:
-    report = calm("watches", "register", "compaction", seed=2)
+    report = calm("watches", "register", "compaction", seed=3)
     watches = report.history.watches
     assert report.situations["watcher resumed"]
     assert report.situations["watcher compacted"]
