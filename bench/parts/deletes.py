@@ -66,7 +66,7 @@ def measure(options: Options, base_dir: Path) -> Section:
 
 
 def _stall_milliseconds(system: System, keys: int) -> float:
-    """Delete the keys, and return the latency of the slowest put meanwhile."""
+    """Delete the keys, and return the latency of the slowest put during that."""
     url = system.urls[0]
     with ThreadPoolExecutor(1) as thread:
         deletion = thread.submit(post, url, "/v3/kv/deleterange", _DELETE, CALL_SECONDS_MAX)

@@ -89,7 +89,7 @@ class Project:
         return output
 
     def wait(self, command: str, expected: str = "") -> None:
-        """Repeat a command until it succeeds and prints a text."""
+        """Repeat a command until it succeeds and prints a string."""
 
         def succeeds() -> bool:
             code, output = self.attempt(command)

@@ -147,7 +147,7 @@ class AuthWorker:
         def checked(is_valid: bool | KvError) -> None:
             if is_valid is True:
                 self._verified.add(login)
-            # Only a failure is shared. A success would test every queued guess at once.
+            # Only a failure is shared. A success would test all queued guesses.
             repeats = self.logins.take_repeats(login) if is_valid is False else []
             for each in (login, *repeats):
                 deliver(each.reply, is_valid)

@@ -386,13 +386,13 @@ async def test_login_is_rejected_when_its_caller_has_no_time_left(cluster: Clust
     host.begin("authenticate", t.AuthenticateRequest("nobody", "guess")).cancel()
     request = t.AuthenticateRequest("alice", password_of("alice"))
     hurried = host.begin("authenticate", request, CallContext(timeout_seconds=2.0))
-    patient = host.begin("authenticate", request)
+    unhurried = host.begin("authenticate", request)
     await asyncio.sleep(1.9)
     resume()
     with pytest.raises(KvError) as raised:
         await hurried
     assert raised.value == ErrorKind.TOO_MANY_REQUESTS.error()
-    assert (await patient).token
+    assert (await unhurried).token
 
 
 @scenario(1)
