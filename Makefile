@@ -165,7 +165,7 @@ cat "$$findings"; exit $$status
 endef
 
 ##@ Benchmarks and extended tests
-.PHONY: bench bench-quick chaos client-chaos gateway-chaos robustness fuzz conformance etcdctl client-go client-suite gateway-suite kubernetes sim sim-mutants
+.PHONY: bench bench-quick aging chaos client-chaos gateway-chaos robustness fuzz conformance etcdctl client-go client-suite gateway-suite kubernetes sim sim-mutants
 bench: $(BENCH_STAMP) ## Benchmark against etcd and write bench/RESULTS.md (about 100 minutes; PARTS="watch leases")
 	@$(BENCH)/bin/python -m bench $(PARTS) $(ARGS)
 
@@ -175,6 +175,9 @@ bench-quick: $(BENCH_STAMP) ## Run a benchmark of a few minutes without writing 
 chaos: $(DEV_STAMP) ## Inject node, network, disk and clock faults under load (MINUTES=n)
 	@$(BIN)/python -m tests.chaos --minutes $${MINUTES:-5} --nodes $${NODES:-3} \
 		$${SEED:+--seed $$SEED} $${FAULTS:+--faults "$$FAULTS"} $(ARGS)
+
+aging: $(DEV_STAMP) ## Take a cluster, a gateway and an agent through three years on an accelerated clock
+	@$(BIN)/pytest tests/e2e/aging -m "not search"
 
 client-chaos: $(DEV_STAMP) ## Kill, freeze and partition members under Python client workloads (MINUTES=n)
 	@$(BIN)/python -m tests.chaos.clients --minutes $${MINUTES:-2} $${SEED:+--seed $$SEED} $(ARGS)

@@ -32,6 +32,8 @@ pytestmark = [pytest.mark.e2e, pytest.mark.long]
 LEASE = 7
 OWN_WATCHERS_MAX = 12
 """The watchers of the gateway, and those that a member shares between clients."""
+STORED_RESET = re.compile(r"asyncio\.streams\.|WebSocketResponse\.receive.*ConnectionResetError")
+"""Libraries keep the error of a reset connection in a cycle, which the hourly collection frees."""
 
 
 class Deployment:
@@ -108,6 +110,12 @@ class Deployment:
 
         wait_for("the gateway forwards", forwards, READY_SECONDS, interval=0.2)
 
+    def restart(self, member: Program) -> None:
+        """Start a member that was stopped."""
+        member.start()
+        member.wait_output(READY_LINE.decode())
+        self.heaps.run(member.pid, "keep_garbage")
+
     def target(self, name: str, *, is_tls: bool = False, authority: str = HOST) -> Target:
         """Return a port of a member or of the gateway."""
         port = self._ports[name][is_tls]
@@ -145,6 +153,7 @@ class Deployment:
             f"{program.name}: {shape}": count
             for program in (*self.members, self.gateway)
             for shape, count in self.heaps.run(program.pid, "cycles").items()
+            if not STORED_RESET.search(shape)
         }
 
     def _watchers(self) -> int:
@@ -192,6 +201,9 @@ def test_streams_that_the_member_ends(deployment: Deployment) -> None:
     with deployment.visit(deployment.target("n2")):
         admin.lease_revoke(LEASE)
         admin.compact(deployment.put_revision(), physical=True)
+        # A linearizable read makes this member apply the compaction before the watch starts.
+        current = Request("GET", f"/v1/kv/{visitors.KEY}", visitors.VALUE)
+        Visit(deployment.target("n2")).send(current).end(Ending.CLOSE)
         compacted = Request("GET", f"/v1/kv/{visitors.KEY}?watch&revision=1", b"compacted")
         Visit(deployment.target("n2")).send(compacted).end(Ending.CLOSE)
     admin.lease_grant(3600, LEASE)
@@ -229,3 +241,18 @@ def test_dns_clients(deployment: Deployment) -> None:
             query = dns.message.make_query(name, "A")
             assert len(send(query, HOST, READY_SECONDS, deployment.dns_port).answer) == count
     assert deployment.cycles() == {}
+
+
+def test_peers_and_instances_that_fail(deployment: Deployment) -> None:
+    """Each member is killed with clients connected, and returns in need of a snapshot."""
+    for member in deployment.members:
+        with (
+            deployment.visit(deployment.target("gateway", authority="h2c")),
+            deployment.visit(deployment.target("gateway", authority="https")),
+        ):
+            member.kill()
+            for _ in range(70):
+                deployment.put_revision()
+        deployment.restart(member)
+        deployment.wait_forwarding()
+        assert deployment.cycles() == {}

@@ -45,6 +45,11 @@ class Machine:
         [variables] = re.findall(r"\$ cat > /etc/default/kvstore\n([^$]+)", guide)
         (self.root / "etc/default/kvstore").write_text(variables)
 
+    @property
+    def pid(self) -> int:
+        """The ID of the unit's latest process."""
+        return self._program.pid
+
     def localize(self, text: str) -> str:
         """Move every absolute path in a command below this machine's root."""
         return _ABSOLUTE_PATH.sub(f"{self.root}/", text)

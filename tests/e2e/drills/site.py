@@ -37,12 +37,13 @@ class Report(msgspec.Struct):
 
 
 class Site:
-    """The machines n1 to n3 of the deployment guide, and two spares, n4 and n5."""
+    """The machines n1 to n3 of the deployment guide, and spare ones from n4."""
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, spares: int = 2) -> None:
         self.directory = directory
         self.admin_file = directory / "prod/admin.yaml"
-        self.machines = {f"n{number}": Machine(directory, number) for number in range(1, 6)}
+        numbers = range(1, 4 + spares)
+        self.machines = {f"n{number}": Machine(directory, number) for number in numbers}
         self.founders = list(self.machines.values())[:3]
         self.operator = Operator(directory, self.machines)
         self._token = ""
@@ -53,7 +54,7 @@ class Site:
     @contextmanager
     def in_production(self, source: Path = ROOT) -> Iterator[None]:
         """Start the cluster and a service, and check both during and after the block."""
-        self._deploy(source)
+        self.deploy(source, is_previous_release=source != ROOT)
         client_file = self.directory / "prod/clients/shop/client.yaml"
         self._token = from_file(client_file)["token"]
         with (
@@ -103,10 +104,11 @@ class Site:
         sys.stdout.write(f"doctor: {[each.title for each in report.problems]}\n")
         return report
 
-    def _deploy(self, source: Path) -> None:
+    def deploy(self, source: Path, *, is_previous_release: bool = False) -> None:
+        """Follow the deployment guide, with the version in a source tree."""
         [init, *_], client, *_ = blocks(_DEPLOYMENT, "Create a cluster")
         self.operator.run([init])
-        if source != ROOT:
+        if is_previous_release:
             # The previous release's `init` did not write this setting, and its members reject it.
             self.operator.run(["sed -i '/^auto-compaction-near-quota:/d' prod/*/kvstore.yaml"])
         for machine in self.machines.values():

@@ -41,7 +41,8 @@ def promote() -> None:
 
 def census() -> dict[str, int]:
     """Count the objects by type, and the items of containers, whose items may be untracked."""
-    gc.collect(1)
+    # A program that does not tune the collector, such as the agent, also frees old cycles.
+    gc.collect(1 if gc.get_freeze_count() else 2)
     objects = gc.get_objects()
     counts = Counter(map(_label, objects))
     for owner in objects:
