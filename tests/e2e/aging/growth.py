@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
+from kvstore.agent.indexes import RESULTS_MAX
 from kvstore.gateway.discovery.catalog import EMPTY_SERVICES_MAX
 from kvstore.member.api.event_cache import EVENTS_MAX
 from kvstore.member.api.rest.body_cache import ENTRIES_MAX
@@ -47,6 +48,7 @@ BOUNDED: Final = {
     "items of MemberHealthSampler.": SAMPLES_MAX,
     "items of HeaderParser.": GRPC_HEADS_MAX,
     "kvstore.member.server.grpc.metadata.CallHead": GRPC_HEADS_MAX,
+    "items of Indexes.": RESULTS_MAX,
     "items of _Block.": 2 * BLOCK_SLOTS,
     "items of RequestHeads.": CACHED_HEADS_MAX,
     "items of KnownServices.": 2 * EMPTY_SERVICES_MAX,

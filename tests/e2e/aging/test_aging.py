@@ -14,12 +14,12 @@ from tests.e2e.aging import clock, years
 from tests.e2e.drills.machine import ROOT
 from tests.e2e.drills.test_drills import NAMESPACES
 from tests.e2e.processes import environment
-from tests.support.length import only_long
+from tests.support.length import only_long, only_search
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(3600)]
 
 
-@pytest.mark.parametrize("periods_per_quarter", only_long([1]))
+@pytest.mark.parametrize("periods_per_quarter", [*only_long([1]), *only_search([3])])
 def test_three_years(periods_per_quarter: int, tmp_path: Path) -> None:
     done = age(tmp_path, ROOT, periods_per_quarter)
     assert done.returncode == 0, done.stderr
