@@ -137,8 +137,8 @@ class Websockets:
             for task in (conversation, reading):
                 task.cancel()
             if (error := socket.exception()) is not None:
-                # aiohttp keeps the error, whose frames refer to the socket.
-                error.__traceback__ = None
+                # aiohttp keeps the error. Its frames, and its context's, refer to the socket.
+                error.__traceback__ = error.__context__ = None
             await asyncio.gather(conversation, reading, return_exceptions=True)
         # Like etcd, send no close frame.
         if request.transport is not None:

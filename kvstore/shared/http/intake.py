@@ -120,7 +120,7 @@ class Intake:
         self._clock = clock
         self._queues: tuple[_Queue, ...] = tuple(deque() for _ in Priority)
         self._held: dict[str, _Queue] = {}
-        """Unopened connections that were set aside because their address owed too many handshakes.
+        """Unopened connections that wait because their address owed too many handshakes.
 
         They still belong to the queue of opens. No address has an empty entry.
         """
