@@ -169,13 +169,26 @@ class Comparison:
             if name in names or (name in self._roles.sources and self._has_improved(name, baseline))
         ]
         if not origins:
-            return Verdict.HARMFUL
+            return Verdict.HEALTHY if self._kept_its_clients(names, baseline) else Verdict.HARMFUL
         others = total_of(baseline, baseline.keys() - origins)
         before = _excess(baseline, origins, others.share)
         now = _excess(self._shares, {*names, *origins}, self.reference.share)
         if now.share <= KNOWN_FAILURES_FACTOR * before.share:
             return Verdict.HEALTHY
         return Verdict.HARMFUL if now.exceeds(before, 0, CERTAIN) else Verdict.INCONCLUSIVE
+
+    def _kept_its_clients(self, names: Collection[str], baseline: Shares) -> bool:
+        """Return whether sticky canaries fail as before, in a baseline too short to prove it.
+
+        If the others failed more then than now, an earlier change caused those failures.
+        """
+        own, others = total_of(baseline, names), total_of(baseline, baseline.keys() - set(names))
+        return (
+            bool(self._roles.sources)
+            and own.failures >= BAD_REQUESTS_MIN
+            and others.share <= self.reference.share + MARGIN
+            and total_of(self._shares, names).share <= KNOWN_FAILURES_FACTOR * own.share
+        )
 
     def _has_improved(self, name: str, baseline: Shares) -> bool:
         return total_of(self._shares, [name]).share < baseline[name].share - MARGIN
