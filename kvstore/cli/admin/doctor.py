@@ -51,8 +51,8 @@ def doctor(client: Client, *, cluster: bool) -> int:
         write_line(msgspec.json.encode(report))
     else:
         _show(diagnosis)
-    if not diagnosis.members:
-        suggest_config(diagnosis.endpoints[0].error)
+        if not diagnosis.members:
+            suggest_config(diagnosis.endpoints[0].error)
     return 0 if diagnosis.is_healthy else 1
 
 
