@@ -68,6 +68,10 @@ class Server:
             await web.TCPSite(runner, "127.0.0.1", 0).start()
             await self._follow(f"127.0.0.1:{runner.addresses[0][1]}")
         finally:
+            for site in runner.sites:
+                await site.stop()
+            # The cleanup would miss a connection that was accepted, but is not set up yet.
+            await asyncio.sleep(0.1)
             await runner.cleanup()
 
     async def _follow(self, address: str) -> None:
