@@ -4,7 +4,8 @@ import pytest
 
 from kvstore import types as t
 from kvstore.tools.rollout.machine.baselines import Baselines
-from kvstore.tools.rollout.machine.comparison import Comparison, Roles, Verdict
+from kvstore.tools.rollout.machine.comparison import Comparison, Roles
+from kvstore.tools.rollout.machine.findings import Verdict
 from kvstore.tools.rollout.machine.shares import LIKELY
 
 
