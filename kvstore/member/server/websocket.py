@@ -68,7 +68,15 @@ class _Socket(web.WebSocketResponse):
 
     async def close(self, *, code: int = WSCloseCode.OK, **options: Any) -> bool:
         self.is_too_large |= code == WSCloseCode.MESSAGE_TOO_BIG
-        return await super().close(code=code, **options)
+        try:
+            return await super().close(code=code, **options)
+        finally:
+            self.release_error()
+
+    def release_error(self) -> None:
+        """Drop the frames of the error that aiohttp keeps, which refer back to the socket."""
+        if (error := self.exception()) is not None:
+            error.__traceback__ = error.__context__ = None
 
 
 class Websockets:
@@ -136,9 +144,7 @@ class Websockets:
                 self._note_limit(request, message_exceeds(self._limits.json_body_bytes_max))
             for task in (conversation, reading):
                 task.cancel()
-            if (error := socket.exception()) is not None:
-                # aiohttp keeps the error. Its frames, and its context's, refer to the socket.
-                error.__traceback__ = error.__context__ = None
+            socket.release_error()
             await asyncio.gather(conversation, reading, return_exceptions=True)
         # Like etcd, send no close frame.
         if request.transport is not None:
