@@ -1,7 +1,6 @@
 """A minimal fake service, backed by a dict instead of a cluster."""
 
 import asyncio
-from functools import cached_property
 from types import SimpleNamespace
 from typing import Any
 
@@ -131,8 +130,9 @@ class FakeService(Any):  # type: ignore[misc]  # it stands for the real service
         self.authorizer = None
         self.types = SimpleNamespace(may_have_type=bool, check=lambda _, __, reply: reply([]))
 
-    @cached_property
+    @property
     def intake(self):
+        """A new one for each server, because some tests use a service on several event loops."""
         loop = asyncio.get_running_loop()
         return Intake(loop, loop.time)
 
