@@ -18,6 +18,7 @@ from tests.e2e.cluster import Cluster
 from tests.e2e.commands import Foreground, kvstore
 from tests.e2e.processes import ETCD, wait_for
 from tests.etcdctl.tool import ETCDCTL, Tool
+from tests.support.length import only_search
 from wal.disk import OsDisk
 
 pytestmark = [
@@ -116,7 +117,9 @@ def start_import(etcd: Cluster, ours: Cluster, output: Path, *options: str) -> F
     return Foreground(["import", *urls, *users, *options], output)
 
 
-@pytest.mark.parametrize(("keys", "ours"), [(300, 1), (10_000, 3)], indirect=["ours"])
+@pytest.mark.parametrize(
+    ("keys", "ours"), [(300, 1), (1_500, 3), *only_search([(10_000, 3)])], indirect=["ours"]
+)
 @pytest.mark.long
 def test_import_from_etcd_snapshot_matches_the_source(
     keys: int, etcd: Cluster, ours: Cluster, tmp_path: Path

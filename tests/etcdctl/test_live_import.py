@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import random
 import signal
 import threading
@@ -18,6 +19,7 @@ from tests.e2e.cluster import Cluster
 from tests.e2e.commands import Foreground
 from tests.e2e.processes import ETCD, wait_for
 from tests.etcdctl.tool import ETCDCTL
+from tests.support.length import only_search
 
 pytestmark = [
     pytest.mark.e2e,
@@ -25,6 +27,7 @@ pytestmark = [
 ]
 
 WAIT_SECONDS = 40.0
+PAUSE_SECONDS = 0.05
 PROGRESS = b"kvstore/import"
 
 
@@ -60,7 +63,7 @@ def write(client: Client, key: bytes, value: bytes | None) -> None:
 
 
 class Writer(threading.Thread):
-    """A client that writes its keys at etcd, and after some time here."""
+    """A client that writes its keys at etcd, then here, and then slowly until ``finish``."""
 
     def __init__(self, number: int, etcd: Cluster, ours: Cluster, writes: int) -> None:
         super().__init__()
@@ -70,20 +73,35 @@ class Writer(threading.Thread):
         self.keys = [b"w%d/%d" % (number, place) for place in range(5)]
         self.kept: dict[bytes, bytes | None] = {}
         self.half = threading.Event()
+        self._finishing = threading.Event()
 
     def run(self) -> None:
         for side in self.sides:
             with side.client() as client:
                 for number in range(self.writes):
-                    key = self.rng.choice(self.keys)
-                    # Few values, so that one comes back.
-                    value = None if self.rng.random() < 0.2 else b"%d" % (number % 3)
-                    with_retries(partial(write, client, key, value))
-                    self.kept[key] = value
+                    self._write(client, number)
             self.half.set()
+        with self.sides[-1].client() as client:
+            for number in itertools.count():
+                if self._finishing.wait(PAUSE_SECONDS):
+                    return
+                self._write(client, number)
+
+    def finish(self) -> None:
+        self._finishing.set()
+        self.join()
+
+    def _write(self, client: Client, number: int) -> None:
+        key = self.rng.choice(self.keys)
+        # Few values, so that one comes back.
+        value = None if self.rng.random() < 0.2 else b"%d" % (number % 3)
+        with_retries(partial(write, client, key, value))
+        self.kept[key] = value
 
 
-@pytest.mark.parametrize(("writes", "ours"), [(40, 1), (1_500, 3)], indirect=["ours"])
+@pytest.mark.parametrize(
+    ("writes", "ours"), [(40, 1), (200, 3), *only_search([(1_500, 3)])], indirect=["ours"]
+)
 @pytest.mark.long
 def test_clients_switch_over_one_by_one_and_lose_no_write(
     writes: int, etcd: Cluster, ours: Cluster, tmp_path: Path
@@ -115,7 +133,7 @@ def test_clients_switch_over_one_by_one_and_lose_no_write(
                 member.start()
                 member.wait_ready()
             for writer in writers:
-                writer.join()
+                writer.finish()
             running.wait_output("all changes before revision")
             source.put(b"last", b"one")
             assert running.end(signal.SIGINT) == 0, running.output()
@@ -133,4 +151,4 @@ def test_clients_switch_over_one_by_one_and_lose_no_write(
         running.discard()
         for writer in writers:
             if writer.ident:
-                writer.join()
+                writer.finish()
