@@ -48,6 +48,11 @@ def variable_values(document: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
         yield "/".join(map(str, path)), _text(value)
 
 
+def both_set(first: _Path, second: _Path, name: str) -> str:
+    """Describe two values that have the same name in a flat format."""
+    return f"{_shown(first)} and {_shown(second)} both set {name[:200]!r}"
+
+
 def _check_size(size: int) -> None:
     if size > DOCUMENT_BYTES_MAX:
         raise ValueError(f"it is larger than {DOCUMENT_BYTES_MAX >> 20} MiB; use longer prefixes")
@@ -101,9 +106,7 @@ def _shown(path: _Path) -> str:
 
 def _claim(paths: dict[str, _Path], name: str, path: _Path) -> None:
     if (other := paths.setdefault(name, path)) != path:
-        raise ValueError(
-            f"{_shown(other)} and {_shown(path)} both set {name[:200]!r}; rename or delete one"
-        )
+        raise ValueError(f"{both_set(other, path, name)}; rename or delete one")
 
 
 def _properties(document: Any, tick: _Tick) -> Iterator[str]:

@@ -5,28 +5,28 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import reduce
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeAlias
 
 import msgspec
 
 from kvstore.documents.building import assemble
 from kvstore.documents.hints import NO_HINT
 from kvstore.documents.layers import Layer, NestingError, read_value
-from kvstore.documents.output import DOCUMENT_BYTES_MAX, FORMATS, encode_document
+from kvstore.documents.output import DOCUMENT_BYTES_MAX, FORMATS, both_set, encode_document
 from kvstore.documents.schema_shape import Shape, type_name
+
+_Path: TypeAlias = tuple[str | int, ...]
 
 
 class Breakage(NamedTuple):
     """The formats that fail for one reason, which quotes no value.
 
     Attributes:
-        repeats_property: Whether ``properties`` fails, and two values have the same name in it.
         nested_key: The key that is below a plain value, if that is the reason.
     """
 
     formats: list[str]
     reason: str
-    repeats_property: bool
     nested_key: bytes
 
     def describe(self) -> str:
@@ -39,16 +39,25 @@ def breakages(
     before: Layer, after: Layer, shape: Shape, tick: Callable[[], None]
 ) -> list[Breakage]:
     """Return the problems of the formats that were readable before a change."""
-    document, failures = _read(after, shape, tick)
-    old = _read(before, shape, tick)[1] if failures else {}
+    failures = _failures(after, shape, tick)
+    old = _failures(before, shape, tick) if failures else {}
     results: dict[str, Breakage] = {}
     for name, error in failures.items():
         if name not in old:
-            repeats = name == "properties" and _has_repeats(document, tick)
             nested_key = error.key if isinstance(error, NestingError) else b""
-            first = Breakage([], str(error), repeats, nested_key)
+            first = Breakage([], str(error), nested_key)
             results.setdefault(first.reason, first).formats.append(name)
     return list(results.values())
+
+
+def new_repeat(before: Layer, after: Layer, shape: Shape, tick: Callable[[], None]) -> str:
+    """Describe a property that a change sets twice, or return an empty string.
+
+    A repeat that is already stored counts only if its values begin to differ.
+    """
+    repeats = _repeats(after, shape, tick)
+    stored = _repeats(before, shape, tick) if repeats else {}
+    return next((text for repeat, text in repeats.items() if repeat not in stored), "")
 
 
 def converted_strings(
@@ -77,22 +86,20 @@ def _keeps_text(value: Any, data: bytes) -> bool:
     return isinstance(value, dict | list) or msgspec.json.encode(value) == data.strip().lower()
 
 
-def _read(
-    layer: Layer, shape: Shape, tick: Callable[[], None]
-) -> tuple[Any, dict[str, ValueError]]:
-    """Return a layer's object, and the reason why each failing format fails."""
+def _failures(layer: Layer, shape: Shape, tick: Callable[[], None]) -> dict[str, ValueError]:
+    """Return the reason why each failing format fails."""
     try:
         # The formats of a single layer differ only in their encoding.
         document = assemble([layer], shape, "properties", tick)
     except ValueError as error:
-        return {}, dict.fromkeys(FORMATS, _detached(error))
+        return dict.fromkeys(FORMATS, _detached(error))
     failures = {}
     for name in FORMATS:
         try:
             encode_document(document, name, tick)
         except ValueError as error:
             failures[name] = _detached(error)
-    return document, failures
+    return failures
 
 
 def _detached(error: ValueError) -> ValueError:
@@ -100,27 +107,36 @@ def _detached(error: ValueError) -> ValueError:
     return NestingError(error.key) if isinstance(error, NestingError) else ValueError(str(error))
 
 
-def _has_repeats(document: Any, tick: Callable[[], None]) -> bool:
-    """Check whether two values, which may be items of lists, have the same dotted name."""
-    names: set[str] = set()
+def _repeats(layer: Layer, shape: Shape, tick: Callable[[], None]) -> dict[tuple[str, bool], str]:
+    """Describe each dotted name that two values have, by that name and whether they are equal."""
+    try:
+        document = assemble([layer], shape, "properties", tick)
+    except ValueError:
+        return {}
+    owners: dict[str, tuple[_Path, Any]] = {}
+    repeats = {}
     size = 0
-    for name in _dotted_names(document, "", tick):
-        if name in names:
-            return True
-        names.add(name)
+    for name, path, value in _properties(document, "", (), tick):
+        first, first_value = owners.setdefault(name, (path, value))
+        if first != path:
+            repeats[name, value == first_value] = both_set(first, path, name[1:])
         size += len(name)
         if size > DOCUMENT_BYTES_MAX:
             break
-    return False
+    return repeats
 
 
-def _dotted_names(value: Any, name: str, tick: Callable[[], None]) -> Iterator[str]:
+def _properties(
+    value: Any, name: str, path: _Path, tick: Callable[[], None]
+) -> Iterator[tuple[str, _Path, Any]]:
+    """Yield the dotted name, path and value of each leaf. A list precedes its items as ``[]``."""
     tick()
     if isinstance(value, dict):
         for step, child in value.items():
-            yield from _dotted_names(child, f"{name}.{step}", tick)
-    elif value and isinstance(value, list):
+            yield from _properties(child, f"{name}.{step}", (*path, step), tick)
+    elif isinstance(value, list):
+        yield name, path, []
         for index, child in enumerate(value):
-            yield from _dotted_names(child, f"{name}[{index}]", tick)
+            yield from _properties(child, f"{name}[{index}]", (*path, index), tick)
     else:
-        yield name
+        yield name, path, value

@@ -6,8 +6,7 @@ The object stays in its key and its format, because other programs read that key
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 import msgspec
@@ -15,7 +14,7 @@ import msgspec
 from kvstore.documents.editing.stored import ShapeError, Tree
 from kvstore.documents.layers import EXTENSIONS
 from kvstore.documents.output import encode_document
-from kvstore.documents.parsing.leaves import Leaf, typed, with_digits
+from kvstore.documents.parsing.leaves import Leaf, format_of_value, members_of, typed, with_digits
 from kvstore.documents.parsing.nested import FormatError, NamePath
 from kvstore.documents.parsing.reader import parse_file
 from kvstore.documents.parsing.round_trip import caveats_of
@@ -62,11 +61,11 @@ def patched_value(
         if change.hint.kind != "null" and is_secret(change.name) and not is_secret(leaf.name):
             raise unpatchable(leaf, f"it would expose the secret {escape_bytes(change.name)}")
         leaf = leaf._replace(line=leaf.line or change.line)
-    text_format = _format_of(leaf.value)
+    text_format = format_of_value(leaf.value)
     try:
         root = parse_file(leaf.value, text_format, lambda _: None)
         before = with_digits(root)
-        after = _object_of(merge(list(_members(before, parent))))
+        after = _object_of(merge(list(members_of(before, parent))))
         if after == before:
             return leaf
         value = encode_document(after, text_format)
@@ -97,21 +96,6 @@ def _is_file(leaf: Leaf) -> bool:
     """Check whether documents expand a value because of its name."""
     name = leaf.name.decode(errors="replace").lower()
     return not leaf.hint.kind and (not name or name.endswith(EXTENSIONS))
-
-
-def _format_of(value: bytes) -> str:
-    with suppress(msgspec.DecodeError):
-        msgspec.json.decode(value.removeprefix(b"\xef\xbb\xbf"), type=msgspec.Raw)
-        return "json"
-    return "yaml"
-
-
-def _members(mapping: dict[str, Any], parent: NamePath) -> Iterator[Leaf]:
-    for name, value in mapping.items():
-        if value and isinstance(value, dict):
-            yield from _members(value, (*parent, name.encode()))
-        else:
-            yield Leaf.of_value((*parent, name.encode()), value)
 
 
 def _object_of(node: Tree | Leaf) -> Any:

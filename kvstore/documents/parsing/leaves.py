@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any, Final, NamedTuple
 
@@ -73,3 +74,20 @@ def with_digits(node: Node) -> Any:
     if isinstance(node, list):
         return list(map(with_digits, node))
     return msgspec.Raw(node.literal) if node.literal else node.text.decode()
+
+
+def members_of(mapping: dict[str, Any], parent: NamePath) -> Iterator[Leaf]:
+    """Yield the leaves of an object that ``with_digits`` returned, with paths below a parent."""
+    for name, value in mapping.items():
+        if value and isinstance(value, dict):
+            yield from members_of(value, (*parent, name.encode()))
+        else:
+            yield Leaf.of_value((*parent, name.encode()), value)
+
+
+def format_of_value(value: bytes) -> str:
+    """Return whether a stored object is ``json`` or ``yaml``."""
+    with suppress(msgspec.DecodeError):
+        msgspec.json.decode(value.removeprefix(b"\xef\xbb\xbf"), type=msgspec.Raw)
+        return "json"
+    return "yaml"

@@ -12,7 +12,7 @@ from kvstore.documents.layers import Layer
 from kvstore.documents.planning.changes import PlannedChange
 from kvstore.documents.planning.listing import KeyPolicies, Listing
 from kvstore.documents.properties import list_name, relaxed
-from kvstore.documents.readability import Breakage, breakages, converted_strings
+from kvstore.documents.readability import Breakage, breakages, converted_strings, new_repeat
 from kvstore.errors import ConfigError
 from kvstore.util.quoting import escape_bytes, some_of
 
@@ -60,13 +60,17 @@ def check_outcome(
     converted: defaultdict[str, list[str]] = defaultdict(list)
     try:
         broken = breakages(before, after, shape, tick)
+        repeat = new_repeat(before, after, shape, tick) if broken and is_file else ""
         for name, kind in converted_strings(after._replace(values=written), shape, tick):
             converted[kind].append(escape_bytes(prefix + name))
     except _TooLargeError:
         return ["the document is too large to check whether /v1/config can serve it"]
-    for each in broken:
-        if is_file and each.repeats_property:
-            raise ConfigError(f"a property would be set twice: {each.reason}")
+    if repeat:
+        formats = ", ".join(name for each in broken for name in each.formats)
+        raise ConfigError(
+            f"a property would be set twice: {repeat}, and /v1/config could not serve the "
+            f"document in {formats}; remove one"
+        )
     warnings = list(map(_warning, broken))
     for kind, keys in converted.items():
         warnings.append(f"{some_of(keys)}: the schema reads this string as {kind}")

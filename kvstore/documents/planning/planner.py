@@ -22,7 +22,7 @@ from kvstore.documents.planning.hint_plan import HintPlanner, KeyHints, PlanOpti
 from kvstore.documents.planning.listing import stored_layer, stored_leaves
 from kvstore.documents.planning.marker_plan import plan_markers
 from kvstore.documents.planning.outcome import check_outcome
-from kvstore.documents.planning.respelling import respelled
+from kvstore.documents.planning.respelling import respelled_keys
 from kvstore.documents.planning.safeguards import SPARSE, beyond_prefix, joins_words, protected_keys
 from kvstore.errors import ConfigError
 from kvstore.types import FORMAT_WITH_HINTS, MASK, SYSTEM_PREFIX
@@ -119,9 +119,7 @@ def _in_stored_spelling(source: SourceKeys, listing: Listing) -> tuple[SourceKey
     written = [Leaf.of_key(name, value, hints.get(name, NO_HINT)) for name, value in values.items()]
     written.sort(key=lambda leaf: leaf.hint.position)
     try:
-        leaves, removed, warnings = respelled(
-            stored_leaves(prefix, listing), written, is_patch=False
-        )
+        leaves, removed, warnings = respelled_keys(stored_leaves(prefix, listing), written)
     except FormatError as error:
         raise ConfigError(str(error)) from None
     if leaves != written:

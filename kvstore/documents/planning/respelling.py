@@ -7,6 +7,7 @@
     pool/max-size            pool/maxSize      sets pool/max-size, with a warning
     regions[0], regions[1]   regions           replaces both keys
     regions                  regions[1]        sets one item in the value of regions
+    a file with server/port  server.port       sets server/port, which overrides the whole file
 """
 
 from __future__ import annotations
@@ -17,8 +18,9 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, NamedTuple
 
 from kvstore.documents.layers import EXTENSIONS, type_warning
-from kvstore.documents.parsing.leaves import Leaf, typed
+from kvstore.documents.parsing.leaves import Leaf, format_of_value, members_of, typed, with_digits
 from kvstore.documents.parsing.nested import FormatError, NamePath
+from kvstore.documents.parsing.reader import parse_file
 from kvstore.documents.properties import INDEX, list_name, relaxed, spring_property
 from kvstore.util.quoting import escape_bytes, some_of
 
@@ -48,6 +50,43 @@ def respelled(stored: Iterable[Leaf], written: Sequence[Leaf], *, is_patch: bool
     return speller.result()
 
 
+def respelled_keys(stored: Sequence[Leaf], written: Sequence[Leaf]) -> Respelled:
+    """Respell the keys that a file adds to a prefix, also as the values in its whole file.
+
+    Unlike a patch, these keys override that file instead of rewriting it, so it keeps its comments.
+
+    Raises:
+        FormatError: As for ``respelled``, or the write would have to remove part of that file.
+    """
+    replaces_file = any(not leaf.name for leaf in written)
+    members = [] if replaces_file else _whole_file_members(stored)
+    keys = {leaf.path for leaf in stored}
+    visible = [
+        member
+        for member in members
+        if keys.isdisjoint(member.path[:end] for end in range(1, len(member.path) + 1))
+    ]
+    result = respelled([*visible, *stored], written, is_patch=False)
+    if fixed := {leaf.name for leaf in result.removed} & {member.name for member in members}:
+        raise FormatError(
+            f"this would replace {escape_bytes(min(fixed))} with another spelling, but it is in a "
+            "file that is stored whole; use that file's spelling, or send a patch"
+        )
+    return result
+
+
+def _whole_file_members(stored: Sequence[Leaf]) -> list[Leaf]:
+    """Return the values in the key that equals the prefix, if it holds a readable object."""
+    file = next((leaf for leaf in stored if not leaf.name), None)
+    if file is None or file.hint.kind == "string":
+        return []
+    try:
+        document = with_digits(parse_file(file.value, format_of_value(file.value), lambda _: None))
+    except (FormatError, ValueError):
+        return []
+    return list(members_of(document, ())) if isinstance(document, dict) else []
+
+
 class _Speller:
     """Collects the result of ``respelled``.
 
@@ -62,7 +101,7 @@ class _Speller:
         self._by_name: defaultdict[str, list[Leaf]] = defaultdict(list)
         self._items: defaultdict[str, list[Leaf]] = defaultdict(list)
         for leaf in self._stored.values():
-            if leaf.name not in self._named:
+            if leaf.name and leaf.name not in self._named:
                 name = leaf.dotted_name
                 self._by_name[relaxed(name)].append(leaf)
                 if list_name(name) != name:

@@ -31,6 +31,17 @@ def test_apply_updates_other_spellings_and_rejects_repeats(apply, db):
     assert (code, "would be set twice" in errors) == (2, True)
 
 
+@pytest.mark.usefixtures("apply")
+def test_export_and_revert_restore_a_stored_repeat(db, run, tmp_path):
+    db.put("shop/server.port", "80")
+    revision, export = db.get("shop/server.port").revision, str(tmp_path / "export.yaml")
+    assert run("export", "shop/", export)[0] == 0
+    for restore in (("apply", export), ("revert", "--prefix", "shop/", f"--to={revision}")):
+        db.delete("shop/server.port")
+        assert run(*restore, "--yes")[0] == 0
+        assert [item.text for item in db.items("shop/server")] == ["80", "a", "80"]
+
+
 def test_apply_stores_no_mask(apply, db):
     code, _, errors = apply("server: {host: '********', pin: '********'}\n")
     assert (code, "not creating masked keys: shop/server/pin" in errors) == (0, True)

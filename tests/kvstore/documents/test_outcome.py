@@ -1,12 +1,12 @@
 """After a write without a warning, every format is readable and has the written values."""
 
 import json
-from functools import cache, partial
+from functools import cache, partial, reduce
 from typing import Any
 
 import javaproperties
 import pytest
-from hypothesis import example, given, settings
+from hypothesis import assume, example, given, settings
 from hypothesis import strategies as st
 
 from kvstore.documents.editing.body import parse_body
@@ -50,6 +50,8 @@ RULES = st.sampled_from(
 )
 SCHEMAS = st.none() | st.dictionaries(st.sampled_from(["a", "b", "x-y"]), RULES, min_size=1)
 METHODS = st.sampled_from(["put", "keep", "patch", "properties", "profile"])
+STORAGES = st.sampled_from(["put", "whole"])
+SPELLINGS = st.permutations([("a", "b", "c"), ("a.b", "c"), ("a", "b.c"), ("a.b.c",)])
 
 
 class Rejected(Exception):
@@ -153,19 +155,28 @@ def send(stored: Stored, method: str, document: Any, shared: Any) -> list[str]:
     if method == "profile":
         text = f"{json.dumps(shared)}\n---\n{json.dumps(document | {'spring.profiles': 'p'})}"
         return stored.send(text, "yaml", profile="p")
-    return stored.send(document, patch=method == "patch", keep=method == "keep")
+    return stored.send(document, "json", **({} if method == "put" else {method: True}))
+
+
+def nested(*values: tuple[tuple[str, ...], Any]) -> dict[str, Any]:
+    """Return the document that has each value at its path."""
+    document: dict[str, Any] = {}
+    for (*parents, name), value in values:
+        reduce(lambda at, step: at.setdefault(step, {}), parents, document)[name] = value
+    return document
 
 
 @settings(max_examples=600)
-@given(SCHEMAS, DOCUMENTS, st.lists(st.tuples(METHODS, DOCUMENTS), max_size=3))
-@example(None, {"a": {"b": 1}}, [("patch", {"a.b": 2})])
-@example(None, {"a[0]": 1, "a[1]": 2}, [("patch", {"a": ["x"]})])
-@example(None, {"a": {"b": 1}}, [("profile", {"a": None, "b": 1})])
-@example({"a": {"type": "string"}}, {"a": ["x"]}, [])
-@example({"a": {"type": ["string", "null"]}}, {"a": ""}, [])
-def test_write_without_a_warning_reads_back_in_every_format(rules, first, steps):
+@given(SCHEMAS, STORAGES, DOCUMENTS, st.lists(st.tuples(METHODS, DOCUMENTS), max_size=3))
+@example(None, "whole", {"a": {"b": 1}}, [("keep", {"a.b": 2})])
+@example(None, "put", {"a": {"b": 1}}, [("patch", {"a.b": 2})])
+@example(None, "put", {"a[0]": 1, "a[1]": 2}, [("patch", {"a": ["x"]})])
+@example(None, "put", {"a": {"b": 1}}, [("profile", {"a": None, "b": 1})])
+@example({"a": {"type": "string"}}, "put", {"a": ["x"]}, [])
+@example({"a": {"type": ["string", "null"]}}, "put", {"a": ""}, [])
+def test_write_without_a_warning_reads_back_in_every_format(rules, storage, first, steps):
     stored = Stored(rules)
-    for method, document in [("put", first), *steps]:
+    for method, document in [(storage, first), *steps]:
         before = stored.properties()
         try:
             if send(stored, method, document, first):
@@ -173,7 +184,7 @@ def test_write_without_a_warning_reads_back_in_every_format(rules, first, steps)
         except Rejected:
             continue
         after, written = stored.properties(), properties_of(document)
-        if method == "put":
+        if method in ("put", "whole"):
             assert after == written
             for name, value in flat(json.loads(stored.read("json"))).items():
                 expected = flat(document)[name]
@@ -192,6 +203,25 @@ def test_write_without_a_warning_reads_back_in_every_format(rules, first, steps)
                     f"{own}.".startswith(f"{it}.") or it.startswith(f"{own}.") for it in named
                 ):
                     assert after[name] == text
+
+
+@given(SPELLINGS, st.sampled_from(["put", "whole", "keep", "patch"]), VALUES, st.data())
+def test_file_that_repeats_a_property_is_rejected_whatever_the_values(paths, method, value, data):
+    values = value, data.draw(st.just(value) | VALUES)
+    assume(method != "patch" or None not in values)
+    # Another name may be the first that a format cannot represent.
+    other = data.draw(st.sampled_from([{}, {"path": "/"}]))
+    with pytest.raises(Rejected, match=r"both set 'a\.b\.c', .* env, dotenv; remove one"):
+        send(Stored(), method, other | nested(*zip(paths[:2], values, strict=True)), None)
+
+
+@given(SPELLINGS, STORAGES, VALUES, VALUES.filter(lambda it: it is not None))
+def test_kept_keys_and_a_patch_update_any_spelling_alike(paths, storage, old, new):
+    for method in ("keep", "patch"):
+        stored = Stored()
+        assert send(stored, storage, nested((paths[0], old), (("z",), 1)), None) == []
+        assert send(stored, method, nested((paths[1], new)), None) == []
+        assert json.loads(stored.read("json")) == nested((paths[0], new), (("z",), 1))
 
 
 @settings(max_examples=300)
@@ -271,10 +301,46 @@ def test_patch_of_a_whole_file_uses_its_spelling():
     assert stored.values == {PREFIX: b'{"server": {"port": 2}, "ids": [1, 3]}'}
 
 
+def test_kept_keys_override_a_whole_file_in_its_spelling():
+    stored, file = Stored(), b"server: {port: 1} # Why.\nids: [1, 2]\n'tags[0]': a\n"
+    stored.values[PREFIX] = file
+    assert stored.send("server.port=2\nids[1]=3", "properties", keep=True) == []
+    assert stored.send("ids[0]=4", "properties", keep=True) == []
+    assert stored.values == {PREFIX: file, b"p/server/port": b"2", b"p/ids": b"[4, 3]"}
+    assert json.loads(stored.read("json")) == {"server": {"port": 2}, "ids": [4, 3], "tags[0]": "a"}
+    with pytest.raises(Rejected, match="use that file's spelling, or send a patch"):
+        stored.send({"tags": ["a"]}, keep=True)
+
+
+@pytest.mark.parametrize("options", [{"patch": True}, {"keep": True}], ids=["patch", "keep"])
+def test_name_without_letters_is_no_spelling_of_a_whole_file(options):
+    stored = Stored()
+    stored.values[PREFIX] = b"a: 1"
+    stored.send({"_": 2}, **options)
+    assert json.loads(stored.read("json")) == {"a": 1, "_": 2}
+
+
+def test_stored_repeat_stays_writable_until_its_values_differ():
+    stored = Stored()
+    stored.values |= {b"p/a.b": b"1", b"p/a/b": b"1"}
+    assert stored.send({"a.b": 1, "a": {"b": 1}, "c": 1}) == []
+    with pytest.raises(Rejected, match="in properties; remove one"):
+        stored.send({"a.b": 1, "a": {"b": 2}})
+    assert stored.send({"a": {"b": 2}}) == []
+    assert stored.properties() == {"a.b": "2"}
+
+
+def test_names_that_only_spring_equates_warn():
+    warnings = Stored().send({"no-tls": 1, "NO_TLS": 1})
+    assert "in env, dotenv" in warnings[0]
+    assert "Spring reads as one property" in warnings[1]
+
+
 @pytest.mark.parametrize(
     ("document", "message"),
     [
         ({"c.d": 1, "c": {"d": 2}}, "would be set twice"),
+        ({"c.d": 1, "c": {"d": 1}}, "would be set twice"),
         ({"c": [1], "c[0]": 2}, "would be set twice"),
         ({"a[2]": 1}, "does not fit the stored list a"),
         ({"a[0]": None}, "does not fit the stored list a"),

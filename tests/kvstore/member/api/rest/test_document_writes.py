@@ -250,12 +250,15 @@ def test_patch_sets_a_value_that_was_equal_until_a_concurrent_write() -> None:
     run_scenario(work, 1)
 
 
-def test_property_with_two_spellings_is_served_if_they_agree() -> None:
+def test_property_with_two_spellings_is_rejected_but_served_if_stored_ones_agree() -> None:
     async def work(cluster: Cluster) -> None:
         client, properties = await shop(cluster), f"{URL}&format=properties"
-        variables, warning, _ = (await client("PUT", YAML, b"a.b: 1\na: {b: 1}")).json["warnings"]
-        assert "in env, dotenv: 'a.b' and 'a/b' both set 'A_B'" in variables
-        assert warning.startswith("shop/a.b, shop/a/b: set twice")
+        rejected = await client("PUT", YAML, b"a.b: 1\na: {b: 1}")
+        assert rejected.status == 400
+        assert b"'a.b' and 'a/b' both set 'a.b'" in rejected.body
+        assert (await client("GET", JSON)).body == MERGED
+        await client("PUT", YAML, b"a: {b: 1}")
+        await client("PUT", "/v1/kv/shop/a.b", b"1")
         assert (await client("GET", properties)).body == b"a.b=1\n"
         assert (await client("GET", f"{properties}&stored")).status == 409
         await client("PATCH", URL, b'{"a.b": 2}')
