@@ -1,9 +1,12 @@
 """The keys that belong to a document: those under its prefix, except locks and folders."""
 
+from itertools import accumulate
 from typing import Final
 
 CHECKED_PUTS_MAX: Final = 32
 """How many of a request's plain puts a member compares with the documents around them."""
+PREFIX_LEVELS_MAX: Final = 8
+"""How many folders deep those checks look for the prefix of a document."""
 LOCK_LEASE_MIN: Final = 0x1000_0000
 """Clients can choose lease IDs, and a short one spells an ordinary name: 0xdb is ``db``."""
 
@@ -21,3 +24,8 @@ def is_folder_marker(key: bytes, value: bytes) -> bool:
 def completed_prefix(prefix: bytes) -> bytes:
     """Complete a prefix that ends with a name, so that ``shop`` does not match ``shopping/``."""
     return prefix + b"/" if prefix[-1:].isalnum() or not prefix[-1:].isascii() else prefix
+
+
+def possible_prefixes(key: bytes) -> list[bytes]:
+    """Return the folders at which a key's document may begin, the outermost first."""
+    return list(accumulate(name + b"/" for name in key.split(b"/", PREFIX_LEVELS_MAX)[:-1]))

@@ -29,10 +29,10 @@ class Breakage(NamedTuple):
     reason: str
     nested_key: bytes
 
-    def describe(self) -> str:
+    def describe(self, document: str = "the document") -> str:
         """Name the formats and the reason."""
         formats = "any format" if len(self.formats) == len(FORMATS) else ", ".join(self.formats)
-        return f"/v1/config cannot serve the document in {formats}: {self.reason[:1000]}"
+        return f"/v1/config cannot serve {document} in {formats}: {self.reason[:1000]}"
 
 
 def breakages(

@@ -221,7 +221,8 @@ class PolicyValidateRequest(Record):
         whole: Also check the rules that span keys, on the state that the writes would produce.
         hints: The hints that the puts set, which say where a name contains a slash.
         types_only: Instead of validating the puts, warn if they do not have their keys' types,
-            or make a stored file unreadable.
+            or make a stored file unreadable. A put with ``ignore_value`` names a folder, and asks
+            whether it holds such a file.
     """
 
     puts: list[PutRequest] = []

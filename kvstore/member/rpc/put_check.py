@@ -1,39 +1,44 @@
 """Warnings about plain puts that make a stored file unreadable. Such puts succeed.
 
-Only the CLI, the console and ``doctor`` ask for them, so a put itself costs nothing more. A key
-does not say where its document starts, and reading a whole prefix would be slow. So the check
-builds a small document from the key and the stored keys that can collide with it.
+Only the CLI, the console and ``doctor`` ask for them, so a put itself costs nothing more. For a
+put, the check builds a small document from its key and the stored keys that can collide with it.
+``doctor`` asks about folders instead, whose whole documents are built.
 """
 
-import re
-from collections.abc import Callable, Iterator, Sequence
+import os.path
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Final, NamedTuple
 
 from kvstore import types as t
-from kvstore.documents.keys import CHECKED_PUTS_MAX, is_lock_key
+from kvstore.documents.keys import CHECKED_PUTS_MAX
 from kvstore.documents.layers import Layer
+from kvstore.documents.whole_file import is_whole_file, whole_file_problem
 from kvstore.member.rpc.backend import Backend
+from kvstore.member.rpc.stored_files import Records, StoredFiles
 from kvstore.shared.policy.checker import PREFIX_SECONDS, Checker, key_text
 from kvstore.shared.policy.time_limit import TimeLimit, TimeLimitExceeded
-from kvstore.store.mvcc.keyrange import prefix_end
-from kvstore.store.mvcc.store import Store
+from kvstore.store.mvcc.history import version_at
 
-PARTS_MAX: Final = 32
-"""Keys with more names and words are not checked."""
-_SPELLINGS_MAX: Final = 8
-_NEIGHBORS_MAX: Final = 8
-_SEPARATORS: Final = (b"/", b".", b"-", b"_")
-_SEPARATOR: Final = re.compile(rb"[/._-]")
+_VARIABLE_FORMATS: Final = frozenset({"env", "dotenv"})
+"""Many files have a name such as ``path``, and are never read in these formats."""
 
 
-class _Excerpt(NamedTuple):
-    """A key's part of a document, without the key and with it."""
+class _Comparison(NamedTuple):
+    """A document, or a part of one, before and after plain puts. Its keys include the prefix.
 
-    key: bytes
-    before: Layer
-    after: Layer
-    policies: list[t.Policy]
+    Attributes:
+        key: The key of the put, or empty if ``doctor`` asks about the prefix.
+        is_complete: Whether ``after`` has all keys of a file. Then any cause of a failure counts,
+            except in the formats of variables.
+    """
+
+    prefix: bytes
+    before: Mapping[bytes, bytes]
+    after: Mapping[bytes, bytes]
+    hints: Mapping[bytes, str]
+    key: bytes = b""
+    is_complete: bool = False
 
 
 class PutCheck:
@@ -46,73 +51,94 @@ class PutCheck:
     async def warnings(
         self, puts: Sequence[t.PutRequest], client: str, may_read: Callable[[bytes], bool]
     ) -> list[str]:
-        """Check the first ``CHECKED_PUTS_MAX`` puts. ``ignore_value`` checks the stored value."""
-        excerpts = [
-            excerpt for put in puts[:CHECKED_PUTS_MAX] if (excerpt := self._excerpt(put, may_read))
-        ]
-        if not excerpts:
-            return []
-        try:
-            return await self._checker.run(client, partial(self._check, excerpts), PREFIX_SECONDS)
-        except TimeLimitExceeded:
-            return [f"cannot check within {PREFIX_SECONDS:g} s whether documents stay readable"]
+        """Check the first ``CHECKED_PUTS_MAX`` puts. One with ``ignore_value`` names a folder."""
+        store = self._applier.machine.store
+        files, warnings = StoredFiles(store, may_read), []
+        for put in puts[:CHECKED_PUTS_MAX]:
+            if put.key.startswith(t.SYSTEM_PREFIX):
+                continue
+            compare = self._of_folder if put.ignore_value else self._of_put
+            if (comparison := compare(files, put)) is None:
+                continue
+            policies = dict.fromkeys(filter(None, map(store.policies.match, comparison.after)))
+            check = partial(self._check, comparison, list(policies))
+            try:
+                warnings += await self._checker.run(client, check, PREFIX_SECONDS)
+            except TimeLimitExceeded:
+                problem = f"cannot check within {PREFIX_SECONDS:g} s whether it is readable"
+                return [*warnings, f"{key_text(comparison.prefix or put.key)}: {problem}"]
+        return warnings
 
-    def _excerpt(self, put: t.PutRequest, may_read: Callable[[bytes], bool]) -> _Excerpt | None:
-        store, key = self._applier.machine.store, put.key
-        if key.endswith(b"/") or key.startswith(t.SYSTEM_PREFIX):
+    def _of_put(self, files: StoredFiles, put: t.PutRequest) -> _Comparison | None:
+        key, records = put.key, files.around(put.key)
+        if key.endswith(b"/") and not put.value:
             return None
-        records = {
-            record.key: record
-            for record in map(store.get, filter(may_read, {key, *_related_keys(store, key)}))
-            if record and not is_lock_key(record.key, record.lease)
-        }
-        wholes = (each for each, record in records.items() if record.value and each[-1:] == b"/")
-        prefix = max((each for each in wholes if key.startswith(each)), key=len, default=b"")
-        records = {each: records[each] for each in sorted(records) if each.startswith(prefix)}
-        start = len(prefix)
-        values = {each[start:]: record.value for each, record in records.items()}
-        hints = {each[start:]: store.hints.of(record) for each, record in records.items()}
-        # Keys that never came from a file may have any names and values.
-        if not (prefix or any(hints.values())) or (put.ignore_value and key not in records):
-            return None
-        stored = values.pop(key[start:], b"")
-        written = values | {key[start:]: stored if put.ignore_value else put.value}
-        policies = dict.fromkeys(filter(None, map(store.policies.match, (key, *records))))
-        before, after = (Layer.of(prefix, each, hints) for each in (values, written))
-        return _Excerpt(key, before, after, list(policies))
+        prefix = key if is_whole_file(key, put.value) else files.prefix_of(key)
+        if not prefix:
+            # Keys that never came from a file may have any names and values.
+            if not (hinted := self._hints(records)):
+                return None
+            common = os.path.commonprefix([key, *hinted]) or b""  # noqa: RUF071 # keys
+            prefix = common[: common.rfind(b"/") + 1]
+        records = {each: record for each, record in records.items() if each.startswith(prefix)}
+        before = {each: record.value for each, record in records.items()}
+        after = before | {key: put.value}
+        if before == after:
+            # The console asks before its put, and the CLI afterward.
+            past = version_at(self._applier.machine.store, key, records[key].mod_revision - 1)
+            if past is not None and past.record.version:
+                before[key] = past.record.value
+            else:
+                del before[key]
+        return _Comparison(prefix, before, after, self._hints(records), key)
 
-    def _check(self, excerpts: Sequence[_Excerpt], limit: TimeLimit) -> list[str]:
+    def _of_folder(self, files: StoredFiles, put: t.PutRequest) -> _Comparison | None:
+        folder, prefix = put.key, files.prefix_of(put.key)
+        is_file = prefix == folder
+        if not folder.endswith(b"/") or not (
+            is_file or (not prefix and files.has_sections(folder))
+        ):
+            return None
+        records = files.under(folder)
+        hints, after = self._hints(records), {key: each.value for key, each in records.items()}
+        if is_file:
+            # A put inherits its key's hint, so only a first version is known to be the file's.
+            before = {key: after[key] if records[key].version == 1 else b"" for key in hints}
+            before[folder] = after.get(folder, b"")
+        else:
+            # Each subfolder is checked as a file of its own.
+            before = {key: value for key, value in after.items() if b"/" in key[len(folder) :]}
+        return _Comparison(folder, before, after, hints, is_complete=is_file)
+
+    def _hints(self, records: Records) -> dict[bytes, str]:
+        hints = self._applier.machine.store.hints
+        return {key: hint for key, record in records.items() if (hint := hints.of(record))}
+
+    def _check(
+        self, comparison: _Comparison, policies: Sequence[t.Policy], limit: TimeLimit
+    ) -> list[str]:
         # Imported lazily for startup time.
         from kvstore.documents.readability import breakages
         from kvstore.shared.policy.document import document_shape
 
-        validator_of, warnings = partial(self._checker.validator, limit=limit), []
-        for key, before, after, policies in excerpts:
-            shape = document_shape(after.prefix, policies, validator_of, limit)
-            if broken := breakages(before, after, shape, limit.tick):
-                warnings.append(f"{key_text(key)}: with this key, {broken[0].describe()}")
-        return warnings
+        prefix, before, after, hints, key, is_complete = comparison
+        if before == after and not is_complete:
+            return []
+        # TypeCheck warns about a file that cannot be parsed.
+        if key and key == prefix and whole_file_problem(after[key], limit.tick):
+            return []
 
+        def layer(values: Mapping[bytes, bytes]) -> Layer:
+            own = {each[len(prefix) :]: hints[each] for each in values if each in hints}
+            relative = {each[len(prefix) :]: value for each, value in values.items()}
+            return Layer.of(prefix, relative, own, limit.tick)
 
-def _related_keys(store: Store, key: bytes) -> Iterator[bytes]:
-    """Yield keys that may exist above or below a key, beside it, or as another spelling of it."""
-    name = key.partition(b"[")[0]
-    first, *parts = _SEPARATOR.split(name, PARTS_MAX)
-    if len(parts) == PARTS_MAX:
-        return
-    for end in (match.start() for match in re.finditer(rb"/", name)):
-        yield from (key[:end], key[: end + 1])
-    spellings = [first]
-    for part in parts:
-        yield from spellings
-        longer = (each + separator + part for each in spellings for separator in _SEPARATORS)
-        spellings = [each for each in longer if _keys_under(store, each, 1)][:_SPELLINGS_MAX]
-    for each in spellings:
-        yield from (each, each + key[len(name) :])
-        yield from _keys_under(store, each + b"[", _NEIGHBORS_MAX)
-    for folder in (key + b"/", key[: key.rfind(b"/") + 1]):
-        yield from _keys_under(store, folder, _NEIGHBORS_MAX) if folder else ()
-
-
-def _keys_under(store: Store, prefix: bytes, count: int) -> list[bytes]:
-    return store.known_keys(prefix, True, prefix_end(prefix), count)
+        validator_of = partial(self._checker.validator, limit=limit)
+        shape = document_shape(prefix, policies, validator_of, limit)
+        broken = breakages(layer({} if is_complete else before), layer(after), shape, limit.tick)
+        if is_complete and broken and _VARIABLE_FORMATS.issuperset(broken[0].formats):
+            broken = breakages(layer(before), layer(after), shape, limit.tick)
+        if not broken:
+            return []
+        problem = broken[0].describe(key_text(prefix) or "the document")
+        return [f"{key_text(key)}: with this key, {problem}" if key else problem]

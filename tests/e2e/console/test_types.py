@@ -85,7 +85,7 @@ def test_new_key_that_makes_a_document_unreadable_warns(page: Page, db: Store) -
     page.locator("textarea").fill("b")
     page.keyboard.press("Control+Enter")
     dialog = page.get_by_role("dialog")
-    expect(dialog).to_contain_text("cannot serve the document in properties")
+    expect(dialog).to_contain_text("cannot serve bulk/ in properties")
     button(dialog, "Save").click()
     expect(page.get_by_text("Saved as revision")).to_be_visible()
     assert values(db, "bulk/hosts[") == {b"0]": b"b"}

@@ -1,5 +1,7 @@
 """``apply`` checks the resulting document, and ``put`` and ``doctor`` name an unreadable one."""
 
+import re
+
 import pytest
 
 from kvstore.client import Client
@@ -36,9 +38,13 @@ def test_export_and_revert_restore_a_stored_repeat(db, run, tmp_path):
     db.put("shop/server.port", "80")
     revision, export = db.get("shop/server.port").revision, str(tmp_path / "export.yaml")
     assert run("export", "shop/", export)[0] == 0
-    for restore in (("apply", export), ("revert", "--prefix", "shop/", f"--to={revision}")):
+    for restore in (
+        ("apply", "--yes", "--force", export),
+        ("revert", "--prefix", "shop/", f"--to={revision}"),
+    ):
         db.delete("shop/server.port")
-        assert run(*restore, "--yes")[0] == 0
+        code, _, errors = run(*restore)
+        assert code == 0, errors
         assert [item.text for item in db.items("shop/server")] == ["80", "a", "80"]
 
 
@@ -48,27 +54,82 @@ def test_apply_stores_no_mask(apply, db):
     assert [item.text for item in db.items("shop/server/")] == ["a", "80"]
 
 
-@pytest.mark.parametrize("key", ["server.port", "server", "regions[0]", "server/port/http"])
+@pytest.mark.parametrize(
+    ("key", "value", "problem"),
+    [
+        ("server.port", "81", "properties: 'server/port' and 'server.port' both set 'server.port'"),
+        (
+            "server_port",
+            "80",
+            "env, dotenv: 'server/port' and 'server_port' both set 'SERVER_PORT'",
+        ),
+        ("server", "81", "any format: "),
+        ("regions[0]", "81", "properties: "),
+        ("server/port/http", "81", "any format: "),
+        ("PATH", "/", "env, dotenv: 'PATH' would set the protected variable PATH"),
+        ("ld/preload", "x", "env, dotenv: 'ld/preload' would set the protected variable"),
+        ("2fa", "on", "env, dotenv: '2fa' is not a valid variable name"),
+        ("server/host", "a\rb", "dotenv: 'server/host' has a carriage return"),
+        ("new/app.yaml", "{", "any format: "),
+    ],
+)
 @pytest.mark.usefixtures("apply")
-def test_put_succeeds_with_a_warning_and_doctor_names_the_prefix(db, run, key):
+def test_put_succeeds_with_a_warning_and_doctor_names_the_prefix(db, run, key, value, problem):
     client = Client.of(db.transport)
     db.put("plain/a", "1")
     db.put("plain/a/b", "1")
     assert list(check_documents(client)) == []
-    code, output, errors = run("put", f"shop/{key}", "81")
+    code, output, errors = run("put", f"shop/{key}", value)
     assert (code, output) == (0, b"OK\n")
-    assert errors.startswith(f"warning: shop/{key}: with this key, /v1/config cannot serve")
-    (problem,) = check_documents(client)
-    assert (problem.id, problem.advice[:5]) == ("unreadable-documents", "shop/")
+    expected = f"/v1/config cannot serve shop/ in {problem}"
+    assert f"warning: shop/{key}: with this key, {expected}" in errors
+    (finding,) = check_documents(client)
+    assert finding.id == "unreadable-documents"
+    assert finding.advice.startswith(expected)
+    assert finding.advice.count("/v1/config") == 1
     db.delete(f"shop/{key}")
     assert list(check_documents(client)) == []
 
 
-@pytest.mark.parametrize("limit", ["KEYS_MAX", "SUSPECTS_MAX"])
+@pytest.mark.parametrize(
+    "file", ["port: 80\ndb: {host: a}", "db: {host: a}\nlog: {level: b}", "db: {host: a, port: 1}"]
+)
+@pytest.mark.parametrize("is_restored", [False, True])
+def test_prefix_is_found_among_other_files(db, run, tmp_path, file, is_restored):
+    (path := tmp_path / "app.yaml").write_text(file)
+    for name in ("cart", "shop"):
+        assert run("apply", "--yes", f"--prefix=config/{name}/", str(path))[0] == 0
+    if is_restored:
+        assert run("export", "config/", export := str(tmp_path / "export.yaml"))[0] == 0
+        db.delete_prefix("config/")
+        assert run("apply", "--yes", export)[0] == 0
+    assert run("put", "config/other/PATH", "/")[2] == ""
+    assert "serve config/shop/ in env" in run("put", "config/shop/PATH", "/")[2]
+    db.put("config/shop/HOME", "/")
+    (finding,) = check_documents(Client.of(db.transport))
+    assert re.findall(r"serve (\S+)", finding.advice) == ["config/shop/"]
+
+
+def test_names_that_only_a_section_or_the_file_itself_has_do_not_warn(apply, db, run):
+    assert run("put", "shop/server/user", "a")[2] == ""
+    assert "protected variable PATH" in apply("path: /a")[2]
+    assert run("put", "shop/path", "/b")[2] == ""
+    assert list(check_documents(Client.of(db.transport))) == []
+
+
+@pytest.mark.parametrize("file", ["{a.b: 1, a: {b: 2}}", "a=1"])
+def test_unreadable_whole_file_warns_once_and_doctor_names_it(db, run, file):
+    assert run("put", "shop/", "a: 1")[2] == ""
+    assert run("put", "shop/", file)[2].count("warning: shop/") == 1
+    (finding,) = check_documents(Client.of(db.transport))
+    assert finding.advice.startswith("/v1/config cannot serve shop/ in ")
+
+
+@pytest.mark.parametrize("limit", ["KEYS_MAX", "FOLDERS_MAX"])
 @pytest.mark.usefixtures("apply")
 def test_doctor_checks_a_bounded_number_of_keys(db, monkeypatch, limit):
-    for key in ("a/b", "a/b/c", "shop/server.port"):
-        db.put(key, "1")
+    db.put("web/", "a=1")
+    assert len(list(check_documents(Client.of(db.transport)))) == 1
     monkeypatch.setattr(document_checks, limit, 1)
     assert list(check_documents(Client.of(db.transport))) == []
 

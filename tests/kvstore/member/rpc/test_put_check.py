@@ -1,7 +1,7 @@
 """A plain put that makes a stored file unreadable succeeds, but can be asked about."""
 
 from kvstore import types as t
-from kvstore.documents.keys import CHECKED_PUTS_MAX
+from kvstore.documents.keys import CHECKED_PUTS_MAX, PREFIX_LEVELS_MAX
 from tests.kvstore.member.api.rest.test_document_writes import URL, shop
 from tests.kvstore.member.rpc.keyring import READ, WRITE, add_user, enable, log_in
 from tests.support.cluster import Cluster
@@ -23,7 +23,7 @@ def test_warning_predicts_whether_a_format_fails() -> None:
         for key in (
             *("shop/db.pin", "shop/db_pin", "shop/log/level", "shop/ids[0]", "shop/db"),
             *("shop/port/http", "whole/db.port", "shop/db.new", "shop/port", "shop/items[1]"),
-            "whole/db/port",
+            *("whole/db/port", "shop/PATH", "shop/db/PATH", "whole/PATH", "whole/db/PATH"),
         ):
             response = await cluster.up[0].call("policy_validate", asking(key))
             is_new = (await client("GET", f"/v1/kv/{key}")).status == 404
@@ -36,7 +36,7 @@ def test_warning_predicts_whether_a_format_fails() -> None:
             broken += [key] * len(response.warnings)
             if is_new:
                 await client("DELETE", f"/v1/kv/{key}")
-        assert len(broken) == 7
+        assert len(broken) == 9
 
     run_scenario(work, 1)
 
@@ -54,6 +54,18 @@ def test_only_readable_keys_of_stored_files_are_compared() -> None:
         for name, count in (("writer", 0), ("reader", 1)):
             caller = await log_in(host, name)
             response = await host.call("policy_validate", asking("shop/db.pin"), caller)
+            assert len(response.warnings) == count
+
+    run_scenario(work, 1)
+
+
+def test_file_is_looked_for_only_so_deep() -> None:
+    async def work(cluster: Cluster) -> None:
+        client = await shop(cluster)
+        for levels, count in ((PREFIX_LEVELS_MAX, 1), (PREFIX_LEVELS_MAX + 1, 0)):
+            prefix = f"{levels}/" * levels
+            await client("PUT", f"/v1/config?prefix={prefix}&format=yaml", b"port: 80")
+            response = await cluster.up[0].call("policy_validate", asking(f"{prefix}ld/preload"))
             assert len(response.warnings) == count
 
     run_scenario(work, 1)

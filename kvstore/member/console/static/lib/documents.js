@@ -27,7 +27,7 @@ export async function readEditable(prefix, format, signal) {
   return asWholeFile(prefix, stored, { prune: false });
 }
 
-/** Make `writeStored` store a text as one key. With `prune`, that key replaces all others except secrets. */
+/** Make `writeStored` store the file in one key. With `prune`, that key replaces all others except secrets. */
 export const asWholeFile = (prefix, stored, { prune }) => ({ ...stored, isWhole: true, path: `${documentPath(prefix, stored.format)}&whole&prune=${prune}` });
 
 /**
