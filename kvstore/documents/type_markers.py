@@ -1,62 +1,54 @@
-"""Type markers: the empty keys that record a value's type where hints are unavailable.
+"""The boundary between hints and type markers, the empty keys that record types without hints.
 
-::
-
-    db/port                    5432
-    db/.types/port=number/     (empty)
-
-Every reader of layers skips an empty key that ends with a slash, as one of Consul's folders.
 A marker takes precedence over its key's hint, because older clients still write them (decision 18).
 
-This module is the boundary between markers and hints. ``folded`` turns markers into hints, so the
-code that merges, edits or checks a document never sees one. ``markers_for`` and ``view_markers``
-turn hints into markers, for clusters and clients that predate hints.
+Only this module interprets markers. It turns them into hints for documents, history and reverts,
+turns hints into markers for older clusters and clients, and says what a write of a marker means.
+Other code learns at most that a key is a marker, and which key it belongs to.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from typing import Final, NamedTuple
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from itertools import accumulate
+from typing import Final, TypeAlias
 
 from kvstore.documents.hints import NO_HINT, Hint
+from kvstore.documents.marker_format import DOTTED, FOLDER, TypeMarker, marker_of, markers_of
 
-DOTTED: Final = "dotted"
-"""The kind of the marker for a whole properties file, whose dots separate levels."""
 RETYPED_MAX: Final = 256
 """How many unchanged keys can get their first marker in the transaction of a change."""
+SEARCH_TEXT: Final = FOLDER.decode()
+"""A search of keys for this text finds every marker."""
+
+may_have_marker: Final = re.compile(rb"[\[{]|(?i:true|false|null|[-+.0-9e]{0,64})\s?\Z").match
+"""Matches the values that a marker makes more than a string."""
 
 _DOCUMENTS: Final = (b"gateway/", b"services/")
 """Gateways would read the marker of a document's text as another, invalid document."""
-_MARKER: Final = re.compile(
-    rb"(.*)\.types/([^/]*)=(boolean|dotted|json|null|number|string)/", re.DOTALL
-)
+_LEVELS_MAX: Final = 16
+"""How deep to look for the prefix of a properties file."""
+
+_KeyTest: TypeAlias = Callable[[bytes], bool]
 
 
-class TypeMarker(NamedTuple):
-    """The type of one key.
-
-    Attributes:
-        subject: The key that it describes.
-        kind: ``number``, ``boolean``, ``null``, ``string``, ``json`` for a list or an object, or
-            ``DOTTED``.
-    """
-
-    subject: bytes
-    kind: str
-
-    @property
-    def key(self) -> bytes:
-        """The key that stores this marker."""
-        folder, slash, name = self.subject.rpartition(b"/")
-        return b"%b%b.types/%b=%b/" % (folder, slash, name, self.kind.encode())
+def is_marker(key: bytes, value: bytes = b"") -> bool:
+    """Check whether a full or relative key records a type instead of holding a value."""
+    return marker_of(key, value) is not None
 
 
-def marker_of(key: bytes, value: bytes = b"") -> TypeMarker | None:
-    """Return the marker that a full or relative key stores, or None for an ordinary key."""
-    if value or not key.endswith(b"/") or not (match := _MARKER.fullmatch(key)):
-        return None
-    return TypeMarker(match[1] + match[2], match[3].decode())
+def subject_of(key: bytes, value: bytes = b"") -> bytes:
+    """Return the key or prefix that a marker describes. Any other key is its own subject."""
+    return marker.subject if (marker := marker_of(key, value)) else key
+
+
+def is_marker_folder(folder: bytes) -> bool:
+    """Check whether a folder is the one that holds the markers of the keys beside it."""
+    return folder.endswith(b"/" + FOLDER)
+
+
+# --- From markers to hints ------------------------------------------------------------------------
 
 
 def folded(
@@ -83,6 +75,41 @@ def folded(
     return plain, merged
 
 
+def marker_prefix(key: bytes) -> bytes:
+    """Return the prefix of a key's markers. One lookup of it rules them all out."""
+    return TypeMarker(key, "").key[:-1]
+
+
+def marked_type(key: bytes, exists: _KeyTest) -> str:
+    """Return the type that a marker gives a key, or an empty string."""
+    return next((each.kind for each in markers_of(key) if exists(each.key)), "")
+
+
+def restored_hint(key: bytes, hint: Hint, existed: _KeyTest, exists: _KeyTest) -> Hint:
+    """Return a past version's hint, with the types from those of its markers that are gone."""
+
+    def is_removed(marker: TypeMarker) -> bool:
+        return existed(marker.key) and not exists(marker.key)
+
+    kind = marked_type(key, existed)
+    if kind and is_removed(TypeMarker(key, kind)):
+        hint = hint._replace(kind=kind)
+    levels = [name + b"/" for name in key.split(b"/", _LEVELS_MAX)[:-1]]
+    if any(is_removed(TypeMarker(each, DOTTED)) for each in accumulate(levels, initial=b"")):
+        hint = hint._replace(dotted=True)
+    return hint
+
+
+def is_restored_as_hint(key: bytes, value: bytes, reverted: Collection[bytes]) -> bool:
+    """Check whether a key is a marker that the hints of the other reverted keys replace."""
+    if (marker := marker_of(key, value)) is None:
+        return False
+    return marker.subject in reverted or (marker.kind == DOTTED and len(reverted) > 1)
+
+
+# --- From hints to markers ------------------------------------------------------------------------
+
+
 def markers_for(hints: Mapping[bytes, Hint], prefix: bytes = b"") -> list[bytes]:
     """Return the keys of the markers that stand for the hints of the keys under a prefix."""
     markers = [
@@ -99,16 +126,62 @@ def view_markers(
     prefix: bytes, key: bytes, hint: Hint, values: Mapping[bytes, bytes | None]
 ) -> Iterator[bytes]:
     """Yield the markers that stand for a key's hint in a view, unless a stored one does."""
-    if hint.kind and all(values.get(each) is None for each in marker_keys(key)):
+    if hint.kind and all(values.get(each.key) is None for each in markers_of(key)):
         yield prefix + TypeMarker(key[len(prefix) :], hint.kind).key
     if hint.dotted:
         yield prefix + TypeMarker(b"", DOTTED).key
 
 
-def marker_keys(key: bytes) -> dict[bytes, str]:
-    """Return the keys of the markers that a key can have, with their kinds. The first one wins."""
-    kinds = ("string", "number", "null", "json", "boolean")
-    return {TypeMarker(key, kind).key: kind for kind in kinds}
+# --- Writes of markers ----------------------------------------------------------------------------
+
+
+def is_implied(key: bytes, written: Collection[bytes]) -> bool:
+    """Check whether a key is a marker that adds nothing to a list of its revision's other keys."""
+    marker = marker_of(key)
+    return marker is not None and (marker.kind == DOTTED or marker.subject in written)
+
+
+def recorded_type(key: bytes, value: bytes = b"") -> str:
+    """Return the type that a marker records for its subject, or an empty string for other keys."""
+    return marker.kind if (marker := marker_of(key, value)) else ""
+
+
+def type_changes(
+    markers: Iterable[tuple[bytes, bool]], written: Collection[bytes]
+) -> dict[bytes, str]:
+    """Return the new type of each key of which only markers change. It is empty if it has none.
+
+    Args:
+        markers: The key of each changed marker, and whether it is deleted.
+        written: The other keys that change.
+    """
+    kinds: dict[bytes, str] = {}
+    for key, is_deleted in markers:
+        marker = marker_of(key)
+        if marker and marker.subject not in written and (marker.kind != DOTTED or not written):
+            kinds[marker.subject] = kinds.get(marker.subject, "") if is_deleted else marker.kind
+    return kinds
+
+
+def obsolete_markers(
+    markers: Sequence[bytes], stored: Collection[bytes], replaced: set[bytes], *, tidies: bool
+) -> Iterator[bytes]:
+    """Yield the markers on which no key depends after a write.
+
+    Args:
+        markers: The stored markers.
+        stored: All stored keys.
+        replaced: The keys that get a hint, or are deleted.
+        tidies: Whether to include the markers of whole files, and of keys that are already gone.
+    """
+    dependent = set(stored) - replaced - set(markers)
+    for key in markers:
+        subject = subject_of(key)
+        if recorded_type(key) == DOTTED:
+            if tidies and not any(each.startswith(subject) for each in dependent):
+                yield key
+        elif subject in replaced or (tidies and subject not in stored):
+            yield key
 
 
 def counted_keys(keys: Sequence[bytes]) -> int:

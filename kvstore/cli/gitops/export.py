@@ -21,7 +21,7 @@ from kvstore.cli.common.time_options import point_of, revision_option
 from kvstore.client import Client, Store
 from kvstore.documents.file_names import printable
 from kvstore.documents.parsing.key_file import Document
-from kvstore.documents.type_markers import marker_of
+from kvstore.documents.type_markers import is_marker
 from kvstore.tools.common.policies import Policies
 from kvstore.tools.common.retry import print_status
 from kvstore.tools.gitops.baseline import baseline_of, write_baseline
@@ -83,7 +83,7 @@ def export(
         warn_about_rollouts(client.transport, start)
     values = {key[len(start) :]: item.value for key, item in listing.items.items()}
     policies = Policies() if reveal else Policies.read(client.transport, start)
-    names = [name for name, value in values.items() if not marker_of(name, value)]
+    names = [name for name, value in values.items() if not is_marker(name, value)]
     secrets = {name for name in names if policies.is_secret(start + name)}
     hints = {key[len(start) :]: hint for key, hint in listing.hints.items() if hint}
     document = Document(start, values, is_exact=exact, hints=hints)

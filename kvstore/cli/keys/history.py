@@ -25,7 +25,7 @@ from kvstore.client import Client, Item, KeyVersion, PrefixChange, Store
 from kvstore.client.batch import write_batch
 from kvstore.client.lowlevel import run
 from kvstore.documents.planning.changes import PlannedChange, batch_of
-from kvstore.documents.type_markers import DOTTED, marker_of
+from kvstore.documents.type_markers import is_implied, is_marker
 from kvstore.errors import ErrorKind
 from kvstore.tools.common.consequences import KeyChanges
 from kvstore.tools.common.retry import print_status
@@ -167,18 +167,17 @@ def _latest_changes(store: Store, prefix: bytes, limit: int, *, reveal: bool) ->
     count = limit
     while True:
         changes = store.prefix_history(prefix, limit=count, reveal=reveal)
-        written = {(each.written.revision, each.key_bytes) for each in changes}
-        markers = [(each, marker_of(each.key_bytes)) for each in changes]
-        shown = [
-            c
-            for c, m in markers
-            if not m or (m.kind != DOTTED and (c.written.revision, m.subject) not in written)
-        ][-limit:]
+        written: dict[int, set[bytes]] = {}
+        for each in changes:
+            written.setdefault(each.written.revision, set()).add(each.key_bytes)
+        shown = [c for c in changes if not is_implied(c.key_bytes, written[c.written.revision])]
+        shown = shown[-limit:]
+        has_markers = any(is_marker(each.key_bytes) for each in changes)
         # The oldest revision may be incomplete, and lack the keys of its markers.
         is_enough = (
             len(shown) == limit > 0 and shown[0].written.revision > changes[0].written.revision
         )
-        if not 0 < count <= len(changes) or is_enough or not any(m for _, m in markers):
+        if not 0 < count <= len(changes) or is_enough or not has_markers:
             return shown
         count *= 4
 

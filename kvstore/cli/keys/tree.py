@@ -17,6 +17,7 @@ from kvstore.cli.common.output_json import encode_printable, named
 from kvstore.cli.common.param_types import encoded
 from kvstore.cli.common.time_options import revision_at, revision_option
 from kvstore.client import Child, Client, Store
+from kvstore.documents.type_markers import is_marker_folder
 
 LINES: Final = 200
 LINES_MAX: Final = 100_000
@@ -133,7 +134,7 @@ def grow(root: Branch, ask: Ask, room: int, depth: int | None) -> None:
             branch.open(children, more=more)
         closed = [child for branch, *_ in level for child in branch.children if child.keys]
         # Type markers are only counted.
-        closed = [child for child in closed if not child.name.endswith(b"/.types/")]
+        closed = [child for child in closed if not is_marker_folder(child.name)]
         if not closed:
             return
 

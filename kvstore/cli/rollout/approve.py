@@ -11,7 +11,7 @@ import kvstore.types as t
 from kvstore.cli.common.escaping import write_lines
 from kvstore.cli.keys.diff import difference
 from kvstore.documents.hints import Hint
-from kvstore.documents.type_markers import marker_of
+from kvstore.documents.type_markers import recorded_type, subject_of
 from kvstore.util.quoting import escape_bytes, escape_text
 
 
@@ -43,9 +43,9 @@ def judging_options(rollout: t.Rollout) -> dict[str, str]:
 def show_changes(rollout: t.Rollout) -> None:
     """Print the diff of each key."""
     for change in rollout.changes:
-        if marker := marker_of(change.key, change.value or change.old_value):
+        if kind := recorded_type(change.key, change.value or change.old_value):
             label = "old" if change.deleted else "new"
-            write_lines(f"{label} type of {escape_bytes(marker.subject)}: {marker.kind}")
+            write_lines(f"{label} type of {escape_bytes(subject_of(change.key))}: {kind}")
             continue
         before = change.old_value if change.base_revision else None
         after = None if change.deleted else change.value

@@ -10,7 +10,7 @@ from kvstore.cli.common.global_options import current_options
 from kvstore.cli.common.output import counted, write_line
 from kvstore.cli.common.output_json import named
 from kvstore.cli.rollout.approve import judging_options, show_changes
-from kvstore.documents.type_markers import marker_of
+from kvstore.documents.type_markers import subject_of
 from kvstore.shared.runtime.json_log import timestamp
 from kvstore.tools.common.rollouts import next_steps, state_of
 from kvstore.util.quoting import escape_bytes, escape_text, some_of
@@ -86,7 +86,7 @@ def _state_of(instance: t.InstanceReport) -> str:
 
 
 def _lines_of(rollout: t.Rollout) -> list[str]:
-    names = (m.subject if (m := marker_of(each.key)) else each.key for each in rollout.changes)
+    names = (subject_of(each.key) for each in rollout.changes)
     keys = some_of(list(map(escape_bytes, dict.fromkeys(names))))
     details = {
         "keys": keys,

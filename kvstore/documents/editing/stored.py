@@ -18,7 +18,7 @@ from kvstore.documents.parsing.nested import (
     DEPTH_MAX,
 )
 from kvstore.documents.planning.listing import KeyPolicies, Listing, stored_leaves
-from kvstore.documents.type_markers import marker_of
+from kvstore.documents.type_markers import is_marker
 from kvstore.types import MASK
 from kvstore.util.quoting import escape_bytes
 
@@ -38,7 +38,7 @@ def document_keys(prefix: bytes, listing: Listing) -> Listing:
         key: item
         for key, item in listing.items.items()
         if key in listing.hints
-        or marker_of(key, item.value)
+        or is_marker(key, item.value)
         or not (is_lock_key(key, item.lease) or is_folder_marker(key[len(prefix) :], item.value))
     }
     return listing._replace(items=items)

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from kvstore.documents.parsing.nested import Entry, FormatError, Node, Scalar, Table
-from kvstore.documents.type_markers import marker_of
+from kvstore.documents.type_markers import is_marker
 from kvstore.util.quoting import escape_bytes, some_of
 
 
@@ -42,7 +42,7 @@ def _consul(records: list[Node], warn: Callable[[str], None]) -> Table:
             )
         key = fields[b"key"]
         value = _base64(fields[b"value"], f"the value of {escape_bytes(key)}")
-        if key.endswith(b"/") and not value and not marker_of(key):
+        if key.endswith(b"/") and not value and not is_marker(key):
             folders.append(escape_bytes(key))
             continue
         if key.startswith(b"services/"):

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kvstore.documents.hints import Hint
-from kvstore.documents.type_markers import TypeMarker, marker_of
+from kvstore.documents.type_markers import is_marker, subject_of
 from kvstore.errors import ConfigError
 from kvstore.types import (
     BatchRequest,
@@ -61,7 +61,7 @@ class PlannedChange(NamedTuple):
     @property
     def changes_value(self) -> bool:
         """Whether it changes more than a type or a position."""
-        return not self.marker and self.kind not in ("retyped", "moved")
+        return not self.is_marker and self.kind not in ("retyped", "moved")
 
     @property
     def new_type(self) -> str:
@@ -70,14 +70,18 @@ class PlannedChange(NamedTuple):
         return "" if self.value is None else Hint.decode(hint).kind
 
     @property
-    def marker(self) -> TypeMarker | None:
-        """The type marker that the change adds or deletes, if it is one."""
-        return marker_of(self.key, self.value or (self.before.value if self.before else b""))
+    def is_marker(self) -> bool:
+        """Whether the change adds or deletes a type marker."""
+        return is_marker(self.key, self._content)
 
     @property
     def subject(self) -> bytes:
         """The key whose value or type changes."""
-        return marker.subject if (marker := self.marker) else self.key
+        return subject_of(self.key, self._content)
+
+    @property
+    def _content(self) -> bytes:
+        return self.value or (self.before.value if self.before else b"")
 
     def is_done(self, item: StoredValue | None, hint: str = "") -> bool:
         """Check whether the key has the desired value and hint, regardless of who wrote them."""

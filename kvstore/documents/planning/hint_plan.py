@@ -15,7 +15,7 @@ from kvstore.documents.layers import Layer
 from kvstore.documents.planning.changes import PlannedChange
 from kvstore.documents.planning.listing import stored_hints
 from kvstore.documents.planning.order_plan import is_in_order, reordered, with_new_keys
-from kvstore.documents.type_markers import DOTTED, RETYPED_MAX
+from kvstore.documents.type_markers import RETYPED_MAX, is_marker, obsolete_markers
 from kvstore.types import FORMAT_WITH_HINTS
 from kvstore.util.quoting import escape_bytes, some_of
 
@@ -121,8 +121,7 @@ class HintPlanner:
         self._policies = policies
         self._options = options
         self._ranks = {key: self._stored(key).rank for key in listing.items}
-        deletions = (PlannedChange(key, item, None) for key, item in listing.items.items())
-        self._markers = [change for change in deletions if change.marker]
+        self._markers = [key for key, item in listing.items.items() if is_marker(key, item.value)]
 
     def plan(self) -> tuple[list[PlannedChange], list[str]]:
         """Return all changes, and warnings about the hints that are omitted."""
@@ -210,14 +209,7 @@ class HintPlanner:
         """Yield the deletion of each type marker on which no key depends afterward."""
         mode, items = self._options.first_hints, self._listing.items
         replaced = {*targets, *self._changes}
-        markers = {change.key for change in self._markers}
-        dependent = items.keys() - replaced - markers
         tidies = has_changes and mode is not FirstHints.NEVER
         tidies = tidies or mode is FirstHints.ALWAYS or not self._options.types
-        for change in self._markers:
-            subject = change.subject
-            if change.marker and change.marker.kind == DOTTED:
-                if tidies and not any(key.startswith(subject) for key in dependent):
-                    yield change
-            elif subject in replaced or (tidies and subject not in items):
-                yield change
+        for key in obsolete_markers(self._markers, items, replaced, tidies=tidies):
+            yield PlannedChange(key, items[key], None)

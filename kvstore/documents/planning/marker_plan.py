@@ -18,7 +18,7 @@ from kvstore.documents.planning.hint_plan import (
     unrecorded,
 )
 from kvstore.documents.planning.order_plan import is_in_order
-from kvstore.documents.type_markers import RETYPED_MAX, marker_of, markers_for
+from kvstore.documents.type_markers import RETYPED_MAX, is_marker, markers_for
 from kvstore.util.quoting import escape_bytes, some_of
 
 if TYPE_CHECKING:
@@ -42,7 +42,7 @@ def plan_markers(
         return list(changes), _unsupported(hints, changes) if options.types else []
     stored, written = listing.items, {change.key for change in changes}
     wanted = dict.fromkeys(markers_for(hints.wanted, hints.prefix), b"")
-    markers = {key: item for key, item in stored.items() if marker_of(key, item.value)}
+    markers = {key: item for key, item in stored.items() if is_marker(key, item.value)}
     # A marker without its key has no effect, so it is never the only change.
     tidies = not options.types or (options.prune and bool(changes))
     dotted = [key for key, hint in hints.wanted.items() if hint.dotted]

@@ -17,7 +17,7 @@ from kvstore.documents.planning.listing import Listing, stored_hints
 from kvstore.documents.planning.planner import plan_changes
 from kvstore.documents.planning.safeguards import SkippedFile
 from kvstore.documents.planning.source import SourceKeys
-from kvstore.documents.type_markers import marker_of
+from kvstore.documents.type_markers import is_marker
 from kvstore.errors import ConfigError
 from kvstore.member.console.loop_calls import LoopCalls
 from kvstore.tools.common.policies import Policies
@@ -75,7 +75,7 @@ def _plan_import(store: LoopCalls, request: _Import) -> dict[str, object]:
         "entries": _entries(plan.changes, plan.wanted, listing),
         "emptying": plan.is_emptying,
         "omitted": [(key, key in listing.items) for key in sorted(plan.omitted)],
-        "protected": sorted(key for key in untouched if request.prune and not marker_of(key)),
+        "protected": sorted(key for key in untouched if request.prune and not is_marker(key)),
         "warnings": [n.removeprefix(_WARNING) for n in plan.notices if n.startswith(_WARNING)],
     }
 
@@ -111,9 +111,9 @@ def _entries(
     changes: Sequence[PlannedChange], wanted: frozenset[bytes], listing: Listing
 ) -> list[_Entry]:
     """Attach each type marker to its key's entry, so that they are selected together."""
-    entries = {change.key: _entry(change) for change in changes if not change.marker}
+    entries = {change.key: _entry(change) for change in changes if not change.is_marker}
     for change in changes:
-        if not change.marker:
+        if not change.is_marker:
             continue
         owner = change.subject
         if owner not in entries and owner not in wanted:

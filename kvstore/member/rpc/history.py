@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from kvstore import types as t
 from kvstore.documents.hints import Hint
-from kvstore.documents.type_markers import DOTTED, marker_keys, marker_of
+from kvstore.documents.type_markers import is_restored_as_hint
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.member.rpc.backend import Backend
 from kvstore.member.rpc.context import CallContext, Reply
@@ -30,7 +30,7 @@ from kvstore.store.mvcc.prefix_state import (
 )
 from kvstore.store.mvcc.retained import PastVersion
 from kvstore.store.mvcc.store import Store
-from kvstore.store.mvcc.value_types import marked_type, restoring_hint
+from kvstore.store.mvcc.value_types import had_markers, reverting_hint, type_and_hint
 from kvstore.util.time_slicing import Budget, Sliced
 
 VERSIONS_MAX: Final = 1000
@@ -73,7 +73,7 @@ class HistoryHandlers:
         store = self._backend.machine.store
         count = _page_size(request.limit)
         versions = versions_of(store, request.key, request.after + 1, count + 1)
-        has_markers = any(versions_of(store, each, 0, 1) for each in marker_keys(request.key))
+        has_markers = had_markers(store, request.key)
         page: list[t.KeyVersion] = []
         size = 0
         for past in versions[:count]:
@@ -203,8 +203,8 @@ def _state_page(
             current = current if request.changes else None
             hint = "" if past is None else store.hints.of(past.record)
             if past is not None and request.for_revert:
-                if not marker_of(key, past.record.value):
-                    hint = restoring_hint(store, past.record, revision)
+                if (reverting := reverting_hint(store, past.record, revision)) is not None:
+                    hint = reverting
                 elif store.get(key) is None:
                     continue
             is_retyped = current is not None and hint != store.hints.of(current.record)
@@ -322,10 +322,9 @@ class _RevisionLookup:
         for key, (written, previous) in readable.items():
             hint = ""
             if folds and previous is not None:
-                if (marker := marker_of(key, previous.record.value)) is None:
-                    hint = restoring_hint(store, previous.record, revision - 1)
-                elif marker.subject in readable or (marker.kind == DOTTED and len(readable) > 1):
+                if is_restored_as_hint(key, previous.record.value, readable):
                     continue
+                hint = reverting_hint(store, previous.record, revision - 1) or ""
             new, old = (
                 describe(written),
                 None if previous is None else describe(previous, hint=hint),
@@ -390,12 +389,10 @@ def _version(store: Store, past: PastVersion, *, reveal: bool, hint: str = "") -
 
 
 def _add_marked_type(machine: StateMachine, record: t.KeyValue, version: t.KeyVersion) -> None:
-    """Add the type that a marker gives a current version, or gave a past one at its write."""
-    store = machine.store
-    revision = store.revision if store.get(record.key) is record else record.mod_revision
-    version.type = marked_type(store, record.key, revision) or version.type
+    """Add the type that a version has from a type marker."""
+    version.type, hint = type_and_hint(machine.store, record)
     if machine.state_format >= t.FORMAT_WITH_HINTS:
-        version.hint = restoring_hint(store, record, revision)
+        version.hint = hint
 
 
 def _size_of(version: t.KeyVersion) -> int:

@@ -3,13 +3,13 @@
 A key that ends with a slash is a file that is stored whole, so its type is a JSON or YAML object.
 """
 
-import re
 from collections.abc import Sequence
 from functools import partial
 from typing import Final, NamedTuple
 
 from kvstore import types as t
 from kvstore.documents.layers import type_warning
+from kvstore.documents.type_markers import may_have_marker
 from kvstore.documents.whole_file import is_whole_file, whole_file_warning
 from kvstore.errors import KvError
 from kvstore.member.rpc.backend import Backend
@@ -21,9 +21,6 @@ from kvstore.store.mvcc.value_types import current_type
 
 WARNINGS_MAX: Final = 5
 """REST sends each warning as a header, and proxies limit the size of those."""
-
-_MAY_HAVE_MARKER: Final = re.compile(rb"[\[{]|(?i:true|false|null|[-+.0-9e]{0,64})\s?\Z").match
-"""Matches the values that a type marker makes more than a string."""
 
 
 class _Suspect(NamedTuple):
@@ -43,7 +40,7 @@ class TypeCheck:
     def may_have_type(self, replaced: t.KeyValue) -> bool:
         """Return whether the put that replaced a version needs ``check``. This is a hot path."""
         store = self._applier.machine.store
-        if replaced.key not in store.hints and not _MAY_HAVE_MARKER(replaced.value):
+        if replaced.key not in store.hints and not may_have_marker(replaced.value):
             return False
         return bool(current_type(store, replaced.key))
 

@@ -14,7 +14,7 @@ from kvstore.documents.hints import NO_HINT, Hint
 from kvstore.documents.layers import NOT_AN_OBJECT, Tree, typed_value
 from kvstore.documents.merging import UNCHECKED, merged
 from kvstore.documents.schema_shape import Shape, type_name
-from kvstore.documents.type_markers import marker_of
+from kvstore.documents.type_markers import is_marker
 from kvstore.documents.values import (
     DEPTH_MAX,
     ParseError,
@@ -77,7 +77,7 @@ class PolicyValidator:
         self, key: bytes, data: bytes, limit: TimeLimit, hint: str = ""
     ) -> list[Violation]:
         """Validate a value against the subschema of its key."""
-        if marker_of(key, data):
+        if is_marker(key, data):
             return []
         violations = self._format_violations(key, data, limit)
         return violations or self._read(key, data, limit, hint, is_strict=True)[1]
@@ -115,7 +115,7 @@ class PolicyValidator:
             paths = {key: self._path(key, hints.get(key, "")) for key in sorted(entries)}
             for key, names in sorted(paths.items(), key=lambda item: item[1]):
                 limit.tick()
-                if entries[key] is UNCHECKED and marker_of(key):
+                if entries[key] is UNCHECKED and is_marker(key):
                     continue
                 # Other programs may share that layer, and read keys that this schema forbids.
                 if is_inherited and entries[key] is UNCHECKED and not self._allows(names, limit):
@@ -200,7 +200,7 @@ class PolicyValidator:
         If ``is_strict``, a file's null, list or mapping is read only as that. Readers are not
         strict, because earlier versions accepted those values as strings.
         """
-        if marker_of(key, data):
+        if is_marker(key, data):
             return UNCHECKED, []
         path = self._path(key, hint)
         navigator, schema = Navigator(limit), self._schema

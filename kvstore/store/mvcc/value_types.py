@@ -1,17 +1,13 @@
 """The type of a stored value, which comes from its type marker if it has one, or from its hint."""
 
-from itertools import accumulate
-from typing import Final
+from functools import partial
 
 from kvstore.documents.hints import Hint
-from kvstore.documents.type_markers import DOTTED, TypeMarker, marker_keys
-from kvstore.store.mvcc.history import version_at
+from kvstore.documents.type_markers import is_marker, marked_type, marker_prefix, restored_hint
+from kvstore.store.mvcc.history import version_at, versions_of
 from kvstore.store.mvcc.keyrange import prefix_end
 from kvstore.store.mvcc.store import Store
 from kvstore.types import KeyValue
-
-_LEVELS_MAX: Final = 16
-"""How deep to look for the prefix of a properties file."""
 
 
 def current_hint(store: Store, key: bytes) -> str:
@@ -22,35 +18,43 @@ def current_hint(store: Store, key: bytes) -> str:
 
 def current_type(store: Store, key: bytes) -> str:
     """Return the type that a put of a key inherits, or an empty string."""
-    start = TypeMarker(key, "").key[:-1]
+    start = marker_prefix(key)
     if store.known_keys(start, True, prefix_end(start), 1) and (
-        kind := marked_type(store, key, store.revision)
+        kind := _marked_type(store, key, store.revision)
     ):
         return kind
     hint = current_hint(store, key)
     return hint and Hint.decode(hint).kind
 
 
-def marked_type(store: Store, key: bytes, revision: int) -> str:
-    """Return the type that a marker gave a key at a revision, or an empty string."""
-    markers = marker_keys(key)
-    return next((markers[each] for each in markers if _existed(store, each, revision)), "")
+def had_markers(store: Store, key: bytes) -> bool:
+    """Check whether a key's history may have types that its hints lack."""
+    return bool(marked_type(key, lambda each: bool(versions_of(store, each, 0, 1))))
 
 
-def restoring_hint(store: Store, record: KeyValue, revision: int) -> str:
-    """Return the hint that restores a version's type without the markers it had at a revision."""
+def type_and_hint(store: Store, record: KeyValue) -> tuple[str, str]:
+    """Return a version's type, and the hint that restores it.
 
-    def is_removed(marker: TypeMarker) -> bool:
-        return _existed(store, marker.key, revision) and store.get(marker.key) is None
+    Markers count as of now for the current version, and as of its write for a past one.
+    """
+    revision = store.revision if store.get(record.key) is record else record.mod_revision
+    kind = _marked_type(store, record.key, revision) or Hint.decode(store.hints.of(record)).kind
+    return kind, _restoring_hint(store, record, revision)
 
+
+def reverting_hint(store: Store, record: KeyValue, revision: int) -> str | None:
+    """Return the hint that restores a version as of a revision, or None for a type marker."""
+    return None if is_marker(record.key, record.value) else _restoring_hint(store, record, revision)
+
+
+def _marked_type(store: Store, key: bytes, revision: int) -> str:
+    return marked_type(key, partial(_existed, store, revision=revision))
+
+
+def _restoring_hint(store: Store, record: KeyValue, revision: int) -> str:
     hint = Hint.decode(store.hints.of(record))
-    kind = marked_type(store, record.key, revision)
-    if kind and is_removed(TypeMarker(record.key, kind)):
-        hint = hint._replace(kind=kind)
-    levels = [name + b"/" for name in record.key.split(b"/", _LEVELS_MAX)[:-1]]
-    if any(is_removed(TypeMarker(each, DOTTED)) for each in accumulate(levels, initial=b"")):
-        hint = hint._replace(dotted=True)
-    return hint.encode()
+    existed = partial(_existed, store, revision=revision)
+    return restored_hint(record.key, hint, existed, lambda key: store.get(key) is not None).encode()
 
 
 def _existed(store: Store, key: bytes, revision: int) -> bool:

@@ -8,7 +8,7 @@ from typing import NamedTuple
 from kvstore.documents.planning.baseline import Baseline
 from kvstore.documents.planning.changes import PlannedChange
 from kvstore.documents.planning.planner import ChangeSet
-from kvstore.documents.type_markers import DOTTED
+from kvstore.documents.type_markers import type_changes
 from kvstore.errors import KvstoreError
 from kvstore.tools.common.policies import Policies
 from kvstore.tools.common.rollouts import PrefixActivity, abort_warning, describe
@@ -117,14 +117,11 @@ class Plan(NamedTuple):
 
     def retyped(self) -> dict[bytes, str]:
         """Return the new type of each key whose type changes although its value does not."""
-        written = {change.key for change in self.changes if not change.marker}
-        kinds = {c.key: c.new_type or "untyped" for c in self.changes if c.kind == "retyped"}
-        for change in self.changes:
-            if (marker := change.marker) and marker.subject not in written:
-                kind = kinds.get(marker.subject, "untyped") if change.value is None else marker.kind
-                if marker.kind != DOTTED or not written:
-                    kinds[marker.subject] = kind
-        return kinds
+        written = {change.key for change in self.changes if not change.is_marker}
+        markers = [(c.key, c.value is None) for c in self.changes if c.is_marker]
+        kinds = {c.key: c.new_type for c in self.changes if c.kind == "retyped"}
+        kinds |= type_changes(markers, written)
+        return {key: kind or "untyped" for key, kind in kinds.items()}
 
     def moved(self) -> list[bytes]:
         """Return the keys of which only the position in their document changes."""

@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 from kvstore.client import Store
-from kvstore.documents.type_markers import marker_of
+from kvstore.documents.type_markers import SEARCH_TEXT, is_marker
 from kvstore.errors import KvError
 from kvstore.tools.doctor.models import Problem, warning
 from kvstore.types import FORMAT_WITH_HINTS, SYSTEM_PREFIX, SearchPlace
@@ -13,9 +13,9 @@ from kvstore.util.quoting import escape_bytes
 def check_markers(store: Store, state_format: int) -> Iterator[Problem]:
     """Explain how to remove type markers, if there are any."""
     try:
-        with store.search(".types/", place=SearchPlace.KEYS) as hits:
+        with store.search(SEARCH_TEXT, place=SearchPlace.KEYS) as hits:
             keys = (hit.key_bytes for hit in hits if not hit.key_bytes.startswith(SYSTEM_PREFIX))
-            example = next(filter(marker_of, keys), None)
+            example = next(filter(is_marker, keys), None)
     except KvError:
         return
     if example is None:

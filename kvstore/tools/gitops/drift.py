@@ -84,7 +84,7 @@ def _last_version(store: Store, change: PlannedChange) -> t.KeyVersion | None:
 
 
 def _describe(change: PlannedChange, when: str, version: t.KeyVersion | None) -> str:
-    action = "retyped" if change.marker else change.kind
+    action = "retyped" if change.is_marker else change.kind
     if change.changes_value:
         action = "changed" if change.before else "deleted"
     text = f"{escape_bytes(change.subject)} was {action} {when}"

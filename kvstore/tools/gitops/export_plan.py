@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from kvstore.documents.file_names import VALUE, key_of, printable
 from kvstore.documents.parsing.key_file import Document, read_document
-from kvstore.documents.type_markers import marker_of
+from kvstore.documents.type_markers import is_marker
 from kvstore.errors import ConfigError
 from kvstore.tools.gitops.layout import paths_of
 from kvstore.tools.gitops.normalize import value_of
@@ -90,7 +90,7 @@ def plan_export(
 def only_in(existing: Document, document: Document) -> dict[bytes, bytes]:
     """Return the values that an earlier export has and a new one lacks, without type markers."""
     return {
-        k: v for k, v in existing.values.items() if not (k in document.values or marker_of(k, v))
+        k: v for k, v in existing.values.items() if not (k in document.values or is_marker(k, v))
     }
 
 

@@ -8,7 +8,7 @@ from collections.abc import Iterable
 from typing import Final, TypeAlias
 
 from kvstore.documents.file_names import VALUE, escape_case, parts_of
-from kvstore.documents.type_markers import marker_of
+from kvstore.documents.type_markers import is_marker
 
 NAME_BYTES_MAX: Final = 200
 """Most file systems allow 255 bytes, some 143 characters. Temporary names need some slack."""
@@ -24,7 +24,7 @@ def paths_of(keys: Iterable[bytes]) -> dict[bytes, str | None]:
     Type markers have no files either.
     """
     keys = list(keys)
-    paths: dict[bytes, str | None] = dict.fromkeys(filter(marker_of, keys))
+    paths: dict[bytes, str | None] = dict.fromkeys(filter(is_marker, keys))
     keys = [key for key in keys if key not in paths]
     pending: list[tuple[str, int, _Entries]] = [("", 0, [(parts_of(key), key) for key in keys])]
     while pending:

@@ -105,9 +105,9 @@ def _with_drift(store: Store, plan: Plan, source: SourceKeys) -> Plan:
     if baseline is not None and not is_baseline_of(baseline, store, plan.prefix):
         baseline = None
     retyped = plan.retyped()
-    changes = [each for each in plan.changes if not each.marker or each.subject in retyped]
+    changes = [each for each in plan.changes if not each.is_marker or each.subject in retyped]
     # A first hint undoes nobody's change.
-    changes = [each for each in changes if each.changes_value or each.marker or each.old_hint]
+    changes = [each for each in changes if each.changes_value or each.is_marker or each.old_hint]
     drift = find_drift(store, changes, plan.policies, baseline, is_in_git=bool(source.commit))
     notices = [*plan.notices, *(f"warning: {each}" for each in drift.warnings)]
     return plan._replace(notices=notices, baseline=baseline, stale_keys=drift.stale_keys)

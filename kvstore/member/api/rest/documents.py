@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from kvstore import types as t
 from kvstore.documents.keys import completed_prefix
 from kvstore.documents.output import DOCUMENT_BYTES_MAX
-from kvstore.documents.type_markers import marker_of
+from kvstore.documents.type_markers import is_marker
 from kvstore.errors import Code, KvError
 from kvstore.member.api.await_reply import Waiter, response_to
 from kvstore.member.api.json.encode import SLICE_BYTES
@@ -108,7 +108,7 @@ class RestDocuments:
         for layer in view.layers:
             items = layer.items
             if not (items and items[-1].value) and all(
-                marker_of(i.key, i.value) for i in reversed(items)
+                is_marker(i.key, i.value) for i in reversed(items)
             ):
                 head += b"X-Kvstore-Empty-Prefix: %b\r\n" % quote(layer.prefix).encode()
         if view.rollout:

@@ -88,7 +88,7 @@ def plan_write(
     response = t.ConfigApplyResponse(
         revision=listing.revision,
         etag=state_tag(listing),
-        changes=[_described(change, policies) for change in plan.changes if not change.marker],
+        changes=[_described(change, policies) for change in plan.changes if not change.is_marker],
         warnings=[warning for warning in warnings if warning not in untrue],
     )
     batch = batch_of(plan.changes, _conditions(request, listing, result))

@@ -1,11 +1,12 @@
 // Hints: the type and the position that a key's version has in its document; see kvstore/documents/hints.py.
 
 import { fromBase64, toBase64 } from "./bytes.js";
-import { convert, subjectOf } from "./files/document.js";
+import { convert } from "./files/document.js";
 import { fetchJson } from "./http.js";
 import { nameOf } from "./listing.js";
 import { session } from "./session.js";
 import { kvPath } from "./store.js";
+import { withoutMarkers } from "./type_markers.js";
 
 const TYPE = /^[a-z]*/;
 
@@ -38,23 +39,6 @@ export async function readType({ key, modRevision }) {
 export async function readHints(prefix, { revision, time, changes = false, signal }) {
   const keys = await convert("hints", { prefix: toBase64(prefix), changes, ...(time ? { time: time.getTime() } : { revision }) }, signal);
   return new Map(keys.map(([key, bytes, hint, currentHint]) => [nameOf(fromBase64(key)), { bytes, hint, currentHint }]));
-}
-
-/**
- * Drop the entries that would copy or restore a type marker for which the plan has a hint. A renamed marker is deleted
- * together with its key, and that of a whole properties file together with the last key.
- */
-export function withoutMarkers(entries) {
-  if (!session.current.has_hints) return entries;
-  const hinted = entries.filter(({ key, after }) => after?.hint && subjectOf(key) === null);
-  const owners = new Map(hinted.map((entry) => [nameOf(entry.key), entry]));
-  return entries.filter(({ key, after, removes }) => {
-    const subject = after ? subjectOf(key) : null;
-    if (subject === null) return true;
-    const owner = nameOf(key).endsWith("=dotted/") ? hinted.findLast((entry) => nameOf(entry.key).startsWith(subject)) : owners.get(subject);
-    if (owner && removes) (owner.markers ??= []).push({ key: removes.key, before: removes, after: null });
-    return !owner;
-  });
 }
 
 /** Give the entries of a restore the hints that their keys had, and note the types that change. */

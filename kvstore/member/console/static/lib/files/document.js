@@ -28,12 +28,6 @@ export class FileError extends Error {
   }
 }
 
-/** Return the key that a type marker describes, as a binary string, or null; see kvstore/documents/type_markers.py. */
-export function subjectOf(key) {
-  const match = key.at(-1) === 0x2f && /^(.*)\.types\/([^/]*)=(?:boolean|dotted|json|null|number|string)\/$/s.exec(nameOf(key));
-  return match ? match[1] + match[2] : null;
-}
-
 /** The largest file that the node parses (FILE_BYTES_MAX in convert.py). */
 export const DOCUMENT_BYTES_MAX = 32 * 1024 * 1024;
 

@@ -3,7 +3,7 @@
 import { bytesField, bytesOf, concat, fromBase64, printable, toBase64 } from "../../lib/bytes.js";
 import { fill, h } from "../../lib/dom.js";
 import { writeTar, writeZip } from "../../lib/files/archive.js";
-import { DOCUMENT_BYTES_MAX, convert, encodeHints, filesOf, pathsOf, subjectOf, writeJson, writeYaml } from "../../lib/files/document.js";
+import { DOCUMENT_BYTES_MAX, convert, encodeHints, filesOf, pathsOf, writeJson, writeYaml } from "../../lib/files/document.js";
 import { count, docsReference, plural, size } from "../../lib/format.js";
 import { readHints } from "../../lib/hints.js";
 import { ApiError, streamLines } from "../../lib/http.js";
@@ -11,6 +11,7 @@ import { listUserKeys, nameOf } from "../../lib/listing.js";
 import { MASK, isReserved, readPolicies } from "../../lib/policies.js";
 import { command, curl, program, python, shell } from "../../lib/snippets.js";
 import { kvPath } from "../../lib/store.js";
+import { subjectOf } from "../../lib/type_markers.js";
 import { copyAs } from "../copy_as.js";
 import { attempt } from "../notice.js";
 import { pagedList } from "../paged_list.js";

@@ -3,13 +3,13 @@
 import { bytesOf, concat, equal, printable, startsWith } from "../../lib/bytes.js";
 import { fill, h } from "../../lib/dom.js";
 import { droppedFiles, readKeys, selectedFiles } from "../../lib/files/collect.js";
-import { subjectOf } from "../../lib/files/document.js";
 import { planImport } from "../../lib/files/import_plan.js";
 import { withSlash } from "../../lib/files/safeguards.js";
 import { plural } from "../../lib/format.js";
 import { ApiError } from "../../lib/http.js";
 import { isReserved, readPolicies } from "../../lib/policies.js";
 import { command } from "../../lib/snippets.js";
+import { subjectOf } from "../../lib/type_markers.js";
 import { canAccessPrefix, prefixField } from "../prefix.js";
 import { copyAs } from "../copy_as.js";
 import { attempt, warningBox } from "../notice.js";

@@ -2,12 +2,12 @@
 
 import { bytesOf, concat, equal, printable } from "../../lib/bytes.js";
 import { fill, h } from "../../lib/dom.js";
-import { subjectOf } from "../../lib/files/document.js";
 import { plural } from "../../lib/format.js";
-import { hintChange, readHints, withoutMarkers } from "../../lib/hints.js";
+import { hintChange, readHints } from "../../lib/hints.js";
 import { ApiError } from "../../lib/http.js";
 import { itemsOf, listUserKeys, nameOf } from "../../lib/listing.js";
 import { readPolicies } from "../../lib/policies.js";
+import { subjectOf, withoutMarkers } from "../../lib/type_markers.js";
 import { consequences, keyChanges } from "../consequences.js";
 import { canAccessPrefix, prefixField } from "../prefix.js";
 import { planForm } from "../plan_form.js";
