@@ -63,8 +63,18 @@ case "$*" in *secure[123]*) set -- --profile=tls "$@" ;; esac
 case "$*" in *gateway[12]*) set -- --profile=gateway "$@" ;; esac
 case "$*" in *admin*) set -- --profile=admin "$@" ;; esac
 # As in Docker: no pod, an image format with health checks, and no implicit /tmp or /run.
-BUILDAH_FORMAT=docker exec podman-compose --in-pod=false \\
+BUILDAH_FORMAT=docker PYTHONPATH=$HOME/hook exec podman-compose --in-pod=false \\
     --podman-run-args='--read-only-tmpfs=false --tmpfs=/dev/shm' "$@"
+"""
+_COMPOSE_HOOK: Final = """\
+# podman-compose 1.6 defines four classes for each string in the file, which takes seconds per call.
+import contextlib
+
+with contextlib.suppress(ImportError, AttributeError):
+    import podman_compose
+
+    slow = podman_compose.var_interpolate
+    podman_compose.var_interpolate = lambda text, env: slow(text, env) if "$" in text else text
 """
 
 
@@ -133,6 +143,7 @@ class Podman:
             "registries.conf": "unqualified-search-registries = []\n",
             ".config/containers/policy.json": '{"default": [{"type": "insecureAcceptAnything"}]}',
             "bin/docker": _DOCKER,
+            "hook/sitecustomize.py": _COMPOSE_HOOK,
         }
         for name, text in files.items():
             (self._run / name).parent.mkdir(parents=True, exist_ok=True)
