@@ -6,12 +6,15 @@ own connections, and count only once against everyone else's.
 """
 
 from collections.abc import Callable
+from math import inf
 from typing import Final
 
 HANDSHAKES_MAX: Final = 64
 """The limit on one address's unfinished handshakes, and on the addresses that have any."""
 HANDSHAKE_SECONDS_MAX: Final = 2.0
 """An unfinished handshake counts for this long."""
+RECHECK_SECONDS: Final = 0.01
+"""A full window is taken to stay full for this long, because a check visits every handshake."""
 
 
 class HandshakeWindow:
@@ -23,6 +26,7 @@ class HandshakeWindow:
 
         Ended handshakes are removed when a limit is reached. No address has an empty entry.
         """
+        self._full_until = -inf
 
     def add(
         self, address: str, connection: object, has_ended: Callable[[], bool], now: float
@@ -43,8 +47,13 @@ class HandshakeWindow:
         """Return whether every new connection must wait."""
         if len(self._by_address) < HANDSHAKES_MAX:
             return False
-        owing = sum(self._owes(address, 1, now) for address in list(self._by_address))
-        return owing >= HANDSHAKES_MAX
+        if now >= self._full_until:
+            # The oldest handshakes come first, and are the likeliest to have ended.
+            for address in list(self._by_address):
+                if not self._owes(address, 1, now) and len(self._by_address) < HANDSHAKES_MAX:
+                    return False
+            self._full_until = now + RECHECK_SECONDS
+        return True
 
     def is_full_for(self, address: str, now: float) -> bool:
         """Return whether new connections from an address must wait for its earlier ones."""
