@@ -30,7 +30,7 @@ class State(msgspec.Struct, frozen=True, kw_only=True):
     lost: int
     """Leases that expired, or that their program gave up after a TTL without a response."""
     late: int
-    """The lost leases for which no renewal was sent during a whole TTL."""
+    """The lost leases for which no renewal was sent during a whole TTL, or none at all."""
     expired: int
     """The other lost leases that a node reported as expired."""
     failed: int

@@ -1,4 +1,4 @@
-"""A fleet of 5,000 and of 8,000 clients that starts, loses its leader and restarts. Takes about 10
+"""A fleet of 5,000 and of 8,000 clients that starts, loses its leader and restarts. Takes about 15
 minutes.
 """
 
@@ -30,6 +30,8 @@ CLIENTS: Final = 8_000
 CLIENTS_QUICK: Final = 200
 ROUNDS: Final = 3
 START_RATE: Final = 1_000
+STEADY_START_RATE: Final = 200
+"""Slow enough for both systems to start, so that their renewals can be compared."""
 BUSY_PROCESSES: Final = 2
 WAIT_SECONDS_MAX: Final = 60.0
 CALL_SECONDS_MAX: Final = 5.0
@@ -42,14 +44,15 @@ programs use etcd's Go client. Each program has its own connection and address, 
 keeps another under a lease of {TTL_SECONDS} s. It allows 5 s for registering, and retries after 1
 to 2 s.
 
-A run starts {START_RATE:,} programs per second, measures the cluster's CPU time while they renew,
-and kills the leader. When that node is back, the generator is killed and starts all programs
+A run starts {START_RATE:,} programs per second ({STEADY_START_RATE} with {STEADY_CLIENTS:,}
+clients), measures the cluster's CPU time while they renew, and kills the leader. When that node is back, the generator is killed and starts all programs
 together. A busy run keeps its leader, and has {BUSY_PROCESSES} endless loops beside the restart. If
 the fleet is not back after {WAIT_SECONDS_MAX:.0f} s, the loops end and the wait begins again.
 
 A lease is lost if it expires, or if its program gets no response for a whole TTL. The generator
-shares the cores, so it records when it sends each renewal. A lease without a renewal for a whole
-TTL counts as sent late instead of lost, except in the failover. A run ends early if its fleet does
+shares the cores, so it records when it sends each renewal. A lease counts as sent late
+instead of lost, except in the failover, if no renewal was sent for a whole TTL, or if the client
+gave up before it sent the first one. A run ends early if its fleet does
 not start. etcd gets one run of each size."""
 
 
@@ -125,7 +128,8 @@ def run(system: System, base_dir: Path, clients: int, *, is_busy: bool) -> Run:
     failover = restart = None
     with running(system, base_dir), contextlib.ExitStack() as busy:
         term = _term(system)
-        with fleet_load.started(system.urls, "first", clients, START_RATE) as fleet:
+        rate = STEADY_START_RATE if clients == STEADY_CLIENTS else START_RATE
+        with fleet_load.started(system.urls, "first", clients, rate) as fleet:
             start = _start(system, fleet, clients, term)
             if start.seconds is not None and not is_busy:
                 failover = _fail_over(system, fleet, clients)
@@ -280,6 +284,7 @@ def goals(runs: Sequence[Run]) -> list[Goal]:
     mine = [run for run in runs if run.system == "kvstore"]
     theirs = next(run for run in runs if run.system != "kvstore")
     ratio = mine[0].start.cores / theirs.start.cores
+    have_started = mine[0].start.seconds is not None and theirs.start.seconds is not None
     largest = [run for run in mine if run.clients == mine[-1].clients and not run.is_busy]
     in_time = [
         run
@@ -290,8 +295,8 @@ def goals(runs: Sequence[Run]) -> list[Goal]:
         Goal(
             what=f"CPU while {theirs.clients:,} clients renew",
             wanted=f"at most {CPU_GOAL_RATIO:g} times etcd's",
-            result=f"{ratio:.2f} times etcd's",
-            met=ratio <= CPU_GOAL_RATIO,
+            result=f"{ratio:.2f} times etcd's" if have_started else "a fleet did not start",
+            met=have_started and ratio <= CPU_GOAL_RATIO,
         ),
         Goal(
             what=f"start and restart of {largest[0].clients:,} clients",

@@ -49,6 +49,8 @@ type program struct {
 	gap, longestGap time.Duration
 	// Whether a node reported that the lease has expired.
 	hasExpired bool
+	// Whether a renewal was sent for this lease. The client allows the first one only 6 s.
+	hasSent bool
 }
 
 // noteRenewal records that a renewal is sent now, and returns the lease's longest gap.
@@ -57,7 +59,7 @@ func (p *program) noteRenewal() time.Duration {
 	defer p.mutex.Unlock()
 	p.gap = max(p.gap, time.Since(p.sentAt))
 	p.longestGap = max(p.longestGap, p.gap)
-	p.sentAt = time.Now()
+	p.sentAt, p.hasSent = time.Now(), true
 	return p.gap
 }
 
@@ -142,7 +144,7 @@ func (p *program) register(client *clientv3.Client) (<-chan *clientv3.LeaseKeepA
 		return nil, err
 	}
 	p.mutex.Lock()
-	p.sentAt, p.gap, p.hasExpired = time.Now(), 0, false
+	p.sentAt, p.gap, p.hasExpired, p.hasSent = time.Now(), 0, false, false
 	p.mutex.Unlock()
 	key := fmt.Sprintf("%s/%d", *name, p.number)
 	if _, err = client.Put(ctx, key, "10.0.0.1:80", clientv3.WithLease(lease.ID)); err != nil {
@@ -172,7 +174,10 @@ func (p *program) run() {
 }
 
 func (p *program) countLoss() {
-	isLate := p.noteRenewal() >= time.Duration(*ttl)*time.Second
+	p.mutex.Lock()
+	hasSent := p.hasSent
+	p.mutex.Unlock()
+	isLate := p.noteRenewal() >= time.Duration(*ttl)*time.Second || !hasSent
 	p.mutex.Lock()
 	defer p.mutex.Unlock()
 	lost.Add(1)
