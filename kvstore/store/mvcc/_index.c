@@ -1,4 +1,4 @@
-/* C implementations of `all_at` and `size_of` in key_index.py, and of `_index_of` in
+/* C implementations of `all_at` and `size_of` in key_index.py, and of `_locate` in
    revision_log.py.
 
    Records are allocated in write order but listed in key order, so each lookup is a cache miss.
@@ -134,19 +134,57 @@ static PyObject *size_of(PyObject *Py_UNUSED(module), PyObject *args) {
     return PyLong_FromSsize_t(size);
 }
 
-/* Like `list.index`, but by identity, so that the other items are never loaded. */
-static PyObject *index_of(PyObject *Py_UNUSED(module), PyObject *const *args, Py_ssize_t count) {
-    if (count != 4 || !PyList_Check(args[0])) {
-        PyErr_SetString(PyExc_TypeError, "expected a list, an item, a start and a stop");
+/* Like `bisect_left` on an array("q"). Return -1 on failure. */
+static Py_ssize_t bisect_array(PyObject *array, long long wanted) {
+    Py_buffer view;
+    if (PyObject_GetBuffer(array, &view, PyBUF_SIMPLE) < 0) return -1;
+    const long long *items = view.buf;
+    Py_ssize_t low = 0, high = view.len / (Py_ssize_t)sizeof *items;
+    while (low < high) {
+        Py_ssize_t middle = low + (high - low) / 2;
+        if (items[middle] < wanted) low = middle + 1;
+        else high = middle;
+    }
+    PyBuffer_Release(&view);
+    return low;
+}
+
+static PyObject *records_name, *revisions_name;
+
+/* Return a version's position in a block, or -1. Check for an error in that case. */
+static Py_ssize_t position_in(PyObject *block, PyObject *record, long long revision, Py_ssize_t slots) {
+    PyObject *revisions = PyObject_GetAttr(block, revisions_name);
+    if (revisions == NULL) return -1;
+    Py_ssize_t low = bisect_array(revisions, revision), found = -1;
+    Py_DECREF(revisions);
+    PyObject *records = low < 0 ? NULL : PyObject_GetAttr(block, records_name);
+    if (records == NULL) return -1;
+    Py_ssize_t size = PyList_Size(records);
+    /* Versions are unique, so the other records are never loaded. */
+    for (Py_ssize_t at = low; found < 0 && at < size && at - low < slots; at++) {
+        if (PyList_GET_ITEM(records, at) == record) found = at;
+    }
+    Py_DECREF(records);
+    return found;
+}
+
+static PyObject *locate(PyObject *Py_UNUSED(module), PyObject *const *args, Py_ssize_t count) {
+    if (count != 5 || !PyList_Check(args[1])) {
+        PyErr_SetString(PyExc_TypeError, "expected an array, a list, a record and two integers");
         return NULL;
     }
-    Py_ssize_t start = PyLong_AsSsize_t(args[2]);
-    Py_ssize_t stop = PyErr_Occurred() ? -1 : PyLong_AsSsize_t(args[3]);
-    if (PyErr_Occurred()) return NULL;
-    for (Py_ssize_t at = Py_MAX(start, 0); at < Py_MIN(stop, PyList_GET_SIZE(args[0])); at++) {
-        if (PyList_GET_ITEM(args[0], at) == args[1]) return PyLong_FromSsize_t(at);
+    long long revision = PyLong_AsLongLong(args[3]);
+    Py_ssize_t slots = PyErr_Occurred() ? -1 : PyLong_AsSsize_t(args[4]);
+    Py_ssize_t next = PyErr_Occurred() ? -1 : bisect_array(args[0], revision);
+    if (next < 0) return NULL;
+    for (Py_ssize_t index = Py_MAX(next - 1, 0); index < PyList_GET_SIZE(args[1]); index++) {
+        PyObject *block = PyList_GET_ITEM(args[1], index);
+        if (block == Py_None) continue;
+        Py_ssize_t at = position_in(block, args[2], revision, slots);
+        if (at >= 0) return Py_BuildValue("nn", index, at);
+        if (PyErr_Occurred()) return NULL;
     }
-    PyErr_SetString(PyExc_ValueError, "the item is not in the list");
+    PyErr_SetString(PyExc_AssertionError, "version not found near the start of its revision");
     return NULL;
 }
 
@@ -180,7 +218,7 @@ static PyObject *use_types(PyObject *Py_UNUSED(module), PyObject *args) {
 
 static PyMethodDef methods[] = {
     {"all_at", all_at, METH_VARARGS, "Return the records of indexed keys at a revision."},
-    {"index_of", (PyCFunction)(void (*)(void))index_of, METH_FASTCALL, "Find an item by identity."},
+    {"locate", (PyCFunction)(void (*)(void))locate, METH_FASTCALL, "Find a version in the log."},
     {"size_of", size_of, METH_VARARGS, "Return the total size of the keys and values."},
     {"use_types", use_types, METH_VARARGS, "Register the types; return whether they are usable."},
     {NULL},
@@ -190,4 +228,8 @@ static struct PyModuleDef definition = {
     PyModuleDef_HEAD_INIT, "_index", "Batched key index lookups.", 0, methods,
 };
 
-PyMODINIT_FUNC PyInit__index(void) { return PyModuleDef_Init(&definition); }
+PyMODINIT_FUNC PyInit__index(void) {
+    records_name = PyUnicode_InternFromString("records");
+    revisions_name = PyUnicode_InternFromString("revisions");
+    return records_name && revisions_name ? PyModuleDef_Init(&definition) : NULL;
+}

@@ -40,11 +40,6 @@ in the log, history and index.
 _SHARED_MAX: Final = 4096
 """The number of distinct attributions without a message that are shared between revisions."""
 
-_index_of: Final[Callable[[list[KeyValue | None], KeyValue, int, int], int]] = getattr(
-    find("kvstore.store.mvcc._index"), "index_of", list.index
-)
-"""Finds a version in a list. Versions are unique, so the C function compares only addresses."""
-
 
 def version_bytes(record: KeyValue) -> int:
     """Return the size of a version for quotas. A tombstone is free: deleting never adds usage."""
@@ -101,6 +96,25 @@ class _Block:
         self.records = [self.records[index] for index in kept]
         attributed = kept[: bisect_left(kept, len(self.attributions))]
         self.attributions = [self.attributions[index] for index in attributed]
+
+
+def _locate_in_python(
+    firsts: "array[int]", blocks: list[_Block | None], record: KeyValue, revision: int, slots: int
+) -> tuple[int, int]:
+    """Return the index of a version's block, and its position there."""
+    # The revision may start in the previous block.
+    for index in range(max(bisect_left(firsts, revision) - 1, 0), len(blocks)):
+        block = blocks[index]
+        if block is not None:
+            low = bisect_left(block.revisions, revision)
+            try:
+                return index, block.records.index(record, low, low + slots)
+            except ValueError:
+                continue
+    raise AssertionError("version not found near the start of its revision")
+
+
+_locate: Final = getattr(find("kvstore.store.mvcc._index"), "locate", _locate_in_python)
 
 
 class TimesView:
@@ -360,19 +374,10 @@ class RevisionLog:
 
     def find(self, record: KeyValue, slots: int) -> int:
         """Return the ordinal of a version within ``slots`` of the start of its revision."""
-        revision = record.mod_revision
-        # The revision may start in the previous block.
-        start = max(bisect_left(self._firsts, revision) - 1, 0)
-        for index in range(start, len(self._blocks)):
-            block = self._blocks[index]
-            if block is not None:
-                low = bisect_left(block.revisions, revision)
-                try:
-                    at = _index_of(block.records, record, low, low + slots)
-                except ValueError:
-                    continue
-                return self._ordinal(index, block, at)
-        raise AssertionError("version not found near the start of its revision")
+        index, at = _locate(self._firsts, self._blocks, record, record.mod_revision, slots)
+        block = self._blocks[index]
+        assert block is not None, "the version was found in it"
+        return self._ordinal(index, block, at)
 
     def walk(self, start: int, stop: int, count: int) -> tuple[list[tuple[int, KeyValue]], int]:
         """Read up to ``count`` retained versions in ``[start, stop)``.

@@ -36,7 +36,7 @@ def contents(store: Store) -> list[object]:
 @pytest.mark.parametrize("seed", range(4))
 def test_bulk_delete_equals_single_deletes(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     if seed % 2:
-        monkeypatch.setattr(revision_log, "_index_of", list.index)
+        monkeypatch.setattr(revision_log, "_locate", revision_log._locate_in_python)
     bulk, single = populated_store(seed), populated_store(seed)
     keys = bulk.known_keys(b"k0500", True, b"k2900", 3000)
     records = []
