@@ -30,13 +30,15 @@ class State(msgspec.Struct, frozen=True, kw_only=True):
     lost: int
     """Leases that expired, or that their program gave up after a TTL without a response."""
     late: int
-    """The lost leases for which no renewal was sent during a whole TTL, or none at all."""
+    """The lost leases that a punctual generator would have kept."""
     expired: int
     """The other lost leases that a node reported as expired."""
     failed: int
     """Failed attempts to connect or register."""
     longest_gap_seconds: float
     """The longest time between two renewals that a program sent for one lease."""
+    longest_wait_seconds: float
+    """The longest time from writing a renewal to a socket until its response arrived there."""
 
 
 class Fleet:

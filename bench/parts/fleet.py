@@ -45,15 +45,16 @@ keeps another under a lease of {TTL_SECONDS} s. It allows 5 s for registering, a
 to 2 s.
 
 A run starts {START_RATE:,} programs per second ({STEADY_START_RATE} with {STEADY_CLIENTS:,}
-clients), measures the cluster's CPU time while they renew, and kills the leader. When that node is back, the generator is killed and starts all programs
-together. A busy run keeps its leader, and has {BUSY_PROCESSES} endless loops beside the restart. If
-the fleet is not back after {WAIT_SECONDS_MAX:.0f} s, the loops end and the wait begins again.
+clients), measures the cluster's CPU time while they renew, and kills the leader. When that node is
+back, the generator is killed and starts all programs together. A busy run keeps its leader, and has
+{BUSY_PROCESSES} endless loops beside the restart. If the fleet is not back after
+{WAIT_SECONDS_MAX:.0f} s, the loops end and the wait begins again.
 
-A lease is lost if it expires, or if its program gets no response for a whole TTL. The generator
-shares the cores, so it records when it sends each renewal. A lease counts as sent late
-instead of lost, except in the failover, if no renewal was sent for a whole TTL, or if the client
-gave up before it sent the first one. A run ends early if its fleet does
-not start. etcd gets one run of each size."""
+A lease is lost if it expires, or if its program gives up waiting for a response. The generator
+shares the cores and can be seconds late, so it records when it sends each renewal, and how long the
+node takes from the socket's point of view. Except in the failover, a lease counts against the
+generator if no renewal was sent for a whole TTL, or if it did not expire and no response took 5 s.
+A run ends early if its fleet does not start. etcd gets one run of each size."""
 
 
 class Failover(msgspec.Struct, frozen=True, kw_only=True):
@@ -251,9 +252,12 @@ def _column(run: Run) -> dict[str, str]:
         "elections without a kill": str(sum(each.elections for each in run.starts)),
         "leases lost without a kill": f"{sum(e.state.lost - e.state.late for e in run.starts):,}",
         "of these, reported as expired": f"{sum(each.state.expired for each in run.starts):,}",
-        "leases whose renewals were sent late": f"{sum(e.state.late for e in run.starts):,}",
+        "leases given up by a late generator": f"{sum(e.state.late for e in run.starts):,}",
         "longest time between two renewals sent, s": _seconds(
             max(each.state.longest_gap_seconds for each in run.starts)
+        ),
+        "longest wait for a node's response to a renewal, s": _seconds(
+            max(each.state.longest_wait_seconds for each in run.starts)
         ),
     }
     if run.failover is not None:

@@ -40,58 +40,8 @@ var (
 type program struct {
 	number int
 	// The latest value of the watched key.
-	heard atomic.Value
-
-	mutex sync.Mutex
-	// When the lease was granted, or a renewal was last sent.
-	sentAt time.Time
-	// The longest time without a renewal: for this lease, and for any.
-	gap, longestGap time.Duration
-	// Whether a node reported that the lease has expired.
-	hasExpired bool
-	// Whether a renewal was sent for this lease. The client allows the first one only 6 s.
-	hasSent bool
-}
-
-// noteRenewal records that a renewal is sent now, and returns the lease's longest gap.
-func (p *program) noteRenewal() time.Duration {
-	p.mutex.Lock()
-	defer p.mutex.Unlock()
-	p.gap = max(p.gap, time.Since(p.sentAt))
-	p.longestGap = max(p.longestGap, p.gap)
-	p.sentAt, p.hasSent = time.Now(), true
-	return p.gap
-}
-
-type timedStream struct {
-	grpc.ClientStream
-	program *program
-}
-
-func (s timedStream) SendMsg(message any) error {
-	s.program.noteRenewal()
-	return s.ClientStream.SendMsg(message)
-}
-
-func (s timedStream) RecvMsg(message any) error {
-	err := s.ClientStream.RecvMsg(message)
-	if response, ok := message.(interface{ GetTTL() int64 }); ok && err == nil && response.GetTTL() <= 0 {
-		s.program.mutex.Lock()
-		defer s.program.mutex.Unlock()
-		s.program.hasExpired = true
-	}
-	return err
-}
-
-func (p *program) timeRenewals(
-	ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string,
-	open grpc.Streamer, options ...grpc.CallOption,
-) (grpc.ClientStream, error) {
-	stream, err := open(ctx, desc, conn, method, options...)
-	if err == nil && strings.HasSuffix(method, "/LeaseKeepAlive") {
-		stream = timedStream{stream, p}
-	}
-	return stream, err
+	heard  atomic.Value
+	timing timing
 }
 
 // connect returns a client that keeps one connection, and moves to the next node when it breaks.
@@ -106,12 +56,16 @@ func (p *program) connect() (*clientv3.Client, error) {
 		Logger:      zap.NewNop(),
 		DialOptions: []grpc.DialOption{
 			grpc.WithContextDialer(func(ctx context.Context, to string) (net.Conn, error) {
-				return dialer.DialContext(ctx, "tcp", to)
+				socket, err := dialer.DialContext(ctx, "tcp", to)
+				if err != nil {
+					return nil, err
+				}
+				return timedConn{socket, &p.timing}, nil
 			}),
 			grpc.WithDisableServiceConfig(),
 			grpc.WithReadBufferSize(bufferBytes),
 			grpc.WithWriteBufferSize(bufferBytes),
-			grpc.WithChainStreamInterceptor(p.timeRenewals),
+			grpc.WithChainStreamInterceptor(p.timing.interceptStream),
 		},
 	})
 }
@@ -143,9 +97,7 @@ func (p *program) register(client *clientv3.Client) (<-chan *clientv3.LeaseKeepA
 	if err != nil {
 		return nil, err
 	}
-	p.mutex.Lock()
-	p.sentAt, p.gap, p.hasExpired, p.hasSent = time.Now(), 0, false, false
-	p.mutex.Unlock()
+	p.timing.onGrant()
 	key := fmt.Sprintf("%s/%d", *name, p.number)
 	if _, err = client.Put(ctx, key, "10.0.0.1:80", clientv3.WithLease(lease.ID)); err != nil {
 		return nil, err
@@ -174,16 +126,11 @@ func (p *program) run() {
 }
 
 func (p *program) countLoss() {
-	p.mutex.Lock()
-	hasSent := p.hasSent
-	p.mutex.Unlock()
-	isLate := p.noteRenewal() >= time.Duration(*ttl)*time.Second || !hasSent
-	p.mutex.Lock()
-	defer p.mutex.Unlock()
+	isLate, hasExpired := p.timing.onLoss(time.Duration(*ttl) * time.Second)
 	lost.Add(1)
 	if isLate {
 		late.Add(1)
-	} else if p.hasExpired {
+	} else if hasExpired {
 		expired.Add(1)
 	}
 }
@@ -201,20 +148,20 @@ func main() {
 		}()
 	}
 	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
-		bell, heard, longestGap := lines.Text(), 0, time.Duration(0)
+		bell, heard := lines.Text(), 0
+		var longestGap, longestWait time.Duration
 		for number := range programs {
 			p := &programs[number]
 			if p.heard.Load() == bell {
 				heard++
 			}
-			p.mutex.Lock()
-			longestGap = max(longestGap, p.longestGap)
-			p.mutex.Unlock()
+			gap, wait := p.timing.longest()
+			longestGap, longestWait = max(longestGap, gap), max(longestWait, wait)
 		}
 		state := map[string]any{
 			"ready": ready.Load(), "heard": heard, "lost": lost.Load(), "late": late.Load(),
 			"expired": expired.Load(), "failed": failed.Load(),
-			"longest_gap_seconds": longestGap.Seconds(),
+			"longest_gap_seconds": longestGap.Seconds(), "longest_wait_seconds": longestWait.Seconds(),
 		}
 		if err := json.NewEncoder(os.Stdout).Encode(state); err != nil {
 			os.Exit(1)
