@@ -36,8 +36,7 @@ class Attempts:
     """
 
     __slots__ = (
-        "_began", "_decision", "_dispatcher", "_rejections", "_tried", "failure", "retries",
-        "state",
+        "_began", "_decision", "_dispatcher", "_refusals", "_tried", "failure", "retries", "state",
         "was_idle",
     )  # fmt: skip
 
@@ -47,7 +46,7 @@ class Attempts:
         """When the last attempt started, on the dispatcher's clock."""
         self._decision: Decision | None = None
         self._tried: tuple[InstanceState, ...] = ()
-        self._rejections = 0
+        self._refusals = 0
         self.was_idle = False
         self.state: InstanceState | None = None
         self.failure = _NO_INSTANCE
@@ -113,7 +112,7 @@ class Attempts:
         return (
             request.head.method in retry.methods
             and 0 <= request.length <= REPLAY_BYTES_MAX
-            and len(self.retries) - self._rejections < retry.times
+            and len(self.retries) - self._refusals < retry.times
         )
 
     def fail(self, title: str, reason: str) -> None:
@@ -124,15 +123,15 @@ class Attempts:
 
     def may_retry(self, decision: Decision, *, is_free: bool) -> bool:
         """Return whether another attempt is allowed. A free retry does not spend the budget."""
-        return len(self.retries) - self._rejections < decision.policy.retry.times and (
+        return len(self.retries) - self._refusals < decision.policy.retry.times and (
             is_free or self._dispatcher.may_retry()
         )
 
     def excuse_refusal(self, decision: Decision) -> bool:
         """Allow another attempt after a refused connection, which costs no instance any work."""
-        if not decision.policy.retry.times or self._rejections >= REFUSALS_MAX:
+        if not decision.policy.retry.times or self._refusals >= REFUSALS_MAX:
             return False
-        self._rejections += 1
+        self._refusals += 1
         return True
 
     def on_stream(self) -> None:
