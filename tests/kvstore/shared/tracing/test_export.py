@@ -127,7 +127,7 @@ def test_collector_outage_and_recovery_are_logged_once(collector: Collector, cap
     assert exporter._handle([outcome()]) == 1
     assert "timed out" in caplog.text
     collector.may_respond.set()
-    exporter._connection.timeout = 10
+    exporter._connection._seconds = 10
     assert exporter._handle([outcome()]) == 0
     assert len(caplog.records) == 2
     assert "resumed; 0 spans dropped" in caplog.text
