@@ -237,6 +237,12 @@ def on_install_snapshot(core: Core, message: InstallSnapshot) -> None:
         _accept(core, message.sender, core.commit_index)
         return
     log = core.log
+    if meta.term < (log.term_at(core.commit_index) or 0):
+        # Terms never decrease along a log, so the leader's entry at the commit index is older too.
+        raise LogConflictError(
+            f"the leader's entry {core.commit_index} is from term {meta.term} or earlier, but this "
+            "node has committed a different entry at that index"
+        )
     if log.term_at(meta.index) == meta.term:
         # The snapshot is a prefix of the log, so keep the suffix (Raft §7).
         suffix = log.slice(Index(meta.index + 1), log.last_index)

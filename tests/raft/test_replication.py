@@ -298,6 +298,14 @@ def test_i08_conflict_is_found_in_a_snapshot_and_in_a_compacted_log():
         lab.hear(lab.append((3, 1), [5], term=5))
 
 
+def test_i08_conflict_is_found_in_a_later_snapshot_from_an_earlier_term():
+    Lab(term=3, log=[1, 2, 3], commit=2).hear(offer(10, term=2))
+    lab = Lab(term=3, log=[1, 2, 3], commit=3)
+    with pytest.raises(LogConflictError, match="entry 3 is from term 2 or earlier"):
+        lab.hear(offer(10, term=2))
+    assert lab.log_terms() == [1, 2, 3]
+
+
 # ------------------------------------------------------------------------------ back-off (§5.3)
 
 

@@ -144,10 +144,14 @@ class Store:
         """Return a key's record including unpublished writes, or None."""
         return self._index.at(key, self.revision + 1)
 
+    def version_at(self, key: bytes, revision: int) -> KeyValue | None:
+        """Return a key's last version or tombstone up to a revision, unless it has been swept."""
+        versions = self._index.versions(key)
+        return None if versions is None else self._index.last_at(versions, revision)
+
     def get_deleted(self, key: bytes, revision: int, time: int) -> KeyValue | None:
         """Return the last record of a key that is gone at a revision, if deleted after a time."""
-        versions = self._index.versions(key)
-        last = None if versions is None else self._index.last_at(versions, revision)
+        last = self.version_at(key, revision)
         if last is None or last.version or last.mod_revision <= self.compacted_revision:
             return None
         is_recent = self.time_of(last.mod_revision) > time

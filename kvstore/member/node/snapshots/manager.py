@@ -30,6 +30,9 @@ from kvstore.member.node.transport.interfaces import (
     SnapshotSink,
 )
 from kvstore.store.apply import Capture, SnapshotLoader, StateMachine
+from kvstore.store.mvcc.divergence import diverging_revision
+from kvstore.util.time_slicing import Budget
+from raft.errors import LogConflictError
 from raft.events import LogCompacted, Receive, SnapshotSent
 from raft.messages import InstallSnapshot
 from raft.types import Index, NodeId, SnapshotMeta, Term
@@ -490,7 +493,25 @@ class SnapshotManager:
                     raise StateError(_NO_MEMORY)
         finally:
             self._lane.submit(reader.close, lambda _: None)
-        return await run_sliced(self._loop, loader.finish(), loader.budget)
+        received = await run_sliced(self._loop, loader.finish(), loader.budget)
+        await self._check_history(received, loader.budget)
+        return received
+
+    async def _check_history(self, received: StateMachine, budget: Budget) -> None:
+        """Check that a received state continues this member's, which it is about to overwrite.
+
+        Raises:
+            LogConflictError: It contradicts a committed write.
+        """
+        own = self._applier.machine
+        search = diverging_revision(own.store, received.store, budget)
+        revision = await run_sliced(self._loop, search, budget)
+        # A member that has caught up in the meantime is ahead, and Raft ignores the snapshot.
+        if revision is not None and self._view.raft.commit_index < received.applied_index:
+            raise LogConflictError(
+                f"the leader's snapshot contradicts revision {revision}, which this node has "
+                "committed"
+            )
 
     def _offer_to_raft(
         self, offer: SnapshotOffer, file: SnapshotFile, machine: StateMachine

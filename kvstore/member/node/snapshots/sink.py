@@ -7,6 +7,7 @@ from kvstore.errors import KvstoreError, UnsupportedStateError
 from kvstore.member.node.sliced_task import in_lane
 from kvstore.member.node.transport.interfaces import NetworkError, SnapshotOffer
 from kvstore.store.apply import StateMachine
+from raft.errors import LogConflictError
 from wal.encryption import Keyring
 from wal.errors import FormatError, WalError
 from wal.interfaces import Disk, Lane
@@ -22,7 +23,7 @@ class ReceivedSnapshot:
     Args:
         load: Builds the state from the verified file.
         accept: Passes the loaded state to Raft.
-        fail: Stops the member if it does not support the snapshot, because it can never catch up.
+        fail: Stops the member if it does not support the snapshot, or if that contradicts its log.
         ended: Called at the end of the transfer with whether the snapshot was loaded. It is called
             a second time if loading is canceled.
     """
@@ -89,6 +90,9 @@ class ReceivedSnapshot:
             is_loaded = True
         except (FormatError, UnsupportedStateError) as error:
             self._fail(UnsupportedStateError(f"cannot use the leader's snapshot: {error}"))
+            return str(error)
+        except LogConflictError as error:
+            self._fail(error)
             return str(error)
         except (OSError, WalError, KvstoreError) as error:
             log.warning("cannot use the received snapshot: %s", error)
