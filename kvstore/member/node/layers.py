@@ -19,7 +19,7 @@ from kvstore.member.node.maintenance.cluster_health import ClusterHealthCollecto
 from kvstore.member.node.maintenance.corruption import CorruptionCheck
 from kvstore.member.node.maintenance.disk_monitor import DiskMonitor, warn_of_small_volume
 from kvstore.member.node.maintenance.disk_space import DiskSpace
-from kvstore.member.node.maintenance.early_compaction import KEEP_SECONDS, EarlyCompaction
+from kvstore.member.node.maintenance.early_compaction import EarlyCompaction
 from kvstore.member.node.maintenance.member_health import MemberHealthSampler
 from kvstore.member.node.maintenance.memory_sweeper import MemorySweeper
 from kvstore.member.node.membership.changes import MembershipChanges
@@ -361,7 +361,7 @@ class Maintenance:
             view,
             core.internal_proposals,
             self.alarms.is_used,
-            partial(core.command_times.past_seconds, KEEP_SECONDS),
+            core.command_times,
             is_enabled=config.auto_compaction_near_quota,
         )
         directory = bootstrap.layout(config.data_dir).member

@@ -20,7 +20,7 @@ from kvstore.tools.doctor.formatting import (
     size,
     took,
 )
-from kvstore.tools.doctor.models import ClusterHealth, MemberHealth, Problem, warning
+from kvstore.tools.doctor.models import ClusterHealth, MemberHealth, Problem, SettingValue, warning
 from kvstore.tools.doctor.readiness import (
     DISK_WAITS_SECONDS,
     LAG_ENTRIES_MAX,
@@ -38,6 +38,7 @@ SYNCS_MIN: Final = 20
 SLOW_SECONDS: Final = 1.0
 DISK_HEADROOM_BYTES: Final = 64 * 1024 * 1024
 """Space that the WAL needs in addition to the next snapshot."""
+_EARLY_COMPACTION: Final = SettingValue(flag="--auto-compaction-near-quota", value="true")
 QUOTA_WARNING: Final = 0.80
 QUOTA_CRITICAL: Final = 0.95
 CLOCK_SECONDS: Final = 1.0
@@ -193,6 +194,12 @@ def _alarms(member: MemberHealth) -> Iterator[Problem]:
         if member.disk_full_error:
             advice = f"Its disk is full. {_FREE_DISK} {recovery}"
             command, heading = "df -h", "kvstorediskfull"
+        elif _EARLY_COMPACTION in member.settings:
+            advice = (
+                "Early compaction is on (--auto-compaction-near-quota): if history fills the "
+                "store, writes resume automatically once it is five minutes old. Use 'kvstore top "
+                f"--cluster' to find the writer. If the alarm lasts longer: {advice}"
+            )
         elif not member.version:
             advice = f"Check whether its disk is full. {_FREE_DISK} If it has space: {advice}"
         yield Problem(
@@ -270,6 +277,8 @@ def _quota(cluster: ClusterHealth, member: MemberHealth) -> Iterator[Problem]:
     is_critical = used > QUOTA_CRITICAL
     heading = "etcddatabasequotalowspace" if is_critical else "kvstorequotafillsup"
     description, command = _freeing_step(cluster, member)
+    if _EARLY_COMPACTION in member.settings:
+        description = f"Early compaction is on, and frees old history at 85%. {description}"
     yield Problem(
         id="quota-fills-up",
         severity="critical" if is_critical else "warning",

@@ -52,6 +52,7 @@ _SHARED_FLAGS: Final = (
     "replace-damaged-member",
     "auth-token-ttl",
     "client-cert-auth",
+    "auto-compaction-near-quota",
 )
 """Settings that should be equal on all members. Any user can read them, so none is a secret."""
 

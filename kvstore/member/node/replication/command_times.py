@@ -85,6 +85,10 @@ class CommandTimes:
         proposals = tuple(self.bound(list(message.proposals)))
         return ForwardProposals(message.sender, message.receiver, message.term, proposals)
 
+    def now_seconds(self) -> float:
+        """Return the Unix time on the voters' clocks, or 0 if unknown."""
+        return self._read() if self.is_ready else 0.0
+
     def past_seconds(self, retention_seconds: float) -> float:
         """Return the Unix time by which history of this retention expires, or 0 if unknown."""
         if self._steady is None or not self._clocks.has_majority:
