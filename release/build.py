@@ -31,6 +31,7 @@ CLIENT_FILES: Final = (
     "kvstore/testing/__init__.py",
     "kvstore/types",
     "kvstore/util/__init__.py",
+    "kvstore/util/cycles.py",
     "kvstore/util/durations.py",
     "kvstore/util/yaml_reader.py",
     "kvstore/version.py",

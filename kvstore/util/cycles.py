@@ -19,3 +19,9 @@ def copy_of(error: E) -> E:
 def released(*_: object) -> NoReturn:
     """Replace a callback that a closed object has dropped, because it refers to the owner."""
     raise AssertionError("a closed object used a callback that it had released")
+
+
+def drop_frames(error: BaseException | None) -> None:
+    """Drop the frames of an error that a library has stored and raised, such as a stream's reset."""
+    if error is not None:
+        error.__traceback__ = error.__context__ = None

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import copy
 import errno
 import os
 import time
@@ -22,6 +23,7 @@ from kvstore.client.transport.tls import TlsOption
 from kvstore.client.transport.token import Login
 from kvstore.errors import Code, ErrorKind, KvError
 from kvstore.resolver import RESOLVER, connect_any
+from kvstore.util.cycles import drop_frames
 
 
 class AsyncConnection(HttpConnection):
@@ -36,10 +38,16 @@ class AsyncConnection(HttpConnection):
 
     async def _send(self, data: bytes) -> None:
         self._writer.write(data)
-        await self._writer.drain()
+        try:
+            await self._writer.drain()
+        except OSError as error:
+            raise _detached(error) from None
 
     async def _receive(self) -> bytes:
-        return await self._reader.read(CHUNK_BYTES)
+        try:
+            return await self._reader.read(CHUNK_BYTES)
+        except OSError as error:
+            raise _detached(error) from None
 
     def _limit(self, seconds: float | None) -> asyncio.Timeout:
         return asyncio.timeout(seconds)
@@ -47,7 +55,8 @@ class AsyncConnection(HttpConnection):
     def tls_alert(self) -> Exception | None:
         """Return the TLS alert that explains a failed send, if there is one."""
         error = self._reader.exception()
-        return error if error is not None and is_certificate_alert(error) else None
+        is_alert = isinstance(error, OSError) and is_certificate_alert(error)
+        return copy.copy(error) if is_alert else None
 
     def is_idle(self) -> bool:
         """Return whether the connection can be reused, because the server has not closed it."""
@@ -65,7 +74,7 @@ class AsyncConnection(HttpConnection):
         """Return the next bytes, empty bytes at end of stream, or None on timeout."""
         try:
             async with asyncio.timeout(seconds):
-                return await self._reader.read(CHUNK_BYTES)
+                return await self._receive()
         except TimeoutError:
             if self._reader.exception() is not None:
                 # The kernel timed out the connection.
@@ -83,8 +92,16 @@ class AsyncConnection(HttpConnection):
 
     async def wait_closed(self) -> None:
         """Wait until the connection is closed."""
-        with contextlib.suppress(OSError):
+        try:
             await self._writer.wait_closed()
+        except OSError as error:
+            drop_frames(error)
+
+
+def _detached(error: OSError) -> OSError:
+    """Return a copy of a stream's error to raise, because the stream keeps the original."""
+    drop_frames(error)
+    return copy.copy(error)
 
 
 class AsyncSignal:

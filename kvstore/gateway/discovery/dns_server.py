@@ -25,6 +25,7 @@ from kvstore.gateway.listeners import open_sockets
 from kvstore.resolver import RESOLVER
 from kvstore.shared.http.connection_limit import ConnectionLimit
 from kvstore.shared.http.listener import Listener
+from kvstore.util.cycles import drop_frames
 
 CONNECTIONS_MAX: Final = 256
 """The limit on TCP connections per worker."""
@@ -228,6 +229,7 @@ class DnsServer:
             self._writers.discard(writer)
             self._limit.release()
             writer.transport.abort()
+            drop_frames(reader.exception())
 
     async def _exchange(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> bool:
         """Respond to one query, and return whether the connection stays open."""

@@ -29,6 +29,7 @@ from kvstore.member.node.transport.interfaces import (
     SnapshotOffer,
     SnapshotSink,
 )
+from kvstore.util.cycles import drop_frames
 
 log = logging.getLogger("kvstore.peers")
 
@@ -76,6 +77,7 @@ async def send_snapshot(
         raise NetworkError(f"transfer interrupted: {str(error) or 'timed out'}") from error
     finally:
         writer.close()
+        drop_frames(reader.exception())
     if verdict[:1] != b"1":
         raise NetworkError(
             f"the receiver reported: {verdict[1:].decode('utf-8', 'replace') or 'nothing'}"
@@ -124,6 +126,7 @@ async def receive_snapshot(handshake: Handshake, member: int, receiver: NetworkR
         raise
     finally:
         writer.close()
+        drop_frames(reader.exception())
 
 
 async def _read_into(reader: asyncio.StreamReader, sink: SnapshotSink, size_bytes: int) -> str:

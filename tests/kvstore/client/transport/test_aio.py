@@ -4,9 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import errno
+import gc
 import itertools
 import socket
+import weakref
 from typing import cast
+from unittest.mock import Mock
 
 import pytest
 from hypothesis import given
@@ -190,3 +194,29 @@ async def test_connect_timeout_is_retried_within_the_timeout_of_the_call(monkeyp
         transport = AsyncTransport([f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"], 60)
         assert await transport.request("/call", b"{}", safe=safe) == b"ok"
     assert bodies == [b"{}"]
+
+
+@pytest.mark.parametrize("method", ["receive", "final_head", "wait_closed"])
+async def test_reset_connection_is_freed_without_the_garbage_collector(method: str) -> None:
+    async def reset_and_use() -> weakref.ref[asyncio.StreamReader]:
+        reader = asyncio.StreamReader()
+        protocol = asyncio.StreamReaderProtocol(reader)
+        transport = Mock(asyncio.Transport, is_closing=lambda: False)
+        writer = asyncio.StreamWriter(transport, protocol, reader, asyncio.get_running_loop())
+        connection = AsyncConnection(reader, writer, "a")
+        protocol.connection_lost(ConnectionResetError(errno.ECONNRESET, "reset"))
+        arguments = {"receive": (1.0,), "final_head": (b"GET",), "wait_closed": ()}[method]
+        code = None
+        try:
+            await getattr(connection, method)(*arguments)
+        except ConnectionResetError as error:
+            code = error.errno
+        assert code == (None if method == "wait_closed" else errno.ECONNRESET)
+        transport.is_closing = lambda: True
+        return weakref.ref(reader)
+
+    gc.disable()
+    try:
+        assert (await reset_and_use())() is None
+    finally:
+        gc.enable()
