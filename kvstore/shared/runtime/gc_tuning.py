@@ -6,11 +6,14 @@ must leave no cycles (``tests/e2e/aging/test_cycles.py``). ``CycleCollector`` fr
 """
 
 import asyncio
-import ctypes
 import gc
 import logging
+import time
 from collections import deque
-from typing import Final
+from collections.abc import Callable
+from typing import Any, Final
+
+from kvstore.util.untracked import untrack
 
 log = logging.getLogger("kvstore.server")
 
@@ -23,11 +26,13 @@ INTERVAL_SECONDS: Final = 3600.0
 SECONDS_PER_OBJECT: Final = 400e-9
 SECONDS_PER_ITEM: Final = 100e-9
 """The cost of a collection per tracked object and per item of a container, with cache misses."""
+PAUSE_PER_REHEARSAL: Final = 12
+"""How much longer a collection may take than following each reference once."""
 DATA_ITEMS_MIN: Final = 256
 """A list this long counts as data if it holds only objects that the collector does not track."""
 SLICE_ITEMS: Final = 10_000
 
-_CONTAINERS: Final = (list, dict, set, deque)
+_CONTAINERS: Final = (list, tuple, dict, set, frozenset, deque)
 
 
 def tune_gc() -> None:
@@ -45,16 +50,25 @@ def tune_gc() -> None:
 class CycleCollector:
     """Runs a full collection once an hour, unless it would pause the process for too long.
 
-    It first scans the heap in slices. The scan hides lists of keys and records from the collector,
-    so that the pause does not grow with the store, and estimates the pause from what remains.
+    A collection cannot be interrupted, so it is first rehearsed in slices. The rehearsal hides lists
+    of keys and records from the collector, so that the pause does not grow with the store, and
+    follows the references of all other objects as the collector will. Its duration therefore
+    reflects this heap, this CPU and its current load.
+
+    Args:
+        pause_seconds_max: The longest predicted pause that is acceptable.
+        clock: Returns monotonic time in seconds.
 
     Attributes:
         freed_total: The objects that only a full collection could free.
         skipped_total: The collections that would have taken too long.
     """
 
-    def __init__(self, pause_seconds_max: float) -> None:
+    def __init__(
+        self, pause_seconds_max: float, clock: Callable[[], float] = time.perf_counter
+    ) -> None:
         self._pause_seconds_max = pause_seconds_max
+        self._clock = clock
         self.freed_total = 0
         self.skipped_total = 0
 
@@ -66,12 +80,10 @@ class CycleCollector:
 
     async def collect(self) -> None:
         """Free unreachable cycles, if the pause is short enough."""
-        seconds = await _scan()
-        if seconds > self._pause_seconds_max:
+        if not await self._is_short():
             self.skipped_total += 1
             log.info(
-                "skipped a full garbage collection, which could take %d ms; the limit is %d ms",
-                seconds * 1000,
+                "skipped a full garbage collection, which could take more than %d ms",
                 self._pause_seconds_max * 1000,
             )
             return
@@ -79,26 +91,42 @@ class CycleCollector:
         gc.collect(1)
         self.freed_total += gc.collect()
 
-
-async def _scan() -> float:
-    """Stop tracking lists of data, and return the estimated seconds of a full collection."""
-    objects = gc.get_objects()
-    seconds, work = len(objects) * SECONDS_PER_OBJECT, 0
-    while objects:
-        each = objects.pop()
-        work += 1
-        if type(each) in _CONTAINERS and gc.is_tracked(each):
-            if _is_data(each):
-                work += len(each)
-                # An untracked list is still freed by its reference count. If it later gains a
-                # tracked item, that item merely counts as reachable.
-                ctypes.pythonapi.PyObject_GC_UnTrack(ctypes.py_object(each))
-            else:
-                seconds += len(each) * SECONDS_PER_ITEM
-        if work >= SLICE_ITEMS:
-            work = 0
+    async def _is_short(self) -> bool:
+        """Rehearse a full collection, and return whether its pause would be within the limit."""
+        objects = gc.get_objects()
+        counted, measured = len(objects) * SECONDS_PER_OBJECT, 0.0
+        while objects:
             await asyncio.sleep(0)
-    return seconds
+            batch, items = _take_slice(objects)
+            counted += items * SECONDS_PER_ITEM
+            if counted > self._pause_seconds_max:
+                # One huge container would stall the loop in the rehearsal too.
+                return False
+            started = self._clock()
+            gc.get_referents(*batch)
+            measured += self._clock() - started
+        return measured * PAUSE_PER_REHEARSAL <= self._pause_seconds_max
+
+
+def _take_slice(objects: list[Any]) -> tuple[list[object], int]:
+    """Remove some objects, and stop tracking the lists of data among them.
+
+    Returns:
+        The other objects, and the number of items in them.
+    """
+    batch: list[object] = []
+    items = work = 0
+    while objects and work < SLICE_ITEMS:
+        each = objects.pop()
+        length = len(each) if issubclass(type(each), _CONTAINERS) else 0
+        work += 1 + length
+        if _is_data(each):
+            # If the list later gains a tracked item, that item merely counts as reachable.
+            untrack(each)
+        else:
+            batch.append(each)
+            items += length
+    return batch, items
 
 
 def _is_data(container: object) -> bool:

@@ -15,7 +15,7 @@ would cause pauses of over 100 ms at a million keys.
 
 from array import array
 from bisect import bisect_right
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from itertools import islice
 from typing import Final, TypeAlias
 
@@ -28,6 +28,7 @@ from kvstore.store.mvcc.sorted_keys import SortedKeys
 from kvstore.types import KeyValue
 from kvstore.util.c_extensions import find
 from kvstore.util.time_slicing import Budget, Sliced
+from kvstore.util.untracked import untrack
 
 SHARDS: Final = 256
 """Sharding keeps resizes short. Resizing one dict of a million keys takes tens of milliseconds."""
@@ -58,6 +59,13 @@ class History(msgspec.Struct, gc=False):
         if self.first >= _TRIM_MIN and self.first * 2 >= len(self.ordinals):
             del self.ordinals[: self.first]
             self.first = 0
+
+
+def new_history(newest: KeyValue, ordinals: Iterable[int]) -> History:
+    """Return a history whose array the garbage collector does not track."""
+    packed = array("q", ordinals)
+    untrack(packed)
+    return History(newest, packed)
 
 
 Versions: TypeAlias = KeyValue | History
@@ -195,7 +203,7 @@ class KeyIndex:
     def add(self, record: KeyValue, ordinal: int, bare: bool) -> None:
         """Add the first version of a new key."""
         key = record.key
-        versions = record if bare else History(record, array("q", (ordinal,)))
+        versions = record if bare else new_history(record, (ordinal,))
         self.shards[hash(key) & SHARD_MASK][key] = versions
         self.keys.add(key)
 
@@ -203,8 +211,8 @@ class KeyIndex:
         """Add a newer version of an indexed key."""
         if type(versions) is KeyValue:
             key = record.key
-            self.shards[hash(key) & SHARD_MASK][key] = History(
-                record, array("q", (self._log.find(versions, BARE_SLOTS_MAX), ordinal))
+            self.shards[hash(key) & SHARD_MASK][key] = new_history(
+                record, (self._log.find(versions, BARE_SLOTS_MAX), ordinal)
             )
         else:
             assert type(versions) is History

@@ -5,12 +5,11 @@ in bulk and the keys are sorted once at the end, because inserting each key in o
 the load time.
 """
 
-from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Sequence
 from typing import Final
 
-from kvstore.store.mvcc.key_index import BARE_SLOTS_MAX, SHARD_MASK, History, KeyIndex
+from kvstore.store.mvcc.key_index import BARE_SLOTS_MAX, SHARD_MASK, History, KeyIndex, new_history
 from kvstore.store.mvcc.revision_log import Attribution, RevisionLog
 from kvstore.types import KeyValue
 from kvstore.util.time_slicing import Budget, Sliced
@@ -87,7 +86,7 @@ class Restoration:
             if versions is record:
                 new_keys.append(key)
                 if ordinal - self._revision_start >= BARE_SLOTS_MAX:
-                    shard[key] = History(record, array("q", (ordinal,)))
+                    shard[key] = new_history(record, (ordinal,))
                 lease = 0
             else:
                 previous = versions.newest if isinstance(versions, History) else versions

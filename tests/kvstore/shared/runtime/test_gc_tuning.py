@@ -1,12 +1,14 @@
 """The safety net for reference cycles."""
 
 import gc
+import itertools
 import weakref
-from collections.abc import Iterator
+from collections import OrderedDict
+from collections.abc import Callable, Iterator
 
 import pytest
 
-from kvstore.shared.runtime.gc_tuning import DATA_ITEMS_MIN, CycleCollector
+from kvstore.shared.runtime.gc_tuning import DATA_ITEMS_MIN, PAUSE_PER_REHEARSAL, CycleCollector
 from kvstore.store.mvcc.store import Store
 
 
@@ -25,6 +27,11 @@ def empty_heap() -> Iterator[None]:
     gc.enable()
 
 
+def collector_for(pause_seconds_max: float, slice_seconds: float = 0.0) -> CycleCollector:
+    """Return a collector on a machine that takes this long for each slice of the rehearsal."""
+    return CycleCollector(pause_seconds_max, itertools.count(0.0, slice_seconds).__next__)
+
+
 def old_cycle() -> "weakref.ref[Connection]":
     connection = Connection()
     gc.collect(1)
@@ -32,14 +39,14 @@ def old_cycle() -> "weakref.ref[Connection]":
 
 
 async def test_old_cycles_are_freed_and_counted() -> None:
-    collector, old = CycleCollector(1.0), old_cycle()
+    collector, old = collector_for(1.0), old_cycle()
     await collector.collect()
     assert (old(), collector.skipped_total) == (None, 0)
     assert collector.freed_total >= 1
 
 
 async def test_young_cycles_are_not_counted() -> None:
-    collector = CycleCollector(1.0)
+    collector = collector_for(1.0)
     for _ in range(1000):
         Connection()
     await collector.collect()
@@ -47,7 +54,7 @@ async def test_young_cycles_are_not_counted() -> None:
 
 
 async def test_collection_that_could_take_too_long_is_skipped() -> None:
-    collector, old = CycleCollector(0.01), old_cycle()
+    collector, old = collector_for(0.01), old_cycle()
     alive = [Connection() for _ in range(30_000)]
     await collector.collect()
     assert (collector.skipped_total, collector.freed_total) == (1, 0)
@@ -55,20 +62,36 @@ async def test_collection_that_could_take_too_long_is_skipped() -> None:
     assert gc.is_tracked(alive)
 
 
-async def test_history_does_not_lengthen_the_pause() -> None:
+@pytest.mark.parametrize(("fraction", "skipped"), [(0.9, 0), (1.1, 1)])
+async def test_collection_is_skipped_on_a_slow_machine(fraction: float, skipped: int) -> None:
+    collector = collector_for(0.25, fraction * 0.25 / PAUSE_PER_REHEARSAL)
+    await collector.collect()
+    assert collector.skipped_total == skipped
+
+
+@pytest.mark.parametrize("container", [tuple, frozenset, OrderedDict.fromkeys])
+async def test_items_of_every_container_count(container: Callable[[range], object]) -> None:
+    collector, large = collector_for(0.01), container(range(110_000))
+    await collector.collect()
+    assert gc.is_tracked(large)
+    assert collector.skipped_total == 1
+
+
+@pytest.mark.parametrize("keys", [1, 30_000])
+async def test_history_does_not_lengthen_the_pause(keys: int) -> None:
     store = Store()
-    for _ in range(200_000):
-        store.put(b"key", b"value", 0)
+    for number in range(200_000):
+        store.put(b"%d" % (number % keys), b"value", 0)
         store.publish()
-    # Visiting the versions would be estimated at twice this limit.
-    collector, old = CycleCollector(0.01), old_cycle()
+    # Visiting the versions, or one object per key, would be estimated above this limit.
+    collector, old = collector_for(0.01), old_cycle()
     await collector.collect()
     assert (old(), collector.skipped_total) == (None, 0)
 
 
 async def test_hidden_list_keeps_its_items_alive_and_frees_them() -> None:
     data: list[object] = [b"key"] * DATA_ITEMS_MIN
-    await CycleCollector(1.0).collect()
+    await collector_for(1.0).collect()
     assert not gc.is_tracked(data)
     data.append(Connection())
     item = weakref.ref(data[-1])
