@@ -2,12 +2,23 @@
 
 from __future__ import annotations
 
+import os
+import subprocess
 from pathlib import Path
+from typing import Any
 
 import pytest
 
 from tests.support import chart, chart_upgrades
-from tests.support.chart_upgrades import BACKUPS, DEFAULTS, ROOT, UPGRADES, confirmed, rejection
+from tests.support.chart_upgrades import (
+    BACKUPS,
+    CLIENT_TLS,
+    DEFAULTS,
+    ROOT,
+    UPGRADES,
+    confirmed,
+    rejection,
+)
 from tests.support.fake_release import FakeRelease, encode
 
 pytestmark = pytest.mark.skipif(chart.HELM is None, reason=f"needs helm: {chart.INSTALL_HINT}")
@@ -75,6 +86,72 @@ def test_upgrade_while_a_member_is_down_needs_a_new_confirmation(release: FakeRe
     assert "Only 2 of 3 members are ready" in rejection(release, repair)
     set_ready(release, 3)
     release.upgrade(DEFAULTS)
+
+
+def upgrade_checks(release: FakeRelease) -> list[dict[str, Any]]:
+    return [each for each in release.hooks if each["metadata"]["name"] == "kvstore-upgrade-check"]
+
+
+def test_upgrade_check_connects_with_the_running_settings(release: FakeRelease) -> None:
+    release.install(f"{ROOT},{CLIENT_TLS}")
+    set_ready(release, 3)
+    release.upgrade(f"{ROOT},replicaCount=5,containerPorts.client=2390,image.tag=next")
+    (job,) = upgrade_checks(release)
+    assert job["metadata"]["annotations"]["helm.sh/hook"] == "pre-upgrade"
+    env, pod = chart.member_env(job), job["spec"]["template"]["spec"]
+    assert env["KVSTORE_ENDPOINTS"].split(",") == [
+        f"https://kvstore-{number}.kvstore-headless.kvstore.svc.cluster.local:2379"
+        for number in range(3)
+    ]
+    assert env["KVSTORE_CACERT"] == "/etc/kvstore/client/ca.crt"
+    assert env["KVSTORE_USER"] == "root"
+    assert pod["volumes"][1]["secret"]["secretName"] == "clients"
+    assert pod["containers"][0]["image"] == "kvstore:next"
+
+
+@pytest.mark.parametrize(
+    ("before", "ready", "after"),
+    [
+        pytest.param(DEFAULTS, 2, "logLevel=debug", id="confirmed repair"),
+        pytest.param(ROOT, 3, f"{ROOT}er", id="new password"),
+        pytest.param(DEFAULTS, 3, "replicaCount=2", id="no quorum to protect"),
+    ],
+)
+def test_upgrade_check_is_left_out_where_it_cannot_pass(
+    release: FakeRelease, before: str, ready: int, after: str
+) -> None:
+    release.install(before)
+    set_ready(release, ready)
+    release.upgrade(confirmed(after, rejection(release, after)))
+    assert upgrade_checks(release) == []
+
+
+def test_upgrade_check_asks_whether_each_member_can_stop(
+    release: FakeRelease, tmp_path: Path
+) -> None:
+    release.install(DEFAULTS)
+    set_ready(release, 3)
+    release.upgrade("logLevel=debug")
+    (job,) = upgrade_checks(release)
+    (container,) = job["spec"]["template"]["spec"]["containers"]
+    program = tmp_path / "kvstore"
+    program.write_text(
+        '#!/bin/sh\n[ "$1" = auth ] && exec echo "Authentication Status: $AUTH"\n'
+        'echo "$@"\n[ "$3" != "$NEEDED" ]\n'
+    )
+    program.chmod(0o755)
+
+    def run(**variables: str) -> tuple[int, list[str]]:
+        env = {"PATH": f"{tmp_path}:{os.defpath}", **chart.member_env(job), **variables}
+        command = [*container["command"], *container["args"]]
+        result = subprocess.run(command, env=env, capture_output=True, text=True, check=False)
+        return result.returncode, result.stdout.splitlines()
+
+    calls = [f"upgrade status kvstore-{number}" for number in range(3)]
+    assert run() == (0, calls)
+    assert run(NEEDED="kvstore-1") == (1, calls[:2])
+    code, (note,) = run(AUTH="true")
+    assert (code, note.startswith("Only the readiness probes")) == (0, True)
 
 
 def test_removing_members_keeps_the_confirmation_of_a_scale_down(release: FakeRelease) -> None:

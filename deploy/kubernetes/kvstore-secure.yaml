@@ -1,4 +1,4 @@
-# Rendered by `make manifests` from deploy/helm, 3d5dd6df31c838d0
+# Rendered by `make manifests` from deploy/helm, 89897653f50bc1bc
 ---
 # Source: kvstore/templates/networkpolicy.yaml
 # Without TLS, any process that can reach the peer port can impersonate a member.

@@ -1,4 +1,4 @@
-{{- /* Renders nothing. Rejects an upgrade that the running cluster cannot follow, before any object changes. */ -}}
+{{- /* Rejects an upgrade that the running cluster cannot follow, before any object changes. */ -}}
 {{- if .Release.IsUpgrade }}
 {{- $name := include "kvstore.fullname" . }}
 {{- $kubectl := printf "kubectl -n %s" .Release.Namespace }}
@@ -44,5 +44,12 @@
   {{- fail (print "upgrade rejected; nothing was changed.\n" $blocking $manual) }}
 {{- else if and $manual (ne (default "" .Values.confirmUpgrade) $token) }}
   {{- fail (print "upgrade rejected; nothing was changed.\n" $manual "\nWhen the steps before the upgrade are done, repeat it with --set confirmUpgrade=" $token "\n(In a parent chart, prefix the value with the name of the dependency.)") }}
+{{- end }}
+{{- if and $live .Values.replicaCount }}
+  {{- $members := min $live.members $context.next.members }}
+  {{- /* Fewer than three members have no quorum to protect. Unready ones were confirmed above, and so was a new password. */}}
+  {{- if and (ge $members 3) (ge (int $live.ready) $members) (not (include "kvstore.check.rootPassword" $context)) }}
+    {{- include "kvstore.upgradeCheckJob" (set $context "members" $members) }}
+  {{- end }}
 {{- end }}
 {{- end }}

@@ -1,7 +1,7 @@
-"""The one definition of a ready member, for ``doctor``, ``upgrade status`` and the console.
+"""The one definition of a ready member, for ``doctor``, ``upgrade status``, the console and Helm.
 
-A member is ready if its ``/readyz`` succeeds, which is also what Kubernetes and the Helm chart go
-by, and its report shows nothing that would keep it from acknowledging writes.
+A member is ready if its ``/readyz`` succeeds, which is also what Kubernetes goes by, and its report
+shows nothing that would keep it from acknowledging writes.
 """
 
 from typing import Final
