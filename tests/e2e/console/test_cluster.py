@@ -44,6 +44,16 @@ def test_screen_survives_leader_failure(open_page: OpenPage, cluster: Cluster) -
     leader.start()
     expect(state).to_have_text("3 members reachable. No problems.")
 
+    def report_problems(route: Route) -> None:
+        health = route.fetch().json()
+        for member in health["members"]:
+            member["problem"] = "has a stalled disk"
+        route.fulfill(json=health)
+
+    page.route("**/v1/cluster/health", report_problems)
+    expect(card.locator(".role.bad")).to_contain_text(", not ready")
+    page.unroute_all(behavior="ignoreErrors")
+
 
 def test_screens_open_and_link_to_other_members_after_node_failure(
     open_page: OpenPage, cluster: Cluster
