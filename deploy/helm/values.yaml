@@ -126,7 +126,7 @@ encryption:
   existingSecret: ""
 
 # All data is kept in memory: allow 1.25 times the quota (2 GiB by default) plus 384 MiB. A lower limit lowers the quota.
-# See docs/operations/space.md.
+# The worst case, when large values replace many small ones, is 3 times the quota. See docs/operations/space.md.
 resources:
   requests:
     cpu: 500m

@@ -408,7 +408,9 @@ async def _serve(
     cycles = CycleCollector(PAUSE_ELECTIONS_MAX * config.election_timeout_ms / 1000)
     server = _client_server(node, tls, files, records, cycles)
     collecting = asyncio.ensure_future(cycles.run())
-    trimming = asyncio.ensure_future(keep_heap_trimmed(lambda: node.view.machine.store))
+    trimming = asyncio.ensure_future(
+        keep_heap_trimmed(lambda: node.view.machine.store, node.maintenance.memory.has_retired)
+    )
     stopping = asyncio.ensure_future(stop.wait())
     on_reset = None if records.audit_log is None else records.audit_log.root_password_reset
     resetting = asyncio.ensure_future(root_reset.apply_request(node, on_reset))

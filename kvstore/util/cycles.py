@@ -22,6 +22,6 @@ def released(*_: object) -> NoReturn:
 
 
 def drop_frames(error: BaseException | None) -> None:
-    """Drop the frames of an error that a library has stored and raised, such as a stream's reset."""
+    """Drop the frames of an error that a library has stored and raised, such as a reset."""
     if error is not None:
         error.__traceback__ = error.__context__ = None

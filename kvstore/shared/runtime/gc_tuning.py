@@ -25,9 +25,9 @@ while thousands of clients connect.
 INTERVAL_SECONDS: Final = 3600.0
 SECONDS_PER_OBJECT: Final = 400e-9
 SECONDS_PER_ITEM: Final = 100e-9
-"""The cost of a collection per tracked object and per item of a container, with cache misses."""
+"""The usual cost of a collection per tracked object and per item, which bounds the rehearsal."""
 PAUSE_PER_REHEARSAL: Final = 12
-"""How much longer a collection may take than following each reference once."""
+"""How much longer a collection may take than following each reference once (decision 23)."""
 DATA_ITEMS_MIN: Final = 256
 """A list this long counts as data if it holds only objects that the collector does not track."""
 SLICE_ITEMS: Final = 10_000
@@ -50,10 +50,10 @@ def tune_gc() -> None:
 class CycleCollector:
     """Runs a full collection once an hour, unless it would pause the process for too long.
 
-    A collection cannot be interrupted, so it is first rehearsed in slices. The rehearsal hides lists
-    of keys and records from the collector, so that the pause does not grow with the store, and
-    follows the references of all other objects as the collector will. Its duration therefore
-    reflects this heap, this CPU and its current load.
+    A collection cannot be interrupted, so it is first rehearsed in slices. The rehearsal hides
+    lists of keys and records from the collector, so that the pause does not grow with the store.
+    It follows the references of all other objects as the collector will, so its duration reflects
+    this heap, this CPU and its current load.
 
     Args:
         pause_seconds_max: The longest predicted pause that is acceptable.

@@ -5,8 +5,8 @@ freed, and repeats until usage is below ``STOP_FRACTION``. It never compacts the
 ``KEEP_SECONDS``, so that watches can resume. Like any compaction, it keeps what policies retain.
 
 A restart loses the ages that were measured on the monotonic clock. The wall clocks still show them,
-but may have leaped. While NOSPACE rejects writes, a member that just started therefore follows the
-wall clocks, but only for revisions that are at least ``CERTAIN_FRACTION`` as old without their help.
+but may have leaped. While NOSPACE rejects writes, a member that just started follows the wall
+clocks, except for the last ``CERTAIN_FRACTION`` of ``KEEP_SECONDS``, which it measures as usual.
 
 Every voter acts, because each has its own quota and memory limit.
 """

@@ -22,7 +22,10 @@ RESERVE_BYTES: Final = 384 * MIB
 """The interpreter, the end of the log, and requests in flight."""
 RESERVE_FRACTION_MAX: Final = 0.7
 MEMORY_PER_QUOTA: Final = 1.25
-"""Covers the allocator's overhead and ``catch_up_bytes``."""
+"""Covers the allocator's overhead and ``catch_up_bytes``, but not every case of fragmentation.
+
+``heap_trimming.py`` warns about the rest, which a restart undoes.
+"""
 TAIL_BYTES_MAX: Final = 64 * MIB
 
 

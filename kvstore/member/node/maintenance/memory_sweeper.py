@@ -97,6 +97,10 @@ class MemorySweeper:
             self._sweeping = None
         self._retired.append(machine)
 
+    def has_retired(self) -> bool:
+        """Return whether a replaced state machine has yet to be freed."""
+        return bool(self._retired) or self._dismantling is not None
+
     def _dismantle(self) -> None:
         if self._dismantling is not None or self._retired[0].store.is_pinned:
             return
