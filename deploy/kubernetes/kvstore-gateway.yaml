@@ -1,4 +1,4 @@
-# Rendered by `make manifests` from deploy/helm, 5d6b1f4c50be2b74
+# Rendered by `make manifests` from deploy/helm, 450fa73195396d81
 ---
 # Source: kvstore/templates/networkpolicy.yaml
 # Without TLS, any process that can reach the peer port can impersonate a member.

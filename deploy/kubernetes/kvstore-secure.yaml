@@ -1,4 +1,4 @@
-# Rendered by `make manifests` from deploy/helm, 89897653f50bc1bc
+# Rendered by `make manifests` from deploy/helm, c882cffc0eb5dd72
 ---
 # Source: kvstore/templates/networkpolicy.yaml
 # Without TLS, any process that can reach the peer port can impersonate a member.

@@ -1,4 +1,4 @@
-# Rendered by `make manifests` from deploy/helm, 3d2b9dffca7669ee
+# Rendered by `make manifests` from deploy/helm, 72fff6202e750e83
 ---
 # Source: kvstore/templates/networkpolicy.yaml
 # Without TLS, any process that can reach the peer port can impersonate a member.
