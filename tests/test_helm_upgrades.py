@@ -117,7 +117,7 @@ def test_upgrade_check_connects_with_the_running_settings(release: FakeRelease) 
         pytest.param(DEFAULTS, 3, "replicaCount=2", id="no quorum to protect"),
     ],
 )
-def test_upgrade_check_is_left_out_where_it_cannot_pass(
+def test_upgrade_check_is_omitted_where_it_cannot_pass(
     release: FakeRelease, before: str, ready: int, after: str
 ) -> None:
     release.install(before)

@@ -99,9 +99,11 @@ class _Block:
         block.records, block.dead = self.records.copy(), self.dead
         block.revisions, block.times = self.revisions[:], self.times[:]
         block.offsets = None if self.offsets is None else self.offsets[:]
-        texts = [each for each in set(self.attributions) if each is not None and each.size_bytes]
+        messages = [each for each in set(self.attributions) if each is not None and each.size_bytes]
         copies: dict[Attribution | None, Attribution]
-        copies = dict(zip(texts, _decode_attributions(msgspec.msgpack.encode(texts)), strict=True))
+        copies = dict(
+            zip(messages, _decode_attributions(msgspec.msgpack.encode(messages)), strict=True)
+        )
         block.attributions = [copies.get(each, each) for each in self.attributions]
         return block
 

@@ -598,7 +598,7 @@ class Store:
                 yield
 
     def relocate(self, budget: Budget) -> Sliced[None]:
-        """Move the versions closer together in memory. Reads and writes may continue meanwhile."""
+        """Move the versions closer together in memory. Reads and writes may run concurrently."""
         pin = self.pin()
         # This pin delays only ``dismantle``.
         pin.compacted_revision = 1 << 63

@@ -111,7 +111,7 @@ def test_restart_during_the_alarm_does_not_repeat_the_wait(
 
 
 @pytest.mark.parametrize("is_on", [False, True])
-def test_diagnosis_of_the_alarm_says_whether_early_compaction_is_on(is_on: bool) -> None:
+def test_diagnosis_of_the_alarm_reports_whether_early_compaction_is_on(is_on: bool) -> None:
     async def work(cluster: Cluster) -> None:
         await fill(cluster)
         await cluster.wait(lambda: all(host.machine.alarms for host in cluster.up))
