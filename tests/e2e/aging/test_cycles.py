@@ -285,7 +285,7 @@ def test_dns_clients(deployment: Deployment, cycles_of: CyclesOf) -> None:
                 response = send(query, HOST, READY_SECONDS, deployment.dns_port)
                 assert (HOST in response.to_text()) == exists
         with socket.create_connection((HOST, deployment.dns_port), READY_SECONDS) as connection:
-            dns.query.send_tcp(connection, query)
+            dns.query.send_tcp(connection, dns.message.make_query("http.internal", "A"))
             assert connection.recv(1)
             deployment.promote()
             # The unread response turns the close into a reset.
