@@ -3,7 +3,7 @@
 A marker takes precedence over its key's hint, because older clients still write them (decision 18).
 
 Only this module interprets markers. It turns them into hints for documents, history and reverts,
-turns hints into markers for older clusters and clients, and says what a write of a marker means.
+turns hints into markers for older clusters and clients, and describes writes of markers.
 Other code learns at most that a key is a marker, and which key it belongs to.
 """
 

@@ -6,7 +6,7 @@ A file that is stored whole is the key that equals its prefix. Other files leave
     config/shop/db/host       string:K    Two sections that were created together, and whose ranks
     config/shop/server/port   number:f    do not interleave: config/shop/ is one, config/ is not.
 
-A file with a single section cannot be told from that section, so the section counts as the file.
+A file with a single section looks like that section, so the section counts as the file.
 """
 
 import re

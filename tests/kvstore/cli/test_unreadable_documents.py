@@ -6,6 +6,7 @@ import pytest
 
 from kvstore.client import Client
 from kvstore.client.recipes.config_feed import ConfigView
+from kvstore.errors import ErrorKind
 from kvstore.tools.doctor import document_checks
 from kvstore.tools.doctor.document_checks import check_documents
 from kvstore.tools.programs.environment import flat_keys
@@ -137,3 +138,17 @@ def test_doctor_checks_a_bounded_number_of_keys(db, monkeypatch, limit):
 def test_later_layer_overrides_a_variable_in_any_spelling():
     view = ConfigView(1, ({b"max-size": b"1", b"db/url": b"a"}, {b"max_size": b"2"}))
     assert flat_keys(view) == {b"db/url": b"a", b"max_size": b"2"}
+
+
+def test_doctor_skips_the_folders_that_its_user_may_not_read(db, monkeypatch):
+    db.put("config/shop/", "a=1")
+    call = Client.call
+
+    def restricted(client, row, request):
+        if any(not put.key.startswith(b"config/shop/") for put in request.puts):
+            raise ErrorKind.PERMISSION_DENIED.error()
+        return call(client, row, request)
+
+    monkeypatch.setattr(Client, "call", restricted)
+    (finding,) = check_documents(Client.of(db.transport))
+    assert finding.advice.startswith("/v1/config cannot serve config/shop/ in any format")
