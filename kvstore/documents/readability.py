@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
 from functools import reduce
 from typing import Any, NamedTuple, TypeAlias
@@ -36,11 +36,15 @@ class Breakage(NamedTuple):
 
 
 def breakages(
-    before: Layer, after: Layer, shape: Shape, tick: Callable[[], None]
+    before: Layer,
+    after: Layer,
+    shape: Shape,
+    tick: Callable[[], None],
+    formats: Collection[str] = FORMATS,
 ) -> list[Breakage]:
     """Return the problems of the formats that were readable before a change."""
-    failures = _failures(after, shape, tick)
-    old = _failures(before, shape, tick) if failures else {}
+    failures = _failures(after, shape, tick, formats)
+    old = _failures(before, shape, tick, formats) if failures else {}
     results: dict[str, Breakage] = {}
     for name, error in failures.items():
         if name not in old:
@@ -86,7 +90,9 @@ def _keeps_text(value: Any, data: bytes) -> bool:
     return isinstance(value, dict | list) or msgspec.json.encode(value) == data.strip().lower()
 
 
-def _failures(layer: Layer, shape: Shape, tick: Callable[[], None]) -> dict[str, ValueError]:
+def _failures(
+    layer: Layer, shape: Shape, tick: Callable[[], None], formats: Collection[str]
+) -> dict[str, ValueError]:
     """Return the reason why each failing format fails."""
     try:
         # The formats of a single layer differ only in their encoding.
@@ -94,7 +100,7 @@ def _failures(layer: Layer, shape: Shape, tick: Callable[[], None]) -> dict[str,
     except ValueError as error:
         return dict.fromkeys(FORMATS, _detached(error))
     failures = {}
-    for name in FORMATS:
+    for name in formats:
         try:
             encode_document(document, name, tick)
         except ValueError as error:

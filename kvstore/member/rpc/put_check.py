@@ -20,8 +20,8 @@ from kvstore.shared.policy.checker import PREFIX_SECONDS, Checker, key_text
 from kvstore.shared.policy.time_limit import TimeLimit, TimeLimitExceeded
 from kvstore.store.mvcc.history import version_at
 
-_VARIABLE_FORMATS: Final = frozenset({"env", "dotenv"})
-"""Many files have a name such as ``path``, and are never read in these formats."""
+_REQUIRED_FORMATS: Final = ("properties",)
+"""Every file should be readable in these. Many have a name such as ``path``, which breaks env."""
 
 
 class _Comparison(NamedTuple):
@@ -29,8 +29,8 @@ class _Comparison(NamedTuple):
 
     Attributes:
         key: The key of the put, or empty if ``doctor`` asks about the prefix.
-        is_complete: Whether ``after`` has all keys of a file. Then any cause of a failure counts,
-            except in the formats of variables.
+        is_complete: Whether ``after`` has all keys of a file. Then any failure of
+            ``_REQUIRED_FORMATS`` counts, whatever its cause.
     """
 
     prefix: bytes
@@ -135,9 +135,11 @@ class PutCheck:
 
         validator_of = partial(self._checker.validator, limit=limit)
         shape = document_shape(prefix, policies, validator_of, limit)
-        broken = breakages(layer({} if is_complete else before), layer(after), shape, limit.tick)
-        if is_complete and broken and _VARIABLE_FORMATS.issuperset(broken[0].formats):
-            broken = breakages(layer(before), layer(after), shape, limit.tick)
+        document, broken = layer(after), []
+        if is_complete:
+            broken = breakages(layer({}), document, shape, limit.tick, _REQUIRED_FORMATS)
+        if not broken and before != after:
+            broken = breakages(layer(before), document, shape, limit.tick)
         if not broken:
             return []
         problem = broken[0].describe(key_text(prefix) or "the document")

@@ -5,7 +5,7 @@ from contextlib import suppress
 from typing import Final
 
 from kvstore.client import Client, Store
-from kvstore.documents.keys import CHECKED_PUTS_MAX, possible_prefixes
+from kvstore.documents.keys import possible_prefixes
 from kvstore.errors import ErrorKind, KvError
 from kvstore.tools.doctor.models import Problem, warning
 from kvstore.types import SYSTEM_PREFIX, PolicyValidateRequest, PutRequest, SearchPlace, calls
@@ -14,6 +14,8 @@ from kvstore.util.quoting import escape_text
 KEYS_MAX: Final = 50_000
 FOLDERS_MAX: Final = 4096
 """How many keys are listed, and how many of their folders a member then checks."""
+FOLDERS_PER_REQUEST: Final = 8
+"""A member builds each folder's document, which must not outlast the request's timeout."""
 SHOWN_MAX: Final = 5
 
 
@@ -25,8 +27,8 @@ def check_documents(client: Client) -> Iterator[Problem]:
         with store.search("/", place=SearchPlace.KEYS, limit=KEYS_MAX) as hits:
             keys = [hit.key_bytes for hit in hits if not hit.key_bytes.startswith(SYSTEM_PREFIX)]
         folders = _folders(keys)
-        for start in range(0, len(folders), CHECKED_PUTS_MAX):
-            problems += _problems_of(client, folders[start : start + CHECKED_PUTS_MAX])
+        for start in range(0, len(folders), FOLDERS_PER_REQUEST):
+            problems += _problems_of(client, folders[start : start + FOLDERS_PER_REQUEST])
     if problems:
         shown = list(map(escape_text, problems[:SHOWN_MAX]))
         if len(problems) > SHOWN_MAX:
