@@ -8,7 +8,7 @@ import shutil
 import signal
 import subprocess
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Final, TypeVar
 from urllib.error import HTTPError
@@ -18,8 +18,10 @@ from kvstore.cli.serve.cluster_nodes import LocalNode, serve_arguments
 from kvstore.cli.serve.processes import NodeProcess
 from kvstore.client import Client, Tls
 from kvstore.types import StatusResponse
+from tests.e2e import forking
 
 T = TypeVar("T")
+Process = subprocess.Popen[bytes] | forking.ForkedProcess
 
 ETCD: Final = shutil.which("etcd")
 READY_LINE: Final = b"ready to serve client requests"
@@ -29,6 +31,8 @@ READY_SECONDS: Final = 60.0
 STOP_SECONDS: Final = 25.0
 POLL_SECONDS: Final = 0.02
 LOG_TAIL_LINES: Final = 40
+SEGMENT_BYTES: Final = 8 << 20
+"""By default, each member would write and sync 128 MiB of spare log segments."""
 
 
 def wait_for(
@@ -64,11 +68,13 @@ def read_url(url: str, seconds: float = READY_SECONDS) -> bytes:
 
 def environment() -> dict[str, str]:
     """Return this process's environment without the variables that configure a node."""
-    return {
+    variables = {
         name: value
         for name, value in os.environ.items()
         if not name.startswith(("KVSTORE_", "ETCD_"))
     }
+    # No test trusts a public CA, and loading them all takes a sixth of a node's start.
+    return variables | {"SSL_CERT_FILE": os.devnull}
 
 
 class Program:
@@ -78,14 +84,14 @@ class Program:
         self.name = name
         self.log_path = log_path
         self._arguments = list(arguments)
-        self._child: NodeProcess | None = None
+        self._process: Process | None = None
         self._log_start = 0
 
     @property
-    def process(self) -> subprocess.Popen[bytes]:
+    def process(self) -> Process:
         """The most recent process."""
-        assert self._child is not None, f"{self.name} was never started"
-        return self._child.process
+        assert self._process is not None, f"{self.name} was never started"
+        return self._process
 
     @property
     def pid(self) -> int:
@@ -95,15 +101,16 @@ class Program:
     @property
     def is_running(self) -> bool:
         """Whether the process exists, even if paused."""
-        return self._child is not None and self._child.is_alive()
+        return self._process is not None and self._process.poll() is None
 
     def start(self) -> None:
         """Start a process."""
         assert not self.is_running, f"{self.name} is already running"
         self._log_start = self.log_path.stat().st_size if self.log_path.exists() else 0
-        # No test trusts a public CA, and loading them all takes a sixth of a node's start.
-        variables = environment() | {"SSL_CERT_FILE": os.devnull}
-        self._child = NodeProcess(self.name, self._arguments, self.log_path, variables)
+        self._process = self._spawn(environment())
+
+    def _spawn(self, variables: Mapping[str, str]) -> Process:
+        return NodeProcess(self.name, self._arguments, self.log_path, variables).process
 
     def end(self, number: signal.Signals) -> int:
         """Send a terminating signal, wait for the process to exit, and return its exit code."""
@@ -167,6 +174,9 @@ class Member(Program):
 
     ``tracer`` is a command prefix that must keep the node's process ID. ``tls`` holds the client
     TLS settings for an https URL. With ``etcd``, the member runs etcd with the same flags.
+
+    Without a prefix, the first process is forked (see ``forking.py``). A restart always runs the
+    command, so that it takes as long as a real one.
     """
 
     def __init__(
@@ -180,14 +190,24 @@ class Member(Program):
         etcd: bool = False,
     ) -> None:
         own = serve_arguments(node, nodes)
+        self._interpreter = own[: own.index("serve")]
         if etcd:
             assert ETCD is not None, "etcd is not installed"
             own[: own.index("serve") + 1] = [ETCD]
+        elif not tracer:
+            own.append(f"--wal-segment-bytes={SEGMENT_BYTES}")
         super().__init__(node.name, [*tracer, *own, *flags], node.log_path)
         self.node = node
         self.client_url = node.client_url
         self.data_dir = node.data_dir
         self.tls = tls
+
+    def _spawn(self, variables: Mapping[str, str]) -> Process:
+        length = len(self._interpreter)
+        is_plain = self._arguments[:length] == self._interpreter
+        if forking.IS_SUPPORTED and is_plain and self._process is None:
+            return forking.FORK_SERVERS.fork(self._arguments[length:], self.log_path, variables)
+        return super()._spawn(variables)
 
     def segments(self) -> list[Path]:
         """Return the log segments that contain data, oldest first."""
