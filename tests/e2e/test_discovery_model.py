@@ -590,6 +590,7 @@ PLANTED = {
 }
 
 
+@pytest.mark.search
 @pytest.mark.parametrize("bug", PLANTED)
 async def test_planted_bug_is_found(
     store: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, bug: str
@@ -609,6 +610,7 @@ async def test_planted_bug_is_found(
         )
 
 
+@pytest.mark.search
 async def test_deregistration_that_only_revokes_is_found(
     store: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

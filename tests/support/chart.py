@@ -31,6 +31,8 @@ TEMPLATE: Final = ("template", RELEASE, str(CHART), "--namespace", NAMESPACE, "-
 VARIANTS: Final = tuple(
     sorted(path.name.removesuffix("-values.yaml") for path in (CHART / "ci").glob("*-values.yaml"))
 )
+_LOADER: Final = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
+"""The Python parser takes longer to read a manifest than helm takes to render it."""
 
 
 class HelmError(Exception):
@@ -44,7 +46,7 @@ def manifest_of(variant: str) -> Path:
 
 def resources_of(text: str) -> list[dict[str, Any]]:
     """Parse the resources in a manifest."""
-    return [each for each in yaml.safe_load_all(text) if each]
+    return [each for each in yaml.load_all(text, _LOADER) if each]
 
 
 def only(resources: list[dict[str, Any]], kind: str) -> dict[str, Any]:

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import msgspec
 import pytest
 
 from tests.sim.mutants.hunt import MUTANTS, hunt
 from tests.sim.mutants.planting import Mutant, Original
+from tests.sim.profile import PROFILES
 
 MUTANTS_MIN = 50
 
@@ -60,7 +62,9 @@ def test_hunt_continues_until_the_intended_checker_fires():
 
 @pytest.mark.long
 def test_harmless_mutant_is_not_found(monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setitem(MUTANTS, "none", Mutant("none", "durability"))
+    brief = msgspec.structs.replace(PROFILES["default"], seconds=2.0)
+    monkeypatch.setitem(PROFILES, "brief", brief)
+    monkeypatch.setitem(MUTANTS, "none", Mutant("none", "durability", "brief"))
     result = hunt("none", range(1, 3))
     assert (result.found, result.finders, result.seeds) == (False, {}, 2)
     assert "NOT FOUND" in str(result)

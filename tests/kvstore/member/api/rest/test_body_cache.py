@@ -305,7 +305,7 @@ class NewestRevisionOnly(list[Any]):
     __hash__ = None
 
 
-@pytest.mark.long
+@pytest.mark.search
 def test_comparison_catches_a_missed_delete(monkeypatch: pytest.MonkeyPatch) -> None:
     respond = BodyCache.response
 
@@ -321,6 +321,7 @@ def test_comparison_catches_a_missed_delete(monkeypatch: pytest.MonkeyPatch) -> 
         compare_under_random_changes(1)
 
 
+@pytest.mark.search
 def test_comparison_catches_a_missed_rollout(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(snapshot, "overlaps", lambda *_: False)
     with pytest.raises(AssertionError, match="stale response for /v1/config"):
