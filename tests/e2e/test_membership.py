@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from kvstore.cli.main import EXIT_UNKNOWN_OUTCOME
 from kvstore.cli.serve.cluster_nodes import LocalNode
 from kvstore.client import prefix_end
 from tests.chaos.recording import RemoteClients, Watcher, everything
@@ -59,12 +60,17 @@ class Operator:
     def run(self, *arguments: str) -> str:
         """Run ``kvstore member ...`` until it succeeds."""
         deadline = time.monotonic() + CHANGE_SECONDS
+        may_have_applied = False
         while True:
             urls = [member.client_url for member in self._cluster.members if member.is_running]
             done = kvstore("member", *arguments, f"--endpoints={','.join(urls)}")
             if done.returncode == 0:
                 return done.stdout.decode()
             stderr = done.stderr.decode()
+            # Removing the leader changes the leader, which can leave the outcome unknown.
+            if may_have_applied and arguments[0] == "remove" and "member not found" in stderr:
+                return ""
+            may_have_applied |= done.returncode == EXIT_UNKNOWN_OUTCOME
             assert time.monotonic() < deadline, f"member {' '.join(arguments)}: {stderr}"
             time.sleep(RETRY_SECONDS)
 
