@@ -15,6 +15,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 
 from kvstore.resolver import RESOLVER
+from kvstore.shared.runtime.gc_tuning import YOUNG_OBJECTS_MAX
 from tests.support.names import Names
 
 pytest_plugins = ["tests.support.durations", "tests.e2e.pacing"]
@@ -116,6 +117,8 @@ def pytest_collection() -> Generator[None, object, object]:
     finally:
         gc.collect()
         gc.freeze()
+        # A server's threshold. Python's default spends a twentieth of the time collecting.
+        gc.set_threshold(YOUNG_OBJECTS_MAX)
         gc.enable()
 
 

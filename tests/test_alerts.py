@@ -123,6 +123,7 @@ def _check(*command: str | Path) -> None:
     assert "FAILED" not in result.stdout + result.stderr
 
 
+@pytest.mark.long
 def test_promtool_accepts_rules_and_every_alert_fires(tmp_path: Path) -> None:
     if shutil.which("promtool") is None:
         pytest.skip("promtool is not installed: it comes with Debian's package prometheus")

@@ -21,7 +21,10 @@ from tests.support.chart_upgrades import (
 )
 from tests.support.fake_release import FakeRelease, encode
 
-pytestmark = pytest.mark.skipif(chart.HELM is None, reason=f"needs helm: {chart.INSTALL_HINT}")
+pytestmark = [
+    pytest.mark.long,
+    pytest.mark.skipif(chart.HELM is None, reason=f"needs helm: {chart.INSTALL_HINT}"),
+]
 
 
 @pytest.fixture

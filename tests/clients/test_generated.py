@@ -41,6 +41,8 @@ def _document(url: str, tmp_path: Path) -> None:
 def run(directory: Path, *command: str | Path) -> str:
     # The Python generator formats its output with the ruff of its own environment.
     env = os.environ | {"PATH": f"{PROGRAMS}{os.pathsep}{os.environ['PATH']}"}
+    # The Go compiler trades memory for CPU time.
+    env["GOGC"] = "400"
     done = subprocess.run(command, cwd=directory, env=env, capture_output=True, check=False)
     assert done.returncode == 0, (done.stdout + done.stderr).decode()[-4000:]
     return done.stdout.decode()

@@ -18,7 +18,7 @@ from kvstore.types import PutRequest, RangeRequest, Record, WatchCreateRequest, 
 from tests.e2e.cluster import Cluster
 from tests.e2e.processes import wait_for
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
 H2LOAD = shutil.which("h2load")
 CALLS = 12_000

@@ -166,6 +166,7 @@ def nested(*values: tuple[tuple[str, ...], Any]) -> dict[str, Any]:
     return document
 
 
+@pytest.mark.long
 @settings(max_examples=600)
 @given(SCHEMAS, STORAGES, DOCUMENTS, st.lists(st.tuples(METHODS, DOCUMENTS), max_size=3))
 @example(None, "whole", {"a": {"b": 1}}, [("keep", {"a.b": 2})])
@@ -224,6 +225,7 @@ def test_kept_keys_and_a_patch_update_any_spelling_alike(paths, storage, old, ne
         assert json.loads(stored.read("json")) == nested((paths[0], new), (("z",), 1))
 
 
+@pytest.mark.long
 @settings(max_examples=300)
 @given(DOCUMENTS, DOCUMENTS, st.sampled_from(["put", "properties"]))
 @example({"a": {"b": 1}, "b": "x"}, {"a": None, "b": {"a": "y"}}, "put")

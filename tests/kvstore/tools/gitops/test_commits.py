@@ -105,6 +105,7 @@ def protected(stored: set[bytes], source: SourceKeys) -> set[bytes]:
     return protected_keys(stored, source.skipped, source.ignored)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("number", "examples"), [(1, 6), *only_search((n, 20) for n in range(2, 8))]
 )
