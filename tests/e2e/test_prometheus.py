@@ -96,8 +96,13 @@ def test_alerts_fire_on_full_quota_and_quorum_loss(
         early = prometheus.firing().keys() & (FULL | WITHOUT_QUORUM)
         assert early <= {"etcdExcessiveDatabaseGrowth"}
 
+        def fail_write() -> None:
+            with pytest.raises(KvError):
+                client.put(b"more", b"")
+
         fill(client)
-        prometheus.wait_firing(FULL)
+        # A rate needs failures in two scrapes, and those of the fill may all precede the first.
+        prometheus.wait_firing(FULL, on_poll=fail_write)
 
     rules = [
         rule
