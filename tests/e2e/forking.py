@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import atexit
 import json
+import math
 import os
 import signal
 import subprocess
@@ -46,7 +47,7 @@ class ForkedProcess:
                     self.returncode = os.waitstatus_to_exitcode(status)
             return self.returncode
 
-    def wait(self, timeout: float) -> int:
+    def wait(self, timeout: float = math.inf) -> int:
         """Wait for the process to exit, and return its exit code."""
         deadline = time.monotonic() + timeout
         while (code := self.poll()) is None:
@@ -57,8 +58,15 @@ class ForkedProcess:
 
     def terminate(self) -> None:
         """Send SIGTERM, unless the process has exited."""
+        self._send(signal.SIGTERM)
+
+    def kill(self) -> None:
+        """Send SIGKILL, unless the process has exited."""
+        self._send(signal.SIGKILL)
+
+    def _send(self, number: signal.Signals) -> None:
         if self.poll() is None:
-            os.kill(self.pid, signal.SIGTERM)
+            os.kill(self.pid, number)
 
 
 class _Server:
