@@ -113,8 +113,7 @@ def shared_cluster_of_module(tmp_path_factory: pytest.TempPathFactory) -> Iterat
 
     An idle cluster in every worker would cost more CPU than starting one for each file.
     """
-    # By default, each member would write 192 MiB of empty log segments.
-    flags = ["--bcrypt-cost=4", f"--wal-segment-bytes={8 << 20}"]
+    flags = ["--bcrypt-cost=4"]
     with closing(Cluster(tmp_path_factory.mktemp("shared"), flags=flags)) as cluster:
         cluster.start()
         yield cluster
