@@ -26,6 +26,14 @@ CHROMIUM: Final = (
     or shutil.which("chromium")
     or shutil.which("chromium-browser")
 )
+CHROMIUM_FLAGS: Final = (
+    "--disable-gpu",
+    "--in-process-gpu",
+    # This replaces Playwright's own list, which has the first two features.
+    "--enable-features=CDPScreenshotNewSurface,SkipListAccountsWithoutGaiaCookies,"
+    "NetworkServiceInProcess2",
+)
+"""With fewer processes, a page takes a seventh less CPU time to load."""
 TIMEOUT_MS: Final = 15_000
 """Generous, because other tests may be sharing two cores."""
 PREFIXES: Final = ("bulk/", "copy/", "feed/", "find/", "gateway/", "past/")
@@ -38,7 +46,7 @@ OpenPage = Callable[..., Page]
 
 def launch(playwright: Playwright) -> Browser:
     """Start Chromium, whose sandbox does not work for root."""
-    arguments = ["--disable-gpu", *(["--no-sandbox"] if os.geteuid() == 0 else [])]
+    arguments = [*CHROMIUM_FLAGS, *(["--no-sandbox"] if os.geteuid() == 0 else [])]
     return playwright.chromium.launch(executable_path=CHROMIUM, args=arguments)
 
 
