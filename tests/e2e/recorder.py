@@ -20,18 +20,32 @@ WRITE_SECONDS: Final = 3.0
 PROGRESS_WRITES: Final = 50
 PROGRESS_SECONDS: Final = 20.0
 PAUSE_SECONDS: Final = 0.05
+PACED_SECONDS: Final = 0.1
+"""A paced writer's pause between writes."""
+BURST_WRITES: Final = 100
 
 
 class Recorder(Writes):
-    """Concurrent writers with disjoint keys. Each key is written once."""
+    """Concurrent writers with disjoint keys. Each key is written once.
+
+    With ``is_paced``, they write at full speed only in ``wait_progress`` and after ``burst``.
+    """
 
     def __init__(
-        self, urls: Sequence[str], prefix: bytes, writers: int = WRITERS, tls: Tls | None = None
+        self,
+        urls: Sequence[str],
+        prefix: bytes,
+        writers: int = WRITERS,
+        tls: Tls | None = None,
+        *,
+        is_paced: bool = False,
     ) -> None:
         super().__init__()
         self.prefix = prefix
         self._urls = urls
         self._tls = tls
+        self._is_paced = is_paced
+        self._full_speed_until = 0
         self._stop = threading.Event()
         pool = ThreadPoolExecutor(writers)
         self._running = [pool.submit(self._write, number) for number in range(writers)]
@@ -61,13 +75,23 @@ class Recorder(Writes):
                     self._stop.wait(PAUSE_SECONDS)
                 else:
                     self.acknowledged[key] = value
+                    if self._is_paced and len(self.acknowledged) >= self._full_speed_until:
+                        self._stop.wait(PACED_SECONDS)
+
+    def burst(self) -> None:
+        """Begin a burst of writes, so that some are in flight during the next fault."""
+        self._wait_writes(len(self._running), full_speed_writes=BURST_WRITES)
 
     def wait_progress(self) -> None:
         """Wait until more writes are acknowledged."""
-        enough = len(self.acknowledged) + PROGRESS_WRITES
+        self._wait_writes(PROGRESS_WRITES, full_speed_writes=PROGRESS_WRITES)
+
+    def _wait_writes(self, count: int, *, full_speed_writes: int) -> None:
+        start = len(self.acknowledged)
+        self._full_speed_until = start + full_speed_writes
         wait_for(
-            f"{PROGRESS_WRITES} more acknowledged writes",
-            lambda: len(self.acknowledged) >= enough,
+            f"{count} more acknowledged writes",
+            lambda: len(self.acknowledged) >= start + count,
             PROGRESS_SECONDS,
         )
 

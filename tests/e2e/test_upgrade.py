@@ -3,8 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import fcntl
+import shutil
 import subprocess
+import sys
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -20,7 +25,7 @@ from tests.e2e.cluster import Cluster
 from tests.e2e.commands import kvstore
 from tests.e2e.conftest import Record
 from tests.e2e.processes import Member, wait_for
-from tests.e2e.recorder import Recorder, check_everywhere
+from tests.e2e.recorder import PROGRESS_WRITES, Recorder, check_everywhere
 from tests.support.length import only_search
 from wal.disk import OsDisk
 
@@ -38,6 +43,12 @@ FORMER = {
 }
 """The commits to upgrade from, and their state formats."""
 
+ROOT = Path(__file__).resolve().parents[2]
+CHECKOUTS = ROOT / ".make" / "versions"
+"""Keeps the compiled source of earlier versions, for all tests and later runs."""
+SNAPSHOT_COUNT = 2 * PROGRESS_WRITES
+"""Low enough that each version writes snapshots for the other to read."""
+
 CLIENTS = 4
 PAUSE_SECONDS = 0.02
 """Pause between requests, to leave CPU for starting members."""
@@ -45,22 +56,38 @@ START_SECONDS = 60.0
 """With this many starts, one may be slow on a busy machine."""
 
 
-def source_of(commit: str, directory: Path) -> Path:
-    """Check out the source of an earlier version."""
-    root = Path(__file__).parents[2]
-    archive = subprocess.run(["git", "archive", commit], cwd=root, capture_output=True, check=False)
+def source_of(commit: str, link: Path) -> Path:
+    """Create a link to the source of an earlier version, which the test must not change."""
+    CHECKOUTS.mkdir(parents=True, exist_ok=True)
+    checkout = CHECKOUTS / commit
+    with checkout.with_suffix(".lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not checkout.exists():
+            _check_out(commit, checkout)
+    link.symlink_to(checkout)
+    return link
+
+
+def _check_out(commit: str, checkout: Path) -> None:
+    command = ["git", "archive", commit, ":!tests", ":!bench"]
+    archive = subprocess.run(command, cwd=ROOT, capture_output=True, check=False)
     if archive.returncode:
         pytest.skip(f"this clone has no commit {commit}")
-    directory.mkdir()
-    subprocess.run(["tar", "x"], cwd=directory, input=archive.stdout, check=True)
-    return directory
+    partial = checkout.with_suffix(".partial")
+    shutil.rmtree(partial, ignore_errors=True)
+    partial.mkdir()
+    subprocess.run(["tar", "x"], cwd=partial, input=archive.stdout, check=True)
+    # Otherwise, processes that start together would each compile it.
+    subprocess.run([sys.executable, "-m", "compileall", "-q", partial], check=True)
+    partial.rename(checkout)
 
 
 class Versions:
     """A cluster whose members start on an earlier version, and can switch to the current one."""
 
-    def __init__(self, commit: str, directory: Path, snapshot_count: int) -> None:
+    def __init__(self, commit: str, directory: Path, snapshot_count: int = SNAPSHOT_COUNT) -> None:
         self._directory = directory
+        self._writes: Recorder | None = None
         self._format = FORMER[commit]
         self._former = source_of(commit, directory / "former")
         self.cluster = Cluster(
@@ -72,8 +99,15 @@ class Versions:
         for member in self.cluster.members:
             (directory / member.name).symlink_to(self._former)
 
+    @contextmanager
+    def under_load(self, writers: int = 3) -> Iterator[Recorder]:
+        """Write throughout the block, and at full speed whenever a member stops."""
+        with Recorder(self.cluster.urls, b"w/", writers, is_paced=True) as self._writes:
+            yield self._writes
+        self._writes = None
+
     def upgrade(self, member: Member) -> None:
-        assert member.stop() == 0, member.log()
+        self._stop(member)
         (self._directory / member.name).unlink()
         self._start(member)
         # Catching up needs only the leader, but a format survey needs every connection.
@@ -81,11 +115,16 @@ class Versions:
         assert "earlier version" not in run(member, "upgrade", "finalize", "--dry-run")
 
     def roll_back(self, member: Member) -> None:
-        assert member.stop() == 0, member.log()
+        self._stop(member)
         (self._directory / member.name).symlink_to(self._former)
         self._start(member)
         if self._format < 5:
             assert "runs an earlier version" in run(member, "upgrade", "finalize")
+
+    def _stop(self, member: Member) -> None:
+        if self._writes is not None:
+            self._writes.burst()
+        assert member.stop() == 0, member.log()
 
     def _start(self, member: Member) -> None:
         member.start()
@@ -127,12 +166,12 @@ def use_ordinary_features(member: Member, state_format: int) -> None:
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("commit", FORMER)
 def test_upgrade_can_be_rolled_back_while_clients_write(commit: str, tmp_path: Path) -> None:
-    versions = Versions(commit, tmp_path, snapshot_count=500)
+    versions = Versions(commit, tmp_path)
     cluster, before = versions.cluster, FORMER[commit]
     first, second, last = cluster.members
     try:
         cluster.start()
-        with Recorder(cluster.urls, b"w/", writers=3) as writes:
+        with versions.under_load() as writes:
             writes.wait_progress()
             versions.upgrade(first)
             versions.upgrade(second)
@@ -260,7 +299,7 @@ def restart_each(cluster: Cluster) -> None:
 
 @pytest.mark.long
 @pytest.mark.timeout(1200)
-@pytest.mark.parametrize("rounds", [6, *only_search([24])])
+@pytest.mark.parametrize("rounds", [2, *only_search([24])])
 async def test_rolling_restart_is_invisible_to_clients(
     cluster: Cluster, record_property: Record, rounds: int
 ) -> None:

@@ -22,7 +22,7 @@ from kvstore.member.node.backup.file import read_backup
 from kvstore.types import DOCUMENT_LEAVES_MAX
 from tests.e2e.cluster import Cluster
 from tests.e2e.processes import Member, environment
-from tests.e2e.recorder import Recorder, check_everywhere
+from tests.e2e.recorder import check_everywhere
 from tests.e2e.test_upgrade import Versions, run
 from wal.disk import OsDisk
 
@@ -95,7 +95,7 @@ class FormerPrograms:
         assert json.loads(self.python("-c", SETTINGS)) == SHOP
         echo = ["sh", "-c", 'echo "$DB_PIN,$PROXY,$REGIONS"']
         assert self.kvstore("run", "--prefix=shop/", "--", *echo) == '007,,["eu"]\n'
-        rendered = self._source / "rendered.json"
+        rendered = self._source.with_name("rendered.json")
         self.kvstore("render", "--once", "--prefix=shop/", "--format=json", str(rendered))
         assert json.loads(rendered.read_text()) == SHOP
         rendered.unlink()
@@ -103,7 +103,7 @@ class FormerPrograms:
 
 @pytest.mark.timeout(600)
 def test_types_survive_an_upgrade_a_rollback_and_the_removal_of_markers(tmp_path: Path) -> None:
-    versions = Versions("9e9facf2", tmp_path, snapshot_count=500)
+    versions = Versions("9e9facf2", tmp_path)
     cluster, member = versions.cluster, versions.cluster.members[0]
     former = FormerPrograms(tmp_path / "former", member)
     file, old_export, new_export = (str(tmp_path / name) for name in ("shop.json", "old", "new"))
@@ -112,7 +112,7 @@ def test_types_survive_an_upgrade_a_rollback_and_the_removal_of_markers(tmp_path
         cluster.start()
         former.kvstore("apply", "--yes", "--prefix=shop/", file)
         former.kvstore("export", "shop/", old_export)
-        with Recorder(cluster.urls, b"w/", writers=3) as writes, unchanged_document(cluster):
+        with versions.under_load() as writes, unchanged_document(cluster):
             stages = (versions.upgrade, versions.roll_back, versions.upgrade)
             prefixes: list[str] = []
             for switch in stages:

@@ -16,7 +16,7 @@ import pytest
 from kvstore import connect
 from tests.e2e.cluster import free_ports
 from tests.e2e.processes import Member, Program, read_url, wait_for
-from tests.e2e.recorder import Recorder, check_everywhere
+from tests.e2e.recorder import check_everywhere
 from tests.e2e.test_upgrade import START_SECONDS, Versions
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
@@ -106,7 +106,7 @@ def register(agent: Frontend, port: int) -> bool:
     "seed", [1, *(pytest.param(seed, marks=pytest.mark.search) for seed in range(2, 8))]
 )
 def test_no_request_fails_while_programs_switch_versions(seed: int, tmp_path: Path) -> None:
-    versions = Versions(PREVIOUS_RELEASE, tmp_path, snapshot_count=500)
+    versions = Versions(PREVIOUS_RELEASE, tmp_path)
     cluster, (port,) = versions.cluster, free_ports(1)
     (tmp_path / "up").write_text("up")
     server = [sys.executable, "-m", "http.server", "--bind=127.0.0.1", f"--directory={tmp_path}"]
@@ -127,7 +127,7 @@ def test_no_request_fails_while_programs_switch_versions(seed: int, tmp_path: Pa
             frontend.start_load()
         programs: list[Member | Frontend] = [*cluster.members, *frontends]
         rng = Random(seed)
-        with Recorder(cluster.urls, b"w/", writers=2) as writes, connect(cluster.urls) as db:
+        with versions.under_load(writers=2) as writes, connect(cluster.urls) as db:
             for switch_member in (versions.upgrade, versions.roll_back):
                 for step, program in enumerate(rng.sample(programs, len(programs))):
                     if isinstance(program, Frontend):
