@@ -115,6 +115,7 @@ def test_history_through_crashes_and_membership_changes_is_valid(short_history):
     assert_valid(short_history)
 
 
+@pytest.mark.search
 @pytest.mark.parametrize(
     ("control", "verdict"),
     [("serializable", "linearizable"), ("event", "watch"), ("past", "serializable")],

@@ -21,9 +21,6 @@ from tests.sim.workloads import WORKLOADS
 from tests.support.length import only_search
 
 SEED = 1
-COMPARED = "default"
-"""The profile with the most kinds of faults and workloads."""
-OTHERS = sorted(PROFILES.keys() - {COMPARED})
 MORE_SEEDS = range(2, 11)
 """The seeds for ``make test-searches``; ``make sim`` continues from there."""
 DIGEST_OF = "from tests.sim.run import run; from tests.sim.profile import PROFILES; \
@@ -46,14 +43,10 @@ def passes(report: Report) -> bool:
 
 @pytest.mark.long
 @pytest.mark.parametrize(
-    ("name", "seed"),
-    [
-        *((name, SEED) for name in OTHERS),
-        *only_search((name, seed) for name in PROFILES for seed in MORE_SEEDS),
-    ],
+    ("name", "seed"), only_search((name, seed) for name in PROFILES for seed in MORE_SEEDS)
 )
 def test_seed_passes_all_checkers(name: str, seed: int) -> None:
-    """The first seed of ``COMPARED`` is covered by the determinism test."""
+    """The determinism test checks the first seed of each profile."""
     assert passes(run(seed, PROFILES[name]))
 
 
@@ -67,8 +60,8 @@ def test_damaged_members_replace_themselves() -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("name", [COMPARED, *OTHERS])
-def test_same_seed_produces_an_identical_trace(name: str) -> None:
+@pytest.mark.parametrize("name", PROFILES)
+def test_first_seed_passes_all_checkers_and_produces_an_identical_trace(name: str) -> None:
     """Compare with another process that has a different hash seed."""
     report = run(SEED, PROFILES[name], messages=True)
     assert passes(report)
