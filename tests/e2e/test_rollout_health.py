@@ -9,7 +9,7 @@ import subprocess
 import sys
 import threading
 import urllib.request
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
@@ -18,6 +18,7 @@ import kvstore.types as t
 from kvstore import connect
 from kvstore.client import Client
 from tests.e2e.cluster import free_ports
+from tests.e2e.commands import kvstore
 from tests.e2e.conftest import ClusterMaker, add_users
 from tests.e2e.processes import wait_for
 from tests.e2e.test_upgrade import source_of
@@ -35,6 +36,10 @@ class Handler(http.server.BaseHTTPRequestHandler):
 http.server.ThreadingHTTPServer(("127.0.0.1", int(sys.argv[1])), Handler).serve_forever()
 """
 WAIT_SECONDS = 90.0
+
+
+def wait(what: str, condition: Callable[[], object]) -> None:
+    wait_for(what, condition, WAIT_SECONDS, interval=0.2)
 
 
 def free_address() -> str:
@@ -64,6 +69,10 @@ class Fleet:
     def output(self, *arguments: str, is_old: bool = False) -> str:
         return self.start(*arguments, is_old=is_old).communicate(timeout=WAIT_SECONDS)[0]
 
+    def query(self, *arguments: str) -> str:
+        """Run a command of this version without starting a process, which suits polling."""
+        return kvstore("--endpoints", self.url, *arguments).stdout.decode()
+
     def serve(self, name: str, *, is_old: bool = False) -> None:
         address = free_address()
         options = (
@@ -72,13 +81,9 @@ class Fleet:
         program = (sys.executable, "-c", SERVER, address.partition(":")[2])
         self.start("run", *options.split(), "--", *program, is_old=is_old)
         listing = ("rollout", "status", "shop/")
-        wait_for(
+        wait(
             f"the report of {name}",
-            lambda: (
-                any(name in e and "applied" in e for e in self.output(*listing).splitlines())
-                or None
-            ),
-            WAIT_SECONDS,
+            lambda: any(name in e and "applied" in e for e in self.query(*listing).splitlines()),
         )
 
     def gateway(self, *, is_old: bool = False) -> None:
@@ -98,7 +103,7 @@ class Fleet:
         self._stack.callback(thread.join)
         self._stack.callback(done.set)
         with connect(self.url) as db:
-            wait_for("a gateway", lambda: [*db.items("gateway/members/")] or None, WAIT_SECONDS)
+            wait("a gateway", lambda: [*db.items("gateway/members/")])
 
     def folder(self, mode: str) -> str:
         (folder := self._directory / mode).mkdir(exist_ok=True)
@@ -113,7 +118,7 @@ class Fleet:
 def fleet(
     new_cluster: ClusterMaker, tmp_path: Path, request: pytest.FixtureRequest
 ) -> Iterator[Fleet]:
-    url = new_cluster(size=1).members[0].client_url
+    url = new_cluster(size=1, flags=["--bcrypt-cost=4"]).members[0].client_url
     with contextlib.ExitStack() as stack:
         with connect(url) as db:
             db.put("shop/mode", "good")
@@ -141,10 +146,10 @@ def test_program_that_reads_a_rendered_file_is_judged(fleet: Fleet, tmp_path: Pa
         fleet.start(*register.split(), "--when-ready", "--", *program)
 
     def is_ready() -> bool:
-        registered = fleet.output("get", "--prefix", "services/shop/", "--count-only")
-        return int(registered) == fleet.output("rollout", "status").count("applied") == 2
+        registered = fleet.query("get", "--prefix", "services/shop/", "--count-only")
+        return int(registered) == fleet.query("rollout", "status").count("applied") == 2
 
-    wait_for("both instances", is_ready, WAIT_SECONDS)
+    wait("both instances", is_ready)
     assert " on stable instances" in fleet.roll_out("bad", "--bake", "60s")
 
 
@@ -187,6 +192,10 @@ def test_approvals_and_history_work_with_0_3_0(fleet: Fleet) -> None:
         assert process.returncode == 0, output
         return output
 
+    def wait_status(text: str) -> None:
+        wait(text, lambda: text in fleet.query("--user=bob:bob-secret", "rollout", "status"))
+        assert text in run("bob", "rollout status")
+
     with Client([fleet.url]) as client:
         add_users(
             client, *((name, t.PermissionType.READWRITE, b"shop/") for name in ("ann", "bob"))
@@ -205,7 +214,7 @@ def test_approvals_and_history_work_with_0_3_0(fleet: Fleet) -> None:
         is_old=True,
     )
     run("root", "policy set shop/ --require-approval --min-bake 1s", is_old=False)
-    wait_for("a report", lambda: "applied" in run("bob", "rollout status") or None, WAIT_SECONDS)
+    wait_status("applied")
 
     run("ann", "put shop/mode declined --detach", is_old=False)
     assert "was aborted" in run("bob", "rollout abort")
@@ -213,9 +222,7 @@ def test_approvals_and_history_work_with_0_3_0(fleet: Fleet) -> None:
     author = fleet.start(
         "--user=ann:ann-secret", "rollout", *source.split(), "--bake=1s", is_old=True
     )
-    wait_for(
-        "the request", lambda: "awaiting" in run("bob", "rollout status") or None, WAIT_SECONDS
-    )
+    wait_status("awaiting")
     run("bob", "rollout approve --yes")
     assert "was committed" in author.communicate(timeout=WAIT_SECONDS)[0]
     committed, declined, _ = run("bob", "rollout list", is_old=False).split("\n\n")
