@@ -167,6 +167,8 @@ class Gunicorn(Instance):
 
     def start(self) -> None:
         (self.directory / "app.py").write_text(WSGI_APP)
+        # Otherwise, every new worker would import the library again.
+        (self.directory / "gunicorn.conf.py").write_text("from kvstore import connect")
         self._spawn(
             "gunicorn",
             *(sys.executable, "-m", "gunicorn", "--no-control-socket", f"--bind={self.address}"),

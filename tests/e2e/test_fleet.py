@@ -25,6 +25,7 @@ pytestmark = [pytest.mark.e2e, pytest.mark.long, NEEDS_NGINX, pytest.mark.timeou
 
 KINDS = (Gunicorn, SlowProgram, Nginx)
 SIZE = 3
+POLL_SECONDS = 0.2
 
 
 class Fleet:
@@ -96,7 +97,7 @@ class Fleet:
 
 
 def wait(what: str, condition: Callable[[], object]) -> None:
-    wait_for(what, condition, WAIT_SECONDS)
+    wait_for(what, condition, WAIT_SECONDS, interval=POLL_SECONDS)
 
 
 def expect(commands: list[Foreground], code: int, *fragments: str) -> None:
@@ -175,7 +176,8 @@ def leader_kill(fleet: Fleet, cluster: Cluster) -> None:
         has_ended = not any(each.in_progress for each in rollouts)
         return [(each.state_name, each.reason) for each in rollouts if has_ended]
 
-    assert wait_for("the rollouts end", results, WAIT_SECONDS) == [("committed", "")] * len(KINDS)
+    outcomes = wait_for("the rollouts end", results, WAIT_SECONDS, interval=POLL_SECONDS)
+    assert outcomes == [("committed", "")] * len(KINDS)
     fleet.settle("detached")
 
 
