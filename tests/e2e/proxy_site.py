@@ -28,6 +28,7 @@ PORTS: Final = {"traefik": 80, "nginx": 81, "haproxy": 82}
 RELAY: Final = "127.0.0.1:2000"
 TTL_SECONDS: Final = 5
 STEADY_REQUESTS: Final = 40
+PAUSE_SECONDS: Final = 0.04
 REQUEST_SECONDS: Final = 20.0
 """Far above the guide's connect timeouts, and below the proxies' defaults."""
 MACHINE: Final = "machine"
@@ -143,7 +144,7 @@ class ProxySite:
     def start_load(self) -> None:
         """Send requests to every proxy from now on."""
         for traffic in self._traffic.values():
-            self._stack.enter_context(repeating(traffic.send))
+            self._stack.enter_context(repeating(traffic.send, PAUSE_SECONDS))
 
     def settle(self, *instances: str) -> dict[str, Counter[str]]:
         """Wait until every proxy uses exactly these instances.
