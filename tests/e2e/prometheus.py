@@ -6,6 +6,7 @@ import json
 import re
 import shutil
 from collections.abc import Callable, Collection, Sequence
+from functools import cache
 from pathlib import Path
 from typing import Any, Final
 from urllib.parse import urlencode, urlsplit
@@ -34,6 +35,11 @@ def load_fast_rules(path: Path, window: str) -> dict[str, Any]:
     return loaded
 
 
+@cache
+def _fast_rules_text(path: Path, window: str) -> str:
+    return json.dumps(load_fast_rules(path, window))
+
+
 class Prometheus(Program):
     """A Prometheus that scrapes members and other jobs' host:port targets twice per second.
 
@@ -48,7 +54,7 @@ class Prometheus(Program):
         self._count = sum(map(len, targets.values()))
         directory.mkdir()
         for path in RULES:
-            (directory / path.name).write_text(yaml.safe_dump(load_fast_rules(path, window)))
+            (directory / path.name).write_text(_fast_rules_text(path, window))
         jobs: list[dict[str, Any]] = [
             {"job_name": job, "static_configs": [{"targets": list(addresses)}]}
             for job, addresses in targets.items()

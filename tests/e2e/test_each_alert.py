@@ -299,7 +299,10 @@ def test_alerts_on_paused_rollout_and_rejecting_instance(
     prometheus.wait_firing({"KvstoreRolloutPaused", "KvstoreInstancesRejecting"}, SECONDS)
 
 
-def test_alerts_on_member_crash(cluster: Cluster, new_prometheus: PrometheusFactory) -> None:
+def test_alerts_on_member_crash(
+    new_cluster: ClusterMaker, new_prometheus: PrometheusFactory
+) -> None:
+    cluster = new_cluster(size=1)
     prometheus = new_prometheus(cluster, "5m")
     member = cluster.members[0]
     starts = "changes(process_start_time_seconds[5m])"
@@ -340,7 +343,7 @@ def test_alerts_on_buggy_member_with_different_version(
 def test_alerts_on_client_overload(
     new_cluster: ClusterMaker, new_prometheus: PrometheusFactory
 ) -> None:
-    cluster = new_cluster(flags=["--max-connections=60", "--bcrypt-cost=13"])
+    cluster = new_cluster(size=1, flags=["--max-connections=60", "--bcrypt-cost=13"])
     prometheus = new_prometheus(cluster)
     member = cluster.leader()
     with member.client() as client:
@@ -394,7 +397,7 @@ def test_alerts_on_full_disk(tmp_path: Path, new_prometheus: PrometheusFactory) 
 def test_alerts_on_full_audit_log_disk(
     new_cluster: ClusterMaker, new_prometheus: PrometheusFactory
 ) -> None:
-    cluster = new_cluster(flags=["--audit-log=/dev/full"])
+    cluster = new_cluster(size=1, flags=["--audit-log=/dev/full"])
     prometheus = new_prometheus(cluster)
     with cluster.client() as client:
         prometheus.wait_firing({"KvstoreAuditLinesLost"}, SECONDS, lambda: client.put(b"a", b"1"))
@@ -430,8 +433,9 @@ def test_alerts_on_expiring_token(
 
 
 def test_alerts_on_shrinking_and_failing_backups(
-    cluster: Cluster, new_prometheus: PrometheusFactory, tmp_path: Path
+    new_cluster: ClusterMaker, new_prometheus: PrometheusFactory, tmp_path: Path
 ) -> None:
+    cluster = new_cluster(size=1)
     ports = free_ports(3)
 
     def service(number: int) -> Foreground:
