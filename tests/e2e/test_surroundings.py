@@ -1,6 +1,7 @@
 """Every long-running process under every fault of its surroundings.
 
-It keeps serving or says why not, and then recovers by itself. They share one run per fault.
+It keeps serving or says why not, and then recovers by itself. Most faults share one
+set of processes.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ import socket
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, suppress
 from functools import partial
 from typing import Final, NamedTuple
@@ -100,6 +101,7 @@ class Fault(NamedTuple):
 
     inject: Callable[[Site, ExitStack], None]
     reasons: Mapping[str, str] = {}
+    site: str = "shared"
 
 
 FAULTS: Final = {
@@ -109,11 +111,16 @@ FAULTS: Final = {
     "too-many-clients": Fault(
         flood_ports, dict.fromkeys(("member", "gateway", "agent"), "503 .*too many .*connections")
     ),
-    "no-descriptors": Fault(remove_descriptors, dict.fromkeys(PROCESSES, "too many open files")),
-    "full-disk": Fault(
-        fill_disks, dict.fromkeys(("member", "agent", "render", "backup"), "no space|disk is full")
-    ),
     "pause": Fault(pause),
+    # An earlier fault would load the modules that a process imports only to handle an error.
+    "no-descriptors": Fault(
+        remove_descriptors, dict.fromkeys(PROCESSES, "too many open files"), site="new"
+    ),
+    "full-disk": Fault(
+        fill_disks,
+        dict.fromkeys(("member", "agent", "render", "backup"), "no space|disk is full"),
+        site="on volumes",
+    ),
 }
 
 
@@ -136,27 +143,44 @@ def failures(site: Site, reasons: Mapping[str, str]) -> dict[str, str]:
     return {name: site.subjects[name].output()[-5000:] for name in pending}
 
 
-@pytest.mark.parametrize("name", FAULTS)
-def test_processes_serve_or_say_why_not_and_recover(name: str, tmp_path) -> None:
-    fault = FAULTS[name]
-    has_volumes = fault.inject is fill_disks
-    if has_volumes and subprocess.run([*on_volume(tmp_path, "1m"), "true"], check=False).returncode:
+@pytest.fixture(scope="module")
+def site(
+    request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[Site]:
+    """Start the processes for the faults that name the same site."""
+    directory, has_volumes = tmp_path_factory.mktemp("site"), request.param == "on volumes"
+    command = [*on_volume(directory, "1m"), "true"]
+    if has_volumes and subprocess.run(command, check=False).returncode:
         pytest.skip("needs mount namespaces")
     with ExitStack() as stack:
-        site = Site(tmp_path, stack, has_volumes=has_volumes)
-        assert not (failed := failures(site, {})), describe("before the fault", failed)
-        pids = {each: site.pids(each) for each in PROCESSES}
-        with ExitStack() as undo:
-            fault.inject(site, undo)
-            # Every process now has to log, resolve a name and open a connection.
-            site.store.kill()
-            site.store.start()
-            site.store.wait_output("ready to serve")
-            assert not (failed := failures(site, fault.reasons)), describe("during it", failed)
-        assert not (failed := failures(site, {})), describe("after it", failed)
-        for each, subject in site.subjects.items():
-            assert "Traceback" not in subject.output(), describe(each, {each: subject.text})
-            assert site.pids(each) == pids[each], f"a process of {each} was replaced"
+        yield Site(directory, stack, has_volumes=has_volumes)
+
+
+@pytest.mark.parametrize(
+    ("name", "site"),
+    [pytest.param(name, fault.site, id=name) for name, fault in FAULTS.items()],
+    indirect=["site"],
+    scope="module",
+)
+def test_processes_serve_or_say_why_not_and_recover(name: str, site: Site) -> None:
+    fault = FAULTS[name]
+    assert not (failed := failures(site, {})), describe("before the fault", failed)
+    pids = {each: site.pids(each) for each in PROCESSES}
+    # A reason that a process gave during an earlier fault must not count for this one.
+    for each, subject in site.subjects.items():
+        assert "Traceback" not in subject.output(), describe(each, {each: subject.text})
+        subject.text = ""
+    with ExitStack() as undo:
+        fault.inject(site, undo)
+        # Every process now has to log, resolve a name and open a connection.
+        site.store.kill()
+        site.store.start()
+        site.store.wait_output("ready to serve")
+        assert not (failed := failures(site, fault.reasons)), describe("during it", failed)
+    assert not (failed := failures(site, {})), describe("after it", failed)
+    for each, subject in site.subjects.items():
+        assert "Traceback" not in subject.output(), describe(each, {each: subject.text})
+        assert site.pids(each) == pids[each], f"a process of {each} was replaced"
 
 
 def describe(when: str, outputs: Mapping[str, str]) -> str:
