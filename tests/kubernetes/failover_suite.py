@@ -5,7 +5,9 @@ from __future__ import annotations
 import itertools
 import json
 import threading
+from collections.abc import Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import contextmanager
 from http import HTTPStatus
 from typing import Any, Final
 
@@ -25,6 +27,7 @@ WRITES_MAX: Final = 100_000
 WATCH_SECONDS: Final = 50
 WATCHES_MAX: Final = 20
 PROGRESS_SECONDS: Final = 90.0
+PAUSE_SECONDS: Final = 0.2
 LAST: Final = "last"
 
 
@@ -41,6 +44,7 @@ class Workload:
         self._api = api
         self._path = path
         self._numbers = itertools.count()
+        self._is_paced = False
 
     def write(self) -> None:
         """Create objects until stopped. A server error leaves the outcome unknown."""
@@ -52,6 +56,15 @@ class Workload:
                 # A conflict would mean that the store executed the create twice.
                 assert response.status == HTTPStatus.CREATED, result
                 self.acknowledged.update([_name_and_version(result)])
+            if self._is_paced:
+                self.stopping.wait(PAUSE_SECONDS)
+
+    @contextmanager
+    def paced(self) -> Iterator[None]:
+        """Write slowly during the block."""
+        self._is_paced = True
+        yield
+        self._is_paced = False
 
     def watch(self, version: int) -> list[tuple[str, int]]:
         """Collect the events before ``LAST``, resuming like an informer but never relisting."""
@@ -106,8 +119,9 @@ def test_writes_and_watches_survive_leader_kills(
                 leader = cluster.leader()
                 leader.kill()
                 workload.wait_progress([watcher, *writers])
-                cluster.start()
-                cluster.wait_caught_up(leader)
+                with workload.paced():
+                    cluster.start()
+                    cluster.wait_caught_up(leader)
             workload.stopping.set()
             for writer in writers:
                 writer.result()
