@@ -13,6 +13,7 @@ from release.build import ROOT
 from release.versions import built_versions, package_version, require_version, tree_versions
 
 CHECKSUMS: Final = "SHA256SUMS"
+LOCK_FILE: Final = "requirements.lock"
 
 
 def main(tag: str) -> None:
@@ -28,8 +29,10 @@ def main(tag: str) -> None:
     output = ROOT / "dist"
     chart = _package_chart(helm, output)
     require_version(version, (each for path in output.iterdir() for each in built_versions(path)))
+    # Without the lock file, the same wheel installs other dependencies every month.
+    shutil.copy(ROOT / LOCK_FILE, output)
     write_checksums(output)
-    print(f"dist/{chart.name}\ndist/{CHECKSUMS}")
+    print(f"dist/{chart.name}\ndist/{LOCK_FILE}\ndist/{CHECKSUMS}")
 
 
 def _package_chart(helm: str, output: Path) -> Path:

@@ -86,6 +86,20 @@ def test_release_fails_for_the_tag_of_another_version() -> None:
         main("v0.0.1")
 
 
+@pytest.mark.skipif(not shutil.which("helm"), reason="needs helm")
+def test_release_has_the_lock_file_that_pins_its_dependencies(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for name in ("CHANGELOG.md", "docker-compose.yml", "requirements.lock", "deploy", "kvstore"):
+        (tmp_path / name).symlink_to(ROOT / name)
+    output = tmp_path / "dist"
+    monkeypatch.setattr("release.bundle.ROOT", tmp_path)
+    monkeypatch.setattr("release.bundle.build_distributions", output.mkdir)
+    main("")
+    assert (output / "requirements.lock").read_bytes() == (ROOT / "requirements.lock").read_bytes()
+    assert "  requirements.lock\n" in (output / CHECKSUMS).read_text()
+
+
 @pytest.mark.skipif(not shutil.which("sha256sum"), reason="needs sha256sum")
 def test_checksums_detect_a_changed_file(tmp_path: Path) -> None:
     (wheel := tmp_path / "a.whl").write_bytes(b"wheel")
