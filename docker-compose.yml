@@ -13,7 +13,8 @@
 #
 # A cluster from `kvstore init`, with TLS and authentication: `docker compose --profile tls up --build`, then
 #   docker compose run --rm admin doctor
-#   docker compose cp secure1:/etc/kvstore/ca.pem . && curl --cacert ca.pem https://127.0.0.1:12379/health
+#   docker compose exec -T secure1 cat /etc/kvstore/ca.pem > ca.pem
+#   curl --cacert ca.pem https://127.0.0.1:12379/health
 
 x-node: &node
   build: . # the Dockerfile defines the health check
