@@ -120,7 +120,7 @@ class Overload:
             delay,
             intake.waiting(Priority.RENEWAL),
             intake.waiting(Priority.CALL),
-            intake.waiting(Priority.OPEN),
+            intake.waiting(Priority.HANDSHAKE) + intake.waiting(Priority.OPEN),
             describe_sources(intake.addresses),
         )
         intake.addresses.clear()

@@ -17,6 +17,8 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from kvstore.shared.http.connection_limit import ConnectionLimit
+from kvstore.shared.http.handshake_reader import HandshakeReader
+from kvstore.shared.http.intake import Intake
 from kvstore.shared.http.proxy_protocol import (
     HEADER_BYTES_MAX,
     ProxiedTransport,
@@ -48,6 +50,7 @@ class IncomingConnection(asyncio.Protocol):
         address: The client's address.
         has_plain: Whether plaintext connections are also accepted.
         proxy_from: Accepts the addresses that may send a PROXY header, if one is required.
+        intake: Decides when to continue the TLS handshake. By default, it continues immediately.
     """
 
     _next_warning = 0.0
@@ -62,12 +65,14 @@ class IncomingConnection(asyncio.Protocol):
         *,
         has_plain: bool,
         proxy_from: Callable[[str], bool] | None = None,
+        intake: Intake | None = None,
     ) -> None:
         self._new_protocol = new_protocol
         self._connection_limit = connection_limit
         self._tls = tls
         self._has_plain = has_plain
         self._proxy_from = proxy_from
+        self._intake = intake
         self._header: ProxyHeader | None = None
         self._accepted = accepted
         self._address = address
@@ -152,7 +157,7 @@ class IncomingConnection(asyncio.Protocol):
             raise ConnectionResetError("the connection was closed before the TLS handshake")
         self._connection_limit.handshakes_open += 1
         try:
-            await TlsTransport(self, tls.context(), None).establish(self._connect)
+            await self._establish(TlsTransport(self, tls.context(), None))
             if self._rejected is not None:
                 # The connection counts until its TLS shutdown completes.
                 await self._closed.wait()
@@ -161,6 +166,13 @@ class IncomingConnection(asyncio.Protocol):
             if self._rejected is not None:
                 self._rejected.abort()
                 self._rejected = None
+
+    async def _establish(self, transport: TlsTransport) -> None:
+        if self._intake is None:
+            await transport.establish(self._connect)
+        else:
+            reader = HandshakeReader(transport, self._intake, self._address)
+            await transport.establish(lambda _: self._connect(reader), reader.has_input)
 
     def abandon(self, _: object) -> None:
         """Close the socket if the listener closed before ``open`` started."""

@@ -34,7 +34,7 @@ CHECK_EVERY: Final = 16
 OVERLOAD_SECONDS: Final = 0.1
 """The server is overloaded while input has waited this long."""
 NEWEST_FIRST_SECONDS: Final = 1.0
-"""After this wait, every other call or connection is taken from the back of its queue.
+"""After this wait, every other call, handshake or connection comes from the back of its queue.
 
 In strict order, everyone would wait equally long, and could all miss their deadlines.
 """
@@ -56,10 +56,11 @@ class Priority(IntEnum):
     RENEWAL = 0
     CALL = 1
     CLOSE = 2
-    OPEN = 3
+    HANDSHAKE = 3
+    OPEN = 4
 
 
-_TURN_SHARES: Final = tuple(zip(Priority, (0.6, 0.3, 0.05, 0.05), strict=True))
+_TURN_SHARES: Final = tuple(zip(Priority, (0.6, 0.3, 0.05, 0.025, 0.025), strict=True))
 """The part of a turn that is reserved for each kind. Later kinds inherit unused time."""
 
 Open: TypeAlias = Callable[[float], bool]
@@ -150,8 +151,8 @@ class Intake:
 
     def delay_seconds(self, now: float) -> float:
         """Return how long the oldest unread input or unopened connection has waited."""
-        renewals, calls, _, opens = self._queues
-        return _waited(now, renewals, calls, opens, *self._held.values())
+        renewals, calls, _, handshakes, opens = self._queues
+        return _waited(now, renewals, calls, handshakes, opens, *self._held.values())
 
     # --- Arrivals ---------------------------------------------------------------------------------
 
@@ -160,6 +161,18 @@ class Intake:
         self._credit -= 1
         if self._credit > 0 or self._has_time():
             return False
+        self._keep(reader, data, Priority.RENEWAL if reader.is_renewal(data) else Priority.CALL)
+        return True
+
+    def postpones_handshake(self, reader: Reader, data: bytes) -> bool:
+        """Like ``postpones``, for a TLS handshake, which is too costly to skip a clock check."""
+        must_wait = not self._has_time()
+        self._credit = 0
+        if must_wait:
+            self._keep(reader, data, Priority.HANDSHAKE)
+        return must_wait
+
+    def _keep(self, reader: Reader, data: bytes, priority: Priority) -> None:
         waiting = self._inputs.get(reader)
         if waiting is None:
             waiting = self._inputs[reader] = _Input()
@@ -168,11 +181,9 @@ class Intake:
         waiting.size_bytes += len(data) + _CHUNK_BYTES
         if waiting.size_bytes > WAITING_BYTES_MAX:
             reader.hold_input(is_held=True)
-        priority = Priority.RENEWAL if reader.is_renewal(data) else Priority.CALL
         if priority < waiting.priority:
             waiting.priority = priority
             self._enqueue(priority, now, partial(self._read, reader, waiting), reader.address)
-        return True
 
     def on_eof(self, reader: Reader) -> None:
         """Process a connection's waiting input before it closes, unless its client gave up.
@@ -252,8 +263,8 @@ class Intake:
     def _begin_turn(self) -> float:
         """Start the clients' time in this iteration, and return when it began."""
         now = self._loop.time()
-        renewals, calls, _, _ = self._queues
-        waited = _waited(now, renewals, calls) if self._inputs else 0.0
+        renewals, calls, _, handshakes, _ = self._queues
+        waited = _waited(now, renewals, calls, handshakes) if self._inputs else 0.0
         self._open_rate.begin_turn(now, is_overloaded=waited >= OVERLOAD_SECONDS)
         began = self._clock()
         self._turn_end = began + TURN_SECONDS
@@ -262,8 +273,8 @@ class Intake:
 
     def _next_turn(self) -> None:
         self._turn_end = None
-        renewals, calls, closes, opens = self._queues
-        if renewals or calls or closes or self._ready(Priority.OPEN):
+        renewals, calls, closes, handshakes, opens = self._queues
+        if renewals or calls or closes or handshakes or self._ready(Priority.OPEN):
             self._serve_all()
         elif (opens or self._held) and not self._is_sleeping:
             self._is_sleeping = True
@@ -299,7 +310,7 @@ class Intake:
     def _serve(self, priority: Priority, queues: list[_Queue], now: float) -> None:
         oldest = min(queues, key=_first_arrival)
         takes_newest = self._takes_newest[priority] = (
-            priority in (Priority.CALL, Priority.OPEN)
+            priority in (Priority.CALL, Priority.HANDSHAKE, Priority.OPEN)
             and now - _first_arrival(oldest) >= NEWEST_FIRST_SECONDS
             and not self._takes_newest[priority]
         )

@@ -295,6 +295,7 @@ class Listener:
             address or "a Unix socket",
             has_plain=self.has_plain,
             proxy_from=self.proxy_from,
+            intake=self._intake,
         )
         task = self._loop.create_task(connection.open())
         self._tasks.add(task)

@@ -19,6 +19,8 @@ P = TypeVar("P", bound=asyncio.Protocol)
 
 HANDSHAKE_SECONDS_MAX: Final = 5.0
 """Enough for several round trips on a slow network."""
+HANDSHAKE_TICKS: Final = 10
+"""The timeout is counted in this many ticks, so that a stall of this process uses up only one."""
 SHUTDOWN_SECONDS_MAX: Final = 10.0
 """How long a closed connection that has sent everything waits for the peer to close its side."""
 STALL_SECONDS_MAX: Final = 60.0
@@ -66,18 +68,33 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         self._error: OSError | None = None
         self._shutdown_timer: asyncio.TimerHandle | None = None
 
-    async def establish(self, connect: Callable[[TlsTransport], Awaitable[object]]) -> None:
+    @property
+    def is_established(self) -> bool:
+        """Whether the handshake has succeeded."""
+        return self._is_established
+
+    async def establish(
+        self,
+        connect: Callable[[TlsTransport], Awaitable[object]],
+        has_input: Callable[[], bool] | None = None,
+    ) -> None:
         """Connect, and wait for the handshake.
 
         Args:
             connect: Creates a plain transport with the given protocol.
+            has_input: Returns whether the peer's input waits on this side, which stops the timeout.
 
         Raises:
             OSError: The connection or the handshake failed or timed out.
         """
         try:
             await connect(self)
-            await asyncio.wait([self._handshake], timeout=HANDSHAKE_SECONDS_MAX)
+            ticks = 0
+            while ticks < HANDSHAKE_TICKS and not self._handshake.done():
+                tick_seconds = HANDSHAKE_SECONDS_MAX / HANDSHAKE_TICKS
+                await asyncio.wait([self._handshake], timeout=tick_seconds)
+                if has_input is None or not has_input():
+                    ticks += 1
         except BaseException:
             self.abort()
             raise
