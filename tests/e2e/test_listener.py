@@ -236,7 +236,7 @@ async def test_waiting_connection_of_a_departed_client_is_dropped_unless_it_rene
     ],
     ids=["silent", "acknowledged", "does not wait", "greeted", "greeted and acknowledged"],
 )
-async def test_handshake_lasts_only_while_the_client_waits_for_it(steps, has_ended):
+async def test_handshake_lasts_only_while_the_client_waits_for_it(steps, has_ended, monkeypatch):
     fields = {b":method": b"POST", b":scheme": b"http", b":path": b"/etcdserverpb.KV/Put"}
     fields |= {b":authority": b"kv", b"content-type": b"application/grpc"}
     block = b"".join(field(name, value) for name, value in fields.items())
@@ -246,7 +246,7 @@ async def test_handshake_lasts_only_while_the_client_waits_for_it(steps, has_end
     }
     first, second = (b"".join(known[name] for name in step.split()) for step in steps)
     service, handshakes = FakeService(), []
-    service.intake.on_handshake = lambda _, has_ended: handshakes.append(has_ended)
+    monkeypatch.setattr(Intake, "on_handshake", lambda _, __, ended: handshakes.append(ended))
     server = ClientServer(
         service,
         ApiLimits(),
@@ -267,7 +267,7 @@ async def test_handshake_lasts_only_while_the_client_waits_for_it(steps, has_end
     await server.stop(0.0)
 
 
-async def test_waiting_grpc_client_is_greeted_and_its_abandoned_call_never_starts():
+async def test_waiting_grpc_client_is_greeted_and_its_abandoned_call_never_starts(monkeypatch):
     def put(stream_id: int, key: bytes) -> bytes:
         path = {b":method": b"POST", b":scheme": b"http", b":path": b"/etcdserverpb.KV/Put"}
         fields = path | {b":authority": b"kv", b"content-type": b"application/grpc"}
@@ -277,7 +277,7 @@ async def test_waiting_grpc_client_is_greeted_and_its_abandoned_call_never_start
         return head + frames.frame(frames.DATA, frames.END_STREAM, stream_id, message)
 
     service, waiting = FakeService(), []
-    service.intake.open = lambda _, open_connection: waiting.append(open_connection)
+    monkeypatch.setattr(Intake, "open", lambda _, __, connect: waiting.append(connect))
     server = ClientServer(
         service,
         ApiLimits(),
