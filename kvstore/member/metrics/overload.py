@@ -39,7 +39,8 @@ METRICS: Final[tuple[Metric[Parts], ...]] = (
     ),
     gauge(
         "kvstore_overload_waiting",
-        "Connections that wait for their turn, by `kind`: `renewal`, `call`, `close` or `open`",
+        "Connections that wait for their turn, by `kind`: `renewal`, `call`, `close`, "
+        "`handshake` or `open`",
         _per_kind(Intake.waiting),
     ),
     counter(
