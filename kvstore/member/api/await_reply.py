@@ -10,7 +10,7 @@ from kvstore.errors import KvError
 from kvstore.member.api.eager import REPLY_PENDING, RUNNING, EagerRun
 from kvstore.member.api.response import HttpResponse, Leave, Outcome, PendingCall, Reply
 from kvstore.member.rpc.context import CallContext
-from kvstore.util.cycles import copy_of
+from kvstore.util.cycles import copy_of, drop_frames
 
 _Request = TypeVar("_Request")
 _Response = TypeVar("_Response")
@@ -42,6 +42,9 @@ class Waiter:
     def __call__(self, outcome: Outcome) -> None:
         """Store the reply and resume the waiting coroutine."""
         assert self._outcome is _NOTHING, "a call replies only once"
+        if isinstance(outcome, KvError):
+            # The frames of a caught error reference this waiter, which would form a cycle.
+            drop_frames(outcome)
         self._outcome = outcome
         if self._run is not None:
             self._run.resume()

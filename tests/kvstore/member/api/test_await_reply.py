@@ -2,6 +2,9 @@
 
 import asyncio
 
+import pytest
+
+from kvstore.errors import Code, KvError
 from kvstore.member.api.await_reply import Waiter
 
 
@@ -24,3 +27,12 @@ async def test_reply_to_a_canceled_wait_is_dropped():
     task.cancel()
     await asyncio.wait([task])
     waiter("late")
+
+
+async def test_stored_error_keeps_no_frames_that_reference_its_waiter():
+    waiter = Waiter()
+    with pytest.raises(KvError) as caught:
+        raise KvError(Code.UNAUTHENTICATED, "invalid token")
+    waiter(caught.value)
+    outcome = await waiter.wait()
+    assert (outcome.code, outcome.__traceback__) == (Code.UNAUTHENTICATED, None)
