@@ -223,6 +223,7 @@ def _with_all_strings(schema: dict[str, Any], text: str) -> Any:
     return {"string": text, "boolean": True}.get(str(schema.get("type")))
 
 
+@pytest.mark.long
 @needs_helm
 @pytest.mark.parametrize("existing", [True, False], ids=["own-secrets", "generated-secrets"])
 @pytest.mark.parametrize("text", ["0123", "true", "*a: b #c", "{'\"\\\n- é"])

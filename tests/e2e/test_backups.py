@@ -60,6 +60,7 @@ def scrape(port: int) -> dict[str, float]:
     return {name: float(value) for name, value in re.findall(r"^(\w+) (\S+)$", text, re.MULTILINE)}
 
 
+@pytest.mark.long
 def test_backup_service_runs_under_load_and_exports_metrics(
     shared_cluster: Cluster, tmp_path: Path
 ) -> None:

@@ -117,6 +117,7 @@ async def use(
         tasks.create_task(inherit(db, name, urls, killed))
 
 
+@pytest.mark.long
 def test_sync_and_async_clients_survive_leader_kill(cluster: Cluster, tmp_path: Path) -> None:
     with ThreadPoolExecutor() as threads:
         done = [threads.submit(run_page, cluster, tmp_path), threads.submit(run_examples, cluster)]

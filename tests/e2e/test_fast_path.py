@@ -76,6 +76,7 @@ def call_counters(counters):
     }
 
 
+@pytest.mark.long
 @settings(max_examples=60, deadline=None)
 @given(
     st.lists(st.sampled_from(REQUESTS), min_size=1, max_size=6),

@@ -61,6 +61,7 @@ def output(url: str, *arguments: str) -> str:
         return process.communicate(timeout=30)[0]
 
 
+@pytest.mark.long
 @pytest.mark.skipif(ETCDCTL is None, reason="etcdctl is not installed")
 def test_etcdctl_works_through_gateway(gateway: str, tmp_path: Path) -> None:
     assert output(gateway, "put", "through", "1") == "OK\n"

@@ -95,6 +95,7 @@ git commit --quiet --message='As it is'
 """
 
 
+@pytest.mark.long
 def test_change_reaches_all_nodes_and_can_be_reverted(
     cluster: Client, shared_cluster: Cluster, shell: Shell
 ) -> None:
@@ -116,6 +117,7 @@ def test_change_reaches_all_nodes_and_can_be_reverted(
     assert stored(cluster) == before == {"port": "8080", "db/host": "db1"}
 
 
+@pytest.mark.long
 def test_guide_commands_print_documented_output(
     cluster: Client, shared_cluster: Cluster, tmp_path: Path
 ) -> None:
@@ -149,6 +151,7 @@ def test_guide_links_resolve() -> None:
         assert (PAGE.parent / link).exists(), link
 
 
+@pytest.mark.long
 def test_github_workflow_previews_pull_requests_and_applies_main(
     cluster: Client, shell: Shell
 ) -> None:
@@ -170,6 +173,7 @@ def steps_of(job: dict[str, Any]) -> list[str]:
     return [step["run"] for step in others]
 
 
+@pytest.mark.long
 def test_jenkinsfile_previews_branches_and_applies_main(cluster: Client, shell: Shell) -> None:
     text = re.sub(r"^\s*//.*$", "", (EXAMPLES / "Jenkinsfile").read_text(), flags=re.MULTILINE)
     without_strings = re.sub(r"'[^'\n]*'", "", text)

@@ -46,6 +46,7 @@ def status_of(url: str) -> int:
             return error.code
 
 
+@pytest.mark.long
 def test_windows_runs_client_commands_and_rejects_servers(
     shared_cluster: Cluster, tmp_path: Path
 ) -> None:

@@ -123,6 +123,7 @@ def site(tmp_path: Path) -> Iterator[Site]:
         yield Site(tmp_path, stack)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("proxy", ["nginx", "HAProxy", "Traefik"])
 def test_proxy_keeps_weights_headers_and_websockets(
     site: Site, proxy: str, request: pytest.FixtureRequest

@@ -215,6 +215,7 @@ def run_page(network: Network, page: str) -> str:
     return "".join(printed)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("page", SHOWN)
 def test_each_block_runs_in_a_new_shell_and_leaves_no_users(network: Network, page: str) -> None:
     printed = run_page(network, page)
@@ -249,6 +250,7 @@ def test_service_guides_run_in_one_terminal(network: Network, tmp_path: Path) ->
         network.run("curl -X DELETE http://127.0.0.1:2379/v1/policies/config/shop/")
 
 
+@pytest.mark.long
 def test_operations_commands_run_in_one_terminal(network: Network) -> None:
     text = (ROOT / "docs" / "operations" / "health.md").read_text()
     blocks = re.findall(r"^ *```sh\n(.*?)^ *```$", text, re.MULTILINE | re.DOTALL)

@@ -49,6 +49,7 @@ def programs() -> Iterator[list[Program]]:
         program.run.discard()
 
 
+@pytest.mark.long
 def test_instance_is_listed_while_its_program_runs(
     new_cluster: ClusterMaker, programs: list[Program], tmp_path: Path
 ) -> None:

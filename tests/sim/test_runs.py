@@ -135,6 +135,7 @@ def test_campaign_reports_failures_and_unreached_situations() -> None:
     assert "-m tests.sim replay --profile default 7" in text
 
 
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
 def test_run_is_aborted_when_virtual_time_stops(monkeypatch: pytest.MonkeyPatch) -> None:
     async def spins(*_: object) -> None:

@@ -128,6 +128,7 @@ def test_client_has_one_call_in_flight_and_is_renumbered_after_unknown_outcome()
     assert inf in busy_until.values(), "no outcome was ever unknown"
 
 
+@pytest.mark.long
 def test_watchers_open_close_and_resume() -> None:
     report = calm("watches", "register", "compaction", seed=3)
     watches = report.history.watches

@@ -36,6 +36,7 @@ def written(document: dict[str, Any]) -> str:
     return encode_document(document, "yaml").decode()
 
 
+@pytest.mark.long
 @settings(max_examples=500)
 @given(documents)
 def test_both_versions_read_the_same_document(document: dict[str, Any]) -> None:

@@ -25,6 +25,7 @@ async def db(request, kvstore_server):
             yield AsyncAdapter(lambda: store)
 
 
+@pytest.mark.long
 async def test_passes_the_client_suite(db, kvstore_server):
     async def die(block):
         await stop(block)

@@ -26,6 +26,7 @@ def test_verdicts_are_right(kind: str, seeds: int) -> None:
     assert score.is_acceptable, score.failures
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("kind", "seed"),
     [

@@ -40,6 +40,7 @@ def test_string_setting_is_kept_verbatim(text):
         assert (config.name, config.initial_cluster_token) == (text, text)
 
 
+@pytest.mark.long
 @given(st.text(st.characters(codec="utf-8", exclude_categories=["C", "Z"]), min_size=1))
 def test_json_string_escapes_are_decoded(text):
     if set(text) & set("\u201c\u201d\u201e\u2018\u2019\u201a\u00ab\u00bb"):

@@ -121,6 +121,7 @@ async def be_replaced_though(
     return stages
 
 
+@pytest.mark.long
 @scenario(1, 2, 3, 4, **ALLOWED, **SMALL)
 async def test_replacement_survives_a_leader_crash_at_every_step(cluster: Cluster) -> None:
     rng = random.Random(cluster.seed)
@@ -146,6 +147,7 @@ async def test_replacement_survives_a_leader_crash_at_every_step(cluster: Cluste
     assert killed >= 3
 
 
+@pytest.mark.long
 @scenario(2, 1, 3, 4, **ALLOWED, **SMALL)
 async def test_replacement_survives_its_own_crash_at_every_step(cluster: Cluster) -> None:
     rng = random.Random(cluster.seed)

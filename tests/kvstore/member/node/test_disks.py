@@ -79,6 +79,7 @@ async def test_full_disk_raises_the_alarm_and_allows_deletes(cluster: Cluster) -
     await cluster.wait_equal()
 
 
+@pytest.mark.long
 @scenario(1, snapshot_count=30)
 async def test_stalled_log_resumes_when_space_is_freed(
     cluster: Cluster,

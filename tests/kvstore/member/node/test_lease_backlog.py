@@ -187,6 +187,7 @@ async def test_renewal_that_reads_first_survives_a_long_command(cluster: Cluster
     await cluster.wait(lambda: not cluster[0].machine.lessor.exists(t.LeaseId(lease)))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("slow", ["all", "leader", "follower"])
 @pytest.mark.parametrize("path", ["/v1/services/web/1", "/v1/kv/services/web/1"])
 def test_rest_registration_survives_a_command_longer_than_the_timeout(slow: str, path: str) -> None:
@@ -226,6 +227,7 @@ def test_waiting_put_that_will_be_rejected_renews_nothing(
     run_scenario(work, 1)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seconds", [3, 7.5, 30])
 def test_client_that_renews_with_new_leases_survives_a_long_command(seconds: float) -> None:
     async def work(cluster: Cluster) -> None:

@@ -91,6 +91,7 @@ SLOW = {"heartbeat_interval_ms": 500, "election_timeout_ms": 2500}
 """A long heartbeat interval keeps minutes of virtual time cheap."""
 
 
+@pytest.mark.long
 @scenario(1, **SLOW)
 async def test_remaining_ttl_survives_a_leader_change(cluster: Cluster) -> None:
     """The remaining TTL is checkpointed every 300 s, so that it does not reset with each leader."""
@@ -108,6 +109,7 @@ async def test_remaining_ttl_survives_a_leader_change(cluster: Cluster) -> None:
     assert 400.0 <= gone - granted < 415.0
 
 
+@pytest.mark.long
 @scenario(1, **SLOW)
 async def test_rejected_checkpoint_is_not_resent(cluster: Cluster) -> None:
     """It would be stale if the lease was renewed in the meantime."""

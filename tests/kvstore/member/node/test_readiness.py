@@ -122,6 +122,7 @@ async def test_leader_is_not_ready_while_writes_cannot_commit(cluster: Cluster) 
     assert await failed_checks(leader) == {}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("kind", "missing", "unready"),
     [(DnsUnavailableError, 3, 0), (socket.gaierror, 3, 0), (socket.gaierror, 1, 1)],

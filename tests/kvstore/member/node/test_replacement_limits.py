@@ -42,6 +42,7 @@ from tests.support.writer import check_kept, writers
 # --- one at a time, and never below the quorum ----------------------------------------------------
 
 
+@pytest.mark.long
 @scenario(1, 2, 3, size=5, **ALLOWED, **SMALL)
 async def test_two_lost_members_are_replaced_one_at_a_time(cluster: Cluster) -> None:
     await asyncio.sleep(HEALTHY_SECONDS)
@@ -138,6 +139,7 @@ async def test_unstarted_learner_does_not_delay_a_replacement(cluster: Cluster) 
     await victim.start()
 
 
+@pytest.mark.long
 @scenario(1, 2, **ALLOWED)
 async def test_lost_member_waits_for_a_quorum(cluster: Cluster) -> None:
     await asyncio.sleep(HEALTHY_SECONDS)

@@ -353,6 +353,7 @@ def test_repair_is_rejected_while_one_clock_is_far_ahead_of_the_others(dry_run: 
     run_scenario(run, seed=1)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seconds_behind", [2, 9])
 def test_repair_by_clocks_that_are_behind_does_not_shorten_retention(
     seconds_behind: int, monkeypatch: pytest.MonkeyPatch

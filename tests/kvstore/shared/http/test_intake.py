@@ -240,6 +240,7 @@ async def test_silent_host_holds_back_only_its_own_connections(server):
     assert server.intake.delay_seconds(server.loop.now) == 0
 
 
+@pytest.mark.long
 @given(st.lists(st.tuples(st.sampled_from("abc"), st.integers(0, 150), st.integers(0, 3))))
 def test_every_connection_is_opened_although_no_handshake_ends(bursts):
     async def run(loop):

@@ -77,6 +77,7 @@ async def test_items_of_every_container_count(container: Callable[[range], objec
     assert collector.skipped_total == 1
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("keys", [1, 30_000])
 async def test_history_does_not_lengthen_the_pause(keys: int) -> None:
     store = Store()

@@ -151,6 +151,7 @@ def test_all_keys_and_later_changes_are_imported(source, destination) -> None:
     assert running.state() == message
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("compacts", [False, True])
 @pytest.mark.parametrize("lost", [0, 1])
 @pytest.mark.parametrize("writes", [1, *only_long([0, 2, 3, 5, 7])])

@@ -24,6 +24,7 @@ def early_compactions(cluster: Cluster) -> int:
     return sum(host.node.maintenance.early_compaction.compactions_total for host in cluster.up)
 
 
+@pytest.mark.long
 @scenario(1, quota_backend_bytes=QUOTA, auto_compaction_near_quota=True)
 async def test_careless_writer_never_fills_the_store(cluster: Cluster) -> None:
     """The leader changes and restarts on the way. A policy's history survives."""
@@ -75,6 +76,7 @@ async def restart_all(cluster: Cluster, *, down_seconds: float = 0.0, leap: floa
     await asyncio.gather(*(host.start() for host in cluster.hosts))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("up_seconds", "down_seconds", "leap", "expected_seconds"),
     [

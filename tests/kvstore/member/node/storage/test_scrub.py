@@ -35,6 +35,7 @@ async def check_restart(cluster: Cluster, host: Host) -> None:
     assert await host.get(b"0") == b"v" * 500
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("place", "size"), [(0, 1), (1, 3), (-1, 3)])
 def test_corrupt_segment_is_rewritten(size: int, place: int) -> None:
     @scenario(size=size, snapshot_count=100_000)

@@ -279,6 +279,7 @@ def check(credential: str, loss: str | None) -> None:
     run_scenario(run, 1, client_cert_auth=True, **DEMANDED, **settings)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("loss", "credential"),
     [

@@ -174,6 +174,7 @@ def test_keeping_ends_without_waiting_for_the_gateway(
     run_scenario(check, 1)
 
 
+@pytest.mark.long
 @scenario()
 async def test_failure_outlasts_the_gateway_for_a_minute(cluster: Cluster) -> None:
     await register(cluster, 3)

@@ -157,6 +157,7 @@ async def test_message_size_limit():
     assert client.protocol._connection.grants.granted_bytes == 0
 
 
+@pytest.mark.long
 @in_virtual_time
 async def test_concurrent_large_messages_are_all_received():
     client = Rig(max_request_bytes=8 * 2**20).connect()

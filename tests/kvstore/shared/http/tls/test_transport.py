@@ -89,6 +89,7 @@ def connect(request, tmp_path_factory):
     return connected
 
 
+@pytest.mark.long
 @settings(max_examples=40)
 @given(
     st.lists(st.sampled_from([0, 1, 500, 16383, 16384, 16385, 65536, 200_000]), max_size=4),
