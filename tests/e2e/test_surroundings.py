@@ -1,6 +1,6 @@
 """Every long-running process under every fault of its surroundings.
 
-It keeps serving or says why not, and then recovers by itself. Most faults share one
+It keeps serving or reports why not, and then recovers automatically. Most faults share one
 set of processes.
 """
 
