@@ -28,6 +28,7 @@ from kvstore.member.rpc.request_size import message_exceeds
 from kvstore.member.server.counters import timed
 from kvstore.member.server.inflight import InflightRequests
 from kvstore.member.server.slow_requests import SlowRequests
+from kvstore.util.cycles import drop_frames
 
 _FINAL: Final = 0x80
 _BEARER: Final = "Bearer"
@@ -71,12 +72,8 @@ class _Socket(web.WebSocketResponse):
         try:
             return await super().close(code=code, **options)
         finally:
-            self.release_error()
-
-    def release_error(self) -> None:
-        """Drop the frames of the error that aiohttp keeps, which refer back to the socket."""
-        if (error := self.exception()) is not None:
-            error.__traceback__ = error.__context__ = None
+            # aiohttp keeps the error, whose frames refer back to the socket.
+            drop_frames(self.exception())
 
 
 class Websockets:
@@ -144,7 +141,7 @@ class Websockets:
                 self._note_limit(request, message_exceeds(self._limits.json_body_bytes_max))
             for task in (conversation, reading):
                 task.cancel()
-            socket.release_error()
+            drop_frames(socket.exception())
             await asyncio.gather(conversation, reading, return_exceptions=True)
         # Like etcd, send no close frame.
         if request.transport is not None:
