@@ -11,7 +11,7 @@ import msgspec
 from msgspec.structs import replace
 
 from kvstore import types as t
-from kvstore.documents.keys import completed_prefix
+from kvstore.documents.keys import completed_prefix, describe_empty_layers
 from kvstore.documents.output import DOCUMENT_BYTES_MAX
 from kvstore.documents.type_markers import is_marker
 from kvstore.errors import Code, KvError
@@ -84,6 +84,8 @@ class RestDocuments:
         format_name: str,
         if_none_match: str | None,
         caller: CallContext,
+        *,
+        is_required: bool,
     ) -> HttpResponse:
         """Respond with the document, first waiting for a change if the client is up to date."""
         assert read.reporter is not None, "the route names the prefixes"
@@ -92,25 +94,23 @@ class RestDocuments:
         def is_known(document: Document) -> bool:
             return document.problem is None and (tags is None or document.digest in tags)
 
-        view, document = await self._read(read, format_name, caller)
+        view, document = await self._read(read, format_name, caller, is_required=is_required)
         if read.wait_ms and not read.revision:
             clock = self._service.handlers.backend.loop.time
             deadline = clock() + min(read.wait_ms / 1000, caller.timeout_seconds or math.inf)
             while is_known(document) and (seconds := deadline - clock()) > 0:
                 revision = view.revision
                 wait = replace(read, revision=revision, wait_ms=math.ceil(seconds * 1000))
-                view, document = await self._read(wait, format_name, caller)
+                view, document = await self._read(
+                    wait, format_name, caller, is_required=is_required
+                )
                 # An instance must report every revision, even one with the same document.
                 if view.revision == revision or read.reporter.name:
                     break
 
         head = as_of(view.revision) + b"Cache-Control: private, no-cache\r\n"
-        for layer in view.layers:
-            items = layer.items
-            if not (items and items[-1].value) and all(
-                is_marker(i.key, i.value) for i in reversed(items)
-            ):
-                head += b"X-Kvstore-Empty-Prefix: %b\r\n" % quote(layer.prefix).encode()
+        for prefix in _empty_prefixes(view):
+            head += b"X-Kvstore-Empty-Prefix: %b\r\n" % prefix.encode()
         if view.rollout:
             head += b"X-Kvstore-Rollout: %b\r\n" % view.rollout.encode()
         if document.problem is not None:
@@ -139,19 +139,23 @@ class RestDocuments:
             head += b"X-Kvstore-Empty-Prefix: %b\r\n" % quote(prefix).encode()
         return _response(text.body, head)
 
-    def watch(self, reporter: t.Reporter, format_name: str, caller: CallContext) -> Streaming:
+    def watch(
+        self, reporter: t.Reporter, format_name: str, caller: CallContext, *, is_required: bool
+    ) -> Streaming:
         """Stream the current document and each later one as server-sent events."""
         caller = replace(caller, timeout_seconds=None, has_leader=True)
-        chunks = self._events(reporter, format_name, caller)
+        chunks = self._events(reporter, format_name, caller, is_required=is_required)
         return Streaming(EVENTS_HEAD, chunks, end_event, always_opens=True)
 
     async def _events(
-        self, reporter: t.Reporter, format_name: str, caller: CallContext
+        self, reporter: t.Reporter, format_name: str, caller: CallContext, *, is_required: bool
     ) -> AsyncGenerator[bytes, None]:
         read = t.ConfigViewRequest(reporter)
         sent: object = None
         while True:
-            view, document = await self._read(read, format_name, caller, as_json=True)
+            view, document = await self._read(
+                read, format_name, caller, is_required=is_required, as_json=True
+            )
             position: dict[str, object] = {"revision": view.revision, "rollout": view.rollout}
             state = document.digest if document.problem is None else document.problem.message
             must_report = bool(reporter.name) and view.revision != read.revision
@@ -180,11 +184,15 @@ class RestDocuments:
         format_name: str,
         caller: CallContext,
         *,
+        is_required: bool,
         as_json: bool = False,
     ) -> tuple[t.ConfigViewResponse, Document]:
         """Read the caller's view, and get its document."""
         read.hints = True
         view: t.ConfigViewResponse = await response_to(self._service.config_view, read, caller)
+        if is_required and (empty := _empty_prefixes(view)):
+            problem = KvError(Code.FAILED_PRECONDITION, describe_empty_layers(empty))
+            return view, Document(problem=problem)
         name = (format_name, as_json, view.rollout, *(layer.prefix for layer in view.layers))
         source: list[object] = [view.digest, self._service.machine.policies.revision]
         document: Document | None = self._cache.get(name, source)
@@ -211,6 +219,16 @@ class RestDocuments:
         if isinstance(result, Document):
             size_bytes = _PROBLEM_BYTES if result.problem else len(result.body)
             self._cache.put(name, source, result, size_bytes)
+
+
+def _empty_prefixes(view: t.ConfigViewResponse) -> list[str]:
+    """Return the percent-encoded prefixes of the layers that have no keys."""
+    return [
+        quote(layer.prefix)
+        for layer in view.layers
+        if not (layer.items and layer.items[-1].value)
+        and all(is_marker(item.key, item.value) for item in reversed(layer.items))
+    ]
 
 
 def _response(body: bytes, head: bytes) -> HttpResponse:

@@ -88,6 +88,7 @@ class _ConfigQuery(_ReporterQuery, frozen=True):
     format: Annotated[str, FORMAT, "merge the layers into one typed document in this format"] = ""
     watch: Annotated[Flag, "with 'format', send each document as a server-sent event"] = False
     stored: Annotated[Flag, "with 'format', one prefix's text for editing, with masks"] = False
+    required: Annotated[Flag, "with 'format', a prefix without keys is an error"] = False
 
 
 class _ReportQuery(_ReporterQuery, frozen=True):
@@ -282,6 +283,8 @@ class RestRollouts(Handlers):
             return await self._get_document(request, query, caller)
         if query.watch:
             raise bad_request("parameter 'watch' requires 'format'")
+        if query.required:
+            raise bad_request("parameter 'required' requires 'format'")
         reporter = t.Reporter(list(query.prefix), query.instance, query.session)
         read = t.ConfigViewRequest(
             reporter, query.revision, query.digest, math.ceil(query.wait * 1000), hints=True
@@ -304,10 +307,14 @@ class RestRollouts(Handlers):
         if query.watch:
             query.reject(("wait", "revision"), "watch")
             if request.method == "GET":
-                return self._documents.watch(reporter, query.format, caller)
+                return self._documents.watch(
+                    reporter, query.format, caller, is_required=query.required
+                )
         read = t.ConfigViewRequest(reporter, query.revision, "", math.ceil(query.wait * 1000))
         tags = request.header("If-None-Match")
-        return await self._documents.get(read, query.format, tags, caller)
+        return await self._documents.get(
+            read, query.format, tags, caller, is_required=query.required
+        )
 
     @route(_PUT_REPORT, Returns(Reported), body=Report)
     async def put_report(

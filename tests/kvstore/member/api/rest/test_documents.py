@@ -61,6 +61,7 @@ def test_layers_merge_with_the_current_schema_in_each_format() -> None:
             "shop/&format=yaml-default": 404,
             "shop/&format=toml": 400,
             "shop/&watch": 400,
+            "shop/&required": 400,
             "shop/&format=json&digest=a": 400,
             "shop/&format=json&watch&wait=1s": 400,
             "shop&format=json&instance=a": 400,
@@ -80,6 +81,23 @@ def test_response_names_a_prefix_without_keys() -> None:
         assert (await client("GET", LAYERS)).headers["X-Kvstore-Empty-Prefix"] == "shop/"
         await put(host, shop_a="2")
         assert "X-Kvstore-Empty-Prefix" not in (await client("GET", LAYERS)).headers
+
+    run_scenario(work, 1)
+
+
+def test_required_makes_an_empty_layer_an_error_that_can_be_waited_on() -> None:
+    async def work(cluster: Cluster) -> None:
+        client = RestClient(host := await upgraded(cluster))
+        url = f"{LAYERS}&required"
+        await put(host, base_host="localhost")
+        known = (await client("GET", LAYERS)).headers["ETag"]
+        empty = await client("GET", url, If_None_Match=known)
+        assert (empty.status, empty.headers["X-Kvstore-Empty-Prefix"]) == (409, "shop/")
+        assert "no keys under shop/" in empty.json["message"]
+        poll = asyncio.create_task(client("GET", f"{url}&wait=60s&revision={empty.revision}"))
+        await asyncio.sleep(5)
+        await put(host, shop_host="db")
+        assert (await poll).json == {"host": "db"}
 
     run_scenario(work, 1)
 
