@@ -119,7 +119,7 @@ def test_secure_cluster_survives_interruptions_a_lost_volume_and_a_restore(
         *documented("compose.md", "Back up"),
     )
     assert "backup --to" not in project.run(doctor)
-    token = project.run("sed -n 's/^token: //p' shop/client.yaml").strip()
+    token = project.run("cat shop/token").strip()
     read = (
         f"{CURL} --cacert shop/ca.pem -H 'Authorization: Bearer {token}' "
         "https://127.0.0.1:{}/v1/kv/config/shop/greeting"

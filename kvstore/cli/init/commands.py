@@ -12,7 +12,7 @@ import click
 
 from kvstore.cli.admin.members import wait_option
 from kvstore.cli.common import global_options, passwords, pflag
-from kvstore.cli.init import files, rotation
+from kvstore.cli.init import client_folders, files, rotation
 from kvstore.cli.init.addresses import (
     SYNTAX,
     check_name,
@@ -121,7 +121,7 @@ def init() -> None:
     "source",
     metavar="OLD_DIR",
     type=_PATH,
-    help="Move a cluster to new addresses: reuse its CA and admin credentials.",
+    help="Move a cluster to new addresses: reuse its CA, admin credentials and clients.",
 )
 @_names_option
 @_encrypt_option
@@ -163,6 +163,8 @@ def cluster(
         directory / CA_KEY_FILE: authority.key_pem,
         directory / files.ADMIN_FILE: files.client_file(endpoints, credentials),
     }
+    if source is not None:
+        contents |= client_folders.copies(source, directory, endpoints)
     for member in members:
         folder = _member_folder(directory, member.name)
         if folder.exists():
@@ -180,6 +182,9 @@ def cluster(
             if files.has_setting(source, "encryption-key-file"):
                 option += " --decryption-key-file OLD_KEY_FILE…"
             print(f"  kvstore recover OLD_DATA_DIR… --bump-revision 0 {option}")
+        print("If only a backup is left, use 'kvstore snapshot restore' with each --config-file.")
+        for folder in rotation.client_folders(directory):
+            print(f"Copy {folder} to the client's machine.")
     print("Copy each member's folder to its machine, and start it there:")
     for member in members:
         print(f"  kvstore serve {_config_option(directory / member.name)}")
@@ -244,7 +249,7 @@ def member(
             endpoints = _admin_settings(directory)["endpoints"].split(",")
             new = joining.take_place_of(old_name, endpoints)
             Succession(admin, new, wait_seconds, instructions, on_progress=click.echo).run()
-    print(f"Add {parsed.url(parsed.client_port)} to the endpoints in your client configurations.")
+    print(f"Add {parsed.url(parsed.client_port)} to the endpoints of clients that lack it.")
 
 
 @init.command()
@@ -273,8 +278,9 @@ def client(
 ) -> None:
     """Write a client configuration to DIR/clients/NAME.
 
-    With --role, this creates the token NAME. Without it, this works offline and the configuration
-    has no credentials. --cert is for gRPC clients that cannot send a token, such as kube-apiserver.
+    With --role, this creates the token NAME, and writes it to the file 'token'. Without it, this
+    works offline and the configuration has no credentials. --cert is for gRPC clients that cannot
+    send a token, such as kube-apiserver.
     """
     check_name(name)
     if cert:
@@ -287,10 +293,13 @@ def client(
         raise click.UsageError("--expires: requires --role and a positive duration, such as 90d")
     endpoints = _admin_settings(directory)["endpoints"].split(",")
     path = directory / files.CLIENTS / name / files.CLIENT_CONFIG_FILE
+    token_path = path.with_name(files.TOKEN_FILE)
     contents = {
-        path: files.client_file(endpoints, {}),
+        path: files.client_file(endpoints, {"token-file": token_path.name} if roles else {}),
         path.with_name(CA_FILE): (directory / CA_FILE).read_bytes(),
     }
+    if roles:
+        contents[token_path] = b""
     # The files come first, so that no token is created that cannot be stored.
     with files.creating(contents):
         if roles:
@@ -300,7 +309,7 @@ def client(
                 except UnknownOutcomeError as error:
                     error.hint = "if 'kvstore token list' shows the token, revoke it and retry"
                     raise
-            files.replace(path, files.client_file(endpoints, {"token": token}))
+            files.replace(token_path, f"{token}\n".encode())
     print(f"Copy {path.parent} to the client's machine, and set:")
     print(f"  KVSTORE_CONFIG={shlex.quote(str(path))}")
 
@@ -380,10 +389,10 @@ def rotate_ca(directory: Path, step: str, days: int, *, force: bool) -> None:
         print(f"Wrote {path}")
     for folder in steps.skipped:
         print(f"Skipped {folder}: the cluster has no member of that name. Delete it.")
-    print("Copy these files to the members and clients. Members need no restart.")
+    print("Copy these files to the members and clients. Neither needs a restart.")
     command = shlex.join(["kvstore", "init", "rotate-ca", str(directory)])
     advice = {
-        "trust": f"Restart every client with the new {CA_FILE}, and then run:\n  {command} issue",
+        "trust": f"Restart clients that do not reload {CA_FILE}. Then run:\n  {command} issue",
         "issue": f"Once every client uses its new certificate, run:\n  {command} finish",
         "finish": "Each member then rejects new connections with certificates from the old CA.",
     }

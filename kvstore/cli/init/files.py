@@ -29,6 +29,7 @@ KEY_FILE: Final = "encryption.key"
 CLIENTS: Final = "clients"
 CLIENT_FILE: Final = "client.pem"
 CLIENT_CONFIG_FILE: Final = "client.yaml"
+TOKEN_FILE: Final = "token"  # noqa: S105  # a file name
 RETENTION_SETTINGS: Final = {"auto-compaction-retention": "24h"}
 NEW_CLUSTER_COMPACTION: Final = {**RETENTION_SETTINGS, "auto-compaction-near-quota": True}
 LOOPBACK_NAMES: Final = ("localhost", "127.0.0.1", "::1")

@@ -6,7 +6,7 @@ import sys
 from collections.abc import Sequence
 from pathlib import Path
 
-from kvstore.cli.init import files, member_folders, rotation
+from kvstore.cli.init import client_folders, files, member_folders, rotation
 from kvstore.cli.init.addresses import MemberAddress, check_name
 from kvstore.client import Client, UnreachableError
 from kvstore.errors import ConfigError, ErrorKind, KvError
@@ -107,6 +107,8 @@ class JoiningMember:
         if admin_text != admin_file.read_bytes():
             files.replace(admin_file, admin_text)
             print(f"Updated the endpoints in {admin_file}.")
+        for folder in client_folders.replace_endpoint(directory, old_urls, new.client_url):
+            print(f"Updated the endpoints in {folder}. Copy it to the client's machine.")
         for folder in moved:
             _move_aside(folder)
         with files.creating(contents):
@@ -160,8 +162,7 @@ class JoiningMember:
 
 def _updated(endpoints: Sequence[str], old_urls: set[str], new: NewMachine) -> list[str]:
     """Drop the old endpoints, and put the new one last because it is not running yet."""
-    dropped = {url.removeprefix("https://") for url in (*old_urls, new.client_url)}
-    kept = [url for url in map(str.strip, endpoints) if url.removeprefix("https://") not in dropped]
+    kept = client_folders.without(map(str.strip, endpoints), (*old_urls, new.client_url))
     return [*kept, new.client_url]
 
 

@@ -12,7 +12,6 @@ from pathlib import Path
 from typing import Final
 from urllib.parse import quote
 
-from kvstore.client.config import from_file
 from tests.e2e.aging import clock, visitors
 from tests.e2e.aging.clock import DAY, HOUR
 from tests.e2e.aging.growth import Growth
@@ -63,7 +62,7 @@ class AgingSite:
         self.site.deploy(Path(f"{HOOK}:{source}"))
         self._kvstore("init", "client", f"{self._directory}/prod", "aging", "--role=root")
         client_file = self._directory / "prod/clients/aging/client.yaml"
-        self._token = from_file(client_file)["token"]
+        self._token = client_file.with_name("token").read_text().strip()
         # They run through all replacements, so they know the spare machines.
         endpoints = ",".join(f"https://{each.host}:2379" for each in self.site.machines.values())
         for name, arguments in {

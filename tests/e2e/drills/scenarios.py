@@ -17,7 +17,7 @@ from kvstore.errors import KvError
 from kvstore.tools.authority import Authority
 from tests.e2e.drills.machine import ROOT, Machine
 from tests.e2e.drills.operator import blocks
-from tests.e2e.drills.site import Site
+from tests.e2e.drills.site import KNOWN_KEY, Site
 from tests.e2e.processes import READY_SECONDS, wait_for
 
 MEMBERSHIP: Final = "operations/membership.md"
@@ -154,6 +154,18 @@ def restore(site: Site) -> None:
         site.operator.follow(RECOVERY, "Restoring")
 
 
+def restore_at_new_addresses(site: Site) -> None:
+    """The site is lost, and the service's folder must work with the new one."""
+    site.deploy(ROOT)
+    site.operator.run(["kvstore snapshot save backup.db"])
+    for machine in site.founders:
+        machine.lose_disk()
+    site.operator.follow(RECOVERY, "Restoring at new addresses")
+    assert sorted(member.name for member in site.wait_healthy().members) == ["n4", "n5", "n6"]
+    with connect(config=site.directory / "prod/clients/shop/client.yaml") as service:
+        assert service.get(KNOWN_KEY) is not None
+
+
 def expired_certificates(site: Site) -> None:
     """Open connections outlive a certificate, so two members also restart."""
     with site.in_production():
@@ -227,6 +239,7 @@ DRILLS: Final = {
         lost_majority,
         lost_majority_with_the_survivor_down,
         restore,
+        restore_at_new_addresses,
         expired_certificates,
         full_disk,
         upgrade,
@@ -238,7 +251,7 @@ def main(name: str, directory: str) -> None:
     """Run a drill. Its processes and volumes end with the namespaces."""
     assert os.getpid() == 1, "a drill needs namespaces of its own: run test_drills.py"
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
-    site = Site(Path(directory))
+    site = Site(Path(directory), spares=3)
     try:
         DRILLS[name](site)
     except BaseException:

@@ -13,7 +13,6 @@ from typing import Final
 import msgspec
 
 from kvstore import connect
-from kvstore.client.config import from_file
 from kvstore.tools.doctor.models import MemberHealth, Problem
 from tests.e2e.commands import kvstore
 from tests.e2e.drills.machine import ROOT, Machine
@@ -56,7 +55,7 @@ class Site:
         """Start the cluster and a service, and check both during and after the block."""
         self.deploy(source, is_previous_release=source != ROOT)
         client_file = self.directory / "prod/clients/shop/client.yaml"
-        self._token = from_file(client_file)["token"]
+        self._token = client_file.with_name("token").read_text().strip()
         with (
             connect(config=client_file) as service,
             service.mirror(PREFIX) as watched,

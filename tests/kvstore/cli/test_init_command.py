@@ -224,3 +224,18 @@ def test_variables_of_another_cluster_do_not_override_the_admin_file(run, fake, 
     assert (",".join(endpoints), user, password, tls.ca_file) == tuple(
         admin[name] for name in ("endpoints", "user", "password", "cacert")
     )
+
+
+def test_client_keeps_its_token_file_at_new_addresses(run, fake, prod, tmp_path):
+    fake.responses["token_create"] = SimpleNamespace(token="secret")
+    assert run("init", "client", str(prod), "web", "--role=web")[0] == 0
+    code, output, _ = run("init", str(tmp_path / "moved"), f"--from={prod}", "n1=new")
+    assert (code, b"moved/clients/web" in output) == (0, True)
+    folder = tmp_path / "moved/clients/web"
+    assert from_file(folder / "client.yaml") == {
+        "endpoints": "https://new:2379",
+        "cacert": str(folder / "ca.pem"),
+        "token-file": str(folder / "token"),
+    }
+    assert (folder / "token").read_text() == "secret\n"
+    assert not (prod / "clients/web/token").stat().st_mode & 0o077

@@ -157,3 +157,16 @@ def test_new_endpoints_keep_the_rest_of_the_file(tmp_path, old):
     text = "# né\nendpoints:{}\n# comment\npassword: 0123\n"
     (path := tmp_path / "admin.yaml").write_text(text.format(old), "utf-8")
     assert member_folders.with_endpoints(path, ["c"]).decode() == text.format(' ["c"]')
+
+
+def test_clients_that_list_the_old_member_are_updated(run, cluster, tmp_path):
+    for name in ("web", "balanced", "invalid"):
+        assert run("init", "client", str(tmp_path), name)[0] == 0
+    (balanced := tmp_path / "clients/balanced/client.yaml").write_text("endpoints: lb:2379\n")
+    (tmp_path / "clients/invalid/client.yaml").write_text("[")
+    _, output, error = run("init", "member", str(tmp_path), "n4=new", "--replace=n3", "--wait=0s")
+    web = from_file(tmp_path / "clients/web/client.yaml")
+    assert web["endpoints"] == "https://10.0.0.1:2379,https://10.0.0.2:2379,https://new:2379"
+    assert balanced.read_text() == "endpoints: lb:2379\n"
+    assert (b"clients/web" in output, b"balanced" in output) == (True, False)
+    assert "clients/invalid/client.yaml" in error
