@@ -119,7 +119,7 @@ def _respond(
 
 def _all_metrics(buffers: Sequence[SharedBuffer], table: RoutingTable) -> str:
     workers = [_decode(data) for buffer in buffers if (data := buffer.read())]
-    # Workers publish only the ejected and starting instances.
+    # Workers publish only the ejected, starting and resting instances.
     counts = total(workers)
     ejected = counts.instances
     counts.instances = {
@@ -127,6 +127,7 @@ def _all_metrics(buffers: Sequence[SharedBuffer], table: RoutingTable) -> str:
         for each in table.services.all_instances()
         for pair in ((each.service, each.name),)
     }
+    counts.resting = {pair: pair in counts.resting for pair in counts.instances}
     # A service that lost its last instance has no instance_up series left to alert on.
     counts.service_instances = dict.fromkeys(table.routed_services(), 0)
     for (service, _), is_up in counts.instances.items():

@@ -338,6 +338,7 @@ class Worker:
         counts.instances |= {
             (each.service, each.name): False for each in dispatcher.balancer.unchecked()
         }
+        counts.resting = {(each.service, each.name): True for each in dispatcher.balancer.resting()}
         expiries = self._tls.expiries() if self._tls else {}
         counts.certificates = {path: round(end - wall_clock()) for path, end in expiries.items()}
         counts.invalid_documents = self._documents.count_invalid()

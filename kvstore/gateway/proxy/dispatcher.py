@@ -159,8 +159,8 @@ class Dispatcher:
     def on_resting(self, instance: ServiceInstance) -> None:
         """Log that an instance rests."""
         log.warning(
-            "instance %s/%s (%s) returns only server errors, so it gets one request per second "
-            "until one succeeds; check its log",
+            "instance %s/%s (%s) returns only server errors or hangs, so it gets one request per "
+            "second until one succeeds; check its log",
             instance.service,
             instance.name,
             instance.address,

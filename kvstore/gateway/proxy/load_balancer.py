@@ -1,9 +1,9 @@
 """Load balancing: the less busy of two instances drawn by weight (power of two choices).
 
 Only the instances with the best ``Health`` are candidates. Among them, an instance is ejected
-temporarily after consecutive failed requests. If most are ejected, the fault probably lies
-elsewhere, so all candidates that accept connections are used. Likewise, an instance that returns
-only server errors rests (``resting.py``), unless most candidates do.
+temporarily if its connections keep failing or timing out. If most are ejected, the fault probably
+lies elsewhere, so all candidates that accept connections are used. A status never ejects: an
+instance that returns only server errors rests (``resting.py``), unless most candidates do.
 
 A new instance may start with a part of its weight (``slow_start.py``).
 
@@ -54,7 +54,7 @@ EJECTION_SECONDS: Final = 30.0
 EJECTION_SECONDS_MAX: Final = 300.0
 HTTP2_LIMITS: Final = Http2Limits(keepalive_interval_seconds=330.0, idle_connection_seconds=300.0)
 """gRPC servers close connections that ping more often than every five minutes."""
-RESTING: Final = "it returns only server errors, so it rests"
+RESTING: Final = "it returns only server errors or hangs, so it rests"
 _SHARES_SECONDS: Final = 0.1
 """How often a group looks at the progress of slow starts."""
 _GROUP_CACHE_SIZE_MAX: Final = 10_000
@@ -404,6 +404,10 @@ class LoadBalancer:
         # A worker has no state for an instance that it has neither checked nor chosen.
         keys.update(SERVICES + f"{each[0]}/{each[1]}".encode() for each in self.health.unhealthy)
         return sorted(key.decode(errors="replace") for key in keys)
+
+    def resting(self) -> list[ServiceInstance]:
+        """Return the resting instances."""
+        return [state.instance for state in self._by_key.values() if state.rest.is_resting]
 
     def unchecked(self) -> list[ServiceInstance]:
         """Return the instances that await their first health check."""

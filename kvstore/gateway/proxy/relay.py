@@ -387,6 +387,8 @@ class Relay:
 
     def on_client_lost(self) -> None:
         """Abort the request because the client disconnected."""
+        if wait := self.wait(self._dispatcher.now()):
+            self._attempts.abandon(wait[2])
         server, self._server = self._server, None
         if server is not None:
             server.abort()

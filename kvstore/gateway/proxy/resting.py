@@ -8,7 +8,9 @@ is too long to be chance, given the other instances' responses since the run beg
     5 errors      0 of  10 failed    (1/12)^5 = 1 in 250,000    It rests.
     20 errors    36 of  40 failed    (37/42)^20 = 1 in 13       It does not.
 
-A sticky client's requests are not spread, so its errors count once per run.
+A sticky client's requests are not spread, so its errors count once per run. A request that hangs
+until its client leaves is an error too. An impatient client leaves every instance, so it is no
+different from one that sends bad requests.
 
 Unlike an ejection, a rest never stops all requests. The remaining ones, its *trials*, end it at the
 first success, and give a rollout the evidence to roll a canary back. This module does no I/O and

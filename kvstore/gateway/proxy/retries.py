@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 from kvstore.gateway.errors import GatewayError
 from kvstore.gateway.telemetry.request_record import FailedAttempt, is_failure
+from kvstore.gateway.telemetry.waits import SLOW_SECONDS
 
 if TYPE_CHECKING:
     from kvstore.gateway.proxy.dispatcher import Dispatcher
@@ -21,7 +22,6 @@ REPLAY_BYTES_MAX: Final = 64 * 1024
 REFUSALS_MAX: Final = 32
 """The refused connections per request that do not count as retries."""
 _SERVER_ERRORS: Final = 500
-_UNAVAILABLE: Final = frozenset({502, 503, 504})
 _NO_INSTANCE: Final = GatewayError(502, "No instance could be reached", "Check the instance logs.")
 
 
@@ -157,12 +157,14 @@ class Attempts:
             rest.service.successes += 1
             if rest.errors:
                 rest.end()
-        if status in _UNAVAILABLE:
-            self.end(f"it returned {status}")
-        else:
-            self.state = None
-            state.in_flight -= 1
-            state.succeeded()
+        self.state = None
+        state.in_flight -= 1
+        state.succeeded()
+
+    def abandon(self, seconds: float) -> None:
+        """Note that the client left after it had waited this long for the instance to respond."""
+        if self.state is not None and seconds >= SLOW_SECONDS:
+            self._record_error(self.state)
 
     def _record_error(self, state: InstanceState) -> None:
         decision, dispatcher = self._decision, self._dispatcher

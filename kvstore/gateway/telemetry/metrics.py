@@ -99,6 +99,7 @@ class Counts(msgspec.Struct):
         retry_budget_exhausted: Retries skipped because the budget was exhausted.
         ejections: By service and reason.
         instances: Whether each instance is available, by service and instance.
+        resting: Whether each instance rests, by service and instance.
         service_instances: Available instances, by registered or routed service.
         invalid_documents: By kind, and by the version in effect: ``last_valid`` or ``none``.
         open_streams: By kind, such as ``websocket``.
@@ -116,6 +117,7 @@ class Counts(msgspec.Struct):
     retry_budget_exhausted: int = 0
     ejections: dict[Pair, int] = {}
     instances: dict[Pair, bool] = {}
+    resting: dict[Pair, bool] = {}
     service_instances: dict[str, int] = {}
     invalid_documents: dict[Pair, int] = {}
     open_streams: dict[str, int] = {}
@@ -196,6 +198,7 @@ def total(workers: Iterable[Counts]) -> Counts:
         result.connections_rejected += counts.connections_rejected
         for pair, is_up in counts.instances.items():
             result.instances[pair] = result.instances.get(pair, True) and is_up
+        result.resting |= counts.resting
         for pair, count in counts.invalid_documents.items():
             result.invalid_documents[pair] = max(count, result.invalid_documents.get(pair, 0))
         for path, left in counts.certificates.items():
@@ -277,6 +280,7 @@ def _other_families(counts: Counts) -> Iterator[Family]:
         ("retries_total", "counter", "Request retries.", counts.retries, "why"),
         ("ejections_total", "counter", "Instance ejections.", counts.ejections, "why"),
         ("instance_up", "gauge", "Whether the instance is available.", counts.instances, "backend"),
+        ("instance_resting", "gauge", "Whether the instance rests.", counts.resting, "backend"),
     ):
         rows = [
             (labels(**{"service": service, names: other}), value)

@@ -143,6 +143,8 @@ class _Request:
         status, seconds, error = response
         if error in ("backend_lost", "timeout"):
             self.attempts.end(error)
+        elif error == "client_lost":
+            self.attempts.abandon(seconds)
         self.attempts.complete(status)
         outcome = RequestOutcome(
             _UNUSED,

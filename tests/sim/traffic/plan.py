@@ -11,7 +11,7 @@ from tests.sim.fleet.gateways import CLIENTS, Response
 
 HARMFUL = {
     "errors": "30% or all of the requests get 500 or 503",
-    "unavailable": "every request gets 503, so gateways eject the canary",
+    "unavailable": "every request gets 503",
     "hangs": "30% or all of the requests get no response",
     "breaks-off": "30% or all of the responses end after their status line",
     "stalls": "30% or all of the responses time out after their status line",

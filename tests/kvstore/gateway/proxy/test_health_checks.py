@@ -255,13 +255,8 @@ def test_running_out_of_files_ejects_nothing(
     assert "raise the open file limit" in caplog.text
 
 
-@pytest.mark.parametrize(
-    ("statuses", "is_ejected"),
-    [([502, 503, 504, 503, 503], True), ([500] * 5, False), ([503] * 4 + [404, 503], False)],
-)
-async def test_instance_that_returns_only_unavailable_statuses_is_ejected(
-    statuses: list[int], is_ejected: bool
-):
+@pytest.mark.parametrize("statuses", [[502, 503, 504, 503, 503], [500] * 5])
+async def test_no_status_ejects_an_instance(statuses: list[int]):
     async def respond(head: bytes, reader: Reader, writer: Writer) -> None:
         del reader
         writer.write(b"HTTP/1.1 %b X\r\nContent-Length: 0\r\n\r\n" % head.split()[1][1:])
@@ -271,4 +266,4 @@ async def test_instance_that_returns_only_unavailable_statuses_is_ejected(
             request = b"GET /%d HTTP/1.1\r\nHost: web\r\nConnection: close\r\n\r\n" % status
             assert (await proxy.send(request)).startswith(b"HTTP/1.1 %d" % status)
         ejected = proxy.dispatcher.balancer.ejected_keys(proxy.dispatcher.now())
-        assert ejected == ["services/web/0"] * is_ejected
+        assert ejected == []

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import random
 from collections import Counter
 from collections.abc import Callable
@@ -16,13 +17,18 @@ from kvstore.gateway.proxy.retries import Attempts
 from kvstore.gateway.routing.policy import Decision, Policy
 from kvstore.gateway.routing.table import RoutingTable
 from tests.kvstore.gateway.support import FakeInstance, Reader, Writer, echo_request, gateway
+from tests.kvstore.gateway.workers import running_gateways, until
 from tests.sim.fleet.gateways import Process, Timers
+
+HANGS = 0
+"""The status of a request that gets no response before its client leaves."""
 
 
 class Service:
     """Instances with one-letter names behind a gateway process, in virtual time."""
 
-    def __init__(self, names: str, seed: int = 1) -> None:
+    def __init__(self, names: str, seed: int = 1, error: int = 500) -> None:
+        self._error = error
         self.timers, self.rng = Timers(), random.Random(seed)
         self.dispatcher = Process("gateway/1", self.timers, self.rng).dispatcher
         self.instances = tuple(ServiceInstance("web", name, "host:80") for name in names)
@@ -32,7 +38,10 @@ class Service:
         fields = {"instances": self.instances} | fields
         attempts = Attempts(self.dispatcher)
         attempts.begin(Decision("", "web", target=b"/", policy=Policy(), **fields))
-        attempts.complete(status_of(attempts.instance))
+        status = status_of(attempts.instance)
+        if status == HANGS:
+            attempts.abandon(2.0)
+        attempts.complete(status)
         return attempts.instance
 
     def load(
@@ -43,7 +52,8 @@ class Service:
         for _ in range(seconds * rate):
             self.timers.now += 1 / rate
             affinity = self.rng.randrange(200) if is_sticky else None
-            counts[self.send(lambda name: 500 if name in failing else 200, affinity=affinity)] += 1
+            name = self.send(lambda it: self._error if it in failing else 200, affinity=affinity)
+            counts[name] += 1
         return counts
 
     @property
@@ -69,6 +79,31 @@ async def test_failing_instance_gets_one_request_per_second_until_one_succeeds(
     assert service.load(5, "", rate=rate, is_sticky=is_sticky)["a"] > 3.5 * rate / len(names)
 
 
+@pytest.mark.parametrize("error", [502, 503, 504, HANGS])
+async def test_every_kind_of_error_makes_an_instance_rest(error: int) -> None:
+    service = Service("abc", error=error)
+    service.load(3, "a")
+    assert service.load(10, "a")["a"] in (9, 10)
+    service.load(2, "")
+    assert service.resting == ""
+
+
+async def test_brief_outage_of_all_instances_costs_no_capacity_afterward() -> None:
+    service = Service("abcd", error=503)
+    service.load(1, "abcd")
+    counts = service.load(2, "")
+    assert min(counts[name] for name in "abcd") > 30
+
+
+@pytest.mark.parametrize("error", [503, HANGS])
+async def test_errors_of_one_sticky_client_move_no_other(error: int) -> None:
+    service = Service("abcd")
+    before = [service.send(lambda _: 200, affinity=client) for client in range(40)]
+    for _ in range(50):
+        service.send(lambda _: error, affinity=99)
+    assert [service.send(lambda _: 200, affinity=client) for client in range(40)] == before
+
+
 @pytest.mark.parametrize("failing", ["ab", "abc"])
 async def test_all_instances_are_used_if_most_fail(failing: str) -> None:
     service = Service("abc")
@@ -78,10 +113,12 @@ async def test_all_instances_are_used_if_most_fail(failing: str) -> None:
     assert min(counts[name] for name in "abc") > 250
 
 
-@pytest.mark.parametrize("bad_share", [0.1, 0.5, 0.9, 0.99])
+@pytest.mark.parametrize(
+    ("bad_share", "error"), [(0.1, 500), (0.5, 500), (0.9, 500), (0.99, 500), (0.9, HANGS)]
+)
 @pytest.mark.parametrize("client", ["spread", "sticky", "own route"])
 async def test_bad_requests_of_one_client_take_no_capacity_from_others(
-    client: str, bad_share: float
+    client: str, bad_share: float, error: int
 ) -> None:
     service = Service("abc")
     options: dict[str, dict[str, Any]] = {
@@ -94,7 +131,7 @@ async def test_bad_requests_of_one_client_take_no_capacity_from_others(
     for _ in range(10_000):
         service.timers.now += 0.001
         if service.rng.random() < bad_share:
-            service.send(lambda _: 500, **options[client])
+            service.send(lambda _: error, **options[client])
         else:
             good[service.send(lambda _: 200)] += 1
         resting += bool(service.resting)
@@ -189,3 +226,53 @@ async def test_proxy_rests_an_instance_until_it_responds_without_an_error(recove
             if len(broken.heads) > failures:
                 break
         assert faults == {}
+
+
+@pytest.mark.parametrize(
+    ("rest_of_request", "seconds", "errors"),
+    [
+        pytest.param(b"\r\n", 0.6, 1, id="hangs"),
+        pytest.param(b"\r\n", 0.4, 0, id="impatient client"),
+        pytest.param(b"Content-Length: 9\r\n\r\nhalf", 0.6, 0, id="unfinished upload"),
+    ],
+)
+async def test_request_counts_if_its_client_left_while_the_instance_owed_a_response(
+    rest_of_request: bytes, seconds: float, errors: int
+) -> None:
+    left = asyncio.Event()
+
+    async def hang(_head: bytes, reader: Reader, _writer: Writer) -> None:
+        try:
+            await reader.read()
+        finally:
+            left.set()
+
+    fakes = [await FakeInstance(hang).start() for _ in range(2)]
+    async with gateway(*fakes) as proxy:
+        now = proxy.dispatcher.now()
+        proxy.dispatcher.now = lambda: now
+        _, writer = await proxy.open()
+        writer.write(b"POST / HTTP/1.1\r\nHost: web\r\n" + rest_of_request)
+        await until(lambda: any(each.heads for each in fakes))
+        now += seconds
+        writer.close()
+        await left.wait()
+        states = map(proxy.dispatcher.balancer.of, proxy.proxy.table.services.instances("web"))
+        assert sum(each.rest.errors for each in states) == errors
+
+
+async def test_metric_shows_the_resting_instance(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def respond(_head: bytes, _reader: Reader, writer: Writer) -> None:
+        writer.write(b"HTTP/1.1 503 Unavailable\r\nContent-Length: 0\r\n\r\n")
+
+    monkeypatch.setattr("kvstore.gateway.worker.IDLE_GRACE_SECONDS", 0.01)
+    broken = await FakeInstance(respond).start()
+    async with running_gateways(monkeypatch) as gateways:
+        await gateways.put("services/web/2", f"127.0.0.1:{broken.port}")
+        running = await gateways.start()
+        for _ in range(50):
+            await running.status("http://web/")
+        metrics = await running.metrics()
+    await broken.stop()
+    series = 'kvstore_gateway_instance_resting{service="web",backend="%d"}'
+    assert [metrics[series % 1], metrics[series % 2]] == [0, 1]
