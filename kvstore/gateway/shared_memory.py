@@ -14,6 +14,8 @@ from mmap import mmap
 from typing import Final
 from zlib import crc32
 
+from kvstore.gateway.proxy.request_limit import ROW_BYTES
+
 COUNTS_BYTES_MAX: Final = 16 * 1024 * 1024
 """Pages are allocated on first write, so unused capacity is free."""
 HEALTH_BYTES_MAX: Final = 64 * 1024 * 1024
@@ -58,9 +60,11 @@ class SharedBuffers:
         counts: Each worker's metrics.
         fallbacks: Each worker's last valid versions of invalid documents.
         health: The results of the health checks.
+        requests: The memory for ``RequestCounts``.
     """
 
     def __init__(self, workers: int) -> None:
         self.counts = tuple(SharedBuffer(COUNTS_BYTES_MAX) for _ in range(workers))
         self.fallbacks = tuple(SharedBuffer(FALLBACKS_BYTES_MAX) for _ in range(workers))
         self.health = SharedBuffer(HEALTH_BYTES_MAX)
+        self.requests = mmap(-1, workers * ROW_BYTES)

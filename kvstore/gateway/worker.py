@@ -44,6 +44,7 @@ from kvstore.gateway.proxy.handler import Proxy
 from kvstore.gateway.proxy.health_checks import CONCURRENT_CHECKS_MAX, HealthChecks, follow_health
 from kvstore.gateway.proxy.listener_handler import ListenerHandler
 from kvstore.gateway.proxy.rate_limit import RateLimits
+from kvstore.gateway.proxy.request_limit import RequestCounts
 from kvstore.gateway.registration import WorkerRegistration
 from kvstore.gateway.shared_memory import SharedBuffers
 from kvstore.gateway.telemetry.access_log import AccessLog
@@ -191,6 +192,7 @@ class Worker:
         ]
         self._cache_file = None if settings.copy is None else CacheFile(settings.copy, self._caches)
         self.proxy.rate_limits = RateLimits(settings.counters)
+        self._dispatcher.queues.counts = RequestCounts(settings.buffers.requests, settings.process)
         name = f"{settings.name or socket.gethostname()}/{os.getpid()}"
         self._registration = WorkerRegistration(db, name, self._describe, self._on_gateways)
         self._expired = ExpiredInstances(
@@ -255,7 +257,7 @@ class Worker:
         return next(filter(None, (each.why_stale for each in self._caches)), "")
 
     def _on_gateways(self, count: int) -> None:
-        self.proxy.rate_limits.gateways = count
+        self.proxy.rate_limits.gateways = self._dispatcher.queues.counts.gateways = count
 
     def _on_services(self, changes: Mapping[bytes, bytes | None], _: int, is_event: bool) -> None:
         entries: Entries = {

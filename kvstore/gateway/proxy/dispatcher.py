@@ -18,6 +18,8 @@ from kvstore.gateway.auth.consumer_registry import ConsumerRegistry
 from kvstore.gateway.discovery.instances import ServiceInstance
 from kvstore.gateway.errors import GatewayError
 from kvstore.gateway.proxy.load_balancer import InstanceState, LoadBalancer
+from kvstore.gateway.proxy.request_limit import RequestCounts
+from kvstore.gateway.proxy.request_queue import RequestQueues
 from kvstore.gateway.proxy.response_edits import NOT_ON_OWN_RESPONSES
 from kvstore.gateway.routing.policy import Decision
 from kvstore.gateway.telemetry.instance_errors import InstanceErrors
@@ -82,10 +84,12 @@ class Dispatcher:
         self._registry = registry
         self._records = records
         self.balancer = LoadBalancer()
+        self.queues = RequestQueues(loop, RequestCounts())
         self.errors = InstanceErrors()
         self.traffic = InstanceTraffic()
         self._waits = Waits(self.errors, self.traffic)
         self.now = loop.time
+        self.call_later = loop.call_later
         self.clock = time.perf_counter
         """More precise than the loop's clock, which has millisecond resolution on uvloop."""
         self.wall_clock = wall_clock
@@ -128,6 +132,27 @@ class Dispatcher:
             return group.choose(self.now(), self.draw(), tried)
         self.traffic.on_sticky(decision.service)
         return group.choose_sticky(self.now(), decision.affinity, tried)
+
+    def with_room(
+        self, chosen: InstanceState, decision: Decision, tried: Sequence[InstanceState]
+    ) -> InstanceState | None:
+        """Return the chosen instance or another that is below its limit, or None to wait."""
+        has_room = self.queues.counts.has_room
+        if has_room(chosen.limit):
+            return chosen
+        if decision.affinity is not None:
+            return None
+        group = self.balancer.group(decision.instances)
+        return group.choose_with_room(self.now(), self.draw(), tried, has_room)
+
+    def on_shed(self, instance: ServiceInstance) -> None:
+        """Count a request that was never sent, because this instance and its peers had no room.
+
+        It says nothing about the instance's health, but a rollout must see it: a change may have
+        cost the service its capacity, without making any response fail or clearly slow.
+        """
+        increase(self._records.counts.shed, instance.service)
+        self.traffic.count(instance.service, instance.name, has_failed=True, is_rejected=False)
 
     def may_retry(self) -> bool:
         """Spend one retry from the budget. Return False if it is exhausted."""

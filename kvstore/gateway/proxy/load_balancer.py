@@ -5,7 +5,8 @@ temporarily if its connections keep failing or timing out. If most are ejected, 
 lies elsewhere, so all candidates that accept connections are used. A status never ejects: an
 instance that returns only server errors rests (``resting.py``), unless most candidates do.
 
-A new instance may start with a part of its weight (``slow_start.py``).
+A new instance may start with a part of its weight (``slow_start.py``), and any instance may limit
+its concurrent requests (``request_limit.py``).
 
 A sticky client goes to the candidate that ranks first for it (weighted rendezvous hashing). The
 ranking depends only on names and weights, so all gateways agree, and a change to one instance moves
@@ -18,7 +19,7 @@ import asyncio
 import math
 from bisect import bisect_right
 from collections import Counter
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
 from itertools import accumulate
 from typing import Final
@@ -35,6 +36,7 @@ from kvstore.gateway.discovery.instances import (
     sticky_distance,
 )
 from kvstore.gateway.proxy import slow_start
+from kvstore.gateway.proxy.request_limit import RequestLimit, limit_of
 from kvstore.gateway.proxy.resting import ERRORS_MIN, Responses, Rest
 from kvstore.shared.http.client import Pool, TlsOptions
 from kvstore.shared.http.h2.client import Http2Pool
@@ -76,6 +78,7 @@ class InstanceState:
         is_starting: Whether it awaits its first health check.
         fault: Why the last request or health check failed, or empty.
         draining_since: When the instance started draining, on the loop's clock.
+        limit: The limit on its concurrent requests, or None.
         rest: Its run of server errors.
         slow_start_seconds: Its slow start period, or 0.
         ready_at: When it registered or began to pass its check, on the loop's clock. Instances that
@@ -104,6 +107,7 @@ class InstanceState:
         self.draining_since = math.inf
         self.is_down = self.is_starting = False
         self.fault = ""
+        self.limit = limit_of(instance)
         self.rest = Rest(responses)
         self.slow_start_seconds = 0.0
         self.ready_at = -math.inf
@@ -225,12 +229,19 @@ class InstanceGroup:
         untried = self._candidates(now, tried)
         if tried:
             untried = [state for state in untried if not state.is_down] or untried
-        untried = self._without_resting(untried, now)
-        if not untried:
-            return None
         # The leading digits selected the unusable instance, so they would select its neighbor.
-        bounds = _weight_bounds(untried)
-        return untried[bisect_right(bounds, draw * 251 % 1 * bounds[-1])]
+        return _draw(self._without_resting(untried, now), draw * 251 % 1)
+
+    def choose_with_room(
+        self,
+        now: float,
+        draw: float,
+        tried: Collection[InstanceState],
+        has_room: Callable[[RequestLimit | None], bool],
+    ) -> InstanceState | None:
+        """Choose an instance that is below its limit, or return None if there is none."""
+        untried = self._without_resting(self._candidates(now, tried), now)
+        return _draw([state for state in untried if has_room(state.limit)], draw)
 
     def choose_sticky(
         self, now: float, affinity: int, tried: Collection[InstanceState]
@@ -332,7 +343,8 @@ class LoadBalancer:
             state = self._by_key[key] = InstanceState(
                 instance, self._http2, self._head_cache, self.tls, responses
             )
-        state.instance = instance
+        elif state.instance is not instance:
+            state.instance, state.limit = instance, limit_of(instance)
         state.follow_health(self.health, self._ready_at(self._now()))
         return state
 
@@ -476,6 +488,11 @@ class LoadBalancer:
 
 def _distance(affinity: int, state: InstanceState) -> float:
     return sticky_distance(state.instance, affinity) / state.share
+
+
+def _draw(states: Sequence[InstanceState], draw: float) -> InstanceState | None:
+    bounds = _weight_bounds(states)
+    return states[bisect_right(bounds, draw * bounds[-1])] if states else None
 
 
 def _weight_bounds(states: Sequence[InstanceState]) -> list[float]:

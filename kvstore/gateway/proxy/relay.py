@@ -7,6 +7,7 @@ chunks.
 from __future__ import annotations
 
 import asyncio
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 import msgspec
@@ -161,13 +162,21 @@ class Relay:
     def _attempt(self, decision: Decision, reason: str = "") -> None:
         state = self._attempts.begin(decision, reason)
         if state is None:
-            self.reject(self._attempts.failure)
+            resume = partial(self._resume, decision, reason)
+            self._attempts.wait_for_room(decision, resume, self.reject)
             return
+        if self._attempts.slot is not None and self._may_be_silent:
+            self._attempts.release_slot(is_stream=False)
         connection = self._attempts.idle_connection(state, decision, self.request)
         if connection is None:
             self.task = self._dispatcher.new_task(self._connect(state, decision))
         else:
             self._send(connection, state)
+
+    def _resume(self, decision: Decision, reason: str) -> None:
+        # The time in the queue is not the instance's.
+        self.last_activity = self._dispatcher.now()
+        self._attempt(decision, reason)
 
     def _retry(self, reason: str, decision: Decision, *, is_free: bool = False) -> None:
         if self._attempts.may_retry(decision, is_free=is_free):
@@ -324,6 +333,9 @@ class Relay:
             self._stream = Events()
             self._stream.forward(first)
             self._attempts.on_stream()
+        elif response.length < 0 and self._attempts.slot is not None:
+            is_stream = self.request.is_grpc or is_event_stream(response.headers)
+            self._attempts.release_slot(is_stream=is_stream)
 
     def _with_public_location(self, head: bytes) -> bytes:
         decision, state = self._decision, self._attempts.state
@@ -405,12 +417,14 @@ class Relay:
 
     def wait(self, now: float) -> tuple[str, str, float] | None:
         """Return the service and instance that owe a response, and for how many seconds."""
-        if self.status or self._server is None or self.client.is_awaited:
-            return None
-        if self.request.is_grpc and not self.request.head.first(b"grpc-timeout"):
-            # A stream without a deadline may be silent for a long time.
+        if self.status or self._server is None or self.client.is_awaited or self._may_be_silent:
             return None
         return self.service, self._attempts.instance, now - self.last_activity
+
+    @property
+    def _may_be_silent(self) -> bool:
+        """Whether this is a gRPC call without a deadline, which may be an idle stream."""
+        return self.request.is_grpc and not self.request.head.first(b"grpc-timeout")
 
     def is_overdue(self, now: float) -> bool:
         """Return whether the request has timed out, or is a stream that must end for draining."""

@@ -3,15 +3,19 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Callable
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from kvstore.gateway.errors import GatewayError
+from kvstore.gateway.proxy.request_queue import Waiter, overload_error
 from kvstore.gateway.telemetry.request_record import FailedAttempt, is_failure
 from kvstore.gateway.telemetry.waits import SLOW_SECONDS
 
 if TYPE_CHECKING:
     from kvstore.gateway.proxy.dispatcher import Dispatcher
     from kvstore.gateway.proxy.load_balancer import InstanceState
+    from kvstore.gateway.proxy.request_limit import Slot
     from kvstore.gateway.routing.policy import Decision
     from kvstore.shared.http.client import ClientConnection
     from kvstore.shared.http.h2.client import ClientStream
@@ -21,6 +25,8 @@ REPLAY_BYTES_MAX: Final = 64 * 1024
 """The longest request body that is kept for a retry."""
 REFUSALS_MAX: Final = 32
 """The refused connections per request that do not count as retries."""
+LONG_LIVED_SECONDS: Final = 1.0
+"""A request that may be a stream stops counting toward ``max_requests`` after this long."""
 _SERVER_ERRORS: Final = 500
 _NO_INSTANCE: Final = GatewayError(502, "No instance could be reached", "Check the instance logs.")
 
@@ -33,11 +39,12 @@ class Attempts:
         state: The instance that is handling the request, or None.
         failure: The error of the last attempt.
         retries: The failed attempts before the last one.
+        slot: The current attempt's part of its instance's ``max_requests``, or None.
     """
 
     __slots__ = (
-        "_began", "_decision", "_dispatcher", "_refusals", "_tried", "failure", "retries", "state",
-        "was_idle",
+        "_began", "_decision", "_dispatcher", "_full", "_refusals", "_tried", "_waiter", "failure",
+        "retries", "slot", "state", "was_idle",
     )  # fmt: skip
 
     def __init__(self, dispatcher: Dispatcher) -> None:
@@ -47,6 +54,10 @@ class Attempts:
         self._decision: Decision | None = None
         self._tried: tuple[InstanceState, ...] = ()
         self._refusals = 0
+        self._full: InstanceState | None = None
+        """The instance that the last ``begin`` chose, if it failed for lack of room."""
+        self._waiter: Waiter | None = None
+        self.slot: Slot | None = None
         self.was_idle = False
         self.state: InstanceState | None = None
         self.failure = _NO_INSTANCE
@@ -72,7 +83,7 @@ class Attempts:
         return now - self._began if self._tried else 0.0
 
     def begin(self, decision: Decision, reason: str = "") -> InstanceState | None:
-        """Start an attempt on the next instance, or return None if there is none.
+        """Start an attempt on the next instance, or return None if there is none with room.
 
         Args:
             decision: The routing decision.
@@ -82,8 +93,10 @@ class Attempts:
         if state is None and self.was_idle:
             # A closed idle connection does not mean that the instance is down.
             state = self._dispatcher.choose(decision, self._tried[:-1])
-        if state is None:
-            return None
+        if state is None or state.limit is not None or self._waiter is not None:
+            state = self._admit(state, decision)
+            if state is None:
+                return None
         if reason:
             self.retries += (FailedAttempt(self._dispatcher.wall_clock(), self.instance, reason),)
         self.state = state
@@ -92,6 +105,59 @@ class Attempts:
         self._began = self._dispatcher.clock()
         state.in_flight += 1
         return state
+
+    def _admit(self, chosen: InstanceState | None, decision: Decision) -> InstanceState | None:
+        """Apply ``max_requests`` to the choice of an instance."""
+        dispatcher = self._dispatcher
+        state = chosen and dispatcher.with_room(chosen, decision, self._tried)
+        self._full = chosen if state is None else None
+        if state is not None:
+            self._stop_waiting()
+            if state.limit is not None:
+                self.slot = dispatcher.queues.take_slot(state.limit)
+        return state
+
+    def wait_for_room(
+        self, decision: Decision, resume: Callable[[], None], reject: Callable[[GatewayError], None]
+    ) -> None:
+        """Queue the request after ``begin`` has failed, or reject it if waiting cannot help."""
+        if self._full is None:
+            reject(self.failure)
+        elif self._waiter is None:
+            self.failure = overload_error(decision.service)
+            only = None if decision.affinity is None else self._full
+            self._waiter = Waiter(
+                decision.service,
+                self._dispatcher.now(),
+                (id(decision.instances), only, self._tried),
+                resume,
+                partial(self._shed, reject),
+            )
+            self._dispatcher.queues.add(self._waiter)
+
+    def _shed(self, reject: Callable[[GatewayError], None]) -> None:
+        self._count_shed()
+        reject(self.failure)
+
+    def _count_shed(self) -> None:
+        full, self._full = self._full, None
+        if full is not None:
+            self._dispatcher.on_shed(full.instance)
+
+    def _stop_waiting(self) -> None:
+        waiter, self._waiter = self._waiter, None
+        if waiter is not None:
+            self._dispatcher.queues.remove(waiter)
+            if self._dispatcher.now() >= waiter.since + SLOW_SECONDS:
+                # A client that gives up in the queue is as badly served as one that is shed.
+                self._count_shed()
+
+    def release_slot(self, *, is_stream: bool) -> None:
+        """Stop counting a stream toward ``max_requests``, or a possible one if it lasts."""
+        if self.slot is not None and is_stream:
+            self.slot.release()
+        elif self.slot is not None:
+            self._dispatcher.call_later(LONG_LIVED_SECONDS, self.slot.release)
 
     def idle_connection(
         self, state: InstanceState, decision: Decision, request: Request
@@ -138,6 +204,7 @@ class Attempts:
         """End the instance's rest as a stream begins, since the stream may last for hours."""
         if self.state is not None:
             self.state.rest.end()
+            self.release_slot(is_stream=True)
 
     def complete(self, status: int, grpc_status: str = "") -> None:
         """End the current attempt.
@@ -160,6 +227,8 @@ class Attempts:
         self.state = None
         state.in_flight -= 1
         state.succeeded()
+        if self.slot is not None:
+            self.slot.release()
 
     def abandon(self, seconds: float) -> None:
         """Note that the client left after it had waited this long for the instance to respond."""
@@ -178,7 +247,10 @@ class Attempts:
         """End the current attempt. A ``fault`` counts as a failure of the instance."""
         state, self.state = self.state, None
         if state is None:
+            self._stop_waiting()
             return
         state.in_flight -= 1
+        if self.slot is not None:
+            self.slot.release()
         if fault and state.failed(self._dispatcher.now(), fault):
             self._dispatcher.on_ejected(state.instance, "errors")

@@ -97,6 +97,7 @@ class Counts(msgspec.Struct):
         requests: By route, service, method, HTTP status and gRPC status.
         retries: By service and reason.
         retry_budget_exhausted: Retries skipped because the budget was exhausted.
+        shed: Requests that found no room below ``max_requests``, by service.
         ejections: By service and reason.
         instances: Whether each instance is available, by service and instance.
         resting: Whether each instance rests, by service and instance.
@@ -115,6 +116,7 @@ class Counts(msgspec.Struct):
     requests: dict[SeriesKey, RequestSeries] = {}
     retries: dict[Pair, int] = {}
     retry_budget_exhausted: int = 0
+    shed: dict[str, int] = {}
     ejections: dict[Pair, int] = {}
     instances: dict[Pair, bool] = {}
     resting: dict[Pair, bool] = {}
@@ -167,6 +169,7 @@ class Counts(msgspec.Struct):
             if key[0] in routes and key[1] in services
         }
         self.retries = {key: it for key, it in self.retries.items() if key[0] in services}
+        self.shed = {name: it for name, it in self.shed.items() if name in services}
         self.ejections = {key: it for key, it in self.ejections.items() if key[0] in services}
 
 
@@ -188,6 +191,8 @@ def total(workers: Iterable[Counts]) -> Counts:
             result.requests.setdefault(key, _empty_series()).add(series)
         for pair, count in counts.retries.items():
             increase(result.retries, pair, count)
+        for service, count in counts.shed.items():
+            increase(result.shed, service, count)
         for pair, count in counts.ejections.items():
             increase(result.ejections, pair, count)
         for kind, count in counts.open_streams.items():
@@ -287,6 +292,12 @@ def _other_families(counts: Counts) -> Iterator[Family]:
             for (service, other), value in sorted(values.items())
         ]
         yield Family(f"kvstore_gateway_{name}", kind, help_text, rows)
+    yield Family(
+        "kvstore_gateway_requests_shed_total",
+        "counter",
+        "Requests that were not sent because the instances were at their max_requests.",
+        [(labels(service=name), count) for name, count in sorted(counts.shed.items())],
+    )
     yield Family(
         "kvstore_gateway_service_instances",
         "gauge",

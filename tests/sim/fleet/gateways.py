@@ -80,7 +80,7 @@ class Process:
     def __init__(self, name: str, timers: Timers, rng: random.Random) -> None:
         self.key = (GATEWAYS + name).encode()
         recorder: Any = SimpleNamespace(
-            begin=bool, end=self._record, counts=SimpleNamespace(ejections={})
+            begin=bool, end=self._record, counts=SimpleNamespace(ejections={}, shed={})
         )
         with mock.patch.object(asyncio, "get_running_loop", return_value=timers):
             self.dispatcher = Dispatcher(_UNUSED, recorder, rng, int)

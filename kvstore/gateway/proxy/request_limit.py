@@ -1,0 +1,119 @@
+"""The limit on an instance's concurrent requests, from its metadata ``max_requests``.
+
+As with rate limits, the workers of a gateway count together, and each gateway uses its share. Every
+worker has a row of counters in shared memory, which only it writes::
+
+    cell 0           1 while it has requests in a queue
+    the other cells  its requests in flight, by a hash of the instance
+
+An instance's count is the sum of a column, so a worker that replaces a crashed one just clears its
+row. Each instance has two columns and uses the smaller sum (a count-min sketch), so that one hash
+collision does no harm. Two workers that take the last slot simultaneously admit one extra request.
+"""
+
+from __future__ import annotations
+
+import logging
+import re
+from collections.abc import Callable
+from hashlib import blake2b
+from mmap import mmap
+from typing import Final, NamedTuple
+
+from kvstore.gateway.discovery.instances import ServiceInstance, instance_id
+
+log = logging.getLogger("kvstore.gateway")
+
+MAX_REQUESTS: Final = "max_requests"
+_COLUMNS: Final = 1 << 16
+ROW_BYTES: Final = 4 * _COLUMNS
+
+
+class RequestLimit(NamedTuple):
+    """An instance's limit for all gateways together, and the columns that count its requests."""
+
+    requests: int
+    columns: tuple[int, int]
+
+
+def limit_of(instance: ServiceInstance) -> RequestLimit | None:
+    """Return an instance's limit, or None if it has none. An invalid one is logged."""
+    text = instance.metadata.get(MAX_REQUESTS)
+    if text is None:
+        return None
+    if not re.fullmatch(r"[1-9][0-9]{0,5}", text):
+        log.warning(
+            "ignoring the metadata %s of instance %s/%s: expected a number from 1 to 999999, "
+            "not %.40r",
+            MAX_REQUESTS,
+            instance.service,
+            instance.name,
+            text,
+        )
+        return None
+    digest = blake2b(repr(instance_id(instance)).encode(), digest_size=8).digest()
+    first, second = (1 + int.from_bytes(half) % (_COLUMNS - 1) for half in (digest[:4], digest[4:]))
+    return RequestLimit(int(text), (first, second))
+
+
+class RequestCounts:
+    """The requests in flight to the instances that have a limit.
+
+    Args:
+        memory: ``ROW_BYTES`` of shared memory for each worker, or None for private memory.
+        worker: This worker's index.
+
+    Attributes:
+        gateways: The number of gateways that share each limit.
+    """
+
+    def __init__(self, memory: mmap | None = None, worker: int = 0) -> None:
+        if memory is None:
+            memory = mmap(-1, ROW_BYTES)
+        else:
+            memory[worker * ROW_BYTES : (worker + 1) * ROW_BYTES] = bytes(ROW_BYTES)
+        self._cells = memoryview(memory).cast("i")
+        self._row = self._cells[worker * _COLUMNS : (worker + 1) * _COLUMNS]
+        self.gateways = 1
+
+    def has_room(self, limit: RequestLimit | None) -> bool:
+        """Return whether an instance may get another request. A gateway's share is rounded up."""
+        return limit is None or min(map(self._sum, limit.columns)) * self.gateways < limit.requests
+
+    def add(self, limit: RequestLimit, requests: int) -> None:
+        """Change this worker's count for an instance."""
+        for column in limit.columns:
+            self._row[column] += requests
+
+    def set_waiting(self, *, is_waiting: bool) -> None:
+        """Tell the other workers whether this one has requests in a queue."""
+        self._row[0] = is_waiting
+
+    @property
+    def are_others_waiting(self) -> bool:
+        """Whether another worker has requests in a queue."""
+        return self._sum(0) > self._row[0]
+
+    def _sum(self, column: int) -> int:
+        return sum(self._cells[column::_COLUMNS])
+
+
+class Slot:
+    """One request's part of an instance's limit, taken on creation."""
+
+    __slots__ = ("_counts", "_limit", "_on_released")
+
+    def __init__(
+        self, counts: RequestCounts, limit: RequestLimit, on_released: Callable[[], None]
+    ) -> None:
+        self._counts = counts
+        self._limit: RequestLimit | None = limit
+        self._on_released = on_released
+        counts.add(limit, 1)
+
+    def release(self) -> None:
+        """Stop counting the request. Further calls do nothing."""
+        limit, self._limit = self._limit, None
+        if limit is not None:
+            self._counts.add(limit, -1)
+            self._on_released()

@@ -1,0 +1,124 @@
+"""The queues of requests whose instances are all at their ``max_requests``.
+
+Each service has a queue, which is served in order of arrival while it is short. Under lasting
+overload, that order would send only requests whose clients are about to give up. So once the oldest
+has used half of its wait, the newest go first, and the old ones are shed.
+
+Workers cannot wake each other, so a worker polls while it has waiting requests. It reuses a slot
+that it has released at once only if no other worker is waiting, which would otherwise starve.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Hashable
+from dataclasses import dataclass
+from typing import Final
+
+from kvstore.gateway.errors import GatewayError
+from kvstore.gateway.proxy.request_limit import RequestCounts, RequestLimit, Slot
+
+WAIT_SECONDS: Final = 1.0
+WAITING_MAX: Final = 256
+"""The limit on a worker's waiting requests for one service."""
+POLL_SECONDS: Final = 0.002
+
+
+@dataclass(slots=True, eq=False)
+class Waiter:
+    """A waiting request. Its owner removes it from the queue when it is sent or has ended.
+
+    Attributes:
+        since: When it began to wait, on the loop's clock.
+        wants: Equal for requests that can use the same instances.
+        resume: Sends the request if an instance has room.
+        shed: Rejects the request.
+    """
+
+    service: str
+    since: float
+    wants: Hashable
+    resume: Callable[[], None]
+    shed: Callable[[], None]
+
+
+class RequestQueues:
+    """One worker's waiting requests.
+
+    Attributes:
+        counts: The requests in flight, which the gateway's workers share.
+    """
+
+    def __init__(self, loop: asyncio.AbstractEventLoop, counts: RequestCounts) -> None:
+        self.counts = counts
+        self._loop = loop
+        self._queues: dict[str, dict[Waiter, None]] = {}
+        """The queues that are not empty, by service."""
+        self._is_polling = self._is_woken = False
+
+    def __len__(self) -> int:
+        return sum(map(len, self._queues.values()))
+
+    def take_slot(self, limit: RequestLimit) -> Slot:
+        """Count a request to an instance that has room."""
+        return Slot(self.counts, limit, self._on_released)
+
+    def add(self, waiter: Waiter) -> None:
+        """Queue a request, or shed it if its service's queue is full."""
+        queue = self._queues.setdefault(waiter.service, {})
+        if len(queue) >= WAITING_MAX:
+            waiter.shed()
+            return
+        queue[waiter] = None
+        self.counts.set_waiting(is_waiting=True)
+        if not self._is_polling:
+            self._is_polling = True
+            self._loop.call_later(POLL_SECONDS, self._poll)
+
+    def remove(self, waiter: Waiter) -> None:
+        """Remove a request, if it is in a queue."""
+        if self._has(waiter):
+            queue = self._queues[waiter.service]
+            del queue[waiter]
+            if not queue:
+                del self._queues[waiter.service]
+                self.counts.set_waiting(is_waiting=bool(self._queues))
+
+    def _has(self, waiter: Waiter) -> bool:
+        return waiter in self._queues.get(waiter.service, ())
+
+    def _on_released(self) -> None:
+        if self._queues and not self._is_woken and not self.counts.are_others_waiting:
+            # Not within this call, because the slot's connection is not back in its pool yet.
+            self._is_woken = True
+            self._loop.call_soon(self._serve)
+
+    def _poll(self) -> None:
+        self._is_polling = bool(self._queues)
+        if self._is_polling:
+            self._loop.call_later(POLL_SECONDS, self._poll)
+            self._serve()
+
+    def _serve(self) -> None:
+        self._is_woken, now = False, self._loop.time()
+        for waiters in [list(queue) for queue in self._queues.values()]:
+            if now >= waiters[0].since + WAIT_SECONDS / 2:
+                waiters.reverse()
+            unavailable: set[Hashable] = set()
+            for each in filter(self._has, waiters):
+                if now >= each.since + WAIT_SECONDS:
+                    each.shed()
+                elif each.wants not in unavailable:
+                    each.resume()
+                    if self._has(each):
+                        unavailable.add(each.wants)
+
+
+def overload_error(service: str) -> GatewayError:
+    """Return the response to a request that is shed."""
+    return GatewayError(
+        503,
+        f"Service {service} is overloaded",
+        "Its instances are at their max_requests. Try again, or add instances.",
+        b"Retry-After: 1\r\n",
+    )
