@@ -289,6 +289,18 @@ def test_leader_of_five_needs_a_round_for_follower_reads():
     assert (reply.receiver, reply.round, reply.index, reply.ok) == (3, 40, 1, True)
 
 
+def test_follower_read_does_not_join_a_running_round():
+    """That round's index and heartbeats are older than the read."""
+    lab = Lab(5).lead_and_commit()
+    lab.step(ReadIndex(7)).take()
+    lab.hear(ReadIndexRequest(2, 1, lab.node.term, 40))
+    taken = lab.hear(lab.alive(3), lab.alive(4)).take()
+    assert contexts(taken) == [(7, 1)]
+    assert taken.sent(ReadIndexReply) == []
+    (reply,) = lab.hear(lab.alive(3), lab.alive(4)).take().sent(ReadIndexReply)
+    assert (reply.receiver, reply.round) == (2, 40)
+
+
 def test_learner_request_confirms_nothing():
     lab = Lab(Configuration((1, 2, 3), learners=(4,))).lead_and_commit()
     lab.hear(ReadIndexRequest(4, 1, 1, 40))
@@ -379,6 +391,17 @@ def test_lost_request_is_resent():
     (question,) = lab.take().sent(ReadIndexRequest)
     again = lab.tick(2).take().sent(ReadIndexRequest)
     assert [each.round for each in again] == [question.round]
+
+
+def test_resent_request_does_not_cover_newer_reads():
+    """The reply may be to the first copy, and so predate a write that the newer read must see."""
+    lab = following()
+    (request,) = lab.step(ReadIndex(7)).take().sent(ReadIndexRequest)
+    assert lab.step(ReadIndex(8)).tick(2).take().sent(ReadIndexRequest) == [request]
+    index = lab.node.commit_index
+    taken = lab.hear(ReadIndexReply(2, 1, request.term, request.round, index)).take()
+    assert contexts(taken) == [(7, index)]
+    assert [each.round for each in taken.sent(ReadIndexRequest)] == [request.round + 1]
 
 
 def test_without_a_leader_reads_are_rejected():

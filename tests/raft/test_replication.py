@@ -506,3 +506,13 @@ def test_empty_batch_has_no_effect():
     lab = Lab().lead_and_commit()
     lab.step(Propose([]))
     assert lab.node.take_effects() is None
+
+
+def test_superseded_append_is_acked_only_after_the_sync():
+    """The reply names the commit index, which a majority without this node may have reached."""
+    lab = Lab(term=1)
+    lab.hear(lab.append((0, 0), [1, 1], commit=2)).take(persist=False)
+    taken = lab.hear(lab.append((0, 0), [1])).take(persist=False)
+    assert lab.node.stable_index == 0
+    assert taken.now == []
+    assert taken.later == [AppendEntriesReply(1, 2, 1, True, 2)]

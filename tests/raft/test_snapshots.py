@@ -76,6 +76,15 @@ def test_paper_s7_outdated_snapshot_is_acked_with_the_commit_index():
     assert lab.node.last_index == 3
 
 
+def test_outdated_snapshot_is_acked_only_after_the_sync():
+    lab = Lab(term=5)
+    lab.hear(lab.append((0, 0), [4, 5], commit=2)).take(persist=False)
+    taken = lab.hear(offer(1, 4)).take(persist=False)
+    assert lab.node.stable_index == 0
+    assert taken.now == []
+    assert taken.later == [AppendEntriesReply(1, 2, 5, True, 2)]
+
+
 def test_snapshot_from_a_stale_leader_is_rejected():
     lab = Lab(term=6)
     lab.hear(offer(9, 4, in_term=5))
@@ -207,6 +216,16 @@ def test_replication_resumes_after_a_snapshot():
     lab.hear(lab.ack(3, 10))
     (append,) = lab.take().to(3, AppendEntries)
     assert (append.prev_index, lab.progress(3)["state"]) == (10, "replicate")
+
+
+def test_sent_snapshot_does_not_count_as_acknowledged():
+    """The follower can crash between receiving a snapshot and making it durable."""
+    lab = lead_with_short_tail()
+    lab.step(PeerUnreachable(3)).tick().hear(lab.alive(3))
+    lab.take()
+    match = lab.progress(3)["match"]
+    lab.step(SnapshotSent(3, True, 10))
+    assert lab.progress(3)["match"] == match != 10
 
 
 def test_failed_snapshot_is_retried_after_a_heartbeat():
