@@ -370,9 +370,11 @@ class Maintenance:
             view,
             core.peers,
             core.applier.state_hashes,
+            pad_log=core.driver.pad_log,
             raise_alarm=self.alarms.raise_for,
             quarantine=partial(quarantine.write_marker, disk, directory),
             fail=core.fail,
         )
+        coordination.peer_handler.link_observers.append(self.corruption.on_link)
         latest = snapshots.latest
         warn_of_small_volume(config, disk, core.wal, latest.size_bytes if latest else 0)

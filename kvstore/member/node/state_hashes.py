@@ -10,10 +10,17 @@ NOTES_MAX: Final = 256
 
 
 class StateHashes:
-    """A bounded map from log index to state hash."""
+    """A bounded map from log index to state hash.
+
+    Attributes:
+        notes: The hashes at multiples of ``NOTE_EVERY``, which busy members have in common.
+        latest: The hash at the applied index as of the last comparison, which idle members have in
+            common. It is kept because the verdict may arrive after further entries.
+    """
 
     def __init__(self) -> None:
         self.notes: OrderedDict[int, int] = OrderedDict()
+        self.latest: dict[int, int] = {}
 
     def note(self, index: int, effects_hash: int) -> None:
         """Record the hash at an index."""
@@ -24,3 +31,4 @@ class StateHashes:
     def clear(self) -> None:
         """Discard all hashes, after the state was replaced."""
         self.notes.clear()
+        self.latest.clear()

@@ -88,7 +88,9 @@ def _without_quorum(problem: Problem) -> Problem:
 
 def _problems(cluster: ClusterHealth, member: MemberHealth) -> Iterator[Problem]:
     if not member.reachable:
-        if not is_in_other_cluster(cluster, member):
+        if member.has_diverged:
+            yield _diverged(member)
+        elif not is_in_other_cluster(cluster, member):
             yield unreachable_member(cluster, member)
         # Its alarms block writes even while it is down.
         yield from _alarms(member)
@@ -223,6 +225,18 @@ def _alarms(member: MemberHealth) -> Iterator[Problem]:
             command=f"kvstore member replace {argument(member.name, member.id)}",
             runbook="docs/runbooks/damage.md#kvstoremembersdiffer",
         )
+
+
+def _diverged(member: MemberHealth) -> Problem:
+    return Problem(
+        id="members-differ",
+        severity="critical",
+        title=f"{member.display_name} stopped because its data differs from the majority's",
+        advice="Keep a copy of its data directory: if the other members' disks were reverted, it "
+        "may have the only copy of some writes. Then replace it.",
+        command=f"kvstore member replace {argument(member.name, member.id)}",
+        runbook="docs/runbooks/damage.md#kvstoremembersdiffer",
+    )
 
 
 def _kept_history(member: MemberHealth) -> str:

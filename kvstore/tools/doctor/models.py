@@ -120,6 +120,7 @@ class MemberHealth(msgspec.Struct, frozen=True, kw_only=True):
         leader_changes: Leader changes in the last 15 minutes.
         rebuilding: Whether it is waiting for a snapshot to replace corrupt files.
         stale: Whether it is a replica that rejects reads because it has not caught up.
+        has_diverged: Whether it stopped because its state differs from the majority's.
         damaged_files: Corrupt files that it has not been able to rewrite yet.
         encryption_key: The ID of the key that encrypts its new files, or empty.
         old_key_files: The number of its files that were written with another key, or without one.
@@ -180,6 +181,7 @@ class MemberHealth(msgspec.Struct, frozen=True, kw_only=True):
     leader_changes: int = 0
     rebuilding: bool = False
     stale: bool = False
+    has_diverged: bool = False
     damaged_files: int = 0
     encryption_key: str = ""
     old_key_files: int | None = None

@@ -47,6 +47,7 @@ class HealthReport(msgspec.Struct, frozen=True, kw_only=True):
         lags: On the leader, each follower's recent replication lag in entries, by member ID.
         alarms: The alarms of all members in its applied state; None from older versions.
         check_seconds: How long the response waited for the readiness checks.
+        diverged: The members that told it that they stop because their state has diverged.
     """
 
     health: MemberHealth
@@ -54,6 +55,7 @@ class HealthReport(msgspec.Struct, frozen=True, kw_only=True):
     lags: dict[str, tuple[int, ...]]
     alarms: tuple[AlarmMember, ...] | None = None
     check_seconds: float = 0.0
+    diverged: tuple[int, ...] = ()
 
 
 _encode = msgspec.msgpack.Encoder().encode
@@ -172,6 +174,7 @@ class ClusterHealthCollector:
             lags=lags,
             alarms=tuple(view.machine.alarms),
             check_seconds=check_seconds,
+            diverged=tuple(sorted(view.diverged)),
         )
 
     # --- the collecting member --------------------------------------------------------------------
@@ -291,6 +294,8 @@ class ClusterHealthCollector:
             unreachable_seconds=None if silent is None else round(silent, 1),
             response_seconds=self._response_seconds.get(member),
             lag=lag,
+            has_diverged=not is_reachable
+            and any(member in each.diverged for each in self._reports.values()),
             alarms=tuple([alarm_name(each.alarm) for each in alarms if each.memberID == member]),
             clock_seconds=0.0 if member == self._view.member_id else self._clocks.get(member),
             learner_seconds=round(now - since, 1) if row.isLearner and not row.isReplica else None,

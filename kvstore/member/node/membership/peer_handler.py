@@ -35,7 +35,7 @@ class PeerHandler:
 
     Args:
         may_be_replaced: Whether ``--replace-damaged-member`` is set.
-        link_observers: Notified of link changes, in order.
+        link_observers: Notified of link changes, in order. Later layers append theirs.
     """
 
     def __init__(
@@ -61,13 +61,13 @@ class PeerHandler:
         self.on_snapshot = snapshots.receive
         self.on_removed = membership.on_removed
         self.on_lost = lost.on_lost
-        self._link_observers = link_observers
+        self.link_observers = list(link_observers)
         self._unused_since: dict[int, float] = {}
         """When each published member first presented its own log as unused."""
 
     def on_link(self, member: int, *, up: bool) -> None:
         """Notify the observers and Raft of a link change."""
-        for observer in self._link_observers:
+        for observer in self.link_observers:
             observer(member, up=up)
         if up:
             self._unused_since.pop(member, None)

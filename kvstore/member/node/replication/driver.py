@@ -35,7 +35,7 @@ from raft.events import (
 )
 from raft.events import SnapshotInstalled as SnapshotInstalledEvent
 from raft.messages import ForwardProposals, Heartbeat, HeartbeatReply, InstallSnapshot, Message
-from raft.types import NO_NODE, Index, NodeId, Role, Seq, SnapshotMeta, Term
+from raft.types import NO_NODE, EntryKind, Index, NodeId, Proposal, Role, Seq, SnapshotMeta, Term
 
 if TYPE_CHECKING:
     from kvstore.member.node.replication.applier import Applier
@@ -51,6 +51,8 @@ log = logging.getLogger("kvstore.raft")
 
 WARNING_SECONDS = 10.0
 """The minimum interval between warnings about peer protocol errors."""
+PADDING_ENTRIES_MAX = 1000
+_NO_OP = Proposal(0, b"", EntryKind.NOOP)
 
 
 class Driver:
@@ -172,6 +174,14 @@ class Driver:
         """Queue an event for Raft."""
         self._events.append(event)
         self.wake()
+
+    def pad_log(self, index: int) -> None:
+        """On a leader with an idle log, append a batch of no-ops toward ``index``."""
+        raft = self.raft
+        if raft.role is Role.LEADER and raft.commit_index == raft.last_index:
+            # Step at once: after losing leadership, Raft would forward them as commands.
+            raft.step(Propose([_NO_OP] * min(index - raft.last_index, PADDING_ENTRIES_MAX)))
+            self.wake()
 
     def receive(self, message: Message) -> None:
         """Handle a message from a peer."""

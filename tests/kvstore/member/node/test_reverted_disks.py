@@ -4,9 +4,11 @@ import asyncio
 
 import pytest
 
+from kvstore.errors import DivergedError
 from raft.errors import LogConflictError
 from tests.kvstore.member.node.backup.test_quorum_recovery import copy_of
 from tests.support.cluster import Cluster
+from tests.support.scenario import run_scenario
 from tests.support.virtual_loop import VirtualLoop, run_virtual
 
 
@@ -56,3 +58,39 @@ def test_member_stops_if_the_leader_overwrote_its_committed_entries(
         cluster.check()
 
     run_virtual(work, 600.0)
+
+
+@pytest.mark.parametrize(("lost_writes", "new_writes"), [(1, 5), (20, 1), (20, 0)])
+def test_member_stops_on_its_return_if_the_others_reused_its_term(
+    lost_writes: int, new_writes: int
+) -> None:
+    """Raft compares only terms, so it takes the two histories for the same."""
+
+    async def work(cluster: Cluster) -> None:
+        *older, newest = cluster.hosts
+        await cluster.wait_equal()
+        await asyncio.sleep(1.0)
+        snapshots = [copy_of(host.disk) for host in older]
+        leader = await cluster.wait_leader()
+        await leader.stop()
+        await cluster.start()
+        for _ in range(lost_writes):
+            await newest.put(b"mode", b"before the revert")
+        await cluster.wait_equal()
+        term = newest.node.view.raft.term
+        await cluster.stop()
+        for host, snapshot in zip(older, snapshots, strict=True):
+            host.disk = snapshot
+            await host.start()
+        for _ in range(new_writes):
+            await older[0].put(b"mode", b"after the revert")
+        await asyncio.sleep(10.0)
+        assert older[0].node.view.raft.term == term
+
+        newest.failure_expected = True
+        await newest.start()
+        await cluster.wait(newest.node.failed.done, seconds_max=2.0)
+        assert isinstance(newest.node.failed.result(), DivergedError)
+        await older[0].put(b"the others", b"keep serving")
+
+    run_scenario(work, 1, corrupt_check_time_ms=3_600_000)

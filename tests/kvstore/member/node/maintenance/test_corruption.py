@@ -1,7 +1,9 @@
 """Diverged members stop, and the others keep serving."""
 
 import asyncio
+from functools import partial
 
+import msgspec
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -9,6 +11,8 @@ from hypothesis import strategies as st
 from kvstore.errors import DivergedError, ErrorKind, StateError
 from kvstore.member.node.maintenance.corruption import HashVerdict, judge
 from kvstore.member.node.state_hashes import NOTE_EVERY, NOTES_MAX, StateHashes
+from kvstore.member.node.transport.peers import CallReply
+from kvstore.tools.doctor.models import ClusterHealth
 from kvstore.types import AlarmMember, AlarmType, PutRequest
 from tests.support.cluster import Cluster
 from tests.support.host import Host
@@ -23,8 +27,10 @@ def test_state_hashes_keep_only_the_newest():
         hashes.note(number * NOTE_EVERY, number)
     assert len(hashes.notes) == NOTES_MAX
     assert min(hashes.notes) == 10 * NOTE_EVERY
+    hashes.latest = {7: 7}
     hashes.clear()
     assert not hashes.notes
+    assert not hashes.latest
 
 
 def test_members_are_compared_at_the_newest_index_that_they_share():
@@ -173,3 +179,78 @@ async def test_verdict_on_a_replaced_state_is_ignored(cluster: Cluster) -> None:
     follower.node.applier.replace(follower.machine)
     follower.node.maintenance.corruption._check_own_hash(NOTE_EVERY, 12345)
     assert not follower.node.failed.done()
+
+
+@scenario(1, 2)
+async def test_divergence_in_an_idle_store_is_found_and_reported(cluster: Cluster) -> None:
+    wrong, right = await cluster.followers()
+    await cluster.wait_equal()
+    wrong.failure_expected = True
+    plant(wrong)
+    await cluster.wait(wrong.node.failed.done, seconds_max=11.0)
+    assert wrong.machine.applied_index < NOTE_EVERY
+    await wrong.stop()
+    reports: list[ClusterHealth] = []
+    right.run(right.node.coordination.cluster_health.ask, reports.append)
+    await cluster.wait(lambda: reports)
+    problem = reports[0].problems[0]
+    assert (problem.id, problem.member) == ("members-differ", wrong.config.name)
+    assert problem.command == f"kvstore member replace {wrong.config.name}"
+    assert right.machine.alarms == ()
+
+
+def report_only_regular_hashes(host: Host) -> None:
+    """Respond to the leader's check as 0.6.0 does."""
+
+    def respond(_: bytes, reply: CallReply) -> None:
+        reply(msgspec.msgpack.encode(dict(host.node.applier.state_hashes.notes)))
+
+    host.node.peers.serve("corruption.notes", respond)
+
+
+@scenario(1, **CHECKED)
+async def test_tie_raises_no_alarm_while_an_older_member_can_break_it(cluster: Cluster) -> None:
+    wrong, older = await cluster.followers()
+    report_only_regular_hashes(older)
+    wrong.failure_expected = True
+    plant(wrong)
+    await asyncio.sleep(3.0)
+    assert not wrong.node.failed.done()
+    await write(cluster, NOTE_EVERY)
+    await cluster.wait(wrong.node.failed.done, seconds_max=3.0)
+    assert older.machine.alarms == ()
+
+
+@scenario(1, **CHECKED)
+async def test_older_member_is_still_compared_at_regular_indexes(cluster: Cluster) -> None:
+    older, _ = await cluster.followers()
+    report_only_regular_hashes(older)
+    older.failure_expected = True
+    plant(older)
+    await write(cluster, NOTE_EVERY)
+    await cluster.wait(older.node.failed.done, seconds_max=3.0)
+
+
+@scenario(1, **CHECKED)
+async def test_older_leader_gets_only_regular_hashes(cluster: Cluster) -> None:
+    leader, (follower, _) = await cluster.wait_leader(), await cluster.followers()
+    await write(cluster, NOTE_EVERY)
+    await cluster.wait_equal()
+    responses: list[bytes] = []
+    call = partial(leader.node.peers.call, follower.member_id, "corruption.notes")
+    leader.run(call, b"", 1.0, responses.append)
+    await cluster.wait(lambda: responses)
+    assert list(msgspec.msgpack.decode(responses[0])) == [NOTE_EVERY]
+
+
+@scenario(1, **CHECKED)
+async def test_partially_applied_entry_is_not_a_difference(cluster: Cluster) -> None:
+    leader, (follower, _) = await cluster.wait_leader(), await cluster.followers()
+    await cluster.wait_equal()
+    check, applier = leader.node.maintenance.corruption, follower.node.applier
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(applier, "_huge", object())
+        patch.setattr(applier.machine, "effects_hash", 12345)
+        compared = check.compared_total
+        await cluster.wait(lambda: check.compared_total > compared + 1)
+    assert check.differences_total == 0
