@@ -6,7 +6,8 @@ iteration. Work that does not fit waits here, in one queue per ``Priority``. Con
 go through the intake, such as those of peers, are read in every iteration.
 
 For example, 8,000 clients connect together. A few connections are opened per turn. When their calls
-begin to wait, the rest are held back, so that admitted clients finish before their deadlines.
+begin to wait, the rest are held back, so that admitted clients finish before their deadlines. That
+helps only a busy server, so one with time to spare keeps opening connections.
 
 The decision record on overload explains the design.
 """
@@ -33,6 +34,8 @@ CHECK_EVERY: Final = 16
 """The number of reads between two checks of the clock, which a lone caller should not pay for."""
 OVERLOAD_SECONDS: Final = 0.1
 """The server is overloaded while input has waited this long."""
+SPARE_OPENS: Final = 4
+"""The opens that each turn's worth of time earns in which no input had to wait."""
 NEWEST_FIRST_SECONDS: Final = 1.0
 """After this wait, every other call, handshake or connection comes from the back of its queue.
 
@@ -134,6 +137,10 @@ class Intake:
         self._handshakes = HandshakeWindow()
         self._is_sleeping = False
         """Whether a timer is set for the next open."""
+        self._has_time_to_spare = False
+        """Whether no input has had to wait since the timer was set."""
+        self._spare_opens = 0
+        """The opens that the last such pause earned. They are exempt from the shared limits."""
         self._takes_newest = [False for _ in Priority]
         self.postponed_total = [0 for _ in Priority]
         self.is_http_renewal: Callable[[bytes], bool] = lambda _: False
@@ -173,6 +180,7 @@ class Intake:
         return must_wait
 
     def _keep(self, reader: Reader, data: bytes, priority: Priority) -> None:
+        self._has_time_to_spare, self._spare_opens = False, 0
         waiting = self._inputs.get(reader)
         if waiting is None:
             waiting = self._inputs[reader] = _Input()
@@ -226,7 +234,7 @@ class Intake:
         now = self._loop.time()
         is_next = not self._queues[Priority.OPEN] and address not in self._held
         if is_next and self._may_open(now) and not self._handshakes.is_full_for(address, now):
-            self._open_rate.on_open()
+            self._on_open()
             open_connection(0.0)
         else:
             work = partial(self._open, address, open_connection, now)
@@ -237,7 +245,15 @@ class Intake:
         self._handshakes.add(reader.address, reader, has_ended, self._loop.time())
 
     def _may_open(self, now: float) -> bool:
+        if self._spare_opens:
+            return True
         return self._open_rate.may_open and not self._handshakes.is_full(now)
+
+    def _on_open(self) -> None:
+        if self._spare_opens:
+            self._spare_opens -= 1
+        else:
+            self._open_rate.on_open()
 
     def _has_time(self) -> bool:
         """Return whether work may skip the queues, and if so, renew the credit."""
@@ -277,11 +293,13 @@ class Intake:
         if renewals or calls or closes or handshakes or self._ready(Priority.OPEN):
             self._serve_all()
         elif (opens or self._held) and not self._is_sleeping:
-            self._is_sleeping = True
-            self._loop.call_later(max(self._open_rate.interval_seconds, TURN_SECONDS), self._wake)
+            self._is_sleeping = self._has_time_to_spare = True
+            self._loop.call_later(TURN_SECONDS, self._wake)
 
     def _wake(self) -> None:
         self._is_sleeping = False
+        if self._has_time_to_spare:
+            self._spare_opens = SPARE_OPENS
         if self._turn_end is None:
             self._begin_turn()
 
@@ -348,7 +366,7 @@ class Intake:
         if not self._held.get(address):
             self._held.pop(address, None)
         if open_connection(now - arrived):
-            self._open_rate.on_open()
+            self._on_open()
         else:
             self.dropped_total += 1
 

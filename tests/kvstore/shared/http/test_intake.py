@@ -14,6 +14,7 @@ from kvstore.shared.http.intake import (
     CHECK_EVERY,
     DEPARTED_SECONDS,
     NEWEST_FIRST_SECONDS,
+    SPARE_OPENS,
     TURN_SECONDS,
     WAITING_BYTES_MAX,
     Intake,
@@ -50,6 +51,22 @@ class Server:
             return True
 
         self.intake.open(address, open_connection)
+
+    @property
+    def opened(self) -> list[bytes]:
+        return [name for name in self.done if name != b"filler"]
+
+    def keep_busy(self, seconds: float) -> None:
+        """Make some input wait in every turn, but not long enough for an overload."""
+        until = self.loop.now + seconds
+
+        def send() -> None:
+            while not self.intake.waiting(Priority.CALL):
+                self.send(b"filler")
+            if self.loop.now < until:
+                self.loop.call_soon(send)
+
+        send()
 
     def use_up_turn(self) -> None:
         while not self.intake.waiting(Priority.CALL):
@@ -199,8 +216,31 @@ async def test_overload_holds_back_new_connections_until_it_is_over(server):
 
 
 @with_server
-async def test_unfinished_handshakes_hold_back_new_connections_for_a_while(server):
+async def test_server_with_time_to_spare_opens_connections_although_it_was_overloaded(server):
+    server.use_up_turn()
+    for _ in range(1500):
+        server.send(b"call")
+    await asyncio.sleep(1.6)
+    for _ in range(2500):
+        server.open(b"open")
+    await asyncio.sleep(1)
+    assert server.done.count(b"open") >= SPARE_OPENS / TURN_SECONDS
+
+
+@with_server
+async def test_server_with_time_to_spare_does_not_wait_for_silent_clients(server):
+    for number in range(HANDSHAKES_MAX):
+        server.intake.on_handshake(Client(server, f"10.0.1.{number}"), lambda: False)
+    for _ in range(1000):
+        server.open(b"open")
+    await asyncio.sleep(1)
+    assert server.done.count(b"open") == pytest.approx(SPARE_OPENS / TURN_SECONDS, abs=SPARE_OPENS)
+
+
+@with_server
+async def test_unfinished_handshakes_hold_back_a_busy_servers_connections_for_a_while(server):
     ended: set[int] = set()
+    server.keep_busy(3.0)
 
     def begin_handshake(number):
         server.intake.on_handshake(Client(server, f"10.0.1.{number}"), lambda: number in ended)
@@ -209,15 +249,15 @@ async def test_unfinished_handshakes_hold_back_new_connections_for_a_while(serve
         begin_handshake(number)
     server.open(b"first")
     await asyncio.sleep(0.5)
-    assert server.done == []
+    assert server.opened == []
     ended.add(7)
     await asyncio.sleep(0.1)
     begin_handshake(HANDSHAKES_MAX)
     server.open(b"second")
     await asyncio.sleep(0.5)
-    assert server.done == [b"first"]
+    assert server.opened == [b"first"]
     await asyncio.sleep(HANDSHAKE_SECONDS_MAX - 1)
-    assert server.done == [b"first", b"second"]
+    assert server.opened == [b"first", b"second"]
 
 
 @with_server
