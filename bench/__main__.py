@@ -33,7 +33,7 @@ PARTS: Final = {
     "latency": "put latency at a fixed rate (open loop)",
     "watch": "event rate, delay and CPU cost with 1,000 watchers",
     "leases": "keep-alives per second with 10,000 leases",
-    "fleet": "8,000 clients with leases and watches that start, lose their leader and restart",
+    "fleet": "8,000 clients with leases and watches through starts, a failover and restarts",
     "confirm": "time for a change to reach 1,000 instances and be confirmed",
     "status": "CPU time to list one service in a fleet of 1,000 and of 10,000",
     "replicas": "the leader's CPU per put with 10,000 watchers on two read replicas",

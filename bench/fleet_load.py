@@ -75,10 +75,14 @@ def build() -> None:
 
 
 @contextlib.contextmanager
-def started(urls: Sequence[str], name: str, clients: int, rate: int = 0) -> Iterator[Fleet]:
+def started(
+    urls: Sequence[str], name: str, clients: int, rate: int = 0, *, is_balanced: bool = False
+) -> Iterator[Fleet]:
     """Start ``rate`` programs per second, or all together; on exit, kill them."""
     options = {"endpoints": ",".join(urls), "name": name, "clients": clients, "rate": rate}
     command = [str(PROGRAM), f"-ttl={TTL_SECONDS}", *(f"-{k}={v}" for k, v in options.items())]
+    if is_balanced:
+        command.append("-balanced")
     with subprocess.Popen(
         command,
         stdin=subprocess.PIPE,

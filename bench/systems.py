@@ -90,6 +90,10 @@ class System:
         self._children = [self._child(node) for node in self._nodes]
         self.wait_ready()
 
+    def stop_node(self, position: int, seconds: float) -> None:
+        """Stop one node gracefully, or kill it after some seconds."""
+        stop_all([self._children[position]], seconds=seconds)
+
     def restart(self, position: int) -> None:
         """Restart an exited node without waiting for it."""
         self._children[position] = self._child(self._nodes[position])

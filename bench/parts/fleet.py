@@ -1,5 +1,5 @@
-"""A fleet of 5,000 and of 8,000 clients that starts, loses its leader and restarts. Takes about 15
-minutes.
+"""A fleet of 5,000 and of 8,000 clients that starts, loses its leader, restarts, and goes through a
+rolling restart of the nodes. Takes about 20 minutes.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from typing import Final
 
 import msgspec
 
-from bench import fleet_load
+from bench import fleet_load, rolling_restart
 from bench.figures import BenchError, Goal, Section, Table
 from bench.fleet_load import TTL_SECONDS, Fleet, State, seconds_until
 from bench.generator import CpuMeter
@@ -54,7 +54,9 @@ A lease is lost if it expires, or if its program gives up waiting for a response
 shares the cores and can be seconds late, so it records when it sends each renewal, and how long the
 node takes from the socket's point of view. Except in the failover, a lease counts against the
 generator if no renewal was sent for a whole TTL, or if it did not expire and no response took 5 s.
-A run ends early if its fleet does not start. etcd gets one run of each size."""
+A run ends early if its fleet does not start. etcd gets one run of each size.
+
+{rolling_restart.TEXT}"""
 
 
 class Failover(msgspec.Struct, frozen=True, kw_only=True):
@@ -119,7 +121,22 @@ def measure(options: Options, base_dir: Path) -> Section:
             (theirs, CLIENTS, False),
         ]
     runs = [run(system, base_dir, clients, is_busy=is_busy) for system, clients, is_busy in plan]
-    return section("fleet", "A fleet", TEXT, systems, [table(runs)], [], goals(runs))
+    tables = [table(runs), rolling_restart.table(_restart_nodes(options, base_dir, ours, theirs))]
+    return section("fleet", "A fleet", TEXT, systems, tables, [], goals(runs))
+
+
+def _restart_nodes(
+    options: Options, base_dir: Path, ours: System, theirs: System
+) -> list[rolling_restart.Restart]:
+    clients = CLIENTS_QUICK if options.quick else STEADY_CLIENTS
+    restarts = [
+        rolling_restart.run(system, base_dir, clients, STEADY_START_RATE, is_balanced=is_balanced)
+        for is_balanced in (False, True)
+        for system in (ours, theirs)
+    ]
+    if not options.quick:
+        restarts.append(rolling_restart.run(ours, base_dir, CLIENTS, START_RATE, is_balanced=False))
+    return restarts
 
 
 def run(system: System, base_dir: Path, clients: int, *, is_busy: bool) -> Run:

@@ -33,6 +33,7 @@ var (
 	clients   = flag.Int("clients", 1000, "number of programs")
 	rate      = flag.Int("rate", 0, "programs started per second; 0 starts all at once")
 	ttl       = flag.Int64("ttl", 10, "lease TTL in seconds")
+	balanced  = flag.Bool("balanced", false, "connect to every node, as the client does by default")
 
 	ready, lost, late, expired, failed atomic.Int64
 )
@@ -44,13 +45,14 @@ type program struct {
 	timing timing
 }
 
-// connect returns a client that keeps one connection, and moves to the next node when it breaks.
+// connect returns a client. Unless it is balanced, it keeps one connection, and moves to the next
+// node when that breaks.
 func (p *program) connect() (*clientv3.Client, error) {
 	urls := strings.Split(*endpoints, ",")
 	first := p.number % len(urls)
 	address := net.IPv4(127, 1, byte(p.number/250), byte(1+p.number%250))
 	dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: address}}
-	return clientv3.New(clientv3.Config{
+	config := clientv3.Config{
 		Endpoints:   append(urls[first:], urls[:first]...),
 		DialTimeout: timeout,
 		Logger:      zap.NewNop(),
@@ -62,12 +64,15 @@ func (p *program) connect() (*clientv3.Client, error) {
 				}
 				return timedConn{socket, &p.timing}, nil
 			}),
-			grpc.WithDisableServiceConfig(),
 			grpc.WithReadBufferSize(bufferBytes),
 			grpc.WithWriteBufferSize(bufferBytes),
 			grpc.WithChainStreamInterceptor(p.timing.interceptStream),
 		},
-	})
+	}
+	if !*balanced {
+		config.DialOptions = append(config.DialOptions, grpc.WithDisableServiceConfig())
+	}
+	return clientv3.New(config)
 }
 
 func retry(attempt func() error) {
