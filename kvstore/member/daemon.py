@@ -6,7 +6,6 @@ import logging
 import os
 import random
 import secrets
-import signal
 import time
 from collections.abc import Callable, Mapping
 from pathlib import Path
@@ -54,13 +53,13 @@ from kvstore.member.server import client_metrics
 from kvstore.member.server.cors import AccessRules
 from kvstore.member.server.server import ClientServer
 from kvstore.member.server.slow_requests import SlowRequests
+from kvstore.member.shutdown import leave, stop_on_signals
 from kvstore.member.start_notice import StartNotice
 from kvstore.shared.http.tls.node_tls import Port
 from kvstore.shared.runtime.fd_limits import FdShares, raise_fd_limit, shares
 from kvstore.shared.runtime.file_checks import FileCheck
 from kvstore.shared.runtime.gc_tuning import CycleCollector, tune_gc
 from kvstore.shared.runtime.memory_limit import memory_limit
-from kvstore.shared.runtime.sd_notify import STOPPING, notify
 from kvstore.shared.tracing.export import Exporter
 from kvstore.shared.tracing.settings import TracingSettings
 from kvstore.shared.tracing.spans import Span, encoded
@@ -241,7 +240,8 @@ async def _run(
 ) -> int:
     """Open the node and serve, and repeat if the member must replace its damaged data."""
     loop = asyncio.get_running_loop()
-    _stop_on_signals(loop, stop)
+    hurry = asyncio.Event()
+    stop_on_signals(loop, stop, hurry)
     try:
         tls = _tls_ports(config, loop)
     except (ConfigError, WalError, OSError) as error:
@@ -269,7 +269,7 @@ async def _run(
         watches = (watch_files(node, checks), opener.watch_blank(node), watch_for_original(node))
         tasks = [asyncio.ensure_future(each) for each in watches]
         try:
-            code = await _serve(node, tls, files, records, stop, on_ready)
+            code = await _serve(node, tls, files, records, stop, hurry, on_ready)
         finally:
             for task in tasks:
                 task.cancel()
@@ -279,15 +279,6 @@ async def _run(
             return code
         # The stopped node has reference cycles, so the garbage collector must see it.
         gc.unfreeze()
-
-
-def _stop_on_signals(loop: asyncio.AbstractEventLoop, stop: asyncio.Event) -> None:
-    def on_signal() -> None:
-        notify(STOPPING)
-        stop.set()
-
-    for number in (signal.SIGTERM, signal.SIGINT):
-        loop.add_signal_handler(number, on_signal)
 
 
 async def _replay(node: Node) -> None:
@@ -402,6 +393,7 @@ async def _serve(
     files: FdShares,
     records: CallRecorder,
     stop: asyncio.Event,
+    hurry: asyncio.Event,
     on_ready: Callable[[Node], None],
 ) -> int:
     config = node.config
@@ -449,8 +441,7 @@ async def _serve(
         initializing.cancel()
         collecting.cancel()
         trimming.cancel()
-        # Transfer leadership first, so that other members' clients do not wait for an election.
-        await node.coordination.transfer.hand_over()
+        await leave(node, server, hurry)
         # Otherwise, shutdown would block on clients that are waiting for a lock.
         await node.end_waits()
         removed = node.failed.done() and isinstance(node.failed.result(), RemovedError)

@@ -75,7 +75,8 @@ class Rig:
     @property
     def addresses(self):
         """The host and port of each TCP socket that the server listens on."""
-        sockets = [each for listener in self.server._listeners for each in listener.sockets]
+        listeners = (*self.server._client_listeners, *self.server._metrics_listeners)
+        sockets = [each for listener in listeners for each in listener.sockets]
         return [each.getsockname()[:2] for each in sockets if each.family != socket.AF_UNIX]
 
     async def connect(self):

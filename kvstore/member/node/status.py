@@ -31,6 +31,7 @@ class NodeStatus:
         stalled_at: The commit index, while there is a leader but pending entries do not commit.
         diverged: The peers that announced that they stop because their state has diverged.
         is_encrypted: Whether new files in the data directory are encrypted.
+        is_stopping: Whether this member is shutting down, although it may still serve clients.
         fresh_until: The time at which a replica becomes stale; None on voters and learners.
         failed: Completes when this member fails.
         timeout_seconds: The server's request timeout.
@@ -62,6 +63,7 @@ class NodeStatus:
         self.stalled_at: int | None = None
         self.diverged: set[int] = set()
         self.is_encrypted = False
+        self.is_stopping = False
         self.fresh_until: float | None = None
         self.failed = failed
         self.timeout_seconds = timeout_seconds

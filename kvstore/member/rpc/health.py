@@ -11,7 +11,7 @@ from kvstore.member.rpc.context import ANONYMOUS_CALLER
 from kvstore.types import AlarmType, RangeRequest
 from raft.types import NodeId
 
-OWN_CHECKS: Final = ("disk_space", "memory", "commits", "peer_url")
+OWN_CHECKS: Final = ("disk_space", "memory", "commits", "peer_url", "shutdown")
 """Checks that etcd lacks."""
 READINESS_CHECKS: Final = (
     "data_corruption",
@@ -44,6 +44,9 @@ class HealthHandlers:
             exclude: Alarms to ignore.
             reply: Receives the reason for failure, or "" if healthy.
         """
+        if not serializable and self._backend.view.is_stopping:
+            reply("STOPPING")
+            return
         if not serializable and self._backend.driver.is_out_of_space:
             reply("DISK FULL")
             return
@@ -70,8 +73,7 @@ class HealthHandlers:
         """Run the given ``/livez`` and ``/readyz`` checks.
 
         Args:
-            names: Any of ``data_corruption``, ``serializable_read``, ``linearizable_read``,
-                ``non_learner``, ``disk_space``, ``memory``, ``commits`` and ``peer_url``.
+            names: Any of ``READINESS_CHECKS``.
             reply: Receives each check's reason for failure ("" if it passed), in the given order.
         """
         results = dict.fromkeys(names, "")
@@ -82,6 +84,7 @@ class HealthHandlers:
             "disk_space": self._disk_space,
             "memory": lambda: self._backend.view.memory_error,
             "commits": lambda: self._backend.view.commit_error,
+            "shutdown": self._shutdown,
         }
         # The read goes first: a member that just started learns its role only by catching up.
         waiting = [
@@ -127,6 +130,9 @@ class HealthHandlers:
         if not self._backend.driver.is_out_of_space:
             return ""
         return "the disk is full; this member resumes replication when there is space"
+
+    def _shutdown(self) -> str:
+        return "this member is stopping" if self._backend.view.is_stopping else ""
 
     def _local_read(self) -> str:
         try:

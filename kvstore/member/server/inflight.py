@@ -38,12 +38,17 @@ class InflightRequests:
     def __init__(self, counters: Counters) -> None:
         self.is_stopping = False
         self._counters = counters
-        self._cancels: set[Callable[[], object]] = set()
+        self._cancels: dict[Callable[[], object], None] = {}
+
+    @property
+    def cancels(self) -> list[Callable[[], object]]:
+        """A function for each request, which ends it with STOPPED."""
+        return list(self._cancels)
 
     def stop(self) -> None:
         """End all requests with STOPPED, and reject new ones."""
         self.is_stopping = True
-        for cancel in list(self._cancels):
+        for cancel in self.cancels:
             cancel()
 
     async def call(self, call: UnaryCall, body: bytes, caller: CallContext) -> HttpResponse:
@@ -76,24 +81,28 @@ class InflightRequests:
         ended = Waiter()
         run = EagerRun(copy_context(), ended, ended)
         cancel = run.cancel
-        timer = None if seconds is None else asyncio.get_running_loop().call_later(seconds, cancel)
-        self._cancels.add(cancel)
+        has_expired = False
+
+        def expire() -> None:
+            nonlocal has_expired
+            has_expired = True
+            cancel()
+
+        timer = None if seconds is None else asyncio.get_running_loop().call_later(seconds, expire)
+        self._cancels[cancel] = None
         self._counters.streams_open += 1
         try:
             run.start(work)
             error = await ended.wait(cancel)
         finally:
             self._counters.streams_open -= 1
-            self._cancels.discard(cancel)
+            del self._cancels[cancel]
             if timer is not None:
                 timer.cancel()
         if isinstance(error, asyncio.CancelledError):
-            raise self._cancel_reason()
+            raise (ErrorKind.DEADLINE_EXCEEDED if has_expired else ErrorKind.STOPPED).error()
         if error is not None:
             raise copy_of(error) if isinstance(error, KvError) else error
-
-    def _cancel_reason(self) -> KvError:
-        return (ErrorKind.STOPPED if self.is_stopping else ErrorKind.DEADLINE_EXCEEDED).error()
 
     async def run(self, work: Coroutine[Any, Any, T], seconds: float | None) -> T:
         """Run a coroutine until it finishes, it times out or the server shuts down.
@@ -110,7 +119,7 @@ class InflightRequests:
             work.close()
             raise ErrorKind.STOPPED.error()
         task = asyncio.ensure_future(self.guarded(work))
-        self._cancels.add(task.cancel)
+        self._cancels[task.cancel] = None
         try:
             done, _ = await asyncio.wait([task], timeout=seconds)
             if not done:
@@ -121,7 +130,7 @@ class InflightRequests:
                 raise copy_of(error)
             return task.result()
         finally:
-            self._cancels.discard(task.cancel)
+            del self._cancels[task.cancel]
             if not task.done():
                 task.cancel()
                 await asyncio.wait([task])

@@ -34,11 +34,13 @@ from kvstore.member.server.heads import Planner, RequestHeads
 from kvstore.member.server.inflight import idle_timeout
 from kvstore.member.server.inflight_request import Shared
 from kvstore.member.server.routes import Routes, is_renewal
+from kvstore.member.server.send_away import send_away_gradually
 from kvstore.member.server.slow_requests import SlowRequests
 from kvstore.shared.http.addresses import is_https
 from kvstore.shared.http.intake import Intake
 from kvstore.shared.http.listener import Listener, open_listeners
 from kvstore.shared.http.server import Server
+from kvstore.shared.http.server_connection import ServerConnection
 from kvstore.shared.http.server_state import NewConnection
 from kvstore.shared.http.timeouts import Limits
 from kvstore.shared.http.tls.node_tls import Port
@@ -132,7 +134,8 @@ class ClientServer:
                 intake=self._intake,
             )
         self._servers: list[Server] = []
-        self._listeners: list[Listener] = []
+        self._client_listeners: list[Listener] = []
+        self._metrics_listeners: list[Listener] = []
         self._tls = tls
 
     def counted(self) -> Clients:
@@ -218,9 +221,35 @@ class ClientServer:
             self.counters.connections_accepted += 1
             return server()
 
-        self._listeners += await open_listeners(urls, connection, limit, self._tls, intake=intake)
+        listeners = self._metrics_listeners if intake is None else self._client_listeners
+        listeners += await open_listeners(urls, connection, limit, self._tls, intake=intake)
         for url in urls:
             log.info("serving %s on %s", what, url)
+
+    async def send_clients_away(self) -> None:
+        """Stop accepting clients, and move all but a few to other members, serving the rest.
+
+        Canceling this is safe. ``stop`` must follow in any case.
+        """
+        self._reject_new_clients()
+        clients = self._shared.running.cancels
+        for server in self._servers:
+            for connection in server.connections:
+                assert isinstance(connection, ServerConnection), "HTTP/2 belongs to gRPC's server"
+                if connection.is_busy:
+                    # Its client leaves when the request ends. A long one is already in the list.
+                    connection.close_after_response()
+                else:
+                    clients.append(connection.close_after_response)
+        if self._grpc is not None:
+            clients += self._grpc.departures()
+        await send_away_gradually(clients)
+
+    def _reject_new_clients(self) -> None:
+        for listener in self._client_listeners:
+            listener.close()
+        if self._grpc_calls is not None:
+            self._grpc_calls.drain()
 
     async def stop(self, grace_seconds: float) -> None:
         """Stop accepting connections, end streams, drain in-flight requests and close.
@@ -228,20 +257,19 @@ class ClientServer:
         Args:
             grace_seconds: How long in-flight requests may take to finish.
         """
-        for listener in self._listeners:
+        self._reject_new_clients()
+        for listener in self._metrics_listeners:
             listener.close()
         # From now on every response closes its connection.
         for server in self._servers:
             server.is_draining = True
-        if self._grpc_calls is not None:
-            self._grpc_calls.drain()
         self._shared.running.stop()
         closing = [self._close_http1(grace_seconds)]
         if self._grpc is not None:
             closing.append(self._grpc.close(grace_seconds))
         await asyncio.gather(*closing)
         await self._shared.aiohttp.close()
-        for listener in self._listeners:
+        for listener in (*self._client_listeners, *self._metrics_listeners):
             await listener.wait_closed()
 
     async def _close_http1(self, grace_seconds: float) -> None:

@@ -182,6 +182,7 @@ class Listener:
             each.close()
         if self._file is not None:
             self._file.remove()
+            self._file = None
         for task in self._tasks:
             task.cancel()
 

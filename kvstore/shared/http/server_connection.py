@@ -68,6 +68,7 @@ class ServerConnection(asyncio.Protocol):
         """Whether the response head has been written."""
         self._is_complete = False
         self._keeps_alive = True
+        self._may_keep_alive = True
         self._is_paused = False
         self._timer = ClientTimer(server.deadlines.now)
 
@@ -170,7 +171,7 @@ class ServerConnection(asyncio.Protocol):
         self.is_busy = True
         self._timer.since = server.deadlines.now
         self._request = request
-        self._keeps_alive = request.keeps_alive
+        self._keeps_alive = request.keeps_alive and self._may_keep_alive
         length = request.length
         self._ahead = b""
         # Most bodies arrive in the same read as their head.
@@ -320,6 +321,12 @@ class ServerConnection(asyncio.Protocol):
             asyncio.get_running_loop().call_later(LINGER_SECONDS, self._linger)
         else:
             self.abort()
+
+    def close_after_response(self) -> None:
+        """Close after the current or next response. Unlike an idle close, this fails no request."""
+        self._may_keep_alive = False
+        if self.is_busy:
+            self._keeps_alive = False
 
     def close_if_idle(self) -> None:
         """Close the connection unless a request is in flight."""

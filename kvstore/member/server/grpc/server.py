@@ -3,6 +3,7 @@
 import asyncio
 import logging
 from collections.abc import Callable
+from functools import partial
 from typing import Final, TypeAlias
 
 from msgspec.structs import replace
@@ -87,6 +88,19 @@ class GrpcServer:
         self._on_lost()
         if self.connections.is_empty:
             self._emptied.set()
+
+    def departures(self) -> list[Callable[[], object]]:
+        """Return a function for each connection, which sends its client to another member."""
+        return [partial(self._send_away, protocol) for protocol in self.connections.protocols]
+
+    def _send_away(self, protocol: Http2Protocol) -> None:
+        if protocol.transport is None:
+            return
+        protocol.drain()
+        long_running = self.connections.long_running
+        for stream in protocol.streams:
+            if isinstance(stream, StreamingCall | UnaryStream) and stream in long_running:
+                stream.stop()
 
     def end_streams(self) -> None:
         """End all long-running calls, and reject new ones."""

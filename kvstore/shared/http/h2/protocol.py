@@ -10,7 +10,7 @@ import logging
 from collections.abc import Callable
 from typing import Final
 
-from kvstore.shared.http.h2.connection import Connection
+from kvstore.shared.http.h2.connection import Connection, Stream
 from kvstore.shared.http.h2.frames import ErrorCode
 from kvstore.shared.http.h2.limits import Http2Limits, StreamCounters
 from kvstore.shared.http.h2.read_scheduler import ReadScheduler
@@ -199,6 +199,11 @@ class Http2Protocol(asyncio.Protocol):
     def transport(self) -> asyncio.Transport | None:
         """The transport, or None once it is closed."""
         return self._transport
+
+    @property
+    def streams(self) -> list[Stream]:
+        """The open streams."""
+        return list(self._connection.streams.values())
 
     @property
     def limits(self) -> Http2Limits:

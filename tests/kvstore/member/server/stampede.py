@@ -65,23 +65,30 @@ async def charged(cluster: Cluster) -> AsyncIterator[Costs]:
         charging(Connection, "lose", "close"),
         charging(FastPath, "on_request", "http_read"),
     ):
-        for host in cluster.hosts:
-            await _serve(host)
-        try:
-            yield costs
-        finally:
-            costs.open = costs.read = costs.close = costs.http_read = 0.0
-            for client_end, _ in cluster.wire.connections:
-                if client_end.process is None:
-                    client_end.close()
-            # A process cannot be killed while its streams' tasks have cleaning up to do.
-            await asyncio.sleep(5.0)
+        async with served(cluster):
+            try:
+                yield costs
+            finally:
+                costs.open = costs.read = costs.close = costs.http_read = 0.0
 
 
-async def _serve(host: Host) -> None:
+@contextlib.asynccontextmanager
+async def served(cluster: Cluster) -> AsyncIterator[list[server.ClientServer]]:
+    """Open the client ports, and close all client connections afterward."""
+    try:
+        yield [await _serve(host) for host in cluster.hosts]
+    finally:
+        for client_end, _ in cluster.wire.connections:
+            if client_end.process is None:
+                client_end.close()
+        # A process cannot be killed while its streams' tasks have cleaning up to do.
+        await asyncio.sleep(5.0)
+
+
+async def _serve(host: Host) -> server.ClientServer:
     """Open a member's client port, with gRPC."""
 
-    async def start() -> None:
+    async def start() -> server.ClientServer:
         limits, new_budget = ApiLimits(), host.node.round_robin.new_budget
         clients = server.ClientServer(
             host.service,
@@ -92,9 +99,10 @@ async def _serve(host: Host) -> None:
             slow_requests=SlowRequests(60.0, host.node.replication.entry_times),
         )
         await clients.start([f"http://client{host.number}:2379"])
+        return clients
 
     with mock.patch.object(server, "open_listeners", host.cluster.wire.listen):
-        await host.running.finish(start())
+        return await host.running.finish(start())
 
 
 class Channel(asyncio.Protocol):

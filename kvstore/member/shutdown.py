@@ -1,0 +1,42 @@
+"""The start of a member's shutdown, during which it still serves its clients."""
+
+import asyncio
+import signal
+from typing import Any
+
+from kvstore.member.node.node import Node
+from kvstore.member.server.server import ClientServer
+from kvstore.shared.runtime.sd_notify import STOPPING, notify
+
+
+def stop_on_signals(
+    loop: asyncio.AbstractEventLoop, stop: asyncio.Event, hurry: asyncio.Event
+) -> None:
+    """Set ``stop`` at the first signal, and ``hurry`` at the second."""
+
+    def on_signal() -> None:
+        notify(STOPPING)
+        (hurry if stop.is_set() else stop).set()
+
+    for number in (signal.SIGTERM, signal.SIGINT):
+        loop.add_signal_handler(number, on_signal)
+
+
+async def leave(node: Node, server: ClientServer, hurry: asyncio.Event) -> None:
+    """Fail readiness, hand over leadership, and send clients away while that helps them."""
+    node.view.is_stopping = True
+    # Transfer leadership first, so that other members' clients do not wait for an election.
+    await node.coordination.transfer.hand_over()
+    if node.failed.done():
+        return
+    ends = (
+        server.send_clients_away(),
+        node.coordination.departure.wait_until_alone(),
+        hurry.wait(),
+    )
+    tasks: list[asyncio.Future[Any]] = [asyncio.ensure_future(each) for each in ends]
+    try:
+        await asyncio.wait({*tasks, node.failed}, return_when=asyncio.FIRST_COMPLETED)
+    finally:
+        for task in tasks:
+            task.cancel()
