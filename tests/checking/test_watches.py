@@ -100,12 +100,12 @@ RIGHT = {
         message(5, *TRUTH[5]),
         message(6, *TRUTH[6]),
     ),
-    "cut off after a revision": watched(created(), message(6, *ALL[:3])),
+    "cut off after a revision": watched(created(), message(4, *ALL[:3])),
     "from now on": watched(created(4), message(6, *ALL[3:]), start=0),
     "resumed in the middle": watched(created(6), message(6, *ALL[1:]), start=3),
     "from a future revision": watched(created(), message(6), start=9),
     "progress after events": watched(
-        created(), message(6, *ALL[:3]), message(4), message(6, *ALL[3:])
+        created(), message(3, *ALL[:3]), message(4), message(6, *ALL[3:])
     ),
     "progress a second time": watched(created(), message(6, *ALL), message(6), message(6)),
     "only deletes": watched(
@@ -119,14 +119,14 @@ RIGHT = {
     ),
     "in fragments": watched(
         created(),
-        message(6, *ALL[:2], fragment=True),
+        message(2, *ALL[:2], fragment=True),
         message(6, *ALL[2:]),
         fragment=True,
     ),
     "cut off between fragments": watched(
-        created(), message(6, *ALL[:2], fragment=True), fragment=True
+        created(), message(2, *ALL[:2], fragment=True), fragment=True
     ),
-    "canceled with a reason": watched(created(), cancelled(6, reason="permission denied")),
+    "canceled with a reason": watched(created(), cancelled(1, reason="permission denied")),
     "rejected": watched(message(1, created=True, canceled=True, cancel_reason="too many")),
 }
 
@@ -144,7 +144,7 @@ def test_client_cancellation_needs_no_reason() -> None:
 
 
 def test_compaction_cancels_a_lagging_watch() -> None:
-    history = watched(created(), message(6, *ALL[:3]), cancelled(6, compacted=5))
+    history = watched(created(), message(3, *ALL[:3]), cancelled(6, compacted=5))
     assert_violation(history, "that was not requested")
     watches.check(history, (5,))
     history.operations = [compaction(0.5, 5)]
@@ -158,7 +158,7 @@ def test_compaction_cancels_a_lagging_watch() -> None:
 
 
 def test_compacted_previous_values_may_be_missing() -> None:
-    history = watched(created(), message(6, put(A2), put(A3), put(B3)), prev_kv=True)
+    history = watched(created(), message(3, put(A2), put(A3), put(B3)), prev_kv=True)
     assert_violation(history, "before: 2")
     history.operations = [compaction(0.5, 3)]
     watches.check(history)
@@ -173,9 +173,9 @@ WRONG = {
     "an event is missing": (watched(created(), message(6, *ALL[:1], *ALL[3:])), "of 5"),
     "the last event is missing": (watched(created(), message(6, *ALL[:4]), message(6)), "of 5"),
     "the first event is missing": (watched(created(), message(6, *ALL[1:])), "event 1 was"),
-    "half a revision at the end": (watched(created(), message(6, *ALL[:2])), "of 3"),
+    "half a revision at the end": (watched(created(), message(3, *ALL[:2])), "of 3"),
     "a revision in two": (
-        watched(created(), message(6, *ALL[:2]), message(6, *ALL[2:])),
+        watched(created(), message(3, *ALL[:2]), message(6, *ALL[2:])),
         "up to 3",
     ),
     "an event twice": (watched(created(), message(6, *ALL), message(6, ALL[-1])), "up to 6"),
@@ -184,7 +184,7 @@ WRONG = {
         "6 events of 5",
     ),
     "backwards": (watched(created(), message(6, *ALL[3:], *ALL[:3])), "after already receiving"),
-    "of another key": (watched(created(), message(6, *ALL[:3], *TRUTH[4])), "of 3"),
+    "of another key": (watched(created(), message(4, *ALL[:3], *TRUTH[4])), "of 3"),
     "an event that never happened": (
         watched(created(), message(6, put(KeyValue(b"a", 2, 2, 1, b"x")))),
         "1 events",
@@ -192,8 +192,24 @@ WRONG = {
     "from before its start": (watched(created(6), message(6, *ALL), start=3), "up to 2"),
     "from before its creation": (watched(created(4), message(6, *ALL), start=0), "up to 4"),
     "an event after its progress notification": (
-        watched(created(), message(6, *ALL[:3]), message(5), message(6, *ALL[3:])),
+        watched(created(), message(3, *ALL[:3]), message(5), message(6, *ALL[3:])),
         "up to 5",
+    ),
+    "an event after a header that passed it": (
+        watched(created(), message(6, *ALL[:3]), message(6, *ALL[3:])),
+        "up to 6",
+    ),
+    "cut off after a header that passed an event": (
+        watched(created(), message(6, *ALL[:3])),
+        "3 events of 5",
+    ),
+    "a fragment's header passes the rest of its revision": (
+        watched(created(), message(3, *ALL[:2], fragment=True), fragment=True),
+        "2 events of 3",
+    ),
+    "a cancellation's header passes an event": (
+        watched(created(), cancelled(6, reason="permission denied")),
+        "0 events of 5",
     ),
     "a filtered event": (watched(created(), message(6, *ALL), filters=(FilterType.NOPUT,)), "of 1"),
     "a wrong previous value": (
@@ -205,17 +221,17 @@ WRONG = {
         "before: 2., not put",
     ),
     "unrequested fragments": (
-        watched(created(), message(6, *ALL[:2], fragment=True)),
+        watched(created(), message(2, *ALL[:2], fragment=True)),
         "without requesting",
     ),
     "a fragment of another revision": (
         watched(
-            created(), message(6, *ALL[:2], fragment=True), message(6, *ALL[3:]), fragment=True
+            created(), message(2, *ALL[:2], fragment=True), message(6, *ALL[3:]), fragment=True
         ),
         "part of revision",
     ),
     "progress between fragments": (
-        watched(created(), message(6, *ALL[:2], fragment=True), message(3), fragment=True),
+        watched(created(), message(2, *ALL[:2], fragment=True), message(3), fragment=True),
         "in the middle of",
     ),
     "never created": (watched(message(6, *ALL)), "not in its first response"),
@@ -225,7 +241,7 @@ WRONG = {
         "after cancellation",
     ),
     "compacted without lagging": (
-        watched(created(), message(6, *ALL[:3]), cancelled(6, compacted=4)),
+        watched(created(), message(3, *ALL[:3]), cancelled(6, compacted=4)),
         "canceled at 4 as compacted at 4",
     ),
     "a future revision": (watched(created(), message(2, *ALL[:3])), "of revision 3 at 2"),

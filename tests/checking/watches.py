@@ -1,9 +1,9 @@
 """Checks that watches deliver every event once, in order and in whole revisions.
 
-A watch must deliver every event in its range from its start revision up to its latest event or
-progress notification. A progress notification guarantees that nothing at or below its revision is
-still pending. A stream may end at any time, but not within a revision unless it allows fragments.
-Events lost to compaction must be reported.
+A watch must deliver every event in its range from its start revision up to its latest header. A
+header guarantees that nothing at or below its revision is still pending, unless it confirms a
+create or cancel request. A stream may end at any time, but not within a revision unless it allows
+fragments. Events lost to compaction must be reported.
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ class _WatchState:
     Attributes:
         start: The first revision to deliver; 0 until the watch is created.
         done: The revision at or below which nothing is pending.
-        partial: The revision whose last fragment is still pending, or 0.
+        partial: The revision that the last response left incomplete, or 0.
     """
 
     def __init__(self, watch: Watch, compactions: Compactions) -> None:
@@ -102,10 +102,10 @@ class _WatchState:
             before = revision
             self.received.append((at, event))
         assert response.header is not None, "checked by the caller"
-        if response.header.revision < last:
-            raise self.wrong(f"received an event of revision {last} at {response.header.revision}")
-        self.done = last - 1 if response.fragment else last
-        self.partial = last if response.fragment else 0
+        self.done = response.header.revision
+        if self.done < last - response.fragment:
+            raise self.wrong(f"received an event of revision {last} at {self.done}")
+        self.partial = last if self.done < last else 0
 
     def _progress(self, revision: int) -> None:
         if self.partial and revision >= self.partial:
@@ -119,6 +119,9 @@ class _WatchState:
         if not to:
             if not response.cancel_reason and self.watch.cancelled_at > at:
                 raise self.wrong("was canceled without a reason")
+            if response.cancel_reason and not response.created:
+                assert response.header is not None, "checked by the caller"
+                self._progress(response.header.revision)
         elif self.done + 1 >= to:
             raise self.wrong(f"was canceled at {self.done + 1} as compacted at {to}")
         elif not self.compactions.has(to, at):

@@ -70,6 +70,10 @@ class WatchStream:
     Create it with ``WatchHub.open_stream``. ``on_ready`` is called when responses become available,
     and not again until ``take`` has been called (possibly from within it, if responses remain). It
     must not call into the stream or hub; it should only set a flag or wake the reading task.
+
+    Clients and etcd's gRPC proxy resume after a header's revision, so it stays below every event
+    that the watcher has yet to receive. The responses to create and cancel requests carry the
+    store's revision instead, as in etcd: clients compare it with theirs to detect a restore.
     """
 
     __slots__ = (
@@ -151,11 +155,22 @@ class WatchStream:
         """Cancel a watcher and discard its undelivered events."""
         if watcher.closed:
             return
+        header = ResponseHeader(revision=self._delivered_revision(watcher))
         del self._watchers[watcher.id]
         self._close_watcher(watcher)
-        header = ResponseHeader(revision=self._hub.reader.revision)
         self._outbox.append(WatchResponse(header, watcher.id, canceled=True, cancel_reason=reason))
         self.announce()
+
+    def _delivered_revision(self, watcher: Watcher) -> int:
+        """Return the revision up to which a watcher has been sent all its events."""
+        revision = self._hub.reader.revision
+        if self._reread_from:
+            revision = self._reread_from - 1
+        if not watcher.synced:
+            revision = min(revision, watcher.cursor - 1)
+        if watcher.pending is not None:
+            revision = min(revision, revision_of(watcher.pending[0]) - 1)
+        return revision
 
     def close(self) -> None:
         """Close the stream after the client has disconnected."""
@@ -420,7 +435,8 @@ class WatchStream:
         if not events:
             return 0
         self._record_sent(watcher, len(events))
-        self._respond(watcher, reader.revision, events, responses, incomplete=incomplete)
+        revision = self._delivered_revision(watcher)
+        self._respond(watcher, revision, events, responses, incomplete=incomplete)
         return size + RESPONSE_OVERHEAD_BYTES
 
     def _notify(self, watcher: Watcher, responses: list[WatchResponse]) -> None:
@@ -456,17 +472,26 @@ class WatchStream:
         *,
         incomplete: bool = False,
     ) -> None:
-        """Send a response or its first fragment, and put the rest at the front of the queue."""
-        outbox, header = self._outbox, ResponseHeader(revision=revision)
+        """Send a response or its first fragment, and put the rest at the front of the queue.
+
+        With these events, the watcher has been sent everything up to ``revision``.
+        """
+        outbox = self._outbox
         if not watcher.fragment:
+            header = ResponseHeader(revision=revision)
             (outbox or responses).append(
                 WatchResponse(header, watcher.id, fragment=incomplete, events=events)
             )
             return
         chunks = _split_events(events, self._hub.limits.response_bytes_max)
         for position, chunk in enumerate(chunks):
+            is_last = position == len(chunks) - 1
+            delivered = revision if is_last else revision_of(chunks[position + 1][0]) - 1
             response = WatchResponse(
-                header, watcher.id, fragment=incomplete or position < len(chunks) - 1, events=chunk
+                ResponseHeader(revision=delivered),
+                watcher.id,
+                fragment=incomplete or not is_last,
+                events=chunk,
             )
             (outbox if position else outbox or responses).append(response)
 

@@ -59,6 +59,14 @@ def synced_a_revision_early(
     return events, size, has_more
 
 
+@mutant("watch", WatchStream._delivered_revision)
+def header_passes_unsent_events(_original: Original, self: WatchStream, _watcher: Watcher) -> int:
+    """A lagging watcher's responses carry the store's revision (etcd's gRPC proxy resumes after a
+    header's revision, and so skips the events in between).
+    """
+    return self._hub.reader.revision
+
+
 @mutant("watch", ServiceWatch.request)
 def watch_skips_over_a_compaction(
     original: Original, self: ServiceWatch, request: WatchRequest

@@ -164,7 +164,10 @@ class ModelStream:
         count = len(watcher.seen)
         assert watcher.seen == owed[:count], "events lost, repeated or out of order"
         last = watcher.seen[-1][1].mod_revision
-        assert response.header.revision >= last
+        assert response.header.revision >= last - response.fragment
+        assert count == len(owed) or owed[count][1].mod_revision > response.header.revision, (
+            "the header passes an event that is still to be sent"
+        )
         watcher.in_fragment = response.fragment
         if response.fragment:
             assert watcher.request.fragment

@@ -88,7 +88,38 @@ def test_historical_events_are_batched_with_the_current_revision():
     responses = [response for response in client.take() if response.events]
     # A block's last revision is held back, because it may continue in the next block.
     assert [len(response.events) for response in responses] == [255, 45]
-    assert {revision(response) for response in responses} == {301}
+    assert [revision(response) for response in responses] == [256, 301]
+
+
+def test_client_that_resumes_after_each_header_misses_nothing():
+    client = Client()
+    changes = []
+    for number in range(10):
+        client.put(b"a%d" % number)
+        changes.append(client.store.revision)
+        for _ in range(60):
+            client.put(b"unrelated")
+    received, position = [], 1
+    while position < changes[-1]:
+        client.stream = client.open()
+        client.create(b"a", b"b", start_revision=position + 1)
+        first = next(response for response in client.take() if response.events)
+        received += revisions(first)
+        position = revision(first)
+    assert received == changes
+
+
+def test_revoked_watcher_is_canceled_below_its_undelivered_events():
+    client = Client()
+    for _ in range(3):
+        client.put(b"a")
+    client.create(b"a")
+    client.create(b"b")
+    client.create(b"a", start_revision=3)
+    client.put(b"a")
+    for watcher in client.stream.open_watchers():
+        client.stream.revoke(watcher, "permission denied")
+    assert [revision(response) for response in client.take() if response.canceled] == [4, 5, 2]
 
 
 def test_future_start_revision_gets_no_earlier_events():
@@ -293,6 +324,7 @@ def test_large_response_is_fragmented_only_on_request():
     # The next revision is not interleaved with the fragments.
     assert [revisions(chunk) for chunk in split] == [[2, 2], [2, 2], [2, 2], [2], [3]]
     assert [chunk.fragment for chunk in split] == [True, True, True, False, False]
+    assert [revision(chunk) for chunk in split] == [1, 1, 1, 2, 3]
     whole = [response for response in chunks if response.watch_id == 1]
     assert [(len(response.events), response.fragment) for response in whole] == [
         (7, False),
